@@ -231,11 +231,26 @@ if mine or value and string.sub(value, 1, #done) == done then
 end
 `+notMine)
 
-// give is Lua for scripts whose KEYS are lock, queue [, fence counter]: it gives the lock to the first in the queue who hears of
-// it, and returns that token; or nil if nobody does, and the key may be anything. Who stands in the queue is a place: the token, for
-// how long the key is to be set, how many fences to reserve and how, since when it waits, how long the text of WithOwner is, that, and the
-// waiter's channel. One with the token mine only gets the turn. place is the first, if that has left the queue already. Where something is in the way the lock is left free, and the first
-// is told to try: that is returned as false.
+// give is Lua for scripts whose KEYS are lock, queue [, fence counter].
+//
+// The function give grants the lock to the first subscribed waiter and returns
+// its token. It starts with place, if the caller has popped an entry already. An
+// entry with the token mine is returned without a grant. It returns nil, with
+// the key unchanged, if nobody is left; and false, with the key deleted, if the
+// grant could not be written or published.
+//
+// A queue entry holds the token, the TTL of the grant, how many fences to reserve
+// and how, when the wait began, the length of the WithOwner text, that text, and
+// the waiter's channel.
+//
+// A published grant is never revoked. Subscriber counts cover one node, while
+// replicas deliver messages too, so a count of 0 does not prove that nobody
+// received the grant. The count is only used beforehand, to skip dead waiters.
+// The "+" in the message marks the grant as final: see readGrant in package node.
+//
+// The function subscribed reports whether this node has a subscriber on a
+// channel. Where PUBSUB cannot tell, it counts the receivers of a grant to the
+// token "-", which every waiter ignores.
 //
 // ajar tells for how many more ms the lock is to be left free although others wait in line: for clients that only ask now and then or,
 // if they are there, for those that listen to releases. That is for some time in each period, by the server's clock.
@@ -258,6 +273,16 @@ local function say(channel, text)
     heard = redis.pcall('PUBLISH', channel, text)
   end
   return heard
+end
+local function subscribed(channel)
+  local reply = redis.pcall('PUBSUB', 'SHARDNUMSUB', channel)
+  if reply.err and string.find(string.lower(reply.err), 'unknown') then
+    reply = redis.pcall('PUBSUB', 'NUMSUB', channel)
+    if reply[2] == 0 then
+      return false -- PUBLISH would count pattern subscribers
+    end
+  end
+  return (reply[2] or 0) > 0 or say(channel, '- 0 0') ~= 0
 end
 local function count(counter, by, mode)
   local floor, fence = '0'
@@ -282,25 +307,25 @@ local function give(mine, place)
     if token == mine then
       return token
     end
-    local ok, fence = true, '0'
-    if by ~= '0' then
-      ok, fence = pcall(count, KEYS[3], by, mode)
-    end
-    local text = owner ~= '' and ' ' .. redis.call('TIME')[1] .. ' ' .. owner or ''
-    local told = ok and redis.pcall('SET', KEYS[1], token .. text, 'PX', lasts)
-    if not told or told.err then
-      redis.call('DEL', KEYS[1])
-      say(channel, 'try')
-      return false
-    end
-    told = say(channel, token .. ' ' .. lasts .. ' ' .. fence)
-    if type(told) == 'table' then
-      redis.call('DEL', KEYS[1])
-      return false
-    end
-    if told > 0 then
+    if subscribed(channel) then
+      local ok, fence = true, '0'
+      if by ~= '0' then
+        ok, fence = pcall(count, KEYS[3], by, mode)
+      end
+      local text = owner ~= '' and ' ' .. redis.call('TIME')[1] .. ' ' .. owner or ''
+      local set = ok and redis.pcall('SET', KEYS[1], token .. text, 'PX', lasts)
+      if not set or set.err then
+        redis.call('DEL', KEYS[1])
+        say(channel, 'try')
+        return false
+      end
+      if type(say(channel, token .. ' +' .. lasts .. ' ' .. fence)) == 'table' then
+        redis.call('DEL', KEYS[1]) -- refused, so nothing was published
+        return false
+      end
       return token
     end
+    say(channel, 'try') -- reaches a waiter that is subscribed on a replica
     place = nil
   end
 end
@@ -311,8 +336,9 @@ end
 //	KEYS   lock, queue [, fence counter]
 //	ARGV   token, TTL in ms, place, "new" or "again", "counter", "clock" or "", how many fences, what others do who are
 //	       not in the queue: "listen", "poll" or ""; what to write behind the token
-//	reply  as that of acquireScript, but where another holds the lock, or it is ajar, with two more: which place it is in the queue, from 1, or 0; what
-//	       the holder is: 1: it gives the lock to those there; 2: it tells those who listen, as versions without a queue do; 0: neither
+//	reply  as that of acquireScript, but where another holds the lock, or it is ajar, with three more: which place it is in the queue, from 1, or 0; what
+//	       the holder is: 1: it gives the lock to those there; 2: it tells those who listen, as versions without a queue do; 0: neither;
+//	       and, with "again", 1 if this node has no subscriber on the caller's channel, else 0
 //
 // A place gets into the queue once. Who has lost it needs another token: else a grant that was told of late could be taken for a
 // newer one.
@@ -332,9 +358,10 @@ if ARGV[4] == 'new' then
   end
 end
 redis.call('PEXPIRE', KEYS[2], 10000)
+local unsubscribed = ARGV[4] == 'again' and not subscribed((parts(ARGV[3]))) and 1 or 0
 local open = not value and waiting > 0 and ajar(ARGV[7]) or 0
 if open > 0 then
-  return {open, '', place, 1}
+  return {open, '', place, 1, unsubscribed}
 end
 if not value then
   value = give(ARGV[1])
@@ -346,7 +373,7 @@ if not value then
 end
 local who, version = holder(value or '')
 local serves = (not value or version == '8') and 1 or version and 2 or 0
-return {redis.call('PTTL', KEYS[1]), who, place, serves}
+return {redis.call('PTTL', KEYS[1]), who, place, serves, unsubscribed}
 `)
 
 // pass is the Lua of passScript.

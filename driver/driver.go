@@ -114,7 +114,9 @@ type Queuer interface {
 	Attend(ctx context.Context, key Key, ready bool, told func(Grant)) (stop func(), err error)
 }
 
-// Grant is what one who waits in line is told.
+// Grant is what one who waits in line is told. The waiter trusts a grant without
+// asking, so a Store must never revoke one. If Lasts is zero, the waiter confirms
+// the grant with Acquire first.
 type Grant struct {
 	Token string        // has the key; empty: there is reason to try
 	Lasts time.Duration // for how long the key was set; without a Token, how long to wait before that

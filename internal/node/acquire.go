@@ -177,7 +177,7 @@ func (s *Store) enter(ctx context.Context, r *driver.AcquireRequest) (got driver
 	if err = s.outcome(err); err != nil {
 		return got, err, refused
 	}
-	if list, ok := reply.([]any); ok && len(list) == 4 {
+	if list, ok := reply.([]any); ok && len(list) == 5 {
 		got, err = readHeld(list[:2])
 		got.Sent = sent
 		inLine, _ := list[2].(int64)
@@ -192,6 +192,9 @@ func (s *Store) enter(ctx context.Context, r *driver.AcquireRequest) (got driver
 		if list[3] != int64(1) {
 			got.Deaf = true
 			s.mixed.add(r.Key.Lock, kindOf(list[3]))
+		}
+		if list[4] == int64(1) { // the primary has changed
+			s.hub.Reconnect(keys.Channel(r.Key.Lock, s.id))
 		}
 		return got, err, false
 	}

@@ -78,6 +78,10 @@ func Together(stores []driver.Store) {
 
 // readGrant reads what give says: a token, for how many ms it has the key, and its fence; or that there is reason to try, maybe after
 // so many ms.
+//
+// A "+" before the duration marks a grant as final. Earlier releases parse the
+// sign as part of the number, and publish grants without it that their script may
+// have revoked. Such a grant gets no duration, so a command has to confirm it.
 func readGrant(text string) (g driver.Grant) {
 	token, rest, _ := strings.Cut(text, " ")
 	ms, fence, granted := strings.Cut(rest, " ")
@@ -86,6 +90,9 @@ func readGrant(text string) (g driver.Grant) {
 	if granted {
 		g.Token = token
 		g.Fence, _ = strconv.ParseInt(fence, 10, 64)
+		if !strings.HasPrefix(ms, "+") {
+			g.Lasts = 0
+		}
 	}
 	return g
 }

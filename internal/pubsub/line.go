@@ -28,6 +28,7 @@ type line struct {
 // conn is one connection of a line.
 type conn struct {
 	pubsub  *redis.PubSub
+	opened  time.Time
 	sharded bool
 	outbox  []ask // to be sent
 	asked   []ask // sent and not answered; the server answers in order
@@ -105,6 +106,7 @@ func (l *line) open() *conn {
 		return nil
 	}
 	c := &conn{pubsub: l.node.Subscribe(purpose.Subscription), sharded: !h.plain, writing: true}
+	c.opened = time.Now()
 	l.conn = c
 	for name := range l.channels {
 		l.send(ask{subscribe, name})

@@ -25,6 +25,7 @@ const (
 	linger     = time.Second // how long a connection outlives its last listener; and a channel that one attends
 	firstPause = 50 * time.Millisecond
 	maxPause   = 2 * time.Second
+	minAge     = time.Second // limits the rate of Reconnect where it does not help
 	denialTime = time.Minute
 	pingEvery  = 10 * time.Second // a connection that does not answer by the next ping is given up
 )
@@ -140,6 +141,22 @@ func (h *Hub) listen(ctx context.Context, name string, attend bool, wake func(pa
 		return nil, err
 	}
 	return sync.OnceFunc(func() { h.leave(name, e) }), nil
+}
+
+// Reconnect replaces the connection that carries a channel, and subscribes again
+// on the current primary. It is for callers who learn that the primary does not
+// count their subscription: a demoted server keeps its subscribers and does not
+// notify them. It does not block, and spares a connection younger than minAge.
+func (h *Hub) Reconnect(name string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	ch := h.channels[name]
+	if ch == nil || !ch.live {
+		return
+	}
+	if c := ch.line.conn; c != nil && time.Since(c.opened) >= minAge {
+		go c.pubsub.Close() // the reader fails, and line.run dials again
+	}
 }
 
 // home returns the primary of a channel, as far as the client knows. It may ask a node for the slots: a hook that panics

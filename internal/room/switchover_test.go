@@ -1,0 +1,135 @@
+package room_test
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/alicebob/miniredis/v2"
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/keys"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/virtual"
+)
+
+// splitClient sends commands to one server and subscribes on another, as a client
+// does after a switchover.
+type splitClient struct {
+	*redis.Client
+	subscriber *redis.Client
+}
+
+func (c *splitClient) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
+	return c.subscriber.Subscribe(ctx, channels...)
+}
+
+// demotedLocker returns a Locker whose subscriber connections go to another
+// server than the primary until moved is set, and the proxy that they pass.
+func demotedLocker(
+	t *testing.T, w *virtual.World, moved *atomic.Bool,
+) (*lock.Locker, *redistest.Proxy) {
+	t.Helper()
+	demoted := redistest.ProxyMini(t, redistest.Mini(t))
+	address := redistest.NewProxy(t, func(ctx context.Context) (net.Conn, error) {
+		if moved.Load() {
+			return w.Proxy.Dial(ctx, "tcp", "")
+		}
+		return demoted.Dial(ctx, "tcp", "")
+	})
+	l := lock.New(&splitClient{w.Client, address.Client(t)})
+	t.Cleanup(func() { virtual.Settle(t, l) })
+	return l, address
+}
+
+// queueHead returns the token and the channel of the first waiter for "n".
+func queueHead(t *testing.T, m *miniredis.Miniredis) (token, channel string) {
+	t.Helper()
+	_, queue := keys.Turns("", "n")
+	entries, err := m.List(queue)
+	require.NoError(t, err)
+	fields := strings.Fields(entries[0])
+	return fields[0], fields[len(fields)-1]
+}
+
+func TestReleaseSkipsUncountedWaiter(t *testing.T) {
+	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+		lk := virtual.Acquire(t, w.Direct(t), "n")
+		l, _ := demotedLocker(t, w, new(atomic.Bool))
+		skipped, next := virtual.Wait(t, l, "n"), virtual.Wait(t, w.Direct(t), "n")
+		start := virtual.Shut()
+		virtual.Release(t, lk)
+		lk = next.Lock(t)
+		require.Zero(t, time.Since(start))
+		require.False(t, skipped.Served())
+		virtual.Release(t, lk)
+		virtual.Release(t, skipped.Lock(t))
+	})
+}
+
+func TestAcquireMovesSubscriptionToNewPrimary(t *testing.T) {
+	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+		lk := virtual.Acquire(t, w.Direct(t), "n")
+		var moved atomic.Bool
+		l, address := demotedLocker(t, w, &moved)
+		first, second := virtual.Wait(t, l, "n"), virtual.Wait(t, w.Direct(t), "n")
+		_, channel := queueHead(t, w.Mini)
+		require.Zero(t, w.Mini.PubSubNumSub(channel)[channel])
+
+		moved.Store(true)
+		time.Sleep(2 * time.Second)
+		require.Equal(t, 1, w.Mini.PubSubNumSub(channel)[channel])
+		connections := address.Connections()
+		time.Sleep(10 * time.Second)
+		require.Equal(t, connections, address.Connections(), "a counted subscriber stays")
+
+		start := virtual.Shut()
+		virtual.Release(t, lk)
+		lk = first.Lock(t)
+		require.Zero(t, time.Since(start), "the waiter kept its position")
+		virtual.Release(t, lk)
+		virtual.Release(t, second.Lock(t))
+	})
+}
+
+func TestAcquireLimitsReconnectsThatDoNotHelp(t *testing.T) {
+	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+		lk := virtual.Acquire(t, w.Direct(t), "n")
+		l, address := demotedLocker(t, w, new(atomic.Bool))
+		waiter := virtual.Wait(t, l, "n")
+		before := address.Connections()
+		time.Sleep(3 * time.Second)
+		require.LessOrEqual(t, address.Connections()-before, 3)
+		virtual.Release(t, lk)
+		virtual.Release(t, waiter.Lock(t))
+	})
+}
+
+// The script of an earlier release may publish a grant and then revoke it.
+func TestAcquireConfirmsGrantNotMarkedFinal(t *testing.T) {
+	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+		key, queue := keys.Turns("", "n")
+		const other = "00000000-0000-8000-8000-000000000000"
+		require.NoError(t, w.Mini.Set(key, other))
+		waiter := virtual.Wait(t, w.Locker(t), "n")
+		for _, revoked := range []bool{true, false} {
+			token, channel := queueHead(t, w.Mini)
+			w.Mini.Del(queue)
+			if !revoked {
+				require.NoError(t, w.Mini.Set(key, token))
+				w.Mini.SetTTL(key, given)
+			}
+			w.Mini.Publish(channel, fmt.Sprint(token, " ", given.Milliseconds(), " 0"))
+			synctest.Wait()
+			require.Equal(t, !revoked, waiter.Served())
+		}
+		virtual.Release(t, waiter.Lock(t))
+	})
+}
