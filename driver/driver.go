@@ -171,7 +171,7 @@ type AcquireReply struct {
 	TokenSpent bool          // the Store has given the token up and cleans up after it: the next try needs another
 	Place      string        // with ErrHeld, where the token stands in line; with ErrUnknown, where it may stand; empty: nowhere
 	Ahead      int           // with Place: how many were in line before it
-	PlaceLost  bool          // it no longer stands at the request's Place: the next try needs another token
+	PlaceLost  bool          // the entry is gone (with ErrHeld) or unreachable: the next try needs another token
 	Deaf       bool          // with ErrHeld: the holder knows nothing of those in line, and tells none of them when it releases the key
 	Remaining  time.Duration // with ErrHeld: when the key ends unless it is renewed; not positive if unknown
 	Holder     string        // with ErrHeld: a name for the holder, the same as long as it is the same token; empty if unknown

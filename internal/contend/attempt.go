@@ -278,6 +278,10 @@ func (a *Attempt) account(ask *driver.AcquireRequest, reply *driver.AcquireReply
 	a.Panics.Note(a.want.Logger, r.Key.Lock, reply.Partial)
 	r.Unanswered = driver.Unanswered(r.Unanswered, err)
 	switch {
+	case reply.PlaceLost && !errors.Is(err, driver.ErrHeld): // the entry may still be granted
+		a.giveBack()
+		r.Token, r.Place, r.Resent = "", "", false
+		a.heard, a.unsettled = lease.Moment{}, lease.Unsettled{}
 	case reply.PlaceLost:
 		if a.heard = (lease.Moment{}); a.unsettled.Sends > 0 { // one of them may yet get in line, or take the lock
 			a.giveBack()

@@ -29,6 +29,9 @@ func (s *Store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.Ac
 		if !refused {
 			return reply, err
 		}
+		if r.Place != "" {
+			return abandonEntry()
+		}
 		r.Resent, r.WantHolder = true, true
 		reply, without := s.acquireByScript(ctx, r)
 		if without == nil || errors.Is(without, driver.ErrHeld) {
@@ -36,12 +39,24 @@ func (s *Store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.Ac
 		}
 		return reply, without
 	}
+	if r.Place != "" {
+		return abandonEntry()
+	}
 	if s.needsScript(&r) {
 		return s.acquireByScript(ctx, r)
 	}
 	m := new(setMessage)
 	s.set(ctx, m, &r)
 	return s.readSet(m, s.client.Process(ctx, &m.Message, r.Limit))
+}
+
+// abandonEntry makes a waiter start over with a new token when it can no longer
+// reach its queue entry, as during a slot migration. The entry may still be
+// granted, so its token must not be used in any other way: the grant would shorten
+// a semaphore permit that the token holds, and a late message could pass for the
+// grant of a second entry.
+func abandonEntry() (driver.AcquireReply, error) {
+	return driver.AcquireReply{PlaceLost: true}, errors.New("the wait queue is unavailable")
 }
 
 func (s *Store) needsScript(r *driver.AcquireRequest) bool {
