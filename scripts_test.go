@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"regexp"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -384,4 +385,66 @@ func TestThatWorkIsDoneIsRememberedAlsoWithoutMemory(t *testing.T) {
 	}))
 	require.NoError(t, rdb.ConfigSet(t.Context(), "maxmemory", "0").Err())
 	require.ErrorIs(t, lock.New(rdb).TryOnce(t.Context(), "n", time.Hour, func(context.Context) error { return nil }), lock.ErrDone)
+}
+
+// subscribe returns a confirmed sharded subscription.
+func subscribe(t *testing.T, server *redistest.Server, channel string) *redis.PubSub {
+	t.Helper()
+	sub := server.Client(t).SSubscribe(t.Context(), channel)
+	t.Cleanup(func() { _ = sub.Close() })
+	_, err := sub.Receive(t.Context())
+	require.NoError(t, err)
+	return sub
+}
+
+// messages returns everything that the primary has published on a channel so far.
+func messages(t *testing.T, primary *redis.Client, sub *redis.PubSub, channel string) []string {
+	t.Helper()
+	require.NoError(t, primary.SPublish(t.Context(), channel, "end").Err())
+	var all []string
+	for {
+		m, err := sub.ReceiveMessage(Within(t))
+		require.NoError(t, err)
+		if m.Payload == "end" {
+			return all
+		}
+		all = append(all, m.Payload)
+	}
+}
+
+func TestReleasePublishesOnlyTheGrantThatStands(t *testing.T) {
+	t.Parallel()
+	primary := redistest.Start(t, redistest.Redis7)
+	follower, admin := replica(t, primary), primary.Client(t)
+	for name, rdb := range map[string]*redis.Client{
+		"PUBSUB allowed": admin,
+		"PUBSUB denied":  User(t, primary, "limited", "+@all", "-pubsub", "~*", "&*"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			ctx := t.Context()
+			var key driver.Key
+			key.Lock, key.Queue = keys.Turns("", name)
+			onReplica, onPrimary := subscribe(t, follower, "far"), subscribe(t, primary, "near")
+			for _, waiter := range []string{"far", "dead", "near"} {
+				entry := fmt.Sprintf("%s-token 60000 0  0 0 %s", waiter, waiter)
+				require.NoError(t, admin.RPush(ctx, key.Queue, entry).Err())
+			}
+			store, release := lock.NewStore(rdb), driver.ReleaseRequest{Key: key, Token: "holder"}
+			require.Eventually(t, func() bool { // a release in a fairness window grants nothing
+				admin.Set(ctx, key.Lock, release.Token, time.Minute)
+				reply, err := store.Release(ctx, release)
+				return err == nil && reply.Passed
+			}, 5*time.Second, 50*time.Millisecond)
+
+			require.Equal(t, "near-token", admin.Get(ctx, key.Lock).Val())
+			skipped := messages(t, admin, onReplica, "far")
+			require.NotContains(t, strings.Join(skipped, "\n"), "far-token")
+			require.Contains(t, skipped, "try")
+
+			granted := messages(t, admin, onPrimary, "near")
+			fields := strings.Fields(granted[len(granted)-1])
+			require.Equal(t, []string{"near-token", "+60000", "0"}, fields)
+			require.Equal(t, 60000, Must(strconv.Atoi(fields[1])), "as older waiters read it")
+		})
+	}
 }

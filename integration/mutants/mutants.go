@@ -41,6 +41,64 @@ const onMini = "TestConformanceOnMiniredisInVirtualTime/ContextTimeoutEnabled=fa
 
 // All is every mutant.
 var All = []Mutant{
+	// Switchovers and slot migrations.
+	{
+		Name: "grant revoked when the publish count is 0",
+		File: "scripts.go",
+		Old:  "if subscribed(channel) then",
+		New:  "if say(channel, token .. ' +' .. lasts .. ' 0') ~= 0 then",
+
+		Package: root, Run: "TestReleasePublishesOnlyTheGrantThatStands",
+	},
+	{
+		Name: "grant to a waiter without a subscriber",
+		File: "scripts.go",
+		Old:  "if subscribed(channel) then",
+		New:  "if true then",
+
+		Package: room, Run: "TestReleaseSkipsUncountedWaiter",
+	},
+	{
+		Name: "grant of an earlier release trusted without confirmation",
+		File: "internal/node/turns.go",
+		Old:  "if !strings.HasPrefix(ms, \"+\") {",
+		New:  "if false {",
+
+		Package: room, Run: "TestAcquireConfirmsGrantNotMarkedFinal",
+	},
+	{
+		Name: "subscription left on the demoted primary",
+		File: "internal/node/acquire.go",
+		Old:  "if list[4] == int64(1) {",
+		New:  "if false {",
+
+		Package: room, Run: "TestAcquireMovesSubscriptionToNewPrimary",
+	},
+	{
+		Name: "subscriber reconnects without a rate limit",
+		File: "internal/pubsub/pubsub.go",
+		Old:  ">= minAge",
+		New:  ">= 0",
+
+		Package: room, Run: "TestAcquireLimitsReconnectsThatDoNotHelp",
+	},
+	{
+		Name: "queued token used outside the queue",
+		File: "internal/node/acquire.go",
+		Old:  "\t\tif r.Place != \"\" {",
+		New:  "\t\tif false {",
+
+		Package: room, Run: "TestSemaphoreKeepsPermitTakenDuringMigration",
+	},
+	{
+		Name: "grant to an unreachable queue entry not rolled back",
+		File: "internal/contend/attempt.go",
+		Old:  "may still be granted\n\t\ta.giveBack()",
+		New:  "may still be granted",
+
+		Package: room, Run: "TestAcquireIgnoresGrantFromBeforeMigration",
+	},
+
 	// Deleting.
 	{
 		Name: "bare DEL",
