@@ -43,8 +43,8 @@
 //
 // At most one holder of a name is valid at a time, where a holder is valid only before its deadline, as long as
 //
-//   - one Redis primary serves the key for the whole lease: no failover to a replica that had not heard of it, no
-//     FLUSHALL, no eviction, no restart that loses data;
+//   - one Redis primary serves the key for the whole lease, or hands it over without loss: no failover to a replica
+//     that had not heard of it, no FLUSHALL, no eviction, no restart that loses data;
 //   - the clock of the server gains no more than the drift on the client's within a lease. A clock that jumps forward
 //     breaks this.
 //
