@@ -5,6 +5,14 @@
  * Two processes, A and B, want one name. Whoever finds the lock held registers its token in a queue beside the key, once, and asks
  * now and then whether that still stands. A release sets the key to the first token in the queue, and sends its process a message.
  * Times and switches are as in lock.pml.
+ *
+ * A waiter may be subscribed on a replica: it receives messages, but the primary does not count it. The current script drops an
+ * uncounted waiter without a grant, and marks its grants as final. The legacy script publishes an unmarked grant first, and revokes
+ * it if the publish count is 0.
+ *
+ *   default         current scripts; waiters trust only final grants
+ *   MIXED           each script run is either current or legacy
+ *   REVOKES_GRANT   legacy scripts (either kind with MIXED); waiters trust unmarked grants too
  */
 #ifndef TTL
 #define TTL 3
@@ -65,12 +73,14 @@ byte q[TOKENS];       /* the queue */
 /* The set of messages: sends are counted out, as each may raise the counter; of the others a copy stays for ever. */
 bool enters[(TOKENS + 1) * (SENDS + 1)], renews[TOKENS + 1], ends[TOKENS + 1];
 /* What a release tells a waiter. Of two such messages for one token one is enough: the other was lost. */
-typedef Grant { byte lasts; byte fence };
+typedef Grant { byte lasts; byte fence; bool final };
 Grant told[TOKENS + 1];
 
 byte lastFence;       /* ghost: of the last grant */
 byte i, f, h;         /* scratch within a step */
 mtype r = none;
+byte uncounted;       /* within a script run: how many waiters at the head of the queue have a subscriber count of 0 */
+bool legacy;          /* within a script run: it is the legacy script */
 int instant;          /* for traces only, else always 0 */
 #ifdef TRACE
 #define PASSES instant++
@@ -127,13 +137,26 @@ inline begin(x, n, rest) {
 #define trusted(x, t) less(told[t].lasts, D + c[x].heard)
 #endif
 
+#ifdef REVOKES_GRANT
+#define acceptable(t) true
+#else
+#define acceptable(t) told[t].final
+#endif
+
+#define maySend(x) (c[x].sends < (x == A -> SENDS_A : SENDS))
+
+inline sendEnter(x) {
+	c[x].at = TRY; c[x].sends++; sent(c[x].token, c[x].sends) = true;
+	printf("%d  %c: asks, token %d, send %d\n", instant, NAME(x), c[x].token, c[x].sends);
+	ask(x, ENTER)
+}
+
+inline clearGrant(id) { told[id].lasts = 0; told[id].fence = 0; told[id].final = false }
+
 proctype client(byte x; byte last) {
 	do
 	/* asks for the lock, and registers; or asks again what became of that */
-	:: d_step { c[x].at != HOLD && c[x].token <= last && c[x].sends < (x == A -> SENDS_A : SENDS) ->
-		c[x].at = TRY; c[x].sends++; sent(c[x].token, c[x].sends) = true;
-		printf("%d  %c: asks, token %d, send %d\n", instant, NAME(x), c[x].token, c[x].sends);
-		ask(x, ENTER) }
+	:: d_step { c[x].at != HOLD && c[x].token <= last && maySend(x) -> sendEnter(x) }
 
 	/* the answer: it was free, or its own already; the TTL is a whole one then */
 	:: d_step { c[x].asked == ENTER && (c[x].answer == granted || c[x].answer == own) ->
@@ -147,11 +170,16 @@ proctype client(byte x; byte last) {
 	:: d_step { c[x].asked == ENTER && c[x].answer == gone -> over(x) }
 
 	/* a release has given it the lock */
-	:: d_step { c[x].at == TRY && told[c[x].token].lasts > 0 ->
+	:: d_step { c[x].at == TRY && told[c[x].token].lasts > 0 && acceptable(c[x].token) ->
 		printf("%d  %c: hears of a grant for %d\n", instant, NAME(x), told[c[x].token].lasts);
 		i = trusted(x, c[x].token); f = told[c[x].token].fence;
-		told[c[x].token].lasts = 0; told[c[x].token].fence = 0;
+		clearGrant(c[x].token);
 		begin(x, f, i); i = 0 }
+
+	/* an unmarked grant may have been revoked, so the enter script has to confirm it */
+	:: d_step { c[x].at == TRY && told[c[x].token].lasts > 0 && !acceptable(c[x].token) && maySend(x) ->
+		printf("%d  %c: receives an unmarked grant\n", instant, NAME(x));
+		clearGrant(c[x].token); sendEnter(x) }
 
 	/* gives up; or releases the lock; or hears at the deadline that it is lost */
 	:: d_step { c[x].at == TRY || c[x].at == HOLD ->
@@ -200,20 +228,62 @@ inline enter(t, n) {
 	i = 0
 }
 
-/* gives the free lock to the first in the queue */
-inline give() {
-	h = q[0]; key = h; keyTTL = LASTS; counter++;
-	told[h].lasts = LASTS; told[h].fence = counter;
-	printf("%d      server: gives the lock to token %d, fence %d\n", instant, h, counter);
-	leave(h); h = 0
+/*
+ * Chooses the script version and the subscriber counts for one script run, so both can change at any time. A run stops at the
+ * first counted waiter, so only the number of uncounted ones before it matters. An unavailable count acts like a positive one.
+ * This must stay outside d_step, which would always take the first option.
+ */
+inline chooseRun() {
+	do
+	:: uncounted < TOKENS && q[uncounted] != 0 -> uncounted++
+	:: break
+	od;
+#if defined(MIXED)
+	if :: legacy = false :: legacy = true fi
+#elif defined(REVOKES_GRANT)
+	legacy = true
+#else
+	legacy = false
+#endif
+}
+
+inline endRun() { uncounted = 0; legacy = false }
+
+/* Sets the key to t and publishes the grant. The message can arrive whether or not t is counted. */
+inline grant(t) {
+	key = t; keyTTL = LASTS; counter++;
+	told[t].lasts = LASTS; told[t].fence = counter; told[t].final = !legacy;
+	printf("%d      server: gives the lock to token %d, fence %d\n", instant, t, counter)
+}
+
+/* Grants the free lock to the first counted waiter. The key stays free if the queue runs out or the token mine comes first. */
+inline give(mine) {
+	do
+	:: key == 0 && q[0] != 0 && q[0] != mine ->
+		h = q[0]; leave(h);
+		if
+		:: uncounted == 0 -> grant(h)
+		:: uncounted > 0 && !legacy ->
+			uncounted--;
+			printf("%d      server: subscriber count 0, drops token %d\n", instant, h)
+		:: uncounted > 0 && legacy ->
+			uncounted--; grant(h); key = 0; keyTTL = 0;
+			printf("%d      server: publish count 0, revokes the grant to token %d\n", instant, h)
+		fi
+	:: else -> break
+	od;
+	h = 0
 }
 
 /* the script that asks */
 inline arrive(x, t, n) {
 	if
-	:: key == 0 && (q[0] == 0 || q[0] == t) ->
-		leave(t); key = t; keyTTL = TTL; counter++; f = counter; r = granted
-	:: key == 0 && q[0] != 0 && q[0] != t -> enter(t, n); give()
+	:: key == 0 ->
+		enter(t, n); give(t);
+		if
+		:: key == 0 -> leave(t); key = t; keyTTL = TTL; counter++; f = counter; r = granted
+		:: else
+		fi
 	:: key == t ->
 #ifndef OWN_NOT_RAISED
 		keyTTL = TTL;
@@ -244,21 +314,23 @@ inline renew(x, t, heard) {
 proctype server(byte x; byte t) {
 	byte n = 0;
 	do
-	:: d_step { sent(t, 1) -> sent(t, 1) = false; arrive(x, t, 1) }
-	:: d_step { SENDS > 1 && sent(t, SENDS) -> sent(t, SENDS) = false; arrive(x, t, SENDS) }
+	:: atomic { sent(t, 1) -> chooseRun(); d_step { sent(t, 1) = false; arrive(x, t, 1); endRun() } }
+	:: atomic { SENDS > 1 && sent(t, SENDS) -> chooseRun(); d_step { sent(t, SENDS) = false; arrive(x, t, SENDS); endRun() } }
 	:: d_step { renews[t] && key == t && keyTTL < TTL -> renew(x, t, false) }
 	:: d_step { waits(x, t, RENEW) && valid(x) -> renew(x, t, true) }
 
 	/* The script that ends a wait or a lease. Late or repeated it finds nothing of the token's. */
 #ifdef PLAIN_END
-	:: d_step { ends[t] && key != 0 ->
+	:: atomic { ends[t] && key != 0 ->
 #else
-	:: d_step { ends[t] && key == t ->
+	:: atomic { ends[t] && key == t ->
 #endif
-		printf("%d      server: token %d ends\n", instant, t);
-		assert(key == t); /* nobody ends another's lease */
-		leave(t); key = 0; keyTTL = 0;
-		if :: q[0] != 0 -> give() :: else fi }
+		chooseRun();
+		d_step {
+			printf("%d      server: token %d ends\n", instant, t);
+			assert(key == t); /* nobody ends another's lease */
+			leave(t); key = 0; keyTTL = 0;
+			give(0); endRun() } }
 	/* the same where the queue is refused, or where others who only ask are to have a chance: the lock is free */
 	:: d_step { ends[t] && key == t && q[0] != 0 ->
 		printf("%d      server: token %d ends, and leaves the lock free\n", instant, t);
@@ -266,7 +338,7 @@ proctype server(byte x; byte t) {
 	/* the end of its wait; or nobody hears what is told to it, so it has no place any more */
 	:: d_step { q[0] != 0 && key != t -> printf("%d      server: token %d leaves the queue\n", instant, t); leave(t) }
 	/* a message is lost */
-	:: d_step { told[t].lasts > 0 -> told[t].lasts = 0; told[t].fence = 0 }
+	:: d_step { told[t].lasts > 0 -> clearGrant(t) }
 	od
 }
 

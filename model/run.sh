@@ -7,10 +7,13 @@
 #   model/run.sh traces   writes the counterexamples to model/traces, too
 #
 # It needs spin and a C compiler, and at most 3 GB. JOBS (2) is how many searches run at a time.
+# MODEL restricts any mode to one model, for example MODEL=queue.
 set -euo pipefail
 cd "$(dirname "$0")"
 mode=${1:-}
 jobs=${JOBS:-2}
+only=${MODEL:-}
+[ -z "$only" ] || [ -f "$only.pml" ] || { echo "unknown model: $only"; exit 1; }
 for tool in spin "${CC:=cc}"; do
   command -v "$tool" > /dev/null || { echo "$tool is missing; on Debian: apt-get install spin gcc"; exit 1; }
 done
@@ -26,7 +29,7 @@ rounds="$small -DFENCES=0"
 fences="$small -DRENEWS=0 -DTTL=2 -DUNEVEN=1"
 left="-DTOKENS_A=1 -DTOKENS_B=0 -DLEFT=1 -DFENCES=0"
 turns="-DSENDS_A=1"
-list() {
+rows() {
   [ "$mode" = quick ] || cat << END
 redlock|-|$rounds|nothing
 redlock|-|$fences|nothing
@@ -40,6 +43,8 @@ lock|-|$small -DBREAKS -DWRITES=0|nothing
 redlock|-|$left|nothing
 queue|-|$turns|nothing
 queue|-|$small -DRENEWS=1|nothing
+queue|-|$turns -DMIXED|nothing
+queue|-|$small -DRENEWS=1 -DMIXED|nothing
 places|-|-DN=2|nothing
 places|-|-DN=3 -DRESIZES|nothing
 places|COUNTS_LIVE|-DN=2|error
@@ -53,7 +58,8 @@ END
     FENCE_BEFORE_SET FENCE_AFTER_SET NO_FENCE_CHECK BREAK_AT_ONCE; do
     echo "lock|$s|$small|error"
   done
-  for s in NO_DRIFT FROM_MESSAGE FROM_LAST_SEND TRUSTS_TTL REGISTERS_AGAIN OWN_NOT_RAISED GRANT_AFTER_DEADLINE TOKEN_REUSED PLAIN_END; do
+  for s in NO_DRIFT FROM_MESSAGE FROM_LAST_SEND TRUSTS_TTL REGISTERS_AGAIN OWN_NOT_RAISED GRANT_AFTER_DEADLINE TOKEN_REUSED PLAIN_END \
+    REVOKES_GRANT; do
     echo "queue|$s|$turns|error"
   done
   cat << END
@@ -76,6 +82,8 @@ redlock|COUNTS_WHEN_INSTALLED|$rounds|nothing
 redlock|BACK_WITHOUT_MAX|$fences|nothing
 END
 }
+
+list() { rows | awk -F'|' -v only="$only" 'only == "" || $1 == only'; }
 
 # one makes the search of a line. The whole state space is searched depth first; for an error, breadth first, which
 # finds a shortest one.
@@ -129,8 +137,8 @@ list | awk '{print NR; print}' | xargs -d '\n' -n 2 -P "$jobs" bash -c 'set -euo
 count=$(list | wc -l)
 for ((i = 1; i <= count; i++)); do cat "$dir/$i/row"; done
 if [ "$mode" = traces ]; then
-  rm -rf traces
-  mkdir traces
+  mkdir -p traces
+  rm -f traces/"$only"*.txt
   for ((i = 1; i <= count; i++)); do
     IFS='|' read -r model switch _ <<< "$(list | sed -n "${i}p")"
     [ ! -e "$dir/$i/trace.txt" ] || cp "$dir/$i/trace.txt" "traces/$model-$switch.txt"
