@@ -249,8 +249,9 @@ end
 // The "+" in the message marks the grant as final: see readGrant in package node.
 //
 // The function subscribed reports whether this node has a subscriber on a
-// channel. Where PUBSUB cannot tell, it counts the receivers of a grant to the
-// token "-", which every waiter ignores.
+// channel. PUBSUB may be denied, or sharded publishing disabled, so it falls back
+// to counting the receivers of a probe: a grant to the token "-", which belongs to
+// no waiter of any version. If that is refused too, it reports true.
 //
 // ajar tells for how many more ms the lock is to be left free although others wait in line: for clients that only ask now and then or,
 // if they are there, for those that listen to releases. That is for some time in each period, by the server's clock.

@@ -114,7 +114,7 @@ type Queuer interface {
 	Attend(ctx context.Context, key Key, ready bool, told func(Grant)) (stop func(), err error)
 }
 
-// Grant is what one who waits in line is told. The waiter trusts a grant without
+// Grant is what one who waits in line is told. The waiter may trust a grant without
 // asking, so a Store must never revoke one. If Lasts is zero, the waiter confirms
 // the grant with Acquire first.
 type Grant struct {
@@ -171,7 +171,7 @@ type AcquireReply struct {
 	TokenSpent bool          // the Store has given the token up and cleans up after it: the next try needs another
 	Place      string        // with ErrHeld, where the token stands in line; with ErrUnknown, where it may stand; empty: nowhere
 	Ahead      int           // with Place: how many were in line before it
-	PlaceLost  bool          // the entry is gone (with ErrHeld) or unreachable: the next try needs another token
+	PlaceLost  bool          // the next try needs another token; without ErrHeld, release this one too
 	Deaf       bool          // with ErrHeld: the holder knows nothing of those in line, and tells none of them when it releases the key
 	Remaining  time.Duration // with ErrHeld: when the key ends unless it is renewed; not positive if unknown
 	Holder     string        // with ErrHeld: a name for the holder, the same as long as it is the same token; empty if unknown

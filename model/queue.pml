@@ -164,7 +164,14 @@ proctype client(byte x; byte last) {
 		begin(x, f, i); i = 0 }
 
 	/* it waits in the queue: what a release tells of from now on has happened after this was sent */
-	:: d_step { c[x].asked == ENTER && c[x].answer == held -> c[x].heard = c[x].age; ask(x, NOTHING) }
+	:: d_step { c[x].asked == ENTER && c[x].answer == held ->
+#ifdef CHECKS_GAPS
+		/* After a gap that could hide a whole grant, no message is trusted. */
+		c[x].heard = ((c[x].sends == 1 -> c[x].age : c[x].heard) >= LASTS - D -> TTL : c[x].age);
+#else
+		c[x].heard = c[x].age;
+#endif
+		ask(x, NOTHING) }
 
 	/* it has lost its place, and comes again with another token */
 	:: d_step { c[x].asked == ENTER && c[x].answer == gone -> over(x) }

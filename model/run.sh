@@ -42,6 +42,7 @@ lock|-|$small -DCOPIES=1 -DWRITES=0 -DEXTENDS=0|nothing
 lock|-|$small -DBREAKS -DWRITES=0|nothing
 redlock|-|$left|nothing
 queue|-|$turns|nothing
+queue|-|$turns -DREGISTERS_AGAIN -DCHECKS_GAPS|nothing
 queue|-|$small -DRENEWS=1|nothing
 queue|-|$turns -DMIXED|nothing
 queue|-|$small -DRENEWS=1 -DMIXED|nothing

@@ -184,7 +184,11 @@ local others = {
     end
   end,
   LPOP = function(queue)
-    return not (mine and taken() > count) and server.call('LPOP', queue) -- after Resize there may be too many
+    local entry
+    repeat -- drop entries whose token holds a permit: a second grant would shorten it
+      entry = not (mine and taken() > count) and server.call('LPOP', queue) -- after Resize there may be too many
+    until not entry or not find(entry)
+    return entry
   end,
 }
 

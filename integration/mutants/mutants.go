@@ -59,7 +59,7 @@ var All = []Mutant{
 		Package: room, Run: "TestReleaseSkipsUncountedWaiter",
 	},
 	{
-		Name: "grant of an earlier release trusted without confirmation",
+		Name: "grant of an earlier version trusted without confirmation",
 		File: "internal/node/turns.go",
 		Old:  "if !strings.HasPrefix(ms, \"+\") {",
 		New:  "if false {",
@@ -97,6 +97,40 @@ var All = []Mutant{
 		New:  "may still be granted",
 
 		Package: room, Run: "TestAcquireIgnoresGrantFromBeforeMigration",
+	},
+
+	// Duplicates, probes and refusals in the queue.
+	{
+		Name: "grant trusted after a gap between checks",
+		File: "internal/contend/attempt.go",
+		Old:  "case a.gap >= g.Lasts-lease.Drift(g.Lasts):",
+		New:  "case false:",
+
+		Package: room, Run: "TestAcquireIgnoresExpiredGrantAfterDuplicate",
+	},
+	{
+		Name: "grant to a token that holds a permit",
+		File: "semaphore/places.go",
+		Old:  "until not entry or not find(entry)",
+		New:  "until true",
+
+		Package: room, Run: "TestSemaphoreGrantsDuplicateEntryOnce",
+	},
+	{
+		Name: "subscriber probe delivered to waiters",
+		File: "internal/node/turns.go",
+		Old:  "if text != probe {",
+		New:  "if true {",
+
+		Package: room, Run: "TestAttendDropsProbes",
+	},
+	{
+		Name: "queued waiter forgets a refusal",
+		File: "internal/node/acquire.go",
+		Old:  "s.plain.add(r.Key.Lock, err)\n\t\t\treturn abandonEntry",
+		New:  "return abandonEntry",
+
+		Package: room, Run: "TestAcquireLeavesQueueWhenCheckIsRefused",
 	},
 
 	// Deleting.
@@ -1401,8 +1435,8 @@ if mine then
 	{
 		Name: "place that is given on although there are too many holders",
 		File: "semaphore/places.go",
-		Old:  "return not (mine and taken() > count) and",
-		New:  "return",
+		Old:  "entry = not (mine and taken() > count) and",
+		New:  "entry =",
 
 		Package: places, Run: "TestAllHaveToSayTheSameNumber",
 	},

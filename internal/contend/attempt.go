@@ -96,6 +96,9 @@ type Attempt struct {
 	holder  string            // see driver.AcquireReply
 	changed bool              // it was another the last time
 	ahead   int               // how many were in line before this one the last time
+
+	checked time.Time     // heard or, before that, when the token was first sent
+	gap     time.Duration // the longest time from one check to the reply of the next
 }
 
 // NewToken returns a random UUID. It is filled in place, which spares the allocation of uuid.NewRandom. Version 8 says that who has it
@@ -215,11 +218,15 @@ func (a *Attempt) ask() driver.AcquireRequest {
 func (a *Attempt) answered(ctx context.Context, ask *driver.AcquireRequest, sent lease.Moment, reply *driver.AcquireReply, err error) (*lease.Lease, error) {
 	r := &a.request
 	a.account(ask, reply, err)
+	if !ask.Resent {
+		a.checked, a.gap = sent.Time, 0
+	}
 	if err != nil {
 		a.remaining = reply.Remaining
 		a.deaf, a.changed, a.holder, a.ahead = reply.Deaf, reply.Holder != a.holder, reply.Holder, reply.Ahead
 		if reply.Place != "" && errors.Is(err, driver.ErrHeld) {
 			a.heard = sent.OrAt(reply.Sent)
+			a.checked, a.gap = a.heard.Time, max(a.gap, time.Since(a.checked))
 		}
 		return nil, holder.Found(err, reply)
 	}
@@ -250,6 +257,10 @@ func (a *Attempt) answered(ctx context.Context, ask *driver.AcquireRequest, sent
 //
 // The release came after the command that has last found the attempt in line, so the key lasts for longer than from when that left. A
 // token is in line only once, so no older grant can be taken for this one.
+//
+// A hook or proxy that repeats a command can still queue a token twice. An older
+// grant goes unnoticed only if it began and expired between two checks, so after a
+// gap that long the message is confirmed too.
 func (a *Attempt) accept(ctx context.Context) (*lease.Lease, error) {
 	g := a.granted
 	a.granted = nil
@@ -257,6 +268,8 @@ func (a *Attempt) accept(ctx context.Context) (*lease.Lease, error) {
 	case ctx.Err() != nil:
 		a.lastWord = nil // that another holds the lock is no longer true
 		return nil, foreign.Context(ctx)
+	case a.gap >= g.Lasts-lease.Drift(g.Lasts):
+		return nil, nil
 	case a.heard.Time.IsZero(), time.Until(a.heard.Time.Add(g.Lasts-lease.Drift(g.Lasts))) <= g.Lasts/4:
 		return nil, nil
 	}

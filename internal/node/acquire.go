@@ -30,7 +30,8 @@ func (s *Store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.Ac
 			return reply, err
 		}
 		if r.Place != "" {
-			return abandonEntry()
+			s.plain.add(r.Key.Lock, err)
+			return abandonEntry(err)
 		}
 		r.Resent, r.WantHolder = true, true
 		reply, without := s.acquireByScript(ctx, r)
@@ -40,7 +41,7 @@ func (s *Store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.Ac
 		return reply, without
 	}
 	if r.Place != "" {
-		return abandonEntry()
+		return abandonEntry(s.plain.why(r.Key.Lock))
 	}
 	if s.needsScript(&r) {
 		return s.acquireByScript(ctx, r)
@@ -55,8 +56,9 @@ func (s *Store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.Ac
 // granted, so its token must not be used in any other way: the grant would shorten
 // a semaphore permit that the token holds, and a late message could pass for the
 // grant of a second entry.
-func abandonEntry() (driver.AcquireReply, error) {
-	return driver.AcquireReply{PlaceLost: true}, errors.New("the wait queue is unavailable")
+func abandonEntry(cause error) (driver.AcquireReply, error) {
+	// Not wrapped: a permanent cause would end the wait, which can go on unqueued.
+	return driver.AcquireReply{PlaceLost: true}, fmt.Errorf("wait queue unavailable: %v", cause)
 }
 
 func (s *Store) needsScript(r *driver.AcquireRequest) bool {
@@ -208,7 +210,7 @@ func (s *Store) enter(ctx context.Context, r *driver.AcquireRequest) (got driver
 			got.Deaf = true
 			s.mixed.add(r.Key.Lock, kindOf(list[3]))
 		}
-		if list[4] == int64(1) { // the primary has changed
+		if list[4] == int64(1) { // the primary does not count our subscription
 			s.hub.Reconnect(keys.Channel(r.Key.Lock, s.id))
 		}
 		return got, err, false

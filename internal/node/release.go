@@ -12,7 +12,7 @@ import (
 
 // Release runs Scripts.Pass; or Scripts.Hold if the key is to stay for a while; or Scripts.Release if nobody takes turns.
 func (s *Store) Release(ctx context.Context, r driver.ReleaseRequest) (driver.ReleaseReply, error) {
-	if r.Key.Queue == "" || r.Keep > 0 || s.plain.has(r.Key.Lock) || s.silent.Load() && r.Place == "" {
+	if r.Key.Queue == "" || r.Keep > 0 || r.Place == "" && (s.plain.has(r.Key.Lock) || s.silent.Load()) {
 		return s.release(ctx, &r)
 	}
 	reply, err, refused := s.pass(ctx, &r)

@@ -50,6 +50,9 @@ func (s *Store) others(key *driver.Key) any {
 	}
 }
 
+// probe is the message that scripts publish only to count its receivers.
+const probe = "- 0 0"
+
 // Attend subscribes to the channel of this Store for the key.
 func (s *Store) Attend(ctx context.Context, key driver.Key, ready bool, told func(driver.Grant)) (stop func(), err error) {
 	if s.plain.has(key.Lock) {
@@ -59,7 +62,11 @@ func (s *Store) Attend(ctx context.Context, key driver.Key, ready bool, told fun
 		return nil, errNotReady
 	}
 	channel := keys.Channel(key.Lock, s.id)
-	hear := func(text string) { told(readGrant(text)) }
+	hear := func(text string) {
+		if text != probe {
+			told(readGrant(text))
+		}
+	}
 	if ready {
 		return s.hub.Join(channel, hear)
 	}
@@ -79,7 +86,7 @@ func Together(stores []driver.Store) {
 // readGrant reads what give says: a token, for how many ms it has the key, and its fence; or that there is reason to try, maybe after
 // so many ms.
 //
-// A "+" before the duration marks a grant as final. Earlier releases parse the
+// A "+" before the duration marks a grant as final. Earlier versions parse the
 // sign as part of the number, and publish grants without it that their script may
 // have revoked. Such a grant gets no duration, so a command has to confirm it.
 func readGrant(text string) (g driver.Grant) {

@@ -155,6 +155,7 @@ func (h *Hub) Reconnect(name string) {
 		return
 	}
 	if c := ch.line.conn; c != nil && time.Since(c.opened) >= minAge {
+		h.plain = false     // the new primary may run a newer version
 		go c.pubsub.Close() // the reader fails, and line.run dials again
 	}
 }

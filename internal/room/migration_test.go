@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/keys"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/virtual"
 	"github.com/lock/lock/semaphore"
@@ -65,18 +66,42 @@ func TestSemaphoreKeepsPermitTakenDuringMigration(t *testing.T) {
 		virtual.Release(t, a)
 		a = waiter.Lock(t)
 		synctest.Wait()
+		_, queue := keys.Turns("semaphore:", "n")
+		entry := virtual.Must(w.Mini.List(queue))[0]
+		require.NotContains(t, entry, virtual.Lease(a).Token, "an earlier version would grant it")
 		finish()
 		virtual.Release(t, b)
 
-		time.Sleep(2 * given)
-		b = virtual.Acquire(t, direct, "n")
-		_, err := direct.TryAcquire(t.Context(), "n")
-		require.True(t, a.Valid())
-		require.ErrorIs(t, err, lock.ErrHeld, "three holders of two permits")
-		virtual.Release(t, a)
-		virtual.Release(t, b)
-		for _, l := range []*lock.Locker{leaving, waiting, direct} {
-			virtual.Settle(t, l)
-		}
+		requirePermitKept(t, direct, a)
+		virtual.Settle(t, leaving)
+		virtual.Settle(t, waiting)
+	})
+}
+
+// requirePermitKept checks that held, one of two permits, outlasts a grant's TTL
+// in Redis. Then it releases the permit.
+func requirePermitKept(t *testing.T, other *lock.Locker, held *lock.Lock) {
+	t.Helper()
+	time.Sleep(2 * given)
+	second := virtual.Acquire(t, other, "n")
+	_, err := other.TryAcquire(t.Context(), "n")
+	require.True(t, held.Valid())
+	require.ErrorIs(t, err, lock.ErrHeld, "three holders of two permits")
+	virtual.Release(t, held)
+	virtual.Release(t, second)
+	virtual.Settle(t, other)
+}
+
+func TestAcquireLeavesQueueWhenCheckIsRefused(t *testing.T) {
+	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+		lk := virtual.Acquire(t, w.Direct(t), "n")
+		denied := redistest.ReplyError("ERR The user executing the script can't run this command")
+		checks := w.Proxy.On(redistest.Arg("again"), denied)
+		waiter := virtual.Wait(t, w.Locker(t), "n")
+		time.Sleep(5 * time.Second)
+		require.Equal(t, 1, checks.Hits(), "the refusal is remembered")
+		require.Equal(t, []string{"lock:n"}, w.Mini.Keys(), "the entry is removed")
+		virtual.Release(t, lk)
+		virtual.Release(t, waiter.Lock(t))
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/keys"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/virtual"
@@ -86,6 +87,7 @@ func TestAcquireMovesSubscriptionToNewPrimary(t *testing.T) {
 		moved.Store(true)
 		time.Sleep(2 * time.Second)
 		require.Equal(t, 1, w.Mini.PubSubNumSub(channel)[channel])
+		require.Equal(t, 1, w.Proxy.Count(redistest.Cmd("SSUBSCRIBE")), "the version may differ")
 		connections := address.Connections()
 		time.Sleep(10 * time.Second)
 		require.Equal(t, connections, address.Connections(), "a counted subscriber stays")
@@ -104,15 +106,15 @@ func TestAcquireLimitsReconnectsThatDoNotHelp(t *testing.T) {
 		lk := virtual.Acquire(t, w.Direct(t), "n")
 		l, address := demotedLocker(t, w, new(atomic.Bool))
 		waiter := virtual.Wait(t, l, "n")
-		before := address.Connections()
+		before := address.Count(redistest.Cmd("SUBSCRIBE"))
 		time.Sleep(3 * time.Second)
-		require.LessOrEqual(t, address.Connections()-before, 3)
+		require.LessOrEqual(t, address.Count(redistest.Cmd("SUBSCRIBE"))-before, 3)
 		virtual.Release(t, lk)
 		virtual.Release(t, waiter.Lock(t))
 	})
 }
 
-// The script of an earlier release may publish a grant and then revoke it.
+// The script of an earlier version may publish a grant and then revoke it.
 func TestAcquireConfirmsGrantNotMarkedFinal(t *testing.T) {
 	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
 		key, queue := keys.Turns("", "n")
@@ -131,5 +133,20 @@ func TestAcquireConfirmsGrantNotMarkedFinal(t *testing.T) {
 			require.Equal(t, !revoked, waiter.Served())
 		}
 		virtual.Release(t, waiter.Lock(t))
+	})
+}
+
+// A probe that woke waiters would make them probe again.
+func TestAttendDropsProbes(t *testing.T) {
+	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+		store, key := lock.NewStore(w.Client), driver.Key{Lock: "lock:n"}
+		got := make(chan driver.Grant, 2)
+		stop, err := store.(driver.Queuer).Attend(t.Context(), key, false, func(g driver.Grant) { got <- g })
+		require.NoError(t, err)
+		defer stop()
+		channel := w.Mini.PubSubChannels("")[0]
+		w.Mini.Publish(channel, "- 0 0")
+		w.Mini.Publish(channel, "token +1600 7")
+		require.Equal(t, driver.Grant{Token: "token", Lasts: given, Fence: 7}, <-got)
 	})
 }
