@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -76,6 +77,16 @@ func config(name, value, after string) func(n *nemesis) {
 	}
 }
 
+// endLoss marks the end of a lossy fault: leases granted from now on must not
+// overlap each other. Without it, the fault ends when the row's make returns.
+func (n *nemesis) endLoss() { n.lossEnded = history.Now() }
+
+func flushAll(n *nemesis) {
+	n.do("flushall")
+	n.endLoss()
+	sleep(time.Second)
+}
+
 // calm does nothing for a second.
 func calm(*nemesis) { sleep(time.Second) }
 
@@ -95,7 +106,7 @@ var rows = []row{
 	{fault: "SIGSTOP of Redis for more than the TTL", make: func(n *nemesis) { n.stop(faultTTL * 3 / 2) }},
 	{fault: "SIGSTOP of a client for more than the TTL", make: func(n *nemesis) { n.freeze(n.workers[0], faultTTL*3/2) }},
 	{fault: "SIGKILL of a client", make: func(n *nemesis) { n.replace(n.workers[0]); sleep(time.Second) }},
-	{fault: "FLUSHALL", overlap: true, make: func(n *nemesis) { n.do("flushall"); sleep(time.Second) }},
+	{fault: "FLUSHALL", overlap: true, make: flushAll},
 	{fault: "SCRIPT FLUSH", make: answered("NOSCRIPT", func(n *nemesis) { n.do("script", "flush"); sleep(time.Second) })},
 	{fault: "DEL of the key by a third party", overlap: true, make: func(n *nemesis) {
 		for range 10 {
@@ -109,12 +120,14 @@ var rows = []row{
 		for _, name := range n.names() {
 			n.do("set", "lock:"+name, "another", "px", 300)
 		}
+		n.endLoss()
 		sleep(time.Second)
 	}},
 	{fault: "wrong type at the key", shows: []string{"WRONGTYPE"}, overlap: true, make: func(n *nemesis) {
 		for _, name := range n.names() {
 			n.do("eval", "redis.call('del', KEYS[1]) redis.call('rpush', KEYS[1], 'x') redis.call('pexpire', KEYS[1], 300)", 1, "lock:"+name)
 		}
+		n.endLoss()
 		sleep(time.Second)
 	}},
 	{fault: "wrong type at the fence counter", shows: []string{"WRONGTYPE"}, overlap: true, make: func(n *nemesis) {
@@ -162,7 +175,7 @@ var rows = []row{
 	}},
 	{fault: "pool of one connection, for eight goroutines", pool: 1, make: func(*nemesis) { sleep(time.Second) }},
 	{fault: "SIGSTOP of a client, the register in SQLite", sql: true, make: func(n *nemesis) { n.freeze(n.workers[0], faultTTL*3/2) }},
-	{fault: "FLUSHALL, the register in SQLite", sql: true, overlap: true, make: func(n *nemesis) { n.do("flushall"); sleep(time.Second) }},
+	{fault: "FLUSHALL, the register in SQLite", sql: true, overlap: true, make: flushAll},
 	{fault: "slow link: 100 ms", make: func(n *nemesis) {
 		all(func(p *redistest.Proxy) { p.Latency(100 * time.Millisecond) })(n)
 		sleep(time.Second)
@@ -211,7 +224,7 @@ var rows = []row{
 		sleep(time.Second)
 	}},
 	{fault: "processes short of CPU", around: func(c *worker.Config) { c.Busy, c.TTL = 5, 3*faultTTL }, make: calm},
-	{fault: "server clock a minute forward", overlap: true, make: func(n *nemesis) { n.clock(time.Minute); sleep(time.Second) }, clock: true},
+	{fault: "server clock a minute forward", overlap: true, make: func(n *nemesis) { n.clock(time.Minute); n.endLoss(); sleep(time.Second) }, clock: true},
 	{fault: "server clock a minute back", make: func(n *nemesis) { n.clock(-time.Minute); sleep(time.Second) }, clock: true},
 }
 
@@ -333,7 +346,8 @@ func fault(t *testing.T, r row) result {
 	if r.network {
 		return inNamespaces(t, c, r)
 	}
-	n := newNemesis(newWorld(t, c, r.args...))
+	n := newNemesis(newWorld(t, c, slices.Concat(r.args, keyEventArgs)...))
+	n.recordKeyEvents()
 	n.offset = offset
 	return n.suffer(r)
 }
@@ -358,7 +372,8 @@ func (n *nemesis) suffer(r row) result {
 	events := w.finish()
 	conditions := w.conditions()
 	if r.overlap {
-		conditions.Overlap = append(conditions.Overlap, history.Window{From: from, To: to + n.config.Longest()})
+		loss := history.Window{From: from, To: cmp.Or(n.lossEnded, to)}
+		conditions.Lossy = append(conditions.Lossy, loss)
 	}
 	if r.fault == "nothing" {
 		conditions.Calm = []history.Window{{From: from - 700*time.Millisecond, To: to + time.Second}}
@@ -375,7 +390,7 @@ func (n *nemesis) suffer(r row) result {
 		}
 	}
 	t.Logf("%v; %d grants during the fault, %d after it; overlap at most %v; %s", res.Report, res.during, res.after, res.MaxOverlap, res.errors)
-	require.Empty(t, res.Violations)
+	w.requireNoViolations(res.Report, events)
 	require.Positive(t, res.after, "it goes on")
 	require.Greater(t, writes(events, over), res.after/2, "and its fences are not refused")
 	for _, shown := range r.shows {

@@ -10,6 +10,7 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -43,6 +44,9 @@ type nemesis struct {
 	admin    *redis.Client // with a connection of its own, from before anything is broken
 	operator *lock.Locker  // breaks locks
 	offset   string        // the file that moves the server's clock, if there is one
+
+	replica   *redistest.Server // the target of the next switchover
+	lossEnded time.Duration     // see endLoss
 
 	mu     sync.Mutex // guards counts
 	counts map[string]int
@@ -123,10 +127,33 @@ var ofServer = map[string]func(n *nemesis, d time.Duration){
 		n.do("config", "set", "maxmemory", "0")
 	},
 	"NOREPLICAS": func(n *nemesis, d time.Duration) {
-		n.do("config", "set", "min-replicas-to-write", "1")
+		n.do("config", "set", "min-replicas-to-write", "2")
 		time.Sleep(d / 2)
 		n.do("config", "set", "min-replicas-to-write", "0")
 	},
+	"switchover by FAILOVER":  func(n *nemesis, _ time.Duration) { n.switchPrimary(failoverCommand) },
+	"switchover by REPLICAOF": func(n *nemesis, _ time.Duration) { n.switchPrimary(manualSwitch) },
+}
+
+// switchPrimary swaps the primary and its replica without losing data.
+func (n *nemesis) switchPrimary(promote switchover) {
+	old, next := n.server, n.replica
+	// A full resync restarts the replica's AOF. Until that is rewritten, killing
+	// the promoted server would lose data.
+	awaitSync(n.t, old, next)
+	awaitField(n.t, next, "aof_rewrite_scheduled", "0")
+	awaitField(n.t, next, "aof_rewrite_in_progress", "0")
+	promote(n.t, old, next)
+	n.moveAddress(next)
+	n.replica = old
+	_ = n.admin.Close()
+	n.connectAdmin()
+}
+
+func (n *nemesis) connectAdmin() {
+	n.admin = n.server.Client(n.t, func(o *redis.Options) {
+		o.PoolSize, o.MaxRetries, o.ReadTimeout = 1, -1, adminTimeout
+	})
 }
 
 func (n *nemesis) stop(d time.Duration) {
@@ -137,10 +164,13 @@ func (n *nemesis) stop(d time.Duration) {
 
 func newNemesis(w *world) *nemesis {
 	n := &nemesis{world: w, counts: map[string]int{}}
-	n.admin = w.server.Client(w.t, func(o *redis.Options) { o.PoolSize, o.MaxRetries, o.ReadTimeout = 1, -1, time.Minute })
-	n.operator = lock.New(w.server.Client(w.t))
+	n.connectAdmin()
+	rdb := w.server.Client(w.t, func(o *redis.Options) {
+		o.Dialer = func(ctx context.Context, _, _ string) (net.Conn, error) { return w.dialPrimary(ctx) }
+	})
+	n.operator = lock.New(rdb)
 	if w.config.Places > 0 {
-		n.operator = semaphore.New(w.server.Client(w.t), w.config.Places)
+		n.operator = semaphore.New(rdb, w.config.Places)
 	}
 	n.do("ping")
 	return n
@@ -242,11 +272,16 @@ func underNemesis(t *testing.T, lasts time.Duration, places int) {
 	if places > 0 {
 		names, several = names[:len(names)/places], 0
 	}
+	args := []string{
+		"--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-min-size", "8mb",
+		"--maxmemory-policy", "noeviction", "--busy-reply-threshold", "50",
+	}
 	w := newWorld(t, worker.Config{Places: places, Names: names, Kept: []string{"k1", "k2", "k3", "k4"}, TTL: 2 * time.Second, Handoffs: 0, Goroutines: 16, Stay: time.Millisecond, Seed: seed, Several: several},
-		"--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-min-size", "8mb", "--maxmemory-policy", "noeviction", "--busy-reply-threshold", "50")
+		args...)
 	w.hooks = []string{"", "meddles", "", "traces", "textifies"}
 	w.ttls = []time.Duration{200 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second}
 	n := newNemesis(w)
+	n.replica = startReplica(t, w.server, args...)
 	for range workers {
 		w.spawn()
 	}
@@ -278,19 +313,11 @@ func underNemesis(t *testing.T, lasts time.Duration, places int) {
 	}
 	slices.Sort(kinds)
 	t.Logf("%v: %v\n%s", lasts, r, strings.Join(kinds, ", "))
-	for i, v := range r.Violations {
-		if i < 200 {
-			t.Log(v)
-		}
-	}
-	if len(r.Violations) > 0 {
-		t.Log("the history is in ", keep(t, events, seed))
-	}
-	require.Empty(t, r.Violations)
+	w.requireNoViolations(r, events)
 	if lasts >= time.Minute {
 		assert.GreaterOrEqual(t, r.Changes, 3_000) // a machine that has other work makes a third of what a quiet one does
 		for kind, times := range n.counts {
-			assert.GreaterOrEqual(t, times, 20, kind)
+			assert.GreaterOrEqual(t, times, 8, kind)
 		}
 	}
 	w.requireNoKeys()

@@ -20,7 +20,7 @@ import (
 // ask asks one server something, as an operator does.
 func ask(t *testing.T, s *redistest.Server, args ...any) string {
 	t.Helper()
-	rdb := redis.NewClient(&redis.Options{Addr: s.Addr()})
+	rdb := redis.NewClient(&redis.Options{Addr: s.Addr(), ReadTimeout: adminTimeout})
 	defer rdb.Close()
 	v, err := rdb.Do(context.Background(), args...).Result()
 	require.NoError(t, err, "%v", args)
@@ -79,6 +79,7 @@ func takeover(n *nemesis, c *redistest.Cluster, lacks bool) func(*nemesis) {
 		killed := history.Now()
 		primary.Kill()
 		awaitInfo(t, replica, "role:master")
+		n.endLoss()
 		if lacks {
 			n.awaitHeard(killed)
 		}
@@ -136,7 +137,7 @@ func moveSlot(t *testing.T, c *redistest.Cluster, key string) {
 // addReplica gives a primary a replica, and waits until that has all data and all nodes know it.
 func addReplica(t *testing.T, c *redistest.Cluster, primary *redistest.Server) *redistest.Server {
 	t.Helper()
-	r := redistest.StartNode(t, redistest.Redis7)
+	r := redistest.StartNode(t, primary.Kind)
 	for _, s := range append([]*redistest.Server{r}, c.Servers...) {
 		// They talk to each other twice within the timeout; and a primary waits for further replicas before it copies its data.
 		ask(t, s, "CONFIG", "SET", "cluster-node-timeout", "500")
@@ -230,6 +231,7 @@ func sentinelFaults(t *testing.T) (results []result) {
 					killed := history.Now()
 					old.Kill()
 					s.AwaitFailover(t, old)
+					n.endLoss()
 					n.awaitHeard(killed)
 				}
 			} else {

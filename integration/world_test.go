@@ -6,6 +6,7 @@ import (
 	"context"
 	"flag"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"slices"
@@ -36,7 +37,7 @@ func TestMain(m *testing.M) {
 // world is a Redis with the locks, another with the registers, and workers, each with a network of its own.
 type world struct {
 	t        *testing.T
-	server   *redistest.Server
+	server   *redistest.Server // the primary; moveAddress writes it under mu
 	resource *redistest.Server
 	network  *network // nil if workers have no namespaces
 	config   worker.Config
@@ -49,7 +50,7 @@ type world struct {
 	events  [][]history.Event // in parts, as one that grows is copied, and the workers would have to wait for that
 	grants  int
 	frozen  map[int][]history.Window
-	jumps   []history.Window // when a second holder could get in, as the machine's clock had been set
+	jumps   []history.Window // steps of the machine's wall clock
 	workers []*process
 	last    int // ID given
 }
@@ -96,7 +97,7 @@ func (w *world) watchClock() {
 		if by := offset - last; by.Abs() > step {
 			w.t.Logf("the machine's wall clock was set by %v", by)
 			w.mu.Lock()
-			w.jumps = append(w.jumps, history.Window{From: seen, To: now + w.config.Longest()})
+			w.jumps = append(w.jumps, history.Window{From: seen, To: now})
 			w.mu.Unlock()
 		}
 		seen, last = now, offset
@@ -127,7 +128,7 @@ func keysOf(ctx context.Context, rdb redis.UniversalClient) (all []string, err e
 	}
 	var mu sync.Mutex // guards all
 	err = cluster.ForEachMaster(ctx, func(ctx context.Context, node *redis.Client) error {
-		keys, err := node.Keys(ctx, "lock:*").Result()
+		keys, err := keysOf(ctx, node)
 		mu.Lock()
 		defer mu.Unlock()
 		all = append(all, keys...)
@@ -146,7 +147,7 @@ func (w *world) spawn() *process {
 	w.mu.Unlock()
 	p := &process{id: c.ID, gone: make(chan struct{})}
 	if c.Addr == "" {
-		p.proxy = redistest.ProxyTo(w.t, w.server.Addr())
+		p.proxy = redistest.NewProxy(w.t, w.dialPrimary)
 		c.Addr = p.proxy.Listen(w.t)
 	}
 	if c.Resource == "" {
@@ -177,18 +178,7 @@ func (w *world) spawn() *process {
 	require.NoError(w.t, p.cmd.Start())
 	go func() {
 		defer close(p.gone)
-		history.Collect(out, func(e history.Event) {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			if n := len(w.events); n == 0 || len(w.events[n-1]) == cap(w.events[n-1]) {
-				w.events = append(w.events, make([]history.Event, 0, 10_000))
-			}
-			last := &w.events[len(w.events)-1]
-			*last = append(*last, e)
-			if e.Kind == history.Acquired {
-				w.grants++
-			}
-		})
+		history.Collect(out, w.record)
 		p.err = p.cmd.Wait()
 	}()
 	w.t.Cleanup(func() { w.kill(p) })
@@ -196,6 +186,55 @@ func (w *world) spawn() *process {
 	defer w.mu.Unlock()
 	w.workers = append(w.workers, p)
 	return p
+}
+
+// record appends an event to the history.
+func (w *world) record(e history.Event) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if n := len(w.events); n == 0 || len(w.events[n-1]) == cap(w.events[n-1]) {
+		w.events = append(w.events, make([]history.Event, 0, 10_000))
+	}
+	last := &w.events[len(w.events)-1]
+	*last = append(*last, e)
+	if e.Kind == history.Acquired {
+		w.grants++
+	}
+}
+
+// countByWorker counts the matching events recorded so far.
+func (w *world) countByWorker(match func(history.Event) bool) map[int]int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	counts := map[int]int{}
+	for _, part := range w.events {
+		for _, e := range part {
+			if match(e) {
+				counts[e.Worker]++
+			}
+		}
+	}
+	return counts
+}
+
+func (w *world) dialPrimary(ctx context.Context) (net.Conn, error) {
+	w.mu.Lock()
+	addr := w.server.Addr()
+	w.mu.Unlock()
+	return new(net.Dialer).DialContext(ctx, "tcp", addr)
+}
+
+// moveAddress sends new connections to another server and leaves existing ones
+// open, as a DNS change does.
+func (w *world) moveAddress(primary *redistest.Server) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.server = primary
+	w.keys = func(ctx context.Context) ([]string, error) {
+		rdb := redis.NewClient(&redis.Options{Addr: primary.Addr()})
+		defer rdb.Close()
+		return keysOf(ctx, rdb)
+	}
 }
 
 // freeze stops a worker for a while.
@@ -246,7 +285,7 @@ func (w *world) finish() []history.Event {
 func (w *world) conditions() history.Conditions {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return history.Conditions{Frozen: w.frozen, Overlap: slices.Clone(w.jumps), Late: 250 * time.Millisecond, Drift: worker.Drift}
+	return history.Conditions{Frozen: w.frozen, Lossy: slices.Clone(w.jumps), Late: 250 * time.Millisecond, Drift: worker.Drift}
 }
 
 // requireNoKeys waits until no lock is left: keys of processes that were killed end with their TTL.

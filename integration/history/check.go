@@ -20,13 +20,10 @@ type Conditions struct {
 	Drift  func(ttl time.Duration) time.Duration
 	Order  bool // Report.Overtaken is looked for
 
-	// Overlap is when a second holder could get in, as the server had lost the key, or its sense of time. Then how long there
-	// were two is reported, and the registers alone have to be right.
-	Overlap []Window
-}
-
-func (c *Conditions) overlap(at time.Duration) bool {
-	return slices.ContainsFunc(c.Overlap, func(w Window) bool { return w.From <= at && at < w.To })
+	// Lossy holds the faults during which the server could lose keys or expire them
+	// early. Only a lease granted before such a fault ended may overlap another.
+	// The registers have to be right regardless.
+	Lossy []Window
 }
 
 // due is when a worker can have done what it had to do at an instant: then, or when it was no longer stopped. It needs the
@@ -73,6 +70,7 @@ type Report struct {
 	MaxLate    time.Duration
 	MaxOverlap time.Duration
 	Violations []string
+	Overlaps   []Event  // grants that began during another, with no lossy fault to explain it
 	Overtaken  []string // with Conditions.Order: grants to one who got in line much later than another who waited
 }
 
@@ -98,6 +96,7 @@ func Check(events []Event, c Conditions) *Report {
 	}
 	for _, gs := range byName {
 		checkIntervals(gs, &c, r)
+		checkFences(gs, &c, r)
 		for _, g := range gs {
 			checkAlarm(g, &c, r)
 			checkDeadline(g, &c, r)
@@ -220,29 +219,43 @@ func renewals(events []Event, c *Conditions, byName map[string][]*grant) {
 }
 
 func checkIntervals(gs []*grant, c *Conditions, r *Report) {
-	var before *grant // that lasts longest
-	var fence int64
+	var active []*grant
 	for i, g := range gs {
 		r.Grants++
 		if i > 0 && gs[i-1].Worker != g.Worker {
 			r.Changes++
 		}
-		if before != nil && g.At < before.end {
-			r.MaxOverlap = max(r.MaxOverlap, min(before.end, g.end)-g.At)
-		}
-		if before != nil && g.At < before.end && !c.overlap(g.At) {
-			r.violated("%s: two holders for %v: grant %d of worker %d until its %s, and grant %d of worker %d", g.Name,
-				min(before.end, g.end)-g.At, before.Grant, before.Worker, before.why, g.Grant, g.Worker)
-		}
-		if before == nil || g.end > before.end {
-			before = g
-		}
-		if g.Fence != 0 {
-			if g.Fence <= fence && !c.overlap(g.At) {
-				r.violated("%s: fence %d (worker %d) after %d", g.Name, g.Fence, g.Worker, fence)
+		// Check every pair, or an excused lease would hide overlaps among the others.
+		active = slices.DeleteFunc(active, func(a *grant) bool { return a.end <= g.At })
+		reported := false
+		for _, a := range active {
+			overlap := min(a.end, g.end) - g.At
+			r.MaxOverlap = max(r.MaxOverlap, overlap)
+			if reported || c.excused(a, g, g.At) {
+				continue
 			}
-			fence = max(fence, g.Fence)
+			reported = true
+			r.Overlaps = append(r.Overlaps, g.Event)
+			r.violated("%s: two holders for %v: grant %d of worker %d until its %s, and grant %d of worker %d",
+				g.Name, overlap, a.Grant, a.Worker, a.why, g.Grant, g.Worker)
 		}
+		active = append(active, g)
+	}
+}
+
+// checkFences requires fences to rise. Only a lost lease may be out of order.
+func checkFences(gs []*grant, c *Conditions, r *Report) {
+	var highest int64
+	for i, g := range gs {
+		if g.Fence != 0 && g.Fence <= highest {
+			for _, a := range slices.Backward(gs[:i]) {
+				if g.Fence <= a.Fence && !c.excused(a, g, g.At) {
+					r.violated("%s: fence %d (worker %d) after %d", g.Name, g.Fence, g.Worker, a.Fence)
+					break
+				}
+			}
+		}
+		highest = max(highest, g.Fence)
 	}
 }
 
@@ -303,7 +316,7 @@ func refusals(events []Event) map[fenced][]Event {
 // higher fence too early.
 func checkRefusals(g *grant, refused []Event, c *Conditions, r *Report) {
 	for _, e := range refused {
-		if g.At <= e.Called && e.At < g.end && !c.overlap(e.Called) && !c.overlap(e.At) {
+		if g.At <= e.Called && e.At < g.end && !c.mayBeLost(g, e.Called) && !c.mayBeLost(g, e.At) {
 			r.violated("%s: fence %d of worker %d was refused while it was valid", g.Name, g.Fence, g.Worker)
 		}
 	}

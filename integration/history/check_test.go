@@ -91,11 +91,11 @@ func TestWhatHappensToAWorkerThatIsStoppedCountsFromItsEnd(t *testing.T) {
 
 func TestTwoHoldersAreAllowedOnlyWhereTheServerHasLostTheKey(t *testing.T) {
 	events := append(held(1, 1, 0, 100*ms, 1), held(2, 1, 50*ms, 200*ms, 2)...)
-	c := Conditions{Late: 20 * ms, Drift: drift, Overlap: []Window{{40 * ms, 60 * ms}}}
+	c := Conditions{Late: 20 * ms, Drift: drift, Lossy: []Window{{40 * ms, 60 * ms}}}
 	r := Check(events, c)
 	require.Empty(t, r.Violations)
 	require.Equal(t, 50*ms, r.MaxOverlap)
-	c.Overlap = []Window{{60 * ms, 70 * ms}}
+	c.Lossy = []Window{{60 * ms, 70 * ms}}
 	require.NotEmpty(t, Check(events, c).Violations)
 }
 

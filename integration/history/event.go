@@ -28,6 +28,10 @@ const (
 	GaveUp   Kind = "gave up"  // Acquire has failed, as the lock was held for as long as the caller waits
 	Refused  Kind = "refused"  // the worker's circuit breaker was open, and let a command not pass
 	Stalled  Kind = "stalled"  // the machine has not let the process run, from Called on
+
+	// KeyChanged is a keyspace notification, named in Outcome. At is when the test
+	// received it. It serves diagnosis only.
+	KeyChanged Kind = "key changed"
 )
 
 // Event is one line of a history.
