@@ -14,9 +14,9 @@ import (
 	"github.com/lock/lock/internal/redistest"
 )
 
-// older is a commit whose processes have to get on with those of this one. It moves when the changelog says that an older version may
-// no longer run beside a newer one.
-const older = "677ee71"
+// older lists the commits whose processes must interoperate with this version.
+// One is removed when the changelog says that it may no longer run beside it.
+var older = []string{"677ee71", "aeeb604"}
 
 // programOf builds the test program of this module as it was at a commit.
 func programOf(t *testing.T, commit string) string {
@@ -29,7 +29,7 @@ func programOf(t *testing.T, commit string) string {
 	out, err := archive.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	program := filepath.Join(dir, "older")
-	build := exec.Command("go", "test", "-c", "-o", program, ".")
+	build := exec.Command("go", "test", "-vet=off", "-c", "-o", program, ".")
 	build.Dir = filepath.Join(dir, "integration")
 	out, err = build.CombinedOutput()
 	require.NoError(t, err, "%s", out)
@@ -38,10 +38,16 @@ func programOf(t *testing.T, commit string) string {
 
 // During a deployment both versions take the same locks.
 func TestAnOlderVersionRunsBesideThisOne(t *testing.T) {
+	for _, commit := range older {
+		t.Run(commit, func(t *testing.T) { runBeside(t, commit) })
+	}
+}
+
+func runBeside(t *testing.T, commit string) {
 	this, err := os.Executable()
 	require.NoError(t, err)
 	w := newWorld(t, worker.Config{Names: []string{"a", "b", "c"}, TTL: time.Second, Handoffs: -1, Goroutines: 4, Stay: 2 * time.Millisecond})
-	w.programs = []string{this, programOf(t, older)}
+	w.programs = []string{this, programOf(t, commit)}
 	for range 4 {
 		w.spawn()
 	}
