@@ -2,6 +2,8 @@ package integration
 
 import (
 	"runtime"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -57,6 +59,7 @@ func TestLosslessTopologyChange(t *testing.T) {
 				r := history.Check(events, w.conditions())
 				t.Log(r)
 				w.requireNoViolations(r, events)
+				require.Zero(t, r.MaxOverlap, "wall clock steps: %v", w.conditions().Lossy)
 				w.requireNoKeys()
 			})
 		}
@@ -114,10 +117,15 @@ func switchBySentinel(t *testing.T, c worker.Config) *world {
 func migrateSlot(t *testing.T, c worker.Config) *world {
 	cluster := redistest.StartCluster(t, redistest.Redis7, 2)
 	w := contendInCluster(t, c, cluster)
-	for range 2 {
-		moveSlot(t, cluster, w.contendedKey())
-		w.expectGrants("grants", func(history.Event) bool { return true })
+	refused := func(s *redistest.Server) bool {
+		return strings.Contains(ask(t, s, "INFO", "errorstats"), "TRYAGAIN")
 	}
+	moveSlot(t, cluster, w.contendedKey(), func() {
+		require.True(t, pollUntil(recoveryTimeout, func() bool {
+			return slices.ContainsFunc(cluster.Servers, refused)
+		}), "no worker met the split keys")
+	})
+	w.expectGrants("grants", func(history.Event) bool { return true })
 	return w
 }
 

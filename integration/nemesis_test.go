@@ -189,6 +189,22 @@ func (n *nemesis) do(args ...any) {
 	}
 }
 
+// rounds returns how often the rarest kind of fault has occurred.
+func (n *nemesis) rounds() int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if len(n.counts) < len(ofClients)+len(ofServer) {
+		return 0
+	}
+	return slices.Min(slices.Collect(maps.Values(n.counts)))
+}
+
+func (w *world) grantCount() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.grants
+}
+
 // replace kills a worker and starts another.
 func (n *nemesis) replace(p *process) {
 	n.kill(p)
@@ -285,9 +301,19 @@ func underNemesis(t *testing.T, lasts time.Duration, places int) {
 	for range workers {
 		w.spawn()
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), lasts)
+	ctx, cancel := context.WithTimeout(context.Background(), lasts+2*time.Minute)
 	defer cancel()
 	var wg sync.WaitGroup
+	rounds, end := 1, time.Now().Add(lasts)
+	if lasts >= time.Minute {
+		rounds = 20
+	}
+	wg.Go(func() { // a slow machine gets extra time to complete the rounds
+		defer cancel()
+		pollUntil(lasts+2*time.Minute, func() bool {
+			return ctx.Err() != nil || time.Now().After(end) && n.rounds() >= rounds
+		})
+	})
 	for i := range uint64(2) {
 		rnd := rand.New(rand.NewPCG(seed, i+1))
 		wg.Go(func() {
@@ -305,6 +331,9 @@ func underNemesis(t *testing.T, lasts time.Duration, places int) {
 		p.proxy.Latency(0)
 		p.proxy.Heal()
 	}
+	healed := w.grantCount()
+	assert.True(t, pollUntil(recoveryTimeout, func() bool { return w.grantCount() > healed+100 }),
+		"no progress after the last fault")
 	events := w.finish()
 	r := history.Check(events, w.conditions())
 	var kinds []string
@@ -316,9 +345,7 @@ func underNemesis(t *testing.T, lasts time.Duration, places int) {
 	w.requireNoViolations(r, events)
 	if lasts >= time.Minute {
 		assert.GreaterOrEqual(t, r.Changes, 3_000) // a machine that has other work makes a third of what a quiet one does
-		for kind, times := range n.counts {
-			assert.GreaterOrEqual(t, times, 8, kind)
-		}
 	}
+	assert.GreaterOrEqual(t, n.rounds(), rounds)
 	w.requireNoKeys()
 }

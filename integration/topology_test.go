@@ -101,7 +101,7 @@ func serverOf(t *testing.T, c *redistest.Cluster, key string) *redistest.Server 
 }
 
 // moveSlot moves the slot of a key to the next primary, key by key, while it is in use.
-func moveSlot(t *testing.T, c *redistest.Cluster, key string) {
+func moveSlot(t *testing.T, c *redistest.Cluster, key string, afterEachKey ...func()) {
 	t.Helper()
 	from := serverOf(t, c, key)
 	to := c.Servers[0]
@@ -127,6 +127,9 @@ func moveSlot(t *testing.T, c *redistest.Cluster, key string) {
 		}
 		for _, k := range keys {
 			_ = rdb.Do(ctx, "MIGRATE", host, port, k, 0, 5000).Err() // it may be gone by now
+			for _, f := range afterEachKey {
+				f()
+			}
 		}
 	}
 	for _, s := range []*redistest.Server{to, from} {

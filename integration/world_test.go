@@ -285,7 +285,10 @@ func (w *world) finish() []history.Event {
 func (w *world) conditions() history.Conditions {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return history.Conditions{Frozen: w.frozen, Lossy: slices.Clone(w.jumps), Late: 250 * time.Millisecond, Drift: worker.Drift}
+	return history.Conditions{
+		Frozen: w.frozen, Lossy: slices.Clone(w.jumps), Permits: w.config.Places,
+		Late: 250 * time.Millisecond, Drift: worker.Drift,
+	}
 }
 
 // requireNoKeys waits until no lock is left: keys of processes that were killed end with their TTL.

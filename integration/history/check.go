@@ -20,6 +20,10 @@ type Conditions struct {
 	Drift  func(ttl time.Duration) time.Duration
 	Order  bool // Report.Overtaken is looked for
 
+	// Permits is the size of a semaphore, or zero for a lock. Each permit has a name
+	// of its own, so an extra permit would not show as an overlap.
+	Permits int
+
 	// Lossy holds the faults during which the server could lose keys or expire them
 	// early. Only a lease granted before such a fault ended may overlap another.
 	// The registers have to be right regardless.
@@ -222,6 +226,9 @@ func checkIntervals(gs []*grant, c *Conditions, r *Report) {
 	var active []*grant
 	for i, g := range gs {
 		r.Grants++
+		if c.Permits > 0 && int(g.Fence%1000) >= c.Permits {
+			r.violated("%s: granted, but there are only %d permits", g.Name, c.Permits)
+		}
 		if i > 0 && gs[i-1].Worker != g.Worker {
 			r.Changes++
 		}

@@ -187,3 +187,9 @@ func TestOneWhoIsOvertakenIsFound(t *testing.T) {
 		})
 	}
 }
+
+func TestCheckFindsExtraPermit(t *testing.T) {
+	c := Conditions{Late: 20 * ms, Drift: drift, Permits: 2}
+	require.Empty(t, Check(held(1, 1, 0, 100*ms, 1001), c).Violations)
+	require.Len(t, Check(held(1, 1, 0, 100*ms, 1002), c).Violations, 1)
+}
