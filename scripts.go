@@ -337,12 +337,15 @@ end
 //	KEYS   lock, queue [, fence counter]
 //	ARGV   token, TTL in ms, place, "new" or "again", "counter", "clock" or "", how many fences, what others do who are
 //	       not in the queue: "listen", "poll" or ""; what to write behind the token
-//	reply  as that of acquireScript, but where another holds the lock, or it is ajar, with three more: which place it is in the queue, from 1, or 0; what
-//	       the holder is: 1: it gives the lock to those there; 2: it tells those who listen, as versions without a queue do; 0: neither;
-//	       and, with "again", 1 if this node has no subscriber on the caller's channel, else 0
+//	reply  as that of acquireScript. If the lock is held, or in a fairness window,
+//	       three values follow:
+//	       the caller's position in the queue, from 1, or 0;
+//	       1 if the holder serves the queue, 2 if it only publishes its release, else 0;
+//	       with "again", 1 if this node has no subscriber on the caller's channel, else 0
 //
-// A place gets into the queue once. Who has lost it needs another token: else a grant that was told of late could be taken for a
-// newer one.
+// The client sends "new" once per token, and takes another token if the entry is
+// lost. A repeat by a hook or proxy adds a second entry: see Attempt.accept in
+// package contend, and LPOP in package semaphore.
 var enterScript = call.NewScript("enter", give+whose+find+`
 if mine then
   if redis.call('PTTL', KEYS[1]) < tonumber(ARGV[2]) then

@@ -255,8 +255,8 @@ func (a *Attempt) answered(ctx context.Context, ask *driver.AcquireRequest, sent
 // accept makes a lease of what a release has given to the attempt. It returns neither that nor an error if too little of it is left to
 // be trusted: then a command has to confirm it.
 //
-// The release came after the command that has last found the attempt in line, so the key lasts for longer than from when that left. A
-// token is in line only once, so no older grant can be taken for this one.
+// The release came after the command that has last found the attempt in line, so the key lasts for longer than from when that left.
+// The client enqueues a token once, so no older grant can be taken for this one.
 //
 // A hook or proxy that repeats a command can still queue a token twice. An older
 // grant goes unnoticed only if it began and expired between two checks, so after a
