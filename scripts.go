@@ -447,13 +447,13 @@ return replies
 
 // inspectScript tells what is known of a lock, and changes nothing.
 //
-//	KEYS   lock, fence counter, queue
+//	KEYS   lock [, fence counter, queue]
 //	reply  {the value, or a list with its type if that is no string; PTTL; the counter; how many stand in the queue; the first hundred}
 //
 // What the server does not allow is left out.
 var inspectScript = call.NewScript("inspect", `
-local function ask(...)
-  local reply = redis.pcall(...)
+local function ask(command, key, ...)
+  local reply = key ~= nil and redis.pcall(command, key, ...)
   return (type(reply) ~= 'table' or not reply.err) and reply
 end
 local value = redis.pcall('GET', KEYS[1])

@@ -158,6 +158,10 @@ type AcquireRequest struct {
 	Wait    bool   // get in line if another has the key; the caller attends
 	Place   string // where the token stands in line already, or may: an earlier reply has told
 	Granted bool   // the caller was told of a grant to the token, which this is to confirm
+
+	// Exclusive makes a Semaphore fail with a permanent ErrPlaces unless the key
+	// has exactly one permit. Other Stores ignore it.
+	Exclusive bool
 }
 
 // AcquireReply is what Acquire answers.
@@ -215,6 +219,11 @@ type ReleaseRequest struct {
 	Place      string        // where the token stands in line, or may: it leaves, and that is a success, too
 	Limit      time.Duration // how long the command may take; zero: a second
 	Unanswered int           // see AcquireRequest
+
+	// MinHold says that Keep only blocks the key: Acquire answers ErrHeld. Without
+	// it, Keep stores a done mark: Acquire answers ErrDone, and Release succeeds
+	// only if the mark is stored.
+	MinHold bool
 }
 
 // ReleaseReply is what Release answers.
