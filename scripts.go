@@ -237,7 +237,10 @@ end
 // its token. It starts with place, if the caller has popped an entry already. An
 // entry with the token mine is returned without a grant. It returns nil, with
 // the key unchanged, if nobody is left; and false, with the key deleted, if the
-// grant could not be written or published.
+// grant could not be written or published. If the waiter needs a fence and KEYS
+// has no counter, it keeps its position and give returns NEED_COUNTER: the client
+// then repeats the command with that key. Unfenced clients don't send the key
+// unasked, because their ACL may deny it.
 //
 // A queue entry holds the token, the TTL of the grant, how many fences to reserve
 // and how, when the wait began, the length of the WithOwner text, that text, and
@@ -256,6 +259,7 @@ end
 // ajar tells for how many more ms the lock is to be left free although others wait in line: for clients that only ask now and then or,
 // if they are there, for those that listen to releases. That is for some time in each period, by the server's clock.
 const give = `
+local NEED_COUNTER = 'need counter'
 local function ajar(others)
   local now = redis.call('TIME')
   now = now[1] * 1000000 + now[2]
@@ -310,7 +314,11 @@ local function give(mine, place)
     end
     if subscribed(channel) then
       local ok, fence = true, '0'
-      if by ~= '0' then
+      if by ~= '0' and not KEYS[3] then
+        redis.call('LPUSH', KEYS[2], place)
+        redis.call('PEXPIRE', KEYS[2], 10000)
+        return NEED_COUNTER
+      elseif by ~= '0' then
         ok, fence = pcall(count, KEYS[3], by, mode)
       end
       local text = owner ~= '' and ' ' .. redis.call('TIME')[1] .. ' ' .. owner or ''
@@ -337,7 +345,7 @@ end
 //	KEYS   lock, queue [, fence counter]
 //	ARGV   token, TTL in ms, place, "new" or "again", "counter", "clock" or "", how many fences, what others do who are
 //	       not in the queue: "listen", "poll" or ""; what to write behind the token
-//	reply  as that of acquireScript. If the lock is held, or in a fairness window,
+//	reply  NEED_COUNTER, or as that of acquireScript. If the lock is held, or in a fairness window,
 //	       three values follow:
 //	       the caller's position in the queue, from 1, or 0;
 //	       1 if the holder serves the queue, 2 if it only publishes its release, else 0;
@@ -351,7 +359,7 @@ if mine then
   if redis.call('PTTL', KEYS[1]) < tonumber(ARGV[2]) then
     redis.call('PEXPIRE', KEYS[1], ARGV[2])
   end
-  return {KEYS[3] and (redis.call('GET', KEYS[3]) or count(KEYS[3], ARGV[6], ARGV[5])) or '0'}
+  return {ARGV[5] ~= '' and (redis.call('GET', KEYS[3]) or count(KEYS[3], ARGV[6], ARGV[5])) or '0'}
 end
 local place = ARGV[4] == 'again' and redis.call('LPOS', KEYS[2], ARGV[3])
 place = place and place + 1 or 0
@@ -369,8 +377,13 @@ if open > 0 then
 end
 if not value then
   value = give(ARGV[1])
-  if value == ARGV[1] or value == nil then
-    local fence = KEYS[3] and count(KEYS[3], ARGV[6], ARGV[5]) or '0'
+  if value == NEED_COUNTER then
+    if ARGV[4] == 'new' then
+      redis.call('LREM', KEYS[2], -1, ARGV[3]) -- the repeat enqueues it again
+    end
+    return NEED_COUNTER
+  elseif value == ARGV[1] or value == nil then
+    local fence = ARGV[5] ~= '' and count(KEYS[3], ARGV[6], ARGV[5]) or '0'
     redis.call('SET', KEYS[1], ARGV[1] .. ARGV[8], 'PX', ARGV[2])
     return fence
   end
@@ -397,8 +410,9 @@ if mine or broken() then
     end
     return -1 - open
   end
-  if first and give(nil, first) then
-    return -1
+  local granted = first and give(nil, first)
+  if granted then
+    return granted == NEED_COUNTER and granted or -1
   end
   redis.call('DEL', KEYS[1])
 ` + tell + `
@@ -413,7 +427,7 @@ end
 //	KEYS   lock, queue [, fence counter]
 //	ARGV   token, what to tell or "tell nobody", channel, place or "", what others do: see enterScript
 //	reply  -1 if another has the lock now; -1 - n if it is ajar for n ms; or what tell returns; 0 if the key is gone or another's, and
-//	       the token was not waiting
+//	       the token was not waiting; NEED_COUNTER if nothing was released yet
 var passScript = call.NewScript("pass", give+pass)
 
 // passEachScript is passScript for several locks, none of which waits.

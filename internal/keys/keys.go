@@ -78,6 +78,21 @@ func Around(lock string) (queue, fence string) {
 	return beside(lock, "queue"), beside(lock, "fence")
 }
 
+// Counter returns the fence counter that belongs to a lock key and its queue key.
+// Under a prefix, the two first differ where "lock:" and "queue:" begin.
+func Counter(lock, queue string) string {
+	n := 0
+	for n < min(len(lock), len(queue)) && lock[n] == queue[n] {
+		n++
+	}
+	if name, ok := strings.CutPrefix(lock[n:], "lock:"); ok && name != "" {
+		if _, q := Turns(lock[:n], name); queue == q || queue == Places(q) {
+			return Fence(lock[:n], name)
+		}
+	}
+	return beside(lock, "fence")
+}
+
 // beside returns a key in the slot of the given one. It tells the given one; and, unless that has an opening brace without a tag, it
 // begins with it, as access is often granted by prefix.
 func beside(key, what string) string {

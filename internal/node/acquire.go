@@ -184,12 +184,15 @@ func (s *Store) enter(ctx context.Context, r *driver.AcquireRequest) (got driver
 	}
 	reply, sent, err := s.run(ctx, s.scripts.Enter, r.Unanswered, r.Limit, func(m *call.Message, args []any) []any {
 		args = append(args, 2, r.Key.Lock, r.Key.Queue)
-		if mode != "" {
+		if r.Key.Fence != "" {
 			args[2] = 3
 			args = append(args, r.Key.Fence)
 		}
 		return append(args, m.Proof(r.Token), s.ttl.Of(r.TTL.Milliseconds()), place, how, mode, fences, s.others(&r.Key), holder.Text(r.Owner))
 	})
+	if addCounter(&r.Key, reply) {
+		return s.enter(ctx, r)
+	}
 	got.Place, refused = place, call.MayDoWithLess(err)
 	if err = s.outcome(err); err != nil {
 		return got, err, refused

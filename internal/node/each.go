@@ -109,6 +109,10 @@ func (s *Store) passEach(ctx context.Context, rs []driver.ReleaseRequest, group 
 		if len(replies) == len(group) {
 			one = replies[k]
 		}
+		if one == needCounter {
+			done(i, driver.ReleaseReply{}, errAlone)
+			continue
+		}
 		if call.MayDoWithLess(err) || err == nil && (call.Refuses(one) || one == int64(0)) { // behind a proxy the key may be at another server: see AcquireEach
 			s.apart.add("", errAlone)
 			done(i, driver.ReleaseReply{}, errAlone)

@@ -60,6 +60,9 @@ func (s *Store) pass(ctx context.Context, r *driver.ReleaseRequest) (got driver.
 		}
 		return append(args, m.Proof(r.Token), s.from.Of(from), key, r.Place, s.others(&r.Key))
 	})
+	if addCounter(&r.Key, reply) {
+		return s.pass(ctx, r)
+	}
 	got, err2 := s.readReleased(reply, err)
 	return got, err2, call.MayDoWithLess(err)
 }

@@ -50,6 +50,20 @@ func (s *Store) others(key *driver.Key) any {
 	}
 }
 
+// needCounter is the reply of a script that has to grant the lock to a fenced
+// waiter and was not given the fence counter.
+const needCounter = "need counter"
+
+// addCounter adds the fence counter to key if reply asks for it, and reports
+// whether the command has to be repeated.
+func addCounter(key *driver.Key, reply any) bool {
+	if reply != needCounter || key.Fence != "" {
+		return false
+	}
+	key.Fence = keys.Counter(key.Lock, key.Queue)
+	return true
+}
+
 // probe is the message that scripts publish only to count its receivers.
 const probe = "- 0 0"
 
