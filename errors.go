@@ -24,8 +24,12 @@ var (
 	// ErrHeld: another holds the lock.
 	ErrHeld = driver.ErrHeld
 
-	// ErrDone: the work is done, so it need not be done again. Locker.Once says so. It matches ErrHeld too.
+	// ErrDone: a job of Locker.Once has succeeded under this name. It matches ErrHeld too.
 	ErrDone = driver.ErrDone
+
+	// ErrNotMarked: the job of Locker.Once succeeded, but Redis has not confirmed the
+	// done mark, so a later call may run it again.
+	ErrNotMarked = foreign.Sentinel("the job ran, but its done mark is not confirmed")
 
 	// ErrLost: the lease ended while the lock was still in use, so the critical section may not have been exclusive to its end.
 	// With ErrUnknown beside it, the lease ran out because no renewal was confirmed in time. Without it, the server said that the
@@ -70,10 +74,11 @@ type Error struct {
 type Holder = driver.Holder
 
 var (
-	errEmptyName  = errors.New("empty name")
-	errNoFunction = errors.New("nil function")
-	errNoMover    = fmt.Errorf("%w by this Store: a quorum hands over no lock", errors.ErrUnsupported)
-	errNoTicket   = errors.New("not a ticket of Lock.Handover")
+	errEmptyName    = errors.New("empty name")
+	errNoFunction   = errors.New("nil function")
+	errNoMover      = fmt.Errorf("%w by this Store: a quorum hands over no lock", errors.ErrUnsupported)
+	errNotExclusive = foreign.Narrower("a semaphore with several permits is not exclusive", driver.ErrPlaces)
+	errNoTicket     = errors.New("not a ticket of Lock.Handover")
 )
 
 // failed returns err as that of an operation; nil stays nil, and the panic of a hook goes on.

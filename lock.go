@@ -72,8 +72,9 @@
 // queue, and notifies that process. Within a process goroutines are served in the order in which they came, and only the first of them asks
 // Redis. A process that was cut off for a while loses its place.
 //
-// Such a grant lasts for 1.6 s at first, or for the TTL if that is shorter, and is renewed to the TTL at once when it is needed for longer. So
-// a process that dies while it waits holds the others up for no more than that, and mostly for nothing, as the server notices.
+// Such a grant lasts for 1.6 s at first, or for the TTL if that is shorter, and is renewed to the TTL after 10 ms. Only
+// an outage that begins before that renewal is answered can end the lock earlier than a free one.
+// A process that dies while it waits holds the others up for no more than that, and mostly for nothing, as the server notices.
 //
 // Within a process a release hands the lock to the next waiter without a round trip: the lease goes on, with a new context and, with
 // fencing, a higher fence. While other processes wait, handoffs stop after 16 in a row ([WithMaxHandoffs]), or after 20 ms; it can take 50 ms to
@@ -219,13 +220,22 @@ func (l *Locker) do(ctx context.Context, name string, fn func(context.Context) e
 	return fn(&lk.ctx)
 }
 
-// Once runs fn so that it succeeds once in all processes, within the time keep: for what a message, a schedule or a request asks
-// for, and may ask for twice. While fn runs others wait; when it has returned nil, they and all who come later get an error that matches
-// ErrDone, until keep is over. They hear of it within a second. If fn returns an error it is the turn of the next.
+// Once runs fn so that it succeeds once in all processes, and remembers that for
+// the time keep. Use it for work that a message, a schedule or a request may ask for
+// twice. Other callers wait while fn runs. If it fails, the next caller runs its own.
 //
-// It is Do of a lock with that name, which then stays locked, so use a name of its own. What Redis has forgotten, or a process has done
-// that crashed or lost the lock before it could say so, is done again: where that matters use a fence, or make it harmless. Break makes others forget
-// that it is done.
+// The result is one of:
+//
+//   - nil: fn succeeded and the done mark is stored.
+//   - ErrDone: the job of this name succeeded before, and fn did not run.
+//   - ErrNotMarked: fn succeeded, but the mark is not confirmed, so the job may run
+//     again. The error also matches the cause: ErrUnknown, ErrLost or ErrReleased.
+//   - An error of Do. If fn itself returns ErrDone or ErrNotMarked, as from a nested
+//     Once, the result keeps the text but matches neither.
+//
+// The mark keeps the name locked, so use a name of its own. Break removes it. A job
+// also runs again if its process crashes before the mark is stored, or if Redis loses
+// the mark: use a fence or an idempotent job where that matters.
 func (l *Locker) Once(ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error) error {
 	return l.once(ctx, name, keep, fn, false)
 }
@@ -235,27 +245,53 @@ func (l *Locker) TryOnce(ctx context.Context, name string, keep time.Duration, f
 	return l.once(ctx, name, keep, fn, true)
 }
 
-func (l *Locker) once(ctx context.Context, name string, keep time.Duration, fn func(context.Context) error, try bool) error {
+func (l *Locker) once(ctx context.Context, name string, keep time.Duration, fn func(context.Context) error, try bool) (err error) {
 	switch {
 	case fn == nil:
 		return &Error{Op: "once", Name: name, Err: errNoFunction}
 	case l.core.places() > 1:
-		return &Error{Op: "once", Name: name, Err: errors.New("each place of a semaphore would do it once")}
+		return &Error{Op: "once", Name: name, Err: errNotExclusive}
 	case keep < minTTL || keep > maxTTL:
 		return &Error{Op: "once", Name: name, Err: fmt.Errorf("%v is not between %v and %v", keep, minTTL, maxTTL)}
 	}
 	v := &Locker{core: l.core, opts: l.opts}
-	v.opts.once, v.opts.minHold = true, 0
-	return v.do(ctx, name, func(ctx context.Context) error {
-		if err := fn(ctx); err != nil {
-			return err
+	v.opts.once, v.opts.exclusive, v.opts.minHold = true, true, 0
+	lk, err := v.take(ctx, name, try, ctx)
+	if err != nil {
+		return err
+	}
+	succeeded := false
+	defer func() { // also if fn panics or ends the goroutine
+		if succeeded {
+			err = lk.markDone(ctx, keep)
+		} else {
+			err = lk.conclude(ctx, foreign.Hide(err, ErrDone, ErrNotMarked))
 		}
-		lk, _ := FromContext(ctx)
-		if err := lk.grant.KeepFor(keep); err == ErrReleased {
-			return &Error{Op: "once", Name: name, Err: fmt.Errorf("%w, so nobody knows that it is done", err)}
-		}
+	}()
+	err = fn(&lk.ctx)
+	succeeded = err == nil
+	return err
+}
+
+// markDone replaces the lock with a done mark, and returns the result of Once.
+func (lk *Lock) markDone(ctx context.Context, keep time.Duration) error {
+	lk.grant.MarkDone(keep)
+	early, wentOn := lk.grant.Ended() == ErrReleased, lk.grant.WentOn()
+	cause := errors.Unwrap(lk.Release(ctx))
+	switch {
+	case errors.Is(cause, ErrLost):
+	case wentOn:
+		cause = fmt.Errorf("%w: %w", ErrReleased, errUnconfirmed)
+	case early:
+		cause = ErrReleased
+	case lk.grant.Marked():
 		return nil
-	}, try)
+	case cause == nil:
+		cause = fmt.Errorf("%w: the key is gone", ErrUnknown)
+	case !errors.Is(cause, ErrUnknown): // retries go on in the background
+		cause = fmt.Errorf("%w: %w", ErrUnknown, cause)
+	}
+	return &Error{Op: "once", Name: lk.Name(), Err: fmt.Errorf("%w: %w", ErrNotMarked, cause)}
 }
 
 // DoAll is Do under several locks. The context of fn ends when one of them is lost, and its cause says which. See AcquireAll.
@@ -288,7 +324,8 @@ func (l *Locker) DoAll(ctx context.Context, names []string, fn func(ctx context.
 // AcquireAll waits until it holds the locks of all names, in whatever order they are given, and however often. Those that are free are taken in one
 // round trip; in a Cluster that needs names in one slot, and ContextTimeoutEnabled. If others take several of these locks too, also by AcquireAll
 // or DoAll, nobody waits in a circle. If it fails, none is held. Should one be lost while it waits for the others, it gives all back and begins
-// again. WithMaxHold counts from the grant of each.
+// again, with what is left of WithMaxWait. WithMaxHold and WithMinHold count from the
+// last grant.
 //
 // The error is that of the first lock that was not granted: see Acquire. WithMaxWait bounds the waiting for each; on a Redis that does not answer
 // it takes as long again to give others back. An Observer is told of each attempt, also of those before the waiting.
@@ -306,6 +343,7 @@ func (l *Locker) takeAll(ctx context.Context, names []string, parent context.Con
 		if ws[i], err = l.want(ctx, name); err != nil {
 			return nil, &Error{Op: "acquire", Name: name, Err: err}
 		}
+		ws[i].Hold.Max, ws[i].Hold.Min = 0, 0 // applied once all are held
 	}
 	slices.SortFunc(ws, func(a, b room.Want) int { return strings.Compare(a.Key.Lock, b.Key.Lock) })
 	ws = slices.CompactFunc(ws, func(a, b room.Want) bool { return a.Key.Lock == b.Key.Lock })
@@ -327,20 +365,29 @@ func (l *Locker) takeAll(ctx context.Context, names []string, parent context.Con
 	giveBack := func(grants []*lease.Grant) {
 		soon, cancel := contend.Briefly(ctx, l.opts.maxWait, failed)
 		defer cancel()
-		for _, g := range grants {
-			_ = g.KeepFor(0) // nobody has worked under it
-		}
 		_ = newLocks(l.core, grants, ctx, ctx).release(soon)
 	}
-	for {
+	for start := time.Now(); ; {
 		grants, err := several.Take(len(ws), try, wait, giveBack)
 		if err != nil {
 			return nil, err
 		}
 		if lease.AllHeld(grants) {
+			lease.LimitAll(grants, lease.Hold{Max: l.opts.maxHold, Min: l.opts.minHold})
 			return newLocks(l.core, grants, ctx, parent), nil
 		}
-		giveBack(grants) // one was lost meanwhile
+		lost := grants[slices.IndexFunc(grants, func(g *lease.Grant) bool { return g.Ended() != nil })]
+		failed = l.opts.maxWait > 0 && time.Since(start) >= l.opts.maxWait
+		giveBack(grants)
+		if failed {
+			err = fmt.Errorf("%w: WithMaxWait is over; %v", ErrHeld, lost.Ended())
+			return nil, &Error{Op: "acquire", Name: lost.Lease.Terms.Name, Err: err}
+		}
+		for i := range ws {
+			if l.opts.maxWait > 0 {
+				ws[i].MaxWait = max(l.opts.maxWait-time.Since(start), 1)
+			}
+		}
 	}
 }
 
@@ -529,6 +576,8 @@ func (l *Locker) want(ctx context.Context, name string) (w room.Want, err error)
 		return w, foreign.Context(ctx)
 	case reentrant:
 		return w, ErrReentrant
+	case l.opts.exclusive && l.core.places() > 1:
+		return w, errNotExclusive
 	case key.Lock == "":
 		return w, errors.New("WithKey has no key for it")
 	}
@@ -542,6 +591,7 @@ func (l *Locker) want(ctx context.Context, name string) (w room.Want, err error)
 	w.Terms = lease.Terms{Name: name, TTL: l.opts.ttl, Handoffs: int32(l.opts.handoffs), Fence: l.opts.fence, Owner: l.opts.owner}
 	if l.core.kind != "" {
 		w.Terms.Handoffs = 0 // each takes a place of its own
+		w.Exclusive = l.opts.exclusive
 	}
 	w.Hold = lease.Hold{Max: l.opts.maxHold, Min: l.opts.minHold, Logger: l.opts.logger}
 	w.MaxWait = l.opts.maxWait
@@ -879,12 +929,13 @@ type options struct {
 	maxHold time.Duration
 	minHold time.Duration
 
-	handoffs int
-	polled   bool
-	once     bool   // see Once
-	from     string // the token of a ticket: see Resume
-	owner    string
-	observer *observe.Teller[Event] // nil: there is none
+	handoffs  int
+	polled    bool
+	exclusive bool
+	once      bool   // see Once
+	from      string // the token of a ticket: see Resume
+	owner     string
+	observer  *observe.Teller[Event] // nil: there is none
 }
 
 func (o *options) check() error {
@@ -978,6 +1029,13 @@ func WithMinHold(d time.Duration) Option {
 // one second at most. Zero turns passing off: then each release is one in Redis. At most 1024.
 func WithMaxHandoffs(n int) Option {
 	return func(o *options) { o.handoffs = n }
+}
+
+// WithExclusive makes acquiring fail with semaphore.ErrPlaces if the name may have
+// more than one holder: on a semaphore with several permits, also after a resize. It
+// is for code that is given a Locker and must run alone. Once and leader.Run set it.
+func WithExclusive() Option {
+	return func(o *options) { o.exclusive = true }
 }
 
 // WithPollers tells the library that other clients poll for the same locks instead of queueing, as most other libraries do. A lock that is taken

@@ -75,11 +75,11 @@ end
 `
 
 // whose is Lua that tells who a value says has the lock: the start of its token's hash, and what stands behind the token, or " done" if
-// nobody has the lock any more; then the version of the token, if it is one of this library.
+// it is a done mark; then the version of the token, if it is one of this library.
 const whose = `
 local function holder(value)
   local token, version, mark, text = string.match(value .. ' ', '^(%x+%-%x+%-([48])%x+%-%x+%-%x+):?(%l*) (.*)$')
-  text = mark == 'done' and ' done' or text and #text > 0 and ' ' .. string.sub(text, 1, -2) or ''
+  text = mark == 'done' and ' done' or mark ~= 'kept' and text and #text > 0 and ' ' .. string.sub(text, 1, -2) or ''
   return string.sub(redis.sha1hex(token or value), 1, 16) .. text, version
 end
 `
@@ -208,26 +208,43 @@ if mine or broken() then
 end
 `+notMine)
 
-// holdScript ends a lease but leaves the key for a while, with ":done" behind the token, so that no late renewal matches. A lock that
-// somebody has broken is not kept.
+// holdScript ends a lease but leaves the key for a while, with a mark after the
+// token so that no late renewal matches: ":done" for Once, ":kept" for WithMinHold.
+// A broken lock is deleted instead. A done mark dequeues and wakes every waiter;
+// otherwise only the first has to learn when the key expires.
 //
-//	KEYS   lock
-//	ARGV   token, what to tell or "tell nobody", channel, how long in ms
-//	reply  what tell returns, or 0 if the key is gone or another's
+//	KEYS   lock [, queue]
+//	ARGV   token, what to tell or "tell nobody", channel, how long in ms, mark
+//	reply  what tell returns; 0 if the key is gone or another's, or if a break
+//	       prevented a done mark
 //
-// A repeat finds the value that the first has left and succeeds as well. SET is refused when memory is short, but not after another
-// write.
-var holdScript = call.NewScript("hold", find+`
-local done = ARGV[1] .. ':done'
+// A repeat finds the mark and succeeds as well. PEXPIRE comes first because a
+// server that is out of memory accepts SET only after another write.
+var holdScript = call.NewScript("hold", give+find+`
+local marked, done = ARGV[1] .. ARGV[5], ARGV[5] == ':done'
+local function notify()
+  local entry = KEYS[2] and redis.call('LPOP', KEYS[2])
+  while entry do
+    say(parts(entry), 'try')
+    if not done then
+      redis.call('LPUSH', KEYS[2], entry)
+      redis.call('PEXPIRE', KEYS[2], 10000)
+      break
+    end
+    entry = redis.call('LPOP', KEYS[2])
+  end
+`+tell+`
+end
 if mine then
   redis.call('PEXPIRE', KEYS[1], ARGV[4])
-  redis.pcall('SET', KEYS[1], done .. string.sub(value, #ARGV[1] + 1), 'PX', ARGV[4])
+  redis.call('SET', KEYS[1], marked .. string.sub(value, #ARGV[1] + 1), 'PX', ARGV[4])
 elseif broken() then
   redis.call('DEL', KEYS[1])
-  mine = true
+  local reply = notify()
+  return done and 0 or reply
 end
-if mine or value and string.sub(value, 1, #done) == done then
-`+tell+`
+if mine or value and string.sub(value, 1, #marked) == marked then
+  return notify()
 end
 `+notMine)
 

@@ -19,8 +19,8 @@ var (
 	// ErrHeld: another token has the key.
 	ErrHeld = foreign.Sentinel("lock held by another")
 
-	// ErrDone: nobody holds the key, but a Release has left it for a while, with Keep. It matches ErrHeld.
-	ErrDone = foreign.Narrower("already done, or kept by WithMinHold", ErrHeld)
+	// ErrDone: a Release with Keep has left a done mark at the key. It matches ErrHeld.
+	ErrDone = foreign.Narrower("already done", ErrHeld)
 
 	// ErrLost: the key is gone, or another token has it.
 	ErrLost = foreign.Sentinel("lock lost")

@@ -39,7 +39,7 @@ type Info struct {
 	Held    bool   // the lock is taken; its holder may be dead
 	Holder         // of whoever does
 	Foreign bool   // the holder uses another library
-	Kept    bool   // nobody holds the lock any more, but WithMinHold keeps it for the remaining time
+	Kept    bool   // nobody holds the lock any more, but Once or WithMinHold keeps it for the remaining time
 	Broken  bool   // somebody has broken the lock, so it is not renewed any more
 	Reason  string // with Broken: why
 

@@ -30,9 +30,10 @@ import (
 // when Redis refuses for good, with an error of Locker.Acquire.
 //
 // The context of lead ends with ctx, and when the lead is lost: lead should then return soon. WithMaxWait has no bearing on Run. Errors of
-// lead are logged to slog.Default(), at most once a minute.
+// lead are logged to slog.Default(), at most once a minute. A semaphore with several
+// permits is refused.
 func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context.Context) error) error {
-	l = l.With(lock.WithMaxWait(0))
+	l = l.With(lock.WithMaxWait(0), lock.WithExclusive())
 	var pause backoff.Pause
 	var failures logs.Seldom
 	for {

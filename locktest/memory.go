@@ -38,6 +38,7 @@ type lease struct {
 	token, owner, reason string
 	since, ends          time.Time
 	done, broken         bool
+	minHold              bool // with done: the key is only blocked
 }
 
 // stranger is the token of those who use no Locker.
@@ -202,10 +203,10 @@ func (m *Memory) Acquire(ctx context.Context, r driver.AcquireRequest) (reply dr
 			return reply, driver.ErrHeld
 		}
 		reply.Remaining, reply.Holder = l.ends.Sub(now), holder.Hash(l.token)
-		if l.done {
+		if l.done && !l.minHold {
 			return reply, driver.ErrDone
 		}
-		if l.owner != "" {
+		if l.owner != "" && !l.done {
 			reply.Owner, reply.Since = l.owner, l.since
 		}
 		return reply, driver.ErrHeld
@@ -266,12 +267,15 @@ func (m *Memory) Release(ctx context.Context, r driver.ReleaseRequest) (reply dr
 	case l == nil || l.token != r.Token || l.done && r.Keep <= 0:
 		return reply, driver.ErrLost
 	case r.Keep > 0 && !l.broken:
-		l.done, l.ends = true, time.Now().Add(r.Keep)
+		l.done, l.minHold, l.ends = true, r.MinHold, time.Now().Add(r.Keep)
 	default:
 		delete(m.leases, r.Key.Lock)
 	}
 	if !r.Quiet {
 		reply.Listeners = m.tellLocked(r.Key.Lock, r.From)
+	}
+	if l.broken && r.Keep > 0 && !r.MinHold {
+		return reply, driver.ErrLost // no done mark was stored
 	}
 	return reply, nil
 }

@@ -33,6 +33,7 @@ type Contender struct {
 
 	Waiting func(key string) int             // how many goroutines of this process are in line for a key
 	Show    func(key string, lastWord error) // tells them what the last try has said
+	Done    func(key string, sent time.Time) // reports that a command found a done mark
 
 	waited   atomic.Int64 // when somebody waited in line last, in nanoseconds since 1970
 	failing  logs.Seldom  // tries of waiters that fail on and on
@@ -52,6 +53,8 @@ type Want struct {
 	From   string // see driver.AcquireRequest
 	Waits  func() // is called, maybe more than once, when the caller begins to wait; nil: it is not
 	Seen   any    // see lease.Hold
+
+	Exclusive bool // see driver.AcquireRequest
 }
 
 // Others is what a process knows of other processes that want the same lock.
@@ -123,7 +126,7 @@ func (c *Contender) token() string {
 
 // attempt makes an attempt that nothing was sent for. It is a value: the first try of a free lock takes no memory for it.
 func (c *Contender) attempt(w *Want) Attempt {
-	r := driver.AcquireRequest{Key: w.Key, From: w.From, TTL: w.Terms.TTL, Fence: w.Terms.Fence, Owner: w.Terms.Owner, WantHolder: w.Once}
+	r := driver.AcquireRequest{Key: w.Key, From: w.From, TTL: w.Terms.TTL, Fence: w.Terms.Fence, Owner: w.Terms.Owner}
 	return Attempt{Contender: c, want: *w, request: r}
 }
 
@@ -209,7 +212,8 @@ func (a *Attempt) ask() driver.AcquireRequest {
 		r.Token = a.token()
 	}
 	ask := *r
-	ask.Wait = a.attends && !a.want.Try
+	ask.Wait, ask.Exclusive = a.attends && !a.want.Try, a.want.Exclusive
+	ask.WantHolder = ask.WantHolder || a.want.Once
 	r.WantHolder, r.Resent = true, true
 	return ask
 }
@@ -228,6 +232,9 @@ func (a *Attempt) answered(ctx context.Context, ask *driver.AcquireRequest, sent
 			a.heard = sent.OrAt(reply.Sent)
 			a.checked, a.gap = a.heard.Time, max(a.gap, time.Since(a.checked))
 		}
+		if errors.Is(err, driver.ErrDone) {
+			a.Done(r.Key.Lock, sent.Time)
+		}
 		return nil, holder.Found(err, reply)
 	}
 	sent = sent.OrAt(reply.Sent)
@@ -241,15 +248,20 @@ func (a *Attempt) answered(ctx context.Context, ask *driver.AcquireRequest, sent
 		a.lastUnknown = errLate
 		return nil, errLate
 	}
-	taken := lease.Taken{
-		Key: r.Key, Token: r.Token, Terms: a.want.Terms, Sent: sent, Fence: reply.Fence, Unsettled: a.unsettled,
-		RowSize: a.others.RowSize, StoodBack: a.others.StoodBack, Given: reply.AlreadyOurs && ask.Place != "",
-	}
+	taken := lease.Taken{Sent: sent, Fence: reply.Fence, Given: reply.AlreadyOurs && ask.Place != ""}
 	if !reply.AlreadyOurs { // else nothing was reserved for those who wait
 		taken.Reserved = int64(r.Reserve)
 	}
-	r.Place = ""
-	return lease.New(a.Watch, &taken), nil
+	return a.newLease(&taken), nil
+}
+
+// newLease ends the attempt with a lease. t holds what the reply or the grant
+// message says; the rest is the same on every route.
+func (a *Attempt) newLease(t *lease.Taken) *lease.Lease {
+	a.request.Place = ""
+	t.Key, t.Token, t.Terms, t.Unsettled = a.request.Key, a.request.Token, a.want.Terms, a.unsettled
+	t.RowSize, t.StoodBack = a.others.RowSize, a.others.StoodBack
+	return lease.New(a.Watch, t)
 }
 
 // accept makes a lease of what a release has given to the attempt. It returns neither that nor an error if too little of it is left to
@@ -268,21 +280,18 @@ func (a *Attempt) accept(ctx context.Context) (*lease.Lease, error) {
 	case ctx.Err() != nil:
 		a.lastWord = nil // that another holds the lock is no longer true
 		return nil, foreign.Context(ctx)
+	case a.want.Exclusive: // the semaphore may have been resized meanwhile
+		return nil, nil
 	case a.gap >= g.Lasts-lease.Drift(g.Lasts):
 		return nil, nil
 	case a.heard.Time.IsZero(), time.Until(a.heard.Time.Add(g.Lasts-lease.Drift(g.Lasts))) <= g.Lasts/4:
 		return nil, nil
 	}
-	r := &a.request
-	r.Place = ""
-	taken := lease.Taken{
-		Key: r.Key, Token: r.Token, Terms: a.want.Terms, Sent: a.heard, Lasts: g.Lasts, Fence: g.Fence, Unsettled: a.unsettled,
-		Given: true,
-	}
-	if r.Fence != driver.FenceOff {
+	taken := lease.Taken{Sent: a.heard, Lasts: g.Lasts, Fence: g.Fence, Given: true}
+	if a.request.Fence != driver.FenceOff {
 		taken.Reserved = int64(a.reserve)
 	}
-	return lease.New(a.Watch, &taken), nil
+	return a.newLease(&taken), nil
 }
 
 // account keeps the account of sends, after one that has ended with reply and err.

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // sentinel is an error that only this module may say.
@@ -79,20 +80,34 @@ func (e *ended) Is(target error) bool { return e.cause.Is(target) }
 
 // Background returns err, which does not match the end of a context any more: what the library does in the background
 // has contexts of its own, of which nobody else knows.
-func Background(err error) error { return &background{err} }
+func Background(err error) error { return Hide(err, context.Canceled, context.DeadlineExceeded) }
 
-type background struct{ err error }
+// Hide returns err with its text and all that it matches, except for targets. An
+// error that matches none of them is returned as it is.
+func Hide(err error, targets ...error) error {
+	for _, target := range targets {
+		if errors.Is(err, target) {
+			return &hidden{err, targets}
+		}
+	}
+	return err
+}
+
+type hidden struct {
+	err     error
+	targets []error
+}
 
 // Error returns the text.
-func (b *background) Error() string { return b.err.Error() }
+func (h *hidden) Error() string { return h.err.Error() }
 
-// Is tells whether the error matches, unless target is the end of a context.
-func (b *background) Is(target error) bool {
-	return target != context.Canceled && target != context.DeadlineExceeded && errors.Is(b.err, target)
+// Is tells whether the error matches, unless target is hidden.
+func (h *hidden) Is(target error) bool {
+	return !slices.Contains(h.targets, target) && errors.Is(h.err, target)
 }
 
 // As finds what fits in the error.
-func (b *background) As(target any) bool { return errors.As(b.err, target) }
+func (h *hidden) As(target any) bool { return errors.As(h.err, target) }
 
 // WithContext adds ctx's error to err, if ctx has ended and err does not say so.
 func WithContext(ctx context.Context, err error) error {

@@ -1,6 +1,6 @@
 // Package holder is about what the value of a lock tells of who holds it. The value is a token, and behind it, if the holder has used
 // lock.WithOwner, a space, since when it holds the lock in seconds since 1970, a space, and the owner's text. Directly behind the token there may
-// be a mark: ":done" where nobody holds the lock any more, but it is kept, and ":broken" where somebody has broken it; then the reason
+// be a mark: ":done" after Once, ":kept" under WithMinHold, and ":broken" where somebody has broken it; then the reason
 // stands at the end, behind a line break. The scripts of package lock write such values, too.
 package holder
 
@@ -59,7 +59,7 @@ func ReadText(text string) (owner string, since time.Time) {
 }
 
 // ours matches the values that this library writes.
-var ours = regexp.MustCompile(`^([0-9a-f]{8}-[0-9a-f]{4}-[48][0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12})(:done|:broken|)( [^\n]*)?(\n.*)?$`)
+var ours = regexp.MustCompile(`^([0-9a-f]{8}-[0-9a-f]{4}-[48][0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12})(:done|:kept|:broken|)( [^\n]*)?(\n.*)?$`)
 
 // Read returns what the value of a lock tells, and what a release has to give as its token.
 func Read(value string) (i driver.Info, token string) {
@@ -69,7 +69,8 @@ func Read(value string) (i driver.Info, token string) {
 		return driver.Info{Held: true, Foreign: true, Broken: broken, Reason: reason, Token: Hash(before)}, value
 	}
 	token = parts[1]
-	i.Held, i.Kept, i.Broken, i.Token = parts[2] != ":done", parts[2] == ":done", parts[2] == ":broken", Hash(token)
+	i.Kept = parts[2] == ":done" || parts[2] == ":kept"
+	i.Held, i.Broken, i.Token = !i.Kept, parts[2] == ":broken", Hash(token)
 	if i.Kept {
 		token += parts[2]
 	}

@@ -13,11 +13,12 @@ import (
 
 // ends is what is known of the deletes that were sent for a lease. The lease's mutex guards it.
 type ends struct {
-	turn    chan struct{} // what deletes take turns by, once some go on in the background; nil before
-	counted time.Duration // the suspensions that were known of when the lease was given up
-	unknown bool          // one has ended without an answer: it may have worked
-	done    bool          // the lease was given up, and the key is gone
-	late    bool          // and that was found out only when the lease was over: another may have had the key since
+	turn      chan struct{} // what deletes take turns by, once some go on in the background; nil before
+	counted   time.Duration // the suspensions that were known of when the lease was given up
+	unknown   bool          // one has ended without an answer: it may have worked
+	confirmed bool          // the store has reported success
+	done      bool          // the lease was given up, and the key is gone
+	late      bool          // and that was found out only when the lease was over: another may have had the key since
 }
 
 // verdict is the rule for what the end of a grant tells, after the answer to a delete. how is what is known so far: ErrReleased,
@@ -99,7 +100,7 @@ func (g *Grant) deleted(answer error) (told error, final bool) {
 	case told == errGone:
 		g.ended, l.ended = errGone, errGone
 	case final:
-		l.deletes.done = true
+		l.deletes.done, l.deletes.confirmed = true, answer == nil
 		l.deletes.late = over && l.deletes.turn != nil // in the background: nobody was told that it was released
 	case errors.Is(answer, driver.ErrUnknown):
 		l.deletes.unknown = true

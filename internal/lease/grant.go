@@ -19,12 +19,13 @@ type Grant struct {
 	// These are set by Begin, and don't change after that.
 	Logger *slog.Logger // nil: slog.Default()
 	Seen   any          // belongs to package lock: it tells an observer what becomes of the grant; nil: there is none
-	until  time.Time    // WithMaxHold: no renewal carries the lease beyond it; zero: there is no limit
 
 	// These are guarded by the lease's mutex.
 	cancel   context.CancelCauseFunc // ends the Lock's context; nil while there is no Lock yet
 	cause    error                   // what it ends with
 	handle   weak.Pointer[Handle]    // what the Lock holds on to
+	until    time.Time               // no renewal carries the lease beyond it; zero: no limit
+	doneFor  time.Duration           // the release stores a done mark for this long; zero: none
 	keep     time.Time               // a release before it leaves the key until then; zero: none does
 	ended    error                   // nil while held; then ErrReleased, or how the lease was lost
 	deadline time.Time               // the lease's when the grant ended
@@ -45,12 +46,42 @@ func (g *Grant) Begin(h Hold) {
 	l.mu.Lock()
 	defer l.unlock()
 	g.Logger, g.Seen = h.Logger, h.Seen
+	if h.Max > 0 || h.Min > 0 {
+		g.limitLocked(h, g.beganLocked())
+	}
+}
+
+// LimitAll applies the limits of h to grants that were acquired together, counted
+// from the last of them.
+func LimitAll(grants []*Grant, h Hold) {
+	if h.Max == 0 && h.Min == 0 {
+		return
+	}
+	last := grants[len(grants)-1]
+	last.Lease.mu.Lock()
+	began := last.beganLocked()
+	last.Lease.unlock()
+	for _, g := range grants {
+		g.Lease.mu.Lock()
+		g.limitLocked(h, began)
+		g.Lease.unlock()
+	}
+}
+
+// beganLocked returns the start of a grant that was just obtained. For a free lock
+// that is when the command was sent, since the server may have granted it then.
+func (g *Grant) beganLocked() time.Time {
+	if g == &g.Lease.first {
+		return g.Lease.row.began
+	}
+	return time.Now()
+}
+
+// limitLocked sets the hold limits. A free lock lasts for the TTL without any
+// renewal, so every other grant may be renewed that far too.
+func (g *Grant) limitLocked(h Hold, began time.Time) {
 	if h.Max > 0 {
-		began := time.Now()
-		if g == &l.first {
-			began = l.row.began // when it was asked for, as the server may have granted it then; or when a release gave it
-		}
-		g.until = began.Add(h.Max)
+		g.until = began.Add(max(h.Max, g.Lease.Terms.TTL))
 	}
 	if h.Min > 0 {
 		g.keep = time.Now().Add(h.Min)
@@ -106,25 +137,34 @@ func AllHeld(grants []*Grant) bool {
 	return true
 }
 
-// KeepFor makes the release leave the key for d from now on, or delete it if d is zero. It returns how the grant has ended, if it has.
-func (g *Grant) KeepFor(d time.Duration) error {
+// MarkDone makes the release store a done mark that lasts for d. It does nothing
+// if the grant has ended.
+func (g *Grant) MarkDone(d time.Duration) {
 	suspended := clock.AtMost()
 	g.Lease.mu.Lock()
 	defer g.Lease.unlock()
 	g.Lease.checkLocked(suspended)
 	if g.ended == nil {
-		if g.keep = (time.Time{}); d > 0 {
-			g.keep = time.Now().Add(d)
-		}
+		g.doneFor = d
 	}
-	return g.ended
 }
 
-// Keep returns until when a release leaves the key; zero: it does not.
-func (g *Grant) Keep() time.Time {
+// Marked reports whether the store has confirmed the done mark.
+func (g *Grant) Marked() bool {
 	g.Lease.mu.Lock()
 	defer g.Lease.unlock()
-	return g.keep
+	return g.doneFor > 0 && g.Lease.deletes.confirmed
+}
+
+// Keep returns for how long a release leaves the key, or zero, and whether that
+// is for WithMinHold rather than a done mark.
+func (g *Grant) Keep() (d time.Duration, minHold bool) {
+	g.Lease.mu.Lock()
+	defer g.Lease.unlock()
+	if g.keep.IsZero() {
+		return g.doneFor, false
+	}
+	return max(0, time.Until(g.keep)), true
 }
 
 // Ended returns how the grant has ended, as far as is known by now; nil while it is held. Only the answer to the delete tells

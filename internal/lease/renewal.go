@@ -13,6 +13,10 @@ const (
 	// A lease is renewed when a third of its TTL is over, and again after a ninth while no answer comes: six times in a lease.
 	renewAfter = 3
 	againAfter = 9
+
+	// raiseAfter is when a short grant from the queue is renewed to the TTL. The
+	// delay spares brief critical sections a command.
+	raiseAfter = 10 * time.Millisecond
 )
 
 // Early returns how much earlier than planned the lease is renewed if that is together with others. Else each would take a pipeline
@@ -22,6 +26,9 @@ func (l *Lease) Early() time.Duration { return min(l.Terms.TTL/30, 100*time.Mill
 // renewAt returns when to renew after a command that left then: when a third of the time is over, or a little earlier at random, so
 // that neither processes nor very many leases stay together.
 func (l *Lease) renewAt(sent time.Time) time.Time {
+	if l.lasts < l.Terms.TTL {
+		return time.Now().Add(raiseAfter)
+	}
 	return sent.Add(l.lasts/renewAfter - rand.N(l.lasts/30))
 }
 

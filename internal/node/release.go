@@ -12,7 +12,7 @@ import (
 
 // Release runs Scripts.Pass; or Scripts.Hold if the key is to stay for a while; or Scripts.Release if nobody takes turns.
 func (s *Store) Release(ctx context.Context, r driver.ReleaseRequest) (driver.ReleaseReply, error) {
-	if r.Key.Queue == "" || r.Keep > 0 || r.Place == "" && (s.plain.has(r.Key.Lock) || s.silent.Load()) {
+	if r.Key.Queue == "" || r.Place == "" && (s.plain.has(r.Key.Lock) || s.silent.Load()) {
 		return s.release(ctx, &r)
 	}
 	reply, err, refused := s.pass(ctx, &r)
@@ -38,22 +38,36 @@ func (s *Store) release(ctx context.Context, r *driver.ReleaseRequest) (driver.R
 		var key any = r.Key.Lock // once in an interface, as it is used twice
 		args = append(args, 1, key, m.Proof(r.Token), s.from.Of(from), key)
 		if r.Keep > 0 {
-			args = append(args, r.Keep.Milliseconds()+1)
+			args = append(args, r.Keep.Milliseconds()+1, mark(r))
 		}
 		return args
 	})
 	return s.readReleased(reply, err)
 }
 
-// pass runs Scripts.Pass, and tells whether the server has refused that.
+// mark returns what Scripts.Hold appends to the token.
+func mark(r *driver.ReleaseRequest) string {
+	if r.MinHold {
+		return ":kept"
+	}
+	return ":done"
+}
+
+// pass is release with the queue key. It also reports whether the server refused it.
 func (s *Store) pass(ctx context.Context, r *driver.ReleaseRequest) (got driver.ReleaseReply, err error, refused bool) {
-	from := r.From
+	script, from := s.scripts.Pass, r.From
+	if r.Keep > 0 {
+		script = s.scripts.Hold
+	}
 	if r.Quiet || s.silent.Load() {
 		from = tellNobody
 	}
-	reply, _, err := s.run(ctx, s.scripts.Pass, r.Unanswered, r.Limit, func(m *call.Message, args []any) []any {
+	reply, _, err := s.run(ctx, script, r.Unanswered, r.Limit, func(m *call.Message, args []any) []any {
 		var key any = r.Key.Lock // once in an interface, as it is used twice
 		args = append(args, 2, key, r.Key.Queue)
+		if r.Keep > 0 {
+			return append(args, m.Proof(r.Token), s.from.Of(from), key, r.Keep.Milliseconds()+1, mark(r))
+		}
 		if r.Key.Fence != "" {
 			args[2] = 3
 			args = append(args, r.Key.Fence)

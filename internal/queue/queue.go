@@ -30,6 +30,7 @@ type Waiter[K, T any] struct {
 	kind       K
 	prev, next *Waiter[K, T]
 	inLine     bool
+	dismissed  bool   // given carries a result, not the turn
 	given      chan T // gets the turn, once
 }
 
@@ -162,6 +163,22 @@ func (q *Queue[K, T]) Next(key string, accept func(kind K) bool) *Waiter[K, T] {
 	return w
 }
 
+// Dismiss removes the waiters that match. Their Wait returns t and false. match is
+// called with the Queue's mutex locked.
+func (q *Queue[K, T]) Dismiss(key string, match func(kind K) bool, t T) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for w := q.firstLocked(key); w != nil; {
+		next := w.next
+		if match(w.kind) {
+			q.unlinkLocked(w)
+			w.dismissed = true
+			w.Give(t)
+		}
+		w = next
+	}
+}
+
 func (q *Queue[K, T]) firstLocked(key string) *Waiter[K, T] {
 	if p := q.places[key]; p != nil {
 		return p.first
@@ -193,7 +210,7 @@ func (w *Waiter[K, T]) Give(t T) { w.given <- t }
 func (w *Waiter[K, T]) Wait(ctx context.Context) (T, bool) {
 	select {
 	case t := <-w.given:
-		return t, true
+		return t, !w.dismissed
 	case <-ctx.Done():
 	}
 	w.queue.mu.Lock()
@@ -204,5 +221,5 @@ func (w *Waiter[K, T]) Wait(ctx context.Context) (T, bool) {
 		return shown, false
 	}
 	w.queue.mu.Unlock()
-	return <-w.given, true // Next has taken the waiter out of the line, so the turn is on its way
+	return <-w.given, !w.dismissed // the waiter was removed, so a value is on its way
 }

@@ -142,7 +142,7 @@ func (r *Room) BeginEach(ctx context.Context, all []*Ending) {
 	for i, e := range all {
 		ends[i] = e.begin()
 		if e.early = &ends[i]; ends[i].first && ends[i].how == lease.ErrReleased {
-			asks, asked = append(asks, r.releaseRequest(e.grant.Lease, e.grant.Keep())), append(asked, e.early)
+			asks, asked = append(asks, r.keepRequest(e.grant)), append(asked, e.early)
 			e.early.answered, e.early.err = true, driver.ErrUnknown // as it stays if the Store panics
 		}
 	}

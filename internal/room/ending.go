@@ -52,7 +52,12 @@ func (e *Ending) Try(ctx context.Context) (told error, final bool) {
 	reply := driver.ReleaseReply{Listeners: -1}
 	defer func() { r.sayMute(g, reply.Mute) }() // the last, when the turn was passed on
 	if b.first {
-		defer func() { r.vacate(l, &reply, time.Since(b.at)) }()
+		defer func() {
+			if g.Marked() {
+				r.dismiss(l.Key.Lock, time.Now())
+			}
+			r.vacate(l, &reply, time.Since(b.at))
+		}()
 	}
 	if told, final = g.Told(); final { // by the server, or by the background
 		r.giveBackUnsettled(l)
@@ -60,7 +65,7 @@ func (e *Ending) Try(ctx context.Context) (told error, final bool) {
 	}
 	if how != lease.ErrReleased {
 		if errors.Is(how, driver.ErrBroken) { // the next waits for this; and the program may end after it
-			reply, _, _ = r.delete(ctx, g, r.releaseRequest(l, time.Time{}), nil)
+			reply, _, _ = r.delete(ctx, g, r.releaseRequest(l), nil)
 		}
 		e.goOnBehind() // renewals may have arrived whose answers did not, so the key may be there yet
 		return how, true
@@ -71,7 +76,7 @@ func (e *Ending) Try(ctx context.Context) (told error, final bool) {
 		}
 	}()
 	told = contend.Persist(ctx, func(unanswered int) (err error) {
-		ask := r.releaseRequest(l, g.Keep())
+		ask := r.keepRequest(g)
 		ask.Unanswered = unanswered
 		reply, err, final = r.delete(ctx, g, ask, b)
 		return err
@@ -85,7 +90,8 @@ func (e *Ending) Try(ctx context.Context) (told error, final bool) {
 // begin hands the lease on to the next in line, or ends it. In the second case Try has to follow.
 func (e *Ending) begin() ended {
 	r, g, b := e.room, e.grant, ended{at: time.Now()}
-	if b.handedOn = g.Keep().IsZero() && r.handOn(g); b.handedOn {
+	keep, minHold := g.Keep()
+	if b.handedOn = keep == 0 && !minHold && r.handOn(g); b.handedOn {
 		return b
 	}
 	r.watch.Busy.Add(1)
@@ -138,16 +144,20 @@ func (r *Room) sayMute(g *lease.Grant, why error) {
 	}
 }
 
-// releaseRequest asks to delete the key, or to leave it until keep, and to wake other processes: in this one the turn is passed on
+// releaseRequest asks to delete the key and to wake other processes: in this one the turn is passed on
 // when that is done.
-func (r *Room) releaseRequest(l *lease.Lease, keep time.Time) driver.ReleaseRequest {
+func (r *Room) releaseRequest(l *lease.Lease) driver.ReleaseRequest {
 	ask := driver.ReleaseRequest{Key: l.Key, Token: l.Token, TTL: l.Longest()}
 	if !l.Beside {
 		ask.From = r.contender.ID
 	}
-	if !keep.IsZero() {
-		ask.Keep = max(0, time.Until(keep))
-	}
+	return ask
+}
+
+// keepRequest is releaseRequest, but leaves the key if the grant asks for that.
+func (r *Room) keepRequest(g *lease.Grant) driver.ReleaseRequest {
+	ask := r.releaseRequest(g.Lease)
+	ask.Keep, ask.MinHold = g.Keep()
 	return ask
 }
 
@@ -165,7 +175,7 @@ func (r *Room) delete(ctx context.Context, g *lease.Grant, ask driver.ReleaseReq
 		gone = errors.Is(err, driver.ErrLost)
 		return err
 	})
-	if gone && told == nil && ask.Keep > 0 {
+	if gone && told == nil && ask.Keep > 0 && ask.MinHold {
 		sayNotKept(g)
 	}
 	return reply, told, final
@@ -191,7 +201,7 @@ func (r *Room) deleteBehind(g *lease.Grant) {
 	unanswered, began, last := l.DeleteBehind(), time.Now(), error(nil)
 	over := func() { r.watch.Say(g.Seen, lease.News{Took: time.Since(began), Err: last}) }
 	r.cleanup.Add(cleanup.Task{Until: l.LastsUntil(), Over: over, Do: func(ctx context.Context) bool {
-		ask := r.releaseRequest(l, g.Keep())
+		ask := r.keepRequest(g)
 		ask.From, ask.Unanswered = "", unanswered
 		knownLoss := g.Check() != lease.ErrReleased
 		_, told, final := r.delete(ctx, g, ask, nil)
@@ -201,7 +211,7 @@ func (r *Room) deleteBehind(g *lease.Grant) {
 		unanswered = driver.Unanswered(unanswered, told)
 		r.panics.Note(g.Logger, l.Terms.Name, told)
 		if !final {
-			if now := time.Now(); !now.Before(l.LastsUntil()) && now.Before(g.Keep()) {
+			if keep, minHold := g.Keep(); minHold && keep > 0 && !time.Now().Before(l.LastsUntil()) {
 				sayNotKept(g)
 			}
 			return driver.IsPermanent(told)

@@ -30,8 +30,8 @@ func (r *Room) handOn(g *lease.Grant) bool {
 		return false
 	}
 	var next *lease.Grant
-	w := r.queue.Next(l.Key.Lock, func(to lease.Terms) bool {
-		next = g.HandOn(to)
+	w := r.queue.Next(l.Key.Lock, func(to waiter) bool {
+		next = g.HandOn(to.terms)
 		return next != nil
 	})
 	if w == nil {
@@ -83,7 +83,7 @@ func (r *Room) drop(g *lease.Grant) {
 			r.cleanUp(g, final)
 			r.vacate(g.Lease, &reply, time.Since(began))
 		}()
-		reply, _, final = r.delete(ctx, g, r.releaseRequest(g.Lease, time.Time{}), nil)
+		reply, _, final = r.delete(ctx, g, r.releaseRequest(g.Lease), nil)
 	}()
 }
 

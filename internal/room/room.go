@@ -26,7 +26,7 @@ type Room struct {
 	panics    *logs.Panics
 	cleanup   *cleanup.Sweeper
 	contender contend.Contender
-	queue     queue.Queue[lease.Terms, turn]
+	queue     queue.Queue[waiter, turn]
 	mute      atomic.Bool // it was logged that waiters are not told of releases
 	semaphore bool        // the process may have several leases of a key
 }
@@ -39,9 +39,25 @@ func New(store driver.Store, watch *lease.Watch, panics *logs.Panics) *Room {
 	r.contender = contend.Contender{
 		Store: store, Queuer: queuer, Watch: watch, Cleanup: r.cleanup, ID: contend.NewToken(), Panics: panics,
 		Waiting: r.queue.Waiting,
+		Done:    r.dismiss,
 		Show:    func(key string, lastWord error) { r.queue.Show(key, turn{lastWord: lastWord}) },
 	}
 	return r
+}
+
+// waiter describes a goroutine in the local queue.
+type waiter struct {
+	terms     lease.Terms
+	onceSince time.Time // when a caller of Once began to wait; zero for other callers
+}
+
+// dismiss returns ErrDone to the callers of Once that were already waiting at a
+// time when the key had a done mark. If each asked Redis in turn, the mark could
+// expire before the last of them did.
+func (r *Room) dismiss(key string, marked time.Time) {
+	r.queue.Dismiss(key, func(w waiter) bool {
+		return !w.onceSince.IsZero() && !w.onceSince.After(marked)
+	}, turn{lastWord: driver.ErrDone})
 }
 
 // turn is what one gets from the one before: a lease that goes on, or the right to contend for one.
@@ -103,9 +119,12 @@ func (r *Room) Take(ctx context.Context, w Want) (g *lease.Grant, err error) {
 
 // wait waits for the caller's turn in the process and then, unless it comes with a lease, contends for one.
 func (v *visit) wait() (*lease.Grant, error) {
-	key := v.want.Key.Lock
+	key, me := v.want.Key.Lock, waiter{terms: v.want.Terms}
+	if v.want.Once {
+		me.onceSince = time.Now()
+	}
 	for {
-		w, t := v.queue.Enter(key, v.want.Terms)
+		w, t := v.queue.Enter(key, me)
 		if w != nil {
 			v.waits()
 			if t.shown != nil {
