@@ -78,9 +78,9 @@ const maxRaise = math.MaxInt64 / 2
 
 func (l *Locker) raiseFence(ctx context.Context, name string, atLeast Fence) error {
 	raiser, ok := l.core.store.(driver.FenceRaiser)
-	switch {
-	case name == "":
-		return errors.New("empty name")
+	switch _, err := l.checkedKey(name); {
+	case err != nil:
+		return err
 	case atLeast <= 0:
 		return ErrNoFence
 	case atLeast > maxRaise:
@@ -130,6 +130,9 @@ return 1
 func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, value any) error {
 	if f <= 0 {
 		return &Error{Op: "write", Name: key, Err: ErrNoFence}
+	}
+	if err := checkLength("key", key, maxKey); err != nil {
+		return &Error{Op: "write", Name: key, Err: err}
 	}
 	client := call.NewBatcher(call.New(rdb))
 	reply, _, err := client.Run(ctx, setScript, 0, 0, func(m *call.Message, args []any) []any {

@@ -84,6 +84,11 @@
 // where one of them was seen. Other libraries do not announce a release either, so a waiter behind one of them checks the key up to 20 times a
 // second. A deletion by hand is noticed within a second.
 //
+// # Limits
+//
+// A name has at most 64 KiB, a key with its prefix 128 KiB, and one call takes at most
+// 100 000 names. More is refused before anything is sent.
+//
 // # What a server must allow
 //
 // SET, GET, PTTL, PEXPIRE, DEL, EVALSHA and EVAL on the lock keys; with fencing INCRBY, GET, SET and, for [WithClockFencing], TIME
@@ -104,7 +109,9 @@ import (
 	"log/slog"
 	"reflect"
 	"slices"
+	"sort"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -115,6 +122,7 @@ import (
 	"github.com/lock/lock/internal/foreign"
 	"github.com/lock/lock/internal/gate"
 	"github.com/lock/lock/internal/holder"
+	"github.com/lock/lock/internal/idle"
 	"github.com/lock/lock/internal/keys"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/logs"
@@ -133,11 +141,12 @@ type Locker struct {
 
 // core is what a Locker shares with its variants.
 type core struct {
-	store driver.Store
-	dog   *watchdog
-	room  *room.Room
-	turns bool   // those who wait in several processes take turns
-	kind  string // goes behind the prefix of keys: a semaphore has others than a lock
+	store  driver.Store
+	dog    *watchdog
+	room   *room.Room
+	events idle.Counter // not yet delivered to an observer
+	turns  bool         // those who wait in several processes take turns
+	kind   string       // goes behind the prefix of keys: a semaphore has others than a lock
 }
 
 // New returns a Locker on one Redis: a single server, the primary that Sentinel names, or a Cluster. It does no I/O.
@@ -198,6 +207,9 @@ func (l *Locker) With(opts ...Option) *Locker {
 // Do returns fn's error. If the section may not have been exclusive up to fn's return, the error matches ErrLost too:
 // test for that first. A release that fails is logged, not returned: fn's work was exclusive, and the lease ends by
 // itself. If fn did not run, the error is one of Acquire's: an *Error whose Op is "acquire".
+//
+// If the lock is handed to another goroutine, nil means only that no loss was known:
+// see WithMaxHandoffs.
 func (l *Locker) Do(ctx context.Context, name string, fn func(ctx context.Context) error) error {
 	return l.do(ctx, name, fn, false)
 }
@@ -337,6 +349,10 @@ func (l *Locker) takeAll(ctx context.Context, names []string, parent context.Con
 	if len(names) == 0 {
 		return nil, &Error{Op: "acquire", Err: errors.New("no names")}
 	}
+	if len(names) > maxNames {
+		err := fmt.Errorf("%d names are over the limit of %d", len(names), maxNames)
+		return nil, &Error{Op: "acquire", Name: names[0], Err: err}
+	}
 	ws := make([]room.Want, len(names))
 	for i, name := range names {
 		var err error
@@ -394,10 +410,12 @@ func (l *Locker) takeAll(ctx context.Context, names []string, parent context.Con
 // newLocks makes the Locks of several grants. The context of the last ends with the first of them that does.
 func newLocks(c *core, grants []*lease.Grant, ctx, parent context.Context) Locks {
 	all, cancels := make(Locks, len(grants)), make([]context.CancelCauseFunc, len(grants))
+	group := &group{}
 	for i, g := range grants {
 		all[i], cancels[i] = newLock(c, g, ctx, parent)
-		ctx = &all[i].ctx // so each can be found: see FromContextByName
+		all[i].group = group
 	}
+	group.locks = slices.Clone(all) // the caller may change its slice
 	last := len(all) - 1
 	for i, lk := range all[:last] {
 		lk.joint = true
@@ -410,12 +428,63 @@ func newLocks(c *core, grants []*lease.Grant, ctx, parent context.Context) Locks
 	return all
 }
 
+// group indexes locks that were acquired together. The context of each also belongs
+// to those with lower keys.
+type group struct {
+	locks Locks // sorted by key
+	index sync.Once
+	names map[string]*Lock
+}
+
+func (lk *Lock) key() string { return lk.grant.Lease.Key.Lock }
+
+// byKey returns lk or an earlier lock of its group if it has the key, else nil.
+func (lk *Lock) byKey(key string) *Lock {
+	if key == lk.key() {
+		return lk
+	}
+	if g := lk.group; g != nil && key < lk.key() {
+		if i, ok := sort.Find(len(g.locks), func(i int) int { return strings.Compare(key, g.locks[i].key()) }); ok {
+			return g.locks[i]
+		}
+	}
+	return nil
+}
+
+// byName is byKey for a name.
+func (lk *Lock) byName(name string) *Lock {
+	if name == lk.Name() {
+		return lk
+	}
+	g := lk.group
+	if g == nil {
+		return nil
+	}
+	g.index.Do(func() {
+		g.names = make(map[string]*Lock, len(g.locks))
+		for _, member := range g.locks {
+			g.names[member.Name()] = member
+		}
+	})
+	if found := g.names[name]; found != nil && found.key() < lk.key() {
+		return found
+	}
+	return nil
+}
+
 // Locks are several locks that were acquired together, in the order of their keys.
 type Locks []*Lock
 
 // Context returns a context that ends when one of the locks is lost or released: see Lock.Context. It is that of the last lock; those of the
-// others end only with their own.
-func (all Locks) Context() context.Context { return all[len(all)-1].Context() }
+// others end only with their own. For no locks it has already ended, with the cause ErrReleased.
+func (all Locks) Context() context.Context {
+	if len(all) == 0 {
+		ctx, cancel := context.WithCancelCause(context.Background())
+		cancel(ErrReleased)
+		return ctx
+	}
+	return all[len(all)-1].Context()
+}
 
 // Release gives up all locks at the same time, and returns the errors of those that have failed: see Lock.Release.
 func (all Locks) Release(ctx context.Context) error {
@@ -566,10 +635,10 @@ func (l *Locker) takeFree(ctx context.Context, ws []room.Want, got func(i int, g
 
 // want returns what to ask for, or an error if it is clear without asking that it can't succeed.
 func (l *Locker) want(ctx context.Context, name string) (w room.Want, err error) {
-	if name == "" {
-		return w, errEmptyName
+	key, err := l.checkedKey(name)
+	if err != nil {
+		return w, err
 	}
-	key := l.key(name)
 	reentrant := l.isHeldBy(ctx, key.Lock) // this may find an outer lock over, and end ctx
 	switch {
 	case ctx.Err() != nil:
@@ -578,8 +647,6 @@ func (l *Locker) want(ctx context.Context, name string) (w room.Want, err error)
 		return w, ErrReentrant
 	case l.opts.exclusive && l.core.places() > 1:
 		return w, errNotExclusive
-	case key.Lock == "":
-		return w, errors.New("WithKey has no key for it")
 	}
 	if l.opts.fence == driver.FenceOff {
 		key.Fence = ""
@@ -594,7 +661,9 @@ func (l *Locker) want(ctx context.Context, name string) (w room.Want, err error)
 		w.Exclusive = l.opts.exclusive
 	}
 	w.Hold = lease.Hold{Max: l.opts.maxHold, Min: l.opts.minHold, Logger: l.opts.logger}
-	w.MaxWait = l.opts.maxWait
+	if w.MaxWait = l.opts.maxWait; w.MaxWait > 0 {
+		w.Caller = ctx
+	}
 	return w, nil
 }
 
@@ -610,6 +679,30 @@ func (l *Locker) Key(name string) string { return l.key(name).Lock }
 
 // prefix goes before the names of all keys.
 func (l *Locker) prefix() string { return l.opts.prefix + l.core.kind }
+
+// checkedKey is key, with an error for a name that can't be locked.
+func (l *Locker) checkedKey(name string) (k driver.Key, err error) {
+	if name == "" {
+		return k, errEmptyName
+	}
+	if err := checkLength("name", name, maxName); err != nil {
+		return k, err
+	}
+	switch k = l.key(name); {
+	case k.Lock == "":
+		return k, errors.New("WithKey has no key for it")
+	case l.opts.key != nil && len(k.Lock) <= maxKey && keys.Reserved(k.Lock):
+		return k, errors.New("WithKey maps it to the fence counter or queue of another lock")
+	}
+	return k, checkLength("key", k.Lock, maxKey)
+}
+
+func checkLength(what, text string, limit int) error {
+	if len(text) > limit {
+		return fmt.Errorf("%s of %d bytes is over the limit of %d", what, len(text), limit)
+	}
+	return nil
+}
 
 // key says where a name is in Redis, but for its fence.
 func (l *Locker) key(name string) (k driver.Key) {
@@ -628,26 +721,19 @@ func (l *Locker) key(name string) (k driver.Key) {
 // isHeldBy tells whether ctx comes from a holder of the key, who would wait for itself.
 func (l *Locker) isHeldBy(ctx context.Context, key string) bool {
 	for lk, ok := FromContext(ctx); ok; lk, ok = FromContext(lk.ctx.Outer()) {
-		held := lk.grant.Check() == nil // else its context ends now: nothing new is to begin under it
-		if held && lk.grant.Lease.Key.Lock == key && driver.SharesKeys(lk.core.store, l.core.store) {
+		_ = lk.grant.Check() // ends the context of an expired lock: nothing new is to begin under it
+		if same := lk.byKey(key); same != nil && same.Valid() && driver.SharesKeys(lk.core.store, l.core.store) {
 			return true
 		}
 	}
 	return false
 }
 
-// Wait returns nil when no lease of l and its variants is held, nobody waits for one, and no clean-up and no subscription
+// Wait returns nil when no lease of l and its variants is held, nobody waits for one, and no clean-up, subscription or event
 // is left, or ctx's error. Call it before the process exits, so that deletes in the background are not cut off; and at
 // the end of tests.
-func (l *Locker) Wait(ctx context.Context) (err error) {
+func (l *Locker) Wait(ctx context.Context) error {
 	busy := &l.core.dog.Busy
-	if l.opts.observer != nil {
-		defer func() {
-			if err == nil {
-				err = l.opts.observer.Wait(ctx)
-			}
-		}()
-	}
 	for {
 		for _, wait := range []func(context.Context) error{busy.Wait, l.core.room.CleanedUp, l.core.store.Wait} {
 			if err := wait(ctx); err != nil {
@@ -655,7 +741,7 @@ func (l *Locker) Wait(ctx context.Context) (err error) {
 			}
 		}
 		if busy.Count() == 0 && l.core.room.CleanUps() == 0 { // still, or again
-			return nil
+			return l.core.events.Wait(ctx)
 		}
 	}
 }
@@ -668,6 +754,7 @@ type Lock struct {
 	grant  *lease.Grant
 	ctx    scope.Context
 	handle *lease.Handle // keeps the lease renewed; nil once the outcome of the release is definite
+	group  *group        // nil unless it was acquired with others
 	joint  bool          // its end is also that of another's context
 	gate   gate.Gate     // one Release at a time; it guards handle and ending
 	ending room.Ending
@@ -737,7 +824,8 @@ func (lk *Lock) Handover(ctx context.Context) (ticket string, err error) {
 
 // Resume takes over the lock of a ticket: see Lock.Handover. The Lock has a fence above the last. Of several who call it with one ticket one
 // gets the lock; the error of the others matches ErrLost, as it does when the ticket has run out. After an error that matches
-// ErrUnknown the lock is given up.
+// ErrUnknown the lock is given up. If the lock was broken meanwhile, Resume frees it
+// and the error matches ErrBroken. The Lock has the options of l, not of its last holder.
 func (l *Locker) Resume(ctx context.Context, ticket string) (*Lock, error) {
 	token, name, ok := strings.Cut(ticket, ":")
 	if !ok || token == "" {
@@ -754,16 +842,39 @@ func (l *Locker) Resume(ctx context.Context, ticket string) (*Lock, error) {
 	lk, err := v.TryAcquire(ctx, name)
 	switch {
 	case errors.Is(err, ErrHeld):
-		err = &Error{Op: "resume", Name: name, Err: fmt.Errorf("%w: the ticket was used, or has run out", ErrLost)}
+		err = &Error{Op: "resume", Name: name, Err: l.discard(ctx, name, token)}
 	case err != nil && ctx.Err() != nil && !errors.Is(err, ErrUnknown): // the lock may have come too late
 		err = &Error{Op: "resume", Name: name, Err: fmt.Errorf("%w: %w", ErrUnknown, err)}
 	}
 	return lk, err
 }
 
+// discard releases the token of a ticket that Redis has refused, and returns why it
+// was refused. Only a broken lock still has that token, and nobody else would free it.
+func (l *Locker) discard(ctx context.Context, name, token string) error {
+	r := driver.ReleaseRequest{Key: l.key(name), Token: token, TTL: l.opts.ttl}
+	err := contend.Persist(ctx, func(unanswered int) error {
+		r.Unanswered = unanswered
+		_, err := l.core.store.Release(ctx, r)
+		return err
+	})
+	repanic(err)
+	switch {
+	case err == nil:
+		return ErrBroken
+	case errors.Is(err, ErrLost):
+		return fmt.Errorf("%w: the ticket was used, or has run out", ErrLost)
+	default:
+		return fmt.Errorf("%w: the ticket is void, and its key may remain: %w", ErrLost, err)
+	}
+}
+
 // ReleaseTicket gives up the lock of a ticket that nobody will use. The error matches ErrLost if it was used, or has run out.
 func (l *Locker) ReleaseTicket(ctx context.Context, ticket string) error {
 	lk, err := l.Resume(ctx, ticket)
+	if errors.Is(err, ErrBroken) {
+		return nil
+	}
 	if err != nil {
 		return err
 	}
@@ -863,11 +974,12 @@ func FromContext(ctx context.Context) (*Lock, bool) {
 
 // FromContextByName returns the innermost lock with that name of all that ctx belongs to: inside the fn of DoAll, or of a Do within a Do.
 func FromContextByName(ctx context.Context, name string) (*Lock, bool) {
-	lk, ok := FromContext(ctx)
-	for ok && lk.Name() != name {
-		lk, ok = FromContext(lk.ctx.Outer())
+	for lk, ok := FromContext(ctx); ok; lk, ok = FromContext(lk.ctx.Outer()) {
+		if found := lk.byName(name); found != nil {
+			return found, true
+		}
 	}
-	return lk, ok
+	return nil, false
 }
 
 // noDefault is the Store behind Default before SetDefault: it fails closed.
@@ -916,6 +1028,10 @@ const (
 
 	defaultHandoffs = 16
 	maxHandoffs     = 1024
+
+	maxName  = 64 << 10 // bytes
+	maxKey   = 2 * maxName
+	maxNames = 100_000 // per call
 )
 
 // options are the settings of a Locker.
@@ -992,6 +1108,9 @@ func WithPrefix(prefix string) Option {
 // WithKey sets at which key of Redis a name is locked, for locks that are shared with other libraries or older code: f might return
 // "mutex/"+name. Different names need different keys. What else belongs to a lock is at keys that begin with that one and go on with ":queue" or
 // ":fence", in its cluster slot, or where they are anyway if that is the key of a name under some prefix. WithPrefix has no bearing on these, and List can't find them. Nil, the default, is the prefix, "lock:" and the name.
+//
+// A key that has the form of another lock's counter or queue is refused, such as one
+// with a hash tag that ends in ":fence" or ":queue".
 func WithKey(f func(name string) string) Option {
 	return func(o *options) { o.key = f }
 }
@@ -1004,7 +1123,8 @@ func WithLogger(logger *slog.Logger) Option {
 }
 
 // WithMaxWait bounds how long Acquire and Do wait for the lock, where ctx bounds the work too. Zero, the default, does
-// not.
+// not. It always allows one whole attempt, so a free lock is granted however short d is.
+// If Redis does not answer, that attempt takes up to a second; a deadline of ctx is exact.
 func WithMaxWait(d time.Duration) Option {
 	return func(o *options) { o.maxWait = d }
 }
@@ -1027,6 +1147,10 @@ func WithMinHold(d time.Duration) Option {
 // WithMaxHandoffs sets how often in a row a lock may be passed from one waiter of the process to the next without asking
 // Redis while other processes wait: 16 times by default, and for 20 ms at most. While none does, more than n may follow, but for
 // one second at most. Zero turns passing off: then each release is one in Redis. At most 1024.
+//
+// A handoff asks Redis nothing, so its Do or Release returns nil even if the key was
+// deleted meanwhile. The loss goes to whoever holds the lock at the next renewal or
+// release. With WithMaxHandoffs(0), Redis checks every release.
 func WithMaxHandoffs(n int) Option {
 	return func(o *options) { o.handoffs = n }
 }

@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"github.com/lock/lock/internal/due"
 	"github.com/lock/lock/internal/foreign"
 	"github.com/lock/lock/internal/holder"
+	"github.com/lock/lock/internal/idle"
 	"github.com/lock/lock/internal/keys"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/listing"
@@ -185,12 +187,13 @@ const (
 // section is one caller's way through a lock, as far as an observer is told of it. It is safe for concurrent use. A lease reaches it, so it
 // must not reach the caller's context, which may know the Lock: see package lease.
 type section struct {
-	to     *observe.Teller[Event]
-	event  Event        // what all of its events have; At is when the lock was asked for
-	waited atomic.Int64 // how long it took until it was granted
-	waits  atomic.Bool  // that was told
-	behind atomic.Bool  // that it fell back was told
-	over   atomic.Bool
+	to      *observe.Teller[Event]
+	pending *idle.Counter
+	event   Event        // what all of its events have; At is when the lock was asked for
+	waited  atomic.Int64 // how long it took until it was granted
+	waits   atomic.Bool  // that was told
+	behind  atomic.Bool  // that it fell back was told
+	over    atomic.Bool
 }
 
 var lastSection atomic.Uint64
@@ -200,7 +203,7 @@ func (l *Locker) newSection(name string) *section {
 	if l.opts.observer == nil {
 		return nil
 	}
-	return &section{to: l.opts.observer, event: Event{ID: lastSection.Add(1), Name: name, TTL: l.opts.ttl, At: time.Now()}}
+	return &section{to: l.opts.observer, pending: &l.core.events, event: Event{ID: lastSection.Add(1), Name: name, TTL: l.opts.ttl, At: time.Now()}}
 }
 
 // waiting tells, once, that the caller has to wait.
@@ -264,7 +267,7 @@ func (s *section) ended(ctx context.Context, err error) {
 // tell completes an event.
 func (s *section) tell(ctx context.Context, e Event) {
 	e.ID, e.Name, e.Context, e.TTL, e.At = s.event.ID, s.event.Name, ctx, s.event.TTL, time.Now()
-	s.to.Tell(e)
+	s.to.Tell(e, s.pending)
 }
 
 // Purpose says why the library has sent a command that no caller asked for: "renewal", "clean-up", "subscription", or "batch" for a
@@ -336,8 +339,8 @@ func ProcessOwner() string { return holder.Process() }
 // run a service: what it says may be over by now, so it is no way to find out whether to go on. The error is an *Error.
 func (l *Locker) Inspect(ctx context.Context, name string) (Info, error) {
 	in, err := l.inspector()
-	if err == nil && name == "" {
-		err = errEmptyName
+	if err == nil {
+		_, err = l.checkedKey(name)
 	}
 	if err != nil {
 		return Info{Name: name}, failed("inspect", name, err)
@@ -353,6 +356,9 @@ func (l *Locker) Inspect(ctx context.Context, name string) (Info, error) {
 func (l *Locker) List(ctx context.Context, pattern string) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
 		in, err := l.inspector()
+		if err == nil {
+			err = checkLength("pattern", pattern, maxName)
+		}
 		if err != nil {
 			yield(Info{}, failed("list", pattern, err))
 			return
@@ -391,14 +397,8 @@ func (l *Locker) BreakNow(ctx context.Context, name string) error {
 
 func (l *Locker) breakLock(ctx context.Context, name, reason string, now bool) error {
 	in, err := l.inspector()
-	switch {
-	case err != nil:
-	case name == "":
-		err = errEmptyName
-	default:
-		err = holder.Check(reason)
-	}
-	if err != nil {
+	_, invalid := l.checkedKey(name)
+	if err = cmp.Or(err, invalid, holder.Check(reason)); err != nil {
 		return failed("break", name, err)
 	}
 	if l.opts.owner != "" {

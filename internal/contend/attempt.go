@@ -15,6 +15,7 @@ import (
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/backoff"
+	"github.com/lock/lock/internal/call"
 	"github.com/lock/lock/internal/cleanup"
 	"github.com/lock/lock/internal/foreign"
 	"github.com/lock/lock/internal/holder"
@@ -55,7 +56,25 @@ type Want struct {
 	Seen   any    // see lease.Hold
 
 	Exclusive bool // see driver.AcquireRequest
+
+	// Caller is the caller's own context if WithMaxWait bounds the wait, else nil.
+	Caller context.Context
 }
+
+// FirstTry returns the context for a first try. WithMaxWait, which ends waiting,
+// bounds the wait for a holder: it must not refuse a free lock by cutting off the
+// only command.
+func (w *Want) FirstTry(waiting context.Context) (context.Context, context.CancelFunc) {
+	if w.Caller != nil {
+		if end, _ := waiting.Deadline(); time.Until(end) < call.Limit {
+			return context.WithTimeout(w.Caller, call.Limit)
+		}
+	}
+	return waiting, func() {}
+}
+
+// MayTry reports whether a caller whose wait has ended may still make a first try.
+func (w *Want) MayTry() bool { return w.Caller != nil && w.Caller.Err() == nil }
 
 // Others is what a process knows of other processes that want the same lock.
 type Others struct {
@@ -182,6 +201,11 @@ var errLate = fmt.Errorf("%w: granted too late to be of use", driver.ErrUnknown)
 
 // try sends once. What is granted, but of no use as ctx has ended or a quarter of the TTL or less is left, stays unsettled.
 func (a *Attempt) try(ctx context.Context) (*lease.Lease, error) {
+	if a.lastWord == nil {
+		var cancel context.CancelFunc
+		ctx, cancel = a.want.FirstTry(ctx)
+		defer cancel()
+	}
 	told := a.granted != nil
 	if told {
 		if l, err := a.accept(ctx); l != nil || err != nil {

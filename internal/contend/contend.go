@@ -42,13 +42,13 @@ func (a *Attempt) Contend(ctx context.Context, once bool, err error) (*lease.Lea
 			if again && once && errors.Is(before, driver.ErrHeld) && harmless(err) {
 				return nil, before // it was asked only for who that is
 			}
-			if hopeless(ctx, err) || a.want.Once && errors.Is(err, driver.ErrDone) || once && (again || !a.canAsk(err)) {
+			if Hopeless(ctx, err) || a.want.Once && errors.Is(err, driver.ErrDone) || once && (again || !a.canAsk(err)) {
 				return nil, err
 			}
 			a.tell(forOthers(ctx, err, before))
 			a.nextTry = time.Now().Add(a.pauseAfter(ctx, once))
 		}
-		if !a.sleep(ctx) {
+		if !a.sleep(ctx) && (a.lastWord != nil || !a.want.MayTry()) {
 			return nil, a.word(ctx)
 		}
 		a.wordBefore = a.lastWord
@@ -73,8 +73,8 @@ func harmless(err error) bool {
 	return !panicked && !errors.Is(err, driver.ErrUnknown) && !errors.Is(err, driver.ErrHeld)
 }
 
-// hopeless tells whether no further try is of use, or wanted.
-func hopeless(ctx context.Context, err error) bool {
+// Hopeless tells whether no further try is of use, or wanted.
+func Hopeless(ctx context.Context, err error) bool {
 	_, panicked := call.Panicked(err)
 	return panicked || driver.IsPermanent(err) || ctx.Err() != nil
 }

@@ -15,6 +15,8 @@ func (c *Contender) FirstOfEach(ctx context.Context, ws []*Want, done func(i int
 	if !ok || len(ws) < 2 {
 		return
 	}
+	ctx, cancel := ws[0].FirstTry(ctx)
+	defer cancel()
 	asks, told := make([]driver.AcquireRequest, len(ws)), make([]bool, len(ws))
 	for i, w := range ws {
 		a := c.attempt(w)

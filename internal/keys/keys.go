@@ -4,6 +4,7 @@ package keys
 
 import (
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -76,6 +77,36 @@ func Around(lock string) (queue, fence string) {
 		return queue, Fence(prefix, name)
 	}
 	return beside(lock, "queue"), beside(lock, "fence")
+}
+
+// Reserved reports whether key is the fence counter or the queue of some lock key.
+// It undoes each form that Around produces, and checks the result with Around.
+func Reserved(key string) bool {
+	derives := func(lock string) bool {
+		queue, fence := Around(lock)
+		return lock != "" && (key == fence || key == queue || key == Places(queue))
+	}
+	if tag(key) == "" {
+		return false
+	}
+	for _, rest := range []string{key, strings.TrimSuffix(key, ":places")} {
+		for _, word := range []string{"fence", "queue"} {
+			// The word may also occur in the lock key. The cap keeps the cost linear.
+			parts := strings.SplitN(rest, word, 8)
+			for i := 1; i < len(parts); i++ {
+				before := strings.Join(parts[:i], word)
+				after := strings.TrimPrefix(rest[len(before)+len(word):], ":")
+				_, name, _ := strings.Cut(after, "}:")
+				if slices.ContainsFunc([]string{
+					strings.TrimSuffix(before, ":"), strings.TrimSuffix(name, ":"), // beside
+					Lock(before, after), Lock(before, name), tag(key), after, // Fence, Turns
+				}, derives) {
+					return true
+				}
+			}
+		}
+	}
+	return false
 }
 
 // Counter returns the fence counter that belongs to a lock key and its queue key.

@@ -2,7 +2,6 @@
 package observe
 
 import (
-	"context"
 	"sync"
 	"time"
 
@@ -22,27 +21,31 @@ const (
 // for concurrent use.
 type Teller[E any] struct {
 	f      func(E)
-	busy   idle.Counter // 1 while there are events
-	missed logs.Seldom  // events that there was no room for
-	panics logs.Seldom  // of f
+	missed logs.Seldom // events that there was no room for
+	panics logs.Seldom // of f
 
 	mu     sync.Mutex // guards the fields below
-	events []E
+	events []queued[E]
 	runs   bool // a goroutine tells events, or will do so soon
+}
+
+type queued[E any] struct {
+	event   E
+	pending *idle.Counter
 }
 
 // New returns a Teller that calls f.
 func New[E any](f func(E)) *Teller[E] { return &Teller[E]{f: f} }
 
 // Tell has f called with e soon. It does not block: if f is too slow for thousands of events, e is left out, and that is logged.
-func (t *Teller[E]) Tell(e E) {
+// pending counts the event until f has returned.
+func (t *Teller[E]) Tell(e E, pending *idle.Counter) {
 	t.mu.Lock()
 	full, first := len(t.events) >= most, !t.runs
 	if !full {
-		t.events = append(t.events, e)
-		if t.runs = true; first {
-			t.busy.Add(1)
-		}
+		t.events = append(t.events, queued[E]{e, pending})
+		t.runs = true
+		pending.Add(1)
 	}
 	t.mu.Unlock()
 	switch {
@@ -53,11 +56,8 @@ func (t *Teller[E]) Tell(e E) {
 	}
 }
 
-// Wait returns nil once all events were told, or ctx's error.
-func (t *Teller[E]) Wait(ctx context.Context) error { return t.busy.Wait(ctx) }
-
 // run tells some events, and then others until there are none.
-func (t *Teller[E]) run(events []E) {
+func (t *Teller[E]) run(events []queued[E]) {
 	done := 0
 	defer func() {
 		if done < len(events) { // f has ended the goroutine
@@ -73,11 +73,10 @@ func (t *Teller[E]) run(events []E) {
 		}
 		done = 0
 	}
-	t.busy.Add(-1)
 }
 
 // next returns the events that have come meanwhile. told is what is used again for those to come.
-func (t *Teller[E]) next(told []E) (events []E) {
+func (t *Teller[E]) next(told []queued[E]) (events []queued[E]) {
 	clear(told)
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -86,13 +85,14 @@ func (t *Teller[E]) next(told []E) (events []E) {
 	return events
 }
 
-func (t *Teller[E]) tell(e E) {
+func (t *Teller[E]) tell(q queued[E]) {
+	defer q.pending.Add(-1)
 	defer func() {
 		if recover() != nil {
 			say(&t.panics, "lock: the observer has panicked")
 		}
 	}()
-	t.f(e)
+	t.f(q.event)
 }
 
 // say logs what goes wrong, once a minute at most, and how often it has.

@@ -103,6 +103,17 @@ func (q *Queue[K, T]) Waiting(key string) int {
 	return 0
 }
 
+// Alone reports whether somebody has the turn and nobody waits for it, and returns
+// what the owner shows.
+func (q *Queue[K, T]) Alone(key string) (shown T, ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if p := q.places[key]; p != nil && !p.kept && p.waiting == 0 {
+		return p.shown, true
+	}
+	return shown, false
+}
+
 // Pass gives the turn to the first in line, with t, which is what the others see from then on. If nobody is in line the turn
 // ends, and Pass returns false: t has gone to nobody. Only the owner of the turn may call it.
 func (q *Queue[K, T]) Pass(key string, t T) bool {

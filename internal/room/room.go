@@ -114,7 +114,20 @@ func (r *Room) Take(ctx context.Context, w Want) (g *lease.Grant, err error) {
 	if w.Try {
 		return v.try()
 	}
+	if r.semaphore && v.barges() {
+		if g, err = v.tryBeside(); err == nil || contend.Hopeless(waiting, err) {
+			return g, err
+		}
+	}
 	return v.wait()
+}
+
+// barges reports whether to ask for a permit at once. While the queue head is on its
+// first try, nothing says that permits are short, and queueing behind it would admit
+// one goroutine per round trip.
+func (v *visit) barges() bool {
+	head, alone := v.queue.Alone(v.want.Key.Lock)
+	return alone && head.lastWord == nil && head.notBefore.IsZero()
 }
 
 // wait waits for the caller's turn in the process and then, unless it comes with a lease, contends for one.
@@ -132,7 +145,7 @@ func (v *visit) wait() (*lease.Grant, error) {
 			}
 			var mine bool
 			if t, mine = w.Wait(v.waiting); !mine {
-				return nil, v.gaveUp(&t)
+				return v.gaveUp(&t)
 			}
 		}
 		switch ended := v.waiting.Err() != nil; {
@@ -140,30 +153,34 @@ func (v *visit) wait() (*lease.Grant, error) {
 			return v.compete(t)
 		case t.grant == nil:
 			v.pass(key, t)
-			return nil, v.gaveUp(&t)
+			return v.gaveUp(&t)
 		case !ended && t.grant.Lasts():
 			v.watch.Busy.Add(-1) // the lease is counted already
 			t.grant.Begin(v.want.Hold)
 			return t.grant, nil
 		case ended:
 			v.drop(t.grant)
-			return nil, v.gaveUp(&t)
+			return v.gaveUp(&t)
 		default: // too little of the lease is left
 			v.drop(t.grant)
 		}
 	}
 }
 
-// gaveUp is the error of one who leaves without having tried: what is known from those who had the turn.
-func (v *visit) gaveUp(t *turn) error {
+// gaveUp ends a wait in the local queue with what the queue head has learned. If
+// that is nothing, the lock may be free, and WithMaxWait allows one try.
+func (v *visit) gaveUp(t *turn) (*lease.Grant, error) {
 	word := t.lastWord
 	switch {
 	case t.shown != nil && t.shown.Held():
 		word = t.shown.HeldError()
+	case word == nil && v.want.MayTry():
+		v.want.Try = true
+		return v.try()
 	case word == nil:
 		word = foreign.Context(v.waiting)
 	}
-	return (*contend.Attempt)(nil).Explain(v.caller, v.waiting, word)
+	return nil, (*contend.Attempt)(nil).Explain(v.caller, v.waiting, word)
 }
 
 // try makes the one attempt of TryAcquire. If others of the process hold the lock that is known without asking.
@@ -181,6 +198,8 @@ func (v *visit) try() (*lease.Grant, error) {
 
 // tryBeside makes the one attempt of TryAcquire while others are in line, who know nothing of it: to them it is another process.
 func (v *visit) tryBeside() (*lease.Grant, error) {
+	want := v.want.Want
+	want.Try = true
 	var left *contend.Attempt
 	var l *lease.Lease
 	defer func() {
@@ -188,7 +207,7 @@ func (v *visit) tryBeside() (*lease.Grant, error) {
 			left.Close()
 		}
 	}()
-	l, err := v.contender.First(v.waiting, &v.want.Want, contend.Others{}, &left)
+	l, err := v.contender.First(v.waiting, &want, contend.Others{}, &left)
 	if err != nil {
 		left.Beside()
 		if l, err = left.Contend(v.waiting, true, err); err != nil {
