@@ -12,10 +12,14 @@ package semaphore
 // A script finds its own token; or a free place; or else, as all are taken, any other token. Only then, and only if one may have come
 // free by itself, all are looked at: once in a second, at most.
 //
+// Inspect has no token, and finds the permit that Break acts on or, with the
+// argument "break:now", the one that BreakNow frees. The last argument ends in
+// " exclusive" for driver.AcquireRequest.Exclusive.
+//
 // Fences are counted for all places together. The last three digits of each are its place.
 const places = `
 local server, redis = redis, {sha1hex = redis.sha1hex}
-local key, size = KEYS[1], table.remove(ARGV)
+local key, size, mode = KEYS[1], string.match(table.remove(ARGV), '^(%d+) ?(%l*)$')
 local now = server.call('TIME')
 now = now[1] * 1000 + math.floor(now[2] / 1000)
 
@@ -51,8 +55,9 @@ local function leave(one)
   server.call('HSET', key, 'places', state())
 end
 
+-- Drops expired permits. Returns the one that ends first: of all, and by status.
 local function lookAtAll()
-  local first, whole
+  local first, firstOf = nil, {}
   for _, token in ipairs(server.call('HKEYS', key)) do
     local one = find(token)
     if one and one.ends <= now then
@@ -61,8 +66,10 @@ local function lookAtAll()
       if not first or one.ends < first.ends then
         first = one
       end
-      if string.sub(one.text, 1, 7) ~= ':broken' and (not whole or one.ends < whole.ends) then
-        whole = one
+      local mark = string.match(one.text, '^:(%l+)')
+      local status = mark == 'broken' and mark or mark and 'kept' or 'held'
+      if not firstOf[status] or one.ends < firstOf[status].ends then
+        firstOf[status] = one
       end
     end
   end
@@ -70,18 +77,22 @@ local function lookAtAll()
     soonest = first.ends
     server.pcall('HSET', key, 'places', state()) -- only spares the next a look
   end
-  return whole or first -- an operator wants to see, or break, one that nobody has broken
+  return first, firstOf
 end
 
 local mine
-if ARGV[1] then
+if ARGV[1] == 'break:now' then
+  local _, first = lookAtAll()
+  mine = first.broken or first.kept or first.held
+elseif ARGV[1] then
   mine = find(ARGV[1]) or find(ARGV[6]) -- a lock that is handed over
   if mine and mine.ends <= now then
     leave(mine)
     mine = nil
   end
 else
-  mine = lookAtAll()
+  local _, first = lookAtAll()
+  mine = first.held or first.kept or first.broken
 end
 
 local function taken()
@@ -211,6 +222,7 @@ end
 `
 
 // agreed is Lua that goes behind places in the scripts that take one: they only do so if all use the same number.
+// An exclusive request also needs that number to be 1.
 const agreed = `
 if not mine and resized == '0' and count ~= tonumber(size) then
   if lookAtAll() then
@@ -218,16 +230,30 @@ if not mine and resized == '0' and count ~= tonumber(size) then
   end
   count, used, free = tonumber(size), 0, '' -- nobody is there who used the other number
 end
+if mode == 'exclusive' then
+  local permits = count
+  if mine and taken() > count then -- granted before a Resize to fewer permits
+    lookAtAll()
+    permits = math.max(count, taken())
+  end
+  if permits ~= 1 then
+    return {err = 'PLACES are ' .. permits .. ' now, and not 1'}
+  end
+end
 `
 
 // resize is Lua that goes behind places.
 //
 //	KEYS   lock
-//	ARGV   until when this holds, in ms by the server's clock; and, as always, how many places there are to be
-//	reply  1
+//	ARGV   until when this holds, in ms by the server's clock; 1 if the key may be
+//	       created, else 0; and, as always, how many places there are to be
+//	reply  1, or 0 if the key is not a semaphore's and may not be created
 //
 // A repeat changes nothing, nor does a late copy after another Resize.
 const resize = `
+if ARGV[2] ~= '1' and not server.call('HGET', key, 'places') then
+  return 0
+end
 if tonumber(resized) > tonumber(ARGV[1]) then
   return 1
 end

@@ -14,21 +14,41 @@
 //
 //   - With lock.WithFencing each holder has a [Place], a number from 0 to n-1 that no other has at that time. Fences rise from grant to grant,
 //     over all places together: a resource that checks them has to do so for each place.
-//   - Inspect tells of the one holder whose lease ends first, and Break breaks that. ErrHeld names one of the holders, not all.
+//   - ErrHeld names one of the holders, not all.
 //   - Who has a place and asks for another of the same name gets lock.ErrReentrant: n who do that would wait for each other.
 //   - A place is not handed on within the process, so each costs a round trip to take and one to release, and a process takes them one after the
 //     other. WithMaxHandoffs changes nothing.
-//   - Once is refused if n is more than 1: each place would do it once.
+//   - Once and leader.Run are refused unless the name has exactly one permit, also
+//     after [Resize]: each permit would run the job.
 //   - With lock.WithClockFencing fences rise after a loss of data if a name was granted less than a thousand times a second.
 //   - A semaphore has other keys than a lock of the same name: they begin with the prefix and "semaphore:". On those that hold it the server must
 //     allow HGET, HSET, HSETNX, HDEL, HLEN, HKEYS, HRANDFIELD, EXISTS, DEL, PTTL, PEXPIRE and TIME; the rest is as for a lock.
 //
 // All processes must use the same n. [Resize] changes it.
+//
+// # Inspecting and breaking
+//
+// Each call acts on one permit, chosen by its status. A kept permit has no holder,
+// but is blocked by lock.WithMinHold or Once.
+//
+//   - Inspect, List and Break choose a held permit, else a kept one, else a broken
+//     one. So a second Break breaks a second holder.
+//   - BreakNow frees a broken permit, else a kept one, else a held one.
+//
+// Among permits of the same status, the one that expires first is chosen. If all
+// holders use the same TTL, that is a dead holder's once it has missed a renewal.
+// To evict a dead holder, check that Inspect shows it, then call Break and BreakNow.
+//
+// A holder cannot be selected by name, and BreakNow is not idempotent: when the
+// broken permit has been freed or has expired, it evicts another holder, which may
+// be alive. Do not retry it blindly. Break alone is always safe.
 package semaphore
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -79,6 +99,11 @@ func Place(lk *lock.Lock) int {
 // one day. So call it first, and deploy the new n within the day.
 //
 // If there are fewer places than before, nobody loses one: until enough holders have left, no others get in.
+//
+// Resize fails on a plain lock's key. An unused key does not exist in Redis, so
+// only its spelling tells the two apart. With lock.WithKey, or a prefix that
+// contains "lock:", the semaphore must therefore be in use or already resized: if
+// it may be idle, hold a permit during the call.
 func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) error {
 	if err := check(n); err != nil {
 		return fmt.Errorf("semaphore: resize: %w", err)
@@ -86,7 +111,13 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 	now, err := rdb.Time(ctx).Result()
 	if err == nil {
 		s := lock.NewStore(rdb).(*node.Store).InPlaces(n, places, agreed)
-		_, err = s.Run(ctx, resizeScript, 1, key, now.Add(24*time.Hour).UnixMilli())
+		prefix, _, found := strings.Cut(key, "lock:")
+		mayCreate := found && strings.HasSuffix(prefix, "semaphore:")
+		var reply any
+		reply, err = s.Run(ctx, resizeScript, 1, key, now.Add(24*time.Hour).UnixMilli(), mayCreate)
+		if reply == int64(0) {
+			err = errNoSemaphore
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("semaphore: resize %s: %w", key, err)
@@ -94,12 +125,22 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 	return nil
 }
 
+var errNoSemaphore = errors.New("not a semaphore's default key, and no semaphore is using it")
+
 var resizeScript = call.NewScript("resize", places+resize)
 
 // store is one on a single Redis or a Cluster.
 type store struct {
 	*node.Store
 	n int
+}
+
+// Acquire takes a permit, and enforces r.Exclusive.
+func (s store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.AcquireReply, error) {
+	if r.Exclusive {
+		ctx = node.WithExclusive(ctx)
+	}
+	return s.Store.Acquire(ctx, r)
 }
 
 // Places makes it a driver.Semaphore.

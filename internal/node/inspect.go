@@ -24,17 +24,43 @@ func broken(reason string) error {
 	return fmt.Errorf("%w: %s", driver.ErrBroken, reason)
 }
 
-// Inspect runs Scripts.Inspect.
+// Inspect runs Scripts.Inspect. If the server refuses the keys together, as during
+// a slot migration or under an ACL, it reads them one by one, and leaves out a
+// fence counter or queue that cannot be read.
 func (s *Store) Inspect(ctx context.Context, key driver.Key) (driver.Info, error) {
-	i, _, err := s.inspect(ctx, key)
+	reply, err := s.inspect(ctx, 3, key.Lock, key.Fence, key.Queue)
+	if call.MayDoWithLess(err) {
+		reply, err = s.inspect(ctx, 1, key.Lock)
+		if list, ok := reply.([]any); ok && len(list) == 5 {
+			list[2], list[3] = s.tryRead(ctx, "get", key.Fence), s.tryRead(ctx, "llen", key.Queue)
+			if waiting, _ := list[3].(int64); waiting > 0 {
+				list[4] = s.tryRead(ctx, "lrange", key.Queue, 0, 99)
+			}
+		}
+	}
+	i, _, err := s.readInspected(reply, err)
 	return i, err
 }
 
-// inspect returns also what a release has to give as the holder's token.
-func (s *Store) inspect(ctx context.Context, key driver.Key) (i driver.Info, token string, err error) {
+// inspect runs Scripts.Inspect, and returns its raw outcome.
+func (s *Store) inspect(ctx context.Context, keysAndArguments ...any) (any, error) {
 	reply, _, err := s.run(ctx, s.scripts.Inspect, 0, 0, func(_ *call.Message, args []any) []any {
-		return append(args, 3, key.Lock, key.Fence, key.Queue)
+		return append(args, keysAndArguments...)
 	})
+	return reply, err
+}
+
+// tryRead returns the reply to a command, or nil if it fails.
+func (s *Store) tryRead(ctx context.Context, args ...any) any {
+	cmd := redis.NewCmd(ctx, args...)
+	if s.client.Process(ctx, &call.Message{Cmder: cmd}, 0) != nil {
+		return nil
+	}
+	return cmd.Val()
+}
+
+// readInspected reads the outcome of inspect. The token releases the holder's lease.
+func (s *Store) readInspected(reply any, err error) (i driver.Info, token string, _ error) {
 	if err = s.outcome(err); err != nil {
 		return i, "", err
 	}
@@ -85,11 +111,20 @@ var (
 // Break asks who holds the lock, and breaks the lease of that one and no other. To break at once is to release the lock for its holder.
 // Should that have left by now, it is done.
 func (s *Store) Break(ctx context.Context, r driver.BreakRequest) error {
-	i, token, err := s.inspect(ctx, r.Key)
+	return s.BreakIf(ctx, r, func(driver.Info) bool { return true })
+}
+
+// BreakIf is Break, but returns ErrNotHeld unless match accepts the holder.
+func (s *Store) BreakIf(ctx context.Context, r driver.BreakRequest, match func(driver.Info) bool) error {
+	args := []any{1, r.Key.Lock}
+	if r.Now && s.places != nil {
+		args = append(args, "break:now") // selects the permit: see package semaphore
+	}
+	i, token, err := s.readInspected(s.inspect(ctx, args...))
 	switch {
 	case err != nil:
 		return err
-	case !i.Held && !i.Kept:
+	case !i.Held && !i.Kept, !match(i):
 		return driver.ErrNotHeld
 	case token == "":
 		return driver.Permanent(errOtherType)

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/lock/lock/internal/call"
@@ -25,6 +26,14 @@ func (s *Store) Run(ctx context.Context, script *call.Script, keysAndArguments .
 	return reply, s.outcome(err)
 }
 
+type exclusiveKey struct{}
+
+// WithExclusive returns a context in which Acquire, on a Store from InPlaces, adds
+// " exclusive" to the last argument of its scripts.
+func WithExclusive(ctx context.Context) context.Context {
+	return context.WithValue(ctx, exclusiveKey{}, true)
+}
+
 // run is call.Batcher.Run for a script that InPlaces has changed, or may have.
 func (s *Store) run(
 	ctx context.Context, script *call.Script, unanswered int, limit time.Duration, fill func(m *call.Message, args []any) []any,
@@ -32,7 +41,14 @@ func (s *Store) run(
 	if s.places == nil {
 		return s.client.Run(ctx, script, unanswered, limit, fill)
 	}
-	return s.client.Run(ctx, script, unanswered, limit, func(m *call.Message, args []any) []any { return s.withPlaces(fill(m, args)) })
+	last := s.places
+	acquires := script == s.scripts.Acquire || script == s.scripts.Enter
+	if acquires && ctx.Value(exclusiveKey{}) != nil {
+		last = fmt.Sprint(last, " exclusive")
+	}
+	return s.client.Run(ctx, script, unanswered, limit, func(m *call.Message, args []any) []any {
+		return append(fill(m, args), last)
+	})
 }
 
 func (s *Store) withPlaces(args []any) []any {

@@ -1,0 +1,148 @@
+package semaphore_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/contend"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/semaphore"
+)
+
+// onEmptyRedis runs f in virtual time, and on a real server.
+func onEmptyRedis(t *testing.T, f func(t *testing.T, rdb *redis.Client)) {
+	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) { f(t, w.Client) })
+	t.Run("server", func(t *testing.T) { f(t, redistest.Start(t, redistest.Redis7).Client(t)) })
+}
+
+// permitRequest asks for a permit of the name "x" with a new token.
+func permitRequest(ttl time.Duration) driver.AcquireRequest {
+	key := driver.Key{Lock: "semaphore:lock:x", Queue: "queue"}
+	return driver.AcquireRequest{Key: key, Token: contend.NewToken(), TTL: ttl}
+}
+
+func TestBreakNowFreesBrokenThenKeptThenHeld(t *testing.T) {
+	onEmptyRedis(t, func(t *testing.T, rdb *redis.Client) {
+		ctx, s, l := t.Context(), semaphore.NewStore(rdb, 5), semaphore.New(rdb, 5)
+		take := func(owner string, ttl, keep time.Duration) string {
+			r := permitRequest(ttl)
+			r.Owner = owner
+			virtual.Must(s.Acquire(ctx, r))
+			if keep > 0 {
+				virtual.Must(s.Release(ctx, driver.ReleaseRequest{
+					Key: r.Key, Token: r.Token, Keep: keep, MinHold: true,
+				}))
+			}
+			return r.Token
+		}
+		order := []string{
+			take("dead", 2*time.Minute, 0), take("hung", 3*time.Minute, 0),
+			take("kept briefly", time.Hour, time.Minute), take("kept long", time.Hour, time.Hour),
+			take("live", 4*time.Minute, 0),
+		}
+		for _, owner := range []string{"dead", "hung"} {
+			require.Equal(t, owner, virtual.Must(l.Inspect(ctx, "x")).Owner)
+			require.NoError(t, l.Break(ctx, "x", ""))
+		}
+		for i := range order {
+			left := append([]string{"places"}, order[i:]...)
+			require.ElementsMatch(t, left, rdb.HKeys(ctx, l.Key("x")).Val())
+			require.NoError(t, l.BreakNow(ctx, "x"))
+		}
+		require.ErrorIs(t, l.BreakNow(ctx, "x"), driver.ErrNotHeld)
+	})
+}
+
+func TestBreakNowGrantsBrokenPermitToWaiter(t *testing.T) {
+	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+		l := process(t, w, 2)
+		virtual.Must(semaphore.NewStore(w.Client, 2).Acquire(t.Context(), permitRequest(5*time.Second)))
+		live := virtual.Acquire(t, l, "x")
+		defer virtual.Release(t, live)
+		waiter := virtual.Wait(t, process(t, w, 2), "x")
+		require.NoError(t, l.Break(t.Context(), "x", ""))
+		require.NoError(t, l.BreakNow(t.Context(), "x"))
+		next := waiter.Lock(t)
+		defer virtual.Release(t, next)
+		require.NotEqual(t, semaphore.Place(live), semaphore.Place(next))
+		require.Less(t, w.Elapsed(), time.Second)
+	})
+}
+
+func TestResizeRefusesPlainLock(t *testing.T) {
+	onEmptyRedis(t, func(t *testing.T, rdb *redis.Client) {
+		custom := lock.WithKey(func(string) string { return "mutex/x" })
+		for _, opt := range []lock.Option{lock.WithPrefix(""), lock.WithPrefix("app:"), custom} {
+			l := lock.New(rdb, opt)
+			for _, name := range []string{"x", "semaphore:lock:x"} {
+				require.Error(t, semaphore.Resize(t.Context(), rdb, l.Key(name), 2), "free")
+				lk := virtual.Must(l.TryAcquire(t.Context(), name))
+				require.Error(t, semaphore.Resize(t.Context(), rdb, l.Key(name), 2), "held")
+				virtual.Release(t, lk)
+			}
+			virtual.Settle(t, l)
+		}
+		require.Zero(t, rdb.DBSize(t.Context()).Val())
+	})
+}
+
+func TestResizeCustomKeyOnlyInUse(t *testing.T) {
+	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+		l := process(t, w, 1, lock.WithKey(func(string) string { return "k" }))
+		require.ErrorContains(t, semaphore.Resize(t.Context(), w.Client, "k", 2), "no semaphore")
+		lk := virtual.Acquire(t, l, "x")
+		require.NoError(t, semaphore.Resize(t.Context(), w.Client, "k", 2))
+		virtual.Release(t, lk)
+		require.NoError(t, semaphore.Resize(t.Context(), w.Client, "k", 3), "already resized")
+		for _, lk := range fill(t, l, 3) {
+			virtual.Release(t, lk)
+		}
+	})
+}
+
+func TestAcquireExclusiveNeedsOnePermit(t *testing.T) {
+	onEmptyRedis(t, func(t *testing.T, rdb *redis.Client) {
+		ctx, s := t.Context(), semaphore.NewStore(rdb, 1)
+		exclusive := func(wait bool) driver.AcquireRequest {
+			r := permitRequest(time.Minute)
+			r.Exclusive, r.Wait = true, wait
+			return r
+		}
+		refused := func(s driver.Store, r driver.AcquireRequest) driver.AcquireReply {
+			t.Helper()
+			reply, err := s.Acquire(ctx, r)
+			require.ErrorIs(t, err, driver.ErrPlaces)
+			require.True(t, driver.IsPermanent(err))
+			return reply
+		}
+		for _, wait := range []bool{false, true} {
+			refused(semaphore.NewStore(rdb, 2), exclusive(wait))
+			require.Zero(t, rdb.DBSize(ctx).Val())
+
+			holder, waiter := exclusive(wait), exclusive(true)
+			virtual.Must(s.Acquire(ctx, holder))
+			reply, err := s.Acquire(ctx, waiter)
+			require.ErrorIs(t, err, driver.ErrHeld)
+			waiter.Place = reply.Place
+
+			require.NoError(t, semaphore.Resize(ctx, rdb, holder.Key.Lock, 2))
+			refused(s, exclusive(wait))
+			refused(s, holder)
+			require.Equal(t, waiter.Place, refused(s, waiter).Place)
+
+			second := permitRequest(time.Minute)
+			virtual.Must(s.Acquire(ctx, second))
+			require.NoError(t, semaphore.Resize(ctx, rdb, holder.Key.Lock, 1))
+			refused(s, holder) // two permits are still held
+			virtual.Must(s.Release(ctx, driver.ReleaseRequest{Key: second.Key, Token: second.Token}))
+			virtual.Must(s.Acquire(ctx, holder))
+			require.NoError(t, rdb.FlushDB(ctx).Err())
+		}
+	})
+}
