@@ -28,9 +28,10 @@ type request struct {
 
 	held func() bool
 
-	keep  time.Duration
-	from  string
-	quiet bool
+	keep    time.Duration
+	minHold bool
+	from    string
+	quiet   bool
 }
 
 // report is what a node says, or a quorum.
@@ -100,7 +101,8 @@ func renew(s driver.Store, ctx context.Context, r request) (a report, err error)
 
 func release(s driver.Store, ctx context.Context, r request) (report, error) {
 	a, err := s.Release(ctx, driver.ReleaseRequest{
-		Key: r.key, Token: r.token, TTL: r.ttl, Keep: r.keep, From: r.from, Quiet: r.quiet, Place: r.place, Limit: r.limit, Unanswered: r.unanswered,
+		Key: r.key, Token: r.token, TTL: r.ttl, Keep: r.keep, MinHold: r.minHold,
+		From: r.from, Quiet: r.quiet, Place: r.place, Limit: r.limit, Unanswered: r.unanswered,
 	})
 	return report{passed: a.Passed, ajar: a.Ajar, listeners: a.Listeners, mute: a.Mute}, err
 }

@@ -140,7 +140,7 @@ var errTooSlow = errors.New("nodes are too slow")
 // refusal is the error of a failed vote on a lock.
 func (c *count) refusal(ctx context.Context) error {
 	switch {
-	case c.oneHolder() >= c.need && c.kept() >= c.need:
+	case c.kept() >= c.need:
 		return c.wrap(driver.ErrDone)
 	case c.oneHolder() >= c.need:
 		return c.wrap(driver.ErrHeld)
@@ -157,7 +157,8 @@ func (c *count) refusal(ctx context.Context) error {
 	}
 }
 
-// kept returns how many nodes say that nobody has the key, but that it is kept.
+// kept returns how many nodes have a done mark. The tokens may differ: each mark
+// stands for a run that succeeded.
 func (c *count) kept() (n int) {
 	for _, a := range c.answers {
 		if errors.Is(a.err, driver.ErrDone) {
@@ -167,8 +168,15 @@ func (c *count) kept() (n int) {
 	return n
 }
 
+// mayBeDone reports whether some nodes have a done mark, and the pending replies
+// decide whether a quorum has.
+func (c *count) mayBeDone() bool {
+	marks := c.kept()
+	return marks > 0 && marks < c.need && marks+c.open.len() >= c.need
+}
+
 // split tells whether enough nodes answered, but not for one and the same.
-func (c *count) split() bool { return c.taken() && c.oneHolder() < c.need }
+func (c *count) split() bool { return c.taken() && c.oneHolder() < c.need && c.kept() < c.need }
 
 // taken tells whether enough nodes answered, but said no.
 func (c *count) taken() bool { return (c.yes | c.held | c.mine).len() >= c.need }

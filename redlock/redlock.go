@@ -56,6 +56,18 @@
 // back. [NodeErrors] tells what each node said. Whatever a failed acquire may have taken is given back in the background, also by
 // commands that arrive late; Wait waits for that.
 //
+// # Once
+//
+// A job is done when a quorum of nodes has its done mark: only then does Once return
+// nil, and later calls [lock.ErrDone]. A mark on a minority does not keep the job
+// from running again. If nodes with the mark are down and the rest cannot decide,
+// the job does not run: Once waits for them, and TryOnce fails without ErrDone.
+//
+// # Break
+//
+// Break and BreakNow act on the token that holds a quorum, and leave other votes
+// alone. If no token is seen on a quorum, they act on whatever each node holds.
+//
 // # Fences
 //
 // Each node counts for itself. If a quorum does not answer with the same number, the highest is written back to a quorum,

@@ -13,7 +13,10 @@ import (
 // If nodes refuse for now, and no node has deleted anything, this is left to the caller, who comes again. Then a key that is gone
 // was lost: if the background had deleted it meanwhile, nobody could tell the one from the other.
 func (q *quorum) Release(ctx context.Context, a driver.ReleaseRequest) (driver.ReleaseReply, error) {
-	r := request{key: a.Key, token: a.Token, ttl: a.TTL, limit: patience(a.TTL), keep: a.Keep, from: a.From, quiet: a.Quiet, place: a.Place, unanswered: a.Unanswered}
+	r := request{
+		key: a.Key, token: a.Token, ttl: a.TTL, limit: patience(a.TTL), unanswered: a.Unanswered,
+		keep: a.Keep, minHold: a.MinHold, from: a.From, quiet: a.Quiet, place: a.Place,
+	}
 	v := q.release(ctx, releasing, r, q.all, q.need)
 	defer v.free()
 	v.wait(ctx)

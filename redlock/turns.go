@@ -133,6 +133,11 @@ func (q *quorum) acquireInTurn(ctx context.Context, r request, granted bool) (re
 			q.nodes[i].noLine.Store(time.Now().Add(noLineFor).UnixNano())
 		}
 		return reply, true, err
+	case errors.Is(err, driver.ErrDone):
+		// One node's mark proves nothing, so vote. While it lasts this queue gets no
+		// grant, and the waiter has to subscribe to releases on the other nodes.
+		r.place, reply.Deaf = reply.Place, true
+		return q.doubtLine(ctx, r, reply, driver.ErrHeld)
 	case r.place != "" && q.standsStill(r.key, reply.Holder):
 		return q.doubtLine(ctx, r, reply, err)
 	default:
@@ -200,10 +205,14 @@ func (q *quorum) standsStill(key driver.Key, holder string) bool {
 
 // doubtLine votes with another token, as one that has a node's key for long may have no other: then the line would stand still although
 // the lock is free. Who does not win stays in line, as reply and held say.
+// The error is ErrDone instead if a quorum has a done mark.
 func (q *quorum) doubtLine(ctx context.Context, r request, reply driver.AcquireReply, held error) (driver.AcquireReply, bool, error) {
 	fresh := r
 	fresh.token, fresh.place, fresh.resent, fresh.wantHolder = contend.NewToken(), "", false, true
 	got, _, err := q.take(ctx, fresh)
+	if errors.Is(err, driver.ErrDone) {
+		reply.Deaf, held = false, err
+	}
 	if err != nil {
 		return reply, false, held
 	}

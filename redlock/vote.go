@@ -134,6 +134,8 @@ func (v *vote) stageLocked() stage {
 		return unsure
 	case v.op == releasing && v.refusedForNow() && v.open != 0: // the other nodes may do it
 		return hopeless
+	case v.hopeless() && v.mayBeDone():
+		return hopeless
 	case v.done():
 		return decided
 	case v.hopeless():

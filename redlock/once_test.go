@@ -1,0 +1,84 @@
+package redlock_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/contend"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/virtual"
+)
+
+// plant stores a new token with a suffix as the lock "n" on nodes, for an hour.
+func (w *world) plant(t *testing.T, suffix string, nodes ...int) (value string) {
+	t.Helper()
+	value = contend.NewToken() + suffix
+	for _, i := range nodes {
+		rdb := redistest.MiniClient(t, w.minis[i])
+		require.NoError(t, rdb.Set(t.Context(), "lock:n", value, time.Hour).Err())
+	}
+	return value
+}
+
+func succeed(context.Context) error { return nil }
+
+func TestOnceIgnoresMinorityMark(t *testing.T) {
+	for marked := range 3 {
+		inVirtualTime(t, 3, func(t *testing.T, w *world) {
+			w.plant(t, ":done", marked)
+			lk, l := virtual.Acquire(t, w.direct(t), "n"), w.locker(t)
+			time.AfterFunc(3*time.Second, func() { _ = lk.Release(t.Context()) })
+			require.NoError(t, l.Once(t.Context(), "n", time.Hour, succeed))
+			require.Less(t, time.Since(w.start), 3100*time.Millisecond)
+			require.Less(t, w.commands("EVALSHA"), 300)
+			require.ErrorIs(t, l.TryOnce(t.Context(), "n", time.Hour, succeed), lock.ErrDone)
+			settle(t, l)
+			require.Zero(t, w.inLine(0, "n"))
+		})
+	}
+}
+
+func TestOnceWaitsWhileMarkedNodeIsDown(t *testing.T) {
+	for _, marked := range [][]int{{0, 1}, {1, 0}, {1, 2}} {
+		inVirtualTime(t, 3, func(t *testing.T, w *world) {
+			w.plant(t, ":done", marked...)
+			down := w.proxies[marked[1]]
+			down.RefuseAll()
+			time.AfterFunc(3*time.Second, down.Heal)
+			err := w.locker(t).Once(timeout(t, time.Minute), "n", time.Hour, succeed)
+			require.ErrorIs(t, err, lock.ErrDone)
+			require.InDelta(t, 5, time.Since(w.start).Seconds(), 2)
+		})
+	}
+}
+
+func TestTryOnceCountsMarksOfDifferentRuns(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		w.plant(t, ":done", 0)
+		w.plant(t, ":done", 1)
+		require.ErrorIs(t, w.locker(t).TryOnce(t.Context(), "n", time.Hour, succeed), lock.ErrDone)
+		require.Less(t, time.Since(w.start), 100*time.Millisecond)
+	})
+}
+
+// One node misses the mark at first, and the others complete the quorum.
+func TestOnceMarkSurvivesCleanup(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		l := w.locker(t)
+		missed := w.proxies[0].On(virtual.Runs("hold"), redistest.Refuse())
+		w.proxies[2].Latency(2 * time.Millisecond)
+		require.NoError(t, l.Once(t.Context(), "n", time.Hour, succeed))
+		require.ErrorIs(t, l.TryOnce(t.Context(), "n", time.Hour, succeed), lock.ErrDone)
+		missed.Off()
+		w.proxies[0].On(virtual.Runs("hold"), redistest.DropReply()).Times(3)
+		settle(t, l)
+		for _, node := range virtual.Must(l.Inspect(t.Context(), "n")).Nodes {
+			require.True(t, node.Kept)
+			require.Greater(t, node.Remaining, 59*time.Minute)
+		}
+	})
+}
