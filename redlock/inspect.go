@@ -8,6 +8,7 @@ import (
 	"iter"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/lock/lock/driver"
 )
@@ -52,6 +53,8 @@ func (q *quorum) Inspect(ctx context.Context, key driver.Key) (whole driver.Info
 			slices.SortFunc(same, func(a, b driver.Info) int { return cmp.Compare(b.Remaining, a.Remaining) })
 			whole = same[0]
 			whole.Remaining = same[q.need-1].Remaining // then no quorum is left
+			kept := slices.DeleteFunc(slices.Clone(same), func(i driver.Info) bool { return !i.Kept })
+			whole.Held, whole.Kept = len(kept) < q.need, len(kept) >= q.need
 			broken := slices.DeleteFunc(slices.Clone(same), func(i driver.Info) bool { return !i.Broken })
 			whole.Broken, whole.Reason = len(same)-len(broken) < q.need, "" // then it can't be renewed
 			if whole.Broken {
@@ -71,11 +74,42 @@ func (q *quorum) Inspect(ctx context.Context, key driver.Key) (whole driver.Info
 	return whole, nil
 }
 
-// Break breaks the lock at all nodes. It takes a quorum of them, as then the holder can't renew its lease any more.
+// conditionalBreaker is a node that can restrict a break to one holder.
+type conditionalBreaker interface {
+	BreakIf(ctx context.Context, r driver.BreakRequest, match func(driver.Info) bool) error
+}
+
+// Break breaks the holder's lease on all nodes. It needs a quorum of them, as then
+// the lease cannot be renewed.
+//
+// The holder is determined before any node is changed: otherwise a slow node could
+// evict the successor that the fast nodes have let in. Kept keys are removed too.
+// If no token has a quorum, each node breaks the token that it reported.
 func (q *quorum) Break(ctx context.Context, r driver.BreakRequest) error {
+	limit := maxPatience
+	if deadline, ok := ctx.Deadline(); ok { // a silent node must leave time for the break
+		limit = time.Until(deadline) / 2
+	}
+	inspecting, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	seen, _ := q.Inspect(inspecting, r.Key) // errors are counted per node below
+	breakAt := func(ctx context.Context, i int, in driver.Inspector) error {
+		if err := seen.Nodes[i].Err; err != nil {
+			return err
+		}
+		breaker, ok := in.(conditionalBreaker)
+		if !ok {
+			return driver.Permanent(errors.ErrUnsupported)
+		}
+		target := seen.Token
+		if target == "" || seen.Nodes[i].Kept {
+			target = seen.Nodes[i].Token
+		}
+		return breaker.BreakIf(ctx, r, func(now driver.Info) bool { return now.Token == target })
+	}
 	c := q.newCount()
 	free := 0
-	for i, err := range q.each(ctx, func(ctx context.Context, _ int, in driver.Inspector) error { return in.Break(ctx, r) }) {
+	for i, err := range q.each(ctx, breakAt) {
 		c.add(i, report{}, err)
 		if errors.Is(err, driver.ErrNotHeld) {
 			free++
