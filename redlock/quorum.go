@@ -17,7 +17,7 @@ const (
 	inFlight  = 512  // commands under way at a node that does not answer: beyond that it counts as failed at once
 	manyMore  = 4096 // the same at a node that answers
 	sweeps    = 8    // clean-ups of a node at a time
-	maxSweeps = 1024 // unfinished clean-ups of a node: beyond that a key is left to its TTL
+	maxSweeps = 1024 // unfinished clean-ups of a failing node: beyond that a key is left to its TTL
 
 	noAnswerFor = 100 * time.Millisecond // a node that has answered nothing for so long does not answer
 	maxPatience = time.Second
@@ -128,7 +128,7 @@ func over(err error) bool {
 // clear releases at a node, in the background, until that has worked. If the key may come yet, it goes on until then.
 func (q *quorum) clear(i int, r request, until time.Time, mayCome bool) {
 	n := q.nodes[i]
-	if n.sweeper.Left() >= maxSweeps {
+	if n.sweeper.Left() >= maxSweeps && n.failed.Load() > 0 {
 		q.gone(r.key, r.token, i)
 		return
 	}

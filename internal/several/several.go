@@ -4,22 +4,41 @@ package several
 import (
 	"runtime"
 	"sync"
+	"time"
 )
 
-// Each calls f with 0 to n-1, all at the same time, and returns when all calls have. A panic, or runtime.Goexit, goes on to the caller then.
+// stall is how long Each waits for a call to return before it doubles its limit.
+const stall = 250 * time.Millisecond
+
+// Each calls f with 0 to n-1 concurrently, and returns when all calls have. A panic,
+// or runtime.Goexit, then goes on to the caller.
+//
+// At most atOnce calls run at a time, so that they do not overload a server. The
+// limit doubles whenever all of them stall: otherwise the timeouts of a server that
+// is down would add up.
 func Each(n int, f func(i int)) {
 	if n == 0 {
 		return
 	}
 	var all sync.WaitGroup
 	broken := make(chan any, n) // panics, and nil for Goexit
+	returned, allowed, limit := make(chan struct{}, n), atOnce, atOnce
 	for i := range n {
+		if i == allowed {
+			select {
+			case <-returned:
+				allowed++
+			case <-time.After(stall):
+				allowed, limit = allowed+limit, 2*limit
+			}
+		}
 		all.Go(func() {
 			whole := false
 			defer func() {
 				if !whole {
 					broken <- recover()
 				}
+				returned <- struct{}{}
 			}()
 			f(i)
 			whole = true
@@ -59,9 +78,9 @@ const atOnce = 256
 // After an error or a panic it gives all back.
 func Take[T any](n int, try func(first, end int, got func(i int, t T)), wait func(i int) (T, error), giveBack func([]T)) ([]T, error) {
 	all, taken, whole := make([]T, n), make([]bool, n), false
-	giveBackFrom := func(first int) {
+	giveBackFrom := func(first, end int) {
 		var back []T
-		for i := first; i < n; i++ {
+		for i := first; i < end; i++ {
 			if taken[i] {
 				taken[i] = false
 				back = append(back, all[i])
@@ -73,7 +92,7 @@ func Take[T any](n int, try func(first, end int, got func(i int, t T)), wait fun
 	}
 	defer func() {
 		if !whole {
-			giveBackFrom(0)
+			giveBackFrom(0, n)
 		}
 	}()
 	for next, many := 0, atOnce; next < n; {
@@ -87,7 +106,7 @@ func Take[T any](n int, try func(first, end int, got func(i int, t T)), wait fun
 				many = min(2*many, atOnce)
 				continue
 			}
-			giveBackFrom(next)
+			giveBackFrom(next, end)
 		}
 		got, err := wait(next)
 		if err != nil {
