@@ -3,6 +3,7 @@ package redlock_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -80,5 +81,52 @@ func TestOnceMarkSurvivesCleanup(t *testing.T) {
 			require.True(t, node.Kept)
 			require.Greater(t, node.Remaining, 59*time.Minute)
 		}
+	})
+}
+
+func TestOnceFailsWithoutQuorumOfMarks(t *testing.T) {
+	for _, fault := range []func(w *world, node int){
+		func(w *world, node int) { w.proxies[node].RefuseAll() },
+		func(w *world, node int) { w.proxies[node].On(virtual.Runs("hold"), redistest.DropReply()) },
+		func(w *world, node int) { w.minis[node].Del("lock:n") },
+	} {
+		inVirtualTime(t, 3, func(t *testing.T, w *world) {
+			require.Error(t, w.locker(t).Once(t.Context(), "n", time.Hour, func(context.Context) error {
+				synctest.Wait()
+				fault(w, 1)
+				fault(w, 2)
+				return nil
+			}))
+		})
+	}
+}
+
+func TestOnceWakesWaitersWithErrDone(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		const keep = 250 * time.Millisecond
+		results := make(chan error, 5)
+		w.proxies[1].Latency(5 * time.Millisecond) // the queue's node gets the mark first
+		w.proxies[2].Latency(5 * time.Millisecond)
+		require.NoError(t, w.locker(t).Once(t.Context(), "n", keep, func(context.Context) error {
+			for range cap(results) {
+				l := w.direct(t)
+				go func() { results <- l.Once(t.Context(), "n", keep, succeed) }()
+				synctest.Wait()
+			}
+			return nil
+		}))
+		for range cap(results) {
+			require.ErrorIs(t, <-results, lock.ErrDone)
+		}
+	})
+}
+
+func TestTryOnceAfterMinHoldIsNotDone(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		l := w.locker(t)
+		require.NoError(t, l.With(lock.WithMinHold(time.Hour)).Do(t.Context(), "n", succeed))
+		err := l.TryOnce(t.Context(), "n", time.Hour, succeed)
+		require.ErrorIs(t, err, lock.ErrHeld)
+		require.NotErrorIs(t, err, lock.ErrDone)
 	})
 }

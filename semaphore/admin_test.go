@@ -1,7 +1,9 @@
 package semaphore_test
 
 import (
+	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -12,6 +14,7 @@ import (
 	"github.com/lock/lock/internal/contend"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/leader"
 	"github.com/lock/lock/semaphore"
 )
 
@@ -145,4 +148,39 @@ func TestAcquireExclusiveNeedsOnePermit(t *testing.T) {
 			require.NoError(t, rdb.FlushDB(ctx).Err())
 		}
 	})
+}
+
+func TestOnceAndLeaderRefuseResizedSemaphore(t *testing.T) {
+	onEmptyRedis(t, func(t *testing.T, rdb *redis.Client) {
+		ctx, cancel := context.WithCancel(virtual.Within(t))
+		defer cancel()
+		job := func(context.Context) error { cancel(); return nil }
+		l := semaphore.New(rdb, 1)
+		require.NoError(t, semaphore.Resize(ctx, rdb, l.Key("x"), 2))
+		require.ErrorIs(t, l.Once(ctx, "x", time.Hour, job), semaphore.ErrPlaces)
+		require.ErrorIs(t, leader.Run(ctx, l, "x", job), semaphore.ErrPlaces)
+		virtual.Settle(t, l)
+	})
+}
+
+func TestOnceRefusesResizeWhileQueued(t *testing.T) {
+	for _, granted := range []bool{false, true} {
+		virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+			ctx, l := t.Context(), process(t, w, 1)
+			lk := virtual.Acquire(t, process(t, w, 1), "x")
+			result := make(chan error, 1)
+			go func() { result <- l.Once(ctx, "x", time.Hour, func(context.Context) error { return nil }) }()
+			synctest.Wait()
+			resize(t, w, 2)
+			if granted {
+				virtual.Release(t, lk)
+			}
+			require.ErrorIs(t, <-result, semaphore.ErrPlaces)
+			virtual.Settle(t, l)
+			info := virtual.Must(l.Inspect(ctx, "x"))
+			virtual.Release(t, lk)
+			require.Zero(t, info.Waiting)
+			require.Equal(t, !granted, info.Held, "a grant is rolled back")
+		})
+	}
 }
