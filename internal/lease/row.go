@@ -110,12 +110,17 @@ func (l *Lease) Prepare() (r driver.RenewRequest, ok bool) {
 	if !l.shortLocked() || l.row.preparing || time.Now().Before(l.row.prepareFrom) {
 		return r, false
 	}
-	if l.Terms.Handoffs == 0 || l.ended != nil || l.extended || l.atMaxHoldLocked() {
+	if l.Terms.Handoffs == 0 || l.ended != nil || l.extended {
+		return r, false
+	}
+	// A lease at its MaxHold still needs fences for handoffs. ttlLocked keeps the
+	// request within that limit.
+	now := time.Now()
+	if l.atMaxHoldLocked() && (l.Terms.Fence == driver.FenceOff || l.ttlLocked(now) < l.lasts/3) {
 		return r, false
 	}
 	l.row.preparing = true
 	l.watch.Busy.Add(1)
-	now := time.Now()
 	r = l.renewRequest()
 	r.TTL, r.Unanswered = l.ttlLocked(now), l.unanswered
 	r.Grants, r.Fence, r.Floor = int(l.row.size), l.Terms.Fence, l.row.last
