@@ -168,6 +168,7 @@ type AcquireRequest struct {
 type AcquireReply struct {
 	Fence       int64     // the last number that was reserved or, without Reserve, the grant's own
 	AlreadyOurs bool      // the key had the token already, from an earlier send; nothing was reserved
+	WasFree     bool      // with AlreadyOurs: this call found the key free; no release granted it
 	Token       string    // what the key has now, if that is not the request's
 	Sent        time.Time // when the command left the process; zero: when Acquire was called
 

@@ -122,7 +122,10 @@ func (q *quorum) acquireInTurn(ctx context.Context, r request, granted bool) (re
 	reply, err = q.enter(ctx, r, i)
 	switch {
 	case err == nil:
-		return q.voteInTurn(ctx, r, i)
+		wasFree := !reply.AlreadyOurs
+		reply, further, err = q.voteInTurn(ctx, r, i)
+		reply.WasFree = wasFree
+		return reply, further, err
 	case !errors.Is(err, driver.ErrHeld):
 		r.place = cmp.Or(r.place, reply.Place)
 		q.leaveLine(ctx, r)

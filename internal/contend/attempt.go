@@ -272,7 +272,8 @@ func (a *Attempt) answered(ctx context.Context, ask *driver.AcquireRequest, sent
 		a.lastUnknown = errLate
 		return nil, errLate
 	}
-	taken := lease.Taken{Sent: sent, Fence: reply.Fence, Given: reply.AlreadyOurs && ask.Place != ""}
+	taken := lease.Taken{Sent: sent, Fence: reply.Fence,
+		Given: reply.AlreadyOurs && !reply.WasFree && ask.Place != ""}
 	if !reply.AlreadyOurs { // else nothing was reserved for those who wait
 		taken.Reserved = int64(r.Reserve)
 	}
