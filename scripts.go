@@ -509,7 +509,11 @@ return {value, redis.call('PTTL', KEYS[1]), ask('GET', KEYS[2]), ask('LLEN', KEY
 var breakScript = call.NewScript("break", find+`
 if mine then
   local text = ':broken' .. string.sub(value, #ARGV[1] + 1) .. '\n' .. ARGV[2]
-  redis.call('SET', KEYS[1], ARGV[1] .. text, 'PX', redis.call('PTTL', KEYS[1]) + 1)
+  local left = redis.call('PTTL', KEYS[1]) + 1
+  if left > 0 then -- out of memory, SET is accepted only after another write
+    redis.call('PEXPIRE', KEYS[1], left)
+  end
+  redis.call('SET', KEYS[1], ARGV[1] .. text, 'PX', left)
 end
 if mine or broken() then
   return 1

@@ -93,3 +93,14 @@ func TestAdminDuringSlotMigration(t *testing.T) {
 		virtual.Settle(t, l)
 	}
 }
+
+func TestAdminWhileOutOfMemory(t *testing.T) {
+	rdb := redistest.Start(t, redistest.Redis7).Client(t)
+	for _, l := range adminLockers(rdb) {
+		lk := virtual.Acquire(t, l, "n")
+		require.NoError(t, rdb.ConfigSet(t.Context(), "maxmemory", "1").Err())
+		requireAdministrable(t, l, lk)
+		require.NoError(t, rdb.ConfigSet(t.Context(), "maxmemory", "0").Err())
+		virtual.Settle(t, l)
+	}
+}
