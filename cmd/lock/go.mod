@@ -6,7 +6,7 @@ replace github.com/lock/lock => ../..
 
 require (
 	github.com/creack/pty v1.1.24
-	github.com/redis/go-redis/v9 v9.23.0
+	github.com/redis/go-redis/v9 v9.24.1
 	github.com/lock/lock v0.0.0-00010101000000-000000000000
 	github.com/stretchr/testify v1.12.1
 	github.com/urfave/cli-docs/v3 v3.2.0
