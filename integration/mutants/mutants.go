@@ -227,8 +227,8 @@ var All = []Mutant{
 	{
 		Name: "no search for a connection that works, where none can be made",
 		File: "internal/call/call.go",
-		Old:  "\tcase c.anew == nil:\n\t\tc.seek(ctx, m, false)\n",
-		New:  "\tcase c.anew == nil:\n",
+		Old:  "if c.seek(search, m, false); search.Err() != nil {",
+		New:  "if search.Err() != nil {",
 
 		Package: clients, Run: "TestC37ForgottenConnectionsOfClustersAndWrappers",
 	},

@@ -155,6 +155,15 @@ func (c Client) process(ctx context.Context, m *Message, limit time.Duration) er
 	if ctx.Err() != nil {
 		return e.unsent()
 	}
+	if m.Way == Anew && c.anew == nil {
+		// The search has a limit of its own. A command sent with what is left of
+		// it could time out, which closes the connection that was just found.
+		search, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		if c.seek(search, m, false); search.Err() != nil {
+			return e.unsent()
+		}
+	}
 	rdb := c.obeying(ctx)
 	if rdb == nil && ctx.Done() == nil && limit == Limit { // the client's own timeouts bound it; but hooks get a context that ends
 		rdb = c.rdb
@@ -187,11 +196,7 @@ func (c Client) inPlace(rdb redis.UniversalClient, e end, m *Message) error {
 // send sends m through rdb, or over a connection of its own.
 func (c Client) send(ctx context.Context, rdb redis.UniversalClient, m *Message) (o outcome) {
 	defer o.recover()
-	switch {
-	case m.Way != Anew:
-	case c.anew == nil:
-		c.seek(ctx, m, false)
-	default:
+	if m.Way == Anew {
 		if own, done := c.anew.client(); own != nil {
 			defer done()
 			rdb = own

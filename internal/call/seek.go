@@ -4,15 +4,23 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 )
 
 const (
-	maxSeekers   = 64        // questions at a time
-	pipedSeekers = 10        // in the pool for pipelines, which does not tell how many are idle: as many as it has by default
-	seekPause    = Limit / 4 // what has not answered by then is taken to be dead
-	seekTries    = 2         // the second gets another connection, where the client has closed the first
+	maxSeekers   = 64 // questions at a time
+	pipedSeekers = 10 // in the pool for pipelines, which does not tell how many are idle: as many as it has by default
+
+	// evictAfter is the timeout of one probe in each search. If dead connections
+	// fill the pool, it makes room for a new one. The other probes wait as long as
+	// a command would, because go-redis closes a connection that times out.
+	evictAfter = Limit / 4
+
+	// connectLimit is the timeout of a probe's second attempt. That one usually
+	// opens a connection, which takes several round trips.
+	connectLimit = 5 * Limit
 )
 
 // seeker finds connections that work in pools of clients that none can be made beside: those of a cluster, and those that a
@@ -65,13 +73,18 @@ func (c Client) askMany(ctx context.Context, key any, piped bool) {
 		n = min(int(c.rdb.PoolStats().IdleConns)+1, maxSeekers)
 	}
 	answers := make(chan bool, n)
-	for range n {
+	ctx, cancel := context.WithCancel(ctx) // stops second attempts after the first answer
+	defer cancel()
+	for i := range n {
+		timeout := Limit
+		if i == 0 {
+			timeout = evictAfter
+		}
 		go func() {
 			answered := false
 			defer func() { _ = recover(); answers <- answered }() // a hook's panic is no answer
-			for try := 0; try < seekTries && !answered; try++ {
-				answered = c.answers(ctx, key, piped)
-			}
+			answered = c.answers(ctx, key, piped, timeout) ||
+				ctx.Err() == nil && c.answers(ctx, key, piped, connectLimit)
 		}()
 	}
 	for range n {
@@ -81,9 +94,9 @@ func (c Client) askMany(ctx context.Context, key any, piped bool) {
 	}
 }
 
-// answers tells whether one PTTL is answered within seekPause.
-func (c Client) answers(ctx context.Context, key any, piped bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, seekPause)
+// answers tells whether one PTTL is answered within timeout.
+func (c Client) answers(ctx context.Context, key any, piped bool, timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
 	m := &Message{Cmder: redis.NewCmd(ctx, "pttl", key)}
 	var err error
