@@ -80,7 +80,7 @@ func TestBreakNowGrantsBrokenPermitToWaiter(t *testing.T) {
 
 func TestResizeRefusesPlainLock(t *testing.T) {
 	onEmptyRedis(t, func(t *testing.T, rdb *redis.Client) {
-		custom := lock.WithKey(func(string) string { return "mutex/x" })
+		custom := lock.WithKey(func(string) string { return "mutex/lock:x" })
 		for _, opt := range []lock.Option{lock.WithPrefix(""), lock.WithPrefix("app:"), custom} {
 			l := lock.New(rdb, opt)
 			for _, name := range []string{"x", "semaphore:lock:x"} {
@@ -95,14 +95,15 @@ func TestResizeRefusesPlainLock(t *testing.T) {
 	})
 }
 
-func TestResizeCustomKeyOnlyInUse(t *testing.T) {
+func TestResizeCustomKey(t *testing.T) {
 	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
-		l := process(t, w, 1, lock.WithKey(func(string) string { return "k" }))
-		require.ErrorContains(t, semaphore.Resize(t.Context(), w.Client, "k", 2), "no semaphore")
+		l := process(t, w, 1, lock.WithKey(func(string) string { return "lock:k" }))
+		require.NoError(t, semaphore.Resize(t.Context(), w.Client, "idle", 2))
+		require.ErrorContains(t, semaphore.Resize(t.Context(), w.Client, "lock:k", 2), "plain lock")
 		lk := virtual.Acquire(t, l, "x")
-		require.NoError(t, semaphore.Resize(t.Context(), w.Client, "k", 2))
+		require.NoError(t, semaphore.Resize(t.Context(), w.Client, "lock:k", 2))
 		virtual.Release(t, lk)
-		require.NoError(t, semaphore.Resize(t.Context(), w.Client, "k", 3), "already resized")
+		require.NoError(t, semaphore.Resize(t.Context(), w.Client, "lock:k", 3), "already resized")
 		for _, lk := range fill(t, l, 3) {
 			virtual.Release(t, lk)
 		}

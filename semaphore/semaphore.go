@@ -16,8 +16,8 @@
 //     over all places together: a resource that checks them has to do so for each place.
 //   - ErrHeld names one of the holders, not all.
 //   - Who has a place and asks for another of the same name gets lock.ErrReentrant: n who do that would wait for each other.
-//   - A place is not handed on within the process, so each costs a round trip to take and one to release, and a process takes them one after the
-//     other. WithMaxHandoffs changes nothing.
+//   - A place is not handed on within the process, so each costs a round trip to take and one to release.
+//     WithMaxHandoffs changes nothing.
 //   - Once and leader.Run are refused unless the name has exactly one permit, also
 //     after [Resize]: each permit would run the job.
 //   - With lock.WithClockFencing fences rise after a loss of data if a name was granted less than a thousand times a second.
@@ -101,9 +101,9 @@ func Place(lk *lock.Lock) int {
 // If there are fewer places than before, nobody loses one: until enough holders have left, no others get in.
 //
 // Resize fails on a plain lock's key. An unused key does not exist in Redis, so
-// only its spelling tells the two apart. With lock.WithKey, or a prefix that
-// contains "lock:", the semaphore must therefore be in use or already resized: if
-// it may be idle, hold a permit during the call.
+// only its spelling tells the two apart: it is a plain lock's if its first "lock:"
+// does not follow "semaphore:". If a semaphore has such a key, hold a permit during
+// the call. A free lock at any other key can't be recognised.
 func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) error {
 	if err := check(n); err != nil {
 		return fmt.Errorf("semaphore: resize: %w", err)
@@ -112,7 +112,7 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 	if err == nil {
 		s := lock.NewStore(rdb).(*node.Store).InPlaces(n, places, agreed)
 		prefix, _, found := strings.Cut(key, "lock:")
-		mayCreate := found && strings.HasSuffix(prefix, "semaphore:")
+		mayCreate := !found || strings.HasSuffix(prefix, "semaphore:")
 		var reply any
 		reply, err = s.Run(ctx, resizeScript, 1, key, now.Add(24*time.Hour).UnixMilli(), mayCreate)
 		if reply == int64(0) {
@@ -125,7 +125,7 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 	return nil
 }
 
-var errNoSemaphore = errors.New("not a semaphore's default key, and no semaphore is using it")
+var errNoSemaphore = errors.New("the key is a plain lock's, not a semaphore's")
 
 var resizeScript = call.NewScript("resize", places+resize)
 
