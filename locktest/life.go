@@ -163,7 +163,7 @@ var lifeTests = []test{
 		var held []*lock.Lock
 		for _, n := range []string{
 			"a", "a\x00b", "\xff", "\xfe", "é", "e\u0301", "a b", "a\nb", "}", "}x", "{", "{}", "a}b{c", "{u1}:cart", "{{x}}",
-			strings.Repeat("x", 1<<16),
+			strings.Repeat("x", 1<<16-len(id)),
 		} {
 			lk, err := x.TryAcquire(within(t), n+id)
 			require.NoError(t, err, "%.20q is no other name", n)

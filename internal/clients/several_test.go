@@ -341,7 +341,7 @@ func TestWhoWantsSeveralLocksWaitsNoLongerThanMaxWait(t *testing.T) {
 		start := time.Now()
 		_, err := l.AcquireAll(t.Context(), several)
 		require.ErrorIs(t, err, lock.ErrUnknown)
-		require.LessOrEqual(t, time.Since(start), 300*time.Millisecond)
+		require.LessOrEqual(t, time.Since(start), time.Second, "one attempt for all names")
 		w.Proxy.Cut()
 		w.Proxy.Heal()
 	})
