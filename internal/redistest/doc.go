@@ -5,7 +5,7 @@
 //
 // For the real thing there are [Start], [StartCluster] and [StartSentinel], which run private server processes, and
 // [Shared], one server for a whole test process; a TestMain that calls [Main] ends it. The binaries come from Debian
-// packages by way of servers.sh in this folder. Where one is missing a test is skipped, or fails if CI=true.
+// and conda-forge by way of servers.sh in this folder. Where one is missing a test is skipped, or fails if CI=true.
 //
 // A [Proxy] stands between a client and either of them. It understands the protocol, so that a [Rule] can lose the
 // reply of exactly the third SET, or let a command arrive after its sender has given up.

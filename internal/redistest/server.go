@@ -26,13 +26,14 @@ type Kind string
 
 // What servers.sh brings.
 const (
+	Redis6  Kind = "redis6"  // Redis 6.2: no sharded pub/sub, and not for StartCluster
 	Redis7  Kind = "redis7"  // Redis 7.0
 	Redis8  Kind = "redis8"  // Redis 8.0
 	Valkey9 Kind = "valkey9" // Valkey 9.1
 )
 
 // Kinds returns every kind there is.
-func Kinds() []Kind { return []Kind{Redis7, Redis8, Valkey9} }
+func Kinds() []Kind { return []Kind{Redis6, Redis7, Redis8, Valkey9} }
 
 const (
 	fetchCommand = "bash internal/redistest/servers.sh"
@@ -167,7 +168,7 @@ func (k Kind) binary() string {
 	switch k {
 	case Redis7:
 		return "redis-server"
-	case Redis8, Valkey9:
+	case Redis6, Redis8, Valkey9:
 		return filepath.Join(cacheDir(), string(k)+"-server")
 	}
 	panic(fmt.Sprintf("redistest: unknown kind %q", k))
