@@ -73,7 +73,7 @@ func HasCode(err error, code string) bool {
 }
 
 // forOneKey are the first words of replies that may refuse a command for one of its keys only, or for a command within a script.
-var forOneKey = []string{"NOPERM", "The", "ACL", "TRYAGAIN", "CROSSSLOT", "WRONGTYPE", "unknown", "Unknown"}
+var forOneKey = []string{"NOPERM", "The", "ACL", "TRYAGAIN", "CROSSSLOT", "WRONGTYPE", "unknown", "Unknown", "This"}
 
 // MayDoWithLess tells whether a script that was refused might run if it touched fewer keys, and needed fewer commands.
 func MayDoWithLess(err error) bool {
@@ -85,6 +85,16 @@ func MayDoWithLess(err error) bool {
 func Refuses(part any) bool {
 	err, ok := part.(error)
 	return ok && ofClient(err, true) < Unknown
+}
+
+// ReplyClass returns the class of an error reply on a subscriber's connection.
+// Rejected credentials count as NotDone, as they say nothing about the command.
+func ReplyClass(reply redis.Error) Class {
+	class, code := ofReply(reply.Error())
+	if slices.Contains(credentials, code) {
+		return NotDone
+	}
+	return class
 }
 
 // classify is the rule for what a failed command means. The error is the client's own. sent tells whether the command
@@ -159,12 +169,14 @@ var refusals = []struct {
 	// Nor does it change the commands that the server knows, their arguments and what a key holds.
 	{Never, `unknown command \S+, with args beginning with: `},                   // server.c
 	{Never, `Unknown (Redis )?command called from (Lua )?script`},                // scripting.c in 6, script.c
+	{Never, `This (Redis |Valkey )?command is not allowed from script`},          // scripting.c in 6, script.c
 	{Never, `wrong number of arguments for '\S+' command`},                       // server.c
 	{Never, `value is not an integer or out of range`},                           // object.c
 	{Never, `increment or decrement would overflow`},                             // t_string.c
 	{Never, `user_script:\d+: `},                                                 // Lua's own errors
 	{Never, `WRONGTYPE Operation against a key holding the wrong kind of value`}, // server.c
 	{Never, `CROSSSLOT Keys in request don't hash to the same slot`},             // cluster.c
+	{Never, `TIME is required for `},                                             // our scripts
 	{Never, `PLACES are \d+ now, and not \d+`},                                   // our semaphore/places.go
 }
 

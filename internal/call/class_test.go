@@ -183,6 +183,8 @@ func TestTheWordsOfEachServerAreKnown(t *testing.T) {
 				}
 				require.NoError(t, do(c.end), c.end)
 			}
+			notFromScript := rdb.Eval(t.Context(), "return redis.call('MULTI')", nil).Err()
+			require.Equal(t, Never, classify(notFromScript, true, true), notFromScript)
 			require.Equal(t, NotDone, classify(rdb.EvalSha(t.Context(), "none", nil).Err(), true, true))
 		})
 	}

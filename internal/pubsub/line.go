@@ -11,7 +11,9 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/lock/lock/internal/call"
 	"github.com/lock/lock/internal/purpose"
+	"github.com/lock/lock/internal/refusal"
 )
 
 // line is the way to one primary: a connection, and another when that breaks.
@@ -105,8 +107,8 @@ func (l *line) open() *conn {
 	if l.closed {
 		return nil
 	}
-	c := &conn{pubsub: l.node.Subscribe(purpose.Subscription), sharded: !h.plain, writing: true}
-	c.opened = time.Now()
+	c := &conn{pubsub: l.node.Subscribe(purpose.Subscription), opened: time.Now(), writing: true}
+	c.sharded = !h.classic.Has(l.node)
 	l.conn = c
 	for name := range l.channels {
 		l.send(ask{subscribe, name})
@@ -351,38 +353,51 @@ func (c *conn) asks(name string) bool {
 }
 
 // refuse handles an error. It returns nil if the connection can be used further.
+// Servers and proxies word refusals freely, so any error reply to a subscription
+// counts as one, unless it is known to be transient.
 func (l *line) refuse(c *conn, err error) error {
-	var reply redis.Error
-	if !errors.As(err, &reply) {
+	reply, ok := errors.AsType[redis.Error](err)
+	if !ok {
 		return err
 	}
-	text := strings.ToLower(reply.Error())
-	unknown := strings.Contains(text, "unknown command") || strings.Contains(text, "unsupported")
+	text, class := strings.ToLower(reply.Error()), call.ReplyClass(reply)
+	acl := strings.HasPrefix(text, "noperm")
+	if acl && strings.Contains(text, "'ping'") {
+		return nil
+	}
+	if class == call.NotDone || len(c.asked) == 0 {
+		return err
+	}
+	a := c.asked[0]
+	c.asked = c.asked[1:]
+	channelOnly := acl && strings.Contains(text, "channel")
 	switch {
-	case unknown && c.sharded:
-		l.hub.plain = true
+	case a.kind == unsubscribe: // the subscription ends with the connection
+	case c.sharded && !channelOnly:
+		l.hub.classic.Add(l.node, reply, refusal.Long)
 		return errAgain
-	case strings.HasPrefix(text, "noperm") && strings.Contains(text, "'ping'"):
-		return nil
-	case len(c.asked) > 0 && (unknown || strings.HasPrefix(text, "noperm")):
-		no, name := refusal{reply}, c.asked[0].name
-		c.asked = c.asked[1:]
-		if strings.Contains(text, "channel") {
-			l.hub.deny(name, no)
-		} else {
-			l.hub.refused = no
-		}
-		if ch := l.channels[name]; ch != nil {
-			ch.fail(no)
-		}
-		return nil
+	case acl || class == call.Never:
+		l.deny(c, a.name, reply, refusal.Long)
 	default:
-		return err
+		l.deny(c, a.name, reply, refusal.Short)
 	}
+	return nil
 }
 
-// refusal is the server's no, which does not change by asking again.
-type refusal struct{ error }
-
-// Unwrap returns the server's reply and errors.ErrUnsupported.
-func (r refusal) Unwrap() []error { return []error{r.error, errors.ErrUnsupported} }
+// deny fails subscriptions to a channel for ttl. Then it subscribes again, if
+// earlier listeners still want the channel.
+func (l *line) deny(c *conn, name string, cause error, ttl time.Duration) {
+	err := l.hub.denied.Add(name, cause, ttl)
+	ch := l.channels[name]
+	if ch == nil {
+		return
+	}
+	ch.fail(err)
+	time.AfterFunc(ttl, func() {
+		l.hub.mu.Lock()
+		defer l.hub.mu.Unlock()
+		if l.conn == c && l.channels[name] == ch && !ch.live {
+			l.send(ask{subscribe, name})
+		}
+	})
+}

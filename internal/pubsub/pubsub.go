@@ -2,7 +2,7 @@
 // to, opened with the first listener and closed soon after the last; it subscribes again by itself when a connection
 // breaks, a server restarts or a slot moves.
 //
-// Sharded pub/sub (Redis 7) is used where the server knows it, whatever the client's type is, so that clients of both
+// Sharded pub/sub (Redis 7) is used where the server allows it, whatever the client's type is, so that clients of both
 // types hear each other. In a cluster go-redis would subscribe again to all sharded channels of a connection in one
 // command, which fails for channels of several slots; so a broken connection is given up and each channel is asked for
 // on its own, where its slot is then.
@@ -19,14 +19,14 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/internal/idle"
+	"github.com/lock/lock/internal/refusal"
 )
 
 const (
 	linger     = time.Second // how long a connection outlives its last listener; and a channel that one attends
 	firstPause = 50 * time.Millisecond
 	maxPause   = 2 * time.Second
-	minAge     = time.Second // limits the rate of Reconnect where it does not help
-	denialTime = time.Minute
+	minAge     = time.Second      // limits the rate of Reconnect where it does not help
 	pingEvery  = 10 * time.Second // a connection that does not answer by the next ping is given up
 )
 
@@ -37,9 +37,9 @@ type Hub struct {
 	mu       sync.Mutex // guards all below, and all lines, connections and channels
 	lines    map[node]*line
 	channels map[string]*channel
-	plain    bool              // the server has no sharded pub/sub
-	refused  error             // the server does not let us listen: nothing more is tried
-	denied   map[string]denial // the same of single channels, for a while
+
+	classic refusal.Cache[node]   // servers that refuse sharded pub/sub
+	denied  refusal.Cache[string] // channels that cannot be subscribed to
 
 	running  idle.Counter // lines that have not ended; it has a mutex of its own
 	attended atomic.Int64 // channels that somebody attends, or has attended
@@ -67,26 +67,6 @@ type listener struct {
 	settled bool       // first has got it
 }
 
-// denial is the server's no to one channel.
-type denial struct {
-	err   error
-	until time.Time
-}
-
-// deny remembers a denial, and forgets those that are over.
-func (h *Hub) deny(name string, err error) {
-	now := time.Now()
-	for other, d := range h.denied {
-		if !now.Before(d.until) {
-			delete(h.denied, other)
-		}
-	}
-	if h.denied == nil {
-		h.denied = map[string]denial{}
-	}
-	h.denied[name] = denial{err, now.Add(denialTime)}
-}
-
 // New returns a Hub on rdb. It does no I/O.
 func New(rdb redis.UniversalClient) *Hub {
 	return &Hub{rdb: rdb, lines: map[node]*line{}, channels: map[string]*channel{}}
@@ -94,7 +74,7 @@ func New(rdb redis.UniversalClient) *Hub {
 
 // Listen returns when the subscription is confirmed: from then on wake is called for each message, and with "" whenever
 // messages may have been missed. wake must not block. Listen fails when ctx ends before, or when the server can't be
-// reached or refuses; it then matches errors.ErrUnsupported if there is no use in asking again. stop ends listening.
+// reached or refuses; it then matches errors.ErrUnsupported while the refusal is remembered. stop ends listening.
 func (h *Hub) Listen(ctx context.Context, name string, wake func(payload string)) (stop func(), err error) {
 	return h.listen(ctx, name, false, wake)
 }
@@ -155,8 +135,24 @@ func (h *Hub) Reconnect(name string) {
 		return
 	}
 	if c := ch.line.conn; c != nil && time.Since(c.opened) >= minAge {
-		h.plain = false     // the new primary may run a newer version
-		go c.pubsub.Close() // the reader fails, and line.run dials again
+		h.classic.Delete(ch.line.node) // the new primary may run a newer version
+		go c.pubsub.Close()            // the reader fails, and line.run dials again
+	}
+}
+
+// UseClassic moves the connection that carries a channel to classic pub/sub. It
+// is for callers who learn that the server accepts SSUBSCRIBE but not SPUBLISH.
+// It does not block.
+func (h *Hub) UseClassic(name string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	ch := h.channels[name]
+	if ch == nil {
+		return
+	}
+	h.classic.Add(ch.line.node, errors.ErrUnsupported, refusal.Long)
+	if c := ch.line.conn; c != nil && c.up && c.sharded {
+		go c.pubsub.Close()
 	}
 }
 
@@ -180,11 +176,8 @@ func (h *Hub) home(ctx context.Context, name string) (n node, err error) {
 func (h *Hub) join(n node, name string, attend bool, e *listener) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.refused != nil {
-		return h.refused
-	}
-	if d, ok := h.denied[name]; ok && time.Now().Before(d.until) {
-		return d.err
+	if err := h.denied.Get(name); err != nil {
+		return err
 	}
 	ch := h.channels[name]
 	if ch == nil {
