@@ -29,12 +29,21 @@ var scripts = node.Scripts{
 	Inspect: inspectScript, Break: breakScript,
 }
 
+// requireTime is Lua that sets the local t to the server's time, or fails the
+// script with the reason. Some managed servers refuse TIME in scripts.
+const requireTime = `
+    local t = redis.pcall('TIME')
+    if t.err then
+      error('TIME is required for clock fencing: ' .. t.err)
+    end
+`
+
 // raise is Lua that raises the fence counter, a key: by a number, from at least floor and, if mode says so, from the server's
 // clock in microseconds; the local fence is then the counter, as a string. Fences travel as strings and are compared by
 // length and then bytes, as Lua's numbers are exact up to 2^53 only; INCRBY adds exactly.
 const raise = `
   if mode == 'clock' then
-    local t = redis.call('TIME')
+` + requireTime + `
     local now = string.format('%.0f', t[1] * 1000000 + t[2] - 1)
     if #now > #floor or (#now == #floor and now > floor) then
       floor = now
@@ -110,6 +119,9 @@ local from = ARGV[6]
 if from and (value == from or value and string.sub(value, 1, #from + 1) == from .. ' ') then
   value = false
 elseif not mine and (value or from) then
+  if ARGV[5] == 'clock' then -- fail now, not after the wait
+`+requireTime+`
+  end
 `+refusal+`
   return {redis.call('PTTL', KEYS[1]), (holder(value or ''))}
 end
@@ -168,7 +180,7 @@ if mine then
     redis.call('PEXPIRE', KEYS[1], ARGV[2])
   end
   local listeners = redis.pcall('PUBSUB', 'SHARDNUMSUB', ARGV[3])
-  if listeners.err and string.find(string.lower(listeners.err), 'unknown') then
+  if listeners.err then
     listeners = redis.pcall('PUBSUB', 'NUMSUB', ARGV[3])
   end
   local waiting = ARGV[4] == 'queue' and redis.call('LLEN', KEYS[#KEYS]) or 0
@@ -180,12 +192,16 @@ end
 // with the reason why they were not told. The channel has the name of the key, as a suffix could lie in another slot. It is an
 // argument, as a hook of the client may write a prefix in front of each key, but never sees what is subscribed to. Nothing
 // it does can fail the script.
+//
+// It uses classic pub/sub if SPUBLISH is refused. In releaseScript, which has three
+// arguments and no queue to serve, it also does so for classic subscribers.
 const tell = `
   if ARGV[2] == 'tell nobody' then
     return {}
   end
   local told = redis.pcall('SPUBLISH', ARGV[3], ARGV[2])
-  if type(told) == 'table' and string.find(string.lower(told.err), 'unknown') then
+  if type(told) == 'table' or
+      told == 0 and #ARGV == 3 and (redis.pcall('PUBSUB', 'NUMSUB', ARGV[3])[2] or 0) > 0 then
     told = redis.pcall('PUBLISH', ARGV[3], ARGV[2])
   end
   if type(told) == 'table' then
@@ -268,17 +284,23 @@ end
 // received the grant. The count is only used beforehand, to skip dead waiters.
 // The "+" in the message marks the grant as final: see readGrant in package node.
 //
-// The function subscribed reports whether this node has a subscriber on a
-// channel. PUBSUB may be denied, or sharded publishing disabled, so it falls back
-// to counting the receivers of a probe: a grant to the token "-", which belongs to
-// no waiter of any version. If that is refused too, it reports true.
+// The function subscribed returns the command that reaches this node's subscriber
+// on a channel, SPUBLISH or PUBLISH, or false if there is none. So a grant follows
+// the waiter's choice, whatever either side was refused. If PUBSUB is refused, it
+// counts the receivers of a probe: a grant to the token "-", which belongs to no
+// waiter of any version. That comes second, as PUBLISH counts pattern subscribers
+// too. If everything is refused, it assumes a subscriber.
 //
 // ajar tells for how many more ms the lock is to be left free although others wait in line: for clients that only ask now and then or,
 // if they are there, for those that listen to releases. That is for some time in each period, by the server's clock.
+// Without TIME there is no such window, and a grant is dated from when its wait began.
 const give = `
 local NEED_COUNTER = 'need counter'
 local function ajar(others)
-  local now = redis.call('TIME')
+  local now = redis.pcall('TIME')
+  if now.err then
+    return 0
+  end
   now = now[1] * 1000000 + now[2]
   local left, open = 2000000 - now % 2000000, 40000
   if others ~= '' then
@@ -291,20 +313,22 @@ local function ajar(others)
 end
 local function say(channel, text)
   local heard = redis.pcall('SPUBLISH', channel, text)
-  if type(heard) == 'table' and string.find(string.lower(heard.err), 'unknown') then
+  if type(heard) == 'table' then
     heard = redis.pcall('PUBLISH', channel, text)
   end
   return heard
 end
+local function probe(publish, channel)
+  local receivers = redis.pcall(publish, channel, '- 0 0')
+  return type(receivers) == 'number' and receivers
+end
 local function subscribed(channel)
-  local reply = redis.pcall('PUBSUB', 'SHARDNUMSUB', channel)
-  if reply.err and string.find(string.lower(reply.err), 'unknown') then
-    reply = redis.pcall('PUBSUB', 'NUMSUB', channel)
-    if reply[2] == 0 then
-      return false -- PUBLISH would count pattern subscribers
-    end
+  local sharded = redis.pcall('PUBSUB', 'SHARDNUMSUB', channel)[2] or probe('SPUBLISH', channel)
+  if sharded and sharded > 0 then
+    return 'SPUBLISH'
   end
-  return (reply[2] or 0) > 0 or say(channel, '- 0 0') ~= 0
+  local classic = redis.pcall('PUBSUB', 'NUMSUB', channel)[2] or probe('PUBLISH', channel)
+  return (classic or sharded) ~= 0 and 'PUBLISH'
 end
 local function count(counter, by, mode)
   local floor, fence = '0'
@@ -312,12 +336,12 @@ local function count(counter, by, mode)
   return fence
 end
 local function parts(place)
-  local token, lasts, by, mode, length, rest = string.match(place, '^(%S+) (%d+) (%d+) (%a*) %d+ (%d+) (.+)$')
+  local token, lasts, by, mode, since, length, rest = string.match(place, '^(%S+) (%d+) (%d+) (%a*) (%d+) (%d+) (.+)$')
   if not rest then
     return '', '-', '1', '0', '', '' -- not one of ours: nobody hears of it, so the next gets the lock
   end
   length = tonumber(length)
-  return string.sub(rest, length + 1), token, lasts, by, mode, string.sub(rest, 1, length)
+  return string.sub(rest, length + 1), token, lasts, by, mode, string.sub(rest, 1, length), since
 end
 local function give(mine, place)
   while true do
@@ -325,11 +349,12 @@ local function give(mine, place)
     if not place then
       return nil
     end
-    local channel, token, lasts, by, mode, owner = parts(place)
+    local channel, token, lasts, by, mode, owner, since = parts(place)
     if token == mine then
       return token
     end
-    if subscribed(channel) then
+    local publish = subscribed(channel)
+    if publish then
       local ok, fence = true, '0'
       if by ~= '0' and not KEYS[3] then
         redis.call('LPUSH', KEYS[2], place)
@@ -338,14 +363,14 @@ local function give(mine, place)
       elseif by ~= '0' then
         ok, fence = pcall(count, KEYS[3], by, mode)
       end
-      local text = owner ~= '' and ' ' .. redis.call('TIME')[1] .. ' ' .. owner or ''
+      local text = owner ~= '' and ' ' .. (redis.pcall('TIME')[1] or since) .. ' ' .. owner or ''
       local set = ok and redis.pcall('SET', KEYS[1], token .. text, 'PX', lasts)
       if not set or set.err then
         redis.call('DEL', KEYS[1])
-        say(channel, 'try')
+        redis.pcall(publish, channel, 'try')
         return false
       end
-      if type(say(channel, token .. ' +' .. lasts .. ' ' .. fence)) == 'table' then
+      if type(redis.pcall(publish, channel, token .. ' +' .. lasts .. ' ' .. fence)) == 'table' then
         redis.call('DEL', KEYS[1]) -- refused, so nothing was published
         return false
       end
@@ -366,7 +391,8 @@ end
 //	       three values follow:
 //	       the caller's position in the queue, from 1, or 0;
 //	       1 if the holder serves the queue, 2 if it only publishes its release, else 0;
-//	       with "again", 1 if this node has no subscriber on the caller's channel, else 0
+//	       with "again", 1 if this node has no subscriber on the caller's channel,
+//	       2 if the entry was lost and the caller has to subscribe with SUBSCRIBE, else 0
 //
 // The client sends "new" once per token, and takes another token if the entry is
 // lost. A repeat by a hook or proxy adds a second entry: see Attempt.accept in
@@ -380,14 +406,26 @@ if mine then
 end
 local place = ARGV[4] == 'again' and redis.call('LPOS', KEYS[2], ARGV[3])
 place = place and place + 1 or 0
+local unsubscribed = 0
+if ARGV[4] == 'again' then
+  local channel = parts(ARGV[3])
+  local publish = subscribed(channel)
+  if place == 0 and publish ~= 'PUBLISH' and
+      not probe('SPUBLISH', channel) and probe('PUBLISH', channel) then
+    return {0, '', 0, 1, 2}
+  end
+  unsubscribed = publish and 0 or 1
+end
 local waiting = redis.call('LLEN', KEYS[2])
 if ARGV[4] == 'new' then
+  if ARGV[5] == 'clock' then -- fail now, not after the wait
+`+requireTime+`
+  end
   if waiting < 10000 and (value or waiting > 0) then
     place = redis.call('RPUSH', KEYS[2], ARGV[3])
   end
 end
 redis.call('PEXPIRE', KEYS[2], 10000)
-local unsubscribed = ARGV[4] == 'again' and not subscribed((parts(ARGV[3]))) and 1 or 0
 local open = not value and waiting > 0 and ajar(ARGV[7]) or 0
 if open > 0 then
   return {open, '', place, 1, unsubscribed}
@@ -416,12 +454,13 @@ if mine or broken() then
   local first = redis.call('LPOP', KEYS[2])
   local open = (first or ARGV[5] ~= '') and ajar(ARGV[5]) or 0
   if open > 0 then
-    redis.call('DEL', KEYS[1])
     if first then
       redis.call('LPUSH', KEYS[2], first)
       redis.call('PEXPIRE', KEYS[2], 10000)
-      say(parts(first), 'try ' .. open)
+      local channel = parts(first)
+      redis.pcall(subscribed(channel) or 'SPUBLISH', channel, 'try ' .. open)
     end
+    redis.call('DEL', KEYS[1]) -- last, so that a refusal above releases nothing
     if ARGV[2] ~= 'tell nobody' then
       say(ARGV[3], ARGV[2])
     end

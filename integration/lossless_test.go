@@ -112,8 +112,6 @@ func switchBySentinel(t *testing.T, c worker.Config) *world {
 	return w
 }
 
-// migrateSlot expects only progress: after TRYAGAIN a process bypasses the queue
-// for a minute.
 func migrateSlot(t *testing.T, c worker.Config) *world {
 	cluster := redistest.StartCluster(t, redistest.Redis7, 2)
 	w := contendInCluster(t, c, cluster)
@@ -125,7 +123,7 @@ func migrateSlot(t *testing.T, c worker.Config) *world {
 			return slices.ContainsFunc(cluster.Servers, refused)
 		}), "no worker met the split keys")
 	})
-	w.expectGrants("grants", func(history.Event) bool { return true })
+	w.expectQueueHandoff(serverOf(t, cluster, w.contendedKey()))
 	return w
 }
 

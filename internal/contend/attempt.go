@@ -3,6 +3,7 @@
 package contend
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -21,6 +22,7 @@ import (
 	"github.com/lock/lock/internal/holder"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/logs"
+	"github.com/lock/lock/internal/refusal"
 )
 
 // Contender is what all attempts of a Locker and its variants share.
@@ -38,9 +40,10 @@ type Contender struct {
 
 	waited   atomic.Int64 // when somebody waited in line last, in nanoseconds since 1970
 	failing  logs.Seldom  // tries of waiters that fail on and on
-	noQueue  atomic.Int64 // until when this process is taken to have no queue, as that was refused; as waited
 	notWoken atomic.Bool  // it was logged that waiters are not woken
 	noTurns  atomic.Bool  // it was logged that processes take no turns
+
+	noQueue refusal.Cache[string] // lock keys whose wait queue the Store has refused
 }
 
 // Want is what is asked for.
@@ -108,7 +111,7 @@ type Attempt struct {
 
 	// These are used where those who wait in several processes take turns.
 	attends bool              // stop ends that, rather than listening
-	plain   bool              // there is no place in line to be had
+	requeue time.Time         // when to try the wait queue again; zero unless it is bypassed
 	grants  chan driver.Grant // what was told
 	granted *driver.Grant     // a release has given the lock to this attempt
 	heard   lease.Moment      // when the last command left that was answered: it stands in line
@@ -135,9 +138,10 @@ func newToken(version byte) string {
 	return id.String()
 }
 
-// token returns a token for this process.
-func (c *Contender) token() string {
-	if c.Queuer == nil || c.noQueue.Load() > 0 && time.Now().UnixNano() < c.noQueue.Load() {
+// token returns a token whose version says whether its holder serves the
+// wait queue of key.
+func (c *Contender) token(key string) string {
+	if c.Queuer == nil || c.noQueue.Has(key) {
 		return newToken(0x40)
 	}
 	return newToken(0x80)
@@ -233,7 +237,7 @@ func (a *Attempt) ask() driver.AcquireRequest {
 		r.Reserve = max(int(a.want.Terms.Handoffs), a.others.RowSize)
 	}
 	if r.Token == "" {
-		r.Token = a.token()
+		r.Token = a.token(r.Key.Lock)
 	}
 	ask := *r
 	ask.Wait, ask.Exclusive = a.attends && !a.want.Try, a.want.Exclusive
@@ -326,16 +330,18 @@ func (a *Attempt) account(ask *driver.AcquireRequest, reply *driver.AcquireReply
 	r.Unanswered = driver.Unanswered(r.Unanswered, err)
 	switch {
 	case reply.PlaceLost && !errors.Is(err, driver.ErrHeld): // the entry may still be granted
+		r.Place = cmp.Or(r.Place, reply.Place)
 		a.giveBack()
 		r.Token, r.Place, r.Resent = "", "", false
 		a.heard, a.unsettled = lease.Moment{}, lease.Unsettled{}
+		return
 	case reply.PlaceLost:
 		if a.heard = (lease.Moment{}); a.unsettled.Sends > 0 { // one of them may yet get in line, or take the lock
 			a.giveBack()
 		}
 		r.Token, r.Resent, a.unsettled = "", false, lease.Unsettled{}
 	case err != nil && reply.TokenSpent: // the Store cleans up after it
-		r.Token, r.Resent, a.unsettled = a.token(), false, lease.Unsettled{}
+		r.Token, r.Resent, a.unsettled = a.token(r.Key.Lock), false, lease.Unsettled{}
 	case errors.Is(err, driver.ErrUnknown):
 		a.lastUnknown = err
 		a.unsettled.Add()

@@ -12,6 +12,7 @@ import (
 	"github.com/lock/lock/internal/foreign"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/logs"
+	"github.com/lock/lock/internal/refusal"
 )
 
 const (
@@ -120,9 +121,11 @@ func (a *Attempt) pauseAfter(ctx context.Context, once bool) time.Duration {
 		return a.pause.InLine(a.ahead, a.remaining)
 	case a.attends && a.request.Token == "": // it has lost its place, and gets another
 		return 0
-	case a.attends: // there is none to be had
+	case a.attends, a.stop != nil && a.requeueDue(): // leave the wait queue, or return to it
+		if a.attends && a.deaf { // a queue entry would be of no use
+			a.requeue = time.Now().Add(refusal.Long)
+		}
 		a.StopListening()
-		a.plain = a.plain || a.deaf // so a place would be of no use
 		if a.listen(ctx) {
 			return 0
 		}
@@ -135,6 +138,9 @@ func (a *Attempt) pauseAfter(ctx context.Context, once bool) time.Duration {
 		return a.pause.Next(a.remaining)
 	}
 }
+
+// requeueDue reports whether a waiter that bypasses the queue should try it again.
+func (a *Attempt) requeueDue() bool { return !a.requeue.IsZero() && !time.Now().Before(a.requeue) }
 
 // sleep waits for nextTry or a release. It returns false if ctx has ended; nextTry then stays for whoever takes the attempt over.
 func (a *Attempt) sleep(ctx context.Context) bool {
@@ -195,17 +201,24 @@ func (a *Attempt) listen(ctx context.Context) bool {
 	case time.Now().Before(a.listenFrom):
 		return false
 	}
+	if a.requeueDue() {
+		a.requeue = time.Time{}
+		if a.unsettled.Sends == 0 { // the token's version may say that it ignores the queue
+			a.request.Token, a.request.Resent = "", false
+		}
+	}
 	var noTurns error
-	if a.Queuer != nil && !a.plain {
+	if a.Queuer != nil && a.requeue.IsZero() {
 		if noTurns = a.attend(ctx, false); noTurns == nil {
 			return true
 		}
-		if a.plain = errors.Is(noTurns, errors.ErrUnsupported); a.plain {
-			a.noQueue.Store(time.Now().Add(time.Minute).UnixNano())
-		} else { // it may take turns soon
+		if !errors.Is(noTurns, errors.ErrUnsupported) { // it may take turns soon
 			a.isDeaf(ctx)
 			return false
 		}
+		ttl := refusal.Remaining(noTurns)
+		a.noQueue.Add(a.want.Key.Lock, noTurns, ttl)
+		a.requeue = time.Now().Add(ttl)
 	}
 	stop, err := a.Store.Listen(ctx, a.want.Key, func(from string) {
 		if from != a.ID { // else the turn is passed on within the process

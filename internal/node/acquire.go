@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/lock/lock/internal/call"
 	"github.com/lock/lock/internal/holder"
 	"github.com/lock/lock/internal/keys"
+	"github.com/lock/lock/internal/refusal"
 )
 
 // setMessage is a SET NX on its way, in one allocation.
@@ -24,24 +24,16 @@ type setMessage struct {
 
 // Acquire sends a SET NX, which answers yes or no. The script is for those who want to know more, or need more than the key.
 func (s *Store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.AcquireReply, error) {
-	if r.Wait && !s.plain.has(r.Key.Lock) {
+	if r.Wait && !s.noQueue.Has(r.Key.Lock) {
 		reply, err, refused := s.enter(ctx, &r)
 		if !refused {
 			return reply, err
 		}
-		if r.Place != "" {
-			s.plain.add(r.Key.Lock, err)
-			return abandonEntry(err)
-		}
-		r.Resent, r.WantHolder = true, true
-		reply, without := s.acquireByScript(ctx, r)
-		if without == nil || errors.Is(without, driver.ErrHeld) {
-			s.plain.add(r.Key.Lock, err)
-		}
-		return reply, without
+		s.bypassQueue(r.Key.Lock, err)
+		return abandonEntry(reply.Place, err) // the script may have failed after its RPUSH
 	}
 	if r.Place != "" {
-		return abandonEntry(s.plain.why(r.Key.Lock))
+		return abandonEntry(r.Place, s.noQueue.Get(r.Key.Lock))
 	}
 	if s.needsScript(&r) {
 		return s.acquireByScript(ctx, r)
@@ -56,9 +48,10 @@ func (s *Store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.Ac
 // granted, so its token must not be used in any other way: the grant would shorten
 // a semaphore permit that the token holds, and a late message could pass for the
 // grant of a second entry.
-func abandonEntry(cause error) (driver.AcquireReply, error) {
+func abandonEntry(entry string, cause error) (driver.AcquireReply, error) {
 	// Not wrapped: a permanent cause would end the wait, which can go on unqueued.
-	return driver.AcquireReply{PlaceLost: true}, fmt.Errorf("wait queue unavailable: %v", cause)
+	err := fmt.Errorf("wait queue unavailable: %v", cause)
+	return driver.AcquireReply{Place: entry, PlaceLost: true}, err
 }
 
 func (s *Store) needsScript(r *driver.AcquireRequest) bool {
@@ -207,14 +200,17 @@ func (s *Store) enter(ctx context.Context, r *driver.AcquireRequest) (got driver
 		case how == "again":
 			got.PlaceLost = true
 		default:
-			s.plain.add(r.Key.Lock, errFull)
+			s.noQueue.Add(r.Key.Lock, errFull, refusal.Long)
 		}
 		if list[3] != int64(1) {
 			got.Deaf = true
-			s.mixed.add(r.Key.Lock, kindOf(list[3]))
+			s.mixed.Add(r.Key.Lock, kindOf(list[3]), refusal.Long)
 		}
-		if list[4] == int64(1) { // the primary does not count our subscription
+		switch list[4] {
+		case int64(1): // the primary does not count our subscription
 			s.hub.Reconnect(keys.Channel(r.Key.Lock, s.id))
+		case int64(2): // scripts cannot publish to it
+			s.hub.UseClassic(keys.Channel(r.Key.Lock, s.id))
 		}
 		return got, err, false
 	}

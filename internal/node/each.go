@@ -10,6 +10,7 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/call"
 	"github.com/lock/lock/internal/keys"
+	"github.com/lock/lock/internal/refusal"
 )
 
 // What is told of requests that have no answer.
@@ -96,8 +97,9 @@ func (s *Store) together(a, b string) bool {
 
 // passesWith tells whether a request can be made together with the first.
 func (s *Store) passesWith(r, first *driver.ReleaseRequest) bool {
-	return s.together(r.Key.Lock, first.Key.Lock) && !s.apart.has("") && s.places == nil && !s.silent.Load() && r.Key.Queue != "" && r.Keep == 0 && r.Place == "" && !r.Quiet &&
-		!s.plain.has(r.Key.Lock) && s.others(&r.Key) == nobody && r.From == first.From && (r.Key.Fence == "") == (first.Key.Fence == "")
+	return s.together(r.Key.Lock, first.Key.Lock) && !s.noGroups.Has(struct{}{}) && s.places == nil &&
+		r.Key.Queue != "" && r.Keep == 0 && r.Place == "" && !r.Quiet &&
+		s.canGrant(r.Key.Lock) && s.others(&r.Key) == nobody && r.From == first.From && (r.Key.Fence == "") == (first.Key.Fence == "")
 }
 
 // passEach releases the locks in the group by one script. It returns an error if others need not be tried.
@@ -113,12 +115,16 @@ func (s *Store) passEach(ctx context.Context, rs []driver.ReleaseRequest, group 
 			done(i, driver.ReleaseReply{}, errAlone)
 			continue
 		}
-		if call.MayDoWithLess(err) || err == nil && (call.Refuses(one) || one == int64(0)) { // behind a proxy the key may be at another server: see AcquireEach
-			s.apart.add("", errAlone)
+		if call.MayDoWithLess(err) || err == nil && (call.Refuses(one) || one == int64(0)) {
+			// Behind a proxy the keys may be on several servers: see AcquireEach. Other
+			// refusals concern single keys, and Release finds out which.
+			if one == int64(0) || call.HasCode(err, "CROSSSLOT") {
+				s.noGroups.Add(struct{}{}, errAlone, refusal.Long)
+			}
 			done(i, driver.ReleaseReply{}, errAlone)
 			continue
 		}
-		answer, err := s.readReleased(one, err)
+		answer, err := s.readReleased(rs[i].Key.Lock, one, err)
 		done(i, answer, err)
 	}
 	return err

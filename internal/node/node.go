@@ -4,6 +4,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"sync/atomic"
@@ -15,6 +16,7 @@ import (
 	"github.com/lock/lock/internal/call"
 	"github.com/lock/lock/internal/foreign"
 	"github.com/lock/lock/internal/pubsub"
+	"github.com/lock/lock/internal/refusal"
 )
 
 // Scripts are those of package lock, where each says what its keys, its arguments and its reply are.
@@ -33,13 +35,15 @@ type Store struct {
 	scripts *Scripts
 	hub     *pubsub.Hub
 	renews  atomic.Bool // a server has run Scripts.Renew, so it knows the hash
-	silent  atomic.Bool // publishing is refused: each further try would only fill the server's log
 	places  any         // how many may have a key at a time; nil: one
 	id      string      // is in the names of the channels on which waiters are told of grants
 
-	plain notes // keys for which the server does not let processes take turns, as it refuses what that needs
-	apart notes // has "" where one script can't release several locks
-	mixed notes // keys that clients want too who only ask for them now and then
+	// What was learned about each lock key.
+	noQueue   refusal.Cache[string] // the wait queue is refused or full
+	noPublish refusal.Cache[string] // publishing is refused: retries only fill the ACL log
+	mixed     refusal.Cache[string] // a holder ignored the queue: errForeign or errOlder
+
+	noGroups refusal.Cache[struct{}] // the server cannot release several locks in one script
 
 	// Arguments that are mostly the same.
 	ttl  call.Argument[int64]
@@ -81,7 +85,7 @@ func (s *Store) Listen(ctx context.Context, key driver.Key, wake func(from strin
 	ctx, cancel := context.WithTimeout(ctx, call.Limit)
 	defer cancel()
 	silence, err := s.hub.Listen(ctx, key.Lock, wake)
-	if err != nil || !s.mixed.has(key.Lock) || s.mixed.why(key.Lock) != errForeign {
+	if err != nil || !errors.Is(s.mixed.Get(key.Lock), errForeign) {
 		return silence, err
 	}
 	unwatch, err := s.hub.Changes(key.Lock, func() { wake("") })

@@ -8,11 +8,12 @@ import (
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/call"
+	"github.com/lock/lock/internal/refusal"
 )
 
 // Release runs Scripts.Pass; or Scripts.Hold if the key is to stay for a while; or Scripts.Release if nobody takes turns.
 func (s *Store) Release(ctx context.Context, r driver.ReleaseRequest) (driver.ReleaseReply, error) {
-	if r.Key.Queue == "" || r.Place == "" && (s.plain.has(r.Key.Lock) || s.silent.Load()) {
+	if r.Key.Queue == "" || r.Place == "" && !s.canGrant(r.Key.Lock) {
 		return s.release(ctx, &r)
 	}
 	reply, err, refused := s.pass(ctx, &r)
@@ -21,17 +22,20 @@ func (s *Store) Release(ctx context.Context, r driver.ReleaseRequest) (driver.Re
 	}
 	reply, without := s.release(ctx, &r)
 	if without == nil || errors.Is(without, driver.ErrLost) {
-		s.plain.add(r.Key.Lock, err)
+		s.bypassQueue(r.Key.Lock, err)
 	}
 	return reply, without
 }
+
+// canGrant reports whether a release may grant the key to a queued waiter.
+func (s *Store) canGrant(key string) bool { return !s.noQueue.Has(key) && !s.noPublish.Has(key) }
 
 func (s *Store) release(ctx context.Context, r *driver.ReleaseRequest) (driver.ReleaseReply, error) {
 	script, from := s.scripts.Release, r.From
 	if r.Keep > 0 {
 		script = s.scripts.Hold
 	}
-	if r.Quiet || s.silent.Load() {
+	if r.Quiet || s.noPublish.Has(r.Key.Lock) {
 		from = tellNobody
 	}
 	reply, _, err := s.run(ctx, script, r.Unanswered, r.Limit, func(m *call.Message, args []any) []any {
@@ -42,7 +46,7 @@ func (s *Store) release(ctx context.Context, r *driver.ReleaseRequest) (driver.R
 		}
 		return args
 	})
-	return s.readReleased(reply, err)
+	return s.readReleased(r.Key.Lock, reply, err)
 }
 
 // mark returns what Scripts.Hold appends to the token.
@@ -59,7 +63,7 @@ func (s *Store) pass(ctx context.Context, r *driver.ReleaseRequest) (got driver.
 	if r.Keep > 0 {
 		script = s.scripts.Hold
 	}
-	if r.Quiet || s.silent.Load() {
+	if r.Quiet || s.noPublish.Has(r.Key.Lock) {
 		from = tellNobody
 	}
 	reply, _, err := s.run(ctx, script, r.Unanswered, r.Limit, func(m *call.Message, args []any) []any {
@@ -77,12 +81,12 @@ func (s *Store) pass(ctx context.Context, r *driver.ReleaseRequest) (got driver.
 	if addCounter(&r.Key, reply) {
 		return s.pass(ctx, r)
 	}
-	got, err2 := s.readReleased(reply, err)
+	got, err2 := s.readReleased(r.Key.Lock, reply, err)
 	return got, err2, call.MayDoWithLess(err)
 }
 
 // readReleased reads what tell returns, or how the command has failed.
-func (s *Store) readReleased(reply any, err error) (driver.ReleaseReply, error) {
+func (s *Store) readReleased(key string, reply any, err error) (driver.ReleaseReply, error) {
 	if isWrongType(err) || err == nil && reply == int64(0) {
 		return driver.ReleaseReply{}, driver.ErrLost
 	}
@@ -101,8 +105,8 @@ func (s *Store) readReleased(reply any, err error) (driver.ReleaseReply, error) 
 	}
 	r := driver.ReleaseReply{Listeners: -1}
 	if len(list) > 0 {
-		s.silent.Store(true)
 		r.Mute = fmt.Errorf("%v", list[0])
+		s.noPublish.Add(key, r.Mute, refusal.Long)
 	}
 	return r, nil
 }

@@ -80,7 +80,7 @@ func (s *Store) renewal(r *driver.RenewRequest, m *call.Message, byText bool) []
 		args = append(args, r.Key.Fence)
 	}
 	queue := ""
-	if r.Key.Queue != "" && !s.plain.has(r.Key.Lock) {
+	if r.Key.Queue != "" && !s.noQueue.Has(r.Key.Lock) {
 		queue = "queue"
 		args = append(args, r.Key.Queue)
 	}

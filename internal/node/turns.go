@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -11,9 +10,17 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/call"
 	"github.com/lock/lock/internal/keys"
+	"github.com/lock/lock/internal/refusal"
 )
 
-const rememberFor = time.Minute
+// bypassQueue remembers that the server refused a queue script for a key.
+func (s *Store) bypassQueue(key string, cause error) {
+	ttl := refusal.Short
+	if driver.IsPermanent(cause) {
+		ttl = refusal.Long
+	}
+	s.noQueue.Add(key, cause, ttl)
+}
 
 // What others do who want a key, but don't stand in line for it: Scripts.Enter and Scripts.Pass leave the lock free for them now and then.
 var (
@@ -40,10 +47,10 @@ func kindOf(holder any) error {
 }
 
 func (s *Store) others(key *driver.Key) any {
-	switch {
-	case s.mixed.has(key.Lock) && s.mixed.why(key.Lock) == errOlder:
+	switch seen := s.mixed.Get(key.Lock); {
+	case errors.Is(seen, errOlder):
 		return listen
-	case key.Polled, s.mixed.has(key.Lock):
+	case key.Polled, seen != nil:
 		return poll
 	default:
 		return nobody
@@ -69,8 +76,8 @@ const probe = "- 0 0"
 
 // Attend subscribes to the channel of this Store for the key.
 func (s *Store) Attend(ctx context.Context, key driver.Key, ready bool, told func(driver.Grant)) (stop func(), err error) {
-	if s.plain.has(key.Lock) {
-		return nil, fmt.Errorf("%w: %w", errors.ErrUnsupported, s.plain.why(key.Lock))
+	if err := s.noQueue.Get(key.Lock); err != nil {
+		return nil, err
 	}
 	if ready && !s.hub.Attended() {
 		return nil, errNotReady

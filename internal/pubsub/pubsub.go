@@ -140,9 +140,9 @@ func (h *Hub) Reconnect(name string) {
 	}
 }
 
-// UseClassic moves the connection that carries a channel to classic pub/sub. It
-// is for callers who learn that the server accepts SSUBSCRIBE but not SPUBLISH.
-// It does not block.
+// UseClassic is Reconnect for callers who also learn that the primary refuses
+// SPUBLISH, although it may accept SSUBSCRIBE. The new connection uses classic
+// pub/sub, and a sharded one is replaced whatever its age.
 func (h *Hub) UseClassic(name string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -151,7 +151,7 @@ func (h *Hub) UseClassic(name string) {
 		return
 	}
 	h.classic.Add(ch.line.node, errors.ErrUnsupported, refusal.Long)
-	if c := ch.line.conn; c != nil && c.up && c.sharded {
+	if c := ch.line.conn; c != nil && c.up && (c.sharded || time.Since(c.opened) >= minAge) {
 		go c.pubsub.Close()
 	}
 }

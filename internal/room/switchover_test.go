@@ -101,6 +101,25 @@ func TestAcquireMovesSubscriptionToNewPrimary(t *testing.T) {
 	})
 }
 
+// On a busy lock, a release drops the uncounted waiter before each of its checks.
+func TestAcquireMovesSubscriptionWhenAlwaysSkipped(t *testing.T) {
+	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+		lk := virtual.Acquire(t, w.Direct(t), "n")
+		var moved atomic.Bool
+		l, _ := demotedLocker(t, w, &moved)
+		waiter := virtual.Wait(t, l, "n")
+		moved.Store(true)
+		_, queue := keys.Turns("", "n")
+		for range 20 {
+			w.Mini.Del(queue)
+			time.Sleep(100 * time.Millisecond)
+		}
+		require.Len(t, w.Mini.PubSubChannels(""), 1)
+		virtual.Release(t, lk)
+		virtual.Release(t, waiter.Lock(t))
+	})
+}
+
 func TestAcquireLimitsReconnectsThatDoNotHelp(t *testing.T) {
 	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
 		lk := virtual.Acquire(t, w.Direct(t), "n")
