@@ -176,6 +176,9 @@ func TestTheWordsOfEachServerAreKnown(t *testing.T) {
 				{"REPLICAOF 127.0.0.1 1", "SET k v", NotDone, "CONFIG SET replica-serve-stale-data no"},
 				{"REPLICAOF 127.0.0.1 1", "GET k", NotDone, "REPLICAOF NO ONE"},
 			} {
+				if kind == redistest.Redis6 && strings.Contains(c.state, "min-replicas") {
+					continue // Redis 6.2.6 does not apply it to scripts
+				}
 				require.NoError(t, do(c.state), c.state)
 				for _, err := range []error{do(c.command), do(c.command, "EVAL", "return redis.call(unpack(ARGV))", 0)} {
 					require.Error(t, err, c.command)
