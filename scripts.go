@@ -241,7 +241,8 @@ local marked, done = ARGV[1] .. ARGV[5], ARGV[5] == ':done'
 local function notify()
   local entry = KEYS[2] and redis.call('LPOP', KEYS[2])
   while entry do
-    say(parts(entry), 'try')
+    local channel = parts(entry)
+    redis.pcall(subscribed(channel) or 'SPUBLISH', channel, 'try')
     if not done then
       redis.call('LPUSH', KEYS[2], entry)
       redis.call('PEXPIRE', KEYS[2], 10000)
