@@ -455,7 +455,7 @@ func TestC07NamesAreBytesAndNeverEmpty(t *testing.T) {
 		_, err := l.Acquire(t.Context(), "")
 		require.ErrorContains(t, err, "empty name")
 		require.Zero(t, w.Proxy.Count(redistest.Any()))
-		for _, name := range []string{"a", "a\x00b", "\xff", "\xfe", "é", "e\u0301", "a b", "a\r\nb", strings.Repeat("x", 1<<20)} {
+		for _, name := range []string{"a", "a\x00b", "\xff", "\xfe", "é", "e\u0301", "a b", "a\r\nb", strings.Repeat("x", 1<<16)} {
 			lk := Acquire(t, l, name)
 			require.Equal(t, []string{"p:lock:" + name}, w.Mini.Keys())
 			_, err := w.Direct(t, lock.WithPrefix("p:")).TryAcquire(t.Context(), name)

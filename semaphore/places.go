@@ -20,7 +20,10 @@ package semaphore
 const places = `
 local server, redis = redis, {sha1hex = redis.sha1hex}
 local key, size, mode = KEYS[1], string.match(table.remove(ARGV), '^(%d+) ?(%l*)$')
-local now = server.call('TIME')
+local now = server.pcall('TIME')
+if now.err then
+  error('TIME is required for semaphores: ' .. now.err)
+end
 now = now[1] * 1000 + math.floor(now[2] / 1000)
 
 local state = server.call('HGET', key, 'places') or size .. ' 0 0 0 '

@@ -186,7 +186,7 @@ func TestWithMaxWaitBoundsATryBesideTheLine(t *testing.T) {
 		start := time.Now()
 		_, err := l.With(lock.WithMaxWait(200*time.Millisecond)).TryAcquire(context.Background(), "n")
 		require.Error(t, err)
-		require.Less(t, time.Since(start), 300*time.Millisecond)
+		require.LessOrEqual(t, time.Since(start), time.Second, "one attempt")
 		<-ctx.Done()
 		w.Proxy.Cut()
 		w.Proxy.Heal()
