@@ -74,7 +74,7 @@
 //
 // Such a grant lasts for 1.6 s at first, or for the TTL if that is shorter, and is renewed to the TTL after 10 ms. Only
 // an outage that begins before that renewal is answered can end the lock earlier than a free one.
-// A process that dies while it waits holds the others up for no more than that, and mostly for nothing, as the server notices.
+// A process that dies while it waits holds the others up for at most 1.6 s, and mostly for nothing, as the server notices.
 //
 // Within a process a release hands the lock to the next waiter without a round trip: the lease goes on, with a new context and, with
 // fencing, a higher fence. While other processes wait, handoffs stop after 16 in a row ([WithMaxHandoffs]), or after 20 ms; it can take 50 ms to
@@ -92,10 +92,10 @@
 // # What a server must allow
 //
 // SET, GET, PTTL, PEXPIRE, DEL, EVALSHA and EVAL on the lock keys; with fencing INCRBY, GET, SET and, for [WithClockFencing], TIME
-// on the fence keys; for turns between processes RPUSH, LPUSH, LPOP, LPOS, LREM, LLEN, PEXPIRE and TIME on the queue keys; and to
+// on the fence keys; for turns between processes RPUSH, LPUSH, LPOP, LPOS, LREM, LLEN and PEXPIRE on the queue keys; and to
 // wake waiters SPUBLISH, SSUBSCRIBE, SUNSUBSCRIBE, PUBSUB SHARDNUMSUB and PING, before Redis 7 those without the S, on channels whose
 // names begin as those of the lock keys do. Without the queue a release wakes everybody, and one gets the lock; without the channels
-// waiters ask a few times a second. Nothing else is sent, but LRANGE and TYPE by Inspect, and SCAN by List.
+// waiters ask a few times a second. docs/clients.md lists the optional commands and the fallbacks.
 //
 // A name N with prefix P is at the key P+"lock:"+N. A lock of redis-py with that key as its name is the same lock. In the same cluster slot
 // its fence counter is at a key that begins with P+"fence:", and those who wait for it are at one that begins with P+"queue:".
@@ -1124,7 +1124,7 @@ func WithLogger(logger *slog.Logger) Option {
 
 // WithMaxWait bounds how long Acquire and Do wait for the lock, where ctx bounds the work too. Zero, the default, does
 // not. It always allows one whole attempt, so a free lock is granted however short d is.
-// If Redis does not answer, that attempt takes up to a second; a deadline of ctx is exact.
+// If Redis does not answer, that attempt adds up to a second to d; a deadline of ctx is exact.
 func WithMaxWait(d time.Duration) Option {
 	return func(o *options) { o.maxWait = d }
 }

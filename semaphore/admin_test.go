@@ -83,7 +83,7 @@ func TestResizeRefusesPlainLock(t *testing.T) {
 		custom := lock.WithKey(func(string) string { return "mutex/lock:x" })
 		for _, opt := range []lock.Option{lock.WithPrefix(""), lock.WithPrefix("app:"), custom} {
 			l := lock.New(rdb, opt)
-			for _, name := range []string{"x", "semaphore:lock:x"} {
+			for _, name := range []string{"x", "semaphore:x"} {
 				require.Error(t, semaphore.Resize(t.Context(), rdb, l.Key(name), 2), "free")
 				lk := virtual.Must(l.TryAcquire(t.Context(), name))
 				require.Error(t, semaphore.Resize(t.Context(), rdb, l.Key(name), 2), "held")

@@ -14,6 +14,8 @@
 //
 //   - With lock.WithFencing each holder has a [Place], a number from 0 to n-1 that no other has at that time. Fences rise from grant to grant,
 //     over all places together: a resource that checks them has to do so for each place.
+//   - Within a process the order is approximate: until the semaphore is found full,
+//     goroutines ask concurrently.
 //   - ErrHeld names one of the holders, not all.
 //   - Who has a place and asks for another of the same name gets lock.ErrReentrant: n who do that would wait for each other.
 //   - A place is not handed on within the process, so each costs a round trip to take and one to release.
@@ -101,9 +103,9 @@ func Place(lk *lock.Lock) int {
 // If there are fewer places than before, nobody loses one: until enough holders have left, no others get in.
 //
 // Resize fails on a plain lock's key. An unused key does not exist in Redis, so
-// only its spelling tells the two apart: it is a plain lock's if its first "lock:"
-// does not follow "semaphore:". If a semaphore has such a key, hold a permit during
-// the call. A free lock at any other key can't be recognised.
+// only its spelling tells the two apart: one with "lock:" but not "semaphore:lock:"
+// counts as a plain lock's. If lock.WithKey gives a semaphore such a key, hold a
+// permit during the call. A free lock at any other key can't be recognised.
 func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) error {
 	if err := check(n); err != nil {
 		return fmt.Errorf("semaphore: resize: %w", err)
@@ -111,8 +113,7 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 	now, err := rdb.Time(ctx).Result()
 	if err == nil {
 		s := lock.NewStore(rdb).(*node.Store).InPlaces(n, places, agreed)
-		prefix, _, found := strings.Cut(key, "lock:")
-		mayCreate := !found || strings.HasSuffix(prefix, "semaphore:")
+		mayCreate := !strings.Contains(key, "lock:") || strings.Contains(key, "semaphore:lock:")
 		var reply any
 		reply, err = s.Run(ctx, resizeScript, 1, key, now.Add(24*time.Hour).UnixMilli(), mayCreate)
 		if reply == int64(0) {

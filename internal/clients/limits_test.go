@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/virtual"
 	"github.com/lock/lock/leader"
 	"github.com/lock/lock/locktest"
@@ -60,6 +61,43 @@ func TestSemaphoreAdmitsBurst(t *testing.T) {
 		}
 		callers.Wait()
 		virtual.Settle(t, l)
+	})
+}
+
+func TestSemaphoreRecoversAfterBeingFull(t *testing.T) {
+	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+		w.Proxy.Latency(5 * time.Millisecond)
+		l, other := semaphore.New(w.Client, 20), semaphore.New(redistest.MiniClient(t, w.Mini), 20)
+		for range 20 {
+			lk := virtual.Acquire(t, other, "n")
+			time.AfterFunc(80*time.Millisecond, func() { assert.NoError(t, lk.Release(t.Context())) })
+		}
+		var callers sync.WaitGroup
+		for range 120 {
+			time.Sleep(4 * time.Millisecond) // faster than one per round trip
+			callers.Go(func() {
+				start := time.Now()
+				assert.NoError(t, l.Do(t.Context(), "n", succeed))
+				assert.Less(t, time.Since(start), 500*time.Millisecond)
+			})
+		}
+		callers.Wait()
+		virtual.Settle(t, l)
+		virtual.Settle(t, other)
+	})
+}
+
+func TestMaxWaitEndsAfterRefusedEnqueue(t *testing.T) {
+	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+		lk, brief := virtual.Acquire(t, w.Direct(t), "n"), lock.WithMaxWait(time.Millisecond)
+		require.ErrorIs(t, w.Direct(t, brief).Do(t.Context(), "n", succeed), lock.ErrHeld)
+		const denied = "NOPERM this user has no permissions to access one of the keys used as arguments"
+		w.Proxy.On(virtual.Runs("enter"), redistest.ReplaceReply(denied))
+		l := w.Locker(t, brief)
+		require.ErrorIs(t, l.Do(t.Context(), "n", succeed), lock.ErrHeld)
+		virtual.Settle(t, l)
+		require.Less(t, w.Elapsed(), virtual.TTL/2, "cleanup ends once the entry is removed")
+		virtual.Release(t, lk)
 	})
 }
 
@@ -191,5 +229,17 @@ func TestTicketOfBrokenLock(t *testing.T) {
 			require.ErrorIs(t, l.ReleaseTicket(ctx, ticket), lock.ErrLost)
 			return nil
 		}))
+	})
+}
+
+func TestResumeBesideStaleLease(t *testing.T) {
+	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+		ctx, l, other := t.Context(), w.Locker(t), w.Direct(t)
+		stale := virtual.Acquire(t, l, "n")
+		require.NoError(t, other.BreakNow(ctx, "n"))
+		lk, err := l.Resume(ctx, virtual.Must(virtual.Acquire(t, other, "n").Handover(ctx)))
+		require.NoError(t, err)
+		require.ErrorIs(t, stale.Release(ctx), lock.ErrLost)
+		virtual.Release(t, lk)
 	})
 }

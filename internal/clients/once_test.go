@@ -151,3 +151,15 @@ func TestOnceWakesAllWaiters(t *testing.T) {
 		})
 	}
 }
+
+func TestOnceBehindPlainWaiter(t *testing.T) {
+	onSingleStores(t, func(t *testing.T, l *lock.Locker) {
+		require.NoError(t, l.Once(t.Context(), "n", time.Second, succeed))
+		plain := virtual.Wait(t, l, "n")
+		time.Sleep(100 * time.Millisecond)
+		err := l.With(lock.WithMaxWait(time.Minute)).Once(t.Context(), "n", time.Second, succeed)
+		require.ErrorIs(t, err, lock.ErrDone)
+		require.False(t, plain.Served())
+		virtual.Release(t, plain.Lock(t))
+	})
+}

@@ -122,8 +122,9 @@ type Attempt struct {
 	changed bool              // it was another the last time
 	ahead   int               // how many were in line before this one the last time
 
-	checked time.Time     // heard or, before that, when the token was first sent
-	gap     time.Duration // the longest time from one check to the reply of the next
+	dequeued bool          // the last try only found the queue unavailable
+	checked  time.Time     // heard or, before that, when the token was first sent
+	gap      time.Duration // the longest time from one check to the reply of the next
 }
 
 // NewToken returns a random UUID. It is filled in place, which spares the allocation of uuid.NewRandom. Version 8 says that who has it
@@ -250,6 +251,7 @@ func (a *Attempt) ask() driver.AcquireRequest {
 func (a *Attempt) answered(ctx context.Context, ask *driver.AcquireRequest, sent lease.Moment, reply *driver.AcquireReply, err error) (*lease.Lease, error) {
 	r := &a.request
 	a.account(ask, reply, err)
+	a.dequeued = reply.PlaceLost && harmless(err)
 	if !ask.Resent {
 		a.checked, a.gap = sent.Time, 0
 	}
@@ -391,6 +393,6 @@ func (c *Contender) giveBack(ask driver.ReleaseRequest, u lease.Unsettled, waits
 		case err == nil:
 			u.Sends--
 		}
-		return !waits && u.Sends == 0 || driver.IsPermanent(err)
+		return !waits && u.Sends <= 0 || driver.IsPermanent(err)
 	}})
 }

@@ -360,6 +360,9 @@ func (a *Attempt) Explain(caller, waiting context.Context, err error) error {
 	if waiting.Err() == nil {
 		return err
 	}
+	if a.dequeued && errors.Is(a.wordBefore, driver.ErrHeld) {
+		err = fmt.Errorf("%w; %w", driver.ErrHeld, err)
+	}
 	cut := errors.Is(err, waiting.Err())
 	switch {
 	case caller.Err() != nil:

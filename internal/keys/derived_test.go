@@ -1,6 +1,7 @@
 package keys_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -21,7 +22,7 @@ func combinations(n int, parts ...string) []string {
 	return all
 }
 
-var awkward = []string{"a", ":", "{", "}", "{t}", "lock:", "queue:", "fence:", ":places"}
+var awkward = []string{"1", ":", "{", "}", "{t}", "lock:", "queue:", "fence:", ":places"}
 
 func TestCounterMatchesFence(t *testing.T) {
 	for _, prefix := range combinations(2, awkward...) {
@@ -37,13 +38,15 @@ func TestCounterMatchesFence(t *testing.T) {
 }
 
 func TestReservedFindsDerivedKeys(t *testing.T) {
-	for _, lock := range combinations(3, awkward...)[1:] {
+	for _, lock := range append(combinations(3, awkward...)[1:], strings.Repeat("{t}fence", 9)) {
 		queue, fence := keys.Around(lock)
 		for _, key := range []string{queue, fence, keys.Places(queue)} {
 			require.True(t, keys.Reserved(key), "%q of %q", key, lock)
 		}
 	}
-	for _, key := range []string{"mail:queue", "fence:a", "{app}:queue:mail", "{app}:lock:a:fence"} {
+	for _, key := range []string{
+		"mail:queue", "fence:a", "{app}:queue:mail", "{app}:lock:a:fence", "{app}:geofence:42",
+	} {
 		require.False(t, keys.Reserved(key), key)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"unicode"
 )
 
 // CheckPrefix returns an error for a prefix that has an opening brace but no complete, non-empty hash tag: a name could
@@ -91,10 +92,17 @@ func Reserved(key string) bool {
 	}
 	for _, rest := range []string{key, strings.TrimSuffix(key, ":places")} {
 		for _, word := range []string{"fence", "queue"} {
+			if lock, ok := strings.CutSuffix(rest, ":"+word); ok && derives(lock) {
+				return true
+			}
 			// The word may also occur in the lock key. The cap keeps the cost linear.
 			parts := strings.SplitN(rest, word, 8)
 			for i := 1; i < len(parts); i++ {
 				before := strings.Join(parts[:i], word)
+				if before != "" && unicode.IsLetter(rune(before[len(before)-1])) &&
+					!strings.Contains(rest, "lock:") {
+					continue // part of a word such as "geofence", not the end of a prefix
+				}
 				after := strings.TrimPrefix(rest[len(before)+len(word):], ":")
 				_, name, _ := strings.Cut(after, "}:")
 				if slices.ContainsFunc([]string{

@@ -103,12 +103,11 @@ func (q *Queue[K, T]) Waiting(key string) int {
 	return 0
 }
 
-// Alone reports whether somebody has the turn and nobody waits for it, and returns
-// what the owner shows.
-func (q *Queue[K, T]) Alone(key string) (shown T, ok bool) {
+// Shown returns what the owner of the turn shows, and whether there is an owner.
+func (q *Queue[K, T]) Shown(key string) (shown T, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if p := q.places[key]; p != nil && !p.kept && p.waiting == 0 {
+	if p := q.places[key]; p != nil && !p.kept {
 		return p.shown, true
 	}
 	return shown, false

@@ -4,6 +4,7 @@ package room
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -114,20 +115,25 @@ func (r *Room) Take(ctx context.Context, w Want) (g *lease.Grant, err error) {
 	if w.Try {
 		return v.try()
 	}
-	if r.semaphore && v.barges() {
-		if g, err = v.tryBeside(); err == nil || contend.Hopeless(waiting, err) {
+	if (r.semaphore || w.Once) && v.barges() {
+		g, err = v.tryBeside()
+		if err == nil || w.Once && errors.Is(err, driver.ErrDone) || contend.Hopeless(waiting, err) {
 			return g, err
 		}
 	}
 	return v.wait()
 }
 
-// barges reports whether to ask for a permit at once. While the queue head is on its
-// first try, nothing says that permits are short, and queueing behind it would admit
-// one goroutine per round trip.
+// barges reports whether to ask Redis before queueing behind other goroutines. Once
+// does so if the queue head is waiting out a done mark. A semaphore does so unless
+// the head has found it full, since the queue admits one goroutine per round trip.
 func (v *visit) barges() bool {
-	head, alone := v.queue.Alone(v.want.Key.Lock)
-	return alone && head.lastWord == nil && head.notBefore.IsZero()
+	head, ok := v.queue.Shown(v.want.Key.Lock)
+	if v.want.Once {
+		return errors.Is(head.lastWord, driver.ErrDone)
+	}
+	return ok && head.lastWord == nil && head.notBefore.IsZero() &&
+		v.store.(driver.Semaphore).Places() > 1
 }
 
 // wait waits for the caller's turn in the process and then, unless it comes with a lease, contends for one.
@@ -189,7 +195,7 @@ func (v *visit) try() (*lease.Grant, error) {
 	switch {
 	case free:
 		return v.compete(turn{})
-	case shown.shown != nil && shown.shown.Held():
+	case v.want.From == "" && shown.shown != nil && shown.shown.Held(): // only Redis can refuse a ticket
 		return nil, shown.shown.HeldError()
 	default:
 		return v.tryBeside()
