@@ -11,6 +11,7 @@ import (
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/cleanup"
+	"github.com/lock/lock/internal/refusal"
 )
 
 const (
@@ -37,9 +38,10 @@ type node struct {
 	heard   atomic.Int64 // when it last answered, in nanoseconds since began
 	lately  atomic.Int64 // how long its answers took lately, in nanoseconds: a maximum that decays; zero if there were none
 	failed  atomic.Int32 // commands in a row without an answer, whether they were sent or not
-	noLine  atomic.Int64 // until when nobody gets in line there
 	missed  atomic.Int64 // commands in a row that were sent, and not answered
 	sweeper *cleanup.Sweeper
+
+	noQueue refusal.Cache[string] // lock keys for which it has refused an enqueue
 }
 
 // took remembers how long a command took.
@@ -78,11 +80,12 @@ func (q *quorum) silent() (nodes set) {
 	return nodes
 }
 
-// lineless returns the nodes that have refused to let anybody get in line, or don't answer. One failure is not enough for that: who
-// stands in another line than all others is served late.
-func (q *quorum) lineless() (nodes set) {
+// lineless returns the nodes that have refused an enqueue for key, or do not
+// answer. One failure is not enough, because a waiter that queues on another node
+// than the rest is served late.
+func (q *quorum) lineless(key driver.Key) (nodes set) {
 	for i, n := range q.nodes {
-		if until := n.noLine.Load(); n.failed.Load() > 1 || until > 0 && time.Now().UnixNano() < until {
+		if n.failed.Load() > 1 || n.noQueue.Has(key.Lock) {
 			nodes.add(i)
 		}
 	}

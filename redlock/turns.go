@@ -24,7 +24,7 @@ const (
 	// longestPause is between the last votes of one whose turn it is, unless nodes are slower than that.
 	longestPause = 4 * time.Millisecond
 
-	noLineFor  = 5 * time.Second // nobody gets in line at a node that has refused that
+	noQueueFor = 5 * time.Second // how long a key avoids a node's queue after a refusal
 	doubtEvery = time.Second
 )
 
@@ -40,7 +40,7 @@ type line struct {
 // Attend attends at the first node that answers. The errors of all nodes are joined if there is none.
 func (q *quorum) Attend(ctx context.Context, key driver.Key, ready bool, told func(driver.Grant)) (stop func(), err error) {
 	var errs []error
-	silent := q.lineless()
+	silent := q.lineless(key)
 	for i := range q.nodes {
 		if silent.has(i) {
 			continue
@@ -96,7 +96,7 @@ func (q *quorum) attendAt(ctx context.Context, i int, key driver.Key, ready bool
 
 // lineOf returns the node where this process stands in line for a key, if that node answers.
 func (q *quorum) lineOf(key driver.Key) (node int, ok bool) {
-	silent := q.lineless()
+	silent := q.lineless(key)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	l := q.lines[key.Lock]
@@ -133,7 +133,7 @@ func (q *quorum) acquireInTurn(ctx context.Context, r request, granted bool) (re
 			return driver.AcquireReply{TokenSpent: true}, false, err
 		}
 		if !errors.Is(err, driver.ErrUnknown) { // else it is silent, or was reached no more just then
-			q.nodes[i].noLine.Store(time.Now().Add(noLineFor).UnixNano())
+			q.nodes[i].noQueue.Add(r.key.Lock, err, noQueueFor)
 		}
 		return reply, true, err
 	case errors.Is(err, driver.ErrDone):

@@ -235,6 +235,32 @@ func TestALinesNodeThatRefusesWritesIsNotAskedAgainAndAgain(t *testing.T) {
 	})
 }
 
+func TestRefusedEnqueueAffectsOnlyItsKey(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		holder, l := w.direct(t), w.locker(t)
+		bad, good := Acquire(t, holder, "bad"), Acquire(t, holder, "good")
+		synctest.Wait()
+		_, queue := keys.Turns("", "bad")
+		require.NoError(t, w.minis[0].Set(queue, "not a list"))
+
+		refused := Wait(t, l, "bad")
+		time.Sleep(time.Second) // virtual time: covers the retry backoff
+		synctest.Wait()
+		require.Equal(t, 1, w.inLine(1, "bad"), "the refused key moves to the next node")
+
+		unaffected := Wait(t, l, "good")
+		synctest.Wait()
+		require.Equal(t, 1, w.inLine(0, "good"))
+		require.Zero(t, w.inLine(1, "good"))
+
+		w.minis[0].Del(queue)
+		Release(t, bad)
+		Release(t, good)
+		Release(t, refused.Lock(t))
+		Release(t, unaffected.Lock(t))
+	})
+}
+
 func TestWhoGivesUpWhileGettingInLineLeavesNoPlace(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		for _, p := range w.proxies {
