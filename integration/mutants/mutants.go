@@ -45,16 +45,16 @@ var All = []Mutant{
 	{
 		Name: "grant revoked when the publish count is 0",
 		File: "scripts.go",
-		Old:  "if subscribed(channel) then",
-		New:  "if say(channel, token .. ' +' .. lasts .. ' 0') ~= 0 then",
+		Old:  "local publish = subscribed(channel)\n    if publish then",
+		New:  "local publish = subscribed(channel) or 'PUBLISH'\n    if say(channel, token .. ' +' .. lasts .. ' 0') ~= 0 then",
 
 		Package: root, Run: "TestReleasePublishesOnlyTheGrantThatStands",
 	},
 	{
 		Name: "grant to a waiter without a subscriber",
 		File: "scripts.go",
-		Old:  "if subscribed(channel) then",
-		New:  "if true then",
+		Old:  "local publish = subscribed(channel)\n    if publish then",
+		New:  "local publish = subscribed(channel) or 'PUBLISH'\n    if publish then",
 
 		Package: room, Run: "TestReleaseSkipsUncountedWaiter",
 	},
@@ -69,32 +69,32 @@ var All = []Mutant{
 	{
 		Name: "subscription left on the demoted primary",
 		File: "internal/node/acquire.go",
-		Old:  "if list[4] == int64(1) {",
-		New:  "if false {",
+		Old:  "\t\t\ts.hub.Reconnect(keys.Channel(r.Key.Lock, s.id))\n",
+		New:  "",
 
 		Package: room, Run: "TestAcquireMovesSubscriptionToNewPrimary",
 	},
 	{
 		Name: "subscriber reconnects without a rate limit",
 		File: "internal/pubsub/pubsub.go",
-		Old:  ">= minAge",
-		New:  ">= 0",
+		Old:  ">= minAge {",
+		New:  ">= 0 {",
 
 		Package: room, Run: "TestAcquireLimitsReconnectsThatDoNotHelp",
 	},
 	{
 		Name: "queued token used outside the queue",
 		File: "internal/node/acquire.go",
-		Old:  "\t\tif r.Place != \"\" {",
-		New:  "\t\tif false {",
+		Old:  "return abandonEntry(reply.Place, err)",
+		New:  "r.Resent, r.WantHolder = true, true\n\t\treturn s.acquireByScript(ctx, r)",
 
 		Package: room, Run: "TestSemaphoreKeepsPermitTakenDuringMigration",
 	},
 	{
 		Name: "grant to an unreachable queue entry not rolled back",
 		File: "internal/contend/attempt.go",
-		Old:  "may still be granted\n\t\ta.giveBack()",
-		New:  "may still be granted",
+		Old:  "reply.Place)\n\t\ta.giveBack()",
+		New:  "reply.Place)",
 
 		Package: room, Run: "TestAcquireIgnoresGrantFromBeforeMigration",
 	},
@@ -127,8 +127,8 @@ var All = []Mutant{
 	{
 		Name: "queued waiter forgets a refusal",
 		File: "internal/node/acquire.go",
-		Old:  "s.plain.add(r.Key.Lock, err)\n\t\t\treturn abandonEntry",
-		New:  "return abandonEntry",
+		Old:  "\t\ts.bypassQueue(r.Key.Lock, err)\n",
+		New:  "",
 
 		Package: room, Run: "TestAcquireLeavesQueueWhenCheckIsRefused",
 	},
@@ -171,8 +171,8 @@ var All = []Mutant{
 	{
 		Name: "new work under a lock that is over",
 		File: "lock.go",
-		Old:  "held := lk.grant.Check() == nil //",
-		New:  "held := lk.grant.Lease.Key.Lock == key && lk.grant.Check() == nil //",
+		Old:  "_ = lk.grant.Check() // ends",
+		New:  "// ends",
 
 		Package: lease, Run: "TestNothingNewBeginsUnderALockThatIsOver",
 	},
@@ -195,8 +195,8 @@ var All = []Mutant{
 	{
 		Name: "name that WithMinHold could not keep, without a word",
 		File: "internal/room/ending.go",
-		Old:  "now.Before(g.Keep()) {\n\t\t\t\tsayNotKept(g)",
-		New:  "now.Before(g.Keep()) {\n\t\t\t\t_ = sayNotKept",
+		Old:  "LastsUntil()) {\n\t\t\t\tsayNotKept(g)",
+		New:  "LastsUntil()) {\n\t\t\t\t_ = sayNotKept",
 
 		Package: room, Run: "TestAReleaseTooLateForWithMinHoldIsLogged",
 	},
@@ -370,8 +370,8 @@ var All = []Mutant{
 	{
 		Name: "early release that nobody has confirmed, and work that goes on",
 		File: "lock.go",
-		Old:  "\tcase wentOn:\n",
-		New:  "\tcase wentOn && released == ErrLost:\n",
+		Old:  "\tcase wentOn:\n\t\treleased =",
+		New:  "\tcase wentOn && released == ErrLost:\n\t\treleased =",
 
 		Package: room, Run: "TestDoTellsALossWhateverElseHasEndedTheContext",
 	},
@@ -394,8 +394,8 @@ var All = []Mutant{
 	{
 		Name: "what the background learns of a release, thrown away",
 		File: "internal/lease/end.go",
-		Old:  "\t\tl.deletes.done = true\n",
-		New:  "",
+		Old:  "l.deletes.done, l.deletes.confirmed = true, answer == nil",
+		New:  "l.deletes.confirmed = answer == nil",
 
 		Package: room, Run: "TestOnlyAmbiguityMakesSuccessOfAKeyThatIsGone",
 	},
@@ -771,7 +771,7 @@ var All = []Mutant{
 	{
 		Name: "one token for two leases",
 		File: "internal/contend/attempt.go",
-		Old:  "\t\tr.Token = a.token()\n",
+		Old:  "\t\tr.Token = a.token(r.Key.Lock)\n",
 		New:  "\t\tr.Token = a.ID\n",
 
 		Package: room, Run: "TestALateDeleteOfOneLeaseLeavesTheNextAlone",
@@ -835,7 +835,7 @@ var All = []Mutant{
 	{
 		Name: "several locks, of which later ones are held while it waits for another",
 		File: "internal/several/several.go",
-		Old:  "\t\tgiveBackFrom(next)\n",
+		Old:  "\t\tgiveBackFrom(next, end)\n",
 		New:  "",
 
 		Package: "./internal/several", Run: "TestWhoWaitsHoldsNothingLater",
@@ -1016,8 +1016,8 @@ var All = []Mutant{
 	{
 		Name: "grant by a release that counts from when it is heard of",
 		File: "internal/contend/attempt.go",
-		Old:  "Terms: a.want.Terms, Sent: a.heard,",
-		New:  "Terms: a.want.Terms, Sent: lease.Now(),",
+		Old:  "Taken{Sent: a.heard,",
+		New:  "Taken{Sent: lease.Now(),",
 
 		Package: room, Run: "TestAGrantCountsFromTheLastCommandThatFoundTheWaiterInLine",
 	},
@@ -1188,7 +1188,7 @@ if mine then
 	{
 		Name: "spent token used again by the next try",
 		File: "internal/contend/attempt.go",
-		Old:  "r.Token, r.Resent, a.unsettled = a.token(), false, lease.Unsettled{}",
+		Old:  "r.Token, r.Resent, a.unsettled = a.token(r.Key.Lock), false, lease.Unsettled{}",
 		New:  "r.Resent, a.unsettled = false, lease.Unsettled{}",
 
 		Package: redlock, Run: "TestNoVoteHasATokenThatWasGivenBack",
@@ -1393,8 +1393,8 @@ if mine then
 	{
 		Name: "break that frees the key",
 		File: "scripts.go",
-		Old:  "'PX', redis.call('PTTL', KEYS[1]) + 1)",
-		New:  "'PX', 1)",
+		Old:  "text, 'PX', left)",
+		New:  "text, 'PX', 1)",
 
 		Package: clients, Run: onMini + "a_broken_lock_goes_on_when_its_holder_is_out",
 	},
@@ -1463,5 +1463,88 @@ if mine then
 		New:  "if l.Beside {",
 
 		Package: places, Run: "TestAPlaceComesFreeWhenItsProcessHasDied",
+	},
+
+	// Hold limits, done marks, keys and refusals.
+	{
+		Name: "MaxHold that ends a queue grant before its TTL",
+		File: "internal/lease/grant.go",
+		Old:  "max(h.Max, g.Lease.Terms.TTL)",
+		New:  "h.Max",
+
+		Package: clients, Run: "TestAcquireBehavesTheSameOnEveryRoute/single/queue/MaxHoldBelowTTL",
+	},
+	{
+		Name: "short queue grant not renewed promptly",
+		File: "internal/lease/renewal.go",
+		Old:  "time.Now().Add(raiseAfter)",
+		New:  "sent.Add(l.lasts / renewAfter)",
+
+		Package: room, Run: "TestQueueGrantSurvivesStall",
+	},
+	{
+		Name: "fenced waiter dequeued by an unfenced client",
+		File: "scripts.go",
+		Old:  "if by ~= '0' and not KEYS[3] then",
+		New:  "if false then",
+
+		Package: room, Run: "TestFencedWaiterKeepsPosition",
+	},
+	{
+		Name: "Once succeeds without a confirmed mark",
+		File: "internal/lease/grant.go",
+		Old:  "g.doneFor > 0 && g.Lease.deletes.confirmed",
+		New:  "g.doneFor > 0",
+
+		Package: clients, Run: "TestOnceUnconfirmedMark",
+	},
+	{
+		Name: "MinHold stores a done mark",
+		File: "internal/node/release.go",
+		Old:  "return \":kept\"",
+		New:  "return \":done\"",
+
+		Package: clients, Run: "TestOnceAfterMinHold",
+	},
+	{
+		Name: "local waiters of Once not dismissed by a done mark",
+		File: "internal/room/room.go",
+		Old:  "return !w.onceSince.IsZero() && !w.onceSince.After(marked)",
+		New:  "return false",
+
+		Package: clients, Run: "TestOnceWakesAllWaiters",
+	},
+	{
+		Name: "MaxWait cancels the first attempt",
+		File: "internal/contend/attempt.go",
+		Old:  "context.WithTimeout(w.Caller, call.Limit)",
+		New:  "context.WithTimeout(waiting, call.Limit)",
+
+		Package: clients, Run: "TestMaxWaitAllowsOneAttempt",
+	},
+	{
+		Name: "WithKey accepts another lock's counter or queue",
+		File: "lock.go",
+		Old:  "keys.Reserved(k.Lock)",
+		New:  "false",
+
+		Package: clients, Run: "TestWithKeyRefusesReservedKeys",
+	},
+	{
+		Name: "ticket of a broken lock leaves its key",
+		File: "lock.go",
+		Old:  "_, err := l.core.store.Release(ctx, r)\n\t\treturn err",
+		New:  "return nil",
+
+		Package: clients, Run: "TestTicketOfBrokenLock",
+	},
+	{
+		Name: "Redlock applies a refused enqueue to every key",
+		Edits: []Edit{
+			{"redlock/turns.go", "noQueue.Add(r.key.Lock,", `noQueue.Add("",`},
+			{"redlock/quorum.go", "noQueue.Has(key.Lock)", `noQueue.Has("")`},
+		},
+
+		Package: redlock, Run: "TestRefusedEnqueueAffectsOnlyItsKey",
 	},
 }
