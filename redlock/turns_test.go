@@ -36,6 +36,7 @@ func TestTheNextInLineCostsOneCommandMoreThanAFreeLock(t *testing.T) {
 		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 			inVirtualTime(t, n, func(t *testing.T, w *world) {
 				lk := Acquire(t, w.direct(t, opts...), "n")
+				synctest.Wait() // Acquire returns at a quorum, before the last votes
 				var waiters []*Waiter
 				for i := range 3 {
 					waiters = append(waiters, Wait(t, w.locker(t, opts...), "n"))
@@ -43,13 +44,20 @@ func TestTheNextInLineCostsOneCommandMoreThanAFreeLock(t *testing.T) {
 					require.Equal(t, i+1, w.inLine(0, "n"))
 					require.Zero(t, w.inLine(1, "n"))
 				}
+				// Equal latency makes a release reach every node before the next vote.
+				// Without it the scheduler decides, and a vote that is early is repeated.
+				for _, p := range w.proxies {
+					p.Latency(time.Millisecond)
+				}
 				before, start := w.commands("n"), Shut()
 				Release(t, lk)
 				for _, next := range waiters {
-					Release(t, next.Lock(t))
+					lk = next.Lock(t)
+					synctest.Wait()
+					Release(t, lk)
 				}
 				synctest.Wait()
-				require.LessOrEqual(t, w.commands("n")-before, 3*2*n+n, "each votes and releases; it has got in line before; a vote may overtake a release")
+				require.Equal(t, 3*2*n, w.commands("n")-before, "one vote and one release per waiter and node")
 				require.Less(t, time.Since(start), 50*time.Millisecond)
 			})
 		}
