@@ -1524,11 +1524,11 @@ if mine then
 	},
 	{
 		Name: "WithKey accepts another lock's counter or queue",
-		File: "lock.go",
-		Old:  "keys.Reserved(k.Lock)",
-		New:  "false",
+		File: "internal/keys/keys.go",
+		Old:  "key == fence || key == queue",
+		New:  "key == fence && key == queue",
 
-		Package: clients, Run: "TestWithKeyRefusesReservedKeys",
+		Package: "./internal/keys", Run: "TestReservedFindsDerivedKeys",
 	},
 	{
 		Name: "ticket of a broken lock leaves its key",
