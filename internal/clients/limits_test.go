@@ -104,7 +104,7 @@ func TestMaxWaitEndsAfterRefusedEnqueue(t *testing.T) {
 // requireNameRefused checks every call that takes a name.
 func requireNameRefused(t *testing.T, l *lock.Locker, name, reason string) {
 	t.Helper()
-	ctx := t.Context()
+	ctx := virtual.Within(t)
 	_, inspect := l.Inspect(ctx, name)
 	for i, err := range []error{
 		l.TryDo(ctx, name, succeed), l.DoAll(ctx, []string{"a", name}, succeed),
