@@ -43,7 +43,9 @@ func TestAcquireAfterLostReplyOnSlowNetwork(t *testing.T) {
 
 					want := call.Limit + 2*rtt + 100*time.Millisecond // probe, retry, backoff
 					if idle < 10 {
-						want += 2*call.Limit + 4*rtt // a new connection may be needed
+						// The scheduler decides which probe gets an idle connection. If the
+						// evicting one does, the retry has to connect, and may time out too.
+						want += 2 * (2*call.Limit + 4*rtt)
 					}
 					require.LessOrEqual(t, took, want)
 				})
