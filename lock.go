@@ -61,10 +61,11 @@
 // If you cancel your own context with a cause, errors.Is finds it in the error, unless it is an error of this package: the loss of
 // another lock says nothing of this one.
 //
-// Contexts are obeyed although go-redis does not do that by itself. While a caller waits, that is at once. While a command is in
-// flight, a deadline is exact, and a cancellation is obeyed within a second. A cluster client or a wrapper without
-// ContextTimeoutEnabled obeys both within 20 ms, but each command costs a goroutine. Above a few commands at a time, those of
-// different goroutines share pipelines, where both are obeyed within 20 ms.
+// Contexts are obeyed although go-redis does not do so by default. A waiting
+// caller returns at once. While a command is in flight, a deadline is obeyed
+// within 20 ms and a cancellation within a second. Without
+// ContextTimeoutEnabled, a command that has to replace a stale connection on a
+// slow network can overrun by the time of the handshake.
 //
 // # Waiting
 //
@@ -151,8 +152,10 @@ type core struct {
 
 // New returns a Locker on one Redis: a single server, the primary that Sentinel names, or a Cluster. It does no I/O.
 //
-// Any *redis.Client will do. A cluster client, or a struct that embeds a client, should have ContextTimeoutEnabled set, which makes
-// go-redis obey deadlines by itself: without it a command whose context can end costs a goroutine.
+// Any client works as it is, but ContextTimeoutEnabled makes commands cheaper.
+// Without it, each command runs on a WithTimeout clone or in its own goroutine.
+// New logs a warning if PipelinePoolSize is negative, because renewals use the
+// pipeline pool when the main pool is exhausted.
 //
 // New panics if rdb can't carry a lock (nil, a redis.Ring, a redis.AutoPipeliner, or a struct that embeds one) or if an option is
 // invalid.
@@ -177,7 +180,12 @@ func NewWithStore(s Store, opts ...Option) *Locker {
 		c.kind = "semaphore:"
 	}
 	l := &Locker{core: c, opts: options{ttl: defaultTTL, handoffs: defaultHandoffs}}
-	return l.With(opts...)
+	l = l.With(opts...)
+	if p, ok := s.(interface{ PipelinePoolDisabled() bool }); ok && p.PipelinePoolDisabled() {
+		logs.Warn(l.opts.logger, "lock: locks are lost if the client's pool stays exhausted; "+
+			"leave PipelinePoolSize at its default, or use a dedicated client")
+	}
+	return l
 }
 
 // With returns a variant of l with other options. The two share the watchdog and the waiting room, and exclude each other
@@ -334,7 +342,7 @@ func (l *Locker) DoAll(ctx context.Context, names []string, fn func(ctx context.
 }
 
 // AcquireAll waits until it holds the locks of all names, in whatever order they are given, and however often. Those that are free are taken in one
-// round trip; in a Cluster that needs names in one slot, and ContextTimeoutEnabled. If others take several of these locks too, also by AcquireAll
+// round trip; in a Cluster that needs names in one slot. If others take several of these locks too, also by AcquireAll
 // or DoAll, nobody waits in a circle. If it fails, none is held. Should one be lost while it waits for the others, it gives all back and begins
 // again, with what is left of WithMaxWait. WithMaxHold and WithMinHold count from the
 // last grant.
@@ -904,8 +912,7 @@ func (lk *Lock) Valid() bool { return lk.grant.Check() == nil }
 //
 // It works even if ctx has ended, and then tries for about a second, so defer lk.Release(ctx) is safe. If ctx ends meanwhile it
 // returns soon, and the delete goes on in the background for as long as the lease may last. On a Redis that does not
-// answer it takes two seconds or, with a context that can't end and a client that neither has ContextTimeoutEnabled nor is a
-// plain *redis.Client, as long as the client's own timeouts let it.
+// answer it takes two seconds.
 //
 // If others of the process wait the lock may be passed on to the first of them, without anything being sent.
 //

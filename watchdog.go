@@ -37,10 +37,8 @@ import (
 //     when the command left the process.
 //   - A renewal without an answer is sent again after a ninth of the TTL, beside the one before. So there are six tries in a
 //     lease, each on another connection, as each keeps the one that it has.
-//   - A renewal goes over a connection that is kept for renewals, if one is free: there it takes a few milliseconds also in a
-//     process that is short of CPU, where a round trip over another may take seconds. See package call, standing.
-//   - If none is free, the first two tries go over the client's pool, the third over its pool for pipelines. The fourth gets a new
-//     connection in any case: see call.WayOfRenewals.
+//   - The first two tries use the client's main pool and the third its pipeline
+//     pool. The fourth probes for a working connection: see call.WayOfRenewals.
 //   - Only an answer, or the deadline, ends a lease. The deadline is a timer's, which may be late where there is no CPU to be had;
 //     Valid reads the clock.
 type watchdog struct {
@@ -303,7 +301,7 @@ func (lk *Lock) extend(ctx context.Context, ttl time.Duration) error {
 	l := lk.grant.Lease
 	r := l.RenewRequest(lease.WithDrift(ttl))
 	err := contend.Persist(ctx, func(unanswered int) error {
-		r.Unanswered = 3 * unanswered // nothing is tried beside it, so a connection of its own comes second
+		r.Unanswered = 3 * unanswered // attempts are sequential, so the second already probes
 		if err := lk.grant.Extend(r.TTL); err != nil {
 			return err
 		}

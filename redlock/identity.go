@@ -114,6 +114,14 @@ func (q *quorum) confirm(ctx context.Context, r request, i int, others set) erro
 	return fmt.Errorf("%w: %s had the token before it was asked", driver.ErrUnknown, q.ids.nameOf(i))
 }
 
+// PipelinePoolDisabled reports whether any node's client lacks a pipeline pool.
+func (q *quorum) PipelinePoolDisabled() bool {
+	return slices.ContainsFunc(q.nodes, func(n *node) bool {
+		s, ok := n.Store.(interface{ PipelinePoolDisabled() bool })
+		return ok && s.PipelinePoolDisabled()
+	})
+}
+
 // SharesKeys tells whether other is a quorum of the same nodes, in any order. Nodes are the same if they say so, by a method
 // like this, or are the same value.
 func (q *quorum) SharesKeys(other driver.Store) bool {

@@ -211,42 +211,42 @@ var All = []Mutant{
 	{
 		Name: "command whose arguments a hook has replaced, taken for unsent",
 		File: "internal/call/message.go",
-		Old:  "case slices.Contains(args, any(&m.proof)) ||",
-		New:  "case len(args) > 0 || slices.Contains(args, any(&m.proof)) ||",
+		Old:  "case slices.Contains(args, any(&m.marker)) ||",
+		New:  "case len(args) > 0 || slices.Contains(args, any(&m.marker)) ||",
 
 		Package: clients, Run: "TestLostAnswersBehindAHookThatReplacesArguments",
 	},
 	{
 		Name: "one who leaves a pipeline and breaks it",
 		File: "internal/call/message.go",
-		Old:  "\tcase m.proof.state.Load() == withdrawn:\n\t\treturn withdrawnArgs\n\tcase slices",
+		Old:  "\tcase m.marker.state.Load() == withdrawn:\n\t\treturn withdrawnArgs\n\tcase slices",
 		New:  "\tcase slices",
 
-		Package: calls, Run: "TestThoseWhoLeaveAPipelineBeforeItIsSentHoldUpNobody",
+		Package: calls, Run: "TestBatchPartlyWithdrawn",
 	},
 	{
-		Name: "no search for a connection that works, where none can be made",
-		File: "internal/call/call.go",
-		Old:  "if c.seek(search, m, false); search.Err() != nil {",
-		New:  "if search.Err() != nil {",
+		Name: "retry that does not probe the pool",
+		File: "internal/call/client.go",
+		Old:  "if c.probe(probeCtx, m, mainPool); probeCtx.Err() != nil {",
+		New:  "if probeCtx.Err() != nil {",
 
 		Package: clients, Run: "TestC37ForgottenConnectionsOfClustersAndWrappers",
 	},
 	{
 		Name: "end of another's dial, told as the caller's",
-		File: "internal/call/call.go",
-		Old:  "if !Over(e.ctx) && (errors.Is",
-		New:  "if Over(e.ctx) && (errors.Is",
+		File: "internal/call/result.go",
+		Old:  "if !Over(b.ctx) && isContextError",
+		New:  "if Over(b.ctx) && isContextError",
 
 		Package: clients, Run: "TestAnErrorMatchesNoEndOfAnothersContext",
 	},
 	{
-		Name: "wrapper that is not known as its client",
-		File: "internal/call/call.go",
-		Old:  "a, b := innermost(c.inner), innermost(other.inner)",
-		New:  "a, b := c.inner, other.inner",
+		Name: "separate clients, taken for clones",
+		File: "internal/call/options.go",
+		Old:  "\t\tidentical(x.Dialer, y.Dialer) &&\n",
+		New:  "",
 
-		Package: clients, Run: "TestAWrapperIsTheSameRedisAsTheClientInside",
+		Package: calls, Run: "TestSharesPoolOnlyWithClones",
 	},
 
 	// The deadline and the alarm.
@@ -345,9 +345,9 @@ var All = []Mutant{
 	// What is told.
 	{
 		Name: "cause of a context, taken for the client's word",
-		File: "internal/call/call.go",
-		Old:  "\tcase saysWhy(own, err) || saysWhy(e.ctx, err):",
-		New:  "\tcase saysWhy(own, err) && saysWhy(e.ctx, err) && whole != whole:",
+		File: "internal/call/result.go",
+		Old:  "case saysWhy(sendCtx, err) || saysWhy(b.ctx, err):",
+		New:  "case alone != alone:",
 
 		Package: calls, Run: "TestACauseIsNeverClassified",
 	},
@@ -430,15 +430,15 @@ var All = []Mutant{
 		File: "internal/call/script.go",
 		Old: `	for byText := unanswered > 0; ; byText = true {
 		m := new(scriptCall)
-		name, by := s.Command(byText)
-		m.cmd = *redis.NewCmd(ctx, fill(&m.Message, append(m.args[:0], name, by))...)
+		name, script := s.Command(byText)
+		m.cmd = *redis.NewCmd(ctx, fill(&m.Message, append(m.args[:0], name, script))...)
 `,
 		New: `	var args []any
 	for byText := unanswered > 0; ; byText = true {
 		m := new(scriptCall)
-		name, by := s.Command(byText)
+		name, script := s.Command(byText)
 		if args == nil {
-			args = fill(&m.Message, append(m.args[:0], name, by))
+			args = fill(&m.Message, append(m.args[:0], name, script))
 		}
 		args[0], args[1] = name, by
 		m.cmd = *redis.NewCmd(ctx, args...)
@@ -449,16 +449,16 @@ var All = []Mutant{
 	{
 		Name: "hook's context that never ends",
 		File: "internal/call/context.go",
-		Old:  "common := c.shared.get()",
-		New:  "common := context.WithoutCancel(ctx)",
+		Old:  "shared := c.deadline.get()",
+		New:  "shared := context.WithoutCancel(ctx)",
 
 		Package: clients, Run: "TestAHooksContextKeepsItsPromises",
 	},
 	{
 		Name: "command that was not sent, told as unknown",
-		File: "internal/call/call.go",
-		Old:  "class := classify(err, !m.withdraw(), whole)",
-		New:  "class := classify(err, true, whole)",
+		File: "internal/call/result.go",
+		Old:  "classify(err, !m.withdraw(), alone)",
+		New:  "classify(err, true, alone)",
 
 		Package: clients, Run: "TestOneFaultIsOneErrorOnEveryClient",
 	},
@@ -496,9 +496,9 @@ var All = []Mutant{
 	},
 	{
 		Name: "hook's panic, taken for a command that had no effect",
-		File: "internal/call/call.go",
-		Old:  "\treturn &Failure{Class: class, Panicked: o.panicked,",
-		New:  "\tif o.panicked != nil {\n\t\tclass = NotDone\n\t}\n\treturn &Failure{Class: class, Panicked: o.panicked,",
+		File: "internal/call/result.go",
+		Old:  "\treturn &Failure{Class: class,",
+		New:  "\tif res.panicked != nil {\n\t\tclass = NotDone\n\t}\n\treturn &Failure{Class: class,",
 
 		Package: clients, Run: "TestAPanicOnTheFirstTry",
 	},
@@ -511,12 +511,12 @@ var All = []Mutant{
 		Package: clients, Run: "TestAHookThatEndsTheGoroutineLeavesNothingBehind",
 	},
 	{
-		Name: "derived client that runs no hooks",
-		File: "internal/call/derived.go",
-		Old:  "for _, hook := range d.hooks.of(version) {",
-		New:  "for _, hook := range d.hooks.of(version)[:0] {",
+		Name: "cached clone that misses later hooks",
+		File: "internal/call/options.go",
+		Old:  "\treturn client\n",
+		New:  "\treturn client.WithTimeout(Limit)\n",
 
-		Package: calls, Run: "TestADerivedClientRunsAllHooks",
+		Package: calls, Run: "TestProcessRunsAllHooks",
 	},
 	{
 		Name: "end of a release's own budget, told as that of the caller's context",
@@ -535,12 +535,12 @@ var All = []Mutant{
 		Package: clients, Run: "TestC37ALeaseOutlivesConnectionsThatWereForgotten",
 	},
 	{
-		Name: "renewals that wait for the network behind goroutines that compute",
-		File: "internal/call/prompt_linux.go",
-		Old:  "sys == nil || clock.Virtual()",
-		New:  "sys == nil || !clock.Virtual()",
+		Name: "handshake that outlasts the limit",
+		File: "internal/call/client.go",
+		Old:  "c.idleConns(pool) > 0",
+		New:  "c.idleConns(pool) >= 0",
 
-		Package: calls, Run: "TestWhereThereIsNoCPUToBeHadARenewalComesBeforeOthers",
+		Package: calls, Run: "TestProcessLimitCoversHandshake",
 	},
 	{
 		Name: "waking over the key that a hook has rewritten",
@@ -554,16 +554,16 @@ var All = []Mutant{
 	{
 		Name: "pipeline in the context of one of its callers",
 		File: "internal/call/batch.go",
-		Old:  "if len(f.riders) == 1 {",
-		New:  "if len(f.riders) > 0 {",
+		Old:  "if len(bt.requests) == 1 {",
+		New:  "if len(bt.requests) > 0 {",
 
 		Package: clients, Run: "TestTracesShowEachCommandUnderItsOwnCallerAndAsItIs",
 	},
 	{
 		Name: "credentials that rotate, taken for wrong for good",
-		File: "internal/call/call.go",
-		Old:  "if e.rotates && hasCode(",
-		New:  "if e.rotates && !e.rotates && hasCode(",
+		File: "internal/call/result.go",
+		Old:  "if b.retryAuth && hasCode(",
+		New:  "if b.retryAuth && !b.retryAuth && hasCode(",
 
 		Package: clients, Run: "TestC42AWaiterOutlastsCredentialsThatLag",
 	},
@@ -621,7 +621,7 @@ var All = []Mutant{
 		Old:  "if unanswered%2 == 1 {",
 		New:  "if unanswered > 0 {",
 
-		Package: calls, Run: "TestWaysOfTheNextTry",
+		Package: calls, Run: "TestWayOfOneAlternates",
 	},
 	{
 		Name: "log handler that is called before the turn is passed on",
@@ -636,27 +636,27 @@ var All = []Mutant{
 	{
 		Name: "command in a pipeline, told as certainly not sent",
 		File: "internal/call/batch.go",
-		Old:  "\tif r.place == nil {\n\t\treturn false\n\t}\n",
-		New:  "\tif r.place == nil {\n\t\treturn true\n\t}\n",
+		Old:  "\tif r.element == nil {\n\t\treturn false\n\t}\n",
+		New:  "\tif r.element == nil {\n\t\treturn true\n\t}\n",
 
-		Package: calls, Run: "TestWhatTheServerHasRunIsNeverToldAsNotDone",
+		Package: calls, Run: "TestBatchLostReplyIsUnknown",
 	},
 	{
 		Name: "pipeline that is sent although all have left",
 		Edits: []Edit{
-			{"internal/call/batch.go", "\t\tif r.m.withdraw() {\n", "\t\tif r.m == nil {\n"},
-			{"internal/call/batch.go", "\t\tf.cancel()\n\t\tb.doneLocked(f)\n", "\t\tb.doneLocked(f)\n"},
+			{"internal/call/batch.go", "r.abandon(r.m)", "&Failure{Class: Unknown, err: r.reason()}"},
+			{"internal/call/batch.go", "\t\tbt.cancel()\n\t\tb.clearSlowLocked(bt)\n", "\t\tb.clearSlowLocked(bt)\n"},
 		},
 
-		Package: calls, Run: "TestNothingIsSentForThoseWhoLeftWhileAConnectionWasDialed",
+		Package: calls, Run: "TestBatchAbandonedDuringDial",
 	},
 	{
 		Name: "pipeline without an answer that holds up all others",
 		File: "internal/call/batch.go",
-		Old:  "time.AfterFunc(patience, func",
+		Old:  "time.AfterFunc(slowAfter, func",
 		New:  "time.AfterFunc(time.Hour, func",
 
-		Package: calls, Run: "TestABatchThatIsNotAnsweredDoesNotHoldUpOthers",
+		Package: calls, Run: "TestBatchUnansweredDoesNotBlockQueue",
 	},
 
 	// Renewing.
@@ -1350,35 +1350,35 @@ if mine then
 	},
 	{
 		Name: "deadlines on connections that refuse them",
-		File: "internal/call/derived.go",
-		Old:  "if !ok || !hasDeadlines(client.Options().ReadTimeout, client.Options().WriteTimeout) {",
-		New:  "if !ok {",
+		File: "internal/call/options.go",
+		Old:  "o.ReadTimeout < 0 || o.WriteTimeout < 0",
+		New:  "o == nil",
 
-		Package: calls, Run: "TestConnectionsThatRefuseDeadlinesGetNone",
+		Package: calls, Run: "TestProcessOnConnWithoutDeadlines",
 	},
 	{
 		Name: "caller that waits for a provider of credentials",
-		File: "internal/call/call.go",
-		Old:  "case c.derived != nil && !(c.lingers && ctx.Done() != nil):",
-		New:  "case c.derived != nil:",
+		File: "internal/call/client.go",
+		Old:  " || c.blockingCredentials && b.ctx.Done() != nil",
+		New:  "",
 
-		Package: calls, Run: "TestACallerDoesNotWaitForCredentialsThatTakeTheirTime",
+		Package: calls, Run: "TestProcessWithSlowCredentialsProvider",
 	},
 	{
 		Name: "cluster that is asked for its slots in the caller's time",
 		File: "internal/call/batch.go",
-		Old:  "if b.primaries != nil && b.primaries.known.Load() {",
-		New:  "if b.primaries != nil {",
+		Old:  " || !b.primaries.routable.Load()",
+		New:  "",
 
-		Package: calls, Run: "TestAClusterThatNeverAnsweredIsWaitedForAsLongAsAnyServer",
+		Package: calls, Run: "TestBatchDeadlineBeforeSlotMapLoads",
 	},
 	{
 		Name: "pipelines for the primaries of keys that a hook changes",
 		File: "internal/call/batch.go",
-		Old:  "if ClassOf(err) == Done && keyOf(m.Cmder.Args()) == key {",
+		Old:  "if ClassOf(err) == Done && firstKey(m.Cmder.Args()) == key {",
 		New:  "if key != nil && ClassOf(err) == Done {",
 
-		Package: calls, Run: "TestInAClusterCommandsWhoseKeysAHookChangesAreSentByThemselves",
+		Package: calls, Run: "TestBatchDisabledByKeyHookInCluster",
 	},
 	{
 		Name: "token that was granted, in line again",

@@ -2,13 +2,14 @@ package call
 
 import "sync/atomic"
 
-// Argument makes an argument of a value that is mostly the same: to put it into an interface each time would be an
-// allocation. It is safe for concurrent use.
+// Argument caches the conversion of a rarely changing value to an interface,
+// which would otherwise allocate for each command. It is safe for concurrent
+// use.
 type Argument[T comparable] struct {
-	last atomic.Pointer[argument[T]]
+	last atomic.Pointer[boxed[T]]
 }
 
-type argument[T comparable] struct {
+type boxed[T comparable] struct {
 	value T
 	arg   any
 }
@@ -18,7 +19,7 @@ func (a *Argument[T]) Of(v T) any {
 	if last := a.last.Load(); last != nil && last.value == v {
 		return last.arg
 	}
-	next := &argument[T]{v, v}
+	next := &boxed[T]{v, v}
 	a.last.Store(next)
 	return next.arg
 }

@@ -9,50 +9,52 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/lock/lock/internal/purpose"
 )
 
-// Batcher sends the commands of many goroutines. While there are few of them each command is sent by itself, in its
-// caller's goroutine, which is the quickest way. Beyond that they share round trips: who comes while others are under way
-// gets into the next pipeline, which leaves when the one before is back, or takes its time. So the cost of a command falls
-// as the load grows.
+// Batcher combines the commands of concurrent goroutines. At low concurrency
+// each command is sent directly, which has the lowest latency. Further commands
+// queue for the next pipeline, which is sent when the previous one returns or
+// turns out to be slow.
 //
-// In a cluster the commands for each primary have a Batcher of their own, as a pipeline over several primaries returns only when the
-// slowest has answered.
+// In a cluster each primary has its own Batcher, because a pipeline that spans
+// primaries waits for the slowest.
 type Batcher struct {
 	Client
-	few       int           // commands under way that are sent by themselves
-	seats     chan struct{} // of commands for a cluster; nil elsewhere
-	primaries *primaries    // of a cluster; nil elsewhere, and where the Batcher is one of these
+	maxDirect int           // active commands above this number are batched
+	permits   chan struct{} // see acquirePermit; nil outside a cluster
+	primaries *primaries    // set only on a cluster's top-level Batcher
 
-	mu    sync.Mutex // guards all below, and flights
-	busy  int        // commands under way
-	queue list.List  // of riders
-	gate  bool       // closed: a pipeline is about to leave, or has just left
-	late  int        // pipelines that take their time, and are waited for
+	mu      sync.Mutex // guards the fields below, and all requests and batches
+	active  int        // commands queued or in flight
+	queue   list.List  // of *request
+	blocked bool       // a batch is starting, or started less than slowAfter ago
+	slow    int        // slow batches that still have pending requests
 }
 
 const (
-	maxBatch = 256
-	maxLate  = 3                    // a client has ten connections for pipelines, and renewals need some
-	patience = 2 * time.Millisecond // how long the next pipeline waits for the one before
+	maxBatch  = 256
+	maxSlow   = 3                    // leaves part of the pipeline pool to renewals
+	slowAfter = 2 * time.Millisecond // how long a batch holds back the next
 )
 
-// primaries are the Batchers of a cluster.
+// primaries holds the Batcher of each primary of a cluster.
 type primaries struct {
-	known atomic.Bool         // which primary has a key: a command was answered, and no hook had changed its key
-	mu    sync.Mutex          // guards of
-	of    map[string]*Batcher // by address
+	routable atomic.Bool         // see processDirect
+	mu       sync.Mutex          // guards byAddr
+	byAddr   map[string]*Batcher // filled on demand
 }
 
-// maxPrimaries is after how many they are forgotten: each failover may bring new ones.
+// maxPrimaries bounds byAddr, which each failover may add to.
 const maxPrimaries = 1024
 
-// to returns the Batcher for the primary that has the key of m, or nil if that is not known.
-func (b *Batcher) to(ctx context.Context, m *Message) *Batcher {
-	key, ok := keyOf(m.Cmder.Args()).(string)
+// forPrimary returns the Batcher of the primary that owns m's key, or nil if b
+// should send m itself.
+func (b *Batcher) forPrimary(ctx context.Context, m *Message) *Batcher {
+	if b.primaries == nil || !b.primaries.routable.Load() {
+		return nil
+	}
+	key, ok := firstKey(m.Cmder.Args()).(string)
 	if !ok {
 		return nil
 	}
@@ -62,317 +64,315 @@ func (b *Batcher) to(ctx context.Context, m *Message) *Batcher {
 	}
 	b.primaries.mu.Lock()
 	defer b.primaries.mu.Unlock()
-	one := b.primaries.of[node]
-	if one == nil {
-		if len(b.primaries.of) >= maxPrimaries {
-			clear(b.primaries.of)
+	primary := b.primaries.byAddr[node]
+	if primary == nil {
+		if len(b.primaries.byAddr) >= maxPrimaries {
+			clear(b.primaries.byAddr)
 		}
-		one = &Batcher{Client: b.Client, few: fewAlone(), seats: b.seats}
-		b.primaries.of[node] = one
+		primary = &Batcher{Client: b.Client, maxDirect: defaultMaxDirect(), permits: b.permits}
+		b.primaries.byAddr[node] = primary
 	}
-	return one
+	return primary
 }
 
-func fewAlone() int { return 2 * runtime.GOMAXPROCS(0) }
+func defaultMaxDirect() int { return 2 * runtime.GOMAXPROCS(0) }
 
-// rider is a command that shares a pipeline.
-type rider struct {
-	end
-	m      *Message
-	place  *list.Element // in the queue; nil if it is in there no more
-	flight *flight       // nil before
-	done   chan error    // gets what Process returns, once
-	told   bool          // it has, or the rider has left
+// request is a command that is sent as part of a batch.
+type request struct {
+	budget
+	m         *Message
+	element   *list.Element // nil once removed from the queue
+	batch     *batch        // nil while queued
+	done      chan error    // receives the result
+	completed bool          // the result was sent on done
 }
 
-// flight is a pipeline.
-type flight struct {
-	riders  []*rider
-	began   time.Time
-	expiry  *time.Timer // when the limit of a rider is over: limits count from when the flight began
-	cancel  context.CancelFunc
-	waiting int  // riders who have not been told
-	gated   bool // the next waits for it
-	late    bool // it is one of Batcher.late
+// batch is a pipeline in flight.
+type batch struct {
+	requests []*request
+	started  time.Time
+	expiry   *time.Timer // fires when the earliest limit expires
+	cancel   context.CancelFunc
+	pending  int  // requests not yet completed
+	blocking bool // this batch set Batcher.blocked
+	slow     bool // this batch is counted in Batcher.slow
 }
 
 // NewBatcher returns a Batcher that sends through c.
 func NewBatcher(c Client) *Batcher {
-	b := &Batcher{Client: c, few: math.MaxInt}
+	b := &Batcher{Client: c, maxDirect: math.MaxInt}
 	if !c.Follows() {
-		b.few = fewAlone()
+		b.maxDirect = defaultMaxDirect()
 	}
-	if cluster, ok := c.inner.(interface{ Options() *redis.ClusterOptions }); ok {
-		b.seats, b.primaries = make(chan struct{}, 4*cluster.Options().PoolSize), &primaries{of: map[string]*Batcher{}}
+	if cluster, ok := c.inner.(clusterClient); ok {
+		b.permits = make(chan struct{}, 4*cluster.Options().PoolSize)
+		b.primaries = &primaries{byAddr: map[string]*Batcher{}}
 	}
 	return b
 }
 
-// sit waits for a seat, in order, and returns false if ctx ends before. Where a client has fewer connections than there are
-// commands, these would wait for one in go-redis, in no order and on the time that their answers have.
-func (b *Batcher) sit(ctx context.Context) bool {
-	if b.seats == nil {
+// acquirePermit limits the direct commands on a cluster, and returns false if
+// ctx ends first. Otherwise excess commands would spend their time limit
+// waiting for a connection inside go-redis.
+func (b *Batcher) acquirePermit(ctx context.Context) bool {
+	if b.permits == nil {
 		return true
 	}
 	select {
-	case b.seats <- struct{}{}:
+	case b.permits <- struct{}{}:
 		return true
 	case <-ctx.Done():
 		return false
 	}
 }
 
-func (b *Batcher) rise() {
-	if b.seats != nil {
-		<-b.seats
+func (b *Batcher) releasePermit() {
+	if b.permits != nil {
+		<-b.permits
 	}
 }
 
-// Process is Client's, but the command may be sent together with others; hooks then see a context without any of their values.
-// There a cancellation is obeyed within grace, on any client. The limit counts from when the command leaves the
-// queue: those who wait there wait in order, for as long as their contexts let them.
+// Process is like [Client.Process], but may send m in a batch. Hooks then see a
+// context without the caller's values, and cancellation takes effect within the
+// grace period. The limit starts when m leaves the queue; only ctx bounds the
+// time in the queue.
 func (b *Batcher) Process(ctx context.Context, m *Message, limit time.Duration) error {
-	if b.primaries != nil && b.primaries.known.Load() {
-		if one := b.to(ctx, m); one != nil {
-			return one.Process(ctx, m, limit)
-		}
+	if primary := b.forPrimary(ctx, m); primary != nil {
+		return primary.Process(ctx, m, limit)
 	}
-	alone := b.alone() || m.Way == Anew
+	direct := b.begin() || m.Way == Anew
 	defer b.end()
-	if alone {
-		if !b.sit(ctx) {
-			return end{ctx, Limit, b.rotates}.unsent()
+	if direct {
+		if !b.acquirePermit(ctx) {
+			return b.newBudget(ctx, Limit).notSent()
 		}
-		defer b.rise()
-		return b.single(ctx, m, limit)
+		defer b.releasePermit()
+		return b.processDirect(ctx, m, limit)
 	}
-	if limit == 0 {
-		limit = Limit
-	}
-	r := &rider{end: end{ctx, limit, b.rotates}, m: m, done: make(chan error, 1)}
+	r := &request{budget: b.newBudget(ctx, limit), m: m, done: make(chan error, 1)}
 	if ctx.Err() != nil {
-		return r.unsent()
+		return r.notSent()
 	}
-	return b.ride(r)
+	return b.processBatched(r)
 }
 
-// single sends a command by itself.
-func (b *Batcher) single(ctx context.Context, m *Message, limit time.Duration) error {
+// processDirect sends m without batching. In a cluster it enables batching once
+// a reply shows that the slot map is loaded and no hook rewrites keys.
+func (b *Batcher) processDirect(ctx context.Context, m *Message, limit time.Duration) error {
 	if b.primaries == nil {
 		return b.Client.Process(ctx, m, limit)
 	}
-	key := keyOf(m.Cmder.Args())
+	key := firstKey(m.Cmder.Args())
 	err := b.Client.Process(ctx, m, limit)
-	if ClassOf(err) == Done && keyOf(m.Cmder.Args()) == key {
-		b.primaries.known.Store(true)
+	if ClassOf(err) == Done && firstKey(m.Cmder.Args()) == key {
+		b.primaries.routable.Store(true)
 	}
 	return err
 }
 
-// alone begins a command, and tells whether it is to be sent by itself.
-func (b *Batcher) alone() bool {
+// begin counts a command as active and reports whether to send it directly. The
+// caller must call end.
+func (b *Batcher) begin() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.busy++
-	return b.busy <= b.few
+	b.active++
+	return b.active <= b.maxDirect
 }
 
 func (b *Batcher) end() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.busy--
+	b.active--
 }
 
-// ride waits until r's command has been answered in a pipeline, or its context or its limit ends.
-func (b *Batcher) ride(r *rider) error {
-	b.enter(r)
-	var graceful <-chan time.Time
+// processBatched queues r and waits for its reply or the end of its budget.
+func (b *Batcher) processBatched(r *request) error {
+	b.enqueue(r)
 	select {
 	case err := <-r.done:
 		return err
 	case <-r.ctx.Done():
-		if b.withdraw(r) {
-			return r.unsent()
+		if b.dequeue(r) {
+			return r.notSent()
 		}
-		graceful = time.After(grace)
 	}
 	select {
 	case err := <-r.done:
 		return err
-	case <-graceful:
-		return b.leave(r)
+	case <-time.After(grace):
+		return b.abandon(r)
 	}
 }
 
-// enter puts r into the queue.
-func (b *Batcher) enter(r *rider) {
+// enqueue adds r to the queue.
+func (b *Batcher) enqueue(r *request) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	r.place = b.queue.PushBack(r)
-	b.goLocked()
+	r.element = b.queue.PushBack(r)
+	b.dispatchLocked()
 }
 
-// withdraw takes r out of the queue, or returns false if it is on its way.
-func (b *Batcher) withdraw(r *rider) bool {
+// dequeue removes r from the queue. It returns false if r is already in a
+// batch.
+func (b *Batcher) dequeue(r *request) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if r.place == nil {
+	if r.element == nil {
 		return false
 	}
-	b.queue.Remove(r.place)
-	r.place = nil
+	b.queue.Remove(r.element)
+	r.element = nil
 	return true
 }
 
-// leave gives up one who is on the way, and returns what is known of it.
-func (b *Batcher) leave(r *rider) error {
+// abandon stops waiting for a request in a batch and returns its error.
+func (b *Batcher) abandon(r *request) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if r.told {
+	if r.completed {
 		return <-r.done
 	}
-	b.leaveLocked(r.flight, []*rider{r})
+	b.abandonLocked(r.batch, []*request{r})
 	return <-r.done
 }
 
-// leaveLocked tells riders of a flight that their time is over. What was not written by now never is. A pipeline that nobody
-// waits for any more is cut off.
-func (b *Batcher) leaveLocked(f *flight, rs []*rider) {
-	all := len(rs) == f.waiting
+// abandonLocked fails the pending requests rs, and cancels their batch if no
+// others are pending.
+func (b *Batcher) abandonLocked(bt *batch, rs []*request) {
+	all := len(rs) == bt.pending
 	for _, r := range rs {
-		if r.m.withdraw() {
-			f.tellLocked(r, r.unsent())
-		} else {
-			f.tellLocked(r, &Failure{Class: Unknown, err: r.why()})
-		}
+		bt.completeLocked(r, r.abandon(r.m))
 	}
 	if all {
-		f.cancel()
-		b.doneLocked(f)
+		bt.cancel()
+		b.clearSlowLocked(bt)
 	}
 }
 
-// tellLocked ends the ride of r.
-func (f *flight) tellLocked(r *rider, err error) {
-	if r.told {
+// completeLocked delivers r's result, at most once.
+func (bt *batch) completeLocked(r *request, err error) {
+	if r.completed {
 		return
 	}
-	r.told = true
-	f.waiting--
+	r.completed = true
+	bt.pending--
 	r.done <- err
 }
 
-// expire tells those whose limit is over, and comes again for the others.
-func (b *Batcher) expire(f *flight) {
+// expire abandons the requests whose limit has passed and resets the timer for
+// the rest.
+func (b *Batcher) expire(bt *batch) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	var over []*rider
-	next := forever
-	for _, r := range f.riders {
-		if left := r.limit - time.Since(f.began); r.told {
+	var expired []*request
+	next := noLimit
+	for _, r := range bt.requests {
+		if left := r.limit - time.Since(bt.started); r.completed {
 			continue
 		} else if left > 0 {
 			next = min(next, left)
 		} else {
-			over = append(over, r)
+			expired = append(expired, r)
 		}
 	}
-	b.leaveLocked(f, over)
-	if f.waiting > 0 {
-		f.expiry.Reset(next)
+	b.abandonLocked(bt, expired)
+	if bt.pending > 0 {
+		bt.expiry.Reset(next)
 	}
 }
 
-// doneLocked takes a late flight out of the count.
-func (b *Batcher) doneLocked(f *flight) {
-	if f.late {
-		f.late = false
-		b.late--
-		b.goLocked()
+// clearSlowLocked stops counting bt against maxSlow.
+func (b *Batcher) clearSlowLocked(bt *batch) {
+	if bt.slow {
+		bt.slow = false
+		b.slow--
+		b.dispatchLocked()
 	}
 }
 
-// goLocked has the queue sent, if it is time to.
-func (b *Batcher) goLocked() {
-	if b.queue.Len() > 0 && !b.gate && b.late < maxLate {
-		b.gate = true
-		go b.fly()
+// dispatchLocked starts the next batch unless earlier batches hold it back.
+func (b *Batcher) dispatchLocked() {
+	if b.queue.Len() > 0 && !b.blocked && b.slow < maxSlow {
+		b.blocked = true
+		go b.flush()
 	}
 }
 
-// fly sends one pipeline.
-func (b *Batcher) fly() {
-	runtime.Gosched() // those who have just got an answer may have more to send
-	ctx, f := b.board()
-	if f == nil {
+// flush sends one batch.
+func (b *Batcher) flush() {
+	runtime.Gosched() // lets callers that just got a reply join this batch
+	ctx, bt := b.nextBatch()
+	if bt == nil {
 		return
 	}
-	whole := outcome{err: errNoReturn}
-	defer func() { b.land(ctx, f, whole) }() // also if a hook ends the goroutine
-	defer time.AfterFunc(patience, func() { b.delay(f) }).Stop()
-	ms := make([]*Message, len(f.riders))
-	for i, r := range f.riders {
+	res := result{err: errGoexit}
+	defer func() { b.finish(ctx, bt, res) }() // runs even if a hook calls runtime.Goexit
+	defer time.AfterFunc(slowAfter, func() { b.markSlow(bt) }).Stop()
+	ms := make([]*Message, len(bt.requests))
+	for i, r := range bt.requests {
 		ms[i] = r.m
 	}
-	whole = b.exec(ctx, ms, Piped) // single commands leave these connections alone
+	res = b.sendPipeline(ctx, ms, noLimit) // expire enforces the limits
 }
 
-// board takes commands out of the queue. If there are none the gate is opened.
-func (b *Batcher) board() (context.Context, *flight) {
+// nextBatch moves queued requests into a new batch. If there are none, it
+// unblocks the queue and returns nil.
+func (b *Batcher) nextBatch() (context.Context, *batch) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	f := &flight{gated: true, began: time.Now()}
-	shortest, longest := forever, time.Duration(0)
-	for b.queue.Len() > 0 && len(f.riders) < maxBatch {
-		r := b.queue.Remove(b.queue.Front()).(*rider)
-		r.place, r.flight = nil, f
-		f.riders = append(f.riders, r)
+	bt := &batch{blocking: true, started: time.Now()}
+	shortest, longest := noLimit, time.Duration(0)
+	for b.queue.Len() > 0 && len(bt.requests) < maxBatch {
+		r := b.queue.Remove(b.queue.Front()).(*request)
+		r.element, r.batch = nil, bt
+		bt.requests = append(bt.requests, r)
 		shortest, longest = min(shortest, r.limit), max(longest, r.limit)
 	}
-	f.waiting = len(f.riders)
-	if f.waiting == 0 {
-		b.gate = false
+	bt.pending = len(bt.requests)
+	if bt.pending == 0 {
+		b.blocked = false
 		return nil, nil
 	}
-	parent := purpose.Batch // a span of one caller is not to get the commands of others
-	if len(f.riders) == 1 {
-		parent = context.WithoutCancel(f.riders[0].ctx)
+	parent := purpose.Batch // keeps other callers' commands out of one caller's trace
+	if len(bt.requests) == 1 {
+		parent = context.WithoutCancel(bt.requests[0].ctx)
 	}
 	ctx, cancel := context.WithTimeout(parent, longest)
-	f.cancel = cancel
-	f.expiry = time.AfterFunc(shortest, func() { b.expire(f) })
-	return ctx, f
+	bt.cancel = cancel
+	bt.expiry = time.AfterFunc(shortest, func() { b.expire(bt) })
+	return ctx, bt
 }
 
-// delay opens the gate behind a flight that takes its time: it may never come back.
-func (b *Batcher) delay(f *flight) {
+// markSlow lets the next batch start without waiting for bt, which may never
+// return.
+func (b *Batcher) markSlow(bt *batch) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !f.gated {
+	if !bt.blocking {
 		return
 	}
-	f.gated, b.gate = false, false
-	if f.waiting > 0 {
-		f.late = true
-		b.late++
+	bt.blocking, b.blocked = false, false
+	if bt.pending > 0 {
+		bt.slow = true
+		b.slow++
 	}
-	b.goLocked()
+	b.dispatchLocked()
 }
 
-// land tells everybody how it has ended.
-func (b *Batcher) land(ctx context.Context, f *flight, whole outcome) {
+// finish delivers each command's result to its caller.
+func (b *Batcher) finish(ctx context.Context, bt *batch, res result) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	f.expiry.Stop()
-	for _, r := range f.riders {
-		if !r.told {
-			f.tellLocked(r, r.inPipeline(ctx, r.m, whole, len(f.riders) == 1))
+	bt.expiry.Stop()
+	for _, r := range bt.requests {
+		if !r.completed {
+			bt.completeLocked(r, r.pipelinedError(ctx, r.m, res, len(bt.requests) == 1))
 		}
 	}
-	f.cancel()
-	b.doneLocked(f)
-	if f.gated {
-		f.gated, b.gate = false, false
-		b.goLocked()
+	bt.cancel()
+	b.clearSlowLocked(bt)
+	if bt.blocking {
+		bt.blocking, b.blocked = false, false
+		b.dispatchLocked()
 	}
 }

@@ -20,17 +20,17 @@ import (
 	"github.com/lock/lock/internal/redistest"
 )
 
-// crowd is what many goroutines send at the same time.
-type crowd struct {
+// batchEnv is a Batcher behind a fault proxy.
+type batchEnv struct {
 	*call.Batcher
 	rdb   *redis.Client
 	mini  *miniredis.Miniredis
 	proxy *redistest.Proxy
 }
 
-func newCrowd(t *testing.T, opt func(o *redis.Options)) *crowd {
+func newBatchEnv(t *testing.T, opt func(o *redis.Options)) *batchEnv {
 	t.Helper()
-	c := &crowd{mini: redistest.Mini(t)}
+	c := &batchEnv{mini: redistest.Mini(t)}
 	c.proxy = redistest.ProxyMini(t, c.mini)
 	c.rdb = c.proxy.Client(t, func(o *redis.Options) {
 		o.PoolSize = 200
@@ -40,15 +40,15 @@ func newCrowd(t *testing.T, opt func(o *redis.Options)) *crowd {
 	return c
 }
 
-// inACrowd runs f in a bubble, with each kind of client.
-func inACrowd(t *testing.T, f func(t *testing.T, c *crowd)) {
+// withBatchEnv runs f in virtual time, with each kind of client.
+func withBatchEnv(t *testing.T, f func(t *testing.T, c *batchEnv)) {
 	for _, inline := range []bool{false, true} {
 		t.Run(fmt.Sprintf("ContextTimeoutEnabled=%v", inline), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newCrowd(t, func(o *redis.Options) { o.ContextTimeoutEnabled = inline })
+				c := newBatchEnv(t, func(o *redis.Options) { o.ContextTimeoutEnabled = inline })
 				f(t, c)
 				c.proxy.Heal()
-				time.Sleep(10 * time.Second) // what was left has come to its end by then
+				time.Sleep(10 * time.Second) // lets abandoned workers finish
 			})
 		})
 	}
@@ -57,7 +57,7 @@ func inACrowd(t *testing.T, f func(t *testing.T, c *crowd)) {
 const many = 100
 
 // each sends n commands at the same time, and returns how they ended.
-func (c *crowd) each(ctx context.Context, n int, command func(i int) []any) []error {
+func (c *batchEnv) each(ctx context.Context, n int, command func(i int) []any) []error {
 	errs := make([]error, n)
 	var wg sync.WaitGroup
 	for i := range errs {
@@ -67,8 +67,8 @@ func (c *crowd) each(ctx context.Context, n int, command func(i int) []any) []er
 	return errs
 }
 
-// settle lets all connections find out in what state they are.
-func (c *crowd) settle() {
+// warmUp opens connections and discards broken ones.
+func (c *batchEnv) warmUp() {
 	for range 10 {
 		c.each(context.Background(), many, set)
 	}
@@ -76,11 +76,11 @@ func (c *crowd) settle() {
 
 func set(i int) []any { return []any{"set", fmt.Sprint("k", i), i} }
 
-func TestNothingIsSentForThoseWhoLeftWhileAConnectionWasDialed(t *testing.T) {
+func TestBatchAbandonedDuringDial(t *testing.T) {
 	for _, inline := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			gate := make(chan struct{})
-			c := newCrowd(t, func(o *redis.Options) {
+			c := newBatchEnv(t, func(o *redis.Options) {
 				o.ContextTimeoutEnabled = inline
 				dial := o.Dialer
 				o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -100,10 +100,10 @@ func TestNothingIsSentForThoseWhoLeftWhileAConnectionWasDialed(t *testing.T) {
 	}
 }
 
-func TestManyCommandsShareRoundTrips(t *testing.T) {
-	inACrowd(t, func(t *testing.T, c *crowd) {
+func TestBatchSharesRoundTrips(t *testing.T) {
+	withBatchEnv(t, func(t *testing.T, c *batchEnv) {
 		c.proxy.Latency(100 * time.Millisecond)
-		c.settle()
+		c.warmUp()
 		start := time.Now()
 		for _, err := range c.each(t.Context(), many, set) {
 			require.NoError(t, err)
@@ -115,8 +115,8 @@ func TestManyCommandsShareRoundTrips(t *testing.T) {
 	})
 }
 
-func TestEachCommandOfABatchHasItsOwnAnswer(t *testing.T) {
-	inACrowd(t, func(t *testing.T, c *crowd) {
+func TestBatchSeparatesReplies(t *testing.T) {
+	withBatchEnv(t, func(t *testing.T, c *batchEnv) {
 		c.mini.Lpush("k50", "x")
 		errs := c.each(t.Context(), many, func(i int) []any { return []any{"incrby", fmt.Sprint("k", i), i} })
 		for i, err := range errs {
@@ -130,8 +130,8 @@ func TestEachCommandOfABatchHasItsOwnAnswer(t *testing.T) {
 	})
 }
 
-func TestABatchThatIsNotAnsweredDoesNotHoldUpOthers(t *testing.T) {
-	inACrowd(t, func(t *testing.T, c *crowd) {
+func TestBatchUnansweredDoesNotBlockQueue(t *testing.T) {
+	withBatchEnv(t, func(t *testing.T, c *batchEnv) {
 		c.each(t.Context(), many, set)
 		c.proxy.On(redistest.Arg("k50"), redistest.SwallowReply()).Times(1)
 		var first sync.WaitGroup
@@ -153,8 +153,8 @@ func TestABatchThatIsNotAnsweredDoesNotHoldUpOthers(t *testing.T) {
 	})
 }
 
-func TestACommandInABatchIsLeftWhenItsContextEnds(t *testing.T) {
-	inACrowd(t, func(t *testing.T, c *crowd) {
+func TestBatchObeysContext(t *testing.T) {
+	withBatchEnv(t, func(t *testing.T, c *batchEnv) {
 		c.each(t.Context(), many, set)
 		c.proxy.Silence()
 		waiting, stop := context.WithCancel(t.Context())
@@ -187,26 +187,26 @@ func TestACommandInABatchIsLeftWhenItsContextEnds(t *testing.T) {
 	})
 }
 
-func TestWhatWasSentInABatchIsUnknownAndWhatWasNotIsNot(t *testing.T) {
+func TestBatchClassifiesFailures(t *testing.T) {
 	for name, f := range map[string]struct {
-		make  func(c *crowd)
+		make  func(c *batchEnv)
 		class call.Class
 	}{
-		"replies are lost": {func(c *crowd) { c.proxy.On(redistest.Cmd("set"), redistest.DropReply()) }, call.Unknown},
-		"no connection": {func(c *crowd) {
+		"replies are lost": {func(c *batchEnv) { c.proxy.On(redistest.Cmd("set"), redistest.DropReply()) }, call.Unknown},
+		"no connection": {func(c *batchEnv) {
 			c.proxy.Cut()
 			c.proxy.RefuseAll()
-			c.settle()
+			c.warmUp()
 		}, call.NotDone},
-		"a wrong password": {func(c *crowd) {
+		"a wrong password": {func(c *batchEnv) {
 			c.proxy.Cut()
 			c.mini.RequireAuth("secret")
-			c.settle()
+			c.warmUp()
 		}, call.Never},
-		"nobody answers": {func(c *crowd) { c.proxy.Silence() }, call.Unknown},
+		"nobody answers": {func(c *batchEnv) { c.proxy.Silence() }, call.Unknown},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inACrowd(t, func(t *testing.T, c *crowd) {
+			withBatchEnv(t, func(t *testing.T, c *batchEnv) {
 				c.each(t.Context(), many, set)
 				f.make(c)
 				ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
@@ -231,8 +231,8 @@ func TestWhatWasSentInABatchIsUnknownAndWhatWasNotIsNot(t *testing.T) {
 	}
 }
 
-func TestABatchIsSentAtMostOnce(t *testing.T) {
-	inACrowd(t, func(t *testing.T, c *crowd) {
+func TestBatchSendsAtMostOnce(t *testing.T) {
+	withBatchEnv(t, func(t *testing.T, c *batchEnv) {
 		c.proxy.On(redistest.Cmd("set"), redistest.DropReply())
 		for _, err := range c.each(t.Context(), many, set) {
 			require.Error(t, err)
@@ -244,14 +244,14 @@ func TestABatchIsSentAtMostOnce(t *testing.T) {
 	})
 }
 
-func TestWhoComesLaterDoesNotWaitForAPipelineWithoutAnswer(t *testing.T) {
-	inACrowd(t, func(t *testing.T, c *crowd) {
-		c.settle()
+func TestBatchUnansweredDoesNotBlockLaterCommands(t *testing.T) {
+	withBatchEnv(t, func(t *testing.T, c *batchEnv) {
+		c.warmUp()
 		c.proxy.On(redistest.Arg("k50"), redistest.SwallowReply()).Times(1)
 		var first sync.WaitGroup
 		defer first.Wait()
 		first.Go(func() { c.each(t.Context(), many, set) })
-		time.Sleep(10 * time.Millisecond) // patience is over, and the queue was empty then
+		time.Sleep(10 * time.Millisecond) // slowAfter passes while the queue is empty
 		start := time.Now()
 		for _, err := range c.each(t.Context(), many, func(i int) []any { return set(many + i) }) {
 			require.NoError(t, err)
@@ -260,10 +260,10 @@ func TestWhoComesLaterDoesNotWaitForAPipelineWithoutAnswer(t *testing.T) {
 	})
 }
 
-func TestALongRoundTripIsNotWaitedForTwice(t *testing.T) {
-	inACrowd(t, func(t *testing.T, c *crowd) {
+func TestBatchOverlapsSlowRoundTrips(t *testing.T) {
+	withBatchEnv(t, func(t *testing.T, c *batchEnv) {
 		c.proxy.Latency(100 * time.Millisecond)
-		c.settle()
+		c.warmUp()
 		var first sync.WaitGroup
 		defer first.Wait()
 		first.Go(func() { c.each(t.Context(), 2*runtime.GOMAXPROCS(0)+1, set) })
@@ -276,8 +276,9 @@ func TestALongRoundTripIsNotWaitedForTwice(t *testing.T) {
 	})
 }
 
-// Four answers are lost, each of a pipeline of its own. go-redis reads on for as long as its ReadTimeout says, which may be for ever.
-func TestPipelinesThatNobodyWaitsForAreInNobodysWay(t *testing.T) {
+// Four pipelines lose their replies. go-redis keeps reading until its
+// ReadTimeout, which may be unlimited.
+func TestBatchAbandonedDoesNotBlockQueue(t *testing.T) {
 	for name, opt := range map[string]func(o *redis.Options){
 		"five seconds": func(*redis.Options) {},
 		"for ever":     func(o *redis.Options) { o.ReadTimeout = -1 },
@@ -285,8 +286,8 @@ func TestPipelinesThatNobodyWaitsForAreInNobodysWay(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newCrowd(t, opt)
-				c.settle()
+				c := newBatchEnv(t, opt)
+				c.warmUp()
 				for k := range 4 {
 					c.proxy.On(redistest.Arg(fmt.Sprint("lost", k)), redistest.SwallowReply()).Times(1)
 				}
@@ -294,7 +295,7 @@ func TestPipelinesThatNobodyWaitsForAreInNobodysWay(t *testing.T) {
 				var w sync.WaitGroup
 				w.Go(func() {
 					c.each(t.Context(), 2*runtime.GOMAXPROCS(0), func(int) []any { return []any{"set", "slow", 1} })
-				}) // so that others are not alone
+				}) // forces later commands into batches
 				time.Sleep(time.Millisecond)
 				for k := range 4 {
 					w.Go(func() { c.each(t.Context(), 1, func(int) []any { return []any{"set", fmt.Sprint("lost", k), 1} }) })
@@ -313,7 +314,7 @@ func TestPipelinesThatNobodyWaitsForAreInNobodysWay(t *testing.T) {
 }
 
 // tracing is a hook that reads the arguments before they are sent, as those of OpenTelemetry do.
-type tracing struct{ ends *atomic.Bool } // it ends the goroutine as well
+type tracing struct{ ends *atomic.Bool } // if set, the hook calls runtime.Goexit
 
 func (tracing) DialHook(next redis.DialHook) redis.DialHook { return next }
 
@@ -336,9 +337,9 @@ func (h tracing) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proce
 	}
 }
 
-func TestARefusedConnectionIsNoSuccessWhateverHooksRead(t *testing.T) {
+func TestBatchAuthFailureWithTracingHook(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowd(t, func(o *redis.Options) { o.ContextTimeoutEnabled, o.Password = true, "wrong" })
+		c := newBatchEnv(t, func(o *redis.Options) { o.ContextTimeoutEnabled, o.Password = true, "wrong" })
 		c.mini.RequireAuth("secret")
 		c.rdb.AddHook(tracing{})
 		for _, err := range c.each(t.Context(), many, set) {
@@ -347,9 +348,9 @@ func TestARefusedConnectionIsNoSuccessWhateverHooksRead(t *testing.T) {
 	})
 }
 
-func TestAHookThatEndsItsGoroutineHoldsUpNothing(t *testing.T) {
+func TestBatchSurvivesGoexitInHook(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowd(t, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
+		c := newBatchEnv(t, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
 		var ends atomic.Bool
 		c.rdb.AddHook(tracing{ends: &ends})
 		ends.Store(true)
@@ -365,12 +366,12 @@ func TestAHookThatEndsItsGoroutineHoldsUpNothing(t *testing.T) {
 	})
 }
 
-// A pipeline waits for its connection. Those who leave it meanwhile are certain that nothing was sent for them, and the others
-// get their answers.
-func TestThoseWhoLeaveAPipelineBeforeItIsSentHoldUpNobody(t *testing.T) {
+// Commands withdrawn while their pipeline waits for a connection are not sent.
+// The others succeed.
+func TestBatchPartlyWithdrawn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
-		c := newCrowd(t, func(o *redis.Options) {
+		c := newBatchEnv(t, func(o *redis.Options) {
 			dial := o.Dialer
 			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 				<-gate
@@ -398,9 +399,9 @@ func TestThoseWhoLeaveAPipelineBeforeItIsSentHoldUpNobody(t *testing.T) {
 	})
 }
 
-func TestWhatTheServerHasRunIsNeverToldAsNotDone(t *testing.T) {
-	inACrowd(t, func(t *testing.T, c *crowd) {
-		c.settle()
+func TestBatchLostReplyIsUnknown(t *testing.T) {
+	withBatchEnv(t, func(t *testing.T, c *batchEnv) {
+		c.warmUp()
 		c.mini.FlushAll()
 		c.proxy.On(redistest.Cmd("set"), redistest.SwallowReply())
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -416,7 +417,7 @@ func TestWhatTheServerHasRunIsNeverToldAsNotDone(t *testing.T) {
 	})
 }
 
-// pipelines notes what is sent together.
+// pipelines is a hook that records each pipeline.
 type pipelines struct {
 	mu   sync.Mutex
 	sent [][]redis.Cmder
@@ -435,7 +436,7 @@ func (p *pipelines) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Pr
 	}
 }
 
-func TestInAClusterCommandsForOnePrimaryShareRoundTrips(t *testing.T) {
+func TestBatchPerClusterPrimary(t *testing.T) {
 	rdb, seen := redistest.SharedCluster(t).Client(t), &pipelines{}
 	rdb.AddHook(seen)
 	putFromMany(t, rdb, 400, "batch-")
@@ -457,10 +458,10 @@ func TestInAClusterCommandsForOnePrimaryShareRoundTrips(t *testing.T) {
 	}
 }
 
-// Before it has answered anything, a cluster's client asks for the slots, whatever the context says.
-func TestAClusterThatNeverAnsweredIsWaitedForAsLongAsAnyServer(t *testing.T) {
+// A new cluster client loads the slot map without regard to the context.
+func TestBatchDeadlineBeforeSlotMapLoads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(time.Minute) }) // a dial goes on
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // lets the dial finish
 		p := redistest.ProxyMini(t, redistest.Mini(t))
 		p.On(func([]string) bool { return true }, redistest.HoldRequest())
 		rdb := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{"silent:1"}, Dialer: p.Dial})
@@ -473,8 +474,8 @@ func TestAClusterThatNeverAnsweredIsWaitedForAsLongAsAnyServer(t *testing.T) {
 	})
 }
 
-// Where a hook changes keys, nobody knows here which primary has one.
-func TestInAClusterCommandsWhoseKeysAHookChangesAreSentByThemselves(t *testing.T) {
+// If a hook rewrites keys, the Batcher cannot know which primary owns them.
+func TestBatchDisabledByKeyHookInCluster(t *testing.T) {
 	rdb, seen := redistest.SharedCluster(t).Client(t), &pipelines{}
 	rdb.AddHook(prefixing{})
 	rdb.AddHook(seen)

@@ -195,7 +195,7 @@ func TestTheWordsOfEachServerAreKnown(t *testing.T) {
 
 func TestOnlyARefusalHasACode(t *testing.T) {
 	failed := func(err error) error {
-		return end{t.Context(), Limit, false}.failure(t.Context(), new(Message), outcome{err: err}, true)
+		return budget{t.Context(), Limit, false}.commandError(t.Context(), new(Message), result{err: err}, true)
 	}
 	const wrongType = "WRONGTYPE Operation against a key holding the wrong kind of value"
 	require.True(t, HasCode(failed(reply("NOSCRIPT No matching script.")), "NOSCRIPT"))
@@ -218,16 +218,16 @@ func TestACauseIsNeverClassified(t *testing.T) {
 	} {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(cause)
-		e, m := end{ctx, Limit, false}, new(Message)
+		e, m := budget{ctx, Limit, false}, new(Message)
 		m.Proof("k")
-		err := e.failure(ctx, m, outcome{err: cause}, true)
+		err := e.commandError(ctx, m, result{err: cause}, true)
 		require.Equal(t, NotDone, ClassOf(err), "%v", cause)
 		m = new(Message)
 		m.Proof("k")
-		_, werr := m.proof.MarshalBinary()
+		_, werr := m.marker.MarshalBinary()
 		require.NoError(t, werr)
 		for _, said := range []error{cause, fmt.Errorf("hook: %w", cause), context.Canceled} {
-			err = e.failure(ctx, m, outcome{err: said}, true)
+			err = e.commandError(ctx, m, result{err: said}, true)
 			require.Equal(t, Unknown, ClassOf(err), "%v", cause)
 			require.ErrorIs(t, err, context.Canceled)
 			require.False(t, HasCode(err, "WRONGTYPE") || HasCode(err, "NOSCRIPT"))

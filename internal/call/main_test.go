@@ -3,7 +3,7 @@ package call_test
 import (
 	"testing"
 
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/virtual"
 )
 
-func TestMain(m *testing.M) { Main(m) }
+func TestMain(m *testing.M) { virtual.Main(m) }

@@ -9,61 +9,63 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Message is a go-redis command on its way, for one send: what sends again makes another, as hooks may have changed
-// the arguments. Embed it next to the arguments: one allocation then holds all.
+// Message is a go-redis command for a single send. A retry needs a new Message,
+// because hooks may have changed the arguments. Embed it next to its arguments
+// to allocate them together.
 type Message struct {
 	redis.Cmder
-	Way   Way
-	proof Proof
-	room  valued // the context that the command is sent with, if that is a shared one
+	Way    Way
+	marker Proof
+	ctx    mergedContext // storage for inlineContext, which saves an allocation
 }
 
-// Way is what connection a message is sent over.
+// Way selects the connection that a message is sent on.
 type Way int
 
 const (
-	// Pooled is one of the client's pool: the quickest way while that has some to spare. Commands of the caller may use
-	// up all of them.
+	// Pooled uses the main pool, which the application's commands may exhaust.
 	Pooled Way = iota
-	// Piped is one of the client's pool for pipelines, which single commands leave alone. To a Process it is Pooled.
+	// Piped uses the pipeline pool. Process treats it as Pooled.
 	Piped
-	// Anew is one of the message's own, if that can be had: see anew. Where a connection is dead, others that have been idle
-	// for as long may be, too. It takes several round trips more.
+	// Anew first probes the pool for a working connection, which costs at least
+	// one more round trip.
 	Anew
 )
 
-// NoRetry reports true: go-redis, which asks each command, must not send it again, as that makes outcomes ambiguous.
+// NoRetry stops go-redis from resending the command, which would make its
+// outcome ambiguous.
 func (*Message) NoRetry() bool { return true }
 
-// Proof returns text as an argument that knows whether it was written. Each message should have one: without it every
-// message without an answer is taken to have been sent.
+// Proof returns text as the message's write marker, to be used as one of its
+// arguments. A failed message without a marker is assumed to have been sent.
 func (m *Message) Proof(text string) *Proof {
-	m.proof.text, m.proof.used = text, true
-	return &m.proof
+	m.marker.text, m.marker.used = text, true
+	return &m.marker
 }
 
-// Sent returns when go-redis began to write the command, which may be long after it was given to the client: there may be a
-// connection to wait for, or to make. It is zero if that is not known. Call it only once the server has answered.
+// Sent returns when go-redis began to write the command, after any wait for a
+// connection, or zero if that is unknown. Call it only after a reply.
 func (m *Message) Sent() time.Time {
-	if m.proof.state.Load() != written {
+	if m.marker.state.Load() != written {
 		return time.Time{}
 	}
-	return m.proof.at
+	return m.marker.writtenAt
 }
 
-// Args returns the arguments. go-redis asks for them when it writes the command, and hooks ask before. A message that was
-// withdrawn says PING: those that share its pipeline still get there. And where a hook has put something else in the place of
-// the Proof, nobody will notice when the command leaves; so from then on it may have left.
+// Args returns the arguments to hooks and to go-redis. A withdrawn message
+// becomes a PING, so that the rest of its pipeline is still sent. If a hook has
+// replaced the write marker, the write cannot be observed and the message
+// counts as written from here on.
 func (m *Message) Args() []any {
 	args := m.Cmder.Args()
 	switch {
-	case !m.proof.used:
+	case !m.marker.used:
 		return args
-	case m.proof.state.Load() == withdrawn:
+	case m.marker.state.Load() == withdrawn:
 		return withdrawnArgs
-	case slices.Contains(args, any(&m.proof)) || m.proof.state.CompareAndSwap(waiting, written):
+	case slices.Contains(args, any(&m.marker)) || m.marker.state.CompareAndSwap(unwritten, written):
 		return args
-	case m.proof.state.Load() == withdrawn: // just now
+	case m.marker.state.Load() == withdrawn: // withdrawn since the first check
 		return withdrawnArgs
 	}
 	return args
@@ -71,39 +73,40 @@ func (m *Message) Args() []any {
 
 var withdrawnArgs = []any{"ping"}
 
-// sent tells whether the command may have left.
-func (m *Message) sent() bool { return !m.proof.used || m.proof.state.Load() == written }
+// maybeSent reports whether the command may have been written.
+func (m *Message) maybeSent() bool { return !m.marker.used || m.marker.state.Load() == written }
 
-// withdraw tells whether the command was not sent, and sees to it that it never is.
+// withdraw prevents the command from being written. It returns false if the
+// command may have been written already.
 func (m *Message) withdraw() bool {
-	return m.proof.used && (m.proof.state.CompareAndSwap(waiting, withdrawn) || m.proof.state.Load() == withdrawn)
+	return m.marker.used && (m.marker.state.CompareAndSwap(unwritten, withdrawn) || m.marker.state.Load() == withdrawn)
 }
 
-// Proof is an argument that notices when go-redis writes it. Hooks and tracing read the arguments earlier, and a
-// connection may have to be dialed first; so this is the only sign that a command may have left. A server can't run a
-// command that was not written to its end.
+// Proof is a write marker: an argument that records when go-redis serializes
+// it. Until then the server cannot have received the whole command, so it
+// cannot have executed it.
 type Proof struct {
-	text  string
-	used  bool
-	state atomic.Int32 // waiting, written or withdrawn
-	at    time.Time    // when it was written; set by the one who sets state
-	buf   [36]byte     // for the text, if it is no longer than a UUID
+	text      string
+	used      bool
+	state     atomic.Int32 // unwritten, written or withdrawn
+	writtenAt time.Time    // set by MarshalBinary
+	buf       [36]byte     // holds a UUID without allocating
 }
 
 const (
-	waiting int32 = iota
+	unwritten int32 = iota
 	written
-	withdrawn // it must not be written any more
+	withdrawn // must never be written
 )
 
 var errWithdrawn = errors.New("the caller has left")
 
 // MarshalBinary is called by go-redis when it writes the command.
 func (p *Proof) MarshalBinary() ([]byte, error) {
-	at := time.Now()
+	writtenAt := time.Now()
 	switch {
-	case p.state.CompareAndSwap(waiting, written):
-		p.at = at
+	case p.state.CompareAndSwap(unwritten, written):
+		p.writtenAt = writtenAt
 	case p.state.Load() == withdrawn:
 		return nil, errWithdrawn
 	}

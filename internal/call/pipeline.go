@@ -1,138 +1,155 @@
 package call
 
 import (
+	"cmp"
 	"context"
+	"time"
 
 	"github.com/redis/go-redis/v9"
-
-	"github.com/lock/lock/internal/purpose"
 )
 
-// Pipeline sends ms in one round trip, in a goroutine of its own, and waits as long as ctx lets it. It returns for each
-// message what Process would. It is for renewals, which have connections of their own: see standing. Else all go the way of the first.
+// maxParallel is the largest group of commands that sendParallel is used for.
+const maxParallel = 64
+
+// Pipeline sends ms together, by the Way of the first, and waits until ctx ends.
+// It returns for each message what Process would. Renewals use it: there is no
+// time limit, because a late reply still extends a lease.
 func (c Client) Pipeline(ctx context.Context, ms []*Message) []error {
-	e := end{ctx, forever, c.rotates}
-	own, cancel := context.WithCancel(ctx)
+	sendCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	result := make(chan outcome, 1)
-	go func() {
-		o := outcome{err: errNoReturn} // if a hook ends the goroutine
-		defer func() { result <- o }()
-		o = c.renew(own, ms)
-	}()
-	var whole outcome
-	left := false
-	select {
-	case whole = <-result:
-	case <-ctx.Done():
-		var back bool
-		whole, back = soon(result)
-		left = !back
+	done := startWorker(func() result { return c.route(sendCtx, ms) })
+	return c.awaitPipeline(sendCtx, c.newBudget(ctx, noLimit), ms, done)
+}
+
+// ProcessEach sends ms as one pipeline and returns for each what Process would.
+// In a cluster all keys must be in one slot.
+//
+// It sends nothing and returns nil if the caller should use Process instead:
+// under load, when commands are batched anyway, and on a wrapper, which may
+// override Process.
+func (b *Batcher) ProcessEach(ctx context.Context, ms []*Message) []error {
+	if b.primaries != nil {
+		if primary := b.forPrimary(ctx, ms[0]); primary != nil {
+			return primary.ProcessEach(ctx, ms)
+		}
+		return nil
 	}
+	switch b.rdb.(type) {
+	case *redis.Client, *redis.ClusterClient:
+	default:
+		return nil
+	}
+	direct := b.begin()
+	defer b.end()
+	if !direct || !b.acquirePermit(ctx) {
+		return nil
+	}
+	defer b.releasePermit()
+	return b.processPipeline(b.newBudget(ctx, Limit), ms)
+}
+
+// processPipeline is process for several commands.
+func (c Client) processPipeline(b budget, ms []*Message) []error {
+	if b.ctx.Err() != nil {
+		return mapErrors(ms, func(*Message) error { return b.notSent() })
+	}
+	if c.canRunInline(b, pipelinePool) {
+		ctx, cancel := c.inlineContext(b, ms[0])
+		defer cancel()
+		return c.pipelineErrors(ctx, b, ms, c.sendPipeline(ctx, ms, b.limit))
+	}
+	ctx, cancel := context.WithTimeout(b.ctx, b.limit)
+	defer cancel()
+	done := startWorker(func() result { return c.sendPipeline(ctx, ms, b.limit) })
+	return c.awaitPipeline(ctx, b, ms, done)
+}
+
+// awaitPipeline waits for the worker that sends ms, and abandons it if ctx ends.
+func (c Client) awaitPipeline(
+	ctx context.Context, b budget, ms []*Message, done <-chan result,
+) []error {
+	select {
+	case res := <-done:
+		return c.pipelineErrors(ctx, b, ms, res)
+	case <-ctx.Done():
+	}
+	if res, ok := b.awaitGrace(done); ok {
+		return c.pipelineErrors(ctx, b, ms, res)
+	}
+	c.refreshTopology(b.ctx, ctx.Err())
+	return mapErrors(ms, b.abandon)
+}
+
+// pipelineErrors returns the error of each command of a finished pipeline.
+func (c Client) pipelineErrors(ctx context.Context, b budget, ms []*Message, res result) []error {
+	c.refreshTopology(b.ctx, res.err)
+	return mapErrors(ms, func(m *Message) error {
+		return b.pipelinedError(ctx, m, res, len(ms) == 1)
+	})
+}
+
+func mapErrors(ms []*Message, errorOf func(*Message) error) []error {
 	errs := make([]error, len(ms))
 	for i, m := range ms {
-		switch {
-		case !left:
-			errs[i] = e.inPipeline(own, m, whole, len(ms) == 1)
-		case m.withdraw():
-			errs[i] = e.unsent()
-		default:
-			errs[i] = &Failure{Class: Unknown, err: e.why()}
-		}
+		errs[i] = errorOf(m)
 	}
-	if left {
-		whole.err = ctx.Err()
-	}
-	c.heed(ctx, whole.err)
 	return errs
 }
 
-// renew sends ms over a standing connection, if one is free and they are not to have a new one; else the way of the first. A caller who
-// waits goes that way, too: in a process that has little to do, an answer on a standing connection is seen a millisecond later.
-func (c Client) renew(ctx context.Context, ms []*Message) (o outcome) {
-	if s := c.standing(); s != nil && ms[0].Way != Anew && purpose.Of(ctx) == purpose.Of(purpose.Renewal) {
-		if own := s.take(); own != nil {
-			works := false
-			defer func() { s.giveBack(own, works) }()
-			defer o.recover()
-			o.err = together(ctx, own.Pipeline(), ms)
-			works = o.err == nil || o.err == redis.Nil || replyText(o.err) != ""
-			return o
-		}
+// route sends ms on the pool that the Way of the first selects. It runs on a
+// worker.
+func (c Client) route(ctx context.Context, ms []*Message) result {
+	way := ms[0].Way
+	pool := pipelinePool
+	switch {
+	case way == Piped:
+	case len(ms) == 1, c.cloneable != nil, way == Anew && len(ms) <= maxParallel:
+		pool = mainPool
 	}
-	return c.exec(ctx, ms, ms[0].Way)
+	if way == Anew {
+		c.probe(ctx, ms[0], pool)
+	}
+	switch {
+	case pool == pipelinePool:
+		return c.sendPipeline(ctx, ms, noLimit)
+	case len(ms) == 1:
+		return c.send(ctx, ms[0], noLimit)
+	case c.cloneable == nil:
+		return c.sendParallel(ctx, ms)
+	}
+	// Only a Conn can pipeline on the main pool. Its handshake writes to the
+	// options of its client without a shared lock, so each Conn gets a clone.
+	conn := c.clone(cmp.Or(c.cloneable.Options().ReadTimeout, connectLimit)).Conn()
+	defer conn.Close()
+	return exec(ctx, conn.Pipeline(), ms)
 }
 
-// exec sends ms that way, all together.
-func (c Client) exec(ctx context.Context, ms []*Message, way Way) (o outcome) {
-	defer o.recover()
-	if way == Anew && c.anew == nil {
-		if len(ms) <= maxSeekers {
-			return c.sendEach(ctx, ms)
-		}
-		c.seek(ctx, ms[0], true)
-	}
-	if len(ms) == 1 && way == Pooled {
-		o.err = c.rdb.Process(ctx, ms[0])
-		return o
-	}
-	pipe, done := c.pipe(way)
-	defer done()
-	o.err = together(ctx, pipe, ms)
-	return o
+// sendPipeline sends ms on the pipeline pool, in the current goroutine.
+func (c Client) sendPipeline(ctx context.Context, ms []*Message, limit time.Duration) (res result) {
+	defer res.capturePanic()
+	return exec(ctx, c.withTimeout(limit).Pipeline(), ms)
 }
 
-func together(ctx context.Context, pipe redis.Pipeliner, ms []*Message) error {
+func exec(ctx context.Context, pipe redis.Pipeliner, ms []*Message) result {
 	for _, m := range ms {
-		_ = pipe.Process(ctx, m) // only queues
+		_ = pipe.Process(ctx, m) // only queues the command
 	}
 	_, err := pipe.Exec(ctx)
-	return err
+	return result{err: err}
 }
 
-// sendEach sends ms side by side over the pool of single commands, once a connection was found there that works. The pool for
-// pipelines is small: dead connections may fill it.
-func (c Client) sendEach(ctx context.Context, ms []*Message) (panicked outcome) {
-	c.seek(ctx, ms[0], false)
-	ends := make(chan outcome, len(ms))
-	for _, m := range ms {
-		go func() {
-			o := outcome{err: errNoReturn} // if a hook ends the goroutine
-			defer func() { ends <- o }()
-			defer o.recover()
-			o.err = c.rdb.Process(ctx, m) // m has the error, too
-		}()
+// sendParallel sends ms as concurrent single commands. That is how clusters and
+// wrappers avoid the small pipeline pool, which half-open connections may fill.
+// Errors stay in the messages; the result is set only if a hook aborted a send.
+func (c Client) sendParallel(ctx context.Context, ms []*Message) (aborted result) {
+	workers := make([]<-chan result, len(ms))
+	for i, m := range ms {
+		workers[i] = startWorker(func() result { return c.send(ctx, m, noLimit) })
 	}
-	for range ms {
-		if o := <-ends; o.panicked != nil || o.err == errNoReturn {
-			panicked = o
+	for _, done := range workers {
+		if res := <-done; res.aborted() {
+			aborted = res
 		}
 	}
-	return panicked
-}
-
-// pipe returns a pipeline over a connection of that way, and what gives the connection back.
-func (c Client) pipe(way Way) (pipe redis.Pipeliner, done func()) {
-	switch {
-	case way == Anew:
-		if own, done := c.anew.client(); own != nil {
-			return own.Pipeline(), done
-		}
-	case way == Pooled && c.derived != nil:
-		// Only a Conn sends a pipeline over the pool of single commands. It changes the options of its client, without a
-		// common lock, while it connects (initConn in go-redis's redis.go): so each has a client of its own.
-		conn := c.derived.make(c.derived.hooks.version()).Conn()
-		return conn.Pipeline(), func() { _ = conn.Close() }
-	}
-	return c.rdb.Pipeline(), func() {}
-}
-
-// inPipeline is failure for a command of a pipeline that has ended. What the whole has ended with counts where a hook
-// has panicked, and for a command that was not written, as go-redis does not say it of each.
-func (e end) inPipeline(own context.Context, m *Message, whole outcome, alone bool) error {
-	o := outcome{err: m.Err()}
-	if whole.panicked != nil || whole.err == errNoReturn || o.err == nil && whole.err != nil && !m.sent() {
-		o = whole
-	}
-	return e.failure(own, m, o, alone)
+	return aborted
 }

@@ -2,7 +2,7 @@ package call
 
 import (
 	"context"
-	"crypto/sha1" // what Redis names scripts by
+	"crypto/sha1" // Redis identifies scripts by SHA-1
 	"encoding/hex"
 	"sync"
 	"time"
@@ -10,16 +10,16 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Script is Lua text, and the hash that a server may know it by. Both are arguments of commands.
+// Script is a Lua script and its SHA-1, both stored as command arguments.
 type Script struct {
 	name      string
 	text, sha any
 }
 
-// scripts has each Script by its text and by its hash.
+// scripts indexes every Script by its text and by its hash.
 var scripts sync.Map
 
-// NewScript returns the Script with that text. The name is for those who read commands.
+// NewScript returns the Script for text. The name is what NameOf reports.
 func NewScript(name, text string) *Script {
 	sum := sha1.Sum([]byte(text))
 	s, _ := scripts.LoadOrStore(text, &Script{name: name, text: text, sha: hex.EncodeToString(sum[:])})
@@ -27,10 +27,10 @@ func NewScript(name, text string) *Script {
 	return s.(*Script)
 }
 
-// After returns the Script with the same name that has more text in front.
+// After returns a Script of the same name with text prepended.
 func (s *Script) After(text string) *Script { return NewScript(s.name, text+s.text.(string)) }
 
-// NameOf returns the name of the Script that a command with these arguments runs; empty if there is none.
+// NameOf returns the name of the Script that a command runs, or "".
 func NameOf(args []any) string {
 	if len(args) > 1 {
 		if text, ok := args[1].(string); ok {
@@ -42,46 +42,49 @@ func NameOf(args []any) string {
 	return ""
 }
 
-// Command returns the first two arguments of a command that runs the script: by its text, or by its hash.
-func (s *Script) Command(byText bool) (name, by any) {
+// Command returns the first two arguments of an EVAL or EVALSHA of s.
+func (s *Script) Command(byText bool) (name, script any) {
 	if byText {
 		return "eval", s.text
 	}
 	return "evalsha", s.sha
 }
 
-// scriptCall is a call of a Script on its way, in one allocation.
+// scriptCall holds a script command and its arguments in one allocation.
 type scriptCall struct {
 	Message
 	cmd  redis.Cmd
 	args [11]any
 }
 
-// Run runs a script by its hash, or with the text if the server does not know the hash. After commands without an answer the text
-// goes at once, as a second round trip may be one too many. fill appends the keys, beginning with how many they are, and the
-// arguments: anew for each send, as a hook may have changed those of the one before. It returns the reply, and when the
-// command left that it answers, if that is known. The error is Process's; then there is no reply.
+// Run runs s with EVALSHA and falls back to EVAL. After unanswered attempts it
+// starts with EVAL to save a round trip. fill appends the key count, keys and
+// arguments; it is called for each send, because hooks may change them.
+//
+// Run returns the reply and [Message.Sent], or the error from Process.
 func (b *Batcher) Run(
-	ctx context.Context, s *Script, unanswered int, limit time.Duration, fill func(m *Message, args []any) []any,
+	ctx context.Context, s *Script, unanswered int, limit time.Duration,
+	fill func(m *Message, args []any) []any,
 ) (reply any, sent time.Time, err error) {
 	for byText := unanswered > 0; ; byText = true {
 		m := new(scriptCall)
-		name, by := s.Command(byText)
-		m.cmd = *redis.NewCmd(ctx, fill(&m.Message, append(m.args[:0], name, by))...)
+		name, script := s.Command(byText)
+		m.cmd = *redis.NewCmd(ctx, fill(&m.Message, append(m.args[:0], name, script))...)
 		m.Cmder, m.Way = &m.cmd, WayOfOne(unanswered)
 		err = b.Process(ctx, &m.Message, limit)
 		if !byText && HasCode(err, "NOSCRIPT") {
 			continue
 		}
-		if err != nil && err != redis.Nil { // that is an answer, too
-			return nil, time.Time{}, err // the command may still be running: it must not be read
+		if err != nil && err != redis.Nil { // redis.Nil is a reply
+			return nil, time.Time{}, err // a worker may still be writing to m.cmd
 		}
 		return m.cmd.Val(), m.Sent(), nil
 	}
 }
 
-// WayOfOne is how to send a command that is sent alone, after so many in a row without an answer: by turns over a connection of its
-// own, as that takes more round trips, for which there may be no time.
+// WayOfOne routes a single command after the given number of consecutive
+// unanswered attempts. Only every other attempt probes, because probing takes
+// time.
 func WayOfOne(unanswered int) Way {
 	if unanswered%2 == 1 {
 		return Anew
@@ -89,8 +92,9 @@ func WayOfOne(unanswered int) Way {
 	return Pooled
 }
 
-// WayOfRenewals is how to send renewals. The pool of the client comes first, and second, as it has connections; then the one for
-// pipelines, in case others use up the first; then a connection that was not made before, in case all of both are dead.
+// WayOfRenewals routes a renewal after the given number of consecutive
+// unanswered attempts: the main pool twice, then the pipeline pool in case the
+// main pool is exhausted, then a probe in case all connections are half-open.
 func WayOfRenewals(unanswered int) Way {
 	return []Way{Pooled, Pooled, Piped, Anew}[unanswered%4]
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/lock/lock/internal/call"
 )
 
-// A new connection takes more round trips than there may be time for, and the pool may have dead ones only: so both have their turn.
-func TestWaysOfTheNextTry(t *testing.T) {
+// Probing takes time, so retries alternate between probing and not.
+func TestWayOfOneAlternates(t *testing.T) {
 	var ways []call.Way
 	for unanswered := range 4 {
 		ways = append(ways, call.WayOfOne(unanswered))

@@ -77,7 +77,7 @@ func TestASilentServerGetsFewConnectionsForManyLeases(t *testing.T) {
 		before := w.Proxy.Connections()
 		w.Proxy.Silence()
 		time.Sleep(TTL * 9 / 10)
-		require.LessOrEqual(t, w.Proxy.Connections()-before, 4+10, "of their own, and in the pool for pipelines")
+		require.LessOrEqual(t, w.Proxy.Connections()-before, 4+10, "in both pools")
 		w.Proxy.Heal()
 		time.Sleep(TTL)
 		for _, lk := range held {
@@ -88,7 +88,7 @@ func TestASilentServerGetsFewConnectionsForManyLeases(t *testing.T) {
 }
 
 // To make a connection takes several round trips, for which a command's time is too short here: so only every other try
-// goes over a connection of its own.
+// probes the pool.
 func TestASlowNetworkIsNotTriedOverNewConnectionsOnly(t *testing.T) {
 	InVirtualTime(t, func(t *testing.T, w *World) {
 		l := w.Locker(t)
@@ -122,8 +122,7 @@ func oneNode(t *testing.T, p *redistest.Proxy, inline bool) *redis.ClusterClient
 	return c
 }
 
-// No connection of one's own can be made beside a cluster client, or one that a wrapper hides: there a working one is searched
-// for. In real time, as goroutines of a cluster client do not stand still in a bubble.
+// Real time, because the goroutines of a cluster client never block durably.
 func TestC37ForgottenConnectionsOfClustersAndWrappers(t *testing.T) {
 	t.Parallel()
 	server := redistest.Shared(t, redistest.Redis7)

@@ -22,7 +22,7 @@ func TestC06APipelineIsNoClient(t *testing.T) {
 	require.Panics(t, func() { lock.New((*redis.ClusterClient)(nil)) })
 }
 
-func TestADerivedClientIsTheSameRedis(t *testing.T) {
+func TestAcquireReentrantThroughClone(t *testing.T) {
 	InVirtualTime(t, func(t *testing.T, w *World) {
 		outer, inner := w.Locker(t), lock.New(w.Client.WithTimeout(time.Second))
 		another := w.Direct(t)

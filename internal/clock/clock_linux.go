@@ -3,14 +3,14 @@ package clock
 import (
 	"math"
 	"sync/atomic"
-	"syscall"
 	"time"
-	"unsafe"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
-	monotonic = 1 // CLOCK_MONOTONIC
-	boottime  = 7 // CLOCK_BOOTTIME: the same, and the time of suspensions
+	monotonic = unix.CLOCK_MONOTONIC
+	boottime  = unix.CLOCK_BOOTTIME // also counts time spent suspended
 )
 
 // fresh is how long a lower bound is used again, as system calls cost more than all else that is done for a lock.
@@ -76,10 +76,9 @@ func begin() (at time.Time, m time.Duration) {
 	return at, m
 }
 
-func read(id uintptr) time.Duration {
-	var ts syscall.Timespec
-	_, _, errno := syscall.RawSyscall(syscall.SYS_CLOCK_GETTIME, id, uintptr(unsafe.Pointer(&ts)), 0)
-	if errno != 0 {
+func read(id int32) time.Duration {
+	var ts unix.Timespec
+	if err := unix.ClockGettime(id, &ts); err != nil {
 		return 0
 	}
 	return time.Duration(ts.Nano())

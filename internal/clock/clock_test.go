@@ -19,9 +19,7 @@ func TestTheBoundsEncloseTheTruth(t *testing.T) {
 // In a bubble Go's clock is another, which says nothing of the machine's.
 func TestTheBoundsAreTheSameInABubble(t *testing.T) {
 	outside := AtLeast()
-	require.False(t, Virtual())
 	synctest.Test(t, func(t *testing.T) {
-		require.True(t, Virtual())
 		for range 3 {
 			time.Sleep(time.Hour)
 			low, high := AtLeast(), AtMost()

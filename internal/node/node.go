@@ -95,8 +95,16 @@ func (s *Store) Listen(ctx context.Context, key driver.Key, wake func(from strin
 	return func() { silence(); unwatch() }, nil
 }
 
-// Wait waits until nobody listens.
-func (s *Store) Wait(ctx context.Context) error { return s.hub.Wait(ctx) }
+// Wait blocks until all subscriptions and connection probes have ended.
+func (s *Store) Wait(ctx context.Context) error {
+	if err := s.hub.Wait(ctx); err != nil {
+		return err
+	}
+	return s.client.Wait(ctx)
+}
+
+// PipelinePoolDisabled reports whether renewals depend on the main pool alone.
+func (s *Store) PipelinePoolDisabled() bool { return s.client.PipelinePoolDisabled() }
 
 // isWrongType tells that the key holds what no lease of ours could be: it is another's.
 func isWrongType(err error) bool { return call.HasCode(err, "WRONGTYPE") }

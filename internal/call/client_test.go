@@ -22,7 +22,7 @@ func get(ctx context.Context, c call.Client) error {
 	return c.Process(ctx, message(ctx, "get", "k"), 0)
 }
 
-// message makes a command, whose last argument tells whether it was sent.
+// message returns a command whose last argument is the write marker.
 func message(ctx context.Context, args ...any) *call.Message {
 	m := new(call.Message)
 	last := len(args) - 1
@@ -30,7 +30,7 @@ func message(ctx context.Context, args ...any) *call.Message {
 	return m
 }
 
-func TestACommandIsSentAtMostOnce(t *testing.T) {
+func TestProcessSendsAtMostOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := redistest.Mini(t)
 		p := redistest.ProxyMini(t, m)
@@ -45,56 +45,60 @@ func TestACommandIsSentAtMostOnce(t *testing.T) {
 	})
 }
 
-// whereabouts is a hook that notes which goroutine runs commands.
-type whereabouts struct{ last []byte }
+// goroutineHook records which goroutine ran the last command.
+type goroutineHook struct{ last []byte }
 
-func (w *whereabouts) DialHook(next redis.DialHook) redis.DialHook { return next }
-func (w *whereabouts) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+func (w *goroutineHook) DialHook(next redis.DialHook) redis.DialHook { return next }
+func (w *goroutineHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return next
 }
 
-func (w *whereabouts) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+func (w *goroutineHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
 		w.last = goroutine()
 		return next(ctx, cmd)
 	}
 }
 
-// goroutine returns the line that a stack trace begins with, up to the number.
+// goroutine returns the ID of the current goroutine.
 func goroutine() []byte {
 	stack := make([]byte, 64)
 	stack = stack[:runtime.Stack(stack, false)]
 	return bytes.Join(bytes.Fields(stack)[:2], nil)
 }
 
-// shell is a client of which no other can be derived.
-type shell struct{ *redis.Client }
+// embeddingClient is a wrapper, so it is never cloned.
+type embeddingClient struct{ *redis.Client }
 
-func TestACommandLeavesTheCallersGoroutineOnlyWhereItMust(t *testing.T) {
-	can, cancel := context.WithCancel(t.Context())
+func TestProcessInlineOrOnWorker(t *testing.T) {
+	cancellable, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	near, cancel := context.WithTimeout(t.Context(), 2*call.Limit)
 	defer cancel()
 	for _, c := range []struct {
 		inline, wrapped bool
 		ctx             context.Context
 		stays           bool
 	}{
-		{true, false, can, true}, {false, false, can, true}, {false, false, context.Background(), true},
-		{true, true, can, true}, {false, true, can, false}, {false, true, context.Background(), true},
+		{true, false, cancellable, true}, {false, false, cancellable, true}, {false, false, context.Background(), true},
+		{true, true, cancellable, true}, {false, true, cancellable, false}, {false, true, context.Background(), false},
+		{true, false, near, true}, {false, false, near, false},
 	} {
 		m := redistest.Mini(t)
 		rdb := redistest.MiniClient(t, m, func(o *redis.Options) { o.ContextTimeoutEnabled = c.inline })
-		w := &whereabouts{}
+		require.NoError(t, rdb.Ping(t.Context()).Err()) // leaves an idle connection
+		w := &goroutineHook{}
 		rdb.AddHook(w)
 		client := redis.UniversalClient(rdb)
 		if c.wrapped {
-			client = &shell{rdb}
+			client = &embeddingClient{rdb}
 		}
 		require.ErrorIs(t, get(c.ctx, call.New(client)), redis.Nil)
 		require.Equal(t, c.stays, bytes.Equal(w.last, goroutine()), "%+v", c)
 	}
 }
 
-func TestACommandIsLeftWhenItsTimeIsOver(t *testing.T) {
+func TestProcessTimesOut(t *testing.T) {
 	for _, inline := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			m := redistest.Mini(t)
@@ -129,7 +133,7 @@ func TestACommandIsLeftWhenItsTimeIsOver(t *testing.T) {
 	}
 }
 
-func TestAContextThatHasEndedSendsNothing(t *testing.T) {
+func TestProcessWithEndedContext(t *testing.T) {
 	m := redistest.Mini(t)
 	p := redistest.ProxyMini(t, m)
 	why := errors.New("why")
@@ -142,11 +146,11 @@ func TestAContextThatHasEndedSendsNothing(t *testing.T) {
 	require.Zero(t, p.Count(redistest.Any()))
 }
 
-// Else a caller could not tell a Redis that is not reached from a lock that others hold.
-func TestWhatWasNotSentInTimeSaysSo(t *testing.T) {
+// The message distinguishes an unreachable server from a held lock.
+func TestProcessReportsNotSent(t *testing.T) {
 	for _, inline := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			t.Cleanup(func() { time.Sleep(time.Minute) }) // a dial goes on
+			t.Cleanup(func() { time.Sleep(time.Minute) }) // lets the dial finish
 			p := redistest.ProxyMini(t, redistest.Mini(t))
 			c := call.New(p.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = inline }))
 			p.Silence() // also in the handshake
@@ -160,18 +164,18 @@ func TestWhatWasNotSentInTimeSaysSo(t *testing.T) {
 	}
 }
 
-func TestAnAnswerThatComesJustAfterTheEndIsUsed(t *testing.T) {
+func TestProcessAcceptsReplyWithinGrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := redistest.Mini(t)
 		p := redistest.ProxyMini(t, m)
 		p.On(redistest.Any(), redistest.DelayReply(110*time.Millisecond))
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		require.ErrorIs(t, get(ctx, call.New(&shell{p.Client(t)})), redis.Nil)
+		require.ErrorIs(t, get(ctx, call.New(&embeddingClient{p.Client(t)})), redis.Nil)
 	})
 }
 
-func TestClientsThatCantCarryALockAreRefused(t *testing.T) {
+func TestNewRejectsUnsupportedClients(t *testing.T) {
 	ring := redis.NewRing(&redis.RingOptions{})
 	defer ring.Close()
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
@@ -185,7 +189,7 @@ func TestClientsThatCantCarryALockAreRefused(t *testing.T) {
 	require.NotPanics(t, func() { call.New(rdb) })
 }
 
-func TestDeadlinesAreLeftToTheClientOnlyIfItSetsThem(t *testing.T) {
+func TestProcessTimesOutWithoutSocketDeadlines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := redistest.Mini(t)
 		p := redistest.ProxyMini(t, m)
@@ -204,20 +208,20 @@ func TestDeadlinesAreLeftToTheClientOnlyIfItSetsThem(t *testing.T) {
 	})
 }
 
-// reloading stands for a cluster client.
-type reloading struct {
+// fakeCluster counts reloads of the slot map.
+type fakeCluster struct {
 	*redis.Client
 	n atomic.Int64
 }
 
-func (r *reloading) ReloadState(context.Context) { r.n.Add(1) }
+func (r *fakeCluster) ReloadState(context.Context) { r.n.Add(1) }
 
-func TestASilentPrimaryIsLookedForAlsoWhereCallersHaveDeadlines(t *testing.T) {
+func TestProcessRefreshesTopologyAfterTimeout(t *testing.T) {
 	for _, inline := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			t.Cleanup(func() { time.Sleep(10 * time.Second) })
 			p := redistest.ProxyMini(t, redistest.Mini(t))
-			r := &reloading{Client: p.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = inline })}
+			r := &fakeCluster{Client: p.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = inline })}
 			c := call.New(r)
 			p.Silence()
 			for range 5 {

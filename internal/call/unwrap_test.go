@@ -19,29 +19,32 @@ type (
 	concrete struct{ *redis.ClusterClient }
 )
 
-func TestTheClientInsideAWrapperIsFound(t *testing.T) {
+func TestInnerUnwrapsExportedFields(t *testing.T) {
 	cluster := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{"127.0.0.1:1"}})
 	defer cluster.Close()
 	single := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
 	defer single.Close()
+	unexported := &private{"", cluster}
 	for _, c := range []struct{ rdb, inner redis.UniversalClient }{
 		{single, single},
 		{cluster, cluster},
 		{wrapper{cluster}, cluster},
 		{&wrapper{cluster}, cluster},
 		{&wrapper{wrapper{single}}, single},
-		{&private{"", cluster}, cluster},
-		{private{"", cluster}, private{"", cluster}}, // not to be read
-		{concrete{cluster}, concrete{cluster}},       // it hides nothing
+		{unexported, unexported},
+		{private{"", cluster}, private{"", cluster}}, // unexported fields are not read
+		{concrete{cluster}, concrete{cluster}},       // hides no methods
 	} {
 		require.Equal(t, c.inner, call.Inner(c.rdb), "%T", c.rdb)
 	}
 }
 
-func TestAWrapperOfWhatCantCarryALockIsRefused(t *testing.T) {
+func TestNewRejectsWrappedRing(t *testing.T) {
 	ring := redis.NewRing(&redis.RingOptions{Addrs: map[string]string{"a": "127.0.0.1:1"}})
 	defer ring.Close()
 	require.Panics(t, func() { call.New(ring) })
+	require.Panics(t, func() { call.New(&private{"", ring}) })
+	require.Panics(t, func() { call.New(private{"", wrapper{ring}}) })
 	require.Panics(t, func() { call.New(&wrapper{ring}) })
 	require.Panics(t, func() { call.New(wrapper{wrapper{ring}}) })
 	require.Panics(t, func() { call.New(struct{ *redis.Ring }{ring}) })
