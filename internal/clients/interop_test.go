@@ -132,5 +132,5 @@ func TestAWaiterBehindBusyRedisPyGetsIn(t *testing.T) {
 		Release(t, Acquire(t, l, "n"))
 		longest = max(longest, time.Since(start))
 	}
-	require.Less(t, longest, 5*time.Second)
+	require.Less(t, longest, 30*time.Second, "a poll must hit the gap between two holders")
 }

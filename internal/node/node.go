@@ -4,7 +4,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
 	"sync/atomic"
@@ -79,20 +78,11 @@ func Unexpected(reply any) error {
 	return fmt.Errorf("%w: unexpected reply %v", driver.ErrUnknown, reply)
 }
 
-// Listen subscribes to the channel that is named as the key is. Where another library holds the lock, which publishes nothing there, it
-// also watches the key.
+// Listen subscribes to the channel that has the same name as the key.
 func (s *Store) Listen(ctx context.Context, key driver.Key, wake func(from string)) (stop func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, call.Limit)
 	defer cancel()
-	silence, err := s.hub.Listen(ctx, key.Lock, wake)
-	if err != nil || !errors.Is(s.mixed.Get(key.Lock), errForeign) {
-		return silence, err
-	}
-	unwatch, err := s.hub.Changes(key.Lock, func() { wake("") })
-	if err != nil {
-		return silence, nil
-	}
-	return func() { silence(); unwatch() }, nil
+	return s.hub.Listen(ctx, key.Lock, wake)
 }
 
 // Wait blocks until all subscriptions and connection probes have ended.

@@ -43,7 +43,6 @@ type Hub struct {
 
 	running  idle.Counter // lines that have not ended; it has a mutex of its own
 	attended atomic.Int64 // channels that somebody attends, or has attended
-	watched  atomic.Int32 // keys; see Changes
 }
 
 // node is the client of one primary, or of a server that is the only one.
