@@ -41,21 +41,6 @@ func WithClockFencing() Option {
 	return func(o *options) { o.fence = driver.FenceClock }
 }
 
-// raiseScript raises a fence counter.
-//
-//	KEYS   fence counter
-//	ARGV   the least that it is to be
-//	reply  1
-//
-// A repeat changes nothing. Fences are compared by length and then bytes: as numbers they would be exact up to 2^53 only.
-var raiseScript = call.NewScript("raise", `
-local last = redis.call('GET', KEYS[1]) or '0'
-if #last < #ARGV[1] or (#last == #ARGV[1] and last < ARGV[1]) then
-  redis.call('SET', KEYS[1], ARGV[1])
-end
-return 1
-`)
-
 // RaiseFence makes the next fence of name higher than atLeast, and never lower than it would be. That is how to go on when
 // Redis has lost its data: counters begin at 1 again, and resources that have seen higher fences refuse every holder. Raise
 // the counter to the highest fence that any resource of the name has seen. A process that passes the lock from one waiter to
@@ -97,24 +82,6 @@ func (l *Locker) raiseFence(ctx context.Context, name string, atLeast Fence) err
 	repanic(err)
 	return err
 }
-
-// setScript writes a value unless a newer fence has been seen.
-//
-//	KEYS   the value, the highest fence seen
-//	ARGV   fence, value
-//	reply  1, or 0 if the fence is stale
-//
-// A repeat writes the same again. Fences are compared by length and then bytes: as numbers they would be exact up to
-// 2^53 only, and as plain strings "9" would be above "10".
-var setScript = call.NewScript("set", `
-local seen = redis.call('GET', KEYS[2])
-if seen and (#seen > #ARGV[1] or (#seen == #ARGV[1] and seen > ARGV[1])) then
-  return 0
-end
-redis.call('SET', KEYS[2], ARGV[1])
-redis.call('SET', KEYS[1], ARGV[2])
-return 1
-`)
 
 // Set writes value to key in Redis unless a holder with a newer fence has written there before, atomically. As SET does,
 // it replaces whatever is there, and its TTL. The same fence may write again and again. It is what a protected resource does,

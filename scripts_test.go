@@ -6,12 +6,14 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/fstest"
 	"testing/synctest"
 	"time"
 
@@ -20,6 +22,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/call"
 	"github.com/lock/lock/internal/keys"
 	"github.com/lock/lock/internal/redistest"
 	. "github.com/lock/lock/internal/virtual"
@@ -119,26 +122,71 @@ func TestC24ADenialInsideAScriptLeavesNoLock(t *testing.T) {
 	require.NotErrorIs(t, err, lock.ErrUnknown, "it certainly was not done")
 }
 
-// The scripts' text is in scripts.go and fence.go as raw strings; every key that they touch has to come from KEYS.
-func TestC25NoScriptBuildsAKey(t *testing.T) {
-	called := regexp.MustCompile(`redis\.p?call\('([A-Z]+)'(?:, ([^,)]+))?`)
-	n := 0
-	for _, file := range []string{"scripts.go", "fence.go"} {
-		text, err := os.ReadFile(file)
-		require.NoError(t, err)
-		for _, call := range called.FindAllStringSubmatch(string(text), -1) {
-			n++
-			switch call[1] {
-			case "TIME", "PUBSUB": // whose key is its third word
-				continue
-			case "SPUBLISH", "PUBLISH": // to a channel that is named as the key is, or that a waiter has named
-				require.Contains(t, []string{"ARGV[3]", "channel"}, call[2])
-				continue
-			}
-			require.Contains(t, []string{"KEYS[1]", "KEYS[2]", "KEYS[3]", "KEYS[#KEYS]", "counter"}, call[2], call[0])
+// luaSources returns the text of every Lua file by its path.
+func luaSources(t *testing.T) map[string]string {
+	t.Helper()
+	sources := map[string]string{}
+	for _, dir := range []string{"lua", "lua/lib", "semaphore/lua", "semaphore/lua/lib"} {
+		files := Must(filepath.Glob(dir + "/*.lua"))
+		require.NotEmpty(t, files, dir)
+		for _, file := range files {
+			sources[filepath.ToSlash(file)] = string(Must(os.ReadFile(file)))
 		}
 	}
+	return sources
+}
+
+// Cluster routing and key-prefix hooks need every key to come from KEYS. So a
+// command's key must be a plain variable named as one, and such a variable may
+// be assigned only from KEYS and never concatenated.
+func TestC25NoScriptBuildsAKey(t *testing.T) {
+	command := regexp.MustCompile(`redis\.p?call\('([A-Z]+)'(?:, ([^,)]+))?`)
+	assignment := regexp.MustCompile(`\w_key(?:, \w+)* = ([^{].*)`)
+	n := 0
+	for file, text := range luaSources(t) {
+		for _, match := range command.FindAllStringSubmatch(text, -1) {
+			n++
+			switch match[1] {
+			case "TIME", "PUBSUB": // no key
+			case "SPUBLISH", "PUBLISH":
+				require.Equal(t, "channel", match[2], file)
+			default:
+				require.Regexp(t, `^(\w+_|sem\.)?key$`, match[2], file)
+			}
+		}
+		for _, match := range assignment.FindAllStringSubmatch(text, -1) {
+			require.Contains(t, match[1], "KEYS", file)
+		}
+		require.NotRegexp(t, `(key|KEYS\[\S+\]) \.\.|\.\. ([\w.]*key|KEYS)\b`, text, file)
+	}
 	require.Greater(t, n, 15)
+}
+
+func TestLuaFilesFollowConventions(t *testing.T) {
+	rdb := redistest.Shared(t, redistest.Redis7).Client(t)
+	for file, text := range luaSources(t) {
+		require.NoError(t, rdb.ScriptLoad(t.Context(), text).Err(), "%s parses alone", file)
+		if !strings.Contains(file, "/lib/") {
+			require.Regexp(t, `(?s)-- Keys:.*-- Arguments:.*-- Replies:.*-- Retry:`, text, file)
+		}
+
+		// LoadLua removes comments without parsing. A "--" in a string would
+		// leave that string unterminated.
+		require.NotRegexp(t, `\[=*\[`, text, "%s has a block comment or long string", file)
+		stripped := regexp.MustCompile(`--.*`).ReplaceAllString(text, "")
+		require.NoError(t, rdb.ScriptLoad(t.Context(), stripped).Err(), file)
+	}
+}
+
+func TestLoadLuaIncludesOnceAndKeepsLineNumbers(t *testing.T) {
+	files := fstest.MapFS{
+		"main.lua":  {Data: []byte("-- Doc\n--@include lib/a.lua\r\n--@include lib/b.lua\nf(a)\n")},
+		"lib/a.lua": {Data: []byte("--@include b.lua\n\nlocal a = -- why\n  b\n")},
+		"lib/b.lua": {Data: []byte("local b = 'x  y'\n")},
+	}
+	require.Equal(t, "\nlocal b = 'x  y' local a = b\n\nf(a)", call.LoadLua(files, "main.lua"))
+	require.Equal(t, "local b = 'x  y' local a = b f(a) ", call.LoadLuaPrelude(files, "main.lua"))
+	require.Panics(t, func() { call.LoadLua(files, "missing.lua") })
 }
 
 func TestC26BothKeysOfEveryNameAreInOneSlot(t *testing.T) {

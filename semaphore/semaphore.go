@@ -57,7 +57,6 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/call"
 	"github.com/lock/lock/internal/node"
 )
 
@@ -78,7 +77,7 @@ func NewStore(rdb redis.UniversalClient, n int) lock.Store {
 	if err := check(n); err != nil {
 		panic("semaphore: " + err.Error())
 	}
-	return store{lock.NewStore(rdb).(*node.Store).InPlaces(n, places, agreed), n}
+	return store{lock.NewStore(rdb).(*node.Store).InPlaces(n, prelude, acquirePrelude), n}
 }
 
 func check(n int) error {
@@ -112,7 +111,7 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 	}
 	now, err := rdb.Time(ctx).Result()
 	if err == nil {
-		s := lock.NewStore(rdb).(*node.Store).InPlaces(n, places, agreed)
+		s := lock.NewStore(rdb).(*node.Store).InPlaces(n, prelude, acquirePrelude)
 		mayCreate := !strings.Contains(key, "lock:") || strings.Contains(key, "semaphore:lock:")
 		var reply any
 		reply, err = s.Run(ctx, resizeScript, 1, key, now.Add(24*time.Hour).UnixMilli(), mayCreate)
@@ -127,8 +126,6 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 }
 
 var errNoSemaphore = errors.New("the key is a plain lock's, not a semaphore's")
-
-var resizeScript = call.NewScript("resize", places+resize)
 
 // store is one on a single Redis or a Cluster.
 type store struct {

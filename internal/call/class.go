@@ -177,7 +177,7 @@ var refusals = []struct {
 	{Never, `WRONGTYPE Operation against a key holding the wrong kind of value`}, // server.c
 	{Never, `CROSSSLOT Keys in request don't hash to the same slot`},             // cluster.c
 	{Never, `TIME is required for `},                                             // our scripts
-	{Never, `PLACES are \d+ now, and not \d+`},                                   // our semaphore/places.go
+	{Never, `PLACES are \d+ now, and not \d+`},                                   // our semaphore/lua/acquire_prelude.lua
 }
 
 // inFront is what may stand in front of these texts. Redis 6 says of an error in a script that it is one, unless the script

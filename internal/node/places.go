@@ -8,13 +8,14 @@ import (
 	"github.com/lock/lock/internal/call"
 )
 
-// InPlaces returns a Store on the same client in which n may have each key at a time. lua goes before each script, and gets n as the last
-// argument; in those that take a key, agreed follows.
-func (s *Store) InPlaces(n int, lua, agreed string) *Store {
+// InPlaces returns a Store on the same client in which each key has n permits.
+// acquirePrelude runs before the scripts that acquire, and prelude before the
+// others. Both get n as the last argument.
+func (s *Store) InPlaces(n int, prelude, acquirePrelude string) *Store {
 	of := s.scripts
-	before := func(script *call.Script) *call.Script { return script.After(lua) }
+	before := func(script *call.Script) *call.Script { return script.After(prelude) }
 	return &Store{client: s.client, hub: s.hub, id: s.id, places: n, scripts: &Scripts{
-		Acquire: of.Acquire.After(lua + agreed), Enter: of.Enter.After(lua + agreed), Renew: before(of.Renew), Prolong: before(of.Prolong),
+		Acquire: of.Acquire.After(acquirePrelude), Enter: of.Enter.After(acquirePrelude), Renew: before(of.Renew), Prolong: before(of.Prolong),
 		Release: before(of.Release), Hold: before(of.Hold), Pass: before(of.Pass), Inspect: before(of.Inspect), Break: before(of.Break),
 		Raise: of.Raise,
 	}}

@@ -85,7 +85,7 @@ func (s *Store) pass(ctx context.Context, r *driver.ReleaseRequest) (got driver.
 	return got, err2, call.MayDoWithLess(err)
 }
 
-// readReleased reads what tell returns, or how the command has failed.
+// readReleased reads the reply or error of a release script: see lua/pass.lua.
 func (s *Store) readReleased(key string, reply any, err error) (driver.ReleaseReply, error) {
 	if isWrongType(err) || err == nil && reply == int64(0) {
 		return driver.ReleaseReply{}, driver.ErrLost

@@ -104,7 +104,7 @@ func Together(stores []driver.Store) {
 	}
 }
 
-// readGrant reads what give says: a token, for how many ms it has the key, and its fence; or that there is reason to try, maybe after
+// readGrant reads a message from lua/lib/grant.lua: a token, for how many ms it has the key, and its fence; or that there is reason to try, maybe after
 // so many ms.
 //
 // A "+" before the duration marks a grant as final. Earlier versions parse the

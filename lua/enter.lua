@@ -1,0 +1,126 @@
+-- Acquires a lock, or joins its wait queue.
+--
+-- Keys:
+--   1  lock
+--   2  wait queue
+--   3  fence counter; with fencing, or after "need counter"
+-- Arguments:
+--   1  token
+--   2  TTL in ms
+--   3  the caller's queue entry (see lib/queue.lua)
+--   4  "new" to enqueue the entry, "again" to check on it
+--   5  fence mode: "counter", "clock" or ""
+--   6  how many fences to reserve
+--   7  queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua)
+--   8  owner suffix (see lib/value.lua), or ""
+-- Replies:
+--   fence           acquired; the last fence reserved, "0" without fencing
+--   {fence}         the token already held the lock; the current counter
+--   "need counter"  repeat with key 3 (see lib/grant.lua)
+--   {ms, holder, position, kind, subscription}  not acquired:
+--     ms            the lock's PTTL, or what remains of a fairness window
+--     holder        see lib/holder.lua; "" in a fairness window
+--     position      in the queue, from 1; 0 if the caller is not queued
+--     kind          a HOLDER_ constant
+--     subscription  a SUBSCRIPTION_ constant; only checked with "again"
+-- Retry:
+--   A token that holds the lock only has its TTL raised, and "again" never
+--   enqueues. The client sends "new" once per token, and takes another token if
+--   the entry is lost. A repeat by a hook or proxy adds a second entry: see
+--   Attempt.accept in the Go code, and LPOP in semaphore/lua/lib/adapter.lua.
+
+local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
+local token, ttl_ms, entry, attempt = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
+local fence_mode, fence_count, unaware, owner_suffix = ARGV[5], ARGV[6], ARGV[7], ARGV[8]
+
+--@include lib/counter.lua
+--@include lib/fairness.lua
+--@include lib/grant.lua
+--@include lib/holder.lua
+--@include lib/queue.lua
+--@include lib/ttl.lua
+--@include lib/value.lua
+
+local MAX_WAITERS = 10000
+local NOT_QUEUED = 0
+local QUEUE_AWARE_UUID_VERSION = '8'
+
+local HOLDER_FOREIGN = 0 -- another library
+local HOLDER_QUEUE_AWARE = 1 -- its release grants the lock to the next waiter
+local HOLDER_QUEUE_UNAWARE = 2 -- it only publishes its release
+
+local SUBSCRIPTION_OK = 0
+local SUBSCRIPTION_MISSING = 1 -- this node has none on the caller's channel
+local SUBSCRIPTION_NEEDS_CLASSIC = 2 -- the entry was lost; use SUBSCRIBE
+
+local fenced = fence_mode ~= ''
+local value = redis.call('GET', lock_key)
+if is_held_by(value, token) then
+  raise_ttl(lock_key, ttl_ms)
+  if not fenced then
+    return {NO_FENCE}
+  end
+  return {redis.call('GET', counter_key) or reserve_fences(counter_key, fence_count, fence_mode)}
+end
+
+-- Find the caller's entry, and check that a grant would reach the caller.
+local position, subscription = NOT_QUEUED, SUBSCRIPTION_OK
+if attempt == 'again' then
+  local index = redis.call('LPOS', queue_key, entry)
+  if index then
+    position = index + 1
+  end
+  local channel = parse_entry(entry).channel
+  local command = publish_command(channel)
+  if position == NOT_QUEUED and command ~= 'PUBLISH' then
+    local only_classic_allowed = not probe('SPUBLISH', channel) and probe('PUBLISH', channel)
+    if only_classic_allowed then
+      return {0, '', NOT_QUEUED, HOLDER_QUEUE_AWARE, SUBSCRIPTION_NEEDS_CLASSIC}
+    end
+  end
+  if not command then
+    subscription = SUBSCRIPTION_MISSING
+  end
+end
+
+-- Enqueue a new caller that may have to wait.
+local waiters = redis.call('LLEN', queue_key)
+if attempt == 'new' then
+  if fence_mode == 'clock' then
+    require_time() -- fail now, not after the wait
+  end
+  if waiters < MAX_WAITERS and (value or waiters > 0) then
+    position = redis.call('RPUSH', queue_key, entry)
+  end
+end
+redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
+
+-- A free lock goes to the first waiter, which may be the caller.
+if not value then
+  local window_ms = waiters > 0 and fairness_window_ms(unaware) or 0
+  if window_ms > 0 then
+    return {window_ms, '', position, HOLDER_QUEUE_AWARE, subscription}
+  end
+  local head = redis.call('LPOP', queue_key)
+  local outcome, granted_token = grant_next(lock_key, queue_key, counter_key, head, token)
+  if outcome == NEED_COUNTER then
+    if attempt == 'new' then
+      redis.call('LREM', queue_key, -1, entry) -- the repeat enqueues it again
+    end
+    return NEED_COUNTER
+  elseif outcome == NOBODY_AHEAD then
+    local fence = fenced and reserve_fences(counter_key, fence_count, fence_mode) or NO_FENCE
+    redis.call('SET', lock_key, token .. owner_suffix, 'PX', ttl_ms)
+    return fence
+  end
+  value = granted_token -- nil if the grant failed
+end
+
+local holder, uuid_version = describe_holder(value or '')
+local kind = HOLDER_FOREIGN
+if not value or uuid_version == QUEUE_AWARE_UUID_VERSION then
+  kind = HOLDER_QUEUE_AWARE
+elseif uuid_version then
+  kind = HOLDER_QUEUE_UNAWARE
+end
+return {redis.call('PTTL', lock_key), holder, position, kind, subscription}

@@ -1,0 +1,33 @@
+-- The fence counter, which holds the highest fence reserved so far.
+
+--@include fence.lua
+
+local NO_FENCE = '0'
+
+-- Returns the server's time in microseconds, or fails the script with the
+-- reason. Some managed servers refuse TIME in scripts.
+local function require_time()
+  local time = redis.pcall('TIME')
+  if time.err then
+    error('TIME is required for clock fencing: ' .. time.err)
+  end
+  return time[1] * 1000000 + time[2]
+end
+
+-- Reserves count fences and returns the last. All are above floor, if that is
+-- given. If mode is "clock", none is below the server's time in microseconds.
+local function reserve_fences(counter_key, count, mode, floor)
+  floor = floor or NO_FENCE
+  if mode == 'clock' then
+    local clock_floor = string.format('%.0f', require_time() - 1)
+    if fence_less(floor, clock_floor) then
+      floor = clock_floor
+    end
+  end
+  if floor ~= NO_FENCE and fence_less(redis.call('GET', counter_key) or NO_FENCE, floor) then
+    redis.call('SET', counter_key, floor)
+  end
+  -- INCRBY adds exactly, but Lua would round its reply. GET returns a string.
+  redis.call('INCRBY', counter_key, count)
+  return redis.call('GET', counter_key)
+end

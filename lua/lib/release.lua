@@ -1,0 +1,33 @@
+--@include fairness.lua
+--@include grant.lua
+--@include publish.lua
+--@include queue.lua
+
+-- Releases a lock whose token the caller has checked, and grants it to the next
+-- waiter unless a fairness window is open.
+--
+-- head is the entry that the caller has popped, or false if the queue is empty.
+-- The other parameters and the reply are those of pass.lua.
+local function release_to_queue(lock_key, queue_key, counter_key, head, channel, message, unaware)
+  local REPLY_GRANTED = -1
+
+  local window_ms = (head or unaware ~= '') and fairness_window_ms(unaware) or 0
+  if window_ms > 0 then
+    if head then
+      restore_head(queue_key, head)
+      wake_waiter(head, TRY_MESSAGE .. ' ' .. window_ms)
+    end
+    redis.call('DEL', lock_key) -- last, so that a refusal above releases nothing
+    announce_release(channel, message)
+    return -1 - window_ms
+  end
+
+  local outcome = grant_next(lock_key, queue_key, counter_key, head)
+  if outcome == GRANTED then
+    return REPLY_GRANTED
+  elseif outcome == NEED_COUNTER then
+    return NEED_COUNTER
+  end
+  redis.call('DEL', lock_key)
+  return announce_release(channel, message)
+end

@@ -1,0 +1,50 @@
+-- Releases a lock, even a broken one, and grants it to the next waiter. If the
+-- token is still waiting, it leaves the queue instead.
+--
+-- Keys:
+--   1  lock
+--   2  wait queue
+--   3  fence counter; with fencing, or after "need counter"
+-- Arguments:
+--   1  token
+--   2  message to publish, or "tell nobody"
+--   3  release channel
+--   4  the caller's queue entry, or ""
+--   5  queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua)
+-- Replies:
+--   n > 0, or a list  released; see announce_release in lib/publish.lua
+--   1                 also: the caller's entry was removed
+--   -1                released, and granted to a waiter
+--   -1 - n            released, and left free for a fairness window of n ms
+--   0                 the token neither held the lock nor waited for it
+--   "need counter"    not released; repeat with key 3 (see lib/grant.lua)
+-- Retry:
+--   A retry changes nothing and returns 0 if the first attempt succeeded, so 0
+--   after a timeout does not prove that the lease was lost.
+
+local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
+local token, message, channel, entry, unaware = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
+
+--@include lib/publish.lua
+--@include lib/value.lua
+
+local value = redis.call('GET', lock_key)
+local may_release = is_held_by(value, token) or has_mark(value, token, MARK_BROKEN)
+local head = may_release and redis.call('LPOP', queue_key)
+if may_release and not head and unaware == '' then
+  redis.call('DEL', lock_key)
+  return announce_release(channel, message)
+end
+
+-- Lua creates a script's functions on every run. These are included here so
+-- that the uncontended release above does not pay for them.
+--@include lib/release.lua
+--@include lib/replica.lua
+
+if may_release then
+  return release_to_queue(lock_key, queue_key, counter_key, head, channel, message, unaware)
+end
+if entry ~= '' and redis.call('LREM', queue_key, 1, entry) == 1 then
+  return 1
+end
+return replica_error(lock_key, value) or 0

@@ -1,0 +1,58 @@
+-- Releases several locks as pass.lua does. None of the tokens is queued, and no
+-- queue-unaware clients are known.
+--
+-- Keys:
+--   those of pass.lua for each lock, equally many for all
+-- Arguments:
+--   1       message to publish
+--   2i      token of lock i
+--   2i + 1  release channel of lock i
+-- Replies:
+--   a list with the reply of pass.lua, or an error, for each lock
+-- Retry:
+--   A retry changes nothing and returns 0 for each lock already released, so 0
+--   after a timeout does not prove that the lease was lost.
+
+local release_message = ARGV[1]
+local lock_count = (#ARGV - 1) / 2
+local keys_per_lock = #KEYS / lock_count
+
+--@include lib/publish.lua
+--@include lib/release.lua
+--@include lib/replica.lua
+--@include lib/value.lua
+
+local NO_UNAWARE_CLIENTS = ''
+
+-- Releases one lock, and returns its reply.
+local function release_one(lock_key, queue_key, counter_key, token, channel, message)
+  local value = redis.call('GET', lock_key)
+  if is_held_by(value, token) or has_mark(value, token, MARK_BROKEN) then
+    local head = redis.call('LPOP', queue_key)
+    return release_to_queue(
+      lock_key, queue_key, counter_key, head, channel, message, NO_UNAWARE_CLIENTS)
+  end
+  return replica_error(lock_key, value) or 0
+end
+
+local replies = {}
+for i = 1, lock_count do
+  local offset = (i - 1) * keys_per_lock
+  local lock_key, queue_key, counter_key = unpack(KEYS, offset + 1, offset + keys_per_lock)
+  local token, channel = ARGV[2 * i], ARGV[2 * i + 1]
+
+  if redis.pcall('GET', lock_key) == token and redis.pcall('LLEN', queue_key) == 0 then
+    -- The common case, which is faster than release_one.
+    redis.call('DEL', lock_key)
+    local receivers = publish(channel, release_message)
+    replies[i] = type(receivers) == 'table' and {receivers.err} or receivers + 1
+  else
+    local ok, reply =
+      pcall(release_one, lock_key, queue_key, counter_key, token, channel, release_message)
+    if not ok and type(reply) ~= 'table' then
+      reply = {err = reply}
+    end
+    replies[i] = reply
+  end
+end
+return replies
