@@ -8,10 +8,10 @@ import (
 	"strconv"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/call"
-	"github.com/lock/lock/internal/foreign"
-	"github.com/lock/lock/internal/holder"
+	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/lease"
+	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/transport"
 )
 
 // What can go wrong, for errors.Is. These errors come wrapped in an *Error. Any other error is that of your
@@ -29,7 +29,7 @@ var (
 
 	// ErrNotMarked: the job of Locker.Once succeeded, but Redis has not confirmed the
 	// done mark, so a later call may run it again.
-	ErrNotMarked = foreign.Sentinel("the job ran, but its done mark is not confirmed")
+	ErrNotMarked = errwrap.Sentinel("the job ran, but its done mark is not confirmed")
 
 	// ErrLost: the lease ended while the lock was still in use, so the critical section may not have been exclusive to its end.
 	// With ErrUnknown beside it, the lease ran out because no renewal was confirmed in time. Without it, the server said that the
@@ -50,16 +50,16 @@ var (
 	ErrUnknown = driver.ErrUnknown
 
 	// ErrReentrant: the context belongs to a holder of the same lock, which would wait for itself.
-	ErrReentrant = foreign.Sentinel("lock already held by the caller")
+	ErrReentrant = errwrap.Sentinel("lock already held by the caller")
 
 	// ErrStale: a write was refused because a newer holder has written before.
-	ErrStale = foreign.Sentinel("stale fence")
+	ErrStale = errwrap.Sentinel("stale fence")
 
 	// ErrNoFence: the lock was taken without fencing.
-	ErrNoFence = foreign.Sentinel("no fence")
+	ErrNoFence = errwrap.Sentinel("no fence")
 
 	// ErrNoDefault: the package-level functions need SetDefault first.
-	ErrNoDefault = foreign.Sentinel("no default Locker; call SetDefault first")
+	ErrNoDefault = errwrap.Sentinel("no default Locker; call SetDefault first")
 )
 
 // Error is the error of an operation on a lock, in the shape of fs.PathError.
@@ -77,7 +77,7 @@ var (
 	errEmptyName    = errors.New("empty name")
 	errNoFunction   = errors.New("nil function")
 	errNoMover      = fmt.Errorf("%w by this Store: a quorum hands over no lock", errors.ErrUnsupported)
-	errNotExclusive = foreign.Narrower("a semaphore with several permits is not exclusive", driver.ErrPlaces)
+	errNotExclusive = errwrap.Narrower("a semaphore with several permits is not exclusive", driver.ErrPlaces)
 	errNoTicket     = errors.New("not a ticket of Lock.Handover")
 )
 
@@ -93,7 +93,7 @@ func failed(op, name string, err error) error {
 // refused is the error of one who has not got a lock.
 func refused(name string, err error) *Error {
 	e := &Error{Op: "acquire", Name: name, Err: err}
-	var held *holder.Held
+	var held *schema.HeldError
 	if errors.As(err, &held) {
 		e.Holder = &held.Holder
 	}
@@ -115,7 +115,7 @@ func (e *Error) Unwrap() error { return e.Err }
 // repanic lets the panic of a client's hook go on to the caller, once everything is in order: the command counts as one without an
 // answer. A loss may tell of a panic too, but of one in a renewal, which was no command of the caller's.
 func repanic(err error) {
-	if value, ok := call.Panicked(err); ok && !errors.Is(err, ErrLost) {
+	if value, ok := transport.Panicked(err); ok && !errors.Is(err, ErrLost) {
 		panic(value)
 	}
 }
@@ -163,13 +163,13 @@ func withLoss(loss, err error) error {
 
 // withoutStep is err without the end of a step's own time, which the caller does not know of.
 func withoutStep(ctx, step context.Context, err error) error {
-	_, panicked := call.Panicked(err)
+	_, panicked := transport.Panicked(err)
 	switch {
-	case panicked || call.Over(ctx) || !call.Over(step) || !errors.Is(err, context.DeadlineExceeded):
+	case panicked || transport.Over(ctx) || !transport.Over(step) || !errors.Is(err, context.DeadlineExceeded):
 		return err
 	case errors.Is(err, ErrUnknown):
-		return fmt.Errorf("%w: no answer within %v", ErrUnknown, call.Limit)
+		return fmt.Errorf("%w: no answer within %v", ErrUnknown, transport.Limit)
 	default:
-		return fmt.Errorf("nothing was sent within %v", call.Limit)
+		return fmt.Errorf("nothing was sent within %v", transport.Limit)
 	}
 }

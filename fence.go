@@ -10,11 +10,11 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/call"
-	"github.com/lock/lock/internal/contend"
-	"github.com/lock/lock/internal/foreign"
-	"github.com/lock/lock/internal/keys"
-	"github.com/lock/lock/internal/node"
+	"github.com/lock/lock/internal/coordinator"
+	"github.com/lock/lock/internal/errwrap"
+	"github.com/lock/lock/internal/redisstore"
+	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/transport"
 )
 
 // Fence is a fencing token: a number that rises with every grant of a name, though not always by one. A resource that
@@ -27,19 +27,6 @@ import (
 //
 // Zero means that the lock was taken without fencing.
 type Fence int64
-
-// WithFencing gives every grant a Fence, from a counter that Redis keeps for each name: one small key, which must not
-// be deleted and does not expire. Numbers are as durable as Redis's data; a server that loses it starts again from 1.
-func WithFencing() Option {
-	return func(o *options) { o.fence = driver.FenceCounter }
-}
-
-// WithClockFencing is WithFencing, with numbers that go on rising when Redis has lost its data: each is at least the
-// server's clock in microseconds. That holds as far as the clock of the server that takes over is not behind that of
-// the one before.
-func WithClockFencing() Option {
-	return func(o *options) { o.fence = driver.FenceClock }
-}
 
 // RaiseFence makes the next fence of name higher than atLeast, and never lower than it would be. That is how to go on when
 // Redis has lost its data: counters begin at 1 again, and resources that have seen higher fences refuse every holder. Raise
@@ -73,10 +60,10 @@ func (l *Locker) raiseFence(ctx context.Context, name string, atLeast Fence) err
 	case !ok:
 		return fmt.Errorf("the Store does not raise fences: %w", errors.ErrUnsupported)
 	case ctx.Err() != nil:
-		return foreign.Context(ctx)
+		return errwrap.Context(ctx)
 	}
 	key := l.wholeKey(name)
-	err := contend.Persist(ctx, func(unanswered int) error {
+	err := coordinator.Persist(ctx, func(unanswered int) error {
 		return raiser.RaiseFence(ctx, driver.RaiseRequest{Key: key, TTL: l.opts.ttl, AtLeast: int64(atLeast), Unanswered: unanswered})
 	})
 	repanic(err)
@@ -101,17 +88,17 @@ func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, v
 	if err := checkLength("key", key, maxKey); err != nil {
 		return &Error{Op: "write", Name: key, Err: err}
 	}
-	client := call.NewBatcher(call.New(rdb))
-	reply, _, err := client.Run(ctx, setScript, 0, 0, func(m *call.Message, args []any) []any {
-		return append(args, 2, key, keys.Mark(key), m.Proof(strconv.FormatInt(int64(f), 10)), value)
+	client := transport.NewBatcher(transport.New(rdb))
+	reply, _, err := client.Run(ctx, setScript, 0, 0, func(m *transport.Message, args []any) []any {
+		return append(args, 2, key, schema.FenceMarkKey(key), m.Proof(strconv.FormatInt(int64(f), 10)), value)
 	})
-	err = node.Outcome(client, err)
+	err = redisstore.Outcome(client, err)
 	switch {
 	case err != nil || reply == int64(1):
 	case reply == int64(0):
 		err = ErrStale
 	default:
-		err = node.Unexpected(reply)
+		err = redisstore.Unexpected(reply)
 	}
 	repanic(err)
 	if err != nil {

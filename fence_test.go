@@ -13,9 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/keys"
 	"github.com/lock/lock/internal/redistest"
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/testenv"
 )
 
 // onServers runs f on every kind of server and on a cluster, with a prefix of its own.
@@ -54,13 +54,13 @@ func TestAStaleFenceWritesNothing(t *testing.T) {
 			require.Equal(t, "exact", value())
 			require.ErrorIs(t, lock.Fence(0).Set(ctx, rdb, key, "none"), lock.ErrNoFence)
 			require.ErrorIs(t, lock.Fence(-1).Set(ctx, rdb, key, "none"), lock.ErrNoFence)
-			require.NoError(t, rdb.Del(ctx, key, keys.Mark(key)).Err())
+			require.NoError(t, rdb.Del(ctx, key, schema.FenceMarkKey(key)).Err())
 		}
 	})
 }
 
 func TestAFencedWriteOfUnknownOutcomeMayBeRepeated(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Proxy.On(redistest.Any(), redistest.DropReply()).Times(1)
 		require.ErrorIs(t, lock.Fence(1).Set(t.Context(), w.Client, "k", "v"), lock.ErrUnknown)
 		require.NoError(t, lock.Fence(1).Set(t.Context(), w.Client, "k", "v"))
@@ -72,43 +72,43 @@ func TestC29FencesRiseWhateverHappensToTheLock(t *testing.T) {
 	onServers(t, func(t *testing.T, rdb redis.UniversalClient) {
 		ctx := t.Context()
 		const name = "c29"
-		require.NoError(t, rdb.Set(ctx, keys.Fence("", name), "9007199254740992", 0).Err())
+		require.NoError(t, rdb.Set(ctx, schema.FenceKey("", name), "9007199254740992", 0).Err())
 		l := lock.New(rdb, lock.WithFencing())
 		want := lock.Fence(9007199254740992)
 		next := func(l *lock.Locker) *lock.Lock {
 			t.Helper()
-			lk := Acquire(t, l, name)
+			lk := testenv.Acquire(t, l, name)
 			want++
 			require.Equal(t, want, lk.Fence())
-			require.EqualValues(t, want, Must(rdb.Get(ctx, keys.Fence("", name)).Int64()), "each equals the stored value")
+			require.EqualValues(t, want, testenv.Must(rdb.Get(ctx, schema.FenceKey("", name)).Int64()), "each equals the stored value")
 			return lk
 		}
 		for range 4 {
-			Release(t, next(l))
+			testenv.Release(t, next(l))
 		}
 		expiring := next(l.With(lock.WithTTL(100*time.Millisecond), lock.WithMaxHold(time.Millisecond)))
 		<-expiring.Context().Done()
 		deleted := next(l)
-		require.NoError(t, rdb.Del(ctx, keys.Lock("", name)).Err())
+		require.NoError(t, rdb.Del(ctx, schema.LockKey("", name)).Err())
 		last := next(l)
 		require.ErrorIs(t, deleted.Release(ctx), lock.ErrLost)
-		Release(t, last)
+		testenv.Release(t, last)
 	})
 }
 
 func TestALostReplyRepeatsTheFence(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for i, mode := range []lock.Option{lock.WithFencing(), lock.WithClockFencing()} {
 			l := w.Locker(t, mode)
 			name := string(rune('a' + i))
-			first := Acquire(t, l, name)
-			Release(t, first)
+			first := testenv.Acquire(t, l, name)
+			testenv.Release(t, first)
 			w.Proxy.On(redistest.Any(), redistest.DropReply()).Times(1)
-			lk := Acquire(t, l, name)
+			lk := testenv.Acquire(t, l, name)
 			require.Greater(t, lk.Fence(), first.Fence())
-			stored := Must(w.Mini.Get(keys.Fence("", name)))
-			require.EqualValues(t, Must(redis.NewStringResult(stored, nil).Int64()), lk.Fence(), "the current one, and not a second")
-			Release(t, lk)
+			stored := testenv.Must(w.Mini.Get(schema.FenceKey("", name)))
+			require.EqualValues(t, testenv.Must(redis.NewStringResult(stored, nil).Int64()), lk.Fence(), "the current one, and not a second")
+			testenv.Release(t, lk)
 		}
 	})
 }
@@ -119,25 +119,25 @@ func TestClockFencesRiseWhenRedisHasLostItsData(t *testing.T) {
 	l := lock.New(rdb, lock.WithClockFencing())
 	var last lock.Fence
 	for range 3 {
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		require.Greater(t, lk.Fence(), last)
 		last = lk.Fence()
 		require.NoError(t, rdb.FlushAll(t.Context()).Err())
 		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
 	}
 	// A counter that is ahead of the clock goes on from where it is.
-	require.NoError(t, rdb.Set(t.Context(), keys.Fence("", "n"), "9007199254740993", 0).Err())
-	lk := Acquire(t, l, "n")
+	require.NoError(t, rdb.Set(t.Context(), schema.FenceKey("", "n"), "9007199254740993", 0).Err())
+	lk := testenv.Acquire(t, l, "n")
 	require.Equal(t, lock.Fence(9007199254740994), lk.Fence())
-	Release(t, lk)
+	testenv.Release(t, lk)
 
 	plain := lock.New(rdb, lock.WithFencing())
-	lk = Acquire(t, plain, "plain")
-	Release(t, lk)
+	lk = testenv.Acquire(t, plain, "plain")
+	testenv.Release(t, lk)
 	require.NoError(t, rdb.FlushAll(t.Context()).Err())
-	lk = Acquire(t, plain, "plain")
+	lk = testenv.Acquire(t, plain, "plain")
 	require.EqualValues(t, 1, lk.Fence(), "the plain counter starts again: documented")
-	Release(t, lk)
+	testenv.Release(t, lk)
 }
 
 func TestACounterThatCantRiseMeansNoLock(t *testing.T) {
@@ -152,12 +152,12 @@ func TestACounterThatCantRiseMeansNoLock(t *testing.T) {
 			if what == "overflow" && strings.HasSuffix(t.Name(), "miniredis") {
 				continue // where INCR wraps around
 			}
-			require.NoError(t, preset(keys.Fence("", what)), what)
+			require.NoError(t, preset(schema.FenceKey("", what)), what)
 			_, err := l.Acquire(ctx, what)
 			require.Error(t, err, what)
 			require.NotErrorIs(t, err, lock.ErrHeld, what)
 			require.NotErrorIs(t, err, lock.ErrUnknown, what)
-			require.Zero(t, rdb.Exists(ctx, keys.Lock("", what)).Val(), what)
+			require.Zero(t, rdb.Exists(ctx, schema.LockKey("", what)).Val(), what)
 		}
 	})
 }
@@ -170,40 +170,40 @@ func TestTheProtectedValueIsNeverOverwrittenByAnOlderHolder(t *testing.T) {
 		wg.Go(func() { _ = (f + 1).Set(context.Background(), rdb, "contended", int64(f+1)) })
 	}
 	wg.Wait()
-	require.EqualValues(t, 64, Must(rdb.Get(t.Context(), "contended").Int64()))
+	require.EqualValues(t, 64, testenv.Must(rdb.Get(t.Context(), "contended").Int64()))
 }
 
 func TestC47ARaisedCounterGoesOnAboveWhatResourcesHaveSeen(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing())
 		for _, name := range []string{"n", "braces{tag}"} {
 			for range 12 {
-				Release(t, Acquire(t, l, name))
+				testenv.Release(t, testenv.Acquire(t, l, name))
 			}
-			lk := Acquire(t, l, name)
+			lk := testenv.Acquire(t, l, name)
 			seen := lk.Fence()
 			require.NoError(t, seen.Set(t.Context(), w.Client, "value", "old"))
-			Release(t, lk)
-			w.Mini.Del(keys.Fence("", name)) // the data is lost
-			lk = Acquire(t, l, name)
+			testenv.Release(t, lk)
+			w.Mini.Del(schema.FenceKey("", name)) // the data is lost
+			lk = testenv.Acquire(t, l, name)
 			require.ErrorIs(t, lk.Fence().Set(t.Context(), w.Client, "value", "new"), lock.ErrStale)
 			require.NoError(t, l.RaiseFence(t.Context(), name, seen)) // also while the lock is held
-			Release(t, lk)
-			lk = Acquire(t, l, name)
+			testenv.Release(t, lk)
+			lk = testenv.Acquire(t, l, name)
 			require.Equal(t, seen+1, lk.Fence())
 			require.NoError(t, lk.Fence().Set(t.Context(), w.Client, "value", "new"))
-			Release(t, lk)
+			testenv.Release(t, lk)
 			require.NoError(t, l.RaiseFence(t.Context(), name, 9)) // as strings, 9 is above 14
-			lk = Acquire(t, l, name)
+			lk = testenv.Acquire(t, l, name)
 			require.Equal(t, seen+2, lk.Fence(), "never lowered")
-			Release(t, lk)
+			testenv.Release(t, lk)
 			w.Mini.FlushAll()
 		}
 	})
 }
 
 func TestC47RaisingAFenceKeepsItsWord(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		const high = lock.Fence(1<<62 - 1)
 		l := w.Locker(t, lock.WithPrefix("p:"), lock.WithFencing())
 		for atLeast, want := range map[lock.Fence]string{0: "without fencing", -1: "without fencing", high + 1: "too high"} {
@@ -223,15 +223,15 @@ func TestC47RaisingAFenceKeepsItsWord(t *testing.T) {
 
 		w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.DropReply()).Times(1)
 		require.NoError(t, l.RaiseFence(t.Context(), "n", high), "sent again")
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		require.Equal(t, high+1, lk.Fence())
-		Release(t, lk)
+		testenv.Release(t, lk)
 		w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.ReplyError("READONLY You can't write")).Times(1)
 		require.NoError(t, l.RaiseFence(t.Context(), "n", 1), "it may pass")
 		clock := w.Locker(t, lock.WithPrefix("p:"), lock.WithClockFencing())
-		lk = Acquire(t, clock, "n")
+		lk = testenv.Acquire(t, clock, "n")
 		require.Greater(t, lk.Fence(), high+1)
-		Release(t, lk)
+		testenv.Release(t, lk)
 
 		w.Proxy.Silence()
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -249,52 +249,52 @@ func TestC47RaisingAFenceOnServers(t *testing.T) {
 		const name, seen = "C47", lock.Fence(1 << 53)
 		require.NoError(t, l.RaiseFence(t.Context(), name, seen))
 		require.NoError(t, l.RaiseFence(t.Context(), name, seen-1))
-		lk := Acquire(t, l, name)
+		lk := testenv.Acquire(t, l, name)
 		require.Equal(t, seen+1, lk.Fence())
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
 // The first try takes the lock, but its answer is lost. When it is repeated others wait, for whom nothing was reserved then.
 func TestAFenceThatARetryFindsIsNotLoweredForThoseWhoWait(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing())
-		before := Acquire(t, l, "n")
-		Release(t, before)
+		before := testenv.Acquire(t, l, "n")
+		testenv.Release(t, before)
 		lost := w.Proxy.On(redistest.Arg("lock:n"), redistest.DropReply()).Times(1)
-		first := Wait(t, l, "n")
+		first := testenv.Wait(t, l, "n")
 		<-lost.Hit(1)
-		second := Wait(t, l, "n")
+		second := testenv.Wait(t, l, "n")
 		a := first.Lock(t)
 		require.Greater(t, a.Fence(), before.Fence())
-		Release(t, a)
+		testenv.Release(t, a)
 		b := second.Lock(t)
 		require.Greater(t, b.Fence(), a.Fence())
-		Release(t, b)
+		testenv.Release(t, b)
 	})
 }
 
 // Each command of an acquire is held up in turn, and another process gets the lock and gives it up meanwhile.
 func TestAFenceIsCountedTogetherWithTheGrant(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		slow, quick := w.Locker(t, lock.WithFencing()), w.Direct(t, lock.WithFencing())
-		Release(t, Acquire(t, slow, "warm"))
+		testenv.Release(t, testenv.Acquire(t, slow, "warm"))
 		for n := 0; ; n++ {
 			name := fmt.Sprint(n)
 			held := w.Proxy.On(redistest.Any(), redistest.HoldRequest()).Skip(n).Times(1)
-			waiter := Wait(t, slow, name)
+			waiter := testenv.Wait(t, slow, name)
 			if waiter.Served() {
 				held.Off()
-				Release(t, waiter.Lock(t))
+				testenv.Release(t, waiter.Lock(t))
 				require.Positive(t, n)
 				break
 			}
-			before := Acquire(t, quick, name)
-			Release(t, before)
+			before := testenv.Acquire(t, quick, name)
+			testenv.Release(t, before)
 			held.Off()
 			lk := waiter.Lock(t)
 			require.Greater(t, lk.Fence(), before.Fence(), "command %d", n)
-			Release(t, lk)
+			testenv.Release(t, lk)
 		}
 	})
 }

@@ -23,13 +23,13 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/testenv"
 )
 
-func TestMain(m *testing.M) { Main(m) }
+func TestMain(m *testing.M) { testenv.Main(m) }
 
 func TestDoFollowsTheCallersContext(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		type key struct{}
 		ctx, cancel := context.WithTimeout(context.WithValue(t.Context(), key{}, "v"), time.Second)
 		defer cancel()
@@ -49,7 +49,7 @@ func TestDoFollowsTheCallersContext(t *testing.T) {
 }
 
 func TestAcquiresContextBoundsTheWaitingOnly(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		type key struct{}
 		ctx, cancel := context.WithTimeout(context.WithValue(t.Context(), key{}, "v"), time.Second)
 		lk, err := w.Locker(t).Acquire(ctx, "n")
@@ -67,9 +67,9 @@ func TestAcquiresContextBoundsTheWaitingOnly(t *testing.T) {
 }
 
 func TestReleaseEndsTheContextBeforeAnythingIsSent(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		held := w.Proxy.On(redistest.Any(), redistest.HoldRequest())
 		start := time.Now()
 		go func() { _ = lk.Release(context.Background()) }()
@@ -83,9 +83,9 @@ func TestReleaseEndsTheContextBeforeAnythingIsSent(t *testing.T) {
 }
 
 func TestWaitingEndsAtMaxWaitWithTheReason(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Direct(t), "n")
-		defer Release(t, lk)
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Direct(t), "n")
+		defer testenv.Release(t, lk)
 		l := w.Locker(t, lock.WithMaxWait(2*time.Second))
 		_, err := l.Acquire(t.Context(), "n")
 		require.ErrorIs(t, err, lock.ErrHeld)
@@ -114,7 +114,7 @@ func TestWaitingEndsAtMaxWaitWithTheReason(t *testing.T) {
 }
 
 func TestMaxWaitDoesNotBoundTheWork(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		require.NoError(t, w.Locker(t, lock.WithMaxWait(time.Second)).Do(t.Context(), "n", func(ctx context.Context) error {
 			time.Sleep(time.Minute)
 			return ctx.Err()
@@ -123,13 +123,13 @@ func TestMaxWaitDoesNotBoundTheWork(t *testing.T) {
 }
 
 func TestC20TheLockIsHeldUntilFnHasReturnedWhateverItsContextDoes(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		other := w.Direct(t)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		require.NoError(t, w.Locker(t).Do(ctx, "n", func(ctx context.Context) error {
 			for range 10 { // fn does not listen
-				time.Sleep(TTL)
+				time.Sleep(testenv.TTL)
 				require.ErrorIs(t, other.TryDo(t.Context(), "n", func(context.Context) error { return nil }), lock.ErrHeld)
 			}
 			require.ErrorIs(t, ctx.Err(), context.DeadlineExceeded)
@@ -140,12 +140,12 @@ func TestC20TheLockIsHeldUntilFnHasReturnedWhateverItsContextDoes(t *testing.T) 
 }
 
 func TestMinHoldKeepsTheNameUntilExactlyThen(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithMinHold(time.Minute))
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		time.Sleep(5 * time.Millisecond)
-		Release(t, lk)
-		Release(t, lk)
+		testenv.Release(t, lk)
+		testenv.Release(t, lk)
 		require.False(t, lk.Valid())
 		other := w.Direct(t)
 		time.Sleep(time.Minute - w.Elapsed() - time.Millisecond)
@@ -154,25 +154,25 @@ func TestMinHoldKeepsTheNameUntilExactlyThen(t *testing.T) {
 		time.Sleep(3 * time.Millisecond)
 		next, err := other.TryAcquire(t.Context(), "n")
 		require.NoError(t, err)
-		Release(t, next)
+		testenv.Release(t, next)
 	})
 }
 
 func TestMinHoldThatIsOverKeepsNothing(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Locker(t, lock.WithMinHold(time.Minute)), "n")
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t, lock.WithMinHold(time.Minute)), "n")
 		time.Sleep(time.Minute)
-		Release(t, lk)
+		testenv.Release(t, lk)
 		require.False(t, w.Mini.Exists("lock:n"))
 	})
 }
 
 func TestALateRenewalDoesNotProlongMinHold(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Locker(t, lock.WithMinHold(5*time.Second)), "n")
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t, lock.WithMinHold(5*time.Second)), "n")
 		slow := w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.HoldRequest()).Times(1)
 		<-slow.Hit(1) // the first renewal is on its way
-		Release(t, lk)
+		testenv.Release(t, lk)
 		slow.Release()
 		synctest.Wait()
 		require.Positive(t, w.Mini.TTL("lock:n"))
@@ -182,23 +182,23 @@ func TestALateRenewalDoesNotProlongMinHold(t *testing.T) {
 
 func TestABrokenLockGoesToTheNextWhenItsHolderIsOut(t *testing.T) {
 	for _, hangs := range []bool{false, true} {
-		InVirtualTime(t, func(t *testing.T, w *World) {
-			lk := Acquire(t, w.Locker(t), "n")
-			next := Wait(t, w.Direct(t), "n")
-			time.Sleep(TTL)
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			lk := testenv.Acquire(t, w.Locker(t), "n")
+			next := testenv.Wait(t, w.Direct(t), "n")
+			time.Sleep(testenv.TTL)
 			broken, end := time.Now(), time.Now().Add(w.Mini.TTL("lock:n"))
 			require.NoError(t, w.Direct(t).Break(t.Context(), "n", "it hangs"))
 			<-lk.Context().Done()
 			require.ErrorIs(t, context.Cause(lk.Context()), lock.ErrBroken)
-			require.LessOrEqual(t, time.Since(broken), TTL/3)
+			require.LessOrEqual(t, time.Since(broken), testenv.TTL/3)
 			require.False(t, next.Served())
 			if !hangs {
 				time.Sleep(time.Second)
 				require.False(t, next.Served(), "the holder is not out yet")
-				end = Shut()
+				end = testenv.Shut()
 				require.ErrorIs(t, lk.Release(t.Context()), lock.ErrBroken)
 			}
-			Release(t, next.Lock(t))
+			testenv.Release(t, next.Lock(t))
 			require.GreaterOrEqual(t, time.Now(), end)
 			require.Less(t, time.Since(end), time.Second)
 			if hangs {
@@ -209,30 +209,30 @@ func TestABrokenLockGoesToTheNextWhenItsHolderIsOut(t *testing.T) {
 }
 
 func TestALateBreakHarmsNoLaterHolder(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Direct(t), "n")
-		w.Proxy.On(Runs("break"), redistest.DelayRequest(3*time.Second))
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Direct(t), "n")
+		w.Proxy.On(testenv.Runs("break"), redistest.DelayRequest(3*time.Second))
 		require.ErrorIs(t, w.Locker(t).Break(t.Context(), "n", "it hangs"), lock.ErrUnknown)
-		Release(t, lk)
-		next := Acquire(t, w.Direct(t), "n")
-		time.Sleep(TTL)
+		testenv.Release(t, lk)
+		next := testenv.Acquire(t, w.Direct(t), "n")
+		time.Sleep(testenv.TTL)
 		require.True(t, next.Valid())
-		Release(t, next)
+		testenv.Release(t, next)
 	})
 }
 
 func TestARefusalThatMayHaveTakenTheLockIsUnknown(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Direct(t), "n")
-		w.Proxy.On(Runs("acquire"), redistest.HoldReply()).Times(1) // it asks who has the lock
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Direct(t), "n")
+		w.Proxy.On(testenv.Runs("acquire"), redistest.HoldReply()).Times(1) // it asks who has the lock
 		_, err := w.Locker(t, lock.WithOwner("me")).TryAcquire(t.Context(), "n")
 		require.ErrorIs(t, err, lock.ErrUnknown)
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
 func TestC33ReentryIsRefusedAtOnce(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		twin := lock.New(w.Client, lock.WithTTL(time.Second))
 		none := func(context.Context) error { return errors.New("ran") }
@@ -251,7 +251,7 @@ func TestC33ReentryIsRefusedAtOnce(t *testing.T) {
 				lk, ok := lock.FromContext(ctx)
 				require.True(t, ok)
 				require.Equal(t, "b", lk.Name())
-				Release(t, lk)
+				testenv.Release(t, lk)
 				require.EqualError(t, l.Do(context.WithoutCancel(ctx), "b", none), "ran", "it is not held any more")
 				return nil
 			})
@@ -264,7 +264,7 @@ func TestC33ReentryIsRefusedAtOnce(t *testing.T) {
 }
 
 func TestDoTellsALossAndKeepsFnsError(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		own := errors.New("own")
 		for _, err := range []error{own, nil} {
 			got := w.Locker(t).Do(t.Context(), "n", func(ctx context.Context) error {
@@ -288,7 +288,7 @@ func TestDoTellsALossAndKeepsFnsError(t *testing.T) {
 }
 
 func TestDoLogsAReleaseThatFailed(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var log bytes.Buffer
 		l := w.Locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 		require.NoError(t, l.Do(t.Context(), "n", func(context.Context) error {
@@ -314,7 +314,7 @@ func TestSetDefaultServesThePackageLevelFunctions(t *testing.T) {
 	before := lock.Default()
 	defer lock.SetDefault(before)
 	synctest.Test(t, func(t *testing.T) {
-		w := NewWorld(t, true)
+		w := testenv.NewWorld(t, true)
 		l := w.Locker(t)
 		lock.SetDefault(l)
 		require.Same(t, l, lock.Default())
@@ -326,29 +326,29 @@ func TestSetDefaultServesThePackageLevelFunctions(t *testing.T) {
 }
 
 func TestAVariantSharesTheWatchdogAndKeepsItsOwnOptions(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		v := l.With(lock.WithTTL(time.Second), lock.WithPrefix("p:"))
-		lk := Acquire(t, v, "n")
+		lk := testenv.Acquire(t, v, "n")
 		require.InDelta(t, time.Second, w.Mini.TTL("p:lock:n"), float64(50*time.Millisecond))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		require.ErrorIs(t, l.Wait(ctx), context.DeadlineExceeded, "Wait sees the leases of variants")
-		Release(t, lk)
+		testenv.Release(t, lk)
 		require.NoError(t, l.Wait(t.Context()))
 	})
 }
 
 func TestAnOwnerIsInTheValueAndCostsNoCommand(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		value := func(opts ...lock.Option) string {
 			l := w.Locker(t, opts...)
-			Release(t, Acquire(t, l, "n")) // the server knows the scripts
+			testenv.Release(t, testenv.Acquire(t, l, "n")) // the server knows the scripts
 			before := w.Commands()
-			lk := Acquire(t, l, "n")
+			lk := testenv.Acquire(t, l, "n")
 			require.Equal(t, before+1, w.Commands())
-			v := Must(w.Mini.Get("lock:n"))
-			Release(t, lk)
+			v := testenv.Must(w.Mini.Get("lock:n"))
+			testenv.Release(t, lk)
 			return v
 		}
 		require.Len(t, value(), 36, "without an owner it is the token alone")
@@ -383,7 +383,7 @@ func TestAcquireAndReleaseAllocateNoMoreThanTheRawCommands(t *testing.T) {
 	var failed error
 	raw := testing.AllocsPerRun(500, func() {
 		token := uuid.NewString()
-		if err := rdb.SetNX(ctx, "lock:raw", token, TTL).Err(); err != nil {
+		if err := rdb.SetNX(ctx, "lock:raw", token, testenv.TTL).Err(); err != nil {
 			failed = err
 		}
 		if err := script.Run(ctx, rdb, []string{"lock:raw"}, token).Err(); err != nil {
@@ -405,21 +405,21 @@ func TestAcquireAndReleaseAllocateNoMoreThanTheRawCommands(t *testing.T) {
 }
 
 func TestHoldingALockCostsNoGoroutine(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
-		Release(t, Acquire(t, l, "warm"))
+		testenv.Release(t, testenv.Acquire(t, l, "warm"))
 		synctest.Wait()
 		before := goroutines()
 		require.Positive(t, before, "this one")
 		var held []*lock.Lock
 		for i := range 100 {
-			held = append(held, Acquire(t, l, fmt.Sprint(i)))
+			held = append(held, testenv.Acquire(t, l, fmt.Sprint(i)))
 		}
-		time.Sleep(TTL / 6) // between the acquires and the first renewals
+		time.Sleep(testenv.TTL / 6) // between the acquires and the first renewals
 		synctest.Wait()
 		holding := goroutines()
 		for _, lk := range held {
-			Release(t, lk)
+			testenv.Release(t, lk)
 		}
 		require.LessOrEqual(t, holding, before)
 	})
@@ -450,26 +450,26 @@ func TestErrorsNameWhatFailed(t *testing.T) {
 }
 
 func TestC07NamesAreBytesAndNeverEmpty(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithPrefix("p:"))
 		_, err := l.Acquire(t.Context(), "")
 		require.ErrorContains(t, err, "empty name")
 		require.Zero(t, w.Proxy.Count(redistest.Any()))
 		for _, name := range []string{"a", "a\x00b", "\xff", "\xfe", "é", "e\u0301", "a b", "a\r\nb", strings.Repeat("x", 1<<16)} {
-			lk := Acquire(t, l, name)
+			lk := testenv.Acquire(t, l, name)
 			require.Equal(t, []string{"p:lock:" + name}, w.Mini.Keys())
 			_, err := w.Direct(t, lock.WithPrefix("p:")).TryAcquire(t.Context(), name)
 			require.ErrorIs(t, err, lock.ErrHeld)
 			require.Less(t, len(err.Error()), 1000, "the error does not repeat all of a long name")
 			require.NoError(t, lk.Extend(t.Context(), time.Minute))
-			Release(t, lk)
+			testenv.Release(t, lk)
 		}
 	})
 }
 
 func TestC08AnInvalidTTLChangesNothing(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Locker(t, lock.WithTTL(5*time.Second)), "n")
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t, lock.WithTTL(5*time.Second)), "n")
 		left, deadline, n := w.Mini.TTL("lock:n"), lk.Deadline(), w.Proxy.Count(redistest.Any())
 		for _, d := range []time.Duration{0, -1, -5 * time.Second, math.MinInt64, math.MaxInt64, time.Microsecond} {
 			require.Panics(t, func() { lock.New(w.Client, lock.WithTTL(d)) })
@@ -479,36 +479,36 @@ func TestC08AnInvalidTTLChangesNothing(t *testing.T) {
 			require.True(t, lk.Valid())
 		}
 		require.Equal(t, n, w.Proxy.Count(redistest.Any()))
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
 func TestC08TheLongestTTLIsOneThatAServerTakes(t *testing.T) {
 	onServers(t, func(t *testing.T, rdb redis.UniversalClient) {
 		l := lock.New(rdb, lock.WithTTL(10*365*24*time.Hour), lock.WithFencing())
-		lk := Acquire(t, l, "longest")
+		lk := testenv.Acquire(t, l, "longest")
 		require.True(t, lk.Valid())
 		require.Greater(t, time.Until(lk.Deadline()), 9*365*24*time.Hour)
 		require.Greater(t, rdb.PTTL(t.Context(), "lock:longest").Val(), 9*365*24*time.Hour)
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
 func TestC09ShortTTLsAreKeptToTheMillisecond(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, d := range []time.Duration{1500 * time.Millisecond, 500 * time.Millisecond, 15500 * time.Microsecond, 10 * time.Millisecond} {
 			l := w.Locker(t, lock.WithTTL(d))
 			start := time.Now()
-			lk := Acquire(t, l, "n")
+			lk := testenv.Acquire(t, l, "n")
 			whole := d.Truncate(time.Millisecond)
 			require.Equal(t, whole, w.Mini.TTL("lock:n"))
-			require.Equal(t, start.Add(whole-Drift(whole)), lk.Deadline(), "no longer than the server's lease")
+			require.Equal(t, start.Add(whole-testenv.Drift(whole)), lk.Deadline(), "no longer than the server's lease")
 			before := w.Proxy.Count(redistest.Cmd("EVALSHA"))
 			time.Sleep(30 * whole)
 			synctest.Wait()
 			require.True(t, lk.Valid())
 			require.InDelta(t, 100, w.Proxy.Count(redistest.Cmd("EVALSHA"))-before, 50, "about three in a TTL: %v", d)
-			Release(t, lk)
+			testenv.Release(t, lk)
 		}
 	})
 }
@@ -516,7 +516,7 @@ func TestC09ShortTTLsAreKeptToTheMillisecond(t *testing.T) {
 // The packages that take locks stand in layers, and nothing points back up. docs/architecture.md has the picture.
 func TestNothingPointsBack(t *testing.T) {
 	const module = "github.com/lock/lock"
-	layers := []string{module, module + "/internal/room", module + "/internal/contend", module + "/internal/lease", module + "/driver"}
+	layers := []string{module, module + "/internal/coordinator", module + "/internal/lease", module + "/driver"}
 	for i, layer := range layers {
 		out, err := exec.Command("go", "list", "-f", `{{join .Deps "\n"}}`, layer).Output()
 		require.NoError(t, err)
@@ -543,17 +543,17 @@ func TestAValueIsLookedUpOnceHoweverDeepLocksAreNested(t *testing.T) {
 
 // The deadline of ctx and what follows the end of ctx come at the same time.
 func TestAReleaseThatReachesItsDeadlineWasNotCancelled(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		for range 50 {
-			lk := Acquire(t, l, "n")
+			lk := testenv.Acquire(t, l, "n")
 			lk.Context().Done() // so somebody listens to its end
 			w.Proxy.Silence()
 			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 			require.NotErrorIs(t, lk.Release(ctx), context.Canceled)
 			cancel()
 			w.Proxy.Heal()
-			Settle(t, l)
+			testenv.Settle(t, l)
 		}
 	})
 }

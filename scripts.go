@@ -6,21 +6,18 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/call"
-	"github.com/lock/lock/internal/node"
+	"github.com/lock/lock/internal/redisstore"
+	"github.com/lock/lock/internal/transport"
 )
 
 // Store keeps leases: it is to a Locker what a slog.Handler is to a Logger. Users call a Locker; package driver has what those
 // need who write a Store. It is experimental until v1.
 type Store = driver.Store
 
-// Info is what Locker.Inspect tells of a lock. For its fields: go doc driver.Info.
-type Info = driver.Info
-
 // NewStore returns the Store that keeps each key on one primary: what New uses, and what a quorum is composed of. It panics on a
 // client that can't carry a lock: nil, a redis.Ring, a redis.AutoPipeliner, or a struct that embeds one of these.
 func NewStore(rdb redis.UniversalClient) Store {
-	return node.New(rdb, &scripts)
+	return redisstore.New(rdb, &scripts)
 }
 
 // luaFiles holds the scripts and, in lua/lib, the functions that they share.
@@ -30,7 +27,7 @@ func NewStore(rdb redis.UniversalClient) Store {
 var luaFiles embed.FS
 
 // scripts are the scripts that a Store runs.
-var scripts = node.Scripts{
+var scripts = redisstore.Scripts{
 	Acquire:  loadScript("acquire", "lua/acquire.lua"),
 	Enter:    loadScript("enter", "lua/enter.lua"),
 	Renew:    loadScript("renew", "lua/renew.lua"),
@@ -49,6 +46,6 @@ var setScript = loadScript("set", "lua/set.lua")
 
 // loadScript registers a script, with its "--@include" lines expanded and its
 // comments removed.
-func loadScript(name, file string) *call.Script {
-	return call.NewScript(name, call.LoadLua(luaFiles, file))
+func loadScript(name, file string) *transport.Script {
+	return transport.NewScript(name, transport.LoadLua(luaFiles, file))
 }

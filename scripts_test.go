@@ -22,10 +22,10 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/call"
-	"github.com/lock/lock/internal/keys"
 	"github.com/lock/lock/internal/redistest"
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/internal/transport"
 )
 
 func TestC23ScriptsAreSentAgainAfterAFlushOnEveryPath(t *testing.T) {
@@ -33,30 +33,30 @@ func TestC23ScriptsAreSentAgainAfterAFlushOnEveryPath(t *testing.T) {
 	rdb := server.Client(t)
 	flush := func() { require.NoError(t, rdb.ScriptFlush(t.Context()).Err()) }
 	l := lock.New(server.Client(t), lock.WithFencing(), lock.WithTTL(600*time.Millisecond))
-	lk := Acquire(t, l, "n")
+	lk := testenv.Acquire(t, l, "n")
 	flush()
 	first := lk.Deadline()
 	require.Eventually(t, func() bool { return lk.Deadline().After(first) }, 10*time.Second, 10*time.Millisecond, "renewed")
 	flush()
 	require.NoError(t, lk.Extend(t.Context(), time.Minute))
 	flush()
-	Release(t, lk)
+	testenv.Release(t, lk)
 	require.Zero(t, rdb.Exists(t.Context(), "lock:n").Val())
 	flush()
-	Release(t, Acquire(t, l.With(lock.WithMinHold(time.Millisecond)), "n"))
+	testenv.Release(t, testenv.Acquire(t, l.With(lock.WithMinHold(time.Millisecond)), "n"))
 }
 
 func TestC23ALockOutlivesARestartThatKeepsItsData(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7, "--appendonly", "yes", "--appendfsync", "always")
 	l := lock.New(server.Client(t), lock.WithFencing(), lock.WithTTL(5*time.Second))
-	lk := Acquire(t, l, "n")
+	lk := testenv.Acquire(t, l, "n")
 	server.Kill()
 	server.Restart(t)
 	require.Eventually(t, func() bool { return lk.Extend(t.Context(), time.Minute) == nil }, 10*time.Second, 50*time.Millisecond)
 	require.NoError(t, lk.Release(t.Context()))
-	next := Acquire(t, l, "n")
+	next := testenv.Acquire(t, l, "n")
 	require.Greater(t, next.Fence(), lk.Fence())
-	Release(t, next)
+	testenv.Release(t, next)
 }
 
 func TestC24APrefixIsAllThatAUserHasToBeGranted(t *testing.T) {
@@ -67,16 +67,16 @@ func TestC24APrefixIsAllThatAUserHasToBeGranted(t *testing.T) {
 		"resetchannels", "-@all", "+hello", "+client", "+set", "+get", "+pttl", "+pexpire", "+del", "+evalsha", "+eval", "+incrby",
 		"+time", "+llen", "+lpos", "+lpop", "+lrem", "+rpush", "+spublish", "+ssubscribe", "+sunsubscribe", "+pubsub|shardnumsub", "+ping",
 	}
-	mine := User(t, server, "app1", append(commands, "~app1:*", "&app1:lock:*")...)
+	mine := testenv.User(t, server, "app1", append(commands, "~app1:*", "&app1:lock:*")...)
 	l := lock.New(mine, lock.WithPrefix("app1:"), lock.WithClockFencing(), lock.WithTTL(time.Second))
 	for _, name := range []string{"n", "un}paired", "{tag}:n"} {
-		lk := Acquire(t, l, name)
-		other := Acquire(t, lock.New(server.Client(t), lock.WithPrefix("app2:")), name)
+		lk := testenv.Acquire(t, l, name)
+		other := testenv.Acquire(t, lock.New(server.Client(t), lock.WithPrefix("app2:")), name)
 		require.NoError(t, lk.Extend(t.Context(), time.Minute))
 		require.NoError(t, lk.Fence().Set(t.Context(), mine, "app1:value"+name, "v"))
-		Release(t, lk)
-		Release(t, other)
-		Release(t, Acquire(t, l.With(lock.WithMinHold(time.Millisecond)), name))
+		testenv.Release(t, lk)
+		testenv.Release(t, other)
+		testenv.Release(t, testenv.Acquire(t, l.With(lock.WithMinHold(time.Millisecond)), name))
 		waitInLine(t, l, lock.New(server.Client(t), lock.WithPrefix("app1:")), name)
 	}
 	acl := server.Client(t).Do(t.Context(), "ACL", "LOG").Val()
@@ -96,26 +96,26 @@ func TestC24APrefixIsAllThatAUserHasToBeGranted(t *testing.T) {
 // waitInLine makes two callers of l wait for a lock that another process releases, and pass it on.
 func waitInLine(t *testing.T, l, another *lock.Locker, name string) {
 	t.Helper()
-	lk := Acquire(t, another, name)
+	lk := testenv.Acquire(t, another, name)
 	var wg sync.WaitGroup
 	for range 30 {
-		wg.Go(func() { Release(t, Acquire(t, l, name)) })
+		wg.Go(func() { testenv.Release(t, testenv.Acquire(t, l, name)) })
 	}
-	require.Eventually(t, func() bool { return Waiting(l, name) == 29 }, 30*time.Second, time.Millisecond)
-	Release(t, lk)
+	require.Eventually(t, func() bool { return testenv.Waiting(l, name) == 29 }, 30*time.Second, time.Millisecond)
+	testenv.Release(t, lk)
 	wg.Wait()
 }
 
 func TestC24ADenialInsideAScriptLeavesNoLock(t *testing.T) {
 	server := redistest.Shared(t, redistest.Redis7)
-	noIncr := User(t, server, "noincr", "resetchannels", "-@all", "+hello", "+client", "+set", "+get", "+pttl", "+pexpire", "+del", "+evalsha", "+eval", "~*")
+	noIncr := testenv.User(t, server, "noincr", "resetchannels", "-@all", "+hello", "+client", "+set", "+get", "+pttl", "+pexpire", "+del", "+evalsha", "+eval", "~*")
 	_, err := lock.New(noIncr, lock.WithFencing()).Acquire(t.Context(), "denied")
 	require.Error(t, err)
 	require.NotErrorIs(t, err, lock.ErrUnknown)
 	require.Zero(t, server.Client(t).Exists(t.Context(), "lock:denied").Val())
 
-	noDel := User(t, server, "nodel", "resetchannels", "-@all", "+hello", "+client", "+set", "+get", "+pttl", "+pexpire", "+evalsha", "+eval", "~*")
-	lk := Acquire(t, lock.New(noDel, lock.WithTTL(time.Second)), "nodel")
+	noDel := testenv.User(t, server, "nodel", "resetchannels", "-@all", "+hello", "+client", "+set", "+get", "+pttl", "+pexpire", "+evalsha", "+eval", "~*")
+	lk := testenv.Acquire(t, lock.New(noDel, lock.WithTTL(time.Second)), "nodel")
 	err = lk.Release(t.Context())
 	require.Error(t, err)
 	require.NotErrorIs(t, err, lock.ErrLost)
@@ -127,10 +127,10 @@ func luaSources(t *testing.T) map[string]string {
 	t.Helper()
 	sources := map[string]string{}
 	for _, dir := range []string{"lua", "lua/lib", "semaphore/lua", "semaphore/lua/lib"} {
-		files := Must(filepath.Glob(dir + "/*.lua"))
+		files := testenv.Must(filepath.Glob(dir + "/*.lua"))
 		require.NotEmpty(t, files, dir)
 		for _, file := range files {
-			sources[filepath.ToSlash(file)] = string(Must(os.ReadFile(file)))
+			sources[filepath.ToSlash(file)] = string(testenv.Must(os.ReadFile(file)))
 		}
 	}
 	return sources
@@ -184,9 +184,9 @@ func TestLoadLuaIncludesOnceAndKeepsLineNumbers(t *testing.T) {
 		"lib/a.lua": {Data: []byte("--@include b.lua\n\nlocal a = -- why\n  b\n")},
 		"lib/b.lua": {Data: []byte("local b = 'x  y'\n")},
 	}
-	require.Equal(t, "\nlocal b = 'x  y' local a = b\n\nf(a)", call.LoadLua(files, "main.lua"))
-	require.Equal(t, "local b = 'x  y' local a = b f(a) ", call.LoadLuaPrelude(files, "main.lua"))
-	require.Panics(t, func() { call.LoadLua(files, "missing.lua") })
+	require.Equal(t, "\nlocal b = 'x  y' local a = b\n\nf(a)", transport.LoadLua(files, "main.lua"))
+	require.Equal(t, "local b = 'x  y' local a = b f(a) ", transport.LoadLuaPrelude(files, "main.lua"))
+	require.Panics(t, func() { transport.LoadLua(files, "missing.lua") })
 }
 
 func TestC26BothKeysOfEveryNameAreInOneSlot(t *testing.T) {
@@ -202,7 +202,7 @@ func TestC26BothKeysOfEveryNameAreInOneSlot(t *testing.T) {
 	var slots []*redis.IntCmd
 	for i, name := range all {
 		prefix := []string{"", "p:", "{t}:", "}"}[i%4]
-		for _, key := range []string{keys.Lock(prefix, name), keys.Fence(prefix, name), name, keys.Mark(name)} {
+		for _, key := range []string{schema.LockKey(prefix, name), schema.FenceKey(prefix, name), name, schema.FenceMarkKey(name)} {
 			slots = append(slots, pipe.ClusterKeySlot(t.Context(), key))
 		}
 	}
@@ -210,15 +210,15 @@ func TestC26BothKeysOfEveryNameAreInOneSlot(t *testing.T) {
 	require.NoError(t, err)
 	for i := 0; i < len(slots); i += 2 {
 		require.Equal(t, slots[i].Val(), slots[i+1].Val(), "%q", slots[i].Args())
-		require.EqualValues(t, slots[i].Val(), keys.Slot(slots[i].Args()[2].(string)))
+		require.EqualValues(t, slots[i].Val(), schema.Slot(slots[i].Args()[2].(string)))
 	}
 	l := lock.New(cluster.Client(t), lock.WithClockFencing())
 	names := append(all[:100:100], "}", "}x", "{", "{}", "a}b{c", "{u1}:cart", "{{x}}")
 	for _, name := range names {
-		lk := Acquire(t, l, name)
+		lk := testenv.Acquire(t, l, name)
 		require.Positive(t, lk.Fence())
 		require.NoError(t, lk.Extend(t.Context(), time.Minute))
-		Release(t, lk)
+		testenv.Release(t, lk)
 	}
 }
 
@@ -307,10 +307,10 @@ func TestC28AClusterClientThatPrefersReplicasStillAsksThePrimary(t *testing.T) {
 	rdb := cluster.Client(t, func(o *redis.ClusterOptions) { o.ReadOnly, o.RouteRandomly = true, true })
 	l := lock.New(rdb, lock.WithFencing())
 	for i := range 20 {
-		lk := Acquire(t, l, fmt.Sprint("C28-", i))
+		lk := testenv.Acquire(t, l, fmt.Sprint("C28-", i))
 		require.NoError(t, lk.Extend(t.Context(), time.Minute))
 		require.True(t, lk.Valid())
-		Release(t, lk)
+		testenv.Release(t, lk)
 		require.False(t, lk.Valid())
 	}
 }
@@ -327,11 +327,11 @@ func TestC27ALockThatTheNewPrimaryNeverHeardOfIsLostSoon(t *testing.T) {
 	})
 	const TTL = 3 * time.Second
 	l := lock.New(proxy.Client(t), lock.WithTTL(TTL), lock.WithFencing())
-	lk := Acquire(t, l, "n")
+	lk := testenv.Acquire(t, l, "n")
 	proxy.RefuseAll()
 	current.Store(follower) // the failover
 	proxy.Heal()
-	other := Acquire(t, lock.New(follower.Client(t), lock.WithFencing()), "n")
+	other := testenv.Acquire(t, lock.New(follower.Client(t), lock.WithFencing()), "n")
 	start := time.Now()
 	<-lk.Context().Done()
 	require.ErrorIs(t, context.Cause(lk.Context()), lock.ErrLost)
@@ -340,14 +340,14 @@ func TestC27ALockThatTheNewPrimaryNeverHeardOfIsLostSoon(t *testing.T) {
 	require.True(t, other.Valid(), "and the other is left alone")
 	require.NoError(t, other.Extend(t.Context(), time.Minute))
 	require.LessOrEqual(t, other.Fence(), lk.Fence(), "the counter has gone back with the data: documented")
-	Release(t, other)
+	testenv.Release(t, other)
 }
 
 func TestOutOfMemoryRefusesALockAndKeepsAHeldOne(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	rdb := server.Client(t)
 	l := lock.New(server.Client(t), lock.WithFencing(), lock.WithTTL(time.Second))
-	held, kept := Acquire(t, l, "held"), Acquire(t, l.With(lock.WithMinHold(time.Minute)), "kept")
+	held, kept := testenv.Acquire(t, l, "held"), testenv.Acquire(t, l.With(lock.WithMinHold(time.Minute)), "kept")
 	require.NoError(t, rdb.ConfigSet(t.Context(), "maxmemory", "1").Err())
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
@@ -355,8 +355,8 @@ func TestOutOfMemoryRefusesALockAndKeepsAHeldOne(t *testing.T) {
 	require.ErrorContains(t, err, "OOM")
 	require.NotErrorIs(t, err, lock.ErrHeld)
 	require.NoError(t, held.Extend(t.Context(), time.Minute))
-	Release(t, held)
-	Release(t, kept)
+	testenv.Release(t, held)
+	testenv.Release(t, kept)
 	require.Zero(t, rdb.Exists(t.Context(), "lock:new", "lock:held").Val())
 	require.Greater(t, rdb.PTTL(t.Context(), "lock:kept").Val(), 50*time.Second, "MinHold keeps its promise")
 }
@@ -451,7 +451,7 @@ func messages(t *testing.T, primary *redis.Client, sub *redis.PubSub, channel st
 	require.NoError(t, primary.SPublish(t.Context(), channel, "end").Err())
 	var all []string
 	for {
-		m, err := sub.ReceiveMessage(Within(t))
+		m, err := sub.ReceiveMessage(testenv.Within(t))
 		require.NoError(t, err)
 		if m.Payload == "end" {
 			return all
@@ -466,12 +466,12 @@ func TestReleasePublishesOnlyTheGrantThatStands(t *testing.T) {
 	follower, admin := replica(t, primary), primary.Client(t)
 	for name, rdb := range map[string]*redis.Client{
 		"PUBSUB allowed": admin,
-		"PUBSUB denied":  User(t, primary, "limited", "+@all", "-pubsub", "~*", "&*"),
+		"PUBSUB denied":  testenv.User(t, primary, "limited", "+@all", "-pubsub", "~*", "&*"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			ctx := t.Context()
 			var key driver.Key
-			key.Lock, key.Queue = keys.Turns("", name)
+			key.Lock, key.Queue = schema.LockAndQueueKeys("", name)
 			onReplica, onPrimary := subscribe(t, follower, "far"), subscribe(t, primary, "near")
 			for _, waiter := range []string{"far", "dead", "near"} {
 				entry := fmt.Sprintf("%s-token 60000 0  0 0 %s", waiter, waiter)
@@ -492,7 +492,7 @@ func TestReleasePublishesOnlyTheGrantThatStands(t *testing.T) {
 			granted := messages(t, admin, onPrimary, "near")
 			fields := strings.Fields(granted[len(granted)-1])
 			require.Equal(t, []string{"near-token", "+60000", "0"}, fields)
-			require.Equal(t, 60000, Must(strconv.Atoi(fields[1])), "as older waiters read it")
+			require.Equal(t, 60000, testenv.Must(strconv.Atoi(fields[1])), "as older waiters read it")
 		})
 	}
 }

@@ -23,59 +23,59 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/redistest"
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/testenv"
 )
 
 func TestTheDeadlineCountsFromTheSendAndNotFromTheReply(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
-			Release(t, Acquire(t, w.Locker(t, opts...), "n")) // now the server knows the scripts
+			testenv.Release(t, testenv.Acquire(t, w.Locker(t, opts...), "n")) // now the server knows the scripts
 			w.Proxy.On(redistest.Any(), redistest.DelayReply(900*time.Millisecond)).Times(1)
 			start := time.Now()
-			lk := Acquire(t, w.Locker(t, opts...), "n")
+			lk := testenv.Acquire(t, w.Locker(t, opts...), "n")
 			require.Equal(t, 900*time.Millisecond, time.Since(start))
-			require.Equal(t, start.Add(TTL-Drift(TTL)), lk.Deadline())
-			Release(t, lk)
+			require.Equal(t, start.Add(testenv.TTL-testenv.Drift(testenv.TTL)), lk.Deadline())
+			testenv.Release(t, lk)
 		}
-		lk := Acquire(t, w.Locker(t), "n")
+		lk := testenv.Acquire(t, w.Locker(t), "n")
 		require.NoError(t, lk.Extend(t.Context(), time.Second))
 		w.Proxy.On(redistest.Any(), redistest.DelayReply(900*time.Millisecond)).Times(1)
 		sent := time.Now()
 		require.NoError(t, lk.Extend(t.Context(), time.Minute))
 		require.Equal(t, 900*time.Millisecond, time.Since(sent))
 		whole := lease.WithDrift(time.Minute)
-		require.Equal(t, sent.Add(whole-Drift(whole)), lk.Deadline())
+		require.Equal(t, sent.Add(whole-testenv.Drift(whole)), lk.Deadline())
 		require.False(t, lk.Deadline().Before(sent.Add(time.Minute)), "it is trusted for what was asked")
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
 func TestTheDeadlineCountsFromTheSendOfARenewal(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Locker(t), "n")
-		time.Sleep(TTL) // the server knows the script by now
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t), "n")
+		time.Sleep(testenv.TTL) // the server knows the script by now
 		renewal := w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.HoldReply()).Times(1)
 		<-renewal.Hit(1)
 		sent := time.Now()
 		time.Sleep(900 * time.Millisecond)
 		synctest.Wait()
-		require.Less(t, lk.Deadline(), sent.Add(TTL-Drift(TTL)))
+		require.Less(t, lk.Deadline(), sent.Add(testenv.TTL-testenv.Drift(testenv.TTL)))
 		renewal.Release()
 		synctest.Wait()
-		require.Equal(t, sent.Add(TTL-Drift(TTL)), lk.Deadline())
-		Release(t, lk)
+		require.Equal(t, sent.Add(testenv.TTL-testenv.Drift(testenv.TTL)), lk.Deadline())
+		testenv.Release(t, lk)
 	})
 }
 
 func TestAGrantThatARetryFoundIsNotTrustedBeyondTheKeysExpiry(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 			w.Proxy.On(redistest.Any(), redistest.DropReply()).Times(1)
 			w.Proxy.On(redistest.Cmd("EVAL", "EVALSHA"), redistest.DelayRequest(500*time.Millisecond)).Times(1)
-			lk := Acquire(t, w.Locker(t, opts...), "n")
+			lk := testenv.Acquire(t, w.Locker(t, opts...), "n")
 			require.GreaterOrEqual(t, w.Elapsed(), 500*time.Millisecond)
 			require.Less(t, time.Until(lk.Deadline()), w.Mini.TTL("lock:n"))
-			Release(t, lk)
+			testenv.Release(t, lk)
 		}
 	})
 }
@@ -84,10 +84,10 @@ func TestC18TheHolderHearsBeforeAnyoneElseCanGetIn(t *testing.T) {
 	// The network goes silent at any moment of a lease; what counts is when the last confirmed renewal was sent.
 	for i := range 20 {
 		synctest.Test(t, func(t *testing.T) {
-			w := NewWorld(t, i%2 == 0)
+			w := testenv.NewWorld(t, i%2 == 0)
 			l := w.Locker(t)
-			lk := Acquire(t, l, "n")
-			time.Sleep(rand.N(10 * TTL))
+			lk := testenv.Acquire(t, l, "n")
+			time.Sleep(rand.N(10 * testenv.TTL))
 			synctest.Wait()
 			w.Proxy.Silence()
 			deadline := lk.Deadline()
@@ -100,15 +100,15 @@ func TestC18TheHolderHearsBeforeAnyoneElseCanGetIn(t *testing.T) {
 			w.Proxy.Cut()
 			w.Proxy.Heal()
 			require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
-			Settle(t, l)
+			testenv.Settle(t, l)
 			require.False(t, w.Mini.Exists("lock:n"), "nothing is left behind after a loss either")
 		})
 	}
 }
 
 func TestALeaseIsRenewedThreeTimesInItsTTL(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Locker(t), "n")
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t), "n")
 		time.Sleep(3 * time.Hour)
 		synctest.Wait()
 		require.True(t, lk.Valid())
@@ -119,27 +119,27 @@ func TestALeaseIsRenewedThreeTimesInItsTTL(t *testing.T) {
 				continue
 			}
 			if gap := c.At.Sub(last); n > 1 { // the first was sent twice, as the server did not know the script
-				require.LessOrEqual(t, gap, TTL/3)
-				require.GreaterOrEqual(t, gap, TTL/3-TTL/30-time.Millisecond)
+				require.LessOrEqual(t, gap, testenv.TTL/3)
+				require.GreaterOrEqual(t, gap, testenv.TTL/3-testenv.TTL/30-time.Millisecond)
 			}
 			last = c.At
 			n++
 		}
-		require.InDelta(t, 3*3600/TTL.Seconds()*3*1.05, n, 150)
-		Release(t, lk)
+		require.InDelta(t, 3*3600/testenv.TTL.Seconds()*3*1.05, n, 150)
+		testenv.Release(t, lk)
 		time.Sleep(time.Hour)
 		require.Equal(t, n+2, w.Proxy.Count(redistest.Cmd("EVALSHA", "EVAL")), "after the release nothing renews")
 	})
 }
 
 func TestLeasesTakenTogetherAreRenewedTogetherButNotInStep(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		var held []*lock.Lock
 		for i := range 100 {
-			held = append(held, Acquire(t, l, fmt.Sprint(i)))
+			held = append(held, testenv.Acquire(t, l, fmt.Sprint(i)))
 		}
-		time.Sleep(4 * TTL)
+		time.Sleep(4 * testenv.TTL)
 		synctest.Wait()
 		instants := map[time.Time]int{}
 		for _, c := range w.Proxy.Commands() {
@@ -151,42 +151,42 @@ func TestLeasesTakenTogetherAreRenewedTogetherButNotInStep(t *testing.T) {
 		require.Less(t, len(instants), 100*13, "and many in one pipeline")
 		for _, lk := range held {
 			require.True(t, lk.Valid())
-			Release(t, lk)
+			testenv.Release(t, lk)
 		}
 	})
 }
 
 func TestARenewalWithoutAnAnswerIsSentAgainOnAnotherConnection(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		// So short a lease would be over before the command that gets no answer is given up.
-		lk := Acquire(t, w.Locker(t, lock.WithTTL(time.Second)), "n")
+		lk := testenv.Acquire(t, w.Locker(t, lock.WithTTL(time.Second)), "n")
 		for range 5 {
 			dead := w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.SwallowReply()).Times(1)
 			<-dead.Hit(1)
 			time.Sleep(time.Second)
 			require.True(t, lk.Valid())
 		}
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
 func TestASlowAnswerIsUsedAndDelaysNoOther(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
-		slow, quick := Acquire(t, l, "slow"), Acquire(t, l, "quick")
+		slow, quick := testenv.Acquire(t, l, "slow"), testenv.Acquire(t, l, "quick")
 		w.Proxy.On(redistest.Arg("lock:slow"), redistest.DelayReply(900*time.Millisecond))
 		time.Sleep(time.Minute)
 		require.True(t, slow.Valid())
 		require.True(t, quick.Valid())
-		require.Greater(t, time.Until(quick.Deadline()), TTL/2)
-		Release(t, quick)
-		Release(t, slow)
+		require.Greater(t, time.Until(quick.Deadline()), testenv.TTL/2)
+		testenv.Release(t, quick)
+		testenv.Release(t, slow)
 	})
 }
 
 func TestRenewalsThatFailAreRepeatedWithGrowingPausesUntilTheDeadline(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Locker(t), "n")
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t), "n")
 		deadline := lk.Deadline()
 		failing := w.Proxy.On(redistest.Any(), redistest.ReplyError("READONLY You can't write against a read only replica."))
 		<-lk.Context().Done()
@@ -203,39 +203,39 @@ func TestRenewalsThatFailAreRepeatedWithGrowingPausesUntilTheDeadline(t *testing
 }
 
 func TestALeaseSurvivesAnOutageShorterThanItself(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Locker(t), "n")
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t), "n")
 		for range 10 {
-			time.Sleep(rand.N(TTL))
+			time.Sleep(rand.N(testenv.TTL))
 			w.Proxy.RefuseAll()
-			time.Sleep(TTL / 2)
+			time.Sleep(testenv.TTL / 2)
 			w.Proxy.Heal()
-			time.Sleep(TTL / 6)
+			time.Sleep(testenv.TTL / 6)
 			require.True(t, lk.Valid())
-			require.Greater(t, time.Until(lk.Deadline()), TTL/2)
+			require.Greater(t, time.Until(lk.Deadline()), testenv.TTL/2)
 		}
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
 func TestTheServersWordIsALossAtOnce(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for what, change := range map[string]func(){
 			"deleted":     func() { w.Mini.Del("lock:n") },
 			"overwritten": func() { _ = w.Mini.Set("lock:n", "another") },
 			"wrong type":  func() { w.Mini.Del("lock:n"); _, _ = w.Mini.Push("lock:n", "x") },
 		} {
-			lk := Acquire(t, w.Locker(t), "n")
+			lk := testenv.Acquire(t, w.Locker(t), "n")
 			start := time.Now()
 			change()
 			<-lk.Context().Done()
-			require.LessOrEqual(t, time.Since(start), TTL/3, what)
+			require.LessOrEqual(t, time.Since(start), testenv.TTL/3, what)
 			cause := context.Cause(lk.Context())
 			require.ErrorIs(t, cause, lock.ErrLost, what)
 			require.NotErrorIs(t, cause, lock.ErrUnknown, what)
 			require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost, what)
-			require.ErrorIs(t, lk.Extend(t.Context(), TTL), lock.ErrLost, what)
-			require.NotErrorIs(t, lk.Extend(t.Context(), TTL), lock.ErrReleased, what)
+			require.ErrorIs(t, lk.Extend(t.Context(), testenv.TTL), lock.ErrLost, what)
+			require.NotErrorIs(t, lk.Extend(t.Context(), testenv.TTL), lock.ErrReleased, what)
 			require.Equal(t, what != "deleted", w.Mini.Exists("lock:n"), what)
 			w.Mini.Del("lock:n")
 		}
@@ -243,46 +243,46 @@ func TestTheServersWordIsALossAtOnce(t *testing.T) {
 }
 
 func TestALateAnswerRevivesNothing(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Locker(t), "n")
-		require.NoError(t, lk.Extend(t.Context(), TTL)) // the server knows the script
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t), "n")
+		require.NoError(t, lk.Extend(t.Context(), testenv.TTL)) // the server knows the script
 		slow := w.Proxy.On(redistest.Arg(strconv.FormatInt(lease.WithDrift(time.Minute).Milliseconds(), 10)), redistest.DelayReply(500*time.Millisecond))
 		answer := make(chan error)
 		go func() { answer <- lk.Extend(t.Context(), time.Minute) }()
 		<-slow.Hit(1)
-		Release(t, lk)
+		testenv.Release(t, lk)
 		require.ErrorIs(t, <-answer, lock.ErrReleased)
 		require.False(t, lk.Valid())
-		require.ErrorIs(t, lk.Extend(t.Context(), TTL), lock.ErrReleased)
+		require.ErrorIs(t, lk.Extend(t.Context(), testenv.TTL), lock.ErrReleased)
 	})
 }
 
 func TestC17ALateRenewalAfterReleaseTouchesNobody(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var log bytes.Buffer
-		lk := Acquire(t, w.Locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))), "n")
+		lk := testenv.Acquire(t, w.Locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))), "n")
 		late := w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.HoldRequest()).Times(1)
 		<-late.Hit(1)
-		Release(t, lk)
-		next := Acquire(t, w.Direct(t, lock.WithTTL(500*time.Millisecond)), "n")
+		testenv.Release(t, lk)
+		next := testenv.Acquire(t, w.Direct(t, lock.WithTTL(500*time.Millisecond)), "n")
 		late.Release()
 		synctest.Wait()
 		require.LessOrEqual(t, w.Mini.TTL("lock:n"), 500*time.Millisecond)
 		require.True(t, next.Valid())
-		Release(t, next)
+		testenv.Release(t, next)
 		require.ErrorIs(t, context.Cause(lk.Context()), lock.ErrReleased)
 		require.Empty(t, log.String())
 	})
 }
 
 func TestMaxHoldEndsTheLeaseExactlyThen(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, hold := range []time.Duration{25 * time.Second, time.Hour, 11 * time.Second} {
 			start := time.Now()
 			err := w.Locker(t, lock.WithMaxHold(hold)).Do(t.Context(), "n", func(ctx context.Context) error {
 				<-ctx.Done()
 				require.LessOrEqual(t, time.Since(start), hold)
-				require.GreaterOrEqual(t, time.Since(start), hold-Drift(TTL))
+				require.GreaterOrEqual(t, time.Since(start), hold-testenv.Drift(testenv.TTL))
 				cause := context.Cause(ctx)
 				require.ErrorIs(t, cause, lock.ErrLost)
 				require.NotErrorIs(t, cause, lock.ErrUnknown)
@@ -297,28 +297,28 @@ func TestMaxHoldEndsTheLeaseExactlyThen(t *testing.T) {
 }
 
 func TestMaxHoldWithinTheTTLMeansNoRenewal(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		for _, hold := range []time.Duration{TTL, time.Second} {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		for _, hold := range []time.Duration{testenv.TTL, time.Second} {
 			l := w.Locker(t, lock.WithMaxHold(hold))
-			lk := Acquire(t, l, "n")
+			lk := testenv.Acquire(t, l, "n")
 			start := time.Now()
 			n := w.Proxy.Count(redistest.Any())
 			<-lk.Context().Done()
-			require.Equal(t, TTL-Drift(TTL), time.Since(start))
+			require.Equal(t, testenv.TTL-testenv.Drift(testenv.TTL), time.Since(start))
 			require.Equal(t, n, w.Proxy.Count(redistest.Any()))
 			require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
-			Settle(t, l)
+			testenv.Settle(t, l)
 		}
 	})
 }
 
 func TestAForgottenLockIsNoLongerRenewed(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var log bytes.Buffer
 		l := w.Locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
-		kept := Acquire(t, l, "kept")
-		ctx := Acquire(t, l, "context kept").Context()
-		func() { _ = Acquire(t, l, "forgotten") }()
+		kept := testenv.Acquire(t, l, "kept")
+		ctx := testenv.Acquire(t, l, "context kept").Context()
+		func() { _ = testenv.Acquire(t, l, "forgotten") }()
 		func() { // an observer is told of contexts, and these may know the lock
 			var request struct{ lk *lock.Lock }
 			var err error
@@ -329,7 +329,7 @@ func TestAForgottenLockIsNoLongerRenewed(t *testing.T) {
 		time.Sleep(time.Minute)
 		runtime.GC()
 		runtime.GC()
-		time.Sleep(2 * TTL)
+		time.Sleep(2 * testenv.TTL)
 		synctest.Wait()
 		require.False(t, w.Mini.Exists("lock:forgotten"))
 		require.False(t, w.Mini.Exists("lock:observed"))
@@ -339,24 +339,24 @@ func TestAForgottenLockIsNoLongerRenewed(t *testing.T) {
 		require.NoError(t, ctx.Err(), "whoever has the context has the lock")
 		lk, ok := lock.FromContext(ctx)
 		require.True(t, ok)
-		Release(t, lk)
-		Release(t, kept)
+		testenv.Release(t, lk)
+		testenv.Release(t, kept)
 	})
 }
 
 func TestC22HundredsOfLeasesOutliveASecondOfSilence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := NewWorld(t, true)
+		w := testenv.NewWorld(t, true)
 		l := w.Locker(t)
 		var held []*lock.Lock
 		for i := range 500 {
-			held = append(held, Acquire(t, l, fmt.Sprint(i)))
+			held = append(held, testenv.Acquire(t, l, fmt.Sprint(i)))
 		}
-		time.Sleep(TTL)
+		time.Sleep(testenv.TTL)
 		w.Proxy.Silence()
 		time.Sleep(time.Second)
 		w.Proxy.Heal()
-		time.Sleep(TTL)
+		time.Sleep(testenv.TTL)
 		for _, lk := range held {
 			require.True(t, lk.Valid())
 		}
@@ -365,25 +365,25 @@ func TestC22HundredsOfLeasesOutliveASecondOfSilence(t *testing.T) {
 		for _, lk := range held {
 			<-lk.Context().Done()
 		}
-		require.LessOrEqual(t, time.Since(start), TTL, "all are told in time when it stays silent")
+		require.LessOrEqual(t, time.Since(start), testenv.TTL, "all are told in time when it stays silent")
 		w.Proxy.Cut()
 		w.Proxy.Heal()
 	})
 }
 
 func TestC23ScriptsAreSentAgainWhenTheServerHasForgottenThem(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		flush := func() { require.NoError(t, redistest.MiniClient(t, w.Mini).ScriptFlush(t.Context()).Err()) }
 		l := w.Locker(t, lock.WithFencing())
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		flush()
-		time.Sleep(TTL / 2)
+		time.Sleep(testenv.TTL / 2)
 		synctest.Wait()
-		require.Greater(t, w.Mini.TTL("lock:n"), TTL/2)
+		require.Greater(t, w.Mini.TTL("lock:n"), testenv.TTL/2)
 		flush()
 		require.NoError(t, lk.Extend(t.Context(), time.Minute))
 		flush()
-		Release(t, lk)
+		testenv.Release(t, lk)
 		require.False(t, w.Mini.Exists("lock:n"))
 		flush()
 		require.NoError(t, lock.Fence(7).Set(t.Context(), w.Client, "k", "v"))
@@ -447,15 +447,15 @@ func kinds(events []lock.Event) (all []lock.EventKind) {
 }
 
 func TestAnObserverHearsWhatHappensToALock(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, told := watched(w.Locker(t, lock.WithFencing()))
 		other := w.Direct(t, lock.WithFencing())
 		ctx := context.WithValue(t.Context(), t, "trace")
 
 		lk, err := l.Acquire(ctx, "n")
 		require.NoError(t, err)
-		time.Sleep(TTL / 2)
-		Release(t, lk)
+		time.Sleep(testenv.TTL / 2)
+		testenv.Release(t, lk)
 		events := told(t)
 		require.Equal(t, []lock.EventKind{lock.Granted, lock.Renewed, lock.Released}, kinds(events))
 		for _, e := range events {
@@ -468,22 +468,22 @@ func TestAnObserverHearsWhatHappensToALock(t *testing.T) {
 		}
 		require.Equal(t, lock.Free, events[0].From)
 		require.Equal(t, lk.Fence(), events[0].Fence)
-		require.InDelta(t, 2*TTL/3, events[1].Left, float64(TTL/20))
-		require.GreaterOrEqual(t, events[2].Took, TTL/2)
+		require.InDelta(t, 2*testenv.TTL/3, events[1].Left, float64(testenv.TTL/20))
+		require.GreaterOrEqual(t, events[2].Took, testenv.TTL/2)
 
-		theirs := Acquire(t, other, "n")
+		theirs := testenv.Acquire(t, other, "n")
 		_, err = l.TryAcquire(ctx, "n")
 		require.ErrorIs(t, err, lock.ErrHeld)
 		events = told(t)
 		require.Equal(t, []lock.EventKind{lock.Refused}, kinds(events))
 		require.ErrorIs(t, events[0].Err, lock.ErrHeld)
 
-		waiters := Line(t, l, "n", 2)
+		waiters := testenv.Line(t, l, "n", 2)
 		time.Sleep(time.Second)
-		Release(t, theirs)
+		testenv.Release(t, theirs)
 		first := waiters[0].Lock(t)
 		time.Sleep(time.Millisecond) // a fence is reserved for the next
-		Release(t, first)
+		testenv.Release(t, first)
 		lk = waiters[1].Lock(t)
 		require.NoError(t, other.Break(t.Context(), "n", "why not"))
 		<-lk.Context().Done()
@@ -498,24 +498,24 @@ func TestAnObserverHearsWhatHappensToALock(t *testing.T) {
 }
 
 func TestAnObserverHearsOfCleanUpsAndOfWhatRedisRefuses(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, told := watched(w.Locker(t))
 		lost := w.Proxy.On(redistest.Cmd("SET"), redistest.SwallowReply())
-		_, err := l.TryAcquire(Ends(t, time.Second, nil), "n")
+		_, err := l.TryAcquire(testenv.Ends(t, time.Second, nil), "n")
 		require.ErrorIs(t, err, lock.ErrUnknown)
 		lost.Off()
-		time.Sleep(TTL) // it might arrive until then
+		time.Sleep(testenv.TTL) // it might arrive until then
 		events := told(t)
 		require.Equal(t, []lock.EventKind{lock.Refused, lock.CleanedUp}, kinds(events))
 		require.Equal(t, events[0].ID, events[1].ID)
 		require.NoError(t, events[1].Err)
 
-		theirs := Acquire(t, w.Direct(t), "n")
+		theirs := testenv.Acquire(t, w.Direct(t), "n")
 		w.Proxy.On(redistest.Cmd("SUBSCRIBE"), redistest.ReplyError("NOPERM no channels"))
-		waiter := Wait(t, l, "n")
+		waiter := testenv.Wait(t, l, "n")
 		time.Sleep(time.Second)
-		Release(t, theirs)
-		Release(t, waiter.Lock(t))
+		testenv.Release(t, theirs)
+		testenv.Release(t, waiter.Lock(t))
 		events = told(t)
 		require.Equal(t, []lock.EventKind{lock.Waiting, lock.FellBack, lock.Granted, lock.Released}, kinds(events))
 		require.ErrorContains(t, events[1].Err, "NOPERM")

@@ -11,28 +11,28 @@ import (
 	"errors"
 	"time"
 
-	"github.com/lock/lock/internal/foreign"
+	"github.com/lock/lock/internal/errwrap"
 )
 
 // What a Store's error may match, by errors.Is. Any other error means that the attempt certainly had no effect.
 var (
 	// ErrHeld: another token has the key.
-	ErrHeld = foreign.Sentinel("lock held by another")
+	ErrHeld = errwrap.Sentinel("lock held by another")
 
 	// ErrDone: a Release with Keep has left a done mark at the key. It matches ErrHeld.
-	ErrDone = foreign.Narrower("already done", ErrHeld)
+	ErrDone = errwrap.Narrower("already done", ErrHeld)
 
 	// ErrLost: the key is gone, or another token has it.
-	ErrLost = foreign.Sentinel("lock lost")
+	ErrLost = errwrap.Sentinel("lock lost")
 
 	// ErrNotHeld: nobody has the key.
-	ErrNotHeld = foreign.Sentinel("lock not held")
+	ErrNotHeld = errwrap.Sentinel("lock not held")
 
 	// ErrBroken: somebody has broken the lock. It matches ErrLost.
-	ErrBroken = foreign.Narrower("lock broken", ErrLost)
+	ErrBroken = errwrap.Narrower("lock broken", ErrLost)
 
 	// ErrUnknown: the attempt may have had its effect, or have it later.
-	ErrUnknown = foreign.Sentinel("outcome unknown")
+	ErrUnknown = errwrap.Sentinel("outcome unknown")
 )
 
 // Store keeps leases. Each call makes one attempt, and ends when ctx does. A Store must be comparable and safe for concurrent
@@ -94,7 +94,7 @@ type Semaphore interface {
 }
 
 // ErrPlaces is the error of an Acquire whose key others use with another number of places.
-var ErrPlaces = foreign.Sentinel("semaphore is in use with another number of places")
+var ErrPlaces = errwrap.Sentinel("semaphore is in use with another number of places")
 
 // Grouper is what a Store can do besides, if several requests at once cost less than one by one. Each method calls done exactly once for each
 // request, one after the other, before it returns. An error that matches errors.ErrUnsupported says that nothing was done, and that the

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/keys"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/locktest"
 )
 
@@ -78,13 +78,13 @@ func TestConformanceBehindABalancerThatClosesIdleConnections(t *testing.T) {
 						return lock.New(rdb, opts...)
 					},
 					Delete: func(t *testing.T, name string) {
-						require.NoError(t, direct.Del(context.Background(), keys.Lock("", name)).Err())
+						require.NoError(t, direct.Del(context.Background(), schema.LockKey("", name)).Err())
 					},
 					Overwrite: func(t *testing.T, name string) {
-						require.NoError(t, direct.Set(context.Background(), keys.Lock("", name), "another", time.Minute).Err())
+						require.NoError(t, direct.Set(context.Background(), schema.LockKey("", name), "another", time.Minute).Err())
 					},
 					SetFence: func(t *testing.T, name string, n lock.Fence) {
-						require.NoError(t, direct.Set(context.Background(), keys.Fence("", name), int64(n), 0).Err())
+						require.NoError(t, direct.Set(context.Background(), schema.FenceKey("", name), int64(n), 0).Err())
 					},
 				}
 			})

@@ -21,8 +21,8 @@ import (
 	"time"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/backoff"
-	"github.com/lock/lock/internal/logs"
+	"github.com/lock/lock/internal/observe"
+	"github.com/lock/lock/internal/sched"
 )
 
 // Run waits until this process leads under the name, and then runs lead. It returns nil when lead does: then another leads. If lead fails or the
@@ -34,8 +34,8 @@ import (
 // permits is refused.
 func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context.Context) error) error {
 	l = l.With(lock.WithMaxWait(0), lock.WithExclusive())
-	var pause backoff.Pause
-	var failures logs.Seldom
+	var pause sched.Backoff
+	var failures observe.Seldom
 	for {
 		led := time.Time{}
 		err := l.Do(ctx, name, func(ctx context.Context) error {
@@ -46,15 +46,15 @@ func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context
 		case err == nil, led.IsZero() && !errors.Is(err, lock.ErrUnknown) && !errors.Is(err, lock.ErrHeld):
 			return err
 		case !led.IsZero() && time.Since(led) > time.Minute:
-			pause = backoff.Pause{} // it has led well
+			pause = sched.Backoff{} // it has led well
 		}
 		if ctx.Err() == nil && !led.IsZero() {
 			failures.Add()
 			if n, due := failures.Due(); due {
-				logs.Warn(nil, "lock: the leader has failed, and waits for its turn again", "name", name, "error", err, "times", n)
+				observe.Warn(nil, "lock: the leader has failed, and waits for its turn again", "name", name, "error", err, "times", n)
 			}
 		}
-		if !backoff.Sleep(ctx, pause.Next(0)) {
+		if !sched.Sleep(ctx, pause.Next(0)) {
 			return ctx.Err()
 		}
 	}
@@ -69,7 +69,7 @@ func Watch(ctx context.Context, l *lock.Locker, name string) iter.Seq2[lock.Info
 	return func(yield func(lock.Info, error) bool) {
 		var last lock.Info
 		failed, first := false, true
-		for ; ctx.Err() == nil; backoff.Sleep(ctx, every) {
+		for ; ctx.Err() == nil; sched.Sleep(ctx, every) {
 			info, err := l.Inspect(ctx, name)
 			switch {
 			case ctx.Err() != nil:

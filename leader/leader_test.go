@@ -10,15 +10,15 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/leader"
 	"github.com/lock/lock/locktest"
 )
 
-func TestMain(m *testing.M) { Main(m) }
+func TestMain(m *testing.M) { testenv.Main(m) }
 
 func TestTheNextLeadsAfterAResignationAndAfterASilence(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		leads, resign, ended := make(chan string), make(chan error), make(chan error, 2)
@@ -51,7 +51,7 @@ func TestTheNextLeadsAfterAResignationAndAfterASilence(t *testing.T) {
 		start := time.Now()
 		require.Equal(t, "b", <-leads)
 		require.False(t, cut.IsZero())
-		require.Less(t, time.Since(start), TTL+50*time.Millisecond)
+		require.Less(t, time.Since(start), testenv.TTL+50*time.Millisecond)
 		cancel()
 		w.Proxy.Heal()
 		for range 2 {
@@ -66,7 +66,7 @@ func TestRunReturnsWhatWaitingDoesNotHeal(t *testing.T) {
 }
 
 func TestWatchTellsWhoLeadsAndEachChange(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, watcher := w.Direct(t), w.Locker(t)
 		told := make(chan string)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -82,10 +82,10 @@ func TestWatchTellsWhoLeadsAndEachChange(t *testing.T) {
 		}()
 		require.Empty(t, <-told)
 		for _, name := range []string{"a", "b"} {
-			lk := Acquire(t, l.With(lock.WithOwner(name)), "n")
+			lk := testenv.Acquire(t, l.With(lock.WithOwner(name)), "n")
 			require.Equal(t, name, <-told)
 			time.Sleep(time.Minute)
-			Release(t, lk)
+			testenv.Release(t, lk)
 			require.Empty(t, <-told)
 		}
 		w.Proxy.RefuseAll()

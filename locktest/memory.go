@@ -12,9 +12,8 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/holder"
-	"github.com/lock/lock/internal/idle"
-	"github.com/lock/lock/internal/keys"
+	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/schema"
 )
 
 // Memory keeps locks in the process, for tests of code that uses them: no Redis is needed. Give it to lock.NewWithStore; several Lockers on it
@@ -23,7 +22,7 @@ import (
 //
 // Its methods take the names that are locked. Where lock.WithPrefix or lock.WithKey choose the keys they take the key: see Locker.Key.
 type Memory struct {
-	listeners idle.Counter
+	listeners sched.Counter
 
 	mu       sync.Mutex // guards all below
 	leases   map[string]*lease
@@ -123,7 +122,7 @@ func (m *Memory) Fail(n int, err error) {
 }
 
 // keysOf returns where the lock may be that a test has named by its name or by its key.
-func keysOf(name string) [2]string { return [2]string{name, keys.Lock("", name)} }
+func keysOf(name string) [2]string { return [2]string{name, schema.LockKey("", name)} }
 
 // answer waits until commands are answered, and returns how this one fails, if it does.
 func (m *Memory) answer(ctx context.Context, limit time.Duration) error {
@@ -202,7 +201,7 @@ func (m *Memory) Acquire(ctx context.Context, r driver.AcquireRequest) (reply dr
 		if l == nil {
 			return reply, driver.ErrHeld
 		}
-		reply.Remaining, reply.Holder = l.ends.Sub(now), holder.Hash(l.token)
+		reply.Remaining, reply.Holder = l.ends.Sub(now), schema.TokenHash(l.token)
 		if l.done && !l.minHold {
 			return reply, driver.ErrDone
 		}
@@ -338,7 +337,7 @@ func (m *Memory) Inspect(ctx context.Context, key driver.Key) (i driver.Info, er
 	if l := m.liveLocked(key.Lock); l != nil {
 		i.Held, i.Kept, i.Broken, i.Reason = !l.done, l.done, l.broken, l.reason
 		i.Foreign = l.token == stranger
-		i.Remaining, i.Token = time.Until(l.ends), holder.Hash(l.token)
+		i.Remaining, i.Token = time.Until(l.ends), schema.TokenHash(l.token)
 		if l.owner != "" {
 			i.Owner, i.Since = l.owner, l.since
 		}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/keys"
+	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/locktest"
 )
 
@@ -23,7 +23,7 @@ func TestMemoryDoesAllThatAStorePromises(t *testing.T) {
 			Delete:    func(_ *testing.T, name string) { m.Lose(name) },
 			Overwrite: func(t *testing.T, name string) { m.Take(name, time.Minute); t.Cleanup(func() { m.Lose(name) }) },
 			SetFence: func(t *testing.T, name string, n lock.Fence) {
-				require.NoError(t, m.RaiseFence(t.Context(), driver.RaiseRequest{Key: driver.Key{Fence: keys.Fence("", name)}, AtLeast: int64(n)}))
+				require.NoError(t, m.RaiseFence(t.Context(), driver.RaiseRequest{Key: driver.Key{Fence: schema.FenceKey("", name)}, AtLeast: int64(n)}))
 			},
 		}
 	})

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/keys"
+	"github.com/lock/lock/internal/schema"
 )
 
 // OnRedis is what client connects to, with a client for each Locker. direct goes behind the
@@ -23,19 +23,19 @@ func OnRedis(direct redis.UniversalClient, client func(t *testing.T) redis.Unive
 		},
 		Delete: func(t *testing.T, name string) {
 			t.Helper()
-			require.NoError(t, direct.Del(ctx, keys.Lock("", name)).Err())
+			require.NoError(t, direct.Del(ctx, schema.LockKey("", name)).Err())
 		},
 		Overwrite: func(t *testing.T, name string) {
 			t.Helper()
-			require.NoError(t, direct.Set(ctx, keys.Lock("", name), "another", time.Minute).Err())
+			require.NoError(t, direct.Set(ctx, schema.LockKey("", name), "another", time.Minute).Err())
 		},
 		SetFence: func(t *testing.T, name string, n lock.Fence) {
 			t.Helper()
-			require.NoError(t, direct.Set(ctx, keys.Fence("", name), int64(n), 0).Err())
+			require.NoError(t, direct.Set(ctx, schema.FenceKey("", name), int64(n), 0).Err())
 		},
 		Waiting: func(t *testing.T, name string) int {
 			t.Helper()
-			_, queue := keys.Turns("", name)
+			_, queue := schema.LockAndQueueKeys("", name)
 			n, err := direct.LLen(ctx, queue).Result()
 			require.NoError(t, err)
 			return int(n)

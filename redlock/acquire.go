@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/backoff"
-	"github.com/lock/lock/internal/contend"
+	"github.com/lock/lock/internal/coordinator"
+	"github.com/lock/lock/internal/sched"
 )
 
 const (
@@ -38,7 +38,7 @@ func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.A
 		if !further {
 			return reply, err
 		}
-		r.token, r.resent, r.place = contend.NewToken(), false, ""
+		r.token, r.resent, r.place = coordinator.NewToken(), false, ""
 	}
 	end := time.Now().Add(min(r.ttl/4, maxSplit))
 	var since time.Time // when the holder was first seen
@@ -58,10 +58,10 @@ func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.A
 		} else if holder != "" && again && now.Sub(since) > steady {
 			return refused, fmt.Errorf("%w: %w", driver.ErrHeld, nodeErrors(NodeErrors(err)))
 		}
-		if !again || r.wantHolder && !time.Now().Before(end) || !backoff.Sleep(ctx, rand.N(spread)) {
+		if !again || r.wantHolder && !time.Now().Before(end) || !sched.Sleep(ctx, rand.N(spread)) {
 			return refused, err
 		}
-		r.token, r.wantHolder, r.resent = contend.NewToken(), true, false
+		r.token, r.wantHolder, r.resent = coordinator.NewToken(), true, false
 	}
 }
 

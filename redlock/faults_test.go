@@ -17,7 +17,7 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redistest"
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/redlock"
 )
 
@@ -27,7 +27,7 @@ func TestOwnVotesThatAreBeingGivenBackAreNotHeldByAnother(t *testing.T) {
 		t.Run(slow.String(), func(t *testing.T) {
 			inVirtualTime(t, 3, func(t *testing.T, w *world) {
 				l := w.locker(t)
-				Release(t, Acquire(t, l, "warm"))
+				testenv.Release(t, testenv.Acquire(t, l, "warm"))
 				settle(t, l)
 				for _, p := range w.proxies[:2] {
 					p.On(redistest.Cmd("SET"), redistest.DropReply()).Times(1)
@@ -37,7 +37,7 @@ func TestOwnVotesThatAreBeingGivenBackAreNotHeldByAnother(t *testing.T) {
 					lk, err := l.TryAcquire(t.Context(), "n")
 					require.NotErrorIs(t, err, lock.ErrHeld, "nobody else wants it")
 					if err == nil {
-						Release(t, lk)
+						testenv.Release(t, lk)
 						return
 					}
 					time.Sleep(200 * time.Millisecond)
@@ -96,7 +96,7 @@ func TestAFreeNodeThatIsFarAwayIsWaitedFor(t *testing.T) {
 					lk, err := l.TryAcquire(t.Context(), "n")
 					require.NoError(t, err)
 					require.Less(t, time.Since(start), far+5*time.Millisecond, "the first vote is kept until it is decided")
-					Release(t, lk)
+					testenv.Release(t, lk)
 					settle(t, l)
 				}
 			})

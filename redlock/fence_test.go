@@ -6,22 +6,22 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/testenv"
 )
 
 func TestC47AFenceIsRaisedAtAQuorum(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		l := w.locker(t, lock.WithFencing())
-		Release(t, Acquire(t, l, "n"))
+		testenv.Release(t, testenv.Acquire(t, l, "n"))
 		w.proxies[0].RefuseAll()
 		require.NoError(t, l.RaiseFence(t.Context(), "n", 1000))
 		w.proxies[0].Heal()
 		settle(t, l)
 		for i := range w.proxies { // whichever quorum is next
 			w.proxies[i].RefuseAll()
-			lk := Acquire(t, l, "n")
+			lk := testenv.Acquire(t, l, "n")
 			require.Greater(t, lk.Fence(), lock.Fence(1000))
-			Release(t, lk)
+			testenv.Release(t, lk)
 			w.proxies[i].Heal()
 			settle(t, l)
 		}

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock/internal/redistest"
-	"github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/testenv"
 )
 
 func TestBreakSparesMinorityToken(t *testing.T) {
@@ -15,20 +15,20 @@ func TestBreakSparesMinorityToken(t *testing.T) {
 		l, other := w.locker(t), w.plant(t, "", 0)
 		w.plant(t, "", 1, 2)
 		require.NoError(t, l.Break(t.Context(), "n", ""))
-		require.True(t, virtual.Must(l.Inspect(t.Context(), "n")).Broken)
+		require.True(t, testenv.Must(l.Inspect(t.Context(), "n")).Broken)
 		require.NoError(t, l.BreakNow(t.Context(), "n"))
 		require.Equal(t, 1, w.holding("n"))
-		require.Equal(t, other, virtual.Must(w.minis[0].Get("lock:n")))
+		require.Equal(t, other, testenv.Must(w.minis[0].Get("lock:n")))
 	})
 }
 
 func TestBreakNowSparesSuccessorOnSlowNode(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		w.plant(t, "", 0, 1)
-		waiter := virtual.Wait(t, w.direct(t), "n")
+		waiter := testenv.Wait(t, w.direct(t), "n")
 		w.proxies[2].Latency(50 * time.Millisecond)
 		require.NoError(t, w.locker(t).BreakNow(t.Context(), "n"))
-		defer virtual.Release(t, waiter.Lock(t))
+		defer testenv.Release(t, waiter.Lock(t))
 		require.True(t, w.minis[2].Exists("lock:n"))
 	})
 }
@@ -48,7 +48,7 @@ func TestInspectIgnoresMinorityMark(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		token, rdb := w.plant(t, "", 1, 2), redistest.MiniClient(t, w.minis[0])
 		require.NoError(t, rdb.Set(t.Context(), "lock:n", token+":done", 2*time.Hour).Err())
-		info := virtual.Must(w.locker(t).Inspect(t.Context(), "n"))
+		info := testenv.Must(w.locker(t).Inspect(t.Context(), "n"))
 		require.True(t, info.Held)
 		require.False(t, info.Kept)
 	})

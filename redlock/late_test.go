@@ -16,7 +16,7 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redistest"
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/redlock"
 )
 
@@ -27,12 +27,12 @@ func TestOneForbiddenNodeEndsWaiting(t *testing.T) {
 		other, _ := c.process(t)
 		l, links := c.process(t)
 		links[0].tune(func(l *link) { l.refusal = driver.Permanent(errors.New("NOPERM")) })
-		lk := Acquire(t, other, "n")
+		lk := testenv.Acquire(t, other, "n")
 		time.Sleep(100 * time.Millisecond)
 		time.AfterFunc(time.Second, func() { _ = lk.Release(context.Background()) })
 		mine, err := l.Acquire(timeout(t, time.Minute), "n")
 		require.NoError(t, err, "permanent=%v", driver.IsPermanent(err))
-		Release(t, mine)
+		testenv.Release(t, mine)
 	})
 }
 
@@ -46,7 +46,7 @@ func TestOneForbiddenOneRestarting(t *testing.T) {
 		time.AfterFunc(time.Second, c.nodes[1].start)
 		mine, err := l.Acquire(timeout(t, time.Minute), "n")
 		require.NoError(t, err)
-		Release(t, mine)
+		testenv.Release(t, mine)
 	})
 }
 
@@ -73,14 +73,14 @@ func TestHeldIsNotUnknown(t *testing.T) {
 		c := newCluster(3)
 		other, _ := c.process(t)
 		l, links := c.process(t)
-		lk := Acquire(t, other, "n")
+		lk := testenv.Acquire(t, other, "n")
 		time.Sleep(100 * time.Millisecond)
 		links[0].tune(func(l *link) { l.refusal = fmt.Errorf("%w: EOF", lock.ErrUnknown) })
 		_, err := l.TryAcquire(t.Context(), "n")
 		require.ErrorIs(t, err, lock.ErrHeld)
 		require.NotErrorIs(t, err, lock.ErrUnknown)
 		links[0].tune(func(l *link) { l.refusal = nil })
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
@@ -91,7 +91,7 @@ func TestExtendObeysContext(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(3)
 				l, links := c.process(t, lock.WithTTL(5*time.Second))
-				lk := Acquire(t, l, "n")
+				lk := testenv.Acquire(t, l, "n")
 				cut(links, 0, 2)
 				start := time.Now()
 				_ = lk.Extend(timeout(t, 100*time.Millisecond), ttl)
@@ -114,10 +114,10 @@ func TestHeldWithAShortTTL(t *testing.T) {
 		for _, k := range links {
 			k.least = 15 * time.Millisecond
 		}
-		lk := Acquire(t, other, "n")
+		lk := testenv.Acquire(t, other, "n")
 		time.Sleep(100 * time.Millisecond)
 		_, err := l.TryAcquire(t.Context(), "n")
-		Release(t, lk)
+		testenv.Release(t, lk)
 		require.ErrorIs(t, err, lock.ErrHeld)
 	})
 }
@@ -162,11 +162,11 @@ func TestExtendedKeyIsCleanedUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(3)
 		l, _ := c.process(t)
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		require.NoError(t, lk.Extend(t.Context(), time.Hour))
 		time.Sleep(100 * time.Millisecond)
 		c.nodes[2].crash()
-		Release(t, lk)
+		testenv.Release(t, lk)
 		time.Sleep(12 * time.Second)
 		c.nodes[2].start()
 		time.Sleep(time.Minute)
@@ -256,7 +256,7 @@ func TestLossForgetsDoubt(t *testing.T) {
 		c := newCluster(3)
 		l, links := c.process(t)
 		links[2].tune(func(l *link) { l.taking = 8 * time.Second })
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		time.Sleep(time.Second)
 		links[2].tune(func(l *link) { l.taking = 0 })
 		c.nodes[1].wipe()
@@ -273,7 +273,7 @@ func TestLateInstallAfterASuccessfulRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(3)
 		l, links := c.process(t)
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		time.Sleep(time.Second)
 		c.nodes[0].wipe()
 		links[0].tune(func(l *link) { l.taking = 8 * time.Second })
@@ -281,7 +281,7 @@ func TestLateInstallAfterASuccessfulRelease(t *testing.T) {
 		links[0].tune(func(l *link) { l.taking = 0 })
 		time.Sleep(4 * time.Second) // second
 		require.NotEmpty(t, c.holders()[0])
-		Release(t, lk)
+		testenv.Release(t, lk)
 		time.Sleep(3800 * time.Millisecond)
 		settle(t, l)
 		require.Equal(t, []string{"", "", ""}, c.holders())
@@ -295,7 +295,7 @@ func TestDoubtEndsTooEarly(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(3)
 				l, links := c.process(t)
-				lk := Acquire(t, l, "n")
+				lk := testenv.Acquire(t, l, "n")
 				time.Sleep(time.Second)
 				c.nodes[0].wipe()
 				links[0].tune(func(l *link) { l.taking = first })
@@ -304,7 +304,7 @@ func TestDoubtEndsTooEarly(t *testing.T) {
 				links[0].tune(func(l *link) { l.taking = 8 * time.Second })
 				time.Sleep(2500 * time.Millisecond) // and 13.0: lands at 21
 				require.Empty(t, c.holders()[0])
-				Release(t, lk)
+				testenv.Release(t, lk)
 				links[0].tune(func(l *link) { l.taking = 0 })
 				settle(t, l)
 				for range 10 {
@@ -437,7 +437,7 @@ func TestNothingIsLeftOnTheSilentNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(3)
 		l, links := c.process(t, lock.WithTTL(time.Hour))
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		time.Sleep(time.Second)
 		cut(links, 0)
 		require.NoError(t, lk.Extend(t.Context(), time.Hour))
@@ -446,7 +446,7 @@ func TestNothingIsLeftOnTheSilentNode(t *testing.T) {
 		busy := links[0].busy
 		links[0].mu.Unlock()
 		cut(links)
-		Release(t, lk)
+		testenv.Release(t, lk)
 		time.Sleep(time.Hour)
 		require.Zero(t, busy, "calls still under way at the silent node after 10 s")
 	})
@@ -475,7 +475,7 @@ func TestARefusalDoesNotWaitForTheSilentNode(t *testing.T) {
 func TestExtendObeysContextOverClients(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		l := w.locker(t)
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		synctest.Wait()
 		w.proxies[0].Silence()
 		w.proxies[1].Silence()
@@ -514,7 +514,7 @@ func TestLostIsToldOverClients(t *testing.T) {
 func TestOneNodeWithAnotherPassword(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		other := w.direct(t)
-		lk := Acquire(t, other, "n")
+		lk := testenv.Acquire(t, other, "n")
 		synctest.Wait()
 		w.minis[0].RequireAuth("secret")
 		w.proxies[1].Latency(time.Millisecond)
@@ -524,7 +524,7 @@ func TestOneNodeWithAnotherPassword(t *testing.T) {
 		mine, err := l.Acquire(timeout(t, time.Minute), "n")
 		w.minis[0].RequireAuth("")
 		if err == nil {
-			Release(t, mine)
+			testenv.Release(t, mine)
 		}
 		time.Sleep(2 * time.Second)
 		require.NoError(t, err)
@@ -535,11 +535,11 @@ func TestOneNodeWithAnotherPassword(t *testing.T) {
 func TestMinHoldIsNotProlongedByTheCleanUp(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		l := w.locker(t, lock.WithMinHold(8*time.Second))
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		synctest.Wait()
 		w.proxies[2].RefuseAll()
 		w.proxies[2].Cut()
-		Release(t, lk)
+		testenv.Release(t, lk)
 		time.Sleep(6 * time.Second)
 		w.proxies[2].Heal()
 		time.Sleep(2*time.Second + 2100*time.Millisecond) // 8 s are over, and the TTL of 10 s
@@ -553,7 +553,7 @@ func TestOneNodeThatTellsIsEnough(t *testing.T) {
 		c := newCluster(5)
 		other, _ := c.process(t)
 		l, _ := c.process(t)
-		lk := Acquire(t, other, "n")
+		lk := testenv.Acquire(t, other, "n")
 		done := make(chan time.Time, 1)
 		go func() {
 			mine, err := l.Acquire(context.Background(), "n")
@@ -569,7 +569,7 @@ func TestOneNodeThatTellsIsEnough(t *testing.T) {
 			n.mu.Unlock()
 		}
 		start := time.Now()
-		Release(t, lk)
+		testenv.Release(t, lk)
 		require.Less(t, (<-done).Sub(start), 50*time.Millisecond)
 	})
 }
@@ -632,7 +632,7 @@ func TestListeningAtASilentNodeIsBounded(t *testing.T) {
 		cut(links, 0)
 		var held []*lock.Lock
 		for i := range 1500 {
-			held = append(held, Acquire(t, other, fmt.Sprint(i)))
+			held = append(held, testenv.Acquire(t, other, fmt.Sprint(i)))
 		}
 		time.Sleep(time.Second)
 		var wg sync.WaitGroup
@@ -692,7 +692,7 @@ func TestNextInLineAdoptsATokenThatIsThenSpent(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			if err == nil {
-				Release(t, mine)
+				testenv.Release(t, mine)
 				return
 			}
 			require.Equal(t, []string{"", "", ""}, c.holders())
@@ -742,7 +742,7 @@ func TestExtendAndOneForbiddenNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(3)
 		l, links := c.process(t)
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		links[0].tune(func(l *link) { l.refusal = driver.Permanent(errors.New("NOPERM")) })
 		links[1].tune(func(l *link) { l.refusal = errRefused })
 		restore := func() { links[1].tune(func(l *link) { l.refusal = nil }) }
@@ -752,7 +752,7 @@ func TestExtendAndOneForbiddenNode(t *testing.T) {
 		restore()
 		err := <-done
 		links[0].tune(func(l *link) { l.refusal = nil })
-		Release(t, lk)
+		testenv.Release(t, lk)
 		require.NoError(t, err, "it is tried again for about a second")
 	})
 }
@@ -781,9 +781,9 @@ func TestAReleaseKnowsOfTakesWithoutAnAnswer(t *testing.T) {
 		c := newCluster(3)
 		l, links := c.process(t)
 		links[2].tune(func(l *link) { l.taking = 8 * time.Second })
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		time.Sleep(2 * time.Second) // the call is over
-		Release(t, lk)
+		testenv.Release(t, lk)
 		time.Sleep(7 * time.Second)
 		settle(t, l)
 		require.Equal(t, []string{"", "", ""}, c.holders())

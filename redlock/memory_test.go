@@ -11,7 +11,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/holder"
+	"github.com/lock/lock/internal/schema"
 )
 
 // memory is a node in memory, in virtual time: it does what the scripts do, and it can be stopped, started with and
@@ -199,7 +199,7 @@ func (m *memory) enter(from *link, r driver.AcquireRequest) (reply driver.Acquir
 		held, _ = m.holderLocked(r.Key.Lock)
 	}
 	defer m.mu.Unlock()
-	reply.Remaining, reply.Holder = held.until-m.clock(), holder.Hash(held.token)
+	reply.Remaining, reply.Holder = held.until-m.clock(), schema.TokenHash(held.token)
 	if reply.PlaceLost = !known; known {
 		reply.Place = r.Token
 	}
@@ -213,7 +213,7 @@ func (m *memory) acquire(r driver.AcquireRequest) (reply driver.AcquireReply, er
 	held, ok := m.holderLocked(r.Key.Lock)
 	if ok && held.token != r.Token {
 		if r.WantHolder || r.Resent || r.Fence != driver.FenceOff {
-			reply.Remaining, reply.Holder = held.until-m.clock(), holder.Hash(held.token)
+			reply.Remaining, reply.Holder = held.until-m.clock(), schema.TokenHash(held.token)
 		}
 		return reply, lock.ErrHeld
 	}

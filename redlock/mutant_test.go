@@ -14,7 +14,7 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redistest"
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/redlock"
 )
 
@@ -29,12 +29,12 @@ func TestAHolderIsToldBeforeClocksThatGainAPercentLetAnotherIn(t *testing.T) {
 		}
 		a, toA := c.process(t)
 		b, _ := c.process(t)
-		lk := Acquire(t, a, "n")
+		lk := testenv.Acquire(t, a, "n")
 		time.Sleep(ttl)
 		cut(toA, 0, 1, 2, 3, 4)
-		theirs := Acquire(t, b, "n")
+		theirs := testenv.Acquire(t, b, "n")
 		valid, cause := lk.Valid(), context.Cause(lk.Context())
-		Release(t, theirs)
+		testenv.Release(t, theirs)
 		cut(toA)
 		require.False(t, valid, "two holders")
 		require.ErrorIs(t, cause, lock.ErrLost)
@@ -61,7 +61,7 @@ func TestASlowWriteBackOverMiniredisDoesNotMakeAFenceComeTwice(t *testing.T) {
 			return w.over(t, nodes, []lock.Option{lock.WithFencing()}), proxies
 		}
 		a, toA := process(2, 3)
-		slow := toA[4].On(redistest.All(redistest.Cmd("EVAL"), Runs("prolong")), redistest.DelayRequest(5*time.Second)).Times(1)
+		slow := toA[4].On(redistest.All(redistest.Cmd("EVAL"), testenv.Runs("prolong")), redistest.DelayRequest(5*time.Second)).Times(1)
 		_, err := a.TryAcquire(t.Context(), "n")
 		require.ErrorContains(t, err, "not written back")
 		require.Equal(t, 1, slow.Hits())
@@ -69,8 +69,8 @@ func TestASlowWriteBackOverMiniredisDoesNotMakeAFenceComeTwice(t *testing.T) {
 
 		take := func(down ...int) lock.Fence {
 			l, _ := process(down...)
-			lk := Acquire(t, l, "n")
-			defer Release(t, lk)
+			lk := testenv.Acquire(t, l, "n")
+			defer testenv.Release(t, lk)
 			return lk.Fence()
 		}
 		second := take(2, 3)
@@ -120,7 +120,7 @@ func TestNoVoteHasATokenThatWasGivenBack(t *testing.T) {
 					stores[i] = &recorded{Store: l, given: map[string]bool{}}
 				}
 				l := redlock.Over(stores)
-				Release(t, Acquire(t, l, "n"))
+				testenv.Release(t, testenv.Acquire(t, l, "n"))
 				settle(t, l)
 				last := stores[2].(*recorded)
 				require.Greater(t, len(last.given), 2, "several votes")
@@ -136,7 +136,7 @@ func TestNodesThatGetTheTokenAgainDoNotCountBefore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(5)
 		l, _ := c.process(t)
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		time.Sleep(10 * time.Millisecond) // until all five have it
 		for _, n := range c.nodes[:3] {
 			n.wipe()

@@ -9,15 +9,15 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/contend"
+	"github.com/lock/lock/internal/coordinator"
 	"github.com/lock/lock/internal/redistest"
-	"github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/testenv"
 )
 
 // plant stores a new token with a suffix as the lock "n" on nodes, for an hour.
 func (w *world) plant(t *testing.T, suffix string, nodes ...int) (value string) {
 	t.Helper()
-	value = contend.NewToken() + suffix
+	value = coordinator.NewToken() + suffix
 	for _, i := range nodes {
 		rdb := redistest.MiniClient(t, w.minis[i])
 		require.NoError(t, rdb.Set(t.Context(), "lock:n", value, time.Hour).Err())
@@ -31,7 +31,7 @@ func TestOnceIgnoresMinorityMark(t *testing.T) {
 	for marked := range 3 {
 		inVirtualTime(t, 3, func(t *testing.T, w *world) {
 			w.plant(t, ":done", marked)
-			lk, l := virtual.Acquire(t, w.direct(t), "n"), w.locker(t)
+			lk, l := testenv.Acquire(t, w.direct(t), "n"), w.locker(t)
 			time.AfterFunc(3*time.Second, func() { _ = lk.Release(t.Context()) })
 			require.NoError(t, l.Once(t.Context(), "n", time.Hour, succeed))
 			require.Less(t, time.Since(w.start), 3100*time.Millisecond)
@@ -70,14 +70,14 @@ func TestTryOnceCountsMarksOfDifferentRuns(t *testing.T) {
 func TestOnceMarkSurvivesCleanup(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		l := w.locker(t)
-		missed := w.proxies[0].On(virtual.Runs("hold"), redistest.Refuse())
+		missed := w.proxies[0].On(testenv.Runs("hold"), redistest.Refuse())
 		w.proxies[2].Latency(2 * time.Millisecond)
 		require.NoError(t, l.Once(t.Context(), "n", time.Hour, succeed))
 		require.ErrorIs(t, l.TryOnce(t.Context(), "n", time.Hour, succeed), lock.ErrDone)
 		missed.Off()
-		w.proxies[0].On(virtual.Runs("hold"), redistest.DropReply()).Times(3)
+		w.proxies[0].On(testenv.Runs("hold"), redistest.DropReply()).Times(3)
 		settle(t, l)
-		for _, node := range virtual.Must(l.Inspect(t.Context(), "n")).Nodes {
+		for _, node := range testenv.Must(l.Inspect(t.Context(), "n")).Nodes {
 			require.True(t, node.Kept)
 			require.Greater(t, node.Remaining, 59*time.Minute)
 		}
@@ -87,7 +87,7 @@ func TestOnceMarkSurvivesCleanup(t *testing.T) {
 func TestOnceFailsWithoutQuorumOfMarks(t *testing.T) {
 	for _, fault := range []func(w *world, node int){
 		func(w *world, node int) { w.proxies[node].RefuseAll() },
-		func(w *world, node int) { w.proxies[node].On(virtual.Runs("hold"), redistest.DropReply()) },
+		func(w *world, node int) { w.proxies[node].On(testenv.Runs("hold"), redistest.DropReply()) },
 		func(w *world, node int) { w.minis[node].Del("lock:n") },
 	} {
 		inVirtualTime(t, 3, func(t *testing.T, w *world) {

@@ -10,8 +10,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/cleanup"
-	"github.com/lock/lock/internal/refusal"
+	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/transport"
 )
 
 const (
@@ -39,9 +39,9 @@ type node struct {
 	lately  atomic.Int64 // how long its answers took lately, in nanoseconds: a maximum that decays; zero if there were none
 	failed  atomic.Int32 // commands in a row without an answer, whether they were sent or not
 	missed  atomic.Int64 // commands in a row that were sent, and not answered
-	sweeper *cleanup.Sweeper
+	sweeper *sched.Sweeper
 
-	noQueue refusal.Cache[string] // lock keys for which it has refused an enqueue
+	noQueue transport.RefusalCache[string] // lock keys for which it has refused an enqueue
 }
 
 // took remembers how long a command took.
@@ -137,7 +137,7 @@ func (q *quorum) clear(i int, r request, until time.Time, mayCome bool) {
 	}
 	time.AfterFunc(time.Until(until), func() { q.gone(r.key, r.token, i) })
 	keep := time.Now().Add(r.keep)
-	n.sweeper.Add(cleanup.Task{Until: until, Do: func(ctx context.Context) bool {
+	n.sweeper.Add(sched.Task{Until: until, Do: func(ctx context.Context) bool {
 		if r.keep > 0 {
 			r.keep = max(time.Until(keep), time.Millisecond)
 		}
@@ -172,7 +172,7 @@ var _ driver.Queuer = (*quorum)(nil)
 func newQuorum(stores []driver.Store) *quorum {
 	q := &quorum{need: len(stores)/2 + 1, all: 1<<len(stores) - 1, tokens: map[string]*token{}, given: map[string]map[string]set{}, lines: map[string]*line{}}
 	for _, s := range stores {
-		q.nodes = append(q.nodes, &node{Store: s, began: time.Now(), sweeper: cleanup.New(sweeps, maxPatience)})
+		q.nodes = append(q.nodes, &node{Store: s, began: time.Now(), sweeper: sched.NewSweeper(transport.CleanupContext, sweeps, maxPatience)})
 	}
 	q.votes.New = func() any { return newVote(q) }
 	return q

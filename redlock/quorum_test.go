@@ -15,7 +15,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/redlock"
 )
 
@@ -74,11 +74,11 @@ func TestHeldNoQuorumAndLateAreThreeErrors(t *testing.T) {
 		c := newCluster(3)
 		other, _ := c.process(t)
 		l, links := c.process(t)
-		lk := Acquire(t, other, "n")
+		lk := testenv.Acquire(t, other, "n")
 		_, err := l.TryAcquire(t.Context(), "n")
 		require.ErrorIs(t, err, lock.ErrHeld)
 		require.NotErrorIs(t, err, redlock.ErrNoQuorum)
-		Release(t, lk)
+		testenv.Release(t, lk)
 		time.Sleep(time.Second) // until the last node has let go of both votes
 
 		c.nodes[0].crash()
@@ -122,12 +122,12 @@ func TestTwoSilentNodesOfThreeFailSoonAndLeaveNothing(t *testing.T) { // C30
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(3)
 		l, links := c.process(t, lock.WithTTL(5*time.Second))
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		cut(links, 0, 2)
 		require.ErrorIs(t, lk.Extend(timeout(t, time.Second), 5*time.Second), lock.ErrUnknown)
 		require.True(t, lk.Valid(), "nothing is known of a loss")
 		cut(links)
-		Release(t, lk)
+		testenv.Release(t, lk)
 		cut(links, 0, 2)
 		start := time.Now()
 		_, err := l.TryAcquire(t.Context(), "n")
@@ -156,7 +156,7 @@ func TestABareMajorityIsCompletedByTheNextRenewal(t *testing.T) { // C31
 		for _, n := range c.nodes[3:] {
 			n.leases["lock:n"] = memoryLease{"B's", time.Hour}
 		}
-		lk := Acquire(t, a, "n")
+		lk := testenv.Acquire(t, a, "n")
 		mine := c.holders()[0]
 		require.Equal(t, []string{mine, mine, mine, "B's", "B's"}, c.holders())
 		for _, n := range c.nodes[3:] {
@@ -176,7 +176,7 @@ func TestABareMajorityIsCompletedByTheNextRenewal(t *testing.T) { // C31
 			n.wipe()
 		}
 		cut(toB, 0)
-		theirs := Acquire(t, b, "n")
+		theirs := testenv.Acquire(t, b, "n")
 		<-lk.Context().Done()
 		require.ErrorIs(t, context.Cause(lk.Context()), lock.ErrLost)
 		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
@@ -185,7 +185,7 @@ func TestABareMajorityIsCompletedByTheNextRenewal(t *testing.T) { // C31
 		now := c.holders()
 		require.NotEqual(t, mine, now[1])
 		require.Equal(t, []string{now[1], now[1], now[1], now[1]}, now[1:])
-		Release(t, theirs)
+		testenv.Release(t, theirs)
 	})
 }
 
@@ -254,8 +254,8 @@ func TestASlowWriteBackDoesNotMakeAFenceComeTwice(t *testing.T) {
 				take := func(down ...int) lock.Fence {
 					l, links := c.process(t, lock.WithFencing())
 					cut(links, down...)
-					lk := Acquire(t, l, "n")
-					defer Release(t, lk)
+					lk := testenv.Acquire(t, l, "n")
+					defer testenv.Release(t, lk)
 					return lk.Fence()
 				}
 				second := take(2, 3)
@@ -285,16 +285,16 @@ func TestAfterOneCounterIsWipedThePlainFenceMayGoBackAndTheClockMayNot(t *testin
 				cut(links, 2)
 				var last lock.Fence
 				for range 5 {
-					lk := Acquire(t, l, "n")
+					lk := testenv.Acquire(t, l, "n")
 					last = lk.Fence()
-					Release(t, lk)
+					testenv.Release(t, lk)
 				}
 				c.nodes[1].wipe()
 				time.Sleep(time.Second)
 				cut(links, 0)
-				lk := Acquire(t, l, "n")
+				lk := testenv.Acquire(t, l, "n")
 				require.Equal(t, o.rises, lk.Fence() > last, "%d after %d", lk.Fence(), last)
-				Release(t, lk)
+				testenv.Release(t, lk)
 				cut(links)
 			})
 		})
@@ -309,9 +309,9 @@ func TestFencesThatAgreeTakeOneRound(t *testing.T) {
 			l.renewal = time.Minute
 		}
 		for i := range 5 {
-			lk := Acquire(t, l, "n")
+			lk := testenv.Acquire(t, l, "n")
 			require.Equal(t, lock.Fence(i+1), lk.Fence())
-			Release(t, lk)
+			testenv.Release(t, lk)
 			settle(t, l) // at all nodes
 		}
 	})
@@ -359,7 +359,7 @@ func TestAMajorityThatRefusesForGoodEndsTheWaiting(t *testing.T) {
 			lk, err := l.Acquire(timeout(t, time.Hour), "n")
 			if !waits {
 				require.NoError(t, err)
-				Release(t, lk)
+				testenv.Release(t, lk)
 				return
 			}
 			require.ErrorIs(t, err, redlock.ErrNoQuorum)
@@ -373,7 +373,7 @@ func TestAReleaseThatIsFinishedInTheBackgroundIsNoLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(3)
 		l, _ := c.process(t)
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		time.Sleep(time.Second)
 		for _, n := range c.nodes {
 			n.crash()
@@ -389,7 +389,7 @@ func TestALostLeaseIsTakenFromTheNodesThatStillHaveIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(3)
 		l, _ := c.process(t)
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		time.Sleep(time.Second)
 		c.nodes[0].wipe()
 		c.nodes[1].wipe()
@@ -423,13 +423,13 @@ func TestALockThatIsHeldFarAwayIsHeld(t *testing.T) {
 		c := newCluster(3)
 		other, _ := c.process(t)
 		l, links := c.process(t)
-		lk := Acquire(t, other, "n")
+		lk := testenv.Acquire(t, other, "n")
 		time.Sleep(time.Second)
 		for _, far := range links[1:] {
 			far.tune(func(l *link) { l.least = 60 * time.Millisecond })
 		}
 		_, err := l.TryAcquire(t.Context(), "n")
 		require.ErrorIs(t, err, lock.ErrHeld)
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }

@@ -87,8 +87,8 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/foreign"
-	single "github.com/lock/lock/internal/node"
+	"github.com/lock/lock/internal/errwrap"
+	"github.com/lock/lock/internal/redisstore"
 )
 
 // New returns a Locker on a quorum of independent nodes: three, five, or another odd number up to 15. It does no I/O.
@@ -109,7 +109,7 @@ func New(nodes []redis.UniversalClient, opts ...lock.Option) *lock.Locker {
 	for i, n := range nodes {
 		stores[i] = lock.NewStore(n)
 	}
-	single.Together(stores)
+	redisstore.Together(stores)
 	q := newQuorum(stores)
 	for i, n := range nodes {
 		if c, ok := n.(*redis.Client); ok {
@@ -154,11 +154,11 @@ const behindSentinel = "FailoverClient"
 
 var (
 	// ErrNoQuorum is the error of an operation that too few nodes took part in: the others could not be reached, or refused.
-	ErrNoQuorum = foreign.Sentinel("redlock: no quorum of nodes")
+	ErrNoQuorum = errwrap.Sentinel("redlock: no quorum of nodes")
 
 	// ErrSplit is the error of an acquire that ended, although a quorum of nodes answered, without anyone having the lock:
 	// several tried at the same time again and again, or those who did have crashed.
-	ErrSplit = foreign.Sentinel("redlock: the vote was split")
+	ErrSplit = errwrap.Sentinel("redlock: the vote was split")
 )
 
 // NodeError is what one node said. See NodeErrors.

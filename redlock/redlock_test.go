@@ -17,9 +17,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/keys"
 	"github.com/lock/lock/internal/redistest"
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/locktest"
 	"github.com/lock/lock/redlock"
 )
@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 	if redistest.Race { // else nodes are too slow for a quorum
 		_ = flag.Set("test.parallel", strconv.Itoa(4*runtime.NumCPU()))
 	}
-	Main(m)
+	testenv.Main(m)
 }
 
 // backend is a quorum as the conformance suite wants it. direct are clients of the nodes.
@@ -45,15 +45,15 @@ func backend(t *testing.T, direct []*redis.Client, open func(t *testing.T) []red
 	return locktest.Backend{
 		New: func(t *testing.T, opts ...lock.Option) *lock.Locker { return redlock.New(open(t), opts...) },
 		Delete: func(t *testing.T, name string) {
-			each(func(c *redis.Client) error { return c.Del(t.Context(), keys.Lock("", name)).Err() })
+			each(func(c *redis.Client) error { return c.Del(t.Context(), schema.LockKey("", name)).Err() })
 		},
 		Overwrite: func(t *testing.T, name string) {
 			each(func(c *redis.Client) error {
-				return c.Set(t.Context(), keys.Lock("", name), "another", time.Minute).Err()
+				return c.Set(t.Context(), schema.LockKey("", name), "another", time.Minute).Err()
 			})
 		},
 		Waiting: func(t *testing.T, name string) int { // at the first node, as all answer
-			_, queue := keys.Turns("", name)
+			_, queue := schema.LockAndQueueKeys("", name)
 			n, err := direct[0].LLen(t.Context(), queue).Result()
 			require.NoError(t, err)
 			return int(n)
@@ -170,7 +170,7 @@ func (w *world) holding(name string) int {
 	return n
 }
 
-const ttl = TTL
+const ttl = testenv.TTL
 
 func TestNewRefusesWhatIsNoQuorum(t *testing.T) {
 	c := func(addr string) redis.UniversalClient {
@@ -198,20 +198,20 @@ func TestAMinorityMayBeDownSlowOrSilent(t *testing.T) {
 				inVirtualTime(t, n, func(t *testing.T, w *world) {
 					for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 						l := w.locker(t, opts...)
-						Release(t, Acquire(t, l, "warm"))
+						testenv.Release(t, testenv.Acquire(t, l, "warm"))
 						settle(t, l)
 						for _, p := range w.proxies[:bad] {
 							harm(p)
 						}
 						start := time.Now()
-						lk := Acquire(t, l, "n")
+						lk := testenv.Acquire(t, l, "n")
 						require.Zero(t, time.Since(start), "the others decide")
 						require.NoError(t, lk.Extend(t.Context(), ttl))
 						require.Zero(t, time.Since(start))
 						time.Sleep(5 * time.Minute)
 						require.True(t, lk.Valid())
-						start = Shut()
-						Release(t, lk)
+						start = testenv.Shut()
+						testenv.Release(t, lk)
 						require.Zero(t, time.Since(start))
 						for _, p := range w.proxies {
 							p.Latency(0)
@@ -230,7 +230,7 @@ func TestAMinorityMayBeDownSlowOrSilent(t *testing.T) {
 func TestWithoutAQuorumThereIsNoLock(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		l := w.locker(t)
-		Release(t, Acquire(t, l, "warm"))
+		testenv.Release(t, testenv.Acquire(t, l, "warm"))
 		w.proxies[0].RefuseAll()
 		w.proxies[1].RefuseAll()
 		_, err := l.TryAcquire(t.Context(), "n")
@@ -248,16 +248,16 @@ func TestWithoutAQuorumThereIsNoLock(t *testing.T) {
 		settle(t, l)
 		require.Zero(t, w.holding("n"), "the votes are given back")
 
-		lk := Acquire(t, w.direct(t), "n")
+		lk := testenv.Acquire(t, w.direct(t), "n")
 		_, err = l.TryAcquire(t.Context(), "n")
 		require.ErrorIs(t, err, lock.ErrHeld)
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
 func TestASilentLossOfTheQuorumIsALoss(t *testing.T) { // C31
 	inVirtualTime(t, 5, func(t *testing.T, w *world) {
-		lk := Acquire(t, w.locker(t), "n")
+		lk := testenv.Acquire(t, w.locker(t), "n")
 		synctest.Wait() // for all five
 		for _, m := range w.minis[:3] {
 			m.FlushAll()
@@ -271,7 +271,7 @@ func TestASilentLossOfTheQuorumIsALoss(t *testing.T) { // C31
 
 func TestANodeThatHasForgottenGetsItsTokenAgain(t *testing.T) {
 	inVirtualTime(t, 5, func(t *testing.T, w *world) {
-		lk := Acquire(t, w.locker(t), "n")
+		lk := testenv.Acquire(t, w.locker(t), "n")
 		synctest.Wait()
 		w.minis[0].FlushAll()
 		w.minis[1].FlushAll()
@@ -285,7 +285,7 @@ func TestANodeThatHasForgottenGetsItsTokenAgain(t *testing.T) {
 		require.Equal(t, "another", got, "never over another's")
 		require.True(t, lk.Valid())
 		w.minis[2].Del("lock:n")
-		Release(t, lk)
+		testenv.Release(t, lk)
 		time.Sleep(2 * ttl)
 		require.Zero(t, w.holding("n"))
 	})
@@ -295,12 +295,12 @@ func TestNothingIsReinstalledAfterARelease(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		for range 30 {
 			l := w.locker(t)
-			lk := Acquire(t, l, "n")
+			lk := testenv.Acquire(t, l, "n")
 			synctest.Wait()
 			w.minis[0].FlushAll()
 			slow := w.proxies[0].On(redistest.Cmd("EVAL", "EVALSHA"), redistest.DelayReply(300*time.Millisecond))
 			<-slow.Hit(1)
-			Release(t, lk)
+			testenv.Release(t, lk)
 			slow.Off()
 			settle(t, l)
 			require.Zero(t, w.holding("n"))
@@ -311,15 +311,15 @@ func TestNothingIsReinstalledAfterARelease(t *testing.T) {
 func TestALateGrantIsGivenBack(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		l := w.locker(t)
-		Release(t, Acquire(t, l, "warm")) // the first vote asks by the script
+		testenv.Release(t, testenv.Acquire(t, l, "warm")) // the first vote asks by the script
 		settle(t, l)
-		lk := Acquire(t, w.direct(t), "n")
+		lk := testenv.Acquire(t, w.direct(t), "n")
 		synctest.Wait()
 		w.minis[2].Del("lock:n")
 		w.proxies[2].On(redistest.Cmd("SET"), redistest.DelayRequest(4*time.Second)).Times(1)
 		_, err := l.TryAcquire(t.Context(), "n")
 		require.ErrorIs(t, err, lock.ErrHeld)
-		Release(t, lk)
+		testenv.Release(t, lk)
 		settle(t, l)
 		require.Greater(t, time.Since(w.start), 4*time.Second)
 		require.Zero(t, w.holding("n"), "it came after the clean-up had begun")
@@ -395,7 +395,7 @@ func TestFencesRiseWhicheverNodesAnswer(t *testing.T) {
 				if bits(down) < minority && down%3 == 0 {
 					w.proxies[(down+1)%n].On(redistest.Cmd("EVAL", "EVALSHA"), redistest.DropReply()).Skip(1).Times(1)
 				}
-				lk := Acquire(t, l, "n")
+				lk := testenv.Acquire(t, l, "n")
 				if last > 0 {
 					require.Greater(t, lk.Fence(), last, "down: %b", down)
 				}
@@ -428,18 +428,18 @@ func TestAClockFenceRisesAfterAWipeAndAPlainOneMayNot(t *testing.T) {
 			l := w.locker(t, c.opt)
 			var last lock.Fence
 			for range 5 {
-				lk := Acquire(t, l, "n")
+				lk := testenv.Acquire(t, l, "n")
 				last = lk.Fence()
-				Release(t, lk)
+				testenv.Release(t, lk)
 			}
 			settle(t, l)
 			for _, m := range w.minis {
 				m.FlushAll()
 			}
 			time.Sleep(time.Second)
-			lk := Acquire(t, l, "n")
+			lk := testenv.Acquire(t, l, "n")
 			require.Equal(t, c.rises, lk.Fence() > last)
-			Release(t, lk)
+			testenv.Release(t, lk)
 			settle(t, l)
 			for _, m := range w.minis {
 				m.FlushAll()
@@ -451,7 +451,7 @@ func TestAClockFenceRisesAfterAWipeAndAPlainOneMayNot(t *testing.T) {
 func TestWaitersAreWokenAndPassOn(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		foreign, l := w.direct(t), w.locker(t, lock.WithFencing())
-		lk := Acquire(t, foreign, "n")
+		lk := testenv.Acquire(t, foreign, "n")
 		w.proxies[0].RefuseAll() // wake-ups of any node help, none is relied on
 		var mu sync.Mutex
 		var fences []lock.Fence
@@ -471,8 +471,8 @@ func TestWaitersAreWokenAndPassOn(t *testing.T) {
 			})
 		}
 		time.Sleep(5 * time.Second)
-		start := Shut()
-		Release(t, lk)
+		start := testenv.Shut()
+		testenv.Release(t, lk)
 		wg.Wait()
 		require.Less(t, time.Since(start), 100*time.Millisecond)
 		for i := 1; i < len(fences); i++ {
@@ -485,7 +485,7 @@ func TestWaitersAreWokenAndPassOn(t *testing.T) {
 func TestManyCommandsOnASilentNodeAreBounded(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		l := w.locker(t)
-		Release(t, Acquire(t, l, "warm"))
+		testenv.Release(t, testenv.Acquire(t, l, "warm"))
 		settle(t, l)
 		w.proxies[0].Silence()
 		var wg sync.WaitGroup
@@ -510,7 +510,7 @@ func TestManyCommandsOnASilentNodeAreBounded(t *testing.T) {
 func TestReleaseOfUnknownOutcomeCanBeRepeated(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		l := w.locker(t)
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		for _, p := range w.proxies[:2] {
 			p.On(redistest.Cmd("EVAL", "EVALSHA"), redistest.DropReply()).Times(2)
 		}

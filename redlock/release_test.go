@@ -17,7 +17,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/redlock"
 )
 
@@ -45,7 +45,7 @@ func TestARefusedReleaseMakesNoSuccessOfALoss(t *testing.T) {
 					require.ErrorContains(t, err, oom)
 				}
 
-				lk := Acquire(t, l, "n")
+				lk := testenv.Acquire(t, l, "n")
 				refusedRelease(lk)
 				require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
 
@@ -135,7 +135,7 @@ func TestACauseOfAContextSaysNothingOfTheQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(3)
 		l, _ := c.process(t)
-		lk := Acquire(t, l, "held")
+		lk := testenv.Acquire(t, l, "held")
 		for _, cause := range []error{redlock.ErrNoQuorum, redlock.ErrSplit} {
 			ctx, cancel := context.WithCancelCause(t.Context())
 			cancel(fmt.Errorf("another lock: %w", cause))
@@ -146,7 +146,7 @@ func TestACauseOfAContextSaysNothingOfTheQuorum(t *testing.T) {
 				require.False(t, errors.Is(err, cause), err)
 			}
 		}
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
@@ -207,11 +207,11 @@ func TestAHookThatPanicsAtOneNodeIsLogged(t *testing.T) {
 				var log bytes.Buffer
 				l := w.over(t, nodes, []lock.Option{lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))})
 				hook.on.Store(step == "acquire")
-				lk := Acquire(t, l, "n")
+				lk := testenv.Acquire(t, l, "n")
 				hook.on.Store(step == "renew")
 				time.Sleep(ttl)
 				hook.on.Store(step == "release")
-				Release(t, lk)
+				testenv.Release(t, lk)
 				hook.on.Store(false)
 				synctest.Wait()
 				require.Contains(t, log.String(), "a hook of the Redis client has panicked")
@@ -226,9 +226,9 @@ func TestAPanicAtANodeReachesTheCallerThoughItsTimeIsOver(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) })
 		var nodes []redis.UniversalClient
 		for i := range 3 {
-			w := NewWorld(t, true)
+			w := testenv.NewWorld(t, true)
 			if i == 0 {
-				w.Client.AddHook(Hook(func(context.Context, redis.Cmder, func() error) error { panic("hook") }))
+				w.Client.AddHook(testenv.Hook(func(context.Context, redis.Cmder, func() error) error { panic("hook") }))
 			} else {
 				w.Proxy.Latency(time.Second)
 			}
@@ -245,11 +245,11 @@ func TestAHookThatEndsTheGoroutineAtANodeHoldsUpNothing(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) })
 		var nodes []redis.UniversalClient
 		for i := range 3 {
-			rdb := NewWorld(t, true).Proxy.Client(t, func(o *redis.Options) { // a plain client: its hooks run in our goroutine
+			rdb := testenv.NewWorld(t, true).Proxy.Client(t, func(o *redis.Options) { // a plain client: its hooks run in our goroutine
 				o.ContextTimeoutEnabled, o.Addr = true, fmt.Sprint("127.0.0.1:", 7000+i)
 			})
 			if i == 0 {
-				rdb.AddHook(Hook(func(context.Context, redis.Cmder, func() error) error { runtime.Goexit(); return nil }))
+				rdb.AddHook(testenv.Hook(func(context.Context, redis.Cmder, func() error) error { runtime.Goexit(); return nil }))
 			}
 			nodes = append(nodes, rdb)
 		}
@@ -257,7 +257,7 @@ func TestAHookThatEndsTheGoroutineAtANodeHoldsUpNothing(t *testing.T) {
 		for range 3 {
 			lk, err := l.Acquire(t.Context(), "n")
 			require.NoError(t, err)
-			time.Sleep(TTL) // it is renewed
+			time.Sleep(testenv.TTL) // it is renewed
 			require.NoError(t, lk.Release(t.Context()))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

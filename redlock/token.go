@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/holder"
-	"github.com/lock/lock/internal/purpose"
+	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/transport"
 )
 
 // token is what is under way for a token at nodes where it may appear yet. As long as that is so, a release there is not
@@ -115,7 +115,7 @@ func (q *quorum) install(r request, i int) {
 		if n.enter() {
 			err = driver.ErrUnknown
 			defer func() { n.leave(err) }()
-			_, err = acquire(n.Store, purpose.Renewal, r)
+			_, err = acquire(n.Store, transport.RenewalContext, r)
 		}
 	}()
 }
@@ -197,7 +197,7 @@ func (q *quorum) give(key driver.Key, token string, nodes set) {
 		hashes = map[string]set{}
 		q.given[key.Lock] = hashes
 	}
-	hashes[holder.Hash(token)] = nodes
+	hashes[schema.TokenHash(token)] = nodes
 }
 
 // gone accounts for a node that has a token no more.
@@ -208,7 +208,7 @@ func (q *quorum) gone(key driver.Key, token string, i int) {
 	if hashes == nil {
 		return
 	}
-	h := holder.Hash(token)
+	h := schema.TokenHash(token)
 	if nodes := hashes[h]; nodes&^(1<<i) != 0 {
 		hashes[h] = nodes &^ (1 << i)
 		return

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/backoff"
-	"github.com/lock/lock/internal/contend"
+	"github.com/lock/lock/internal/coordinator"
+	"github.com/lock/lock/internal/sched"
 )
 
 // Those who wait in several processes stand in line at one node, the first that answers. A release there gives that node's key to the
@@ -176,7 +176,7 @@ func (q *quorum) voteInTurn(ctx context.Context, r request, i int) (reply driver
 			return driver.AcquireReply{Fence: got.fence, AlreadyOurs: true, Partial: got.partial}, false, nil
 		case !othersHave(err): // take has given the token back
 			return driver.AcquireReply{TokenSpent: true}, again, err
-		case pause > longest || !backoff.Sleep(ctx, pause/2+rand.N(pause/2)):
+		case pause > longest || !sched.Sleep(ctx, pause/2+rand.N(pause/2)):
 			q.leaveLine(ctx, r)
 			held := errors.Is(err, driver.ErrHeld)
 			return driver.AcquireReply{TokenSpent: true, Deaf: held, Remaining: got.remaining, Holder: got.holder}, !held, err
@@ -211,7 +211,7 @@ func (q *quorum) standsStill(key driver.Key, holder string) bool {
 // The error is ErrDone instead if a quorum has a done mark.
 func (q *quorum) doubtLine(ctx context.Context, r request, reply driver.AcquireReply, held error) (driver.AcquireReply, bool, error) {
 	fresh := r
-	fresh.token, fresh.place, fresh.resent, fresh.wantHolder = contend.NewToken(), "", false, true
+	fresh.token, fresh.place, fresh.resent, fresh.wantHolder = coordinator.NewToken(), "", false, true
 	got, _, err := q.take(ctx, fresh)
 	if errors.Is(err, driver.ErrDone) {
 		reply.Deaf, held = false, err

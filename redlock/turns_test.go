@@ -9,16 +9,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/keys"
 	"github.com/lock/lock/internal/redistest"
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/testenv"
 )
 
 // commands returns how many the nodes have got that are about a lock.
 func (w *world) commands(name string) (n int) {
 	for _, p := range w.proxies {
 		n += p.Count(func(args []string) bool {
-			return redistest.Arg(keys.Lock("", name))(args) && !redistest.Cmd("SSUBSCRIBE", "SUBSCRIBE")(args)
+			return redistest.Arg(schema.LockKey("", name))(args) && !redistest.Cmd("SSUBSCRIBE", "SUBSCRIBE")(args)
 		})
 	}
 	return n
@@ -26,7 +26,7 @@ func (w *world) commands(name string) (n int) {
 
 // inLine returns how many wait at a node.
 func (w *world) inLine(node int, name string) int {
-	_, queue := keys.Turns("", name)
+	_, queue := schema.LockAndQueueKeys("", name)
 	waiting, _ := w.minis[node].List(queue)
 	return len(waiting)
 }
@@ -35,11 +35,11 @@ func TestTheNextInLineCostsOneCommandMoreThanAFreeLock(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 			inVirtualTime(t, n, func(t *testing.T, w *world) {
-				lk := Acquire(t, w.direct(t, opts...), "n")
+				lk := testenv.Acquire(t, w.direct(t, opts...), "n")
 				synctest.Wait() // Acquire returns at a quorum, before the last votes
-				var waiters []*Waiter
+				var waiters []*testenv.Waiter
 				for i := range 3 {
-					waiters = append(waiters, Wait(t, w.locker(t, opts...), "n"))
+					waiters = append(waiters, testenv.Wait(t, w.locker(t, opts...), "n"))
 					synctest.Wait()
 					require.Equal(t, i+1, w.inLine(0, "n"))
 					require.Zero(t, w.inLine(1, "n"))
@@ -49,12 +49,12 @@ func TestTheNextInLineCostsOneCommandMoreThanAFreeLock(t *testing.T) {
 				for _, p := range w.proxies {
 					p.Latency(time.Millisecond)
 				}
-				before, start := w.commands("n"), Shut()
-				Release(t, lk)
+				before, start := w.commands("n"), testenv.Shut()
+				testenv.Release(t, lk)
 				for _, next := range waiters {
 					lk = next.Lock(t)
 					synctest.Wait()
-					Release(t, lk)
+					testenv.Release(t, lk)
 				}
 				synctest.Wait()
 				require.Equal(t, 3*2*n, w.commands("n")-before, "one vote and one release per waiter and node")
@@ -68,21 +68,21 @@ func TestTheNextInLineCostsOneCommandMoreThanAFreeLock(t *testing.T) {
 func TestTheNextInLineIsServedAlsoIfAReleaseReachesANodeLate(t *testing.T) {
 	for _, reason := range []string{"", "LOADING Redis is loading the dataset in memory"} { // why the third node does not answer
 		inVirtualTime(t, 3, func(t *testing.T, w *world) {
-			lk := Acquire(t, w.locker(t), "n")
+			lk := testenv.Acquire(t, w.locker(t), "n")
 			synctest.Wait() // it has the key of the last node as well
 			w.proxies[2].Latency(2 * time.Millisecond)
 			w.minis[0].SetError(reason)
-			var waiters []*Waiter
+			var waiters []*testenv.Waiter
 			for range 3 {
-				waiters = append(waiters, Wait(t, w.direct(t), "n"))
+				waiters = append(waiters, testenv.Wait(t, w.direct(t), "n"))
 				time.Sleep(time.Second) // it is in line
 			}
-			start := Shut()
-			Release(t, lk)
+			start := testenv.Shut()
+			testenv.Release(t, lk)
 			for _, next := range waiters {
 				time.Sleep(20 * time.Millisecond)
 				require.True(t, next.Served(), "%v", time.Since(start))
-				Release(t, next.Lock(t))
+				testenv.Release(t, next.Lock(t))
 			}
 			w.minis[0].SetError("")
 		})
@@ -96,33 +96,33 @@ func TestANameWhoseKeyIsOfAnotherTypeCostsNobodyThePlaceInLine(t *testing.T) {
 			_, err := m.Lpush("lock:bad", "a list")
 			require.NoError(t, err)
 		}
-		l, lk := w.locker(t), Acquire(t, w.direct(t), "n")
-		first := Wait(t, l, "n")
+		l, lk := w.locker(t), testenv.Acquire(t, w.direct(t), "n")
+		first := testenv.Wait(t, l, "n")
 		synctest.Wait()
-		second := Wait(t, w.direct(t), "n")
+		second := testenv.Wait(t, w.direct(t), "n")
 		synctest.Wait()
 		for range 3 {
 			_, err := l.With(lock.WithFencing()).TryAcquire(t.Context(), "bad")
 			require.Error(t, err)
 		}
 		time.Sleep(time.Second) // the first has asked again whether it is in line
-		Release(t, lk)
+		testenv.Release(t, lk)
 		time.Sleep(20 * time.Millisecond) // the release may reach a node after the vote of the next
 		require.True(t, first.Served())
-		Release(t, first.Lock(t))
-		Release(t, second.Lock(t))
+		testenv.Release(t, first.Lock(t))
+		testenv.Release(t, second.Lock(t))
 	})
 }
 
 // serve releases the lock for each of the waiters, in whatever order they get it.
-func serve(t *testing.T, waiters ...*Waiter) {
+func serve(t *testing.T, waiters ...*testenv.Waiter) {
 	t.Helper()
 	served := make(chan *lock.Lock)
 	for _, w := range waiters {
 		go func() { served <- w.Lock(t) }()
 	}
 	for range waiters {
-		Release(t, <-served)
+		testenv.Release(t, <-served)
 	}
 }
 
@@ -133,15 +133,15 @@ func TestTheLineMovesToAnotherNode(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, 3, func(t *testing.T, w *world) {
-				lk := Acquire(t, w.direct(t), "n")
-				first, second := Wait(t, w.locker(t), "n"), Wait(t, w.locker(t), "n")
+				lk := testenv.Acquire(t, w.direct(t), "n")
+				first, second := testenv.Wait(t, w.locker(t), "n"), testenv.Wait(t, w.locker(t), "n")
 				synctest.Wait()
 				require.Equal(t, 2, w.inLine(0, "n"))
 				harm(w.proxies[0])
 				time.Sleep(3 * time.Second)
 				require.Equal(t, 2, w.inLine(1, "n"))
 				start := time.Now()
-				Release(t, lk)
+				testenv.Release(t, lk)
 				serve(t, first, second)
 				require.Less(t, time.Since(start), time.Second)
 				w.proxies[0].Cut()
@@ -154,24 +154,24 @@ func TestTheLineMovesToAnotherNode(t *testing.T) {
 // One node keeps the key of a vote that nobody gives back, as its process has died.
 func TestALeftoverAtTheLinesNodeDoesNotStopTheLine(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
-		lk := Acquire(t, w.direct(t), "n")
-		waiter := Wait(t, w.locker(t), "n")
+		lk := testenv.Acquire(t, w.direct(t), "n")
+		waiter := testenv.Wait(t, w.locker(t), "n")
 		synctest.Wait()
 		require.NoError(t, w.minis[0].Set("lock:n", "0f8fad5b-d9cb-8f1f-a165-70867728950e"))
 		w.minis[0].SetTTL("lock:n", time.Minute)
 		start := time.Now()
-		Release(t, lk)
+		testenv.Release(t, lk)
 		got := waiter.Lock(t)
 		require.Less(t, time.Since(start), 1500*time.Millisecond)
-		Release(t, got)
+		testenv.Release(t, got)
 	})
 }
 
 func TestWhoseTurnItIsButFindsTheLockHeldIsToldOfItsRelease(t *testing.T) {
 	for _, gives := range []bool{false, true} { // up, before the lock is free
 		inVirtualTime(t, 3, func(t *testing.T, w *world) {
-			lk := Acquire(t, w.direct(t), "n")
-			waiter, next := Wait(t, w.locker(t), "n"), Wait(t, w.locker(t), "n")
+			lk := testenv.Acquire(t, w.direct(t), "n")
+			waiter, next := testenv.Wait(t, w.locker(t), "n"), testenv.Wait(t, w.locker(t), "n")
 			synctest.Wait()
 			w.minis[0].Del("lock:n") // so it is free there: the first in line gets that node's key
 			time.Sleep(2 * time.Second)
@@ -179,14 +179,14 @@ func TestWhoseTurnItIsButFindsTheLockHeldIsToldOfItsRelease(t *testing.T) {
 			token, _ := w.minis[0].Get("lock:n")
 			held, _ := w.minis[1].Get("lock:n")
 			require.NotEqual(t, held, token)
-			waiters := []*Waiter{waiter, next}
+			waiters := []*testenv.Waiter{waiter, next}
 			if gives {
 				waiter.Cancel()
 				require.Nil(t, <-waiter.Result)
 				waiters = waiters[1:]
 			}
 			start := time.Now()
-			Release(t, lk)
+			testenv.Release(t, lk)
 			serve(t, waiters...) // chance decides who is first
 			require.Less(t, time.Since(start), time.Second)
 			time.Sleep(time.Second)
@@ -229,43 +229,43 @@ func TestAProcessThatStandsInAnotherLineIsNotStarved(t *testing.T) {
 
 func TestALinesNodeThatRefusesWritesIsNotAskedAgainAndAgain(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
-		w.proxies[0].On(redistest.Cmd("EVAL", "EVALSHA", "SET"), redistest.ReplyError(OutOfMemory))
+		w.proxies[0].On(redistest.Cmd("EVAL", "EVALSHA", "SET"), redistest.ReplyError(testenv.OutOfMemory))
 		for _, p := range w.proxies {
 			p.Latency(time.Millisecond)
 		}
-		lk := Acquire(t, w.direct(t), "n")
+		lk := testenv.Acquire(t, w.direct(t), "n")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := w.locker(t).Acquire(ctx, "n")
 		require.ErrorIs(t, err, lock.ErrHeld)
 		require.Less(t, w.commands("n"), 100)
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
 func TestRefusedEnqueueAffectsOnlyItsKey(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		holder, l := w.direct(t), w.locker(t)
-		bad, good := Acquire(t, holder, "bad"), Acquire(t, holder, "good")
+		bad, good := testenv.Acquire(t, holder, "bad"), testenv.Acquire(t, holder, "good")
 		synctest.Wait()
-		_, queue := keys.Turns("", "bad")
+		_, queue := schema.LockAndQueueKeys("", "bad")
 		require.NoError(t, w.minis[0].Set(queue, "not a list"))
 
-		refused := Wait(t, l, "bad")
+		refused := testenv.Wait(t, l, "bad")
 		time.Sleep(time.Second) // virtual time: covers the retry backoff
 		synctest.Wait()
 		require.Equal(t, 1, w.inLine(1, "bad"), "the refused key moves to the next node")
 
-		unaffected := Wait(t, l, "good")
+		unaffected := testenv.Wait(t, l, "good")
 		synctest.Wait()
 		require.Equal(t, 1, w.inLine(0, "good"))
 		require.Zero(t, w.inLine(1, "good"))
 
 		w.minis[0].Del(queue)
-		Release(t, bad)
-		Release(t, good)
-		Release(t, refused.Lock(t))
-		Release(t, unaffected.Lock(t))
+		testenv.Release(t, bad)
+		testenv.Release(t, good)
+		testenv.Release(t, refused.Lock(t))
+		testenv.Release(t, unaffected.Lock(t))
 	})
 }
 
@@ -274,8 +274,8 @@ func TestWhoGivesUpWhileGettingInLineLeavesNoPlace(t *testing.T) {
 		for _, p := range w.proxies {
 			p.Latency(2 * time.Millisecond)
 		}
-		lk, l := Acquire(t, w.direct(t), "n"), w.locker(t)
-		first, second := Wait(t, l, "n"), Wait(t, l, "n")
+		lk, l := testenv.Acquire(t, w.direct(t), "n"), w.locker(t)
+		first, second := testenv.Wait(t, l, "n"), testenv.Wait(t, l, "n")
 		for w.inLine(0, "n") == 0 {
 			time.Sleep(100 * time.Microsecond)
 		}
@@ -283,9 +283,9 @@ func TestWhoGivesUpWhileGettingInLineLeavesNoPlace(t *testing.T) {
 		<-first.Result
 		time.Sleep(300 * time.Millisecond)
 		require.Equal(t, 1, w.inLine(0, "n"))
-		start := Shut()
-		Release(t, lk)
-		Release(t, second.Lock(t))
+		start := testenv.Shut()
+		testenv.Release(t, lk)
+		testenv.Release(t, second.Lock(t))
 		require.Less(t, time.Since(start), 50*time.Millisecond)
 	})
 }
@@ -309,7 +309,7 @@ func TestAnotherProcessIsNoticedAlsoIfTheLinesNodeIsTheSlowest(t *testing.T) {
 		for range times {
 			time.Sleep(270 * time.Millisecond)
 			start := time.Now()
-			lk := Acquire(t, other, "n")
+			lk := testenv.Acquire(t, other, "n")
 			waited += time.Since(start)
 			require.NoError(t, lk.Release(t.Context()))
 		}

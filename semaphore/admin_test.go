@@ -11,23 +11,23 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/contend"
+	"github.com/lock/lock/internal/coordinator"
 	"github.com/lock/lock/internal/redistest"
-	"github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/leader"
 	"github.com/lock/lock/semaphore"
 )
 
 // onEmptyRedis runs f in virtual time, and on a real server.
 func onEmptyRedis(t *testing.T, f func(t *testing.T, rdb *redis.Client)) {
-	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) { f(t, w.Client) })
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) { f(t, w.Client) })
 	t.Run("server", func(t *testing.T) { f(t, redistest.Start(t, redistest.Redis7).Client(t)) })
 }
 
 // permitRequest asks for a permit of the name "x" with a new token.
 func permitRequest(ttl time.Duration) driver.AcquireRequest {
 	key := driver.Key{Lock: "semaphore:lock:x", Queue: "queue"}
-	return driver.AcquireRequest{Key: key, Token: contend.NewToken(), TTL: ttl}
+	return driver.AcquireRequest{Key: key, Token: coordinator.NewToken(), TTL: ttl}
 }
 
 func TestBreakNowFreesBrokenThenKeptThenHeld(t *testing.T) {
@@ -36,9 +36,9 @@ func TestBreakNowFreesBrokenThenKeptThenHeld(t *testing.T) {
 		take := func(owner string, ttl, keep time.Duration) string {
 			r := permitRequest(ttl)
 			r.Owner = owner
-			virtual.Must(s.Acquire(ctx, r))
+			testenv.Must(s.Acquire(ctx, r))
 			if keep > 0 {
-				virtual.Must(s.Release(ctx, driver.ReleaseRequest{
+				testenv.Must(s.Release(ctx, driver.ReleaseRequest{
 					Key: r.Key, Token: r.Token, Keep: keep, MinHold: true,
 				}))
 			}
@@ -50,7 +50,7 @@ func TestBreakNowFreesBrokenThenKeptThenHeld(t *testing.T) {
 			take("live", 4*time.Minute, 0),
 		}
 		for _, owner := range []string{"dead", "hung"} {
-			require.Equal(t, owner, virtual.Must(l.Inspect(ctx, "x")).Owner)
+			require.Equal(t, owner, testenv.Must(l.Inspect(ctx, "x")).Owner)
 			require.NoError(t, l.Break(ctx, "x", ""))
 		}
 		for i := range order {
@@ -63,16 +63,16 @@ func TestBreakNowFreesBrokenThenKeptThenHeld(t *testing.T) {
 }
 
 func TestBreakNowGrantsBrokenPermitToWaiter(t *testing.T) {
-	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := process(t, w, 2)
-		virtual.Must(semaphore.NewStore(w.Client, 2).Acquire(t.Context(), permitRequest(5*time.Second)))
-		live := virtual.Acquire(t, l, "x")
-		defer virtual.Release(t, live)
-		waiter := virtual.Wait(t, process(t, w, 2), "x")
+		testenv.Must(semaphore.NewStore(w.Client, 2).Acquire(t.Context(), permitRequest(5*time.Second)))
+		live := testenv.Acquire(t, l, "x")
+		defer testenv.Release(t, live)
+		waiter := testenv.Wait(t, process(t, w, 2), "x")
 		require.NoError(t, l.Break(t.Context(), "x", ""))
 		require.NoError(t, l.BreakNow(t.Context(), "x"))
 		next := waiter.Lock(t)
-		defer virtual.Release(t, next)
+		defer testenv.Release(t, next)
 		require.NotEqual(t, semaphore.Place(live), semaphore.Place(next))
 		require.Less(t, w.Elapsed(), time.Second)
 	})
@@ -85,27 +85,27 @@ func TestResizeRefusesPlainLock(t *testing.T) {
 			l := lock.New(rdb, opt)
 			for _, name := range []string{"x", "semaphore:x"} {
 				require.Error(t, semaphore.Resize(t.Context(), rdb, l.Key(name), 2), "free")
-				lk := virtual.Must(l.TryAcquire(t.Context(), name))
+				lk := testenv.Must(l.TryAcquire(t.Context(), name))
 				require.Error(t, semaphore.Resize(t.Context(), rdb, l.Key(name), 2), "held")
-				virtual.Release(t, lk)
+				testenv.Release(t, lk)
 			}
-			virtual.Settle(t, l)
+			testenv.Settle(t, l)
 		}
 		require.Zero(t, rdb.DBSize(t.Context()).Val())
 	})
 }
 
 func TestResizeCustomKey(t *testing.T) {
-	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := process(t, w, 1, lock.WithKey(func(string) string { return "lock:k" }))
 		require.NoError(t, semaphore.Resize(t.Context(), w.Client, "idle", 2))
 		require.ErrorContains(t, semaphore.Resize(t.Context(), w.Client, "lock:k", 2), "plain lock")
-		lk := virtual.Acquire(t, l, "x")
+		lk := testenv.Acquire(t, l, "x")
 		require.NoError(t, semaphore.Resize(t.Context(), w.Client, "lock:k", 2))
-		virtual.Release(t, lk)
+		testenv.Release(t, lk)
 		require.NoError(t, semaphore.Resize(t.Context(), w.Client, "lock:k", 3), "already resized")
 		for _, lk := range fill(t, l, 3) {
-			virtual.Release(t, lk)
+			testenv.Release(t, lk)
 		}
 	})
 }
@@ -130,7 +130,7 @@ func TestAcquireExclusiveNeedsOnePermit(t *testing.T) {
 			require.Zero(t, rdb.DBSize(ctx).Val())
 
 			holder, waiter := exclusive(wait), exclusive(true)
-			virtual.Must(s.Acquire(ctx, holder))
+			testenv.Must(s.Acquire(ctx, holder))
 			reply, err := s.Acquire(ctx, waiter)
 			require.ErrorIs(t, err, driver.ErrHeld)
 			waiter.Place = reply.Place
@@ -141,11 +141,11 @@ func TestAcquireExclusiveNeedsOnePermit(t *testing.T) {
 			require.Equal(t, waiter.Place, refused(s, waiter).Place)
 
 			second := permitRequest(time.Minute)
-			virtual.Must(s.Acquire(ctx, second))
+			testenv.Must(s.Acquire(ctx, second))
 			require.NoError(t, semaphore.Resize(ctx, rdb, holder.Key.Lock, 1))
 			refused(s, holder) // two permits are still held
-			virtual.Must(s.Release(ctx, driver.ReleaseRequest{Key: second.Key, Token: second.Token}))
-			virtual.Must(s.Acquire(ctx, holder))
+			testenv.Must(s.Release(ctx, driver.ReleaseRequest{Key: second.Key, Token: second.Token}))
+			testenv.Must(s.Acquire(ctx, holder))
 			require.NoError(t, rdb.FlushDB(ctx).Err())
 		}
 	})
@@ -153,33 +153,33 @@ func TestAcquireExclusiveNeedsOnePermit(t *testing.T) {
 
 func TestOnceAndLeaderRefuseResizedSemaphore(t *testing.T) {
 	onEmptyRedis(t, func(t *testing.T, rdb *redis.Client) {
-		ctx, cancel := context.WithCancel(virtual.Within(t))
+		ctx, cancel := context.WithCancel(testenv.Within(t))
 		defer cancel()
 		job := func(context.Context) error { cancel(); return nil }
 		l := semaphore.New(rdb, 1)
 		require.NoError(t, semaphore.Resize(ctx, rdb, l.Key("x"), 2))
 		require.ErrorIs(t, l.Once(ctx, "x", time.Hour, job), semaphore.ErrPlaces)
 		require.ErrorIs(t, leader.Run(ctx, l, "x", job), semaphore.ErrPlaces)
-		virtual.Settle(t, l)
+		testenv.Settle(t, l)
 	})
 }
 
 func TestOnceRefusesResizeWhileQueued(t *testing.T) {
 	for _, granted := range []bool{false, true} {
-		virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			ctx, l := t.Context(), process(t, w, 1)
-			lk := virtual.Acquire(t, process(t, w, 1), "x")
+			lk := testenv.Acquire(t, process(t, w, 1), "x")
 			result := make(chan error, 1)
 			go func() { result <- l.Once(ctx, "x", time.Hour, func(context.Context) error { return nil }) }()
 			synctest.Wait()
 			resize(t, w, 2)
 			if granted {
-				virtual.Release(t, lk)
+				testenv.Release(t, lk)
 			}
 			require.ErrorIs(t, <-result, semaphore.ErrPlaces)
-			virtual.Settle(t, l)
-			info := virtual.Must(l.Inspect(ctx, "x"))
-			virtual.Release(t, lk)
+			testenv.Settle(t, l)
+			info := testenv.Must(l.Inspect(ctx, "x"))
+			testenv.Release(t, lk)
 			require.Zero(t, info.Waiting)
 			require.Equal(t, !granted, info.Held, "a grant is rolled back")
 		})

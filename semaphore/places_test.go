@@ -16,17 +16,17 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/keys"
 	"github.com/lock/lock/internal/redistest"
-	"github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/semaphore"
 )
 
 // process returns a Locker with a client of its own.
-func process(t *testing.T, w *virtual.World, n int, opts ...lock.Option) *lock.Locker {
+func process(t *testing.T, w *testenv.World, n int, opts ...lock.Option) *lock.Locker {
 	t.Helper()
 	l := semaphore.New(redistest.MiniClient(t, w.Mini), n, append([]lock.Option{lock.WithFencing()}, opts...)...)
-	t.Cleanup(func() { virtual.Settle(t, l) })
+	t.Cleanup(func() { testenv.Settle(t, l) })
 	return l
 }
 
@@ -51,46 +51,46 @@ func fill(t *testing.T, l *lock.Locker, n int) []*lock.Lock {
 }
 
 func TestUpToNHoldEachAPlaceOfItsOwn(t *testing.T) {
-	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		a, b := process(t, w, 3), process(t, w, 3)
 		held := fill(t, a, 3)
 		requireFull(t, b)
 		require.NoError(t, held[1].Release(t.Context()))
-		one := virtual.Must(b.TryAcquire(t.Context(), "x"))
+		one := testenv.Must(b.TryAcquire(t.Context(), "x"))
 		require.Equal(t, 1, semaphore.Place(one))
 		require.Greater(t, one.Fence(), held[2].Fence())
 		for _, lk := range []*lock.Lock{held[0], one, held[2]} {
 			require.NoError(t, lk.Release(t.Context()))
 		}
 		require.Zero(t, w.Mini.DB(0).Exists("semaphore:lock:x"))
-		plain := virtual.Must(process(t, w, 3).With().Acquire(t.Context(), "y"))
+		plain := testenv.Must(process(t, w, 3).With().Acquire(t.Context(), "y"))
 		require.Zero(t, semaphore.Place(plain))
 		require.NoError(t, plain.Release(t.Context()))
 	})
 }
 
 func TestAGrantWhoseReplyWasLostKeepsItsFence(t *testing.T) {
-	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		a, b := semaphore.New(w.Client, 2, lock.WithFencing()), process(t, w, 2)
-		virtual.Release(t, virtual.Must(a.Acquire(t.Context(), "x"))) // the server knows the scripts
+		testenv.Release(t, testenv.Must(a.Acquire(t.Context(), "x"))) // the server knows the scripts
 		w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.DropReply()).Times(1)
-		first := virtual.Wait(t, a, "x")
-		second := virtual.Must(b.TryAcquire(t.Context(), "x"))
+		first := testenv.Wait(t, a, "x")
+		second := testenv.Must(b.TryAcquire(t.Context(), "x"))
 		lk := first.Lock(t)
 		require.NotEqual(t, semaphore.Place(second), semaphore.Place(lk))
 		require.Less(t, lk.Fence(), second.Fence())
-		virtual.Release(t, lk)
-		virtual.Release(t, second)
-		virtual.Settle(t, a)
+		testenv.Release(t, lk)
+		testenv.Release(t, second)
+		testenv.Settle(t, a)
 	})
 }
 
 func TestThoseWhoWaitForAPlaceGetThemInOrder(t *testing.T) {
-	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		held := fill(t, process(t, w, 3), 3)
-		var line []*virtual.Waiter
+		var line []*testenv.Waiter
 		for range 5 {
-			line = append(line, virtual.Wait(t, process(t, w, 3), "x"))
+			line = append(line, testenv.Wait(t, process(t, w, 3), "x"))
 			time.Sleep(time.Millisecond)
 		}
 		for i, waiter := range line {
@@ -98,58 +98,58 @@ func TestThoseWhoWaitForAPlaceGetThemInOrder(t *testing.T) {
 				require.False(t, later.Served())
 			}
 			lk := held[i%3]
-			virtual.Release(t, lk)
+			testenv.Release(t, lk)
 			held[i%3] = waiter.Lock(t)
 			require.Equal(t, semaphore.Place(lk), semaphore.Place(held[i%3]))
 		}
 		for _, lk := range held {
-			virtual.Release(t, lk)
+			testenv.Release(t, lk)
 		}
 	})
 }
 
 func TestAPlaceComesFreeWhenItsProcessHasDied(t *testing.T) {
-	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		dies := semaphore.New(w.Client, 2, lock.WithFencing())
 		lost := fill(t, dies, 2)
 		w.Proxy.Silence()
 		began, l := time.Now(), process(t, w, 2)
-		first, second := virtual.Wait(t, l, "x"), virtual.Wait(t, l, "x")
-		for _, waiter := range []*virtual.Waiter{first, second} {
+		first, second := testenv.Wait(t, l, "x"), testenv.Wait(t, l, "x")
+		for _, waiter := range []*testenv.Waiter{first, second} {
 			lk := waiter.Lock(t)
 			require.ErrorIs(t, context.Cause(lost[semaphore.Place(lk)].Context()), lock.ErrLost, "it has heard before")
 			require.LessOrEqual(t, time.Since(began), 11*time.Second)
-			defer virtual.Release(t, lk)
+			defer testenv.Release(t, lk)
 		}
 		w.Proxy.Heal()
-		virtual.Settle(t, dies)
+		testenv.Settle(t, dies)
 	})
 }
 
 func TestOneWhoHasDiedInLineHoldsNobodyUpForATTL(t *testing.T) {
-	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		held := fill(t, process(t, w, 2), 2)
 		dies := semaphore.New(w.Client, 2, lock.WithFencing())
-		dead := virtual.Wait(t, dies, "x")
+		dead := testenv.Wait(t, dies, "x")
 		time.Sleep(time.Millisecond)
 		w.Proxy.Silence()
-		next := virtual.Wait(t, process(t, w, 2), "x")
+		next := testenv.Wait(t, process(t, w, 2), "x")
 		time.Sleep(time.Millisecond)
 		began := time.Now()
-		virtual.Release(t, held[0])
+		testenv.Release(t, held[0])
 		lk := next.Lock(t)
 		require.Less(t, time.Since(began), 4*time.Second)
-		virtual.Release(t, lk)
-		virtual.Release(t, held[1])
+		testenv.Release(t, lk)
+		testenv.Release(t, held[1])
 		dead.Cancel()
 		w.Proxy.Heal()
 		<-dead.Result
-		virtual.Settle(t, dies)
+		testenv.Settle(t, dies)
 	})
 }
 
 func TestAllHaveToSayTheSameNumber(t *testing.T) {
-	virtual.InVirtualTime(t, func(t *testing.T, w *virtual.World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		two, three, key := process(t, w, 2), process(t, w, 3), ""
 		key = two.Key("x")
 		held := fill(t, two, 2)
@@ -160,30 +160,30 @@ func TestAllHaveToSayTheSameNumber(t *testing.T) {
 
 		rdb := redistest.MiniClient(t, w.Mini)
 		require.NoError(t, semaphore.Resize(t.Context(), rdb, key, 3))
-		more := virtual.Must(three.TryAcquire(t.Context(), "x"))
+		more := testenv.Must(three.TryAcquire(t.Context(), "x"))
 		require.Equal(t, 2, semaphore.Place(more))
 		requireFull(t, two)
 
 		require.NoError(t, semaphore.Resize(t.Context(), rdb, key, 1))
-		waiter := virtual.Wait(t, three, "x")
+		waiter := testenv.Wait(t, three, "x")
 		for _, lk := range append(held, more) {
 			time.Sleep(time.Minute)
 			require.False(t, waiter.Served())
 			require.NoError(t, lk.Context().Err())
-			virtual.Release(t, lk)
+			testenv.Release(t, lk)
 		}
 		last := waiter.Lock(t)
 		require.Zero(t, semaphore.Place(last))
 		requireFull(t, two)
-		virtual.Release(t, last)
+		testenv.Release(t, last)
 
 		require.NoError(t, semaphore.Resize(t.Context(), rdb, key, 4))
 		for _, lk := range fill(t, two, 4) {
-			virtual.Release(t, lk)
+			testenv.Release(t, lk)
 		}
 		time.Sleep(25 * time.Hour)
 		for _, lk := range fill(t, two, 2) {
-			virtual.Release(t, lk)
+			testenv.Release(t, lk)
 		}
 		require.Error(t, semaphore.Resize(t.Context(), rdb, key, 0))
 	})
@@ -239,15 +239,15 @@ func TestNeverMoreThanNInACrowd(t *testing.T) {
 	for _, n := range []int{1, 2, 5, 16} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := virtual.NewWorld(t, n%2 == 0)
+				w := testenv.NewWorld(t, n%2 == 0)
 				var lockers []*lock.Locker
 				for range 6 {
 					lockers = append(lockers, process(t, w, n))
 				}
 				taken := crowd(t, lockers, n, 40, 50*time.Millisecond)
 				require.Greater(t, taken, 400)
-				virtual.Settle(t, lockers[0])
-				require.Empty(t, slices.DeleteFunc(w.Mini.Keys(), func(key string) bool { return key == keys.Fence(prefix, "crowd") }))
+				testenv.Settle(t, lockers[0])
+				require.Empty(t, slices.DeleteFunc(w.Mini.Keys(), func(key string) bool { return key == schema.FenceKey(prefix, "crowd") }))
 			})
 		})
 	}
@@ -263,7 +263,7 @@ func TestNeverMoreThanNOnServers(t *testing.T) {
 			}
 			require.NotZero(t, crowd(t, lockers, 4, 25, 4*time.Millisecond))
 			for _, l := range lockers {
-				virtual.Settle(t, l)
+				testenv.Settle(t, l)
 			}
 		})
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/keys"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/semaphore"
 )
 
@@ -106,8 +106,8 @@ func TestWhateverIsAskedInWhateverOrderEachHasAPlaceOfItsOwn(t *testing.T) {
 			g := game{t: t, dice: rand.New(rand.NewPCG(seed, 1)), until: map[string]time.Time{}, place: map[string]int64{}}
 			g.count = 1 + g.dice.IntN(5)
 			g.store = semaphore.NewStore(rdb, g.count)
-			g.key.Lock, g.key.Queue = keys.Turns(prefix, "x")
-			g.key.Fence = keys.Fence(prefix, "x")
+			g.key.Lock, g.key.Queue = schema.LockAndQueueKeys(prefix, "x")
+			g.key.Fence = schema.FenceKey(prefix, "x")
 			for range 60 {
 				ttl := time.Duration(1+g.dice.IntN(20)) * time.Second
 				switch g.dice.IntN(10) {

@@ -57,7 +57,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/node"
+	"github.com/lock/lock/internal/redisstore"
 )
 
 // Max is how many places there may be.
@@ -77,7 +77,7 @@ func NewStore(rdb redis.UniversalClient, n int) lock.Store {
 	if err := check(n); err != nil {
 		panic("semaphore: " + err.Error())
 	}
-	return store{lock.NewStore(rdb).(*node.Store).InPlaces(n, prelude, acquirePrelude), n}
+	return store{lock.NewStore(rdb).(*redisstore.Store).InPlaces(n, prelude, acquirePrelude), n}
 }
 
 func check(n int) error {
@@ -111,7 +111,7 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 	}
 	now, err := rdb.Time(ctx).Result()
 	if err == nil {
-		s := lock.NewStore(rdb).(*node.Store).InPlaces(n, prelude, acquirePrelude)
+		s := lock.NewStore(rdb).(*redisstore.Store).InPlaces(n, prelude, acquirePrelude)
 		mayCreate := !strings.Contains(key, "lock:") || strings.Contains(key, "semaphore:lock:")
 		var reply any
 		reply, err = s.Run(ctx, resizeScript, 1, key, now.Add(24*time.Hour).UnixMilli(), mayCreate)
@@ -129,14 +129,14 @@ var errNoSemaphore = errors.New("the key is a plain lock's, not a semaphore's")
 
 // store is one on a single Redis or a Cluster.
 type store struct {
-	*node.Store
+	*redisstore.Store
 	n int
 }
 
 // Acquire takes a permit, and enforces r.Exclusive.
 func (s store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.AcquireReply, error) {
 	if r.Exclusive {
-		ctx = node.WithExclusive(ctx)
+		ctx = redisstore.WithExclusive(ctx)
 	}
 	return s.Store.Acquire(ctx, r)
 }

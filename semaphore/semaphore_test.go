@@ -10,14 +10,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/keys"
 	"github.com/lock/lock/internal/redistest"
-	"github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/locktest"
 	"github.com/lock/lock/semaphore"
 )
 
-func TestMain(m *testing.M) { virtual.Main(m) }
+func TestMain(m *testing.M) { testenv.Main(m) }
 
 const prefix = "semaphore:"
 
@@ -32,22 +32,22 @@ func ofOne(direct redis.UniversalClient, client func(t *testing.T) redis.Univers
 	}
 	b.Delete = func(t *testing.T, name string) {
 		t.Helper()
-		require.NoError(t, direct.Del(ctx, keys.Lock(prefix, name)).Err())
+		require.NoError(t, direct.Del(ctx, schema.LockKey(prefix, name)).Err())
 	}
 	b.Overwrite = func(t *testing.T, name string) {
 		t.Helper()
-		ends, key := time.Now().Add(time.Minute).UnixMilli(), keys.Lock(prefix, name)
+		ends, key := time.Now().Add(time.Minute).UnixMilli(), schema.LockKey(prefix, name)
 		require.NoError(t, direct.Del(ctx, key).Err())
 		require.NoError(t, direct.HSet(ctx, key, "places", fmt.Sprintf("1 0 %d 1 ", ends), "another", fmt.Sprintf("%d 0 0", ends)).Err())
 		require.NoError(t, direct.PExpire(ctx, key, time.Minute).Err())
 	}
 	b.SetFence = func(t *testing.T, name string, n lock.Fence) {
 		t.Helper()
-		require.NoError(t, direct.Set(ctx, keys.Fence(prefix, name), int64(n), 0).Err())
+		require.NoError(t, direct.Set(ctx, schema.FenceKey(prefix, name), int64(n), 0).Err())
 	}
 	b.Waiting = func(t *testing.T, name string) int {
 		t.Helper()
-		_, queue := keys.Turns(prefix, name)
+		_, queue := schema.LockAndQueueKeys(prefix, name)
 		n, err := direct.LLen(ctx, queue).Result()
 		require.NoError(t, err)
 		return int(n)

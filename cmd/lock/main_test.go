@@ -21,7 +21,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
-	"github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/testenv"
 )
 
 var cuts = flag.Int("cuts", 3, "how often a holder is cut off from Redis")
@@ -133,7 +133,7 @@ func TestDoctorKnowsWhatMatters(t *testing.T) {
 func TestDoctorSaysWhatIsToBeAllowed(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	admin := server.Client(t)
-	service := virtual.User(t, server, "service")
+	service := testenv.User(t, server, "service")
 	ask := func() (all []finding) {
 		out, _, _ := output(t, server.Addr(), "--json", "doctor", "--as", "service")
 		for line := range strings.Lines(out) {

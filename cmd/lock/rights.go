@@ -8,7 +8,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/lock/lock/internal/keys"
+	"github.com/lock/lock/internal/schema"
 )
 
 // need is what the library sends for one purpose, as docs/clients.md lists it.
@@ -19,8 +19,8 @@ type need struct {
 }
 
 func needs(prefix string) []need {
-	lock, queue := keys.Turns(prefix, "doctor")
-	fence, channel := keys.Fence(prefix, "doctor"), keys.Channel(lock, "doctor")
+	lock, queue := schema.LockAndQueueKeys(prefix, "doctor")
+	fence, channel := schema.FenceKey(prefix, "doctor"), schema.GrantChannel(lock, "doctor")
 	return []need{
 		{"bad", "take, renew and release locks", "No lock can be held.", "~" + prefix + "lock:*", [][]string{
 			{"set", lock, "-"}, {"get", lock}, {"pttl", lock}, {"pexpire", lock, "1"}, {"del", lock}, {"eval", "return 1", "1", lock}, {"evalsha", "-", "1", lock},

@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/keys"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/schema"
 )
 
 func TestMain(m *testing.M) {
@@ -59,7 +59,7 @@ func FuzzEveryNameCanBeLockedUnderEveryValidPrefix(f *testing.F) {
 	f.Fuzz(func(t *testing.T, prefix, name string, fences byte) {
 		m := redistest.Mini(t)
 		l, refused := made(redistest.MiniClient(t, m, obedient), append(fencing(fences), lock.WithPrefix(prefix))...)
-		if keys.CheckPrefix(prefix) != nil {
+		if schema.CheckPrefix(prefix) != nil {
 			require.Contains(t, refused, "lock: WithPrefix: ")
 			return
 		}
@@ -82,7 +82,7 @@ func FuzzEveryNameCanBeLockedUnderEveryValidPrefix(f *testing.F) {
 		if fences%3 == 0 {
 			require.Empty(t, m.Keys())
 		} else {
-			require.Equal(t, []string{keys.Fence(prefix, name)}, m.Keys())
+			require.Equal(t, []string{schema.FenceKey(prefix, name)}, m.Keys())
 		}
 	})
 }

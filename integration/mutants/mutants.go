@@ -28,10 +28,10 @@ func (m *Mutant) All() []Edit {
 const (
 	root    = "."
 	redlock = "./redlock"
-	calls   = "./internal/call"
-	clients = "./internal/clients"
-	contend = "./internal/contend"
-	room    = "./internal/room"
+	calls   = "./internal/transport"
+	clients = "./internal/clienttest"
+	contend = "./internal/coordinator"
+	room    = "./internal/coordinator"
 	lease   = "./internal/lease"
 	places  = "./semaphore"
 )
@@ -60,7 +60,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "grant of an earlier version trusted without confirmation",
-		File: "internal/node/turns.go",
+		File: "internal/redisstore/queue.go",
 		Old:  "if !strings.HasPrefix(ms, \"+\") {",
 		New:  "if false {",
 
@@ -68,7 +68,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "subscription left on the demoted primary",
-		File: "internal/node/acquire.go",
+		File: "internal/redisstore/acquire.go",
 		Old:  "\t\t\ts.hub.Reconnect(keys.Channel(r.Key.Lock, s.id))\n",
 		New:  "",
 
@@ -84,7 +84,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "queued token used outside the queue",
-		File: "internal/node/acquire.go",
+		File: "internal/redisstore/acquire.go",
 		Old:  "return abandonEntry(reply.Place, err)",
 		New:  "r.Resent, r.WantHolder = true, true\n\t\treturn s.acquireByScript(ctx, r)",
 
@@ -92,7 +92,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "grant to an unreachable queue entry not rolled back",
-		File: "internal/contend/attempt.go",
+		File: "internal/coordinator/attempt.go",
 		Old:  "reply.Place)\n\t\ta.giveBack()",
 		New:  "reply.Place)",
 
@@ -102,7 +102,7 @@ var All = []Mutant{
 	// Duplicates, probes and refusals in the queue.
 	{
 		Name: "grant trusted after a gap between checks",
-		File: "internal/contend/attempt.go",
+		File: "internal/coordinator/attempt.go",
 		Old:  "case a.gap >= g.Lasts-lease.Drift(g.Lasts):",
 		New:  "case false:",
 
@@ -118,7 +118,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "subscriber probe delivered to waiters",
-		File: "internal/node/turns.go",
+		File: "internal/redisstore/queue.go",
 		Old:  "if text != probe {",
 		New:  "if true {",
 
@@ -126,7 +126,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "queued waiter forgets a refusal",
-		File: "internal/node/acquire.go",
+		File: "internal/redisstore/acquire.go",
 		Old:  "\t\ts.bypassQueue(r.Key.Lock, err)\n",
 		New:  "",
 
@@ -146,7 +146,7 @@ var All = []Mutant{
 	// Around the caller and the client.
 	{
 		Name: "release that is stopped by a context linked to the one that it ends",
-		File: "internal/contend/persist.go",
+		File: "internal/coordinator/retry.go",
 		Old:  "if time.Since(began) < linked {",
 		New:  "if time.Since(began) < 0 {",
 
@@ -186,7 +186,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "fences reserved for waiters of a lock that a retry has found",
-		File: "internal/contend/attempt.go",
+		File: "internal/coordinator/attempt.go",
 		Old:  "if !reply.AlreadyOurs {",
 		New:  "if reply.AlreadyOurs || !reply.AlreadyOurs {",
 
@@ -194,7 +194,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "name that WithMinHold could not keep, without a word",
-		File: "internal/room/ending.go",
+		File: "internal/coordinator/release.go",
 		Old:  "LastsUntil()) {\n\t\t\t\tsayNotKept(g)",
 		New:  "LastsUntil()) {\n\t\t\t\t_ = sayNotKept",
 
@@ -202,7 +202,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "log handler that holds up clean-ups",
-		File: "internal/room/ending.go",
+		File: "internal/coordinator/release.go",
 		Old:  "go logs.Warn(g.Logger, \"lock: lost\"",
 		New:  "logs.Warn(g.Logger, \"lock: lost\"",
 
@@ -210,7 +210,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "command whose arguments a hook has replaced, taken for unsent",
-		File: "internal/call/message.go",
+		File: "internal/transport/message.go",
 		Old:  "case slices.Contains(args, any(&m.marker)) ||",
 		New:  "case len(args) > 0 || slices.Contains(args, any(&m.marker)) ||",
 
@@ -218,7 +218,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "one who leaves a pipeline and breaks it",
-		File: "internal/call/message.go",
+		File: "internal/transport/message.go",
 		Old:  "\tcase m.marker.state.Load() == withdrawn:\n\t\treturn withdrawnArgs\n\tcase slices",
 		New:  "\tcase slices",
 
@@ -226,7 +226,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "retry that does not probe the pool",
-		File: "internal/call/client.go",
+		File: "internal/transport/client.go",
 		Old:  "if c.probe(probeCtx, m, mainPool); probeCtx.Err() != nil {",
 		New:  "if probeCtx.Err() != nil {",
 
@@ -234,7 +234,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "end of another's dial, told as the caller's",
-		File: "internal/call/result.go",
+		File: "internal/transport/result.go",
 		Old:  "if !Over(b.ctx) && isContextError",
 		New:  "if Over(b.ctx) && isContextError",
 
@@ -242,7 +242,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "separate clients, taken for clones",
-		File: "internal/call/options.go",
+		File: "internal/transport/options.go",
 		Old:  "\t\tidentical(x.Dialer, y.Dialer) &&\n",
 		New:  "",
 
@@ -252,7 +252,7 @@ var All = []Mutant{
 	// The deadline and the alarm.
 	{
 		Name: "deadline from the reply of the acquire",
-		File: "internal/contend/attempt.go",
+		File: "internal/coordinator/attempt.go",
 		Old:  "sent = sent.OrAt(reply.Sent)",
 		New:  "sent = lease.Now()",
 
@@ -345,7 +345,7 @@ var All = []Mutant{
 	// What is told.
 	{
 		Name: "cause of a context, taken for the client's word",
-		File: "internal/call/result.go",
+		File: "internal/transport/result.go",
 		Old:  "case saysWhy(sendCtx, err) || saysWhy(b.ctx, err):",
 		New:  "case alone != alone:",
 
@@ -353,7 +353,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "loss of another lock, taken for this one's",
-		File: "internal/foreign/foreign.go",
+		File: "internal/errwrap/errwrap.go",
 		Old:  "\treturn !ours && errors.Is(o.err, target)\n",
 		New:  "\treturn (ours || !ours) && errors.Is(o.err, target)\n",
 
@@ -409,7 +409,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "waiter's error with the end of another's context",
-		File: "internal/contend/contend.go",
+		File: "internal/coordinator/wait.go",
 		Old:  "\tcase err == nil || !panicked && !errors.Is(err, ctx.Err()):\n",
 		New:  "\tcase err == nil || !panicked:\n",
 
@@ -417,7 +417,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "stand-back that is longer than WithMaxWait",
-		File: "internal/room/room.go",
+		File: "internal/coordinator/coordinator.go",
 		Old:  "ok && !t.notBefore.Before(d) {",
 		New:  "ok && t.notBefore.Equal(d) {",
 
@@ -427,7 +427,7 @@ var All = []Mutant{
 	// What callers' hooks and handlers do.
 	{
 		Name: "second send with the arguments of the first",
-		File: "internal/call/script.go",
+		File: "internal/transport/script.go",
 		Old: `	for byText := unanswered > 0; ; byText = true {
 		m := new(scriptCall)
 		name, script := s.Command(byText)
@@ -448,7 +448,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "hook's context that never ends",
-		File: "internal/call/context.go",
+		File: "internal/transport/context.go",
 		Old:  "shared := c.deadline.get()",
 		New:  "shared := context.WithoutCancel(ctx)",
 
@@ -456,7 +456,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "command that was not sent, told as unknown",
-		File: "internal/call/result.go",
+		File: "internal/transport/result.go",
 		Old:  "classify(err, !m.withdraw(), alone)",
 		New:  "classify(err, true, alone)",
 
@@ -464,7 +464,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "proxy's error, taken for Redis's",
-		File: "internal/call/class.go",
+		File: "internal/transport/class.go",
 		Old:  "return Unknown, \"\"",
 		New:  "return Never, \"\"",
 
@@ -472,7 +472,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "code of Redis's, believed without the text that follows it",
-		File: "internal/call/class.go",
+		File: "internal/transport/class.go",
 		Old:  "`BUSY (Redis|Valkey) is busy running a (script|module command)`",
 		New:  "`BUSY `",
 
@@ -480,7 +480,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "text of Redis's, believed behind a proxy's",
-		File: "internal/call/class.go",
+		File: "internal/transport/class.go",
 		Old:  "regexp.MustCompile(\"^(?:\"+r.text+\")\")",
 		New:  "regexp.MustCompile(r.text)",
 
@@ -488,7 +488,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "error in a script of Redis 6, not understood",
-		File: "internal/call/class.go",
+		File: "internal/transport/class.go",
 		Old:  "front.FindString(text)",
 		New:  "front.FindString(text[:min(len(\"ERR \"), len(text))])",
 
@@ -496,7 +496,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "hook's panic, taken for a command that had no effect",
-		File: "internal/call/result.go",
+		File: "internal/transport/result.go",
 		Old:  "\treturn &Failure{Class: class,",
 		New:  "\tif res.panicked != nil {\n\t\tclass = NotDone\n\t}\n\treturn &Failure{Class: class,",
 
@@ -504,7 +504,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "hook that ends the goroutine, taken for a command that had no effect",
-		File: "internal/contend/attempt.go",
+		File: "internal/coordinator/attempt.go",
 		Old:  "if !returned {",
 		New:  "if false && !returned {",
 
@@ -512,7 +512,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "cached clone that misses later hooks",
-		File: "internal/call/options.go",
+		File: "internal/transport/options.go",
 		Old:  "\treturn client\n",
 		New:  "\treturn client.WithTimeout(Limit)\n",
 
@@ -536,7 +536,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "handshake that outlasts the limit",
-		File: "internal/call/client.go",
+		File: "internal/transport/client.go",
 		Old:  "c.idleConns(pool) > 0",
 		New:  "c.idleConns(pool) >= 0",
 
@@ -553,7 +553,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "pipeline in the context of one of its callers",
-		File: "internal/call/batch.go",
+		File: "internal/transport/batch.go",
 		Old:  "if len(bt.requests) == 1 {",
 		New:  "if len(bt.requests) > 0 {",
 
@@ -561,7 +561,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "credentials that rotate, taken for wrong for good",
-		File: "internal/call/result.go",
+		File: "internal/transport/result.go",
 		Old:  "if b.retryAuth && hasCode(",
 		New:  "if b.retryAuth && !b.retryAuth && hasCode(",
 
@@ -569,7 +569,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "plain client at a cluster that asks on and on",
-		File: "internal/node/node.go",
+		File: "internal/redisstore/store.go",
 		Old:  "if call.HasCode(err, \"MOVED\") && !client.Follows() {",
 		New:  "if call.HasCode(err, \"MOVED\") && client.Follows() {",
 
@@ -577,7 +577,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "timer that outlives the last lease",
-		File: "internal/due/due.go",
+		File: "internal/sched/timer.go",
 		Old:  "if len(q.entries) == 0 && q.set {",
 		New:  "if len(q.entries) == 0 && !q.set {",
 
@@ -585,7 +585,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "wrapper of a client, taken for a client of one server",
-		File: "internal/node/node.go",
+		File: "internal/redisstore/store.go",
 		Old:  "pubsub.New(call.Inner(rdb))",
 		New:  "pubsub.New(rdb)",
 
@@ -593,7 +593,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "panic in the background that nobody hears of",
-		File: "internal/logs/logs.go",
+		File: "internal/observe/logs.go",
 		Old:  "\tif !panicked {\n",
 		New:  "\tif panicked || !panicked {\n",
 
@@ -601,7 +601,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "waiter that fails without a word",
-		File: "internal/contend/contend.go",
+		File: "internal/coordinator/wait.go",
 		Old:  "\ta.complain()\n",
 		New:  "",
 
@@ -617,7 +617,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "new connections for every try, over a slow network",
-		File: "internal/call/script.go",
+		File: "internal/transport/script.go",
 		Old:  "if unanswered%2 == 1 {",
 		New:  "if unanswered > 0 {",
 
@@ -625,7 +625,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "log handler that is called before the turn is passed on",
-		File: "internal/room/ending.go",
+		File: "internal/coordinator/release.go",
 		Old:  "\t\tgo logs.Warn(g.Logger, \"lock: waiters are not told",
 		New:  "\t\tlogs.Warn(g.Logger, \"lock: waiters are not told",
 
@@ -635,7 +635,7 @@ var All = []Mutant{
 	// Sending together.
 	{
 		Name: "command in a pipeline, told as certainly not sent",
-		File: "internal/call/batch.go",
+		File: "internal/transport/batch.go",
 		Old:  "\tif r.element == nil {\n\t\treturn false\n\t}\n",
 		New:  "\tif r.element == nil {\n\t\treturn true\n\t}\n",
 
@@ -644,15 +644,15 @@ var All = []Mutant{
 	{
 		Name: "pipeline that is sent although all have left",
 		Edits: []Edit{
-			{"internal/call/batch.go", "r.abandon(r.m)", "&Failure{Class: Unknown, err: r.reason()}"},
-			{"internal/call/batch.go", "\t\tbt.cancel()\n\t\tb.clearSlowLocked(bt)\n", "\t\tb.clearSlowLocked(bt)\n"},
+			{"internal/transport/batch.go", "r.abandon(r.m)", "&Failure{Class: Unknown, err: r.reason()}"},
+			{"internal/transport/batch.go", "\t\tbt.cancel()\n\t\tb.clearSlowLocked(bt)\n", "\t\tb.clearSlowLocked(bt)\n"},
 		},
 
 		Package: calls, Run: "TestBatchAbandonedDuringDial",
 	},
 	{
 		Name: "pipeline without an answer that holds up all others",
-		File: "internal/call/batch.go",
+		File: "internal/transport/batch.go",
 		Old:  "time.AfterFunc(slowAfter, func",
 		New:  "time.AfterFunc(time.Hour, func",
 
@@ -707,9 +707,9 @@ var All = []Mutant{
 	{
 		Name: "counter outside the script, after the grant",
 		Edits: []Edit{
-			{"internal/node/acquire.go", "if r.Fence != driver.FenceOff {\n\t\targs = append(args, 2,", "if r.Reserve < 0 {\n\t\targs = append(args, 2,"},
+			{"internal/redisstore/acquire.go", "if r.Fence != driver.FenceOff {\n\t\targs = append(args, 2,", "if r.Reserve < 0 {\n\t\targs = append(args, 2,"},
 			{
-				"internal/node/acquire.go",
+				"internal/redisstore/acquire.go",
 				"\treturn s.readByScript(reply, sent, err, &r)\n",
 				`	fenced := r.Fence != driver.FenceOff
 	r.Fence = driver.FenceOff
@@ -731,9 +731,9 @@ var All = []Mutant{
 	{
 		Name: "counter outside the script, before the grant",
 		Edits: []Edit{
-			{"internal/node/acquire.go", "if r.Fence != driver.FenceOff {\n\t\targs = append(args, 2,", "if r.Reserve < 0 {\n\t\targs = append(args, 2,"},
+			{"internal/redisstore/acquire.go", "if r.Fence != driver.FenceOff {\n\t\targs = append(args, 2,", "if r.Reserve < 0 {\n\t\targs = append(args, 2,"},
 			{
-				"internal/node/acquire.go",
+				"internal/redisstore/acquire.go",
 				"\treply, sent, err := s.run(ctx, s.scripts.Acquire,",
 				`	raised := redis.NewIntCmd(ctx, "incrby", r.Key.Fence, r.Reserve+1)
 	if r.Fence != driver.FenceOff {
@@ -745,7 +745,7 @@ var All = []Mutant{
 	reply, sent, err := s.run(ctx, s.scripts.Acquire,`,
 			},
 			{
-				"internal/node/acquire.go",
+				"internal/redisstore/acquire.go",
 				"\treturn s.readByScript(reply, sent, err, &r)\n",
 				"\tgot, err := s.readByScript(reply, sent, err, &r)\n\tgot.Fence = raised.Val()\n\treturn got, err\n",
 			},
@@ -770,7 +770,7 @@ var All = []Mutant{
 	// Tokens.
 	{
 		Name: "one token for two leases",
-		File: "internal/contend/attempt.go",
+		File: "internal/coordinator/attempt.go",
 		Old:  "\t\tr.Token = a.token(r.Key.Lock)\n",
 		New:  "\t\tr.Token = a.ID\n",
 
@@ -778,7 +778,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "grant on a token that a delete was sent for",
-		File: "internal/room/room.go",
+		File: "internal/coordinator/coordinator.go",
 		Old:  "if !r.queue.Pass(key, t) && t.attempt != nil {\n\t\tt.attempt.Close()\n\t}",
 		New:  "if t.attempt != nil {\n\t\tt.attempt.Close()\n\t}\n\tr.queue.Pass(key, t)",
 
@@ -786,7 +786,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "grant on a token that a delete was sent for, as the next is of another kind",
-		File: "internal/contend/contend.go",
+		File: "internal/coordinator/wait.go",
 		Old:  "\t\tfresh := a.attempt(w)\n",
 		New:  "\t\tfresh := a.attempt(w)\n\t\tfresh.request.Token = a.request.Token\n",
 
@@ -794,7 +794,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "grant that came after its context had ended, told as another's lock",
-		File: "internal/contend/attempt.go",
+		File: "internal/coordinator/attempt.go",
 		Old:  "\t\ta.unsettled.Add()\n\t\ta.lastWord = nil // that another holds the lock is no longer true\n",
 		New:  "\t\ta.unsettled.Add()\n",
 
@@ -826,7 +826,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "work that is done once, whose end is told to nobody",
-		File: "internal/contend/contend.go",
+		File: "internal/coordinator/wait.go",
 		Old:  "a.want.Once && errors.Is(err, driver.ErrDone)",
 		New:  "false",
 
@@ -834,15 +834,15 @@ var All = []Mutant{
 	},
 	{
 		Name: "several locks, of which later ones are held while it waits for another",
-		File: "internal/several/several.go",
+		File: "internal/coordinator/ordered.go",
 		Old:  "\t\tgiveBackFrom(next, end)\n",
 		New:  "",
 
-		Package: "./internal/several", Run: "TestWhoWaitsHoldsNothingLater",
+		Package: "./internal/coordinator", Run: "TestWhoWaitsHoldsNothingLater",
 	},
 	{
 		Name: "several locks behind a proxy that spreads keys, told as lost",
-		File: "internal/node/each.go",
+		File: "internal/redisstore/multi.go",
 		Old:  "(call.Refuses(one) || one == int64(0))",
 		New:  "call.Refuses(one)",
 
@@ -850,7 +850,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "several locks, of which one that was lost is told as released",
-		File: "internal/node/each.go",
+		File: "internal/redisstore/multi.go",
 		Old:  "(call.Refuses(one) || one == int64(0))",
 		New:  "one == int64(0)",
 
@@ -874,7 +874,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "several locks that a hook has interrupted, not given back",
-		File: "internal/contend/each.go",
+		File: "internal/coordinator/attempt_multi.go",
 		Old:  "if !told[i] {",
 		New:  "if false {",
 
@@ -882,7 +882,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "several locks, and who gives some back holds up others meanwhile",
-		File: "internal/room/each.go",
+		File: "internal/coordinator/multi.go",
 		Old:  "if missing >= 0 && slices.Contains(granted[missing:], true) {",
 		New:  "if false {",
 
@@ -906,15 +906,15 @@ var All = []Mutant{
 	},
 	{
 		Name: "clean-up that a hook ends, and that others wait for",
-		File: "internal/cleanup/cleanup.go",
+		File: "internal/sched/sweeper.go",
 		Old:  "if j = s.finish(j, !time.Now().Before(j.Until)); j != nil {",
 		New:  "if false {",
 
-		Package: "./internal/cleanup", Run: "TestATaskThatPanicsOrEndsTheGoroutineIsTriedAgain",
+		Package: "./internal/sched", Run: "TestATaskThatPanicsOrEndsTheGoroutineIsTriedAgain",
 	},
 	{
 		Name: "grant that came after its context had ended, not given back",
-		File: "internal/contend/attempt.go",
+		File: "internal/coordinator/attempt.go",
 		Old:  "\t\ta.unsettled.Add()\n\t\ta.lastWord = nil",
 		New:  "\t\ta.lastWord = nil",
 
@@ -922,7 +922,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "grant that came too late, not given back",
-		File: "internal/contend/attempt.go",
+		File: "internal/coordinator/attempt.go",
 		Old:  "\t\ta.unsettled.Add()\n\t\ta.lastUnknown = errLate\n",
 		New:  "\t\ta.lastUnknown = errLate\n",
 
@@ -930,7 +930,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "grant that came too late, returned",
-		File: "internal/contend/attempt.go",
+		File: "internal/coordinator/attempt.go",
 		Old:  "<= r.TTL/4 {",
 		New:  "<= -r.TTL {",
 
@@ -948,7 +948,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "handoff that leaves the old context alive",
-		File: "internal/room/handoff.go",
+		File: "internal/coordinator/handoff.go",
 		Old:  "\tg.EndContext() // before the next holder can know\n",
 		New:  "",
 
@@ -974,7 +974,7 @@ var All = []Mutant{
 		Name: "handoff after the deadline",
 		Edits: []Edit{
 			{
-				"internal/room/handoff.go",
+				"internal/coordinator/handoff.go",
 				" || g.Check() != nil {",
 				" {",
 			},
@@ -989,7 +989,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "no stand-back after a run",
-		File: "internal/room/handoff.go",
+		File: "internal/coordinator/handoff.go",
 		Old:  "turn{notBefore: time.Now().Add(pause), others:",
 		New:  "turn{others:",
 
@@ -997,7 +997,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "newcomers that do not stand back",
-		File: "internal/room/handoff.go",
+		File: "internal/coordinator/handoff.go",
 		Old:  "if forget := r.queue.Keep(key, turn{notBefore: time.Now().Add(pause), others: o}); forget != nil {\n\t\ttime.AfterFunc(pause, forget)\n\t}",
 		New:  "r.queue.Pass(key, turn{notBefore: time.Now().Add(pause), others: o})",
 
@@ -1005,7 +1005,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "waiters woken by their own room's releases",
-		File: "internal/contend/contend.go",
+		File: "internal/coordinator/wait.go",
 		Old:  "if from != a.ID { // else the turn is passed on within the process",
 		New:  "if true {",
 
@@ -1015,7 +1015,7 @@ var All = []Mutant{
 	// Turns between processes.
 	{
 		Name: "grant by a release that counts from when it is heard of",
-		File: "internal/contend/attempt.go",
+		File: "internal/coordinator/attempt.go",
 		Old:  "Taken{Sent: a.heard,",
 		New:  "Taken{Sent: lease.Now(),",
 
@@ -1023,7 +1023,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "grant by a release that counts for a TTL",
-		File: "internal/contend/attempt.go",
+		File: "internal/coordinator/attempt.go",
 		Old:  "Sent: a.heard, Lasts: g.Lasts,",
 		New:  "Sent: a.heard,",
 
@@ -1039,7 +1039,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "place in line that outlives its waiter",
-		File: "internal/contend/contend.go",
+		File: "internal/coordinator/wait.go",
 		Old:  "Unanswered: r.Unanswered, Place: r.Place}",
 		New:  "Unanswered: r.Unanswered}",
 
@@ -1047,7 +1047,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "grant by a release to a dead process, for a TTL",
-		File: "internal/node/acquire.go",
+		File: "internal/redisstore/acquire.go",
 		Old:  "min(r.TTL, passedTTL)",
 		New:  "r.TTL",
 
@@ -1144,12 +1144,12 @@ if mine then
 				"r.wantHolder, r.fence, r.fences, r.limit, r.unanswered = true, driver.FenceOff, 0, patience(r.ttl), -1",
 			},
 			{
-				"internal/node/acquire.go",
+				"internal/redisstore/acquire.go",
 				"return r.From != \"\" || r.Resent || r.WantHolder || r.Fence != driver.FenceOff || s.places != nil",
 				"return r.Unanswered >= 0 && (r.Resent || r.WantHolder || r.Fence != driver.FenceOff)",
 			},
 			{
-				"internal/node/acquire.go",
+				"internal/redisstore/acquire.go",
 				"\tm.cmd = *redis.NewStatusCmd(ctx, append(m.args[:0], \"set\", r.Key.Lock, m.Proof(r.Token+holder.Text(r.Owner)), \"px\", s.ttl.Of(r.TTL.Milliseconds()), \"nx\")...)",
 				`	args := append(m.args[:0], "set", r.Key.Lock, m.Proof(r.Token+holder.Text(r.Owner)), "px", s.ttl.Of(r.TTL.Milliseconds()), "nx")
 	if r.Unanswered < 0 {
@@ -1187,7 +1187,7 @@ if mine then
 	},
 	{
 		Name: "spent token used again by the next try",
-		File: "internal/contend/attempt.go",
+		File: "internal/coordinator/attempt.go",
 		Old:  "r.Token, r.Resent, a.unsettled = a.token(r.Key.Lock), false, lease.Unsettled{}",
 		New:  "r.Resent, a.unsettled = false, lease.Unsettled{}",
 
@@ -1275,7 +1275,7 @@ if mine then
 	},
 	{
 		Name: "Redlock that leaves a vote behind where a proxy said that it failed",
-		File: "internal/call/class.go",
+		File: "internal/transport/class.go",
 		Old:  "return Unknown, \"\"",
 		New:  "return Never, \"\"",
 
@@ -1292,7 +1292,7 @@ if mine then
 
 	{
 		Name: "waiter in line that nobody tells of releases by a version without a queue",
-		File: "internal/contend/contend.go",
+		File: "internal/coordinator/wait.go",
 		Old:  "\t\t\ta.listenToo(ctx)\n",
 		New:  "",
 
@@ -1350,7 +1350,7 @@ if mine then
 	},
 	{
 		Name: "deadlines on connections that refuse them",
-		File: "internal/call/options.go",
+		File: "internal/transport/options.go",
 		Old:  "o.ReadTimeout < 0 || o.WriteTimeout < 0",
 		New:  "o == nil",
 
@@ -1358,7 +1358,7 @@ if mine then
 	},
 	{
 		Name: "caller that waits for a provider of credentials",
-		File: "internal/call/client.go",
+		File: "internal/transport/client.go",
 		Old:  " || c.blockingCredentials && b.ctx.Done() != nil",
 		New:  "",
 
@@ -1366,7 +1366,7 @@ if mine then
 	},
 	{
 		Name: "cluster that is asked for its slots in the caller's time",
-		File: "internal/call/batch.go",
+		File: "internal/transport/batch.go",
 		Old:  " || !b.primaries.routable.Load()",
 		New:  "",
 
@@ -1374,7 +1374,7 @@ if mine then
 	},
 	{
 		Name: "pipelines for the primaries of keys that a hook changes",
-		File: "internal/call/batch.go",
+		File: "internal/transport/batch.go",
 		Old:  "if ClassOf(err) == Done && firstKey(m.Cmder.Args()) == key {",
 		New:  "if key != nil && ClassOf(err) == Done {",
 
@@ -1382,7 +1382,7 @@ if mine then
 	},
 	{
 		Name: "token that was granted, in line again",
-		File: "internal/contend/attempt.go",
+		File: "internal/coordinator/attempt.go",
 		Old:  "if err == nil && reply.Token == \"\" && r.Place != \"\" {",
 		New:  "if err != nil && err == nil {",
 
@@ -1458,7 +1458,7 @@ if mine then
 	},
 	{
 		Name: "process that takes one place only",
-		File: "internal/room/room.go",
+		File: "internal/coordinator/coordinator.go",
 		Old:  "if l.Beside = v.semaphore; l.Beside {",
 		New:  "if l.Beside {",
 
@@ -1500,7 +1500,7 @@ if mine then
 	},
 	{
 		Name: "MinHold stores a done mark",
-		File: "internal/node/release.go",
+		File: "internal/redisstore/release.go",
 		Old:  "return \":kept\"",
 		New:  "return \":done\"",
 
@@ -1508,7 +1508,7 @@ if mine then
 	},
 	{
 		Name: "local waiters of Once not dismissed by a done mark",
-		File: "internal/room/room.go",
+		File: "internal/coordinator/coordinator.go",
 		Old:  "return !w.onceSince.IsZero() && !w.onceSince.After(marked)",
 		New:  "return false",
 
@@ -1516,7 +1516,7 @@ if mine then
 	},
 	{
 		Name: "MaxWait cancels the first attempt",
-		File: "internal/contend/attempt.go",
+		File: "internal/coordinator/attempt.go",
 		Old:  "context.WithTimeout(w.Caller, call.Limit)",
 		New:  "context.WithTimeout(waiting, call.Limit)",
 
@@ -1524,11 +1524,11 @@ if mine then
 	},
 	{
 		Name: "WithKey accepts another lock's counter or queue",
-		File: "internal/keys/keys.go",
+		File: "internal/schema/keys.go",
 		Old:  "key == fence || key == queue",
 		New:  "key == fence && key == queue",
 
-		Package: "./internal/keys", Run: "TestReservedFindsDerivedKeys",
+		Package: "./internal/schema", Run: "TestReservedFindsDerivedKeys",
 	},
 	{
 		Name: "ticket of a broken lock leaves its key",

@@ -11,7 +11,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/integration/history"
-	"github.com/lock/lock/internal/keys"
+	"github.com/lock/lock/internal/schema"
 )
 
 // register is a protected resource: a number for each name, that refuses fences lower than the highest it has seen. Both
@@ -60,7 +60,7 @@ return redis.call('GET', KEYS[1]) or '0'
 
 func (r inRedis) claim(ctx context.Context, name string, f lock.Fence) (int64, string) {
 	key := "register:" + name
-	cmd := claimScript.Run(ctx, r.rdb, []string{key, keys.Mark(key)}, int64(f))
+	cmd := claimScript.Run(ctx, r.rdb, []string{key, schema.FenceMarkKey(key)}, int64(f))
 	if cmd.Err() == nil && cmd.Val() == "stale" {
 		return 0, history.Stale
 	}

@@ -7,8 +7,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/clock"
-	"github.com/lock/lock/internal/foreign"
+	"github.com/lock/lock/internal/errwrap"
 )
 
 // ends is what is known of the deletes that were sent for a lease. The lease's mutex guards it.
@@ -61,7 +60,7 @@ func (g *Grant) Delete(ctx context.Context, send func() error) (told error, fina
 		case turn <- struct{}{}:
 			defer func() { <-turn }()
 		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", driver.ErrUnknown, foreign.Context(ctx)), false
+			return fmt.Errorf("%w: %w", driver.ErrUnknown, errwrap.Context(ctx)), false
 		}
 		if told, final = g.Told(); final {
 			return told, true
@@ -84,7 +83,7 @@ func (g *Grant) deleted(answer error) (told error, final bool) {
 	gone := errors.Is(answer, driver.ErrLost)
 	var suspended time.Duration
 	if answer != nil { // else the key was there, so it is of no interest whether the lease has run out
-		suspended = clock.AtMost()
+		suspended = SuspendedAtMost()
 	}
 	l := g.Lease
 	l.mu.Lock()
@@ -119,7 +118,7 @@ func (g *Grant) WentOn() bool {
 	if g != l.holder || g.ended != ErrReleased || l.deletes.done && !l.deletes.late {
 		return false // as it almost always is: the clock of suspensions costs a system call
 	}
-	return time.Until(g.deadline) <= clock.AtMost()-l.suspended
+	return time.Until(g.deadline) <= SuspendedAtMost()-l.suspended
 }
 
 // DeleteBehind is called before deletes go on in the background. It returns how many commands in a row got no answer.

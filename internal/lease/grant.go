@@ -7,8 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 	"weak"
-
-	"github.com/lock/lock/internal/clock"
 )
 
 // Grant is one caller's turn under a lease. Several in a row may share one.
@@ -118,7 +116,7 @@ func (h *Handle) Free() { handles.Put(h) }
 // Check returns nil while the grant is held, else how it has ended. It looks at the clock rather than wait for the alarm, so it
 // is right at once when a process was stopped and goes on.
 func (g *Grant) Check() error {
-	suspended := clock.AtMost()
+	suspended := SuspendedAtMost()
 	g.Lease.mu.Lock()
 	defer g.Lease.unlock()
 	g.Lease.checkLocked(suspended)
@@ -127,7 +125,7 @@ func (g *Grant) Check() error {
 
 // AllHeld tells whether all grants are held. It looks at the clock once, and may miss a suspension that has ended just now: see End.
 func AllHeld(grants []*Grant) bool {
-	suspended := clock.AtLeast()
+	suspended := SuspendedAtLeast()
 	for _, g := range grants {
 		g.Lease.Check(suspended)
 		if g.Ended() != nil {
@@ -140,7 +138,7 @@ func AllHeld(grants []*Grant) bool {
 // MarkDone makes the release store a done mark that lasts for d. It does nothing
 // if the grant has ended.
 func (g *Grant) MarkDone(d time.Duration) {
-	suspended := clock.AtMost()
+	suspended := SuspendedAtMost()
 	g.Lease.mu.Lock()
 	defer g.Lease.unlock()
 	g.Lease.checkLocked(suspended)
@@ -188,7 +186,7 @@ func (g *Grant) Deadline() time.Time {
 // End ends the lease from the side of its holder, if that is the first to end it, and returns how the grant has ended. It may miss a
 // suspension that has ended just now, as AtMost costs a system call: then the answer to the delete tells that the lease was over.
 func (g *Grant) End() (first bool, how error) {
-	suspended := clock.AtLeast()
+	suspended := SuspendedAtLeast()
 	g.Lease.mu.Lock()
 	defer g.Lease.unlock()
 	g.Lease.checkLocked(suspended)
@@ -219,7 +217,7 @@ func (g *Grant) Lasts() bool {
 // Extend accounts for a command that is to make the key last for ttl. From then on the lease is not handed on: the next holder's
 // crash would block others for as long. It returns how the grant has ended, if it has.
 func (g *Grant) Extend(ttl time.Duration) error {
-	l, suspended := g.Lease, clock.AtMost()
+	l, suspended := g.Lease, SuspendedAtMost()
 	l.mu.Lock()
 	defer l.unlock()
 	l.checkLocked(suspended)

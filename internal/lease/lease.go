@@ -14,17 +14,15 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/clock"
-	"github.com/lock/lock/internal/due"
-	"github.com/lock/lock/internal/foreign"
-	"github.com/lock/lock/internal/holder"
-	"github.com/lock/lock/internal/idle"
+	"github.com/lock/lock/internal/errwrap"
+	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/schema"
 )
 
 // How a lease ends. A lease that has run out without a word of the server ends with an error of its own: see unconfirmedLocked.
 var (
 	// ErrReleased: its holder has given it up.
-	ErrReleased = foreign.Sentinel("lock released")
+	ErrReleased = errwrap.Sentinel("lock released")
 
 	// errGone: the server has said so.
 	errGone = fmt.Errorf("%w: the key is gone or another's", driver.ErrLost)
@@ -53,9 +51,9 @@ type Terms struct {
 
 // Watch is where leases are kept an eye on. It belongs to the watchdog, and is shared by the leases of a Locker and its variants.
 type Watch struct {
-	Renewals *due.Queue[*Lease] // by the time of the next renewal
-	Alarms   *due.Queue[*Lease] // by deadline
-	Busy     idle.Counter       // held leases, those who wait for one, and commands under way
+	Renewals *sched.TimerQueue[*Lease] // by the time of the next renewal
+	Alarms   *sched.TimerQueue[*Lease] // by deadline
+	Busy     sched.Counter             // held leases, those who wait for one, and commands under way
 
 	Tell func(to any, n News) // tells the observer that the Seen of a Hold says
 }
@@ -100,8 +98,8 @@ type Lease struct {
 	Beside    bool // the turn is somebody else's: it was taken beside a line of waiters, or is of a semaphore
 
 	watch   *Watch
-	renewal due.Item[*Lease] // its place in watch.Renewals
-	alarm   due.Item[*Lease] // its place in watch.Alarms
+	renewal sched.TimerItem[*Lease] // its place in watch.Renewals
+	alarm   sched.TimerItem[*Lease] // its place in watch.Alarms
 
 	// mu guards the fields below, and those of the grants. Lock order: the mutex of queue.Queue, then this, then those inside
 	// watch. Nothing is sent, logged, cancelled or waited for with it. unlock unlocks it.
@@ -176,7 +174,7 @@ func (l *Lease) Seen() (by any, left time.Duration) {
 
 // Held tells whether the lease is held. It looks at the clock.
 func (l *Lease) Held() bool {
-	suspended := clock.AtMost()
+	suspended := SuspendedAtMost()
 	l.mu.Lock()
 	defer l.unlock()
 	l.checkLocked(suspended)
@@ -187,7 +185,7 @@ func (l *Lease) Held() bool {
 func (l *Lease) HeldError() error {
 	l.mu.Lock()
 	defer l.unlock()
-	return holder.Found(driver.ErrHeld, &driver.AcquireReply{Owner: l.Terms.Owner, Since: l.row.began, Remaining: time.Until(l.deadline)})
+	return schema.WithHolder(driver.ErrHeld, &driver.AcquireReply{Owner: l.Terms.Owner, Since: l.row.began, Remaining: time.Until(l.deadline)})
 }
 
 // HeldStill tells whether the lease has not ended, as far as is known: a Store may ask while it renews, as Release may have come

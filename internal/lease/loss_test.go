@@ -16,52 +16,52 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/redistest"
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/testenv"
 )
 
 func TestExtendNeverShortens(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Locker(t), "n")
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t), "n")
 		require.NoError(t, lk.Extend(t.Context(), time.Minute))
 		deadline, left := lk.Deadline(), w.Mini.TTL("lock:n")
 		require.Equal(t, lease.WithDrift(time.Minute), left)
 		require.NoError(t, lk.Extend(t.Context(), time.Second))
 		require.Equal(t, deadline, lk.Deadline())
 		require.Equal(t, left, w.Mini.TTL("lock:n"))
-		time.Sleep(TTL) // renewals do not shorten it either
+		time.Sleep(testenv.TTL) // renewals do not shorten it either
 		synctest.Wait()
 		require.Equal(t, deadline, lk.Deadline())
-		require.Equal(t, left-TTL, w.Mini.TTL("lock:n"))
-		Release(t, lk)
+		require.Equal(t, left-testenv.TTL, w.Mini.TTL("lock:n"))
+		testenv.Release(t, lk)
 	})
 }
 
 func TestALateCopyOfACommandShortensNothing(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Locker(t, lock.WithFencing()), "n")
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t, lock.WithFencing()), "n")
 		late := w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.HoldRequest()).Times(1)
 		<-late.Hit(1) // a renewal for the TTL is on its way
 		require.NoError(t, lk.Extend(t.Context(), time.Hour))
 		late.Release()
 		synctest.Wait()
 		require.Greater(t, w.Mini.TTL("lock:n"), time.Hour-time.Minute)
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
 func TestExtendGivesAKeyWithoutAnExpiryOneAgain(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Locker(t), "n")
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t), "n")
 		w.Mini.SetTTL("lock:n", 0) // what PERSIST does
 		require.NoError(t, lk.Extend(t.Context(), time.Minute))
 		require.Equal(t, lease.WithDrift(time.Minute), w.Mini.TTL("lock:n"))
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
 func TestExtendOutlivesTheWatchdogsOutage(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Locker(t), "n")
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t), "n")
 		require.NoError(t, lk.Extend(t.Context(), time.Minute))
 		w.Proxy.RefuseAll()
 		time.Sleep(time.Minute - 3*time.Second) // go-redis notices within a second or two that it can dial again
@@ -69,14 +69,14 @@ func TestExtendOutlivesTheWatchdogsOutage(t *testing.T) {
 		w.Proxy.Heal()
 		time.Sleep(time.Minute)
 		require.True(t, lk.Valid(), "and then renewals go on")
-		Release(t, lk)
+		testenv.Release(t, lk)
 		require.ErrorIs(t, lk.Extend(t.Context(), time.Minute), lock.ErrReleased)
 	})
 }
 
 func TestExtendIsRepeatedWhileItsOutcomeIsUnknown(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Locker(t), "n")
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t), "n")
 		w.Proxy.On(redistest.Any(), redistest.DropReply()).Times(2)
 		require.NoError(t, lk.Extend(t.Context(), time.Minute))
 		require.Less(t, w.Elapsed(), time.Second)
@@ -85,7 +85,7 @@ func TestExtendIsRepeatedWhileItsOutcomeIsUnknown(t *testing.T) {
 		n := w.Proxy.Count(redistest.Any())
 		require.ErrorIs(t, lk.Extend(ctx, time.Hour), context.Canceled)
 		require.Equal(t, n, w.Proxy.Count(redistest.Any()), "a dead context sends nothing")
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
@@ -111,7 +111,7 @@ func TestC17NothingRenewsAfterARelease(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	Settle(t, l)
+	testenv.Settle(t, l)
 	require.Eventually(t, func() bool { return rdb.DBSize(t.Context()).Val() == 0 }, 10*time.Second, TTL, "no key is left")
 	n := p.Count(redistest.Cmd("EVALSHA", "EVAL"))
 	timer := time.NewTimer(3 * TTL)
@@ -120,13 +120,13 @@ func TestC17NothingRenewsAfterARelease(t *testing.T) {
 }
 
 func TestC18DoIsToldBeforeTheNextHolderGetsIn(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		const TTL = 2 * time.Second
 		other := w.Direct(t)
 		var told time.Time
 		next := make(chan *lock.Lock)
 		err := w.Locker(t, lock.WithTTL(TTL)).Do(t.Context(), "n", func(ctx context.Context) error {
-			go func() { next <- Acquire(t, other, "n") }()
+			go func() { next <- testenv.Acquire(t, other, "n") }()
 			time.Sleep(time.Second)
 			w.Proxy.Silence()
 			<-ctx.Done()
@@ -139,7 +139,7 @@ func TestC18DoIsToldBeforeTheNextHolderGetsIn(t *testing.T) {
 			time.Sleep(time.Second)
 			require.True(t, lk.Valid())
 			require.NoError(t, lk.Extend(context.Background(), time.Minute), "the healed network brings the other no harm")
-			Release(t, lk)
+			testenv.Release(t, lk)
 			return nil
 		})
 		require.ErrorIs(t, err, lock.ErrLost)
@@ -147,24 +147,24 @@ func TestC18DoIsToldBeforeTheNextHolderGetsIn(t *testing.T) {
 }
 
 func TestC19ALostLockIsNotRevivedAndTheNextIsRenewed(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithTTL(time.Second))
-		lk := Acquire(t, l, "n")
+		lk := testenv.Acquire(t, l, "n")
 		w.Mini.Del("lock:n")
 		require.ErrorIs(t, lk.Extend(t.Context(), time.Minute), lock.ErrLost)
 		require.False(t, w.Mini.Exists("lock:n"))
 
-		lk = Acquire(t, l, "n")
+		lk = testenv.Acquire(t, l, "n")
 		start := time.Now()
 		w.Mini.Del("lock:n")
 		<-lk.Context().Done()
 		require.LessOrEqual(t, time.Since(start), time.Second/3)
 		require.False(t, w.Mini.Exists("lock:n"))
 
-		lk = Acquire(t, l, "n")
+		lk = testenv.Acquire(t, l, "n")
 		time.Sleep(5 * time.Second)
 		require.True(t, lk.Valid())
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
@@ -194,7 +194,7 @@ func TestC22RenewalsHaveTheirOwnWayToRedis(t *testing.T) {
 
 // What a command waited for in the process, such as a new connection, takes nothing from the lease.
 func TestALeaseCountsFromWhenItsCommandWasWritten(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		rdb := w.Proxy.Client(t, func(o *redis.Options) {
 			o.ContextTimeoutEnabled = w.Inline
 			dial := o.Dialer
@@ -204,10 +204,10 @@ func TestALeaseCountsFromWhenItsCommandWasWritten(t *testing.T) {
 			}
 		})
 		l := lock.New(rdb)
-		lk := Acquire(t, l, "n")
-		require.Equal(t, 500*time.Millisecond+TTL-Drift(TTL), lk.Deadline().Sub(w.Start))
-		Release(t, lk)
-		Settle(t, l)
+		lk := testenv.Acquire(t, l, "n")
+		require.Equal(t, 500*time.Millisecond+testenv.TTL-testenv.Drift(testenv.TTL), lk.Deadline().Sub(w.Start))
+		testenv.Release(t, lk)
+		testenv.Settle(t, l)
 	})
 }
 
@@ -215,7 +215,7 @@ func TestALeaseCountsFromWhenItsCommandWasWritten(t *testing.T) {
 func TestNobodyHearsOfTheEndBeforeTheContextHasEnded(t *testing.T) {
 	l := lock.New(redistest.Shared(t, redistest.Redis7).Client(t))
 	for i := range 50 {
-		lk := Acquire(t, l, fmt.Sprint(t.Name(), i))
+		lk := testenv.Acquire(t, l, fmt.Sprint(t.Name(), i))
 		var begun, over sync.WaitGroup
 		for range 2 {
 			begun.Add(1)
@@ -229,8 +229,8 @@ func TestNobodyHearsOfTheEndBeforeTheContextHasEnded(t *testing.T) {
 			})
 		}
 		begun.Wait()
-		Release(t, lk)
+		testenv.Release(t, lk)
 		over.Wait()
 	}
-	require.Equal(t, "lock.Context", fmt.Sprint(Acquire(t, l, t.Name()).Context()), "to print it reads nothing that others write")
+	require.Equal(t, "lock.Context", fmt.Sprint(testenv.Acquire(t, l, t.Name()).Context()), "to print it reads nothing that others write")
 }

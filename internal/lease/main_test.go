@@ -3,7 +3,7 @@ package lease_test
 import (
 	"testing"
 
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/testenv"
 )
 
-func TestMain(m *testing.M) { Main(m) }
+func TestMain(m *testing.M) { testenv.Main(m) }

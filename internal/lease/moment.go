@@ -2,8 +2,6 @@ package lease
 
 import (
 	"time"
-
-	"github.com/lock/lock/internal/clock"
 )
 
 // Drift is what the server's clock may gain on the client's within a lease of the given TTL. The allowance is the one of the
@@ -26,7 +24,7 @@ type Moment struct {
 }
 
 // Now is called before the first byte of a command leaves: the server can only begin to count later.
-func Now() Moment { return Moment{Suspended: clock.AtLeast(), Time: time.Now()} }
+func Now() Moment { return Moment{Suspended: SuspendedAtLeast(), Time: time.Now()} }
 
 // OrAt is m or, if that is known, a later instant at which the command really left: it may have waited for a connection before.
 // If the machine was suspended meanwhile, that counts against the lease, which errs on the safe side.

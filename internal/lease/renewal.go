@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/foreign"
+	"github.com/lock/lock/internal/errwrap"
 )
 
 const (
@@ -142,7 +142,7 @@ func (l *Lease) failed(sent Moment, err error) {
 	if !errors.Is(err, driver.ErrUnknown) {
 		l.unanswered = 0
 	}
-	l.failure = foreign.Background(err)
+	l.failure = errwrap.Background(err)
 	least := l.lasts / 60
 	pause := min(least<<l.failures, l.lasts/6, max(time.Until(l.deadline)/3, least))
 	l.failures = min(l.failures+1, 8) // far beyond the longest pause, and no overflow

@@ -12,12 +12,12 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/redistest"
-	. "github.com/lock/lock/internal/virtual"
+	"github.com/lock/lock/internal/testenv"
 )
 
 func TestExtendChecksTheLockFirstAndTheTTLInOnePlace(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Locker(t), "n")
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t), "n")
 		for _, invalid := range []time.Duration{-1, 0, time.Millisecond, 1<<63 - 1} {
 			require.ErrorContains(t, lk.Extend(t.Context(), invalid), "a TTL of "+invalid.String()+" is not between")
 			require.PanicsWithValue(t, "lock: WithTTL: a TTL of "+invalid.String()+" is not between 10ms and 87600h0m0s",
@@ -25,31 +25,31 @@ func TestExtendChecksTheLockFirstAndTheTTLInOnePlace(t *testing.T) {
 		}
 		require.NoError(t, lk.Extend(t.Context(), time.Minute+time.Microsecond))
 		require.False(t, lk.Deadline().Before(time.Now().Add(time.Minute+time.Microsecond)))
-		Release(t, lk)
+		testenv.Release(t, lk)
 		require.ErrorIs(t, lk.Extend(t.Context(), -1), lock.ErrReleased)
 	})
 }
 
 func TestAnExtendWhoseContextHasNoEndMatchesNone(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for range 20 {
-			lk := Acquire(t, w.Locker(t), "n")
+			lk := testenv.Acquire(t, w.Locker(t), "n")
 			silent := w.Proxy.On(redistest.Cmd("EVAL", "EVALSHA"), redistest.SwallowReply())
 			err := lk.Extend(context.Background(), 2*time.Minute)
 			silent.Off()
 			require.ErrorIs(t, err, lock.ErrUnknown)
 			require.NotErrorIs(t, err, context.DeadlineExceeded)
-			Release(t, lk)
+			testenv.Release(t, lk)
 		}
 	})
 }
 
 // A loss that nobody has seen yet is found out by who begins something under the lock, whatever the name.
 func TestNothingNewBeginsUnderALockThatIsOver(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
-		lk := Acquire(t, l, "outer")
-		Suspend(lk, 2*TTL)
+		lk := testenv.Acquire(t, l, "outer")
+		testenv.Suspend(lk, 2*testenv.TTL)
 		require.Error(t, l.TryDo(lk.Context(), "inner", func(context.Context) error {
 			t.Error("it has begun")
 			return nil
@@ -59,7 +59,7 @@ func TestNothingNewBeginsUnderALockThatIsOver(t *testing.T) {
 }
 
 func TestOneWhoGoesOnAfterAnEarlyReleaseIsToldOfASuspension(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var silent *redistest.Rule
 		silence := func() { silent = w.Proxy.On(redistest.Cmd("EVAL", "EVALSHA"), redistest.SwallowReply()) }
 		for name, finish := range map[string]func(context.CancelFunc){
@@ -77,7 +77,7 @@ func TestOneWhoGoesOnAfterAnEarlyReleaseIsToldOfASuspension(t *testing.T) {
 				silence()
 				require.ErrorIs(t, lk.Release(ctx), lock.ErrUnknown)
 				finish(cancel)
-				Suspend(lk, 2*TTL)
+				testenv.Suspend(lk, 2*testenv.TTL)
 				return nil
 			})
 			cancel()
@@ -138,9 +138,9 @@ func TestACallersContextIsNotCalledWithAMutexLocked(t *testing.T) {
 }
 
 func TestALateCopyOfAnAcquireShortensNothing(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing())
-		Release(t, Acquire(t, l, "n"))
+		testenv.Release(t, testenv.Acquire(t, l, "n"))
 		late := w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.HoldRequest()).Times(1)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -151,17 +151,17 @@ func TestALateCopyOfAnAcquireShortensNothing(t *testing.T) {
 		late.Release()
 		synctest.Wait()
 		require.Equal(t, lease.WithDrift(time.Hour), w.Mini.TTL("lock:n"))
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
 func TestALateCopyOfAProlongationShortensNothing(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing())
-		lk := Acquire(t, l, "n")
-		late := w.Proxy.On(Runs("prolong"),
+		lk := testenv.Acquire(t, l, "n")
+		late := w.Proxy.On(testenv.Runs("prolong"),
 			redistest.HoldRequest()).Times(1)
-		next := Wait(t, l, "n") // fences are reserved for it
+		next := testenv.Wait(t, l, "n") // fences are reserved for it
 		<-late.Hit(1)
 		require.NoError(t, lk.Extend(t.Context(), time.Hour))
 		late.Release()
@@ -169,13 +169,13 @@ func TestALateCopyOfAProlongationShortensNothing(t *testing.T) {
 		require.Equal(t, lease.WithDrift(time.Hour), w.Mini.TTL("lock:n"))
 		next.Cancel()
 		<-next.Result
-		Release(t, lk)
+		testenv.Release(t, lk)
 	})
 }
 
 func TestAnAnswerLaterThanASecondRenewsToo(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		lk := Acquire(t, w.Locker(t), "n")
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t), "n")
 		w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.DelayReply(1200*time.Millisecond))
 		time.Sleep(time.Minute)
 		require.True(t, lk.Valid())
@@ -184,16 +184,16 @@ func TestAnAnswerLaterThanASecondRenewsToo(t *testing.T) {
 }
 
 func TestASuspendedMachineHasLostItsLeases(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		for what, during := range map[string]func(){
-			"the key is gone":       func() { w.Mini.FastForward(TTL) },
+			"the key is gone":       func() { w.Mini.FastForward(testenv.TTL) },
 			"the server says not":   w.Proxy.Silence,
 			"it can not be reached": func() { w.Proxy.RefuseAll(); w.Proxy.Cut() },
 		} {
 			err := l.Do(t.Context(), what, func(ctx context.Context) error {
 				lk, _ := lock.FromContext(ctx)
-				Suspend(lk, TTL)
+				testenv.Suspend(lk, testenv.TTL)
 				during()
 				return nil
 			})
@@ -202,16 +202,16 @@ func TestASuspendedMachineHasLostItsLeases(t *testing.T) {
 		}
 		require.ErrorIs(t, l.Do(t.Context(), "n", func(ctx context.Context) error {
 			lk, _ := lock.FromContext(ctx)
-			Suspend(lk, TTL)
+			testenv.Suspend(lk, testenv.TTL)
 			return nil
 		}), lock.ErrLost, "as Valid would have said, whatever the server says")
 
-		lk := Acquire(t, l, "extended")
+		lk := testenv.Acquire(t, l, "extended")
 		require.NoError(t, lk.Extend(t.Context(), time.Hour))
 		time.Sleep(time.Minute)
-		Suspend(lk, time.Hour)
+		testenv.Suspend(lk, time.Hour)
 		require.False(t, lk.Valid())
-		time.Sleep(TTL) // for renewals
+		time.Sleep(testenv.TTL) // for renewals
 		require.False(t, lk.Valid(), "no renewal revives it")
 		_ = lk.Release(t.Context())
 	})
@@ -219,10 +219,10 @@ func TestASuspendedMachineHasLostItsLeases(t *testing.T) {
 
 // The machine slept for an hour, another has had the lock meanwhile. The first delete's answer is lost, the second finds nothing.
 func TestASuspensionIsALossAlsoIfAnAnswerIsLost(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
-		lk := Acquire(t, l, "n")
-		Suspend(lk, time.Hour)
+		lk := testenv.Acquire(t, l, "n")
+		testenv.Suspend(lk, time.Hour)
 		w.Mini.Set("lock:n", "another") // the lease ran out while the machine slept
 		w.Proxy.On(redistest.Cmd("evalsha", "eval"), redistest.DropReply()).Times(1)
 		err := lk.Release(t.Context())
@@ -231,11 +231,11 @@ func TestASuspensionIsALossAlsoIfAnAnswerIsLost(t *testing.T) {
 }
 
 func TestDoTellsOfASuspensionAlsoIfAnAnswerIsLost(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		err := l.Do(t.Context(), "n", func(ctx context.Context) error {
 			lk, _ := lock.FromContext(ctx)
-			Suspend(lk, time.Hour)
+			testenv.Suspend(lk, time.Hour)
 			w.Mini.Set("lock:n", "another")
 			w.Proxy.On(redistest.Cmd("evalsha", "eval"), redistest.DropReply()).Times(1)
 			return nil
@@ -246,11 +246,11 @@ func TestDoTellsOfASuspensionAlsoIfAnAnswerIsLost(t *testing.T) {
 
 // The same, where the answer comes after the deadline on the monotonic clock.
 func TestASuspensionIsALossAlsoIfTheAnswerComesLate(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T, w *World) {
-		l := w.Locker(t, lock.WithMaxHold(TTL)) // no renewal
-		lk := Acquire(t, l, "n")
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t, lock.WithMaxHold(testenv.TTL)) // no renewal
+		lk := testenv.Acquire(t, l, "n")
 		time.Sleep(time.Until(lk.Deadline()) - 10*time.Millisecond)
-		Suspend(lk, time.Hour)
+		testenv.Suspend(lk, time.Hour)
 		w.Mini.Set("lock:n", "another")
 		w.Proxy.On(redistest.Cmd("evalsha", "eval"), redistest.DelayReply(100*time.Millisecond)).Times(1)
 		err := lk.Release(t.Context())
@@ -260,17 +260,17 @@ func TestASuspensionIsALossAlsoIfTheAnswerComesLate(t *testing.T) {
 
 // The clock is read seldom, so the holder may give up a lease that has just run out while the machine slept: only then it shows.
 func TestASuspensionIsALossAlsoIfTheReleaseHasMissedIt(t *testing.T) {
-	for what, during := range map[string]func(w *World){
-		"another has the key": func(w *World) { w.Mini.Set("lock:n", "another") },
-		"no answer":           func(w *World) { w.Proxy.Silence() },
+	for what, during := range map[string]func(w *testenv.World){
+		"another has the key": func(w *testenv.World) { w.Mini.Set("lock:n", "another") },
+		"no answer":           func(w *testenv.World) { w.Proxy.Silence() },
 	} {
-		InVirtualTime(t, func(t *testing.T, w *World) {
-			lk := Acquire(t, w.Locker(t), "n")
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			lk := testenv.Acquire(t, w.Locker(t), "n")
 			held := w.Proxy.On(redistest.Cmd("evalsha", "eval"), redistest.HoldRequest()).Times(1)
 			told := make(chan error)
 			go func() { told <- lk.Release(t.Context()) }()
 			held.Wait(t, 1)
-			Suspend(lk, time.Hour)
+			testenv.Suspend(lk, time.Hour)
 			during(w)
 			held.Release()
 			require.ErrorIs(t, <-told, lock.ErrLost, what)

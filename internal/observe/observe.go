@@ -5,8 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lock/lock/internal/idle"
-	"github.com/lock/lock/internal/logs"
+	"github.com/lock/lock/internal/sched"
 )
 
 const (
@@ -17,12 +16,12 @@ const (
 	most = 10_000
 )
 
-// Teller calls a function with events, one at a time and in order, in a goroutine that is there only while there are some. It is safe
+// Dispatcher calls a function with events, one at a time and in order, in a goroutine that is there only while there are some. It is safe
 // for concurrent use.
-type Teller[E any] struct {
+type Dispatcher[E any] struct {
 	f      func(E)
-	missed logs.Seldom // events that there was no room for
-	panics logs.Seldom // of f
+	missed Seldom // events that there was no room for
+	panics Seldom // of f
 
 	mu     sync.Mutex // guards the fields below
 	events []queued[E]
@@ -31,15 +30,15 @@ type Teller[E any] struct {
 
 type queued[E any] struct {
 	event   E
-	pending *idle.Counter
+	pending *sched.Counter
 }
 
-// New returns a Teller that calls f.
-func New[E any](f func(E)) *Teller[E] { return &Teller[E]{f: f} }
+// NewDispatcher returns a Teller that calls f.
+func NewDispatcher[E any](f func(E)) *Dispatcher[E] { return &Dispatcher[E]{f: f} }
 
 // Tell has f called with e soon. It does not block: if f is too slow for thousands of events, e is left out, and that is logged.
 // pending counts the event until f has returned.
-func (t *Teller[E]) Tell(e E, pending *idle.Counter) {
+func (t *Dispatcher[E]) Tell(e E, pending *sched.Counter) {
 	t.mu.Lock()
 	full, first := len(t.events) >= most, !t.runs
 	if !full {
@@ -57,7 +56,7 @@ func (t *Teller[E]) Tell(e E, pending *idle.Counter) {
 }
 
 // run tells some events, and then others until there are none.
-func (t *Teller[E]) run(events []queued[E]) {
+func (t *Dispatcher[E]) run(events []queued[E]) {
 	done := 0
 	defer func() {
 		if done < len(events) { // f has ended the goroutine
@@ -76,7 +75,7 @@ func (t *Teller[E]) run(events []queued[E]) {
 }
 
 // next returns the events that have come meanwhile. told is what is used again for those to come.
-func (t *Teller[E]) next(told []queued[E]) (events []queued[E]) {
+func (t *Dispatcher[E]) next(told []queued[E]) (events []queued[E]) {
 	clear(told)
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -85,7 +84,7 @@ func (t *Teller[E]) next(told []queued[E]) (events []queued[E]) {
 	return events
 }
 
-func (t *Teller[E]) tell(q queued[E]) {
+func (t *Dispatcher[E]) tell(q queued[E]) {
 	defer q.pending.Add(-1)
 	defer func() {
 		if recover() != nil {
@@ -96,9 +95,9 @@ func (t *Teller[E]) tell(q queued[E]) {
 }
 
 // say logs what goes wrong, once a minute at most, and how often it has.
-func say(s *logs.Seldom, message string) {
+func say(s *Seldom, message string) {
 	s.Add()
 	if n, due := s.Due(); due {
-		go logs.Warn(nil, message, "times", n)
+		go Warn(nil, message, "times", n)
 	}
 }

@@ -11,9 +11,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/lock/lock/internal/call"
-	"github.com/lock/lock/internal/purpose"
-	"github.com/lock/lock/internal/refusal"
+	"github.com/lock/lock/internal/transport"
 )
 
 // line is the way to one primary: a connection, and another when that breaks.
@@ -57,7 +55,7 @@ const (
 // would subscribe to everything in one command, and would hold a mutex meanwhile, which in a synctest bubble stops the
 // clock. Reads and writes take only deadlines from it, and it has none.
 var noDial = func() context.Context {
-	ctx, cancel := context.WithCancel(purpose.Subscription)
+	ctx, cancel := context.WithCancel(transport.SubscriptionContext)
 	cancel()
 	return ctx
 }()
@@ -107,7 +105,7 @@ func (l *line) open() *conn {
 	if l.closed {
 		return nil
 	}
-	c := &conn{pubsub: l.node.Subscribe(purpose.Subscription), opened: time.Now(), writing: true}
+	c := &conn{pubsub: l.node.Subscribe(transport.SubscriptionContext), opened: time.Now(), writing: true}
 	c.sharded = !h.classic.Has(l.node)
 	l.conn = c
 	for name := range l.channels {
@@ -118,7 +116,7 @@ func (l *line) open() *conn {
 
 // dial opens the connection with its first command. Nobody else touches it before.
 func (l *line) dial(c *conn) error {
-	ctx, cancel := context.WithCancel(purpose.Subscription)
+	ctx, cancel := context.WithCancel(transport.SubscriptionContext)
 	defer cancel()
 	stop := make(chan struct{})
 	defer close(stop)
@@ -167,7 +165,7 @@ func (l *line) rehome() {
 	if !ok {
 		return
 	}
-	ctx, cancel := context.WithTimeout(purpose.Subscription, maxPause)
+	ctx, cancel := context.WithTimeout(transport.SubscriptionContext, maxPause)
 	defer cancel()
 	cluster.ReloadState(ctx)
 	h.mu.Lock()
@@ -360,12 +358,12 @@ func (l *line) refuse(c *conn, err error) error {
 	if !ok {
 		return err
 	}
-	text, class := strings.ToLower(reply.Error()), call.ReplyClass(reply)
+	text, class := strings.ToLower(reply.Error()), transport.ReplyClass(reply)
 	acl := strings.HasPrefix(text, "noperm")
 	if acl && strings.Contains(text, "'ping'") {
 		return nil
 	}
-	if class == call.NotDone || len(c.asked) == 0 {
+	if class == transport.NotDone || len(c.asked) == 0 {
 		return err
 	}
 	a := c.asked[0]
@@ -374,12 +372,12 @@ func (l *line) refuse(c *conn, err error) error {
 	switch {
 	case a.kind == unsubscribe: // the subscription ends with the connection
 	case c.sharded && !channelOnly:
-		l.hub.classic.Add(l.node, reply, refusal.Long)
+		l.hub.classic.Add(l.node, reply, transport.LongRefusal)
 		return errAgain
-	case acl || class == call.Never:
-		l.deny(c, a.name, reply, refusal.Long)
+	case acl || class == transport.Never:
+		l.deny(c, a.name, reply, transport.LongRefusal)
 	default:
-		l.deny(c, a.name, reply, refusal.Short)
+		l.deny(c, a.name, reply, transport.ShortRefusal)
 	}
 	return nil
 }

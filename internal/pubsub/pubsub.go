@@ -18,8 +18,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/lock/lock/internal/idle"
-	"github.com/lock/lock/internal/refusal"
+	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/transport"
 )
 
 const (
@@ -38,11 +38,11 @@ type Hub struct {
 	lines    map[node]*line
 	channels map[string]*channel
 
-	classic refusal.Cache[node]   // servers that refuse sharded pub/sub
-	denied  refusal.Cache[string] // channels that cannot be subscribed to
+	classic transport.RefusalCache[node]   // servers that refuse sharded pub/sub
+	denied  transport.RefusalCache[string] // channels that cannot be subscribed to
 
-	running  idle.Counter // lines that have not ended; it has a mutex of its own
-	attended atomic.Int64 // channels that somebody attends, or has attended
+	running  sched.Counter // lines that have not ended; it has a mutex of its own
+	attended atomic.Int64  // channels that somebody attends, or has attended
 }
 
 // node is the client of one primary, or of a server that is the only one.
@@ -149,7 +149,7 @@ func (h *Hub) UseClassic(name string) {
 	if ch == nil {
 		return
 	}
-	h.classic.Add(ch.line.node, errors.ErrUnsupported, refusal.Long)
+	h.classic.Add(ch.line.node, errors.ErrUnsupported, transport.LongRefusal)
 	if c := ch.line.conn; c != nil && c.up && (c.sharded || time.Since(c.opened) >= minAge) {
 		go c.pubsub.Close()
 	}

@@ -1,0 +1,199 @@
+package clienttest_test
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+)
+
+// warm makes n connections in each of the client's pools, and leaves them idle.
+func warm(t *testing.T, w *testenv.World, n int) {
+	t.Helper()
+	w.Proxy.Latency(time.Second / 10)
+	defer w.Proxy.Latency(0)
+	var all sync.WaitGroup
+	for range n {
+		all.Go(func() { require.NoError(t, w.Client.Ping(t.Context()).Err()) })
+		all.Go(func() {
+			_, err := w.Client.Pipelined(t.Context(), func(p redis.Pipeliner) error { return p.Ping(t.Context()).Err() })
+			require.NoError(t, err)
+		})
+	}
+	all.Wait()
+}
+
+// A NAT has forgotten all idle connections, and says so of none. Those that are made from now on work.
+func TestC37ALeaseOutlivesConnectionsThatWereForgotten(t *testing.T) {
+	for _, idle := range []int{10, 5, 3} {
+		for _, lasts := range []time.Duration{3 * time.Second, 10 * time.Second} {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				l := w.Locker(t, lock.WithTTL(lasts))
+				require.NoError(t, l.Do(t.Context(), "n", func(context.Context) error { return nil }))
+				warm(t, w, idle)
+				w.Proxy.Forget()
+				start := time.Now()
+				lk := testenv.Acquire(t, l, "n")
+				require.LessOrEqual(t, time.Since(start), 1200*time.Millisecond, "one dead connection costs a second")
+				for range 3 {
+					time.Sleep(lasts)
+					require.True(t, lk.Valid(), "%d connections, TTL %v", idle, lasts)
+				}
+				warm(t, w, idle)
+				w.Proxy.Forget() // and again, in mid-lease
+				for range 3 {
+					time.Sleep(lasts)
+					require.True(t, lk.Valid(), "%d connections, TTL %v", idle, lasts)
+				}
+				warm(t, w, idle)
+				w.Proxy.Forget()
+				start = time.Now()
+				testenv.Release(t, lk)
+				require.LessOrEqual(t, time.Since(start), 1200*time.Millisecond)
+				testenv.Settle(t, l)
+				require.Empty(t, w.Mini.Keys())
+			})
+		}
+	}
+}
+
+// A server that is stopped gets no flood of connections from those who hold many locks there.
+func TestASilentServerGetsFewConnectionsForManyLeases(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		var held []*lock.Lock
+		for i := range 100 {
+			held = append(held, testenv.Acquire(t, l.With(lock.WithTTL(testenv.TTL+time.Duration(i)*time.Second)), fmt.Sprint("n", i)))
+		}
+		before := w.Proxy.Connections()
+		w.Proxy.Silence()
+		time.Sleep(testenv.TTL * 9 / 10)
+		require.LessOrEqual(t, w.Proxy.Connections()-before, 4+10, "in both pools")
+		w.Proxy.Heal()
+		time.Sleep(testenv.TTL)
+		for _, lk := range held {
+			require.True(t, lk.Valid())
+			testenv.Release(t, lk)
+		}
+	})
+}
+
+// To make a connection takes several round trips, for which a command's time is too short here: so only every other try
+// probes the pool.
+func TestASlowNetworkIsNotTriedOverNewConnectionsOnly(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		require.NoError(t, l.Do(t.Context(), "n", func(context.Context) error { return nil }))
+		warm(t, w, 10)
+		w.Proxy.Latency(400 * time.Millisecond)
+		w.Proxy.On(redistest.Cmd("SET"), redistest.SwallowReply()).Times(1)
+		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+		defer cancel()
+		lk, err := l.Acquire(ctx, "n")
+		require.NoError(t, err)
+		w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.SwallowReply()).Times(1)
+		_ = lk.Release(t.Context())
+		time.Sleep(4 * time.Second)
+		require.Empty(t, w.Mini.Keys())
+		w.Proxy.Latency(0)
+		testenv.Settle(t, l)
+	})
+}
+
+// oneNode is a cluster client at a single server that has all slots.
+func oneNode(t *testing.T, p *redistest.Proxy, inline bool) *redis.ClusterClient {
+	const addr = "127.0.0.1:6379" // never used, as the proxy dials
+	c := redis.NewClusterClient(&redis.ClusterOptions{
+		Addrs: []string{addr}, Dialer: p.Dial, ContextTimeoutEnabled: inline, PoolSize: 30,
+		ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
+			return []redis.ClusterSlot{{Start: 0, End: 16383, Nodes: []redis.ClusterNode{{Addr: addr}}}}, nil
+		},
+	})
+	t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+// Real time, because the goroutines of a cluster client never block durably.
+func TestC37ForgottenConnectionsOfClustersAndWrappers(t *testing.T) {
+	t.Parallel()
+	server := redistest.Shared(t, redistest.Redis7)
+	const lasts = 3 * time.Second
+	for _, kind := range []string{"cluster", "wrapper"} {
+		for _, inline := range []bool{false, true} {
+			for _, leases := range []int{1, 3} { // sent alone, and in a pipeline
+				t.Run(fmt.Sprintf("%s/ContextTimeoutEnabled=%v/%d", kind, inline, leases), func(t *testing.T) {
+					t.Parallel()
+					p := redistest.ProxyTo(t, server.Addr())
+					var rdb redis.UniversalClient = oneNode(t, p, inline)
+					if kind == "wrapper" {
+						rdb = &houseClient{p.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled, o.PoolSize = inline, 30 })}
+					}
+					l := lock.New(rdb, lock.WithTTL(lasts))
+					idle := func() { // ten connections in each pool, forgotten
+						p.Latency(50 * time.Millisecond)
+						var all sync.WaitGroup
+						for range 10 {
+							all.Go(func() { _ = rdb.Get(t.Context(), "x").Err() })
+							all.Go(func() {
+								_, _ = rdb.Pipelined(t.Context(), func(p redis.Pipeliner) error { return p.Get(t.Context(), "x").Err() })
+							})
+						}
+						all.Wait()
+						p.Latency(0)
+						p.Forget()
+					}
+					idle()
+					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // ten dead connections, one after the other, take longer
+					defer cancel()
+					var held []*lock.Lock
+					for i := range leases {
+						lk, err := l.Acquire(ctx, fmt.Sprint(t.Name(), i))
+						require.NoError(t, err)
+						held = append(held, lk)
+					}
+					idle()
+					time.Sleep(2 * lasts)
+					for _, lk := range held {
+						require.True(t, lk.Valid(), "%v", context.Cause(lk.Context()))
+						testenv.Release(t, lk)
+					}
+				})
+			}
+		}
+	}
+}
+
+// go-redis answers with the error of an earlier dial once as many have failed as the pool is large. That dial had a context of
+// its own.
+func TestAnErrorMatchesNoEndOfAnothersContext(t *testing.T) {
+	for _, inline := range []bool{false, true} { // in real time, as the pool is used up
+		rdb := redis.NewClient(&redis.Options{
+			Addr: "127.0.0.1:1", PoolSize: 2, DialTimeout: 100 * time.Millisecond, ContextTimeoutEnabled: inline, DialerRetries: 1,
+			Dialer: func(ctx context.Context, _, _ string) (net.Conn, error) { // as on a silent network
+				<-ctx.Done()
+				return nil, &net.OpError{Op: "dial", Net: "tcp", Err: ctx.Err()}
+			},
+		})
+		l := lock.New(rdb)
+		for i := range 10 {
+			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
+			_, err := l.TryAcquire(ctx, fmt.Sprint("n", i))
+			cancel()
+			require.Error(t, err)
+			_, err = l.TryAcquire(context.Background(), "n")
+			require.Error(t, err)
+			require.NotErrorIs(t, err, context.DeadlineExceeded)
+			require.NotErrorIs(t, err, context.Canceled)
+		}
+		require.NoError(t, rdb.Close())
+	}
+}

@@ -1,0 +1,124 @@
+package clienttest_test
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/locktest"
+)
+
+type callerKey struct{}
+
+// every matches one command in n of those that match does.
+func every(n int64, match redistest.Match) redistest.Match {
+	var count atomic.Int64
+	return func(args []string) bool { return match(args) && count.Add(1)%n == 0 }
+}
+
+// permit is a Limiter that lets everything pass.
+type permit struct{}
+
+func (permit) Allow() error { return nil }
+
+func (permit) ReportResult(_ error) {}
+
+// tracing does what hooks of OpenTelemetry do: each command runs under a context of its own, that ends with it.
+type tracing struct{}
+
+func (tracing) DialHook(next redis.DialHook) redis.DialHook {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		ctx, end := context.WithCancel(context.WithValue(ctx, callerKey{}, addr))
+		defer end()
+		return next(ctx, network, addr)
+	}
+}
+
+func (tracing) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error {
+		ctx, end := context.WithCancel(context.WithValue(ctx, callerKey{}, cmd.String()))
+		defer end()
+		return next(ctx, cmd)
+	}
+}
+
+func (tracing) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []redis.Cmder) error {
+		ctx, end := context.WithCancel(context.WithValue(ctx, callerKey{}, len(cmds)))
+		defer end()
+		return next(ctx, cmds)
+	}
+}
+
+// What stands around a client in a deployment changes nothing of what the library promises.
+func TestConformanceInTheField(t *testing.T) {
+	t.Parallel()
+	const rewrites = "a hook that rewrites arguments"
+	var renewed atomic.Int64
+	for name, around := range map[string]struct {
+		hook    redis.Hook
+		options func(*redis.Options)
+		rule    func(*redistest.Proxy)
+	}{
+		rewrites: {hook: testenv.Hook(tenant)},
+		"a hook that panics on the watchdog's renewals": {hook: testenv.Hook(func(ctx context.Context, cmd redis.Cmder, send func() error) error {
+			if ctx.Value(locktest.Caller{}) == nil && testenv.IsRenewal(cmd.Args()) && renewed.Add(1)%3 == 0 {
+				panic("hook")
+			}
+			return send()
+		})},
+		"a hook that waits": {hook: testenv.Hook(func(_ context.Context, _ redis.Cmder, send func() error) error {
+			time.Sleep(3 * time.Millisecond) // for each command, also of a pipeline
+			defer time.Sleep(3 * time.Millisecond)
+			return send()
+		})},
+		"a hook that traces": {hook: tracing{}},
+		"a Limiter":          {options: func(o *redis.Options) { o.Limiter = permit{} }},
+		"a second database":  {options: func(o *redis.Options) { o.DB = 1 }},
+		"a proxy whose errors nobody knows": {rule: func(p *redistest.Proxy) {
+			p.On(every(3, testenv.Renewals), redistest.ReplyError("ERR upstream request timeout"))
+		}},
+		"connections that were forgotten": {
+			options: func(o *redis.Options) { o.ReadTimeout = 200 * time.Millisecond },
+			rule:    func(p *redistest.Proxy) { p.On(every(7, testenv.Renewals), redistest.HoldReply()) },
+		},
+	} {
+		for _, inline := range []bool{false, true} {
+			if inline != (len(name)%2 == 0) && (os.Getenv("CI") == "" || redistest.Race) {
+				continue // one will do while somebody waits for the tests; CI has both without the race detector
+			}
+			t.Run(fmt.Sprintf("%s/ContextTimeoutEnabled=%v", name, inline), func(t *testing.T) {
+				t.Parallel()
+				proxy := redistest.ProxyTo(t, redistest.Shared(t, redistest.Redis7).Addr())
+				if around.rule != nil {
+					around.rule(proxy)
+				}
+				client := func(t *testing.T) redis.UniversalClient {
+					rdb := proxy.Client(t, func(o *redis.Options) {
+						o.ContextTimeoutEnabled = inline
+						if around.options != nil {
+							around.options(o)
+						}
+					})
+					if around.hook != nil {
+						rdb.AddHook(around.hook)
+					}
+					return rdb
+				}
+				locktest.Run(t, func(t *testing.T) locktest.Backend {
+					b := locktest.OnRedis(client(t), client)
+					b.Unlisted = name == rewrites
+					return b
+				})
+			})
+		}
+	}
+}

@@ -1,0 +1,284 @@
+package clienttest_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/testenv"
+)
+
+// rounds hands a lock to and fro, and fails if waking takes as long as asking would.
+func rounds(t *testing.T, n int, name string, a, b *lock.Locker, servers ...*redistest.Server) {
+	t.Helper()
+	var waited time.Duration
+	held := testenv.Acquire(t, a, name)
+	for i := range n {
+		next := []*lock.Locker{b, a}[i%2]
+		w := sleeper(t, next, name, servers...)
+		start := time.Now()
+		testenv.Release(t, held)
+		held = w.Lock(t)
+		waited += time.Since(start)
+	}
+	testenv.Release(t, held)
+	require.Less(t, waited, time.Duration(n)*400*time.Millisecond, "the fallback is at three quarters of a second at least")
+}
+
+func TestWakeUpsOnServers(t *testing.T) {
+	for _, kind := range redistest.Kinds() {
+		server := redistest.Shared(t, kind)
+		for _, protocol := range []int{2, 3} {
+			opt := func(o *redis.Options) { o.Protocol = protocol }
+			rounds(t, 10, fmt.Sprint("woken", protocol), lock.New(server.Client(t, opt)), lock.New(server.Client(t, opt), lock.WithFencing()), server)
+		}
+	}
+}
+
+func TestWakeUpsOnAClusterReachBothTypesOfClients(t *testing.T) {
+	t.Parallel()
+	cluster := redistest.SharedCluster(t)
+	for i := range 6 {
+		name := fmt.Sprint("woken", i)
+		home := owner(t, cluster, name)
+		plain := home.Client(t)
+		clusterwide := lock.New(cluster.Client(t))
+		rounds(t, 6, name, clusterwide, lock.New(plain), home)
+		testenv.Settle(t, clusterwide)
+	}
+}
+
+func TestSubscriptionsAreRenewedWhenTheyAreKilled(t *testing.T) {
+	t.Parallel()
+	cluster := redistest.StartCluster(t, redistest.Redis7, 3)
+	there, here := lock.New(cluster.Client(t)), lock.New(cluster.Client(t))
+	for range 3 {
+		var held []*lock.Lock
+		var waiters []*testenv.Waiter
+		var names []string
+		for i := range 12 { // several slots of each node
+			names = append(names, fmt.Sprint("killed", i))
+			held = append(held, testenv.Acquire(t, there, names[i]))
+			waiters = append(waiters, sleeper(t, here, names[i], cluster.Servers...))
+		}
+		for _, s := range cluster.Servers {
+			require.NoError(t, s.Client(t).Do(t.Context(), "CLIENT", "KILL", "TYPE", "pubsub").Err())
+		}
+		for i, name := range names {
+			awaitListener(t, name, owner(t, cluster, name))
+			testenv.Release(t, held[i])
+			testenv.Release(t, waiters[i].Lock(t))
+		}
+		testenv.Settle(t, here)
+	}
+}
+
+func TestAWaiterFollowsASlotThatMoves(t *testing.T) {
+	t.Parallel()
+	cluster := redistest.StartCluster(t, redistest.Redis7, 3)
+	there, here := lock.New(cluster.Client(t)), lock.New(cluster.Client(t))
+	lk := testenv.Acquire(t, there, "moving")
+	from := owner(t, cluster, "moving")
+	w := sleeper(t, here, "moving", from)
+	to := cluster.Servers[(slices.Index(cluster.Servers, from)+1)%3]
+	move(t, cluster, "lock:moving", from, to)
+	awaitListener(t, "moving", to)
+	start := time.Now()
+	testenv.Release(t, lk)
+	testenv.Release(t, w.Lock(t))
+	require.Less(t, time.Since(start), 20*time.Second)
+}
+
+// move moves the slot of a key, with all that is in there, while it may be in use.
+func move(t *testing.T, cluster *redistest.Cluster, key string, from, to *redistest.Server) {
+	t.Helper()
+	ctx, slot := t.Context(), schema.Slot(key)
+	id := func(s *redistest.Server) string { return s.Client(t).ClusterMyID(ctx).Val() }
+	do := func(s *redistest.Server, args ...any) {
+		require.NoError(t, s.Client(t).Do(ctx, args...).Err(), "%v", args)
+	}
+	do(to, "CLUSTER", "SETSLOT", slot, "IMPORTING", id(from))
+	do(from, "CLUSTER", "SETSLOT", slot, "MIGRATING", id(to))
+	host, port, _ := strings.Cut(to.Addr(), ":")
+	for {
+		all, err := from.Client(t).ClusterGetKeysInSlot(ctx, slot, 100).Result()
+		require.NoError(t, err)
+		if len(all) == 0 {
+			break
+		}
+		for _, key := range all {
+			_ = from.Client(t).Do(ctx, "MIGRATE", host, port, key, 0, 5000).Err() // it may be gone by now
+		}
+	}
+	for _, s := range append([]*redistest.Server{to, from}, cluster.Servers...) {
+		do(s, "CLUSTER", "SETSLOT", slot, "NODE", id(to))
+	}
+}
+
+func TestAWaiterOutlivesARestartOfTheServer(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Redis7, "--appendonly", "yes", "--appendfsync", "always")
+	there, here := lock.New(server.Client(t), lock.WithTTL(30*time.Second)), lock.New(server.Client(t))
+	lk := testenv.Acquire(t, there, "n")
+	w := sleeper(t, here, "n", server)
+	server.Restart(t)
+	awaitListener(t, "n", server)
+	require.NoError(t, lk.Extend(testenv.Within(t), time.Minute))
+	testenv.Release(t, lk)
+	testenv.Release(t, w.Lock(t))
+}
+
+// Without the right to subscribe or to publish a lock works: waiters ask, and the log says so once.
+func TestWaitersAskWhereTheServerForbidsToTell(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Redis7)
+	mute := testenv.User(t, server, "mute", "resetchannels", "+@all", "~*")
+	var log testenv.Journal
+	l := lock.New(mute, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+	listening := lock.New(server.Client(t)) // may publish, but is not heard
+	for range 5 {
+		lk := testenv.Acquire(t, l, "n")
+		next := make(chan *lock.Lock)
+		go func() { next <- testenv.Acquire(t, listening, "n") }()
+		awaitListener(t, "n", server)
+		require.NoError(t, lk.Release(t.Context()))
+		lk = <-next
+		go func() { next <- testenv.Acquire(t, l, "n") }()
+		time.AfterFunc(50*time.Millisecond, func() { _ = lk.Release(context.Background()) })
+		testenv.Release(t, <-next)
+	}
+	testenv.Settle(t, l)
+	testenv.Settle(t, listening)
+	for _, words := range []string{"waiters are not woken", "waiters are not told"} {
+		require.Eventually(t, func() bool { return strings.Contains(log.String(), words) }, 10*time.Second, time.Millisecond)
+		require.Equal(t, 1, strings.Count(log.String(), words), log.String())
+	}
+	denied := 0
+	for _, entry := range server.Client(t).ACLLog(t.Context(), 100).Val() {
+		denied += int(entry.Count)
+	}
+	require.LessOrEqual(t, denied, 6, "each way is tried once; a release that leaves the lock free for a moment does not learn of it")
+}
+
+func TestWithoutTheRightToTheQueueAReleaseWakesEverybody(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Redis7)
+	var log testenv.Journal
+	process := func(name string) *lock.Locker {
+		return lock.New(testenv.User(t, server, name, "+@all", "allchannels", "~lock:*"), lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+	}
+	a, b := process("a"), process("b")
+	rounds(t, 10, "n", a, b, server)
+	testenv.Settle(t, a)
+	testenv.Settle(t, b)
+	const words = "take no turns"
+	require.Eventually(t, func() bool { return strings.Contains(log.String(), words) }, 10*time.Second, time.Millisecond)
+	require.LessOrEqual(t, strings.Count(log.String(), words), 2, "once a process")
+}
+
+// Whoever waits in another process gets the lock with the next release, however soon this one locks again.
+func TestAForeignWaiterGetsInWithTheFirstRelease(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Redis7)
+	hog, foreign := lock.New(server.Client(t)), lock.New(server.Client(t))
+	for range 200 {
+		lk := testenv.Acquire(t, hog, "n")
+		w := sleeper(t, foreign, "n", server)
+		testenv.Release(t, lk)
+		again := make(chan *lock.Lock, 1)
+		go func() { again <- testenv.Acquire(t, hog, "n") }()
+		theirs := w.Lock(t)
+		require.Empty(t, again, "it was first")
+		testenv.Release(t, theirs)
+		testenv.Release(t, <-again)
+	}
+}
+
+// A contender is a child process in which several goroutines take a lock in turn, and count under it without INCR.
+const (
+	contenderAddr = "LOCK_TEST_CONTENDER_ADDR"
+	contenderFor  = 2 * time.Second
+)
+
+// TestContenderProcess is the child's main. It prints how many sections each of its goroutines has had.
+func TestContenderProcess(t *testing.T) {
+	addr := os.Getenv(contenderAddr)
+	if addr == "" {
+		return // not the child
+	}
+	rdb := redis.NewClient(&redis.Options{Addr: addr, ContextTimeoutEnabled: true})
+	defer rdb.Close()
+	l := lock.New(rdb, lock.WithFencing())
+	ctx, cancel := context.WithTimeout(context.Background(), contenderFor)
+	defer cancel()
+	var wg sync.WaitGroup
+	counts := make([]int, 4)
+	for i := range counts {
+		wg.Go(func() {
+			for ctx.Err() == nil {
+				err := l.Do(ctx, "n", func(context.Context) error {
+					if rdb.Incr(context.Background(), "inside").Val() != 1 {
+						fmt.Println("two are inside")
+					}
+					defer rdb.Decr(context.Background(), "inside")
+					n, _ := rdb.Get(context.Background(), "count").Int()
+					return rdb.Set(context.Background(), "count", n+1, 0).Err()
+				})
+				if err == nil {
+					counts[i]++
+				}
+			}
+		})
+	}
+	wg.Wait()
+	require.NoError(t, l.Wait(testenv.Within(t)))
+	fmt.Println("counts", strings.Trim(fmt.Sprint(counts), "[]"))
+}
+
+func TestProcessesShareALockFairly(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Redis7)
+	var children []*exec.Cmd
+	var outputs []*bytes.Buffer
+	for range 3 {
+		cmd := exec.Command(os.Args[0], "-test.run=^TestContenderProcess$", "-test.timeout=2m", "-test.v")
+		cmd.Env = append(os.Environ(), contenderAddr+"="+server.Addr())
+		out := new(bytes.Buffer)
+		cmd.Stdout, cmd.Stderr = out, out
+		require.NoError(t, cmd.Start())
+		children, outputs = append(children, cmd), append(outputs, out)
+	}
+	sum := 0
+	for i, cmd := range children {
+		require.NoError(t, cmd.Wait(), outputs[i].String())
+		require.NotContains(t, outputs[i].String(), "two are inside")
+		_, line, ok := strings.Cut(outputs[i].String(), "counts ")
+		require.True(t, ok, outputs[i].String())
+		counts := make([]int, 4)
+		_, err := fmt.Sscan(line, &counts[0], &counts[1], &counts[2], &counts[3])
+		require.NoError(t, err)
+		t.Log("sections of a process, by goroutine:", counts)
+		for _, n := range counts {
+			require.Positive(t, n, "everybody gets in")
+			sum += n
+		}
+	}
+	total, err := server.Client(t).Get(t.Context(), "count").Int()
+	require.NoError(t, err)
+	require.GreaterOrEqual(t, total, sum)
+	require.LessOrEqual(t, total, sum+12, "at most one a goroutine was cut off by the end")
+}

@@ -1,9 +1,0 @@
-package contend_test
-
-import (
-	"testing"
-
-	. "github.com/lock/lock/internal/virtual"
-)
-
-func TestMain(m *testing.M) { Main(m) }

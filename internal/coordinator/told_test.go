@@ -1,0 +1,242 @@
+package coordinator_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+)
+
+func TestErrorsOfALineAreThoseOfItsHead(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t, lock.WithMaxWait(3*time.Second))
+		lk := testenv.Acquire(t, w.Direct(t), "held")
+		for _, waiter := range testenv.Line(t, l, "held", 3) {
+			<-waiter.Result
+			require.ErrorIs(t, waiter.Err, lock.ErrHeld)
+			require.NotErrorIs(t, waiter.Err, context.DeadlineExceeded)
+		}
+		testenv.Release(t, lk)
+		w.Proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), redistest.ReplyError("LOADING Redis is loading the dataset in memory"))
+		for _, waiter := range testenv.Line(t, l, "loading", 3) {
+			<-waiter.Result
+			require.NotErrorIs(t, waiter.Err, lock.ErrHeld, "nobody knows")
+			require.ErrorContains(t, waiter.Err, "LOADING")
+		}
+		w.Proxy.Heal()
+	})
+}
+
+func TestC32ErrorsArePausedForAndTheLineGoesOnAfterwards(t *testing.T) {
+	for _, reply := range []string{"READONLY You can't write against a read only replica.", ""} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := w.Locker(t)
+			testenv.Release(t, testenv.Acquire(t, l, "n"))
+			var rule *redistest.Rule
+			if reply == "" {
+				w.Proxy.RefuseAll()
+			} else {
+				rule = w.Proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), redistest.ReplyError(reply))
+			}
+			ws := testenv.Line(t, l, "n", 100)
+			n := w.Commands()
+			time.Sleep(5 * time.Second)
+			require.LessOrEqual(t, w.Commands()-n, 60)
+			w.Proxy.Heal()
+			if rule != nil {
+				rule.Off()
+			}
+			start := time.Now()
+			for _, waiter := range ws {
+				testenv.Release(t, waiter.Lock(t))
+			}
+			require.LessOrEqual(t, time.Since(start), 2*time.Second)
+		})
+	}
+}
+
+// causes are what a context may have ended with, and what would be an answer if the server had said it.
+var causes = []error{
+	redis.Nil, redis.ErrClosed, redis.ErrPoolTimeout, io.EOF, testenv.Reply("WRONGTYPE Operation against a key"), testenv.Reply("NOSCRIPT No"),
+	lock.ErrHeld, lock.ErrLost, lock.ErrReleased, lock.ErrStale, &lock.Error{Op: "hold", Name: "another", Err: lock.ErrLost},
+}
+
+// says returns the sentinels that err matches.
+func says(err error) (said []error) {
+	for _, s := range []error{lock.ErrHeld, lock.ErrLost, lock.ErrReleased, lock.ErrStale, lock.ErrUnknown} {
+		if errors.Is(err, s) {
+			said = append(said, s)
+		}
+	}
+	return said
+}
+
+func TestACauseIsNoAnswer(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		lk := testenv.Acquire(t, l, "held")
+		require.NoError(t, lk.Extend(t.Context(), testenv.TTL))
+		unknown := []error{lock.ErrUnknown}
+		for _, cause := range causes {
+			var deadline time.Time
+			silently := func(do func() error) {
+				w.Proxy.Cut()
+				w.Proxy.Heal()
+				require.NoError(t, lk.Extend(t.Context(), testenv.TTL))
+				for w.Client.Ping(t.Context()).Err() != nil { // connections that were cut are found out
+				}
+				deadline = lk.Deadline()
+				w.Proxy.Silence() // on connections that are there
+				err := do()
+				require.Equal(t, unknown, says(err), "%v", cause)
+				require.ErrorIs(t, err, context.Canceled)
+			}
+			silently(func() error { return lk.Extend(testenv.Ends(t, 100*time.Millisecond, cause), time.Hour) })
+			require.Equal(t, deadline, lk.Deadline(), "%v", cause)
+			silently(func() error { _, err := l.TryAcquire(testenv.Ends(t, 100*time.Millisecond, cause), "free"); return err })
+			silently(func() error {
+				return lock.Fence(1).Set(testenv.Ends(t, 100*time.Millisecond, cause), w.Client, "value", "x")
+			})
+			w.Proxy.Cut()
+			w.Proxy.Heal()
+			other := testenv.Acquire(t, l, "other")
+			silently(func() error { return other.Release(testenv.Ends(t, 100*time.Millisecond, cause)) })
+			w.Proxy.Cut()
+			w.Proxy.Heal()
+			require.NoError(t, other.Release(t.Context()), "%v", cause)
+			require.True(t, lk.Valid(), "%v", cause)
+			time.Sleep(testenv.TTL) // for the clean-up
+			require.False(t, w.Mini.Exists("lock:free"), "%v", cause)
+			require.False(t, w.Mini.Exists("lock:other"), "%v", cause)
+		}
+		testenv.Release(t, lk)
+	})
+}
+
+func TestTheLossOfOneLockSaysNothingOfAnother(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		for range 2 { // the context ends while the command is in flight, or has ended before
+			a, b := testenv.Acquire(t, l, "a"), testenv.Acquire(t, l, "b")
+			require.NoError(t, b.Extend(t.Context(), testenv.TTL))
+			w.Mini.Del("lock:a")
+			silent := w.Proxy.On(redistest.Arg(`3636367`), redistest.SwallowReply()) // that of an hour
+			cut := time.AfterFunc(600*time.Millisecond, func() { _ = a.Extend(context.Background(), testenv.TTL) })
+			err := b.Extend(a.Context(), time.Hour) // meanwhile a is found to be lost
+			cut.Stop()
+			silent.Off()
+			require.Error(t, err)
+			require.NotErrorIs(t, err, lock.ErrLost)
+			require.ErrorIs(t, err, context.Canceled)
+			require.True(t, b.Valid())
+			require.Error(t, a.Context().Err())
+			require.NotErrorIs(t, b.Extend(a.Context(), time.Hour), lock.ErrLost)
+			require.NotErrorIs(t, l.Do(a.Context(), "c", func(context.Context) error { panic("ran") }), lock.ErrLost)
+			require.NoError(t, b.Release(a.Context()))
+			require.False(t, w.Mini.Exists("lock:b"))
+			require.ErrorIs(t, a.Release(t.Context()), lock.ErrLost)
+		}
+	})
+}
+
+func TestAWaitersErrorCarriesNothingOfAnothersContext(t *testing.T) {
+	why := errors.New("why")
+	for _, cause := range []error{why, lock.ErrHeld} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := w.Wrapped(t)
+			acquired := testenv.Acquire(t, l, "warm")
+			testenv.Release(t, acquired)
+			w.Proxy.Silence()
+			first := make(chan error)
+			go func() { _, err := l.Acquire(testenv.Ends(t, 500*time.Millisecond, cause), "n"); first <- err }()
+			require.Eventually(t, func() bool { return w.Proxy.Count(redistest.Arg("lock:n")) > 0 }, time.Second, time.Millisecond)
+			ctx, cancel := context.WithTimeout(context.Background(), 700*time.Millisecond)
+			defer cancel()
+			_, err := l.Acquire(ctx, "n")
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+			require.NotErrorIs(t, err, context.Canceled)
+			require.NotErrorIs(t, err, why)
+			require.NotErrorIs(t, err, lock.ErrHeld, "nobody holds it")
+			require.ErrorIs(t, <-first, context.Canceled)
+			w.Proxy.Cut()
+			w.Proxy.Heal()
+		})
+	}
+}
+
+func TestWithMaxWaitBoundsATryBesideTheLine(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		testenv.Release(t, testenv.Acquire(t, l, "n"))
+		w.Proxy.Silence()
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		go func() { _, _ = l.Acquire(ctx, "n") }()
+		time.Sleep(2500 * time.Millisecond)
+		start := time.Now()
+		_, err := l.With(lock.WithMaxWait(200*time.Millisecond)).TryAcquire(context.Background(), "n")
+		require.Error(t, err)
+		require.LessOrEqual(t, time.Since(start), time.Second, "one attempt")
+		<-ctx.Done()
+		w.Proxy.Cut()
+		w.Proxy.Heal()
+	})
+}
+
+func TestOneWhoCantStandBackMakesATryAllTheSame(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := testenv.Alone(t, w.Client)
+		lk := testenv.Acquire(t, l, "n")
+		foreign := testenv.Wait(t, testenv.Alone(t, redistest.MiniClient(t, w.Mini)), "n")
+		synctest.Wait() // it listens
+		w.Proxy.Latency(20 * time.Millisecond)
+		testenv.Release(t, lk)
+		sent := w.Commands()
+		_, err := l.With(lock.WithMaxWait(time.Millisecond)).Acquire(t.Context(), "n")
+		require.Error(t, err)
+		require.Greater(t, w.Commands(), sent)
+		testenv.Release(t, foreign.Lock(t))
+	})
+}
+
+// several is an error that can't be compared, as validators return them.
+type several []error
+
+func (s several) Error() string { return fmt.Sprint([]error(s)) }
+
+func (s several) Unwrap() []error { return s }
+
+func TestACauseThatCantBeComparedIsNoAnswerEither(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Hooked(t, testenv.Hook(func(ctx context.Context, _ redis.Cmder, send func() error) error {
+			result := make(chan error, 1)
+			go func() { result <- send() }()
+			select {
+			case err := <-result:
+				return err
+			case <-ctx.Done():
+				<-result
+				return context.Cause(ctx)
+			}
+		}))
+		w.Proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), redistest.SwallowReply())
+		for i := range 20 { // the socket's deadline may strike before the context's timer
+			ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second/2, several{redis.Nil})
+			_, err := l.TryAcquire(ctx, fmt.Sprint("n", i))
+			cancel()
+			require.ErrorIs(t, err, lock.ErrUnknown)
+			require.NotErrorIs(t, err, lock.ErrHeld, "nobody holds it")
+		}
+		w.Proxy.Heal()
+	})
+}

@@ -1,0 +1,11 @@
+//go:build !linux
+
+package lease
+
+import "time"
+
+// SuspendedAtLeast returns 0: this system does not tell, or its monotonic clock counts suspensions itself.
+func SuspendedAtLeast() time.Duration { return 0 }
+
+// SuspendedAtMost returns 0, see SuspendedAtLeast.
+func SuspendedAtMost() time.Duration { return 0 }

@@ -1,0 +1,58 @@
+package sched_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock/internal/sched"
+)
+
+func TestPausesGrowUpToAFallbackAndDiffer(t *testing.T) {
+	var a, b sched.Backoff
+	same := 0
+	for n := range 100 {
+		x, y := a.Next(0), b.Next(0)
+		if x == y {
+			same++
+		}
+		require.Positive(t, x)
+		require.LessOrEqual(t, x, 250*time.Millisecond)
+		if n > 20 {
+			require.GreaterOrEqual(t, x, 100*time.Millisecond)
+		}
+	}
+	require.Less(t, same, 50)
+}
+
+func TestNobodySleepsLongerThanTheHoldersLease(t *testing.T) {
+	var p sched.Backoff
+	for range 100 {
+		require.LessOrEqual(t, p.Next(3*time.Millisecond), 4*time.Millisecond)
+	}
+}
+
+func TestSleepEndsWithTheContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		start := time.Now()
+		require.True(t, sched.Sleep(ctx, 500*time.Millisecond))
+		require.False(t, sched.Sleep(ctx, time.Hour))
+		require.Equal(t, time.Second, time.Since(start))
+	})
+}
+
+// The server searches the line from its front. So those behind ask less often, and those in front when the holder may have died.
+func TestTheFurtherBehindOneIsInLineTheLessOftenItAsks(t *testing.T) {
+	var p sched.Backoff
+	for range 100 {
+		require.LessOrEqual(t, p.InLine(0, 3*time.Millisecond), 4*time.Millisecond)
+		require.LessOrEqual(t, p.InLine(0, 0), 625*time.Millisecond)
+		require.GreaterOrEqual(t, p.InLine(1000, 3*time.Millisecond), 2500*time.Millisecond)
+		require.LessOrEqual(t, p.InLine(1_000_000, 0), 6250*time.Millisecond, "the line is forgotten after 10 s")
+	}
+}

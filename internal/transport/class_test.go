@@ -1,0 +1,237 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock/internal/errwrap"
+	"github.com/lock/lock/internal/redistest"
+)
+
+type reply string
+
+func (r reply) Error() string { return string(r) }
+func (reply) RedisError()     {}
+
+// The rule for what a failed command means: one row for each thing that a client may say.
+func TestWhatAFailedCommandMeans(t *testing.T) {
+	tcp := func(op string, err error) error { return &net.OpError{Op: op, Err: err} }
+	for _, c := range []struct {
+		err          error
+		sent, unsent Class // if the command may have left, and if it has not
+	}{
+		{redis.ErrClosed, Never, Never},
+		{redis.ErrPoolTimeout, NotDone, NotDone},
+		{redis.ErrPoolExhausted, NotDone, NotDone},
+		{tcp("dial", syscall.ECONNREFUSED), NotDone, NotDone},
+		{tcp("dial", redis.Nil), NotDone, NotDone},
+		{tcp("write", syscall.EPIPE), NotDone, NotDone}, // it was not written to its end
+		{tcp("read", io.EOF), Unknown, NotDone},
+		{tcp("read", os.ErrDeadlineExceeded), Unknown, NotDone},
+		{io.EOF, Unknown, NotDone},
+		{syscall.EPIPE, Unknown, NotDone}, // a hook's, maybe
+		{context.DeadlineExceeded, Unknown, NotDone},
+		{context.Canceled, Unknown, NotDone},
+		{errors.New("circuit breaker is open"), Unknown, NotDone},
+		{errors.New("tls: failed to verify certificate"), Unknown, NotDone},
+		{errors.New("redis: can't marshal chan int"), Never, Never},
+		{reply("LOADING Redis is loading the dataset in memory"), NotDone, NotDone},
+		{reply("NOAUTH Authentication required."), Never, Never},
+		{reply("ERR Connection timed out"), Unknown, NotDone}, // a proxy's
+	} {
+		for _, err := range []error{c.err, fmt.Errorf("wrapped: %w", c.err)} {
+			require.Equal(t, c.sent, classify(err, true, true), "%v, sent", err)
+			require.Equal(t, c.unsent, classify(err, false, true), "%v, not sent", err)
+		}
+	}
+	require.Equal(t, Unknown, classify(tcp("write", syscall.EPIPE), true, false), "others of its pipeline may have been written")
+	require.Equal(t, Done, ClassOf(nil))
+	require.Equal(t, Done, ClassOf(redis.Nil))
+	require.Equal(t, Unknown, ClassOf(fmt.Errorf("not from here: %w", redis.Nil)))
+}
+
+// Replies as servers and proxies write them. Those of Redis 6 are from 6.0.16.
+func TestOnlyWhatRedisItselfWritesIsCertain(t *testing.T) {
+	const script = "ERR Error running script (call to f_8b1993b9760a262e2bd7fdb92cea6f04dee03feb): @user_script:1: "
+	const behind = " script: 8b1993b9760a262e2bd7fdb92cea6f04dee03feb, on @user_script:1."
+	for _, c := range []struct {
+		text  string
+		class Class
+	}{
+		{"READONLY You can't write against a read only replica.", NotDone},
+		{"LOADING Redis is loading the dataset in memory", NotDone},
+		{"LOADING Valkey is loading the dataset in memory", NotDone},
+		{"MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.", NotDone},
+		{"MISCONF Redis is configured to save RDB snapshots, but it is currently not able to persist on disk.", NotDone},
+		{"MISCONF Valkey is configured to save RDB snapshots, but it's currently unable to persist to disk.", NotDone},
+		{"MISCONF Errors writing to the AOF file: No space left on device", NotDone},
+		{"BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.", NotDone},
+		{"BUSY Valkey is busy running a module command.", NotDone},
+		{"NOSCRIPT No matching script. Please use EVAL.", NotDone},
+		{"NOSCRIPT No matching script.", NotDone}, // Valkey 9
+		{"CLUSTERDOWN Hash slot not served", NotDone},
+		{"CLUSTERDOWN The cluster is down and only accepts read commands", NotDone},
+		{"TRYAGAIN Multiple keys request during rehashing of slot", NotDone},
+		{"TRYAGAIN Slot is being trimmed", NotDone},
+		{"MOVED 3999 127.0.0.1:6381", NotDone},
+		{"MOVED 3999 :6381", NotDone}, // the address is the one that was asked
+		{"ASK 3999 ::1:6381", NotDone},
+		{"ERR max number of clients reached", NotDone},
+		{"ERR max number of clients + cluster connections reached", NotDone},
+		{"NOAUTH Authentication required.", Never},
+		{"ERR Protocol error: unauthenticated multibulk length", Never},
+		{"ERR Protocol error: unauthenticated bulk length", Never},
+		{"WRONGPASS invalid username-password pair", Never},
+		{"WRONGPASS invalid username-password pair or user is disabled.", Never},
+		{"ERR AUTH <password> called without any password configured for the default user. Are you sure?", Never},
+		{"DENIED Redis is running in protected mode because protected mode is enabled", Never},
+		{"DENIED Running in protected mode because protected mode is enabled", Never},
+		{"NOPERM this user has no permissions to run the 'set' command or its subcommand", Never},
+		{"ERR SELECT is not allowed in cluster mode", Never},
+		{"ERR unknown command `EVALSHA`, with args beginning with: `8b19`, `1`, `k`, ", Never},
+		{"ERR wrong number of arguments for 'set' command", Never},
+		{"CROSSSLOT Keys in request don't hash to the same slot", Never},
+
+		// Redis 6, in a script.
+		{script + "@user_script: 1: -OOM command not allowed when used memory > 'maxmemory'.", NotDone},
+		{"@user_script: 1: -READONLY You can't write against a read only replica.  ", NotDone}, // of pcall
+		{script + "WRONGTYPE Operation against a key holding the wrong kind of value", Never},
+		{script + "ERR value is not an integer or out of range", Never},
+		{script + "@user_script: 1: The user executing the script can't run this command or subcommand", Never},
+		{script + "@user_script: 1: Unknown Redis command called from Lua script", Never},
+		{script + "user_script:1: attempt to compare number with nil", Never},
+		{script + "Script killed by user with SCRIPT KILL...", Unknown},
+
+		// Redis 7 and later, in a script.
+		{"OOM command not allowed when used memory > 'maxmemory'." + behind, NotDone},
+		{"ERR The user executing the script can't run this command or subcommand" + behind, Never},
+		{"ERR user_script:1: attempt to compare number with nil" + behind, Never},
+		{"ERR OOM command not allowed when used memory > 'maxmemory'. script: on @user_script:1.", NotDone}, // Valkey 9.1
+
+		// Proxies, although the server may have run the command.
+		{"ERR Connection timed out", Unknown},
+		{"ERR Connection reset by peer", Unknown},
+		{"ERR internal error", Unknown},
+		{"ERR unknown error", Unknown},
+		{"ERR upstream request timeout", Unknown},
+		{"ERR handshake with upstream timed out", Unknown},
+		{"ERR unsupported response from backend", Unknown},
+		{"ERR auth backend timed out", Unknown},
+		{"ERR value is not available yet", Unknown},
+		{"ERR upstream said NOSCRIPT", Unknown},
+		{"ERR server closed: NOAUTH", Unknown},
+		{"ERR Proxy: WRONGTYPE", Unknown},
+		{"ERR Proxy: WRONGTYPE Operation against a key holding the wrong kind of value", Unknown},
+		{"ERR -READONLY, says a proxy", Unknown},
+		{"ERR Error running script on the backend: READONLY", Unknown},
+		{"BUSY proxy overloaded", Unknown},
+		{"LOADING backend", Unknown},
+		{"MOVED to another backend", Unknown},
+		{"READONLY", Unknown},
+		{"upstream failure", Unknown},
+		{"ERR", Unknown},
+		{"", Unknown},
+	} {
+		class, _ := ofReply(c.text)
+		require.Equal(t, c.class, class, c.text)
+	}
+}
+
+// Each version has words of its own, and others where a script has sent the command: so each is sent in both ways.
+func TestTheWordsOfEachServerAreKnown(t *testing.T) {
+	for _, kind := range redistest.Kinds() {
+		t.Run(string(kind), func(t *testing.T) {
+			t.Parallel()
+			rdb := redistest.Start(t, kind).Client(t, func(o *redis.Options) { o.MaxRetries = -1 })
+			do := func(command string, before ...any) error {
+				for _, arg := range strings.Fields(command) {
+					before = append(before, arg)
+				}
+				return rdb.Do(t.Context(), before...).Err()
+			}
+			for _, c := range []struct {
+				state, command string
+				class          Class
+				end            string // of the state
+			}{
+				{"LPUSH list 1", "GET list", Never, "DEL list"},
+				{"SET n text", "INCRBY n 1", Never, "DEL n"},
+				{"SET n 9223372036854775807", "INCRBY n 1", Never, "DEL n"},
+				{"PING", "NOSUCHCOMMAND k", Never, "PING"},
+				{"PING", "SELECT 99", Never, "PING"},
+				{"ACL SETUSER default -set", "SET k v", Never, "ACL SETUSER default +set"},
+				{"ACL SETUSER default resetkeys", "SET k v", Never, "ACL SETUSER default allkeys"},
+				{"CONFIG SET maxmemory 1", "SET k v", NotDone, "CONFIG SET maxmemory 0"},
+				{"CONFIG SET min-replicas-to-write 1", "SET k v", NotDone, "CONFIG SET min-replicas-to-write 0"},
+				{"REPLICAOF 127.0.0.1 1", "SET k v", NotDone, "CONFIG SET replica-serve-stale-data no"},
+				{"REPLICAOF 127.0.0.1 1", "GET k", NotDone, "REPLICAOF NO ONE"},
+			} {
+				if kind == redistest.Redis6 && strings.Contains(c.state, "min-replicas") {
+					continue // Redis 6.2.6 does not apply it to scripts
+				}
+				require.NoError(t, do(c.state), c.state)
+				for _, err := range []error{do(c.command), do(c.command, "EVAL", "return redis.call(unpack(ARGV))", 0)} {
+					require.Error(t, err, c.command)
+					require.Equal(t, c.class, classify(err, true, true), "%s, %s: %v", c.state, c.command, err)
+				}
+				require.NoError(t, do(c.end), c.end)
+			}
+			notFromScript := rdb.Eval(t.Context(), "return redis.call('MULTI')", nil).Err()
+			require.Equal(t, Never, classify(notFromScript, true, true), notFromScript)
+			require.Equal(t, NotDone, classify(rdb.EvalSha(t.Context(), "none", nil).Err(), true, true))
+		})
+	}
+}
+
+func TestOnlyARefusalHasACode(t *testing.T) {
+	failed := func(err error) error {
+		return budget{t.Context(), Limit, false}.commandError(t.Context(), new(Message), result{err: err}, true)
+	}
+	const wrongType = "WRONGTYPE Operation against a key holding the wrong kind of value"
+	require.True(t, HasCode(failed(reply("NOSCRIPT No matching script.")), "NOSCRIPT"))
+	require.True(t, HasCode(failed(reply(wrongType)), "WRONGTYPE"))
+	require.True(t, HasCode(failed(reply("ERR Error running script (call to f_8b19): @user_script:1: "+wrongType)), "WRONGTYPE"))
+	require.False(t, HasCode(failed(reply("ERR Proxy: "+wrongType)), "WRONGTYPE"))
+	require.False(t, HasCode(failed(reply("NOSCRIPT, says a proxy")), "NOSCRIPT"))
+	require.False(t, HasCode(nil, "ERR"))
+	require.False(t, HasCode(failed(io.EOF), "EOF"), "not a reply")
+	require.False(t, HasCode(reply("NOSCRIPT No matching script."), "NOSCRIPT"), "not from here")
+}
+
+// Whatever a context ends with, it says nothing of what the server did, also where a hook returns it.
+func TestACauseIsNeverClassified(t *testing.T) {
+	ours := errwrap.Sentinel("ours")
+	for _, cause := range []error{
+		redis.Nil, redis.ErrClosed, redis.ErrPoolTimeout, ours,
+		reply("WRONGTYPE Operation against a key holding the wrong kind of value"), reply("NOSCRIPT No matching script."),
+		&net.OpError{Op: "dial", Err: io.EOF},
+	} {
+		ctx, cancel := context.WithCancelCause(t.Context())
+		cancel(cause)
+		e, m := budget{ctx, Limit, false}, new(Message)
+		m.Proof("k")
+		err := e.commandError(ctx, m, result{err: cause}, true)
+		require.Equal(t, NotDone, ClassOf(err), "%v", cause)
+		m = new(Message)
+		m.Proof("k")
+		_, werr := m.marker.MarshalBinary()
+		require.NoError(t, werr)
+		for _, said := range []error{cause, fmt.Errorf("hook: %w", cause), context.Canceled} {
+			err = e.commandError(ctx, m, result{err: said}, true)
+			require.Equal(t, Unknown, ClassOf(err), "%v", cause)
+			require.ErrorIs(t, err, context.Canceled)
+			require.False(t, HasCode(err, "WRONGTYPE") || HasCode(err, "NOSCRIPT"))
+			require.NotErrorIs(t, err, ours)
+		}
+	}
+}

@@ -1,0 +1,75 @@
+package transport
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// inlineContext returns the context for an inline command. It has the caller's
+// values and ends when the limit or the caller's deadline expires.
+//
+// Cancellation cannot interrupt a read, so in the common case it is not
+// forwarded. That lets commands share one timer instead of allocating their
+// own.
+func (c Client) inlineContext(b budget, m *Message) (context.Context, context.CancelFunc) {
+	ctx, limit := b.ctx, b.limit
+	if d, ok := ctx.Deadline(); limit != Limit || ok && time.Until(d) < Limit {
+		return context.WithTimeout(ctx, limit)
+	}
+	shared := c.deadline.get()
+	if shared == nil {
+		return context.WithTimeout(context.WithoutCancel(ctx), limit)
+	}
+	m.ctx = mergedContext{Context: shared, values: ctx}
+	return &m.ctx, func() {}
+}
+
+// mergedContext adds the values of a second context to the embedded one.
+type mergedContext struct {
+	context.Context
+	values context.Context
+}
+
+// Value looks in the embedded context first, so that derived contexts attach to
+// its cancellation.
+func (v *mergedContext) Value(key any) any {
+	if found := v.Context.Value(key); found != nil {
+		return found
+	}
+	return v.values.Value(key)
+}
+
+// shareWindow is how long a shared context is handed out. A command loses at
+// most this much of its limit.
+const shareWindow = Limit / 20
+
+// shareAfter is the number of commands before sharing starts, so that a short-
+// lived Client leaves no timer behind.
+const shareAfter = 16
+
+// sharedDeadline hands out contexts that expire after about Limit.
+type sharedDeadline struct {
+	mu     sync.Mutex // guards the fields below
+	calls  int        // stops counting at shareAfter
+	ctx    context.Context
+	until  time.Time // when ctx is replaced
+	cancel context.CancelFunc
+}
+
+// get returns the current shared context, or nil if sharing has not started.
+func (s *sharedDeadline) get() context.Context {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.calls < shareAfter {
+		s.calls++
+		return nil
+	}
+	now := time.Now()
+	if s.ctx == nil || !now.Before(s.until) {
+		// The previous context is still in use and expires by itself.
+		s.ctx, s.cancel = context.WithDeadline(context.Background(), now.Add(Limit))
+		s.until = now.Add(shareWindow)
+	}
+	return s.ctx
+}

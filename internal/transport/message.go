@@ -1,0 +1,120 @@
+package transport
+
+import (
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// Message is a go-redis command for a single send. A retry needs a new Message,
+// because hooks may have changed the arguments. Embed it next to its arguments
+// to allocate them together.
+type Message struct {
+	redis.Cmder
+	Way    Way
+	marker Proof
+	ctx    mergedContext // storage for inlineContext, which saves an allocation
+}
+
+// Way selects the connection that a message is sent on.
+type Way int
+
+const (
+	// Pooled uses the main pool, which the application's commands may exhaust.
+	Pooled Way = iota
+	// Piped uses the pipeline pool. Process treats it as Pooled.
+	Piped
+	// Anew first probes the pool for a working connection, which costs at least
+	// one more round trip.
+	Anew
+)
+
+// NoRetry stops go-redis from resending the command, which would make its
+// outcome ambiguous.
+func (*Message) NoRetry() bool { return true }
+
+// Proof returns text as the message's write marker, to be used as one of its
+// arguments. A failed message without a marker is assumed to have been sent.
+func (m *Message) Proof(text string) *Proof {
+	m.marker.text, m.marker.used = text, true
+	return &m.marker
+}
+
+// Sent returns when go-redis began to write the command, after any wait for a
+// connection, or zero if that is unknown. Call it only after a reply.
+func (m *Message) Sent() time.Time {
+	if m.marker.state.Load() != written {
+		return time.Time{}
+	}
+	return m.marker.writtenAt
+}
+
+// Args returns the arguments to hooks and to go-redis. A withdrawn message
+// becomes a PING, so that the rest of its pipeline is still sent. If a hook has
+// replaced the write marker, the write cannot be observed and the message
+// counts as written from here on.
+func (m *Message) Args() []any {
+	args := m.Cmder.Args()
+	switch {
+	case !m.marker.used:
+		return args
+	case m.marker.state.Load() == withdrawn:
+		return withdrawnArgs
+	case slices.Contains(args, any(&m.marker)) || m.marker.state.CompareAndSwap(unwritten, written):
+		return args
+	case m.marker.state.Load() == withdrawn: // withdrawn since the first check
+		return withdrawnArgs
+	}
+	return args
+}
+
+var withdrawnArgs = []any{"ping"}
+
+// maybeSent reports whether the command may have been written.
+func (m *Message) maybeSent() bool { return !m.marker.used || m.marker.state.Load() == written }
+
+// withdraw prevents the command from being written. It returns false if the
+// command may have been written already.
+func (m *Message) withdraw() bool {
+	return m.marker.used && (m.marker.state.CompareAndSwap(unwritten, withdrawn) || m.marker.state.Load() == withdrawn)
+}
+
+// Proof is a write marker: an argument that records when go-redis serializes
+// it. Until then the server cannot have received the whole command, so it
+// cannot have executed it.
+type Proof struct {
+	text      string
+	used      bool
+	state     atomic.Int32 // unwritten, written or withdrawn
+	writtenAt time.Time    // set by MarshalBinary
+	buf       [36]byte     // holds a UUID without allocating
+}
+
+const (
+	unwritten int32 = iota
+	written
+	withdrawn // must never be written
+)
+
+var errWithdrawn = errors.New("the caller has left")
+
+// MarshalBinary is called by go-redis when it writes the command.
+func (p *Proof) MarshalBinary() ([]byte, error) {
+	writtenAt := time.Now()
+	switch {
+	case p.state.CompareAndSwap(unwritten, written):
+		p.writtenAt = writtenAt
+	case p.state.Load() == withdrawn:
+		return nil, errWithdrawn
+	}
+	return append(p.buf[:0:len(p.buf)], p.text...), nil
+}
+
+// String returns the text, for hooks that print arguments.
+func (p *Proof) String() string { return p.text }
+
+// MarshalText returns the text, for hooks that log arguments as JSON.
+func (p *Proof) MarshalText() ([]byte, error) { return []byte(p.text), nil }

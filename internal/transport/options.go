@@ -1,0 +1,111 @@
+package transport
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// These interfaces match a go-redis client and any struct that embeds it by its
+// concrete type. The options are read-only.
+type (
+	singleClient  interface{ Options() *redis.Options }
+	clusterClient interface{ Options() *redis.ClusterOptions }
+)
+
+// clonesKeepHooks is false only if a replace directive downgrades go-redis. A
+// clone without the application's hooks could lock a different key.
+var clonesKeepHooks = versionKeepsHooks(redis.Version())
+
+func versionKeepsHooks(version string) bool {
+	var major, minor, patch int
+	_, err := fmt.Sscanf(version, "%d.%d.%d", &major, &minor, &patch)
+	return err == nil && slices.Compare([]int{major, minor, patch}, []int{9, 24, 1}) >= 0
+}
+
+// asCloneable returns rdb if a WithTimeout clone can stand in for it, else nil.
+// Wrappers do not qualify, because a clone would bypass their methods.
+func asCloneable(rdb redis.UniversalClient) *redis.Client {
+	client, ok := rdb.(*redis.Client)
+	if !ok || !clonesKeepHooks {
+		return nil
+	}
+	// Negative timeouts disable socket deadlines, which SSH tunnels reject.
+	if o := client.Options(); o.ReadTimeout < 0 || o.WriteTimeout < 0 {
+		return nil
+	}
+	return client
+}
+
+// obeysDeadlines reports whether rdb takes socket deadlines from the context.
+func obeysDeadlines(rdb redis.UniversalClient) bool {
+	switch c := rdb.(type) {
+	case singleClient:
+		o := c.Options()
+		return o.ContextTimeoutEnabled && o.ReadTimeout >= 0 && o.WriteTimeout >= 0
+	case clusterClient:
+		o := c.Options()
+		return o.ContextTimeoutEnabled && o.ReadTimeout >= 0 && o.WriteTimeout >= 0
+	}
+	return false
+}
+
+func hasBlockingCredentials(rdb redis.UniversalClient) bool {
+	c, ok := rdb.(singleClient)
+	return ok && (c.Options().CredentialsProvider != nil ||
+		c.Options().StreamingCredentialsProvider != nil)
+}
+
+func hasRotatingCredentials(rdb redis.UniversalClient) bool {
+	switch c := rdb.(type) {
+	case singleClient:
+		return hasBlockingCredentials(rdb) || c.Options().CredentialsProviderContext != nil
+	case clusterClient:
+		o := c.Options()
+		return o.CredentialsProvider != nil || o.CredentialsProviderContext != nil ||
+			o.StreamingCredentialsProvider != nil
+	}
+	return false
+}
+
+// PipelinePoolDisabled reports whether the client has no separate pool for
+// pipelines, so that renewals have no fallback when the main pool is exhausted.
+func (c Client) PipelinePoolDisabled() bool {
+	switch inner := c.inner.(type) {
+	case singleClient:
+		return inner.Options().PipelinePoolSize < 0
+	case clusterClient:
+		return inner.Options().PipelinePoolSize < 0
+	}
+	return false
+}
+
+// SharesPool reports whether c and other use the same go-redis client or
+// WithTimeout clones of it.
+//
+// go-redis does not expose its pools, so clones are recognized by the dialer and
+// the push processor, which it creates once per client. Separate clients match
+// only if they were given the same dialer, address, database and user.
+func (c Client) SharesPool(other Client) bool {
+	a, b := innermost(c.inner), innermost(other.inner)
+	if a == b {
+		return true
+	}
+	clientA, okA := a.(singleClient)
+	clientB, okB := b.(singleClient)
+	if !okA || !okB {
+		return false
+	}
+	x, y := clientA.Options(), clientB.Options()
+	return x.Addr == y.Addr && x.DB == y.DB && x.Username == y.Username &&
+		identical(x.Dialer, y.Dialer) &&
+		identical(x.PushNotificationProcessor, y.PushNotificationProcessor)
+}
+
+// identical reports whether a and b are copies of one pointer or closure. It
+// compares the reflect.Values on purpose: funcs do not support ==, and
+// Value.Pointer is the same for all closures of one function. Sentinel clients
+// differ in nothing but their dialer closure.
+func identical(a, b any) bool { return reflect.ValueOf(a) == reflect.ValueOf(b) }

@@ -1,0 +1,155 @@
+package transport
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// maxParallel is the largest group of commands that sendParallel is used for.
+const maxParallel = 64
+
+// Pipeline sends ms together, by the Way of the first, and waits until ctx ends.
+// It returns for each message what Process would. Renewals use it: there is no
+// time limit, because a late reply still extends a lease.
+func (c Client) Pipeline(ctx context.Context, ms []*Message) []error {
+	sendCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	done := startWorker(func() result { return c.route(sendCtx, ms) })
+	return c.awaitPipeline(sendCtx, c.newBudget(ctx, noLimit), ms, done)
+}
+
+// ProcessEach sends ms as one pipeline and returns for each what Process would.
+// In a cluster all keys must be in one slot.
+//
+// It sends nothing and returns nil if the caller should use Process instead:
+// under load, when commands are batched anyway, and on a wrapper, which may
+// override Process.
+func (b *Batcher) ProcessEach(ctx context.Context, ms []*Message) []error {
+	if b.primaries != nil {
+		if primary := b.forPrimary(ctx, ms[0]); primary != nil {
+			return primary.ProcessEach(ctx, ms)
+		}
+		return nil
+	}
+	switch b.rdb.(type) {
+	case *redis.Client, *redis.ClusterClient:
+	default:
+		return nil
+	}
+	direct := b.begin()
+	defer b.end()
+	if !direct || !b.acquirePermit(ctx) {
+		return nil
+	}
+	defer b.releasePermit()
+	return b.processPipeline(b.newBudget(ctx, Limit), ms)
+}
+
+// processPipeline is process for several commands.
+func (c Client) processPipeline(b budget, ms []*Message) []error {
+	if b.ctx.Err() != nil {
+		return mapErrors(ms, func(*Message) error { return b.notSent() })
+	}
+	if c.canRunInline(b, pipelinePool) {
+		ctx, cancel := c.inlineContext(b, ms[0])
+		defer cancel()
+		return c.pipelineErrors(ctx, b, ms, c.sendPipeline(ctx, ms, b.limit))
+	}
+	ctx, cancel := context.WithTimeout(b.ctx, b.limit)
+	defer cancel()
+	done := startWorker(func() result { return c.sendPipeline(ctx, ms, b.limit) })
+	return c.awaitPipeline(ctx, b, ms, done)
+}
+
+// awaitPipeline waits for the worker that sends ms, and abandons it if ctx ends.
+func (c Client) awaitPipeline(
+	ctx context.Context, b budget, ms []*Message, done <-chan result,
+) []error {
+	select {
+	case res := <-done:
+		return c.pipelineErrors(ctx, b, ms, res)
+	case <-ctx.Done():
+	}
+	if res, ok := b.awaitGrace(done); ok {
+		return c.pipelineErrors(ctx, b, ms, res)
+	}
+	c.refreshTopology(b.ctx, ctx.Err())
+	return mapErrors(ms, b.abandon)
+}
+
+// pipelineErrors returns the error of each command of a finished pipeline.
+func (c Client) pipelineErrors(ctx context.Context, b budget, ms []*Message, res result) []error {
+	c.refreshTopology(b.ctx, res.err)
+	return mapErrors(ms, func(m *Message) error {
+		return b.pipelinedError(ctx, m, res, len(ms) == 1)
+	})
+}
+
+func mapErrors(ms []*Message, errorOf func(*Message) error) []error {
+	errs := make([]error, len(ms))
+	for i, m := range ms {
+		errs[i] = errorOf(m)
+	}
+	return errs
+}
+
+// route sends ms on the pool that the Way of the first selects. It runs on a
+// worker.
+func (c Client) route(ctx context.Context, ms []*Message) result {
+	way := ms[0].Way
+	pool := pipelinePool
+	switch {
+	case way == Piped:
+	case len(ms) == 1, c.cloneable != nil, way == Anew && len(ms) <= maxParallel:
+		pool = mainPool
+	}
+	if way == Anew {
+		c.probe(ctx, ms[0], pool)
+	}
+	switch {
+	case pool == pipelinePool:
+		return c.sendPipeline(ctx, ms, noLimit)
+	case len(ms) == 1:
+		return c.send(ctx, ms[0], noLimit)
+	case c.cloneable == nil:
+		return c.sendParallel(ctx, ms)
+	}
+	// Only a Conn can pipeline on the main pool. Its handshake writes to the
+	// options of its client without a shared lock, so each Conn gets a clone.
+	conn := c.clone(cmp.Or(c.cloneable.Options().ReadTimeout, connectLimit)).Conn()
+	defer conn.Close()
+	return exec(ctx, conn.Pipeline(), ms)
+}
+
+// sendPipeline sends ms on the pipeline pool, in the current goroutine.
+func (c Client) sendPipeline(ctx context.Context, ms []*Message, limit time.Duration) (res result) {
+	defer res.capturePanic()
+	return exec(ctx, c.withTimeout(limit).Pipeline(), ms)
+}
+
+func exec(ctx context.Context, pipe redis.Pipeliner, ms []*Message) result {
+	for _, m := range ms {
+		_ = pipe.Process(ctx, m) // only queues the command
+	}
+	_, err := pipe.Exec(ctx)
+	return result{err: err}
+}
+
+// sendParallel sends ms as concurrent single commands. That is how clusters and
+// wrappers avoid the small pipeline pool, which half-open connections may fill.
+// Errors stay in the messages; the result is set only if a hook aborted a send.
+func (c Client) sendParallel(ctx context.Context, ms []*Message) (aborted result) {
+	workers := make([]<-chan result, len(ms))
+	for i, m := range ms {
+		workers[i] = startWorker(func() result { return c.send(ctx, m, noLimit) })
+	}
+	for _, done := range workers {
+		if res := <-done; res.aborted() {
+			aborted = res
+		}
+	}
+	return aborted
+}

@@ -1,0 +1,163 @@
+package transport
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/errwrap"
+)
+
+// result is how a call into go-redis ended.
+type result struct {
+	err      error
+	panicked any // the value of a hook's panic, or nil
+}
+
+// capturePanic records a hook's panic, so that the library can restore its state
+// before the panic reaches the application. It must be deferred directly.
+func (res *result) capturePanic() {
+	if r := recover(); r != nil {
+		res.err, res.panicked = fmt.Errorf("a hook has panicked: %v", r), r
+	}
+}
+
+// aborted reports whether a hook panicked or called runtime.Goexit.
+func (res *result) aborted() bool { return res.panicked != nil || res.err == errGoexit }
+
+var errGoexit = errors.New("a hook has ended the goroutine")
+
+// startWorker runs send in a new goroutine. The channel receives one result,
+// even if a hook panics or calls runtime.Goexit.
+func startWorker(send func() result) <-chan result {
+	done := make(chan result, 1)
+	go func() {
+		res := result{err: errGoexit}
+		defer func() { done <- res }()
+		defer res.capturePanic()
+		res = send()
+	}()
+	return done
+}
+
+const noLimit = time.Duration(math.MaxInt64)
+
+// budget bounds the wait for a command by the caller's context and a time limit.
+// Its methods build the errors that the caller sees.
+type budget struct {
+	ctx       context.Context
+	limit     time.Duration
+	retryAuth bool // authentication failures are retryable
+}
+
+func (c Client) newBudget(ctx context.Context, limit time.Duration) budget {
+	return budget{ctx: ctx, limit: cmp.Or(limit, Limit), retryAuth: c.rotatingCredentials}
+}
+
+// awaitGrace gives a worker the grace period if the caller's context has ended.
+// An expired limit gets no grace.
+func (b budget) awaitGrace(done <-chan result) (res result, ok bool) {
+	if b.ctx.Err() == nil {
+		return res, false
+	}
+	select {
+	case res = <-done:
+		return res, true
+	case <-time.After(grace):
+		return res, false
+	}
+}
+
+// abandon gives up on a command that another goroutine is still sending. The
+// command is withdrawn if possible; otherwise its outcome is unknown.
+func (b budget) abandon(m *Message) error {
+	if m.withdraw() {
+		return b.notSent()
+	}
+	return &Failure{Class: Unknown, err: b.reason()}
+}
+
+// notSent returns the failure of a command that was not written in time.
+func (b budget) notSent() error { return &Failure{Class: NotDone, err: b.notSentReason()} }
+
+func (b budget) notSentReason() error {
+	if Over(b.ctx) {
+		return fmt.Errorf("not sent to Redis in time: %w", b.reason())
+	}
+	return fmt.Errorf("not sent to Redis within %v", b.limit)
+}
+
+// reason returns the error of the caller's context, or else a timeout error.
+func (b budget) reason() error {
+	switch {
+	case b.ctx.Err() != nil:
+		return errwrap.Context(b.ctx)
+	case Over(b.ctx):
+		return context.DeadlineExceeded
+	}
+	return fmt.Errorf("no answer within %v", b.limit)
+}
+
+// Over reports whether ctx has ended or passed its deadline. It reads the clock
+// because a socket deadline can fire just before the context's timer.
+func Over(ctx context.Context) bool {
+	d, ok := ctx.Deadline()
+	return ctx.Err() != nil || ok && !time.Now().Before(d)
+}
+
+// commandError converts the result of sending m under sendCtx to nil, redis.Nil
+// or a *Failure. alone means that m did not share its write with other commands.
+func (b budget) commandError(sendCtx context.Context, m *Message, res result, alone bool) error {
+	err := res.err
+	switch {
+	case err == nil:
+		return nil
+	case saysWhy(sendCtx, err) || saysWhy(b.ctx, err):
+		// A hook returned the context's cause, which must not pass for a reply.
+		err = context.Canceled
+	case errors.Is(err, redis.Nil):
+		return redis.Nil
+	}
+	// A hook may still be sending in the background. Withdrawing ensures that a
+	// command reported as not sent is never sent.
+	class := classify(err, !m.withdraw(), alone)
+	if b.retryAuth && hasCode(replyText(err), credentials) {
+		class = NotDone
+	}
+	interrupted := Over(sendCtx) || b.ctx.Err() != nil
+	if interrupted && ofClient(err, alone) == Unknown && res.panicked == nil {
+		switch {
+		case !isContextError(err):
+			err = fmt.Errorf("%w: %w", b.reason(), err)
+		case class == NotDone:
+			err = b.notSentReason()
+		default:
+			err = b.reason()
+		}
+	}
+	reply := replyText(err)
+	if !Over(b.ctx) && isContextError(err) {
+		err = errwrap.Background(err) // go-redis may return the error of another caller's dial
+	}
+	return &Failure{Class: class, Panicked: res.panicked, err: err, reply: reply}
+}
+
+// pipelinedError is commandError for one command of a finished pipeline. The
+// pipeline's result applies if a hook aborted it or m was never written, because
+// go-redis does not always set the command's error then.
+func (b budget) pipelinedError(sendCtx context.Context, m *Message, pipe result, alone bool) error {
+	res := result{err: m.Err()}
+	if pipe.aborted() || res.err == nil && pipe.err != nil && !m.maybeSent() {
+		res = pipe
+	}
+	return b.commandError(sendCtx, m, res, alone)
+}
+
+func isContextError(err error) bool {
+	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+}

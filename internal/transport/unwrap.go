@@ -1,0 +1,72 @@
+package transport
+
+import (
+	"reflect"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// Inner returns the client that an application's wrapper embeds as an exported
+// field, or else rdb. Embedding an interface hides methods such as MasterForKey;
+// Inner recovers them. Commands still go through the wrapper.
+func Inner(rdb redis.UniversalClient) redis.UniversalClient {
+	for inner := rdb; inner != nil; inner = unwrap(inner) {
+		switch inner.(type) {
+		case singleClient, clusterClient:
+			return inner
+		}
+	}
+	return rdb
+}
+
+// innermost removes all wrappers, including those that hide no methods.
+func innermost(rdb redis.UniversalClient) redis.UniversalClient {
+	for inner := unwrap(rdb); inner != nil; inner = unwrap(rdb) {
+		rdb = inner
+	}
+	return rdb
+}
+
+// unwrap returns the client that rdb embeds as an exported field, or nil.
+func unwrap(rdb redis.UniversalClient) redis.UniversalClient {
+	v := embeddedClient(reflect.ValueOf(rdb))
+	if !v.IsValid() || !v.CanInterface() || !v.Comparable() || !reflect.Indirect(v).IsValid() {
+		return nil
+	}
+	return v.Interface().(redis.UniversalClient)
+}
+
+// rejectUnsupported panics if rdb is, or embeds, a client whose type is unsafe
+// for locking.
+func rejectUnsupported(rdb redis.UniversalClient) {
+	for v := reflect.ValueOf(rdb); v.IsValid(); v = embeddedClient(v) {
+		switch v.Type() {
+		case reflect.TypeFor[*redis.Ring]():
+			panic("lock: redis.Ring moves a name to another server when one is slow or down, " +
+				"so two holders could meet")
+		case reflect.TypeFor[*redis.AutoPipeliner]():
+			panic("lock: redis.AutoPipeliner delays and regroups commands; " +
+				"pass the client it was made from")
+		}
+	}
+}
+
+// embeddedClient returns the client that a wrapper embeds, or the zero Value.
+// The clients of go-redis embed none.
+func embeddedClient(wrapper reflect.Value) reflect.Value {
+	wrapper = reflect.Indirect(wrapper)
+	if wrapper.Kind() != reflect.Struct {
+		return reflect.Value{}
+	}
+	for i := range wrapper.NumField() {
+		field := wrapper.Type().Field(i)
+		if !field.Anonymous || !field.Type.Implements(reflect.TypeFor[redis.UniversalClient]()) {
+			continue
+		}
+		if field.Type.Kind() == reflect.Interface {
+			return wrapper.Field(i).Elem()
+		}
+		return wrapper.Field(i)
+	}
+	return reflect.Value{}
+}
