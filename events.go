@@ -102,7 +102,7 @@ func (s *section) asked(ctx context.Context, g *lease.Grant, err error) {
 }
 
 // renewed tells how a renewal has ended that left at sent.
-func (s *section) renewed(sent time.Time, left time.Duration, err error) {
+func (s *section) Renewed(sent time.Time, left time.Duration, err error) {
 	if s.over.Load() || errors.Is(err, ErrLost) { // that is told as the end
 		return
 	}
@@ -113,17 +113,20 @@ func (s *section) renewed(sent time.Time, left time.Duration, err error) {
 	s.tell(context.Background(), e)
 }
 
-// hear tells of what else has happened.
-func (s *section) hear(n lease.News) {
-	if !n.FellBack {
-		s.tell(context.Background(), Event{Kind: CleanedUp, Took: n.Took, Err: n.Err})
-	} else if !s.behind.Swap(true) {
-		s.tell(context.Background(), Event{Kind: FellBack, Err: n.Err})
+// CleanedUp implements lease.Observer.
+func (s *section) CleanedUp(took time.Duration, err error) {
+	s.tell(context.Background(), Event{Kind: CleanedUp, Took: took, Err: err})
+}
+
+// FellBack implements lease.Observer. It emits one event per acquisition.
+func (s *section) FellBack(cause error) {
+	if !s.behind.Swap(true) {
+		s.tell(context.Background(), Event{Kind: FellBack, Err: cause})
 	}
 }
 
 // ended tells, once, how long the lock was held. A loss is no release, whoever finds it out.
-func (s *section) ended(ctx context.Context, err error) {
+func (s *section) Ended(ctx context.Context, err error) {
 	if s.over.Swap(true) {
 		return
 	}

@@ -43,8 +43,8 @@ func (lk *Lock) Handover(ctx context.Context) (ticket string, err error) {
 		return "", &Error{Op: "hand over", Name: lk.Name(), Err: err}
 	}
 	left = true
-	if s, ok := lk.grant.Seen.(*section); ok {
-		s.ended(lk.ctx.Outer(), nil)
+	if o := lk.grant.Seen; o != nil {
+		o.Ended(lk.ctx.Outer(), nil)
 	}
 	return l.Token + ":" + lk.Name(), nil
 }

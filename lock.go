@@ -381,8 +381,8 @@ func (lk *Lock) releaseOnce(ctx, budget context.Context, outlives bool) (err err
 	if told != nil {
 		err = &Error{Op: "release", Name: lk.Name(), Err: told}
 	}
-	if s, ok := lk.grant.Seen.(*section); ok {
-		s.ended(lk.ctx.Outer(), told)
+	if o := lk.grant.Seen; o != nil {
+		o.Ended(lk.ctx.Outer(), told)
 	}
 	repanic(told)
 	return err

@@ -46,7 +46,6 @@ func newWatchdog(s driver.Store) *watchdog {
 	w := &watchdog{store: s}
 	w.Renewals = sched.NewTimerQueueWithSlack((*lease.Lease).Early, w.renewAll)
 	w.Alarms = sched.NewTimerQueue(w.alarm)
-	w.Tell = func(to any, n lease.News) { to.(*section).hear(n) }
 	return w
 }
 
@@ -65,8 +64,8 @@ func (w *watchdog) alarm(ls []*lease.Lease) {
 		}
 	}
 	for _, loss := range losses {
-		if s, ok := loss.Seen.(*section); ok {
-			s.ended(context.Background(), loss.Err)
+		if o := loss.Seen; o != nil {
+			o.Ended(context.Background(), loss.Err)
 		}
 		observe.Warn(loss.Logger, loss.Message, "name", loss.Name, "error", loss.Err)
 	}
@@ -105,7 +104,7 @@ func (w *watchdog) renew(ls []*lease.Lease) {
 	w.store.Renew(ctx, rs, func(i int, reply driver.RenewReply, err error) {
 		l := held[i]
 		if by, left := l.Seen(); by != nil {
-			by.(*section).renewed(sent.Time, left, err)
+			by.Renewed(sent.Time, left, err)
 		}
 		l.Renewed(sent.OrAt(reply.Sent), rs[i].TTL, err)
 		if err != nil {

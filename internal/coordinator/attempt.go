@@ -50,11 +50,11 @@ type Params struct {
 	Key    driver.Key
 	Terms  lease.Terms
 	Logger *slog.Logger
-	Try    bool   // don't wait for another holder
-	Once   bool   // don't wait where nobody holds the lock, but it is kept
-	From   string // see driver.AcquireRequest
-	Waits  func() // is called, maybe more than once, when the caller begins to wait; nil: it is not
-	Seen   any    // see lease.Hold
+	Try    bool           // don't wait for another holder
+	Once   bool           // don't wait where nobody holds the lock, but it is kept
+	From   string         // see driver.AcquireRequest
+	Waits  func()         // is called, maybe more than once, when the caller begins to wait; nil: it is not
+	Seen   lease.Observer // see lease.Hold
 
 	Exclusive bool // see driver.AcquireRequest
 
@@ -364,20 +364,22 @@ func (a *attempt) account(ask *driver.AcquireRequest, reply *driver.AcquireReply
 
 // GiveBack deletes, in the background, what sends of unknown outcome may have left, or may leave yet. seen is the observer that is told
 // of the end; nil: none is.
-func (c *contender) GiveBack(ask driver.ReleaseRequest, u lease.Unsettled, seen any) {
+func (c *contender) GiveBack(ask driver.ReleaseRequest, u lease.Unsettled, seen lease.Observer) {
 	if u.Sends > 0 && time.Since(u.Last) < ask.TTL {
 		c.giveBack(ask, u, false, seen)
 	}
 }
 
 // giveBack is GiveBack for a token that may stand in line. waits tells that it has done so for certain: then one answer settles that.
-func (c *contender) giveBack(ask driver.ReleaseRequest, u lease.Unsettled, waits bool, seen any) {
+func (c *contender) giveBack(ask driver.ReleaseRequest, u lease.Unsettled, waits bool, seen lease.Observer) {
 	began, err := time.Now(), error(nil)
 	over := func() {
 		if errors.Is(err, driver.ErrLost) { // there was nothing to delete
 			err = nil
 		}
-		c.Watch.Say(seen, lease.News{Took: time.Since(began), Err: err})
+		if seen != nil {
+			seen.CleanedUp(time.Since(began), err)
+		}
 	}
 	c.Cleanup.Add(sched.Task{Until: u.Last.Add(ask.TTL), Over: over, Do: func(ctx context.Context) bool {
 		var reply driver.ReleaseReply

@@ -137,7 +137,9 @@ func (r *Coordinator) sayMute(g *lease.Grant, why error) {
 	if why == nil {
 		return
 	}
-	r.watch.Say(g.Seen, lease.News{FellBack: true, Err: why})
+	if g.Seen != nil {
+		g.Seen.FellBack(why)
+	}
 	if !r.mute.Swap(true) {
 		go observe.Warn(g.Logger, "lock: waiters are not told of releases, and find out by asking", "error", why)
 	}
@@ -198,7 +200,11 @@ func (e *Ending) goOnBehind() {
 func (r *Coordinator) deleteBehind(g *lease.Grant) {
 	l := g.Lease
 	unanswered, began, last := l.DeleteBehind(), time.Now(), error(nil)
-	over := func() { r.watch.Say(g.Seen, lease.News{Took: time.Since(began), Err: last}) }
+	over := func() {
+		if g.Seen != nil {
+			g.Seen.CleanedUp(time.Since(began), last)
+		}
+	}
 	r.cleanup.Add(sched.Task{Until: l.LastsUntil(), Over: over, Do: func(ctx context.Context) bool {
 		ask := r.keepRequest(g)
 		ask.From, ask.Unanswered = "", unanswered

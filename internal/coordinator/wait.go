@@ -240,7 +240,9 @@ func (a *attempt) listen(ctx context.Context) bool {
 
 // fellBack tells the observer that Redis refuses something to this waiter, and logs it once in a process.
 func (a *attempt) fellBack(logged *atomic.Bool, why error, message string) {
-	a.Watch.Say(a.want.Seen, lease.News{FellBack: true, Err: why})
+	if a.want.Seen != nil {
+		a.want.Seen.FellBack(why)
+	}
 	if !logged.Swap(true) {
 		go observe.Warn(a.want.Logger, message, "name", a.want.Name, "error", why)
 	}

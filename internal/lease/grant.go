@@ -16,7 +16,7 @@ type Grant struct {
 
 	// These are set by Begin, and don't change after that.
 	Logger *slog.Logger // nil: slog.Default()
-	Seen   any          // belongs to package lock: it tells an observer what becomes of the grant; nil: there is none
+	Seen   Observer     // belongs to package lock: it tells an observer what becomes of the grant; nil: there is none
 
 	// These are guarded by the lease's mutex.
 	cancel   context.CancelCauseFunc // ends the Lock's context; nil while there is no Lock yet
@@ -35,7 +35,7 @@ type Grant struct {
 type Hold struct {
 	Max, Min time.Duration // see lock.WithMaxHold and lock.WithMinHold; zero: none
 	Logger   *slog.Logger
-	Seen     any // see Grant
+	Seen     Observer // see Grant
 }
 
 // Begin tells the grant what its caller asks for.

@@ -7,6 +7,7 @@
 package lease
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -54,22 +55,19 @@ type Watch struct {
 	Renewals *sched.TimerQueue[*Lease] // by the time of the next renewal
 	Alarms   *sched.TimerQueue[*Lease] // by deadline
 	Busy     sched.Counter             // held leases, those who wait for one, and commands under way
-
-	Tell func(to any, n News) // tells the observer that the Seen of a Hold says
 }
 
-// News is what an observer is told of, beside what becomes of leases.
-type News struct {
-	FellBack bool          // Redis refuses what makes waiting fair or quick; else: what commands may have left in Redis was cleaned up
-	Took     time.Duration // the clean-up
-	Err      error         // why
-}
-
-// Say tells an observer, if there is one.
-func (w *Watch) Say(to any, n News) {
-	if to != nil {
-		w.Tell(to, n)
-	}
+// Observer receives the events of one acquisition that happen outside the
+// acquiring call. It must not block, or refer to the caller's context.
+type Observer interface {
+	// Renewed reports the result of a renewal, and how much of the lease was left.
+	Renewed(sent time.Time, left time.Duration, err error)
+	// Ended reports the release or the loss. Only the first call counts.
+	Ended(ctx context.Context, err error)
+	// FellBack reports that Redis refused something that waiting relies on.
+	FellBack(cause error)
+	// CleanedUp reports the end of a background delete.
+	CleanedUp(took time.Duration, err error)
 }
 
 // Taken is what an acquire has brought.
@@ -163,7 +161,7 @@ func (l *Lease) Logger() *slog.Logger {
 }
 
 // Seen returns what tells an observer of the current grant, and how much is left of the lease; nil: nothing does.
-func (l *Lease) Seen() (by any, left time.Duration) {
+func (l *Lease) Seen() (by Observer, left time.Duration) {
 	l.mu.Lock()
 	defer l.unlock()
 	if l.holder.Seen != nil {
@@ -277,7 +275,7 @@ func (l *Lease) endLocked(how error) {
 // Loss is what is logged of a lost lease.
 type Loss struct {
 	Logger  *slog.Logger // nil: slog.Default()
-	Seen    any          // see Grant
+	Seen    Observer     // see Grant
 	Message string
 	Name    string // of the lock
 	Err     error
