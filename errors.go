@@ -165,11 +165,11 @@ func withLoss(loss, err error) error {
 func withoutStep(ctx, step context.Context, err error) error {
 	_, panicked := transport.Panicked(err)
 	switch {
-	case panicked || transport.Over(ctx) || !transport.Over(step) || !errors.Is(err, context.DeadlineExceeded):
+	case panicked || transport.Expired(ctx) || !transport.Expired(step) || !errors.Is(err, context.DeadlineExceeded):
 		return err
 	case errors.Is(err, ErrUnknown):
-		return fmt.Errorf("%w: no answer within %v", ErrUnknown, transport.Limit)
+		return fmt.Errorf("%w: no answer within %v", ErrUnknown, transport.Timeout)
 	default:
-		return fmt.Errorf("nothing was sent within %v", transport.Limit)
+		return fmt.Errorf("nothing was sent within %v", transport.Timeout)
 	}
 }

@@ -95,7 +95,7 @@ func (s *section) asked(ctx context.Context, g *lease.Grant, err error) {
 	switch {
 	case g != g.Lease.First():
 		e.From = Handoff
-	case g.Lease.Given:
+	case g.Lease.FromQueue:
 		e.From = Passed
 	}
 	s.tell(ctx, e)
@@ -140,7 +140,7 @@ func (s *section) Ended(ctx context.Context, err error) {
 // tell completes an event.
 func (s *section) tell(ctx context.Context, e Event) {
 	e.ID, e.Name, e.Context, e.TTL, e.At = s.event.ID, s.event.Name, ctx, s.event.TTL, time.Now()
-	s.to.Tell(e, s.pending)
+	s.to.Emit(e, s.pending)
 }
 
 // Purpose says why the library has sent a command that no caller asked for: "renewal", "clean-up", "subscription", or "batch" for a

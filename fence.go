@@ -63,7 +63,7 @@ func (l *Locker) raiseFence(ctx context.Context, name string, atLeast Fence) err
 		return errwrap.Context(ctx)
 	}
 	key := l.wholeKey(name)
-	err := coordinator.Persist(ctx, func(unanswered int) error {
+	err := coordinator.Retry(ctx, func(unanswered int) error {
 		return raiser.RaiseFence(ctx, driver.RaiseRequest{Key: key, TTL: l.opts.ttl, AtLeast: int64(atLeast), Unanswered: unanswered})
 	})
 	repanic(err)
@@ -90,7 +90,7 @@ func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, v
 	}
 	client := transport.NewBatcher(transport.New(rdb))
 	reply, _, err := client.Run(ctx, setScript, 0, 0, func(m *transport.Message, args []any) []any {
-		return append(args, 2, key, schema.FenceMarkKey(key), m.Proof(strconv.FormatInt(int64(f), 10)), value)
+		return append(args, 2, key, schema.FenceMarkKey(key), m.Marker(strconv.FormatInt(int64(f), 10)), value)
 	})
 	err = redisstore.Outcome(client, err)
 	switch {

@@ -39,11 +39,11 @@ func (lk *Lock) Handover(ctx context.Context) (ticket string, err error) {
 	if err := lk.Extend(ctx, l.Terms.TTL); err != nil {
 		return "", err
 	}
-	if err := lk.ending.Leave(); err != nil {
+	if err := lk.ending.Detach(); err != nil {
 		return "", &Error{Op: "hand over", Name: lk.Name(), Err: err}
 	}
 	left = true
-	if o := lk.grant.Seen; o != nil {
+	if o := lk.grant.Observer; o != nil {
 		o.Ended(lk.ctx.Outer(), nil)
 	}
 	return l.Token + ":" + lk.Name(), nil
@@ -80,7 +80,7 @@ func (l *Locker) Resume(ctx context.Context, ticket string) (*Lock, error) {
 // was refused. Only a broken lock still has that token, and nobody else would free it.
 func (l *Locker) discard(ctx context.Context, name, token string) error {
 	r := driver.ReleaseRequest{Key: l.key(name), Token: token, TTL: l.opts.ttl}
-	err := coordinator.Persist(ctx, func(unanswered int) error {
+	err := coordinator.Retry(ctx, func(unanswered int) error {
 		r.Unanswered = unanswered
 		_, err := l.core.store.Release(ctx, r)
 		return err

@@ -59,8 +59,8 @@ func NewWithStore(s Store, opts ...Option) *Locker {
 		panic("lock: a Store must be comparable; use a pointer")
 	}
 	dog := newWatchdog(s)
-	c := &core{store: s, dog: dog, room: coordinator.New(s, &dog.Watch, &dog.panics)}
-	dog.lost = c.room.Lost
+	c := &core{store: s, dog: dog, room: coordinator.New(s, &dog.Schedule, &dog.panics)}
+	dog.lost = c.room.LeaseLost
 	_, c.turns = s.(driver.Queuer)
 	if _, ok := s.(driver.Semaphore); ok {
 		c.kind = "semaphore:"
@@ -128,7 +128,7 @@ func (l *Locker) do(ctx context.Context, name string, fn func(context.Context) e
 
 // conclude releases the lock after fn has ended with err, and returns what Do does.
 func (lk *Lock) conclude(ctx context.Context, err error) error {
-	return lk.concluded(lk.grant.WentOn(), lk.Release(ctx), err)
+	return lk.concluded(lk.grant.Overran(), lk.Release(ctx), err)
 }
 
 // concluded returns what Do does of a lock that was released, after fn has ended with err. wentOn tells that fn had released it before, without
@@ -195,9 +195,9 @@ func (l *Locker) grant(ctx context.Context, name string, try bool) (*lease.Grant
 func (l *Locker) ask(ctx context.Context, w coordinator.Request) (*lease.Grant, error) {
 	seen := l.newSection(w.Name)
 	if seen != nil {
-		w.Waits, w.Seen, w.Hold.Seen = func() { seen.waiting(ctx) }, seen, seen
+		w.OnWait, w.Observer, w.Hold.Observer = func() { seen.waiting(ctx) }, seen, seen
 	}
-	g, err := l.core.room.Take(ctx, w)
+	g, err := l.core.room.Acquire(ctx, w)
 	if seen != nil {
 		seen.asked(ctx, g, err)
 	}
@@ -235,7 +235,7 @@ func (l *Locker) want(ctx context.Context, name string) (w coordinator.Request, 
 		w.Terms.Handoffs = 0 // each takes a place of its own
 		w.Exclusive = l.opts.exclusive
 	}
-	w.Hold = lease.Hold{Max: l.opts.maxHold, Min: l.opts.minHold, Logger: l.opts.logger}
+	w.Hold = lease.HoldOptions{Max: l.opts.maxHold, Min: l.opts.minHold, Logger: l.opts.logger}
 	if w.MaxWait = l.opts.maxWait; w.MaxWait > 0 {
 		w.Caller = ctx
 	}
@@ -255,12 +255,12 @@ func (c *core) places() int {
 func (l *Locker) Wait(ctx context.Context) error {
 	busy := &l.core.dog.Busy
 	for {
-		for _, wait := range []func(context.Context) error{busy.Wait, l.core.room.CleanedUp, l.core.store.Wait} {
+		for _, wait := range []func(context.Context) error{busy.Wait, l.core.room.WaitForCleanup, l.core.store.Wait} {
 			if err := wait(ctx); err != nil {
 				return err
 			}
 		}
-		if busy.Count() == 0 && l.core.room.CleanUps() == 0 { // still, or again
+		if busy.Count() == 0 && l.core.room.PendingCleanups() == 0 { // still, or again
 			return l.core.events.Wait(ctx)
 		}
 	}
@@ -277,12 +277,12 @@ type Lock struct {
 	group  *group        // nil unless it was acquired with others
 	joint  bool          // its end is also that of another's context
 	gate   gate          // one Release at a time; it guards handle and ending
-	ending coordinator.Ending
+	ending coordinator.Releaser
 }
 
 // newLock makes the Lock of a grant, and returns what ends its context, for attach. The context has the values of ctx, and ends with parent.
 func newLock(c *core, g *lease.Grant, ctx, parent context.Context) (*Lock, context.CancelCauseFunc) {
-	lk := &Lock{core: c, grant: g, ending: c.room.Ending(g)}
+	lk := &Lock{core: c, grant: g, ending: c.room.NewReleaser(g)}
 	return lk, lk.ctx.Begin(lk, ctx, parent)
 }
 
@@ -354,9 +354,9 @@ func budget(ctx context.Context, all ...*Lock) (budget context.Context, outlives
 	mayEndIt := func(lk *Lock) bool { return lk.joint || lk.ctx.Heard() } // the end of the lock's own context
 	switch {
 	case outlives:
-		budget, cancel = coordinator.Outlive(ctx)
+		budget, cancel = coordinator.DetachedContext(ctx)
 	case ctx.Done() != nil && slices.ContainsFunc(all, mayEndIt): // in this order: ctx may be the lock's own
-		budget, cancel = coordinator.Unlink(ctx)
+		budget, cancel = coordinator.ReleaseContext(ctx)
 	default:
 		budget, cancel = ctx, func() {}
 	}
@@ -373,7 +373,7 @@ func (lk *Lock) releaseOnce(ctx, budget context.Context, outlives bool) (err err
 		}
 		lk.gate.Leave(err, final)
 	}()
-	told, settled := lk.ending.Try(budget)
+	told, settled := lk.ending.Release(budget)
 	final = settled
 	if told != nil && !final && outlives { // the end of the budget is nobody's but ours
 		told = errwrap.WithContext(ctx, errwrap.Background(told))
@@ -381,7 +381,7 @@ func (lk *Lock) releaseOnce(ctx, budget context.Context, outlives bool) (err err
 	if told != nil {
 		err = &Error{Op: "release", Name: lk.Name(), Err: told}
 	}
-	if o := lk.grant.Seen; o != nil {
+	if o := lk.grant.Observer; o != nil {
 		o.Ended(lk.ctx.Outer(), told)
 	}
 	repanic(told)

@@ -195,7 +195,7 @@ func TestABrokenLockGoesToTheNextWhenItsHolderIsOut(t *testing.T) {
 			if !hangs {
 				time.Sleep(time.Second)
 				require.False(t, next.Served(), "the holder is not out yet")
-				end = testenv.Shut()
+				end = testenv.SkipFairnessWindow()
 				require.ErrorIs(t, lk.Release(t.Context()), lock.ErrBroken)
 			}
 			testenv.Release(t, next.Lock(t))

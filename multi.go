@@ -26,7 +26,7 @@ func (l *Locker) DoAll(ctx context.Context, names []string, fn func(ctx context.
 	defer func() {
 		wentOn := make([]bool, len(all))
 		for i, lk := range all {
-			wentOn[i] = lk.grant.WentOn()
+			wentOn[i] = lk.grant.Overran()
 		}
 		losses := all.release(ctx)
 		for i, lk := range all {
@@ -71,7 +71,7 @@ func (l *Locker) takeAll(ctx context.Context, names []string, parent context.Con
 	ws = slices.CompactFunc(ws, func(a, b coordinator.Request) bool { return a.Key.Lock == b.Key.Lock })
 	defer func() {
 		for i := range ws {
-			l.core.room.GiveUp(&ws[i])
+			l.core.room.Abandon(&ws[i])
 		}
 	}()
 	try := func(first, end int, got func(int, *lease.Grant)) {
@@ -85,7 +85,7 @@ func (l *Locker) takeAll(ctx context.Context, names []string, parent context.Con
 		return g, err
 	}
 	giveBack := func(grants []*lease.Grant) {
-		soon, cancel := coordinator.Briefly(ctx, l.opts.maxWait, failed)
+		soon, cancel := coordinator.RollbackContext(ctx, l.opts.maxWait, failed)
 		defer cancel()
 		_ = newLocks(l.core, grants, ctx, ctx).release(soon)
 	}
@@ -95,7 +95,7 @@ func (l *Locker) takeAll(ctx context.Context, names []string, parent context.Con
 			return nil, err
 		}
 		if lease.AllHeld(grants) {
-			lease.LimitAll(grants, lease.Hold{Max: l.opts.maxHold, Min: l.opts.minHold})
+			lease.LimitAll(grants, lease.HoldOptions{Max: l.opts.maxHold, Min: l.opts.minHold})
 			return newLocks(l.core, grants, ctx, parent), nil
 		}
 		lost := grants[slices.IndexFunc(grants, func(g *lease.Grant) bool { return g.Ended() != nil })]
@@ -181,13 +181,13 @@ func (all Locks) release(ctx context.Context) []error {
 		defer coordinator.Concurrently(len(slowly), func(k int) { end(slowly[k]) })
 		coordinator.Sequentially(len(now), func(k int) { end(now[k]) })
 	}()
-	endings := make([]*coordinator.Ending, 0, len(all))
+	endings := make([]*coordinator.Releaser, 0, len(all))
 	for i, lk := range all {
 		if mine[i] = lk.core == all[0].core && lk.gate.TryEnter(); mine[i] { // else it is another Locker's, or somebody releases it, or has
 			endings = append(endings, &lk.ending)
 		}
 	}
-	all[0].core.room.BeginEach(budget, endings)
+	all[0].core.room.BeginReleases(budget, endings)
 	return errs
 }
 
@@ -195,13 +195,13 @@ func (all Locks) release(ctx context.Context) []error {
 func (l *Locker) takeFree(ctx context.Context, ws []coordinator.Request, got func(i int, g *lease.Grant)) {
 	errs := make([]error, len(ws))
 	for i := range ws {
-		ws[i].Seen, ws[i].Hold.Seen = nil, nil
+		ws[i].Observer, ws[i].Hold.Observer = nil, nil
 		if seen := l.newSection(ws[i].Name); seen != nil {
-			ws[i].Seen, ws[i].Hold.Seen = seen, seen
+			ws[i].Observer, ws[i].Hold.Observer = seen, seen
 		}
 	}
-	l.core.room.TakeFree(ctx, ws, func(i int, g *lease.Grant, err error) {
-		if seen, ok := ws[i].Seen.(*section); ok {
+	l.core.room.AcquireFree(ctx, ws, func(i int, g *lease.Grant, err error) {
+		if seen, ok := ws[i].Observer.(*section); ok {
 			seen.asked(ctx, g, err)
 		}
 		if errs[i] = err; err == nil {

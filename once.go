@@ -65,7 +65,7 @@ func (l *Locker) once(ctx context.Context, name string, keep time.Duration, fn f
 // markDone replaces the lock with a done mark, and returns the result of Once.
 func (lk *Lock) markDone(ctx context.Context, keep time.Duration) error {
 	lk.grant.MarkDone(keep)
-	early, wentOn := lk.grant.Ended() == ErrReleased, lk.grant.WentOn()
+	early, wentOn := lk.grant.Ended() == ErrReleased, lk.grant.Overran()
 	cause := errors.Unwrap(lk.Release(ctx))
 	switch {
 	case errors.Is(cause, ErrLost):

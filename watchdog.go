@@ -30,9 +30,9 @@ import (
 //   - Only an answer, or the deadline, ends a lease. The deadline is a timer's, which may be late where there is no CPU to be had;
 //     Valid reads the clock.
 type watchdog struct {
-	lease.Watch
+	lease.Schedule
 	store  driver.Store
-	panics observe.Panics     // of hooks, in goroutines that are the library's own
+	panics observe.PanicLog   // of hooks, in goroutines that are the library's own
 	lost   func(*lease.Lease) // is called with each lease that was lost
 }
 
@@ -44,7 +44,7 @@ const (
 // newWatchdog returns a watchdog; lost has to be set before its first lease.
 func newWatchdog(s driver.Store) *watchdog {
 	w := &watchdog{store: s}
-	w.Renewals = sched.NewTimerQueueWithSlack((*lease.Lease).Early, w.renewAll)
+	w.Renewals = sched.NewTimerQueueWithSlack((*lease.Lease).RenewalSlack, w.renewAll)
 	w.Alarms = sched.NewTimerQueue(w.alarm)
 	return w
 }
@@ -58,13 +58,13 @@ func (w *watchdog) alarm(ls []*lease.Lease) {
 	}
 	var losses []lease.Loss
 	for _, l := range ls {
-		if loss, ok := l.Report(); ok {
+		if loss, ok := l.TakeLoss(); ok {
 			losses = append(losses, loss)
 			w.lost(l)
 		}
 	}
 	for _, loss := range losses {
-		if o := loss.Seen; o != nil {
+		if o := loss.Observer; o != nil {
 			o.Ended(context.Background(), loss.Err)
 		}
 		observe.Warn(loss.Logger, loss.Message, "name", loss.Name, "error", loss.Err)
@@ -103,14 +103,14 @@ func (w *watchdog) renew(ls []*lease.Lease) {
 	defer cancel()
 	w.store.Renew(ctx, rs, func(i int, reply driver.RenewReply, err error) {
 		l := held[i]
-		if by, left := l.Seen(); by != nil {
+		if by, left := l.Observer(); by != nil {
 			by.Renewed(sent.Time, left, err)
 		}
 		l.Renewed(sent.OrAt(reply.Sent), rs[i].TTL, err)
 		if err != nil {
-			w.panics.Note(l.Logger(), l.Terms.Name, err)
+			w.panics.Record(l.Logger(), l.Terms.Name, err)
 		} else if reply.Partial != nil {
-			w.panics.Note(l.Logger(), l.Terms.Name, reply.Partial)
+			w.panics.Record(l.Logger(), l.Terms.Name, reply.Partial)
 		}
 	})
 }
@@ -143,12 +143,12 @@ func (lk *Lock) extend(ctx context.Context, ttl time.Duration) error {
 	}
 	l := lk.grant.Lease
 	r := l.RenewRequest(lease.WithDrift(ttl))
-	err := coordinator.Persist(ctx, func(unanswered int) error {
+	err := coordinator.Retry(ctx, func(unanswered int) error {
 		r.Unanswered = 3 * unanswered // attempts are sequential, so the second already probes
 		if err := lk.grant.Extend(r.TTL); err != nil {
 			return err
 		}
-		step, cancel := context.WithTimeout(ctx, transport.Limit)
+		step, cancel := context.WithTimeout(ctx, transport.Timeout)
 		defer cancel()
 		sent := lease.Now()
 		var reply driver.RenewReply
@@ -160,7 +160,7 @@ func (lk *Lock) extend(ctx context.Context, ttl time.Duration) error {
 		return withoutStep(ctx, step, err)
 	})
 	if errors.Is(err, ErrLost) {
-		l.Gone(err)
+		l.MarkLost(err)
 		return lk.grant.Check()
 	}
 	return err

@@ -478,7 +478,7 @@ func TestAnObserverHearsWhatHappensToALock(t *testing.T) {
 		require.Equal(t, []lock.EventKind{lock.Refused}, kinds(events))
 		require.ErrorIs(t, events[0].Err, lock.ErrHeld)
 
-		waiters := testenv.Line(t, l, "n", 2)
+		waiters := testenv.Waiters(t, l, "n", 2)
 		time.Sleep(time.Second)
 		testenv.Release(t, theirs)
 		first := waiters[0].Lock(t)
@@ -501,7 +501,7 @@ func TestAnObserverHearsOfCleanUpsAndOfWhatRedisRefuses(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, told := watched(w.Locker(t))
 		lost := w.Proxy.On(redistest.Cmd("SET"), redistest.SwallowReply())
-		_, err := l.TryAcquire(testenv.Ends(t, time.Second, nil), "n")
+		_, err := l.TryAcquire(testenv.CancelAfter(t, time.Second, nil), "n")
 		require.ErrorIs(t, err, lock.ErrUnknown)
 		lost.Off()
 		time.Sleep(testenv.TTL) // it might arrive until then

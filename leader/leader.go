@@ -35,7 +35,7 @@ import (
 func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context.Context) error) error {
 	l = l.With(lock.WithMaxWait(0), lock.WithExclusive())
 	var pause sched.Backoff
-	var failures observe.Seldom
+	var failures observe.Throttle
 	for {
 		led := time.Time{}
 		err := l.Do(ctx, name, func(ctx context.Context) error {

@@ -131,7 +131,7 @@ func over(err error) bool {
 // clear releases at a node, in the background, until that has worked. If the key may come yet, it goes on until then.
 func (q *quorum) clear(i int, r request, until time.Time, mayCome bool) {
 	n := q.nodes[i]
-	if n.sweeper.Left() >= maxSweeps && n.failed.Load() > 0 {
+	if n.sweeper.Pending() >= maxSweeps && n.failed.Load() > 0 {
 		q.gone(r.key, r.token, i)
 		return
 	}
@@ -235,7 +235,7 @@ func (q *quorum) still() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, n := range q.nodes {
-		if n.sweeper.Left() > 0 {
+		if n.sweeper.Pending() > 0 {
 			return false
 		}
 	}

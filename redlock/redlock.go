@@ -109,7 +109,7 @@ func New(nodes []redis.UniversalClient, opts ...lock.Option) *lock.Locker {
 	for i, n := range nodes {
 		stores[i] = lock.NewStore(n)
 	}
-	redisstore.Together(stores)
+	redisstore.ShareID(stores)
 	q := newQuorum(stores)
 	for i, n := range nodes {
 		if c, ok := n.(*redis.Client); ok {

@@ -210,7 +210,7 @@ func TestAMinorityMayBeDownSlowOrSilent(t *testing.T) {
 						require.Zero(t, time.Since(start))
 						time.Sleep(5 * time.Minute)
 						require.True(t, lk.Valid())
-						start = testenv.Shut()
+						start = testenv.SkipFairnessWindow()
 						testenv.Release(t, lk)
 						require.Zero(t, time.Since(start))
 						for _, p := range w.proxies {
@@ -471,7 +471,7 @@ func TestWaitersAreWokenAndPassOn(t *testing.T) {
 			})
 		}
 		time.Sleep(5 * time.Second)
-		start := testenv.Shut()
+		start := testenv.SkipFairnessWindow()
 		testenv.Release(t, lk)
 		wg.Wait()
 		require.Less(t, time.Since(start), 100*time.Millisecond)

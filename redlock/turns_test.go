@@ -49,7 +49,7 @@ func TestTheNextInLineCostsOneCommandMoreThanAFreeLock(t *testing.T) {
 				for _, p := range w.proxies {
 					p.Latency(time.Millisecond)
 				}
-				before, start := w.commands("n"), testenv.Shut()
+				before, start := w.commands("n"), testenv.SkipFairnessWindow()
 				testenv.Release(t, lk)
 				for _, next := range waiters {
 					lk = next.Lock(t)
@@ -77,7 +77,7 @@ func TestTheNextInLineIsServedAlsoIfAReleaseReachesANodeLate(t *testing.T) {
 				waiters = append(waiters, testenv.Wait(t, w.direct(t), "n"))
 				time.Sleep(time.Second) // it is in line
 			}
-			start := testenv.Shut()
+			start := testenv.SkipFairnessWindow()
 			testenv.Release(t, lk)
 			for _, next := range waiters {
 				time.Sleep(20 * time.Millisecond)
@@ -283,7 +283,7 @@ func TestWhoGivesUpWhileGettingInLineLeavesNoPlace(t *testing.T) {
 		<-first.Result
 		time.Sleep(300 * time.Millisecond)
 		require.Equal(t, 1, w.inLine(0, "n"))
-		start := testenv.Shut()
+		start := testenv.SkipFairnessWindow()
 		testenv.Release(t, lk)
 		testenv.Release(t, second.Lock(t))
 		require.Less(t, time.Since(start), 50*time.Millisecond)

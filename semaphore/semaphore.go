@@ -77,7 +77,7 @@ func NewStore(rdb redis.UniversalClient, n int) lock.Store {
 	if err := check(n); err != nil {
 		panic("semaphore: " + err.Error())
 	}
-	return store{lock.NewStore(rdb).(*redisstore.Store).InPlaces(n, prelude, acquirePrelude), n}
+	return store{lock.NewStore(rdb).(*redisstore.Store).WithPermits(n, prelude, acquirePrelude), n}
 }
 
 func check(n int) error {
@@ -111,7 +111,7 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 	}
 	now, err := rdb.Time(ctx).Result()
 	if err == nil {
-		s := lock.NewStore(rdb).(*redisstore.Store).InPlaces(n, prelude, acquirePrelude)
+		s := lock.NewStore(rdb).(*redisstore.Store).WithPermits(n, prelude, acquirePrelude)
 		mayCreate := !strings.Contains(key, "lock:") || strings.Contains(key, "semaphore:lock:")
 		var reply any
 		reply, err = s.Run(ctx, resizeScript, 1, key, now.Add(24*time.Hour).UnixMilli(), mayCreate)

@@ -236,7 +236,7 @@ func (g *golden) silent(cause error) context.Context {
 		all.Wait()
 	})
 	g.each(func(w *testenv.World) { w.Proxy.Silence() })
-	return testenv.Ends(g.t, 100*time.Millisecond, cause)
+	return testenv.CancelAfter(g.t, 100*time.Millisecond, cause)
 }
 
 // do ends the Do that the lock is held by: fn returns nil, or the cause of the lock's context.

@@ -80,11 +80,11 @@ func TestALogHandlerThatIsToldOfADeafOrMuteProcessMayDoAnything(t *testing.T) {
 				holder := testenv.Acquire(t, w.Direct(t), "n") // of another process
 				first, second := testenv.Wait(t, s.l, "n"), testenv.Wait(t, s.l, "n")
 				time.Sleep(time.Second)
-				start := testenv.Shut()
+				start := testenv.SkipFairnessWindow()
 				testenv.Release(t, holder)
 				lk := first.Lock(t)
 				require.LessOrEqual(t, time.Since(start), time.Second+10*time.Millisecond)
-				start = testenv.Shut()
+				start = testenv.SkipFairnessWindow()
 				require.NoError(t, lk.Release(t.Context()))
 				require.LessOrEqual(t, time.Since(start), 10*time.Millisecond, "it waits for no handler")
 				testenv.Release(t, second.Lock(t))
@@ -177,7 +177,7 @@ func TestALogHandlerThatHangsCostsNoOtherLease(t *testing.T) {
 
 func TestAWaiterWhoseTriesFailSaysSoOnceAMinute(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		var log testenv.Journal
+		var log testenv.LogBuffer
 		l := w.Locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 		holder := testenv.Acquire(t, l, "held")
 		behind := testenv.Wait(t, w.Direct(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))), "held")

@@ -36,10 +36,10 @@ func requirePrefixedOnce(t *testing.T, w *testenv.World) {
 func TestC35WaitersBehindSuchAHookAreWokenWithoutAQueueToo(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Client.AddHook(testenv.Hook(tenant))
-		a, b := testenv.Alone(t, w.Client), testenv.Alone(t, w.Client)
+		a, b := testenv.WithoutQueue(t, w.Client), testenv.WithoutQueue(t, w.Client)
 		lk := testenv.Acquire(t, a, "n")
 		waiter := testenv.Wait(t, b, "n")
-		start := testenv.Shut()
+		start := testenv.SkipFairnessWindow()
 		testenv.Release(t, lk)
 		testenv.Release(t, waiter.Lock(t))
 		require.LessOrEqual(t, time.Since(start), 10*time.Millisecond)
@@ -59,7 +59,7 @@ func TestC35WaitersBehindAHookThatRewritesArgumentsAreWoken(t *testing.T) {
 			require.True(t, lk.Valid())
 			requirePrefixedOnce(t, w)
 			require.NoError(t, w.Client.ScriptFlush(t.Context()).Err())
-			start := testenv.Shut()
+			start := testenv.SkipFairnessWindow()
 			testenv.Release(t, lk)
 			got := first.Lock(t)
 			require.LessOrEqual(t, time.Since(start), 10*time.Millisecond)

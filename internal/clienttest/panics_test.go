@@ -322,7 +322,7 @@ func TestAPanicWhileTheSubscriptionIsOpenedCrashesNothing(t *testing.T) {
 			first, second := testenv.Wait(t, l, "n"), testenv.Wait(t, l, "n")
 			time.Sleep(time.Second)
 			require.Less(t, fu.left.Load(), panics)
-			start := testenv.Shut()
+			start := testenv.SkipFairnessWindow()
 			testenv.Release(t, holder)
 			testenv.Release(t, first.Lock(t))
 			testenv.Release(t, second.Lock(t))
@@ -371,7 +371,7 @@ func TestAPanicInAHookReachesTheCaller(t *testing.T) {
 func TestC41AHooksPanicInTheBackgroundIsLogged(t *testing.T) {
 	for _, what := range []string{"renewal", "delete"} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-			var log testenv.Journal
+			var log testenv.LogBuffer
 			fu := &fuse{match: testenv.IsRenewal, value: &mine{"hook"}}
 			l := w.Hooked(t, fu, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 			lk := testenv.Acquire(t, l, "n")

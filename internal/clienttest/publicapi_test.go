@@ -55,7 +55,7 @@ func TestNewWarnsWithoutPipelinePool(t *testing.T) {
 				o.Addr, o.PipelinePoolSize = addr, size
 			}))
 		}
-		var log testenv.Journal
+		var log testenv.LogBuffer
 		logger := lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))
 		lock.New(nodes[0], logger).With(lock.WithFencing())
 		lock.New(&houseClient{nodes[0]}, logger)

@@ -70,7 +70,7 @@ func newParty(t *testing.T, seed uint64) *party {
 	}
 	p.lockers = []*lock.Locker{p.w.Locker(t, opts...), p.w.Hooked(t, p.fuse, opts...), p.w.Direct(t, opts...)}
 	if r.IntN(6) == 0 {
-		p.lockers[2] = testenv.Alone(t, p.w.Client, opts...)
+		p.lockers[2] = testenv.WithoutQueue(t, p.w.Client, opts...)
 	}
 	p.names = strings.Fields("a b c d e f")[:2+r.IntN(5)]
 	p.w.Proxy.Latency(time.Duration(r.IntN(3)*r.IntN(20)) * time.Millisecond)

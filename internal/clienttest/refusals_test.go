@@ -53,7 +53,7 @@ func refuseCommands(
 // to the waiter through the queue, without delay.
 func requireGrant(t *testing.T, held *lock.Lock, waiter *testenv.Waiter) *lock.Lock {
 	t.Helper()
-	start := testenv.Shut()
+	start := testenv.SkipFairnessWindow()
 	testenv.Release(t, held)
 	lk := waiter.Lock(t)
 	require.Zero(t, time.Since(start))

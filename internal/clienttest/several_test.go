@@ -41,7 +41,7 @@ func TestSeveralFreeLocksTakeARoundTripAndARoundTripToRelease(t *testing.T) {
 				require.NoError(t, acquireAll(t, l, several...).Release(t.Context()))
 			}
 			w.Proxy.Latency(time.Second / 4)
-			start, n := testenv.Shut(), w.Commands()
+			start, n := testenv.SkipFairnessWindow(), w.Commands()
 			all := acquireAll(t, l, several...)
 			require.Equal(t, time.Second/4, time.Since(start))
 			require.Equal(t, len(several), w.Commands()-n)
@@ -302,7 +302,7 @@ func TestSeveralLocksGoToThoseWhoWait(t *testing.T) {
 		l, other := w.Locker(t, lock.WithFencing()), w.Locker(t, lock.WithFencing())
 		all := acquireAll(t, l, several...)
 		waiters := []*testenv.Waiter{testenv.Wait(t, l, "a"), testenv.Wait(t, other, "b"), testenv.Wait(t, other, "c")}
-		start := testenv.Shut()
+		start := testenv.SkipFairnessWindow()
 		require.NoError(t, all.Release(t.Context()))
 		for _, waiter := range waiters {
 			lk := waiter.Lock(t)
@@ -393,7 +393,7 @@ func TestAWaiterHearsNothingOfTheEndOfAnAcquireAll(t *testing.T) {
 			_, _ = l.AcquireAll(context.Background(), []string{"a", "b"})
 		}()
 		synctest.Wait()
-		ctx := testenv.Ends(t, 3*time.Second/4, nil) // while the command of the one who waits is under way
+		ctx := testenv.CancelAfter(t, 3*time.Second/4, nil) // while the command of the one who waits is under way
 		go func() {
 			defer func() { next <- recover() }()
 			_, _ = l.Acquire(ctx, "b")
@@ -407,7 +407,7 @@ func TestAWaiterHearsNothingOfTheEndOfAnAcquireAll(t *testing.T) {
 		require.NoError(t, acquireAll(t, l, "a", "b").Release(t.Context()))
 		w.Proxy.Silence()
 		reason := errors.New("reason")
-		ctx := testenv.Ends(t, 100*time.Millisecond, reason)
+		ctx := testenv.CancelAfter(t, 100*time.Millisecond, reason)
 		go func() { _, _ = l.AcquireAll(ctx, []string{"a", "b"}) }()
 		synctest.Wait()
 		time.AfterFunc(500*time.Millisecond, func() { w.Proxy.RefuseAll(); w.Proxy.Cut() })

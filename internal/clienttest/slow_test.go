@@ -41,11 +41,11 @@ func TestAcquireAfterLostReplyOnSlowNetwork(t *testing.T) {
 					testenv.Release(t, lk)
 					testenv.Settle(t, l)
 
-					want := transport.Limit + 2*rtt + 100*time.Millisecond // probe, retry, backoff
+					want := transport.Timeout + 2*rtt + 100*time.Millisecond // probe, retry, backoff
 					if idle < 10 {
 						// The scheduler decides which probe gets an idle connection. If the
 						// evicting one does, the retry has to connect, and may time out too.
-						want += 2 * (2*transport.Limit + 4*rtt)
+						want += 2 * (2*transport.Timeout + 4*rtt)
 					}
 					require.LessOrEqual(t, took, want)
 				})

@@ -147,7 +147,7 @@ func TestWaitersAskWhereTheServerForbidsToTell(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Redis7)
 	mute := testenv.User(t, server, "mute", "resetchannels", "+@all", "~*")
-	var log testenv.Journal
+	var log testenv.LogBuffer
 	l := lock.New(mute, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 	listening := lock.New(server.Client(t)) // may publish, but is not heard
 	for range 5 {
@@ -177,7 +177,7 @@ func TestWaitersAskWhereTheServerForbidsToTell(t *testing.T) {
 func TestWithoutTheRightToTheQueueAReleaseWakesEverybody(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Redis7)
-	var log testenv.Journal
+	var log testenv.LogBuffer
 	process := func(name string) *lock.Locker {
 		return lock.New(testenv.User(t, server, name, "+@all", "allchannels", "~lock:*"), lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 	}

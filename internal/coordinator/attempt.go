@@ -26,35 +26,35 @@ import (
 // contender is what all attempts of a Locker and its variants share.
 type contender struct {
 	Store   driver.Store
-	Queuer  driver.Queuer // the Store, if those who wait in several processes take turns; else nil
-	Watch   *lease.Watch  // of the leases that are taken
+	Queuer  driver.Queuer   // the Store, if those who wait in several processes take turns; else nil
+	Watch   *lease.Schedule // of the leases that are taken
 	Cleanup *sched.Sweeper
 	ID      string // of this process, in the messages that wake waiters: its own tell it nothing new
-	Panics  *observe.Panics
+	Panics  *observe.PanicLog
 
 	Waiting func(key string) int             // how many goroutines of this process are in line for a key
 	Show    func(key string, lastWord error) // tells them what the last try has said
 	Done    func(key string, sent time.Time) // reports that a command found a done mark
 
-	waited   atomic.Int64   // when somebody waited in line last, in nanoseconds since 1970
-	failing  observe.Seldom // tries of waiters that fail on and on
-	notWoken atomic.Bool    // it was logged that waiters are not woken
-	noTurns  atomic.Bool    // it was logged that processes take no turns
+	waited   atomic.Int64     // when somebody waited in line last, in nanoseconds since 1970
+	failing  observe.Throttle // tries of waiters that fail on and on
+	notWoken atomic.Bool      // it was logged that waiters are not woken
+	noTurns  atomic.Bool      // it was logged that processes take no turns
 
 	noQueue transport.RefusalCache[string] // lock keys whose wait queue the Store has refused
 }
 
 // Params is what is asked for.
 type Params struct {
-	Name   string // what callers lock
-	Key    driver.Key
-	Terms  lease.Terms
-	Logger *slog.Logger
-	Try    bool           // don't wait for another holder
-	Once   bool           // don't wait where nobody holds the lock, but it is kept
-	From   string         // see driver.AcquireRequest
-	Waits  func()         // is called, maybe more than once, when the caller begins to wait; nil: it is not
-	Seen   lease.Observer // see lease.Hold
+	Name     string // what callers lock
+	Key      driver.Key
+	Terms    lease.Terms
+	Logger   *slog.Logger
+	Try      bool           // don't wait for another holder
+	Once     bool           // don't wait where nobody holds the lock, but it is kept
+	From     string         // see driver.AcquireRequest
+	OnWait   func()         // is called, maybe more than once, when the caller begins to wait; nil: it is not
+	Observer lease.Observer // see lease.Hold
 
 	Exclusive bool // see driver.AcquireRequest
 
@@ -67,8 +67,8 @@ type Params struct {
 // only command.
 func (w *Params) FirstTry(waiting context.Context) (context.Context, context.CancelFunc) {
 	if w.Caller != nil {
-		if end, _ := waiting.Deadline(); time.Until(end) < transport.Limit {
-			return context.WithTimeout(w.Caller, transport.Limit)
+		if end, _ := waiting.Deadline(); time.Until(end) < transport.Timeout {
+			return context.WithTimeout(w.Caller, transport.Timeout)
 		}
 	}
 	return waiting, func() {}
@@ -89,7 +89,7 @@ type attempt struct {
 	*contender
 	want      Params
 	request   driver.AcquireRequest
-	unsettled lease.Unsettled
+	unsettled lease.InDoubt
 	others    contention
 
 	lastWord    error         // what the last try has said
@@ -112,7 +112,7 @@ type attempt struct {
 	requeue time.Time         // when to try the wait queue again; zero unless it is bypassed
 	grants  chan driver.Grant // what was told
 	granted *driver.Grant     // a release has given the lock to this attempt
-	heard   lease.Moment      // when the last command left that was answered: it stands in line
+	heard   lease.Instant     // when the last command left that was answered: it stands in line
 	reserve int               // how many fences its place in line reserves for others
 	deaf    bool              // the holder gives the lock to nobody there
 	alsoEnd func()            // ends listening to such holders' releases; nil while nobody does
@@ -246,7 +246,7 @@ func (a *attempt) ask() driver.AcquireRequest {
 }
 
 // answered makes a lease of the answer to what was asked, if that is a grant.
-func (a *attempt) answered(ctx context.Context, ask *driver.AcquireRequest, sent lease.Moment, reply *driver.AcquireReply, err error) (*lease.Lease, error) {
+func (a *attempt) answered(ctx context.Context, ask *driver.AcquireRequest, sent lease.Instant, reply *driver.AcquireReply, err error) (*lease.Lease, error) {
 	r := &a.request
 	a.account(ask, reply, err)
 	a.dequeued = reply.PlaceLost && harmless(err)
@@ -276,8 +276,8 @@ func (a *attempt) answered(ctx context.Context, ask *driver.AcquireRequest, sent
 		a.lastUnknown = errLate
 		return nil, errLate
 	}
-	taken := lease.Taken{Sent: sent, Fence: reply.Fence,
-		Given: reply.AlreadyOurs && !reply.WasFree && ask.Place != ""}
+	taken := lease.Acquired{Sent: sent, Fence: reply.Fence,
+		FromQueue: reply.AlreadyOurs && !reply.WasFree && ask.Place != ""}
 	if !reply.AlreadyOurs { // else nothing was reserved for those who wait
 		taken.Reserved = int64(r.Reserve)
 	}
@@ -286,10 +286,10 @@ func (a *attempt) answered(ctx context.Context, ask *driver.AcquireRequest, sent
 
 // newLease ends the attempt with a lease. t holds what the reply or the grant
 // message says; the rest is the same on every route.
-func (a *attempt) newLease(t *lease.Taken) *lease.Lease {
+func (a *attempt) newLease(t *lease.Acquired) *lease.Lease {
 	a.request.Place = ""
-	t.Key, t.Token, t.Terms, t.Unsettled = a.request.Key, a.request.Token, a.want.Terms, a.unsettled
-	t.RowSize, t.StoodBack = a.others.RowSize, a.others.StoodBack
+	t.Key, t.Token, t.Terms, t.InDoubt = a.request.Key, a.request.Token, a.want.Terms, a.unsettled
+	t.StreakLimit, t.Yields = a.others.RowSize, a.others.StoodBack
 	return lease.New(a.Watch, t)
 }
 
@@ -316,7 +316,7 @@ func (a *attempt) accept(ctx context.Context) (*lease.Lease, error) {
 	case a.heard.Time.IsZero(), time.Until(a.heard.Time.Add(g.Lasts-lease.Drift(g.Lasts))) <= g.Lasts/4:
 		return nil, nil
 	}
-	taken := lease.Taken{Sent: a.heard, Lasts: g.Lasts, Fence: g.Fence, Given: true}
+	taken := lease.Acquired{Sent: a.heard, InitialTTL: g.Lasts, Fence: g.Fence, FromQueue: true}
 	if a.request.Fence != driver.FenceOff {
 		taken.Reserved = int64(a.reserve)
 	}
@@ -326,28 +326,28 @@ func (a *attempt) accept(ctx context.Context) (*lease.Lease, error) {
 // account keeps the account of sends, after one that has ended with reply and err.
 func (a *attempt) account(ask *driver.AcquireRequest, reply *driver.AcquireReply, err error) {
 	r := &a.request
-	a.Panics.Note(a.want.Logger, r.Key.Lock, reply.Partial)
+	a.Panics.Record(a.want.Logger, r.Key.Lock, reply.Partial)
 	r.Unanswered = driver.Unanswered(r.Unanswered, err)
 	switch {
 	case reply.PlaceLost && !errors.Is(err, driver.ErrHeld): // the entry may still be granted
 		r.Place = cmp.Or(r.Place, reply.Place)
 		a.giveBack()
 		r.Token, r.Place, r.Resent = "", "", false
-		a.heard, a.unsettled = lease.Moment{}, lease.Unsettled{}
+		a.heard, a.unsettled = lease.Instant{}, lease.InDoubt{}
 		return
 	case reply.PlaceLost:
-		if a.heard = (lease.Moment{}); a.unsettled.Sends > 0 { // one of them may yet get in line, or take the lock
+		if a.heard = (lease.Instant{}); a.unsettled.Sends > 0 { // one of them may yet get in line, or take the lock
 			a.giveBack()
 		}
-		r.Token, r.Resent, a.unsettled = "", false, lease.Unsettled{}
+		r.Token, r.Resent, a.unsettled = "", false, lease.InDoubt{}
 	case err != nil && reply.TokenSpent: // the Store cleans up after it
-		r.Token, r.Resent, a.unsettled = a.token(r.Key.Lock), false, lease.Unsettled{}
+		r.Token, r.Resent, a.unsettled = a.token(r.Key.Lock), false, lease.InDoubt{}
 	case errors.Is(err, driver.ErrUnknown):
 		a.lastUnknown = err
 		a.unsettled.Add()
 	case err != nil:
 	case reply.Token != "":
-		r.Token, a.unsettled = reply.Token, lease.Unsettled{}
+		r.Token, a.unsettled = reply.Token, lease.InDoubt{}
 	case reply.AlreadyOurs && a.unsettled.Sends > 0: // one of them has worked, and this is it
 		a.unsettled.Sends--
 	}
@@ -364,14 +364,14 @@ func (a *attempt) account(ask *driver.AcquireRequest, reply *driver.AcquireReply
 
 // GiveBack deletes, in the background, what sends of unknown outcome may have left, or may leave yet. seen is the observer that is told
 // of the end; nil: none is.
-func (c *contender) GiveBack(ask driver.ReleaseRequest, u lease.Unsettled, seen lease.Observer) {
+func (c *contender) GiveBack(ask driver.ReleaseRequest, u lease.InDoubt, seen lease.Observer) {
 	if u.Sends > 0 && time.Since(u.Last) < ask.TTL {
 		c.giveBack(ask, u, false, seen)
 	}
 }
 
 // giveBack is GiveBack for a token that may stand in line. waits tells that it has done so for certain: then one answer settles that.
-func (c *contender) giveBack(ask driver.ReleaseRequest, u lease.Unsettled, waits bool, seen lease.Observer) {
+func (c *contender) giveBack(ask driver.ReleaseRequest, u lease.InDoubt, waits bool, seen lease.Observer) {
 	began, err := time.Now(), error(nil)
 	over := func() {
 		if errors.Is(err, driver.ErrLost) { // there was nothing to delete
@@ -381,12 +381,12 @@ func (c *contender) giveBack(ask driver.ReleaseRequest, u lease.Unsettled, waits
 			seen.CleanedUp(time.Since(began), err)
 		}
 	}
-	c.Cleanup.Add(sched.Task{Until: u.Last.Add(ask.TTL), Over: over, Do: func(ctx context.Context) bool {
+	c.Cleanup.Add(sched.Task{Until: u.Last.Add(ask.TTL), OnFinish: over, Do: func(ctx context.Context) bool {
 		var reply driver.ReleaseReply
 		reply, err = c.Store.Release(ctx, ask)
 		ask.Unanswered = driver.Unanswered(ask.Unanswered, err)
-		c.Panics.Note(nil, ask.Key.Lock, err)
-		c.Panics.Note(nil, ask.Key.Lock, reply.Partial)
+		c.Panics.Record(nil, ask.Key.Lock, err)
+		c.Panics.Record(nil, ask.Key.Lock, reply.Partial)
 		switch {
 		case waits && (err == nil || errors.Is(err, driver.ErrLost)):
 			waits = false

@@ -21,8 +21,8 @@ const cleanups = 8 // how many clean-ups run at a time
 // Coordinator is shared by a Locker and its variants.
 type Coordinator struct {
 	store     driver.Store
-	watch     *lease.Watch
-	panics    *observe.Panics
+	watch     *lease.Schedule
+	panics    *observe.PanicLog
 	cleanup   *sched.Sweeper
 	contender contender
 	queue     localQueue[waiterInfo, turn]
@@ -31,8 +31,8 @@ type Coordinator struct {
 }
 
 // New returns a Room whose leases are in the store and under watch.
-func New(store driver.Store, watch *lease.Watch, panics *observe.Panics) *Coordinator {
-	r := &Coordinator{store: store, watch: watch, panics: panics, cleanup: sched.NewSweeper(transport.CleanupContext, cleanups, transport.Limit)}
+func New(store driver.Store, watch *lease.Schedule, panics *observe.PanicLog) *Coordinator {
+	r := &Coordinator{store: store, watch: watch, panics: panics, cleanup: sched.NewSweeper(transport.CleanupContext, cleanups, transport.Timeout)}
 	_, r.semaphore = store.(driver.Semaphore)
 	queuer, _ := store.(driver.Queuer)
 	r.contender = contender{
@@ -74,7 +74,7 @@ type turn struct {
 // Request is what one who enters asks for.
 type Request struct {
 	Params
-	Hold    lease.Hold
+	Hold    lease.HoldOptions
 	MaxWait time.Duration // see lock.WithMaxWait
 
 	begun *begun // by TakeFree; nil: nothing
@@ -96,8 +96,8 @@ type visit struct {
 	waiting context.Context // ends with that, or when MaxWait is over
 }
 
-// Take waits until the lock is the caller's. The error is the last that is known of the lock, with ctx's if that has ended.
-func (r *Coordinator) Take(ctx context.Context, w Request) (g *lease.Grant, err error) {
+// Acquire waits until the lock is the caller's. The error is the last that is known of the lock, with ctx's if that has ended.
+func (r *Coordinator) Acquire(ctx context.Context, w Request) (g *lease.Grant, err error) {
 	if b := w.begun; b != nil && !b.over {
 		return b.goOn(ctx, r, w)
 	}
@@ -158,7 +158,7 @@ func (v *visit) wait() (*lease.Grant, error) {
 		case t.grant == nil:
 			v.pass(key, t)
 			return v.gaveUp(&t)
-		case !ended && t.grant.Lasts():
+		case !ended && t.grant.Usable():
 			v.watch.Busy.Add(-1) // the lease is counted already
 			t.grant.Begin(v.want.Hold)
 			return t.grant, nil
@@ -218,7 +218,7 @@ func (v *visit) tryBeside() (*lease.Grant, error) {
 			return nil, left.Explain(v.caller, v.waiting, err)
 		}
 	}
-	l.Beside = true
+	l.Barged = true
 	return v.begin(l), nil
 }
 
@@ -243,7 +243,7 @@ func (v *visit) compete(t turn) (*lease.Grant, error) {
 // hold begins a lease that was taken by the owner of the turn.
 func (v *visit) hold(l *lease.Lease) *lease.Grant {
 	key := l.Key.Lock
-	if l.Beside = v.semaphore; l.Beside {
+	if l.Barged = v.semaphore; l.Barged {
 		v.pass(key, turn{})
 		return v.begin(l)
 	}
@@ -286,8 +286,8 @@ func (v *visit) contend(t *turn) (*lease.Lease, error) {
 
 // waits tells that the caller has to wait.
 func (v *visit) waits() {
-	if v.want.Waits != nil && !v.want.Try {
-		v.want.Waits()
+	if v.want.OnWait != nil && !v.want.Try {
+		v.want.OnWait()
 	}
 }
 
@@ -309,8 +309,8 @@ func (r *Coordinator) pass(key string, t turn) {
 // Waiting returns how many are in line for a key.
 func (r *Coordinator) Waiting(key string) int { return r.queue.Waiting(key) }
 
-// CleanedUp returns nil once no clean-up is left, or ctx's error.
-func (r *Coordinator) CleanedUp(ctx context.Context) error { return r.cleanup.Wait(ctx) }
+// WaitForCleanup returns nil once no clean-up is left, or ctx's error.
+func (r *Coordinator) WaitForCleanup(ctx context.Context) error { return r.cleanup.Wait(ctx) }
 
-// CleanUps returns how many clean-ups are left.
-func (r *Coordinator) CleanUps() int { return r.cleanup.Left() }
+// PendingCleanups returns how many clean-ups are left.
+func (r *Coordinator) PendingCleanups() int { return r.cleanup.Pending() }

@@ -248,7 +248,7 @@ func TestReleasesAtOnceWithTheLocksOwnContextAllSucceed(t *testing.T) {
 func TestAReleaseTooLateForWithMinHoldIsLogged(t *testing.T) {
 	for _, gone := range []bool{false, true} { // the background gets through in the end, or never
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-			var log testenv.Journal
+			var log testenv.LogBuffer
 			l := w.Locker(t, lock.WithMinHold(time.Minute), lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 			lk := testenv.Acquire(t, l, "n")
 			w.Proxy.Cut()

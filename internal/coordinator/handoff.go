@@ -24,12 +24,12 @@ const (
 // handOn gives the grant's lease to the next in line, if that is one that it may be given to. Nothing is sent.
 func (r *Coordinator) handOn(g *lease.Grant) bool {
 	l := g.Lease
-	if l.Beside || r.queue.Waiting(l.Key.Lock) == 0 || g.Check() != nil {
+	if l.Barged || r.queue.Waiting(l.Key.Lock) == 0 || g.Check() != nil {
 		return false
 	}
 	var next *lease.Grant
 	w := r.queue.Next(l.Key.Lock, func(to waiterInfo) bool {
-		next = g.HandOn(to.terms)
+		next = g.HandOff(to.terms)
 		return next != nil
 	})
 	if w == nil {
@@ -43,7 +43,7 @@ func (r *Coordinator) handOn(g *lease.Grant) bool {
 
 // prepare sees to it, in the background, that the lease can be handed on more often, if few grants are left.
 func (r *Coordinator) prepare(l *lease.Lease) {
-	if ask, ok := l.Prepare(); ok {
+	if ask, ok := l.ReservationRequest(); ok {
 		go r.prolong(l, ask)
 	}
 }
@@ -55,8 +55,8 @@ func (r *Coordinator) prolong(l *lease.Lease, ask driver.RenewRequest) {
 	ctx, cancel := context.WithDeadline(transport.RenewalContext, sent.Time.Add(ask.TTL))
 	defer cancel()
 	r.store.Renew(ctx, []driver.RenewRequest{ask}, func(_ int, reply driver.RenewReply, err error) {
-		r.panics.Note(l.Logger(), l.Terms.Name, err)
-		l.Prepared(sent.OrAt(reply.Sent), &ask, reply, err)
+		r.panics.Record(l.Logger(), l.Terms.Name, err)
+		l.Reserved(sent.OrAt(reply.Sent), &ask, reply, err)
 	})
 }
 
@@ -68,13 +68,13 @@ func (r *Coordinator) drop(g *lease.Grant) {
 	r.watch.Busy.Add(1)
 	if first, _ := g.End(); !first {
 		defer r.watch.Busy.Add(-1)
-		_, final := g.Told() // it is not if the lease was lost by time: the key may be there yet
+		_, final := g.ReleaseResult() // it is not if the lease was lost by time: the key may be there yet
 		r.cleanUp(g, final)
 		return
 	}
 	go func() {
 		defer r.watch.Busy.Add(-1)
-		ctx, cancel := context.WithTimeout(transport.CleanupContext, transport.Limit)
+		ctx, cancel := context.WithTimeout(transport.CleanupContext, transport.Timeout)
 		defer cancel()
 		began, reply, final := time.Now(), driver.ReleaseReply{Listeners: -1}, false
 		defer func() { // also if a hook ends the goroutine
@@ -98,17 +98,17 @@ func (r *Coordinator) cleanUp(g *lease.Grant, final bool) {
 // time to take the lock. Those of this process listen meanwhile, so they know if it becomes free before.
 func (r *Coordinator) vacate(l *lease.Lease, reply *driver.ReleaseReply, took time.Duration) {
 	switch {
-	case l.Beside: // the turn is somebody else's
+	case l.Barged: // the turn is somebody else's
 	case reply.Passed:
 		r.queue.Pass(l.Key.Lock, turn{})
 	case reply.Ajar > 0:
 		r.standBack(l.Key.Lock, reply.Ajar, contention{})
-	case reply.Listeners == 0 && l.RowIsOver():
-		r.standBack(l.Key.Lock, ajar, contention{RowSize: l.RowSize()})
+	case reply.Listeners == 0 && l.StreakExpired():
+		r.standBack(l.Key.Lock, ajar, contention{RowSize: l.StreakLimit()})
 	case reply.Listeners == 0:
-		r.queue.Pass(l.Key.Lock, turn{others: contention{RowSize: l.RowSize()}})
+		r.queue.Pass(l.Key.Lock, turn{others: contention{RowSize: l.StreakLimit()}})
 	default:
-		stoodBack := l.StoodBack()
+		stoodBack := l.Yields()
 		pause := min(max(4*took, minStandBack)<<stoodBack, maxStandBack)
 		r.standBack(l.Key.Lock, pause, contention{StoodBack: min(stoodBack+1, maxStoodBack)})
 	}
@@ -121,9 +121,9 @@ func (r *Coordinator) standBack(key string, pause time.Duration, o contention) {
 	}
 }
 
-// Lost is called when a lease was lost that its holder has not given up: the turn goes on.
-func (r *Coordinator) Lost(l *lease.Lease) {
-	if !l.Beside {
+// LeaseLost is called when a lease was lost that its holder has not given up: the turn goes on.
+func (r *Coordinator) LeaseLost(l *lease.Lease) {
+	if !l.Barged {
 		r.queue.Pass(l.Key.Lock, turn{})
 	}
 }

@@ -21,7 +21,7 @@ func TestALockIsPassedOnWithoutACommand(t *testing.T) {
 		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 			l := w.Locker(t, opts...)
 			held := testenv.Acquire(t, l, "n")
-			ws := testenv.Line(t, l, "n", 8)
+			ws := testenv.Waiters(t, l, "n", 8)
 			synctest.Wait() // for the reservation
 			token, _ := w.Mini.Get("lock:n")
 			n := w.Commands()
@@ -112,7 +112,7 @@ func TestALeaseLostInTheMiddleOfARunIsTheHoldersLossAndTheNextContends(t *testin
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing())
 		first := testenv.Acquire(t, l, "n")
-		ws := testenv.Line(t, l, "n", 3)
+		ws := testenv.Waiters(t, l, "n", 3)
 		testenv.Release(t, first)
 		second := ws[0].Lock(t)
 		w.Mini.Del("lock:n")
@@ -206,7 +206,7 @@ func TestARunEndsAfterItsGrantsWhileOthersListen(t *testing.T) {
 			here, there := w.Locker(t, opts...), w.Direct(t, opts...)
 			lk := testenv.Acquire(t, here, "n")
 			foreign := testenv.Wait(t, there, "n")
-			ws := testenv.Line(t, here, "n", 40)
+			ws := testenv.Waiters(t, here, "n", 40)
 			grants := 1
 			for !foreign.Served() {
 				testenv.Release(t, lk)

@@ -24,7 +24,7 @@ func TestWaitersAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			l := w.Locker(t, opts...)
 			held := testenv.Acquire(t, l, "n")
-			ws := testenv.Line(t, l, "n", 64)
+			ws := testenv.Waiters(t, l, "n", 64)
 			var last lock.Fence
 			for i, waiter := range ws {
 				require.False(t, waiter.Served(), "%d has to wait", i)
@@ -47,7 +47,7 @@ func TestAWaiterLeavesFromAnyPlaceAndTheOthersKeepTheirs(t *testing.T) {
 		for range 20 {
 			l := w.Locker(t)
 			elsewhere := testenv.Acquire(t, w.Direct(t), "n")
-			ws := testenv.Line(t, l, "n", 9)
+			ws := testenv.Waiters(t, l, "n", 9)
 			left := map[int]bool{}
 			for _, i := range rand.Perm(9)[:5] {
 				left[i] = true
@@ -126,7 +126,7 @@ func TestAReleaseBetweenTheTryAndTheSubscriptionIsNotMissed(t *testing.T) {
 		<-slow.Hit(1)
 		testenv.Release(t, lk)
 		slow.Off()
-		start := testenv.Shut()
+		start := testenv.SkipFairnessWindow()
 		testenv.Release(t, waiter.Lock(t))
 		require.Zero(t, time.Since(start))
 	})
@@ -137,7 +137,7 @@ func TestAReleaseThatTellsNobodyIsNoticedWithinASecond(t *testing.T) {
 		w.Mini.Set("lock:n", "of a client that does not publish") // and has no TTL
 		waiter := testenv.Wait(t, w.Locker(t), "n")
 		time.Sleep(rand.N(time.Minute))
-		start := testenv.Shut()
+		start := testenv.SkipFairnessWindow()
 		w.Mini.Del("lock:n")
 		testenv.Release(t, waiter.Lock(t))
 		require.LessOrEqual(t, time.Since(start), time.Second)
@@ -176,7 +176,7 @@ func TestWaitersTryAgainAtOnceAfterAReconnect(t *testing.T) {
 		w.Proxy.Cut() // the subscription too
 		testenv.Release(t, lk)
 		w.Proxy.Heal()
-		start := testenv.Shut()
+		start := testenv.SkipFairnessWindow()
 		testenv.Release(t, waiter.Lock(t))
 		require.LessOrEqual(t, time.Since(start), 150*time.Millisecond)
 	})
@@ -188,7 +188,7 @@ func TestASubscriptionIsSharedAndClosedAfterTheLastWaiter(t *testing.T) {
 		for _, name := range []string{"a", "b", "c"} {
 			lk := testenv.Acquire(t, w.Direct(t), name)
 			defer testenv.Release(t, lk)
-			ws := append(testenv.Line(t, l, name, 3), testenv.Line(t, l.With(lock.WithFencing()), name, 3)...)
+			ws := append(testenv.Waiters(t, l, name, 3), testenv.Waiters(t, l.With(lock.WithFencing()), name, 3)...)
 			defer func() {
 				for _, waiter := range ws {
 					waiter.Cancel()

@@ -37,7 +37,7 @@ func TestAcquireIgnoresGrantFromBeforeMigration(t *testing.T) {
 		lk := testenv.Acquire(t, w.Direct(t, fenced), "n")
 		waiter, next := testenv.Wait(t, l, "n"), testenv.Wait(t, w.Direct(t, fenced), "n")
 		finish := migrate(w, "enter", "acquire")
-		start := testenv.Shut()
+		start := testenv.SkipFairnessWindow()
 		testenv.Release(t, lk)
 		lk = next.Lock(t)
 		finish()

@@ -32,10 +32,10 @@ func (b *begun) goOn(ctx context.Context, r *Coordinator, w Request) (g *lease.G
 	return v.compete(b.turn)
 }
 
-// TakeFree takes several locks, mostly in one round trip, up to the first that this process has or waits for. It calls done, maybe from several
+// AcquireFree takes several locks, mostly in one round trip, up to the first that this process has or waits for. It calls done, maybe from several
 // goroutines, for each that it has asked for: with the grant, or with the reason why there is none. A Take of the first that is missing may go on
 // with the same try; if there is no Take, GiveUp has to be called.
-func (r *Coordinator) TakeFree(ctx context.Context, ws []Request, done func(i int, g *lease.Grant, err error)) {
+func (r *Coordinator) AcquireFree(ctx context.Context, ws []Request, done func(i int, g *lease.Grant, err error)) {
 	wants := make([]*Params, 0, len(ws)) // those of which this caller has the turn
 	for i := range ws {
 		ws[i].Try, ws[i].begun = true, nil
@@ -54,7 +54,7 @@ func (r *Coordinator) TakeFree(ctx context.Context, ws []Request, done func(i in
 			done(i, v.hold(l), nil)
 			return
 		}
-		if transport.Over(waiting) { // the socket's deadline may come a moment before the context's
+		if transport.Expired(waiting) { // the socket's deadline may come a moment before the context's
 			<-waiting.Done()
 		}
 		ws[i].begun = &begun{turn: turn{attempt: left, tried: err}, waiting: waiting}
@@ -86,7 +86,7 @@ func (r *Coordinator) keepFirst(ws []Request, granted []bool, cancel context.Can
 	}
 	for i := range ws {
 		if i != missing {
-			r.GiveUp(&ws[i])
+			r.Abandon(&ws[i])
 		}
 	}
 	if missing >= 0 && ws[missing].begun != nil && !ws[missing].begun.over {
@@ -113,8 +113,8 @@ func (r *Coordinator) firstAlone(ctx context.Context, ws []*Params, answered []b
 	})
 }
 
-// GiveUp ends a try that TakeFree has left for a Take.
-func (r *Coordinator) GiveUp(w *Request) {
+// Abandon ends a try that TakeFree has left for a Take.
+func (r *Coordinator) Abandon(w *Request) {
 	b := w.begun
 	if b == nil || b.over {
 		return
@@ -128,9 +128,9 @@ func (r *Coordinator) GiveUp(w *Request) {
 	r.watch.Busy.Add(-1)
 }
 
-// BeginEach begins several endings. Those whose keys have to be deleted get one delete for all, if the Store can do that. Try has to follow for
+// BeginReleases begins several endings. Those whose keys have to be deleted get one delete for all, if the Store can do that. Try has to follow for
 // each.
-func (r *Coordinator) BeginEach(ctx context.Context, all []*Ending) {
+func (r *Coordinator) BeginReleases(ctx context.Context, all []*Releaser) {
 	store, ok := r.store.(driver.Grouper)
 	if !ok || len(all) < 2 {
 		return

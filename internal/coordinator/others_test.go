@@ -117,7 +117,7 @@ func TestAProcessThatStandsBackTooShortlyToListenListensAfterwards(t *testing.T)
 		waiter := testenv.Wait(t, l, "n")
 		<-slow.Hit(1)
 		time.Sleep(time.Second)
-		start := testenv.Shut()
+		start := testenv.SkipFairnessWindow()
 		testenv.Release(t, lk)
 		testenv.Release(t, waiter.Lock(t))
 		require.Zero(t, time.Since(start), "it is woken")
@@ -154,7 +154,7 @@ func TestTwoLockersOnOneStoreWakeEachOther(t *testing.T) {
 		lk := testenv.Acquire(t, a, "n")
 		waiter := testenv.Wait(t, b, "n")
 		time.Sleep(10 * time.Millisecond)
-		start := testenv.Shut()
+		start := testenv.SkipFairnessWindow()
 		testenv.Release(t, lk)
 		testenv.Release(t, waiter.Lock(t))
 		require.Zero(t, time.Since(start))
@@ -244,7 +244,7 @@ func TestAProcessStandsBackAndIsNotWokenByItsOwnRelease(t *testing.T) {
 		})
 		for _, name := range []string{"in line", "newcomer"} {
 			lk := testenv.Acquire(t, l, name)
-			foreign := testenv.Wait(t, testenv.Alone(t, w.Client), name)
+			foreign := testenv.Wait(t, testenv.WithoutQueue(t, w.Client), name)
 			time.Sleep(100 * time.Millisecond) // it listens
 			var own *testenv.Waiter
 			if name == "in line" {

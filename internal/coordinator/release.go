@@ -11,8 +11,8 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-// Ending gives up one grant. Its owner calls Try until the outcome is definite, one call at a time.
-type Ending struct {
+// Releaser gives up one grant. Its owner calls Try until the outcome is definite, one call at a time.
+type Releaser struct {
 	room   *Coordinator
 	grant  *lease.Grant
 	behind bool   // the delete goes on in the background
@@ -31,12 +31,12 @@ type ended struct {
 	err      error
 }
 
-// Ending returns the Ending of a grant.
-func (r *Coordinator) Ending(g *lease.Grant) Ending { return Ending{room: r, grant: g} }
+// NewReleaser returns the Ending of a grant.
+func (r *Coordinator) NewReleaser(g *lease.Grant) Releaser { return Releaser{room: r, grant: g} }
 
-// Try hands the lease on to the next in line, or deletes the key. It returns what is told of the end, and whether that is definite.
+// Release hands the lease on to the next in line, or deletes the key. It returns what is told of the end, and whether that is definite.
 // If it is not, the delete goes on in the background, for as long as the key may last.
-func (e *Ending) Try(ctx context.Context) (told error, final bool) {
+func (e *Releaser) Release(ctx context.Context) (told error, final bool) {
 	b := e.early
 	if e.early = nil; b == nil {
 		b = new(ended)
@@ -58,7 +58,7 @@ func (e *Ending) Try(ctx context.Context) (told error, final bool) {
 			r.vacate(l, &reply, time.Since(b.at))
 		}()
 	}
-	if told, final = g.Told(); final { // by the server, or by the background
+	if told, final = g.ReleaseResult(); final { // by the server, or by the background
 		r.giveBackUnsettled(l)
 		return told, true
 	}
@@ -74,7 +74,7 @@ func (e *Ending) Try(ctx context.Context) (told error, final bool) {
 			e.goOnBehind()
 		}
 	}()
-	told = Persist(ctx, func(unanswered int) (err error) {
+	told = Retry(ctx, func(unanswered int) (err error) {
 		ask := r.keepRequest(g)
 		ask.Unanswered = unanswered
 		reply, err, final = r.delete(ctx, g, ask, b)
@@ -87,7 +87,7 @@ func (e *Ending) Try(ctx context.Context) (told error, final bool) {
 }
 
 // begin hands the lease on to the next in line, or ends it. In the second case Try has to follow.
-func (e *Ending) begin() ended {
+func (e *Releaser) begin() ended {
 	r, g, b := e.room, e.grant, ended{at: time.Now()}
 	keep, minHold := g.Keep()
 	if b.handedOn = keep == 0 && !minHold && r.handOn(g); b.handedOn {
@@ -104,7 +104,7 @@ func (e *Ending) begin() ended {
 }
 
 // Settled tells that Try will have nothing to send.
-func (e *Ending) Settled() bool {
+func (e *Releaser) Settled() bool {
 	return e.early != nil && (e.early.handedOn || e.early.answered && e.early.err == nil)
 }
 
@@ -117,18 +117,18 @@ func (r *Coordinator) release(ctx context.Context, ask driver.ReleaseRequest, b 
 	return b.reply, b.err
 }
 
-// Leave ends the grant, but leaves the key to whoever takes it over. It returns how the lease was lost, if it was. What an earlier send of the
+// Detach ends the grant, but leaves the key to whoever takes it over. It returns how the lease was lost, if it was. What an earlier send of the
 // token may yet bring is not cleaned up, as that would delete the key: at worst nobody gets the lock for a TTL later.
-func (e *Ending) Leave() error {
+func (e *Releaser) Detach() error {
 	l := e.grant.Lease
 	first, how := e.grant.End()
-	if first && !l.Beside {
+	if first && !l.Barged {
 		e.room.queue.Pass(l.Key.Lock, turn{})
 	}
 	if how != lease.ErrReleased {
 		return how
 	}
-	e.grant.Left()
+	e.grant.HandedOver()
 	return nil
 }
 
@@ -137,8 +137,8 @@ func (r *Coordinator) sayMute(g *lease.Grant, why error) {
 	if why == nil {
 		return
 	}
-	if g.Seen != nil {
-		g.Seen.FellBack(why)
+	if g.Observer != nil {
+		g.Observer.FellBack(why)
 	}
 	if !r.mute.Swap(true) {
 		go observe.Warn(g.Logger, "lock: waiters are not told of releases, and find out by asking", "error", why)
@@ -148,8 +148,8 @@ func (r *Coordinator) sayMute(g *lease.Grant, why error) {
 // releaseRequest asks to delete the key and to wake other processes: in this one the turn is passed on
 // when that is done.
 func (r *Coordinator) releaseRequest(l *lease.Lease) driver.ReleaseRequest {
-	ask := driver.ReleaseRequest{Key: l.Key, Token: l.Token, TTL: l.Longest()}
-	if !l.Beside {
+	ask := driver.ReleaseRequest{Key: l.Key, Token: l.Token, TTL: l.MaxRemaining()}
+	if !l.Barged {
 		ask.From = r.contender.ID
 	}
 	return ask
@@ -169,7 +169,7 @@ func (r *Coordinator) delete(ctx context.Context, g *lease.Grant, ask driver.Rel
 	gone := false
 	told, final = g.Delete(ctx, func() error {
 		answer, err := r.release(ctx, ask, b)
-		r.panics.Note(g.Logger, g.Lease.Terms.Name, answer.Partial)
+		r.panics.Record(g.Logger, g.Lease.Terms.Name, answer.Partial)
 		if err == nil {
 			reply = answer
 		}
@@ -188,7 +188,7 @@ func sayNotKept(g *lease.Grant) {
 }
 
 // goOnBehind has the delete go on in the background.
-func (e *Ending) goOnBehind() {
+func (e *Releaser) goOnBehind() {
 	if !e.behind {
 		e.behind = true
 		e.room.deleteBehind(e.grant)
@@ -199,13 +199,13 @@ func (e *Ending) goOnBehind() {
 // Release tells; a loss is logged, too.
 func (r *Coordinator) deleteBehind(g *lease.Grant) {
 	l := g.Lease
-	unanswered, began, last := l.DeleteBehind(), time.Now(), error(nil)
+	unanswered, began, last := l.BeginBackgroundDelete(), time.Now(), error(nil)
 	over := func() {
-		if g.Seen != nil {
-			g.Seen.CleanedUp(time.Since(began), last)
+		if g.Observer != nil {
+			g.Observer.CleanedUp(time.Since(began), last)
 		}
 	}
-	r.cleanup.Add(sched.Task{Until: l.LastsUntil(), Over: over, Do: func(ctx context.Context) bool {
+	r.cleanup.Add(sched.Task{Until: l.LatestExpiry(), OnFinish: over, Do: func(ctx context.Context) bool {
 		ask := r.keepRequest(g)
 		ask.From, ask.Unanswered = "", unanswered
 		knownLoss := g.Check() != lease.ErrReleased
@@ -214,9 +214,9 @@ func (r *Coordinator) deleteBehind(g *lease.Grant) {
 			last = nil
 		}
 		unanswered = driver.Unanswered(unanswered, told)
-		r.panics.Note(g.Logger, l.Terms.Name, told)
+		r.panics.Record(g.Logger, l.Terms.Name, told)
 		if !final {
-			if keep, minHold := g.Keep(); minHold && keep > 0 && !time.Now().Before(l.LastsUntil()) {
+			if keep, minHold := g.Keep(); minHold && keep > 0 && !time.Now().Before(l.LatestExpiry()) {
 				sayNotKept(g)
 			}
 			return driver.IsPermanent(told)
@@ -231,5 +231,5 @@ func (r *Coordinator) deleteBehind(g *lease.Grant) {
 
 // giveBackUnsettled deletes what earlier sends of the token may yet bring.
 func (r *Coordinator) giveBackUnsettled(l *lease.Lease) {
-	r.contender.GiveBack(driver.ReleaseRequest{Key: l.Key, Token: l.Token, TTL: l.Terms.TTL}, l.Unsettled, nil)
+	r.contender.GiveBack(driver.ReleaseRequest{Key: l.Key, Token: l.Token, TTL: l.Terms.TTL}, l.InDoubt, nil)
 }

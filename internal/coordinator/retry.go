@@ -13,18 +13,18 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// Budget is the time that Release, Extend and RaiseFence give to a Redis that fails, before they try once more at most. It is also
+// RetryBudget is the time that Release, Extend and RaiseFence give to a Redis that fails, before they try once more at most. It is also
 // all that a Release takes whose context has ended before.
-const Budget = time.Second
+const RetryBudget = time.Second
 
-// Outlive returns a context for a release whose own has ended before.
-func Outlive(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(ctx), Budget)
+// DetachedContext returns a context for a release whose own has ended before.
+func DetachedContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), RetryBudget)
 }
 
-// Briefly returns a context for the release of a lock that nobody has used. The caller does not wait long for that, as it goes on in the
+// RollbackContext returns a context for the release of a lock that nobody has used. The caller does not wait long for that, as it goes on in the
 // background: no longer than maxWait, if that is set, and hardly at all if ctx has ended, or the caller has waited for long enough.
-func Briefly(ctx context.Context, maxWait time.Duration, enough bool) (context.Context, context.CancelFunc) {
+func RollbackContext(ctx context.Context, maxWait time.Duration, enough bool) (context.Context, context.CancelFunc) {
 	switch {
 	case enough || ctx.Err() != nil:
 		return context.WithTimeout(context.WithoutCancel(ctx), 50*time.Millisecond)
@@ -38,9 +38,9 @@ func Briefly(ctx context.Context, maxWait time.Duration, enough bool) (context.C
 // linked: if ctx ends this soon after a release begins, the release is taken to be the reason. See Unlink.
 const linked = 20 * time.Millisecond
 
-// Unlink returns a context that ends with ctx, unless the release that now begins is what ends ctx. A release ends the lock's
+// ReleaseContext returns a context that ends with ctx, unless the release that now begins is what ends ctx. A release ends the lock's
 // context, and ctx may be that, derived from that, or cancelled by somebody who waits for that. Then the release has a Budget.
-func Unlink(ctx context.Context) (context.Context, context.CancelFunc) {
+func ReleaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	began := time.Now()
 	parent, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	deadline, ends := ctx.Deadline()
@@ -49,7 +49,7 @@ func Unlink(ctx context.Context) (context.Context, context.CancelFunc) {
 			return // the budget ends then by itself, and its error is the right one
 		}
 		if time.Since(began) < linked {
-			sched.Sleep(parent, Budget)
+			sched.Sleep(parent, RetryBudget)
 		}
 		cancel(context.Cause(ctx))
 	})
@@ -64,12 +64,12 @@ func Unlink(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
-// Persist repeats step while it fails for a reason that may pass, until ctx or the Budget ends, but at least once: the first may have
+// Retry repeats step while it fails for a reason that may pass, until ctx or the Budget ends, but at least once: the first may have
 // spent the Budget on a connection that is dead. Each step is told how many before it in a row got no answer.
-func Persist(ctx context.Context, step func(unanswered int) error) error {
+func Retry(ctx context.Context, step func(unanswered int) error) error {
 	var pause sched.Backoff
 	var unknown, err error
-	end := time.Now().Add(Budget)
+	end := time.Now().Add(RetryBudget)
 	for again, n := false, 0; ; again = true {
 		err = step(n)
 		n = driver.Unanswered(n, err)

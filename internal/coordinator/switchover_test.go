@@ -65,7 +65,7 @@ func TestReleaseSkipsUncountedWaiter(t *testing.T) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		l, _ := demotedLocker(t, w, new(atomic.Bool))
 		skipped, next := testenv.Wait(t, l, "n"), testenv.Wait(t, w.Direct(t), "n")
-		start := testenv.Shut()
+		start := testenv.SkipFairnessWindow()
 		testenv.Release(t, lk)
 		lk = next.Lock(t)
 		require.Zero(t, time.Since(start))
@@ -92,7 +92,7 @@ func TestAcquireMovesSubscriptionToNewPrimary(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		require.Equal(t, connections, address.Connections(), "a counted subscriber stays")
 
-		start := testenv.Shut()
+		start := testenv.SkipFairnessWindow()
 		testenv.Release(t, lk)
 		lk = first.Lock(t)
 		require.Zero(t, time.Since(start), "the waiter kept its position")

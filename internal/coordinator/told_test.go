@@ -21,14 +21,14 @@ func TestErrorsOfALineAreThoseOfItsHead(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithMaxWait(3*time.Second))
 		lk := testenv.Acquire(t, w.Direct(t), "held")
-		for _, waiter := range testenv.Line(t, l, "held", 3) {
+		for _, waiter := range testenv.Waiters(t, l, "held", 3) {
 			<-waiter.Result
 			require.ErrorIs(t, waiter.Err, lock.ErrHeld)
 			require.NotErrorIs(t, waiter.Err, context.DeadlineExceeded)
 		}
 		testenv.Release(t, lk)
 		w.Proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), redistest.ReplyError("LOADING Redis is loading the dataset in memory"))
-		for _, waiter := range testenv.Line(t, l, "loading", 3) {
+		for _, waiter := range testenv.Waiters(t, l, "loading", 3) {
 			<-waiter.Result
 			require.NotErrorIs(t, waiter.Err, lock.ErrHeld, "nobody knows")
 			require.ErrorContains(t, waiter.Err, "LOADING")
@@ -48,7 +48,7 @@ func TestC32ErrorsArePausedForAndTheLineGoesOnAfterwards(t *testing.T) {
 			} else {
 				rule = w.Proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), redistest.ReplyError(reply))
 			}
-			ws := testenv.Line(t, l, "n", 100)
+			ws := testenv.Waiters(t, l, "n", 100)
 			n := w.Commands()
 			time.Sleep(5 * time.Second)
 			require.LessOrEqual(t, w.Commands()-n, 60)
@@ -101,16 +101,19 @@ func TestACauseIsNoAnswer(t *testing.T) {
 				require.Equal(t, unknown, says(err), "%v", cause)
 				require.ErrorIs(t, err, context.Canceled)
 			}
-			silently(func() error { return lk.Extend(testenv.Ends(t, 100*time.Millisecond, cause), time.Hour) })
+			silently(func() error { return lk.Extend(testenv.CancelAfter(t, 100*time.Millisecond, cause), time.Hour) })
 			require.Equal(t, deadline, lk.Deadline(), "%v", cause)
-			silently(func() error { _, err := l.TryAcquire(testenv.Ends(t, 100*time.Millisecond, cause), "free"); return err })
 			silently(func() error {
-				return lock.Fence(1).Set(testenv.Ends(t, 100*time.Millisecond, cause), w.Client, "value", "x")
+				_, err := l.TryAcquire(testenv.CancelAfter(t, 100*time.Millisecond, cause), "free")
+				return err
+			})
+			silently(func() error {
+				return lock.Fence(1).Set(testenv.CancelAfter(t, 100*time.Millisecond, cause), w.Client, "value", "x")
 			})
 			w.Proxy.Cut()
 			w.Proxy.Heal()
 			other := testenv.Acquire(t, l, "other")
-			silently(func() error { return other.Release(testenv.Ends(t, 100*time.Millisecond, cause)) })
+			silently(func() error { return other.Release(testenv.CancelAfter(t, 100*time.Millisecond, cause)) })
 			w.Proxy.Cut()
 			w.Proxy.Heal()
 			require.NoError(t, other.Release(t.Context()), "%v", cause)
@@ -158,7 +161,7 @@ func TestAWaitersErrorCarriesNothingOfAnothersContext(t *testing.T) {
 			testenv.Release(t, acquired)
 			w.Proxy.Silence()
 			first := make(chan error)
-			go func() { _, err := l.Acquire(testenv.Ends(t, 500*time.Millisecond, cause), "n"); first <- err }()
+			go func() { _, err := l.Acquire(testenv.CancelAfter(t, 500*time.Millisecond, cause), "n"); first <- err }()
 			require.Eventually(t, func() bool { return w.Proxy.Count(redistest.Arg("lock:n")) > 0 }, time.Second, time.Millisecond)
 			ctx, cancel := context.WithTimeout(context.Background(), 700*time.Millisecond)
 			defer cancel()
@@ -195,9 +198,9 @@ func TestWithMaxWaitBoundsATryBesideTheLine(t *testing.T) {
 
 func TestOneWhoCantStandBackMakesATryAllTheSame(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := testenv.Alone(t, w.Client)
+		l := testenv.WithoutQueue(t, w.Client)
 		lk := testenv.Acquire(t, l, "n")
-		foreign := testenv.Wait(t, testenv.Alone(t, redistest.MiniClient(t, w.Mini)), "n")
+		foreign := testenv.Wait(t, testenv.WithoutQueue(t, redistest.MiniClient(t, w.Mini)), "n")
 		synctest.Wait() // it listens
 		w.Proxy.Latency(20 * time.Millisecond)
 		testenv.Release(t, lk)

@@ -36,7 +36,7 @@ func TestProcessesAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 			}
 			for _, waiter := range waiters {
 				require.False(t, waiter.Served())
-				start := testenv.Shut()
+				start := testenv.SkipFairnessWindow()
 				testenv.Release(t, lk)
 				next := waiter.Lock(t)
 				require.Zero(t, time.Since(start), "without a pause")
@@ -137,7 +137,7 @@ func TestWhoGivesUpInLineHoldsNobodyUp(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		first, second := testenv.Wait(t, w.Locker(t), "n"), testenv.Wait(t, w.Direct(t), "n")
-		start := testenv.Shut()
+		start := testenv.SkipFairnessWindow()
 		first.Cancel()
 		testenv.Release(t, lk) // it may have given the lock to the first
 		lk = second.Lock(t)
@@ -152,7 +152,7 @@ func TestWhoGivesUpInLineHoldsNobodyUp(t *testing.T) {
 
 		dead, second := testenv.Wait(t, w.Locker(t), "n"), testenv.Wait(t, w.Direct(t), "n")
 		w.Proxy.Silence() // for ever: its connections stay open
-		start = testenv.Shut()
+		start = testenv.SkipFairnessWindow()
 		testenv.Release(t, lk)
 		lk = second.Lock(t)
 		require.LessOrEqual(t, time.Since(start), 2300*time.Millisecond, "not a TTL")
@@ -170,7 +170,7 @@ func TestALostQueueCostsTheOrderAndNothingElse(t *testing.T) {
 		_, queue := schema.LockAndQueueKeys("", "n")
 		require.True(t, w.Mini.Exists(queue))
 		w.Mini.Del(queue)
-		start := testenv.Shut()
+		start := testenv.SkipFairnessWindow()
 		testenv.Release(t, lk)
 		got := waiter.Lock(t)
 		require.LessOrEqual(t, time.Since(start), 700*time.Millisecond)
@@ -187,9 +187,9 @@ func TestC38TheSameNameInAnotherDatabaseCostsNothing(t *testing.T) {
 		elsewhere := other.Lock(t) // in database 0
 		waiting := testenv.Wait(t, w.Direct(t), "n")
 		l := lock.New(redistest.MiniClient(t, w.Mini, func(o *redis.Options) { o.DB = 1 }))
-		start := testenv.Shut()
+		start := testenv.SkipFairnessWindow()
 		for range 100 {
-			ws := testenv.Line(t, l, "n", 4)
+			ws := testenv.Waiters(t, l, "n", 4)
 			for _, waiter := range ws {
 				testenv.Release(t, waiter.Lock(t))
 			}
@@ -213,7 +213,7 @@ func TestC46WhoComesInTheMiddleOfARunGetsInSoon(t *testing.T) {
 		}
 		for i := range 20 {
 			time.Sleep(time.Duration(137*i) * time.Millisecond)
-			start := testenv.Shut()
+			start := testenv.SkipFairnessWindow()
 			testenv.Release(t, testenv.Acquire(t, w.Direct(t), "n"))
 			require.LessOrEqual(t, time.Since(start), 150*time.Millisecond)
 		}
@@ -232,7 +232,7 @@ func TestAWaiterBehindAHolderThatTellsNobodyLooksOften(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		require.LessOrEqual(t, w.Commands()-n, 200, "twenty a second at most")
 		w.Mini.Del("lock:n")
-		start := testenv.Shut()
+		start := testenv.SkipFairnessWindow()
 		testenv.Release(t, waiter.Lock(t))
 		require.LessOrEqual(t, time.Since(start), 320*time.Millisecond)
 	})
@@ -342,7 +342,7 @@ func TestProcessesWithAndWithoutTheQueueBothGetTheLock(t *testing.T) {
 	for _, more := range []bool{false, true} { // with a queue
 		synctest.Test(t, func(t *testing.T) {
 			w := testenv.NewWorld(t, true)
-			lockers := map[string]*lock.Locker{"new": w.Locker(t), "old": testenv.Alone(t, w.Client), "old too": testenv.Alone(t, redistest.MiniClient(t, w.Mini))}
+			lockers := map[string]*lock.Locker{"new": w.Locker(t), "old": testenv.WithoutQueue(t, w.Client), "old too": testenv.WithoutQueue(t, redistest.MiniClient(t, w.Mini))}
 			if more {
 				lockers["new too"] = w.Direct(t)
 			}

@@ -115,9 +115,9 @@ func (a *attempt) pauseAfter(ctx context.Context, once bool) time.Duration {
 		a.waited.Store(time.Now().UnixNano())
 		if a.deaf {
 			a.listenToo(ctx)
-			return a.pause.Behind(a.changed, a.remaining)
+			return a.pause.Polling(a.changed, a.remaining)
 		}
-		return a.pause.InLine(a.ahead, a.remaining)
+		return a.pause.Queued(a.ahead, a.remaining)
 	case a.attends && a.request.Token == "": // it has lost its place, and gets another
 		return 0
 	case a.attends, a.stop != nil && a.requeueDue(): // leave the wait queue, or return to it
@@ -130,7 +130,7 @@ func (a *attempt) pauseAfter(ctx context.Context, once bool) time.Duration {
 		}
 		return a.pause.Next(a.remaining)
 	case a.stop != nil:
-		return a.pause.Told(a.remaining)
+		return a.pause.Subscribed(a.remaining)
 	case a.listen(ctx):
 		return 0
 	default:
@@ -240,8 +240,8 @@ func (a *attempt) listen(ctx context.Context) bool {
 
 // fellBack tells the observer that Redis refuses something to this waiter, and logs it once in a process.
 func (a *attempt) fellBack(logged *atomic.Bool, why error, message string) {
-	if a.want.Seen != nil {
-		a.want.Seen.FellBack(why)
+	if a.want.Observer != nil {
+		a.want.Observer.FellBack(why)
 	}
 	if !logged.Swap(true) {
 		go observe.Warn(a.want.Logger, message, "name", a.want.Name, "error", why)
@@ -291,11 +291,11 @@ func (a *attempt) giveBack() {
 	r := &a.request
 	ask := driver.ReleaseRequest{Key: r.Key, Token: r.Token, TTL: r.TTL, Unanswered: r.Unanswered, Place: r.Place}
 	if r.Place == "" {
-		a.GiveBack(ask, a.unsettled, a.want.Seen)
+		a.GiveBack(ask, a.unsettled, a.want.Observer)
 		return
 	}
 	a.unsettled.Last = time.Now() // it may be granted the lock until it has left the line
-	a.contender.giveBack(ask, a.unsettled, !a.heard.Time.IsZero(), a.want.Seen)
+	a.contender.giveBack(ask, a.unsettled, !a.heard.Time.IsZero(), a.want.Observer)
 }
 
 // Adopt makes the caller go on where another has given up: with the same token, if that is what the caller would have asked for.

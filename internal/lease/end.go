@@ -37,8 +37,8 @@ func verdict(how, answer error, ambiguous bool) (told error, final bool) {
 	}
 }
 
-// Told returns what the end of the grant tells, if that is definite: from the answer to a delete, or from the loss.
-func (g *Grant) Told() (told error, final bool) {
+// ReleaseResult returns what the end of the grant tells, if that is definite: from the answer to a delete, or from the loss.
+func (g *Grant) ReleaseResult() (told error, final bool) {
 	l := g.Lease
 	l.mu.Lock()
 	defer l.unlock()
@@ -62,7 +62,7 @@ func (g *Grant) Delete(ctx context.Context, send func() error) (told error, fina
 		case <-ctx.Done():
 			return fmt.Errorf("%w: %w", driver.ErrUnknown, errwrap.Context(ctx)), false
 		}
-		if told, final = g.Told(); final {
+		if told, final = g.ReleaseResult(); final {
 			return told, true
 		}
 	}
@@ -109,9 +109,9 @@ func (g *Grant) deleted(answer error) (told error, final bool) {
 	return told, final
 }
 
-// WentOn tells whether the holder has given up the lease and gone on beyond its end, before anybody knew that the key was gone:
+// Overran tells whether the holder has given up the lease and gone on beyond its end, before anybody knew that the key was gone:
 // then another may have had the lock meanwhile.
-func (g *Grant) WentOn() bool {
+func (g *Grant) Overran() bool {
 	l := g.Lease
 	l.mu.Lock()
 	defer l.unlock()
@@ -121,8 +121,8 @@ func (g *Grant) WentOn() bool {
 	return time.Until(g.deadline) <= SuspendedAtMost()-l.suspended
 }
 
-// DeleteBehind is called before deletes go on in the background. It returns how many commands in a row got no answer.
-func (l *Lease) DeleteBehind() (unanswered int) {
+// BeginBackgroundDelete is called before deletes go on in the background. It returns how many commands in a row got no answer.
+func (l *Lease) BeginBackgroundDelete() (unanswered int) {
 	l.mu.Lock()
 	defer l.unlock()
 	l.deletes.turn = make(chan struct{}, 1)

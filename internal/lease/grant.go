@@ -15,8 +15,8 @@ type Grant struct {
 	Fence int64 // zero without fencing
 
 	// These are set by Begin, and don't change after that.
-	Logger *slog.Logger // nil: slog.Default()
-	Seen   Observer     // belongs to package lock: it tells an observer what becomes of the grant; nil: there is none
+	Logger   *slog.Logger // nil: slog.Default()
+	Observer Observer     // belongs to package lock: it tells an observer what becomes of the grant; nil: there is none
 
 	// These are guarded by the lease's mutex.
 	cancel   context.CancelCauseFunc // ends the Lock's context; nil while there is no Lock yet
@@ -31,19 +31,19 @@ type Grant struct {
 	told atomic.Bool // the context has ended
 }
 
-// Hold is what a caller asks for.
-type Hold struct {
+// HoldOptions is what a caller asks for.
+type HoldOptions struct {
 	Max, Min time.Duration // see lock.WithMaxHold and lock.WithMinHold; zero: none
 	Logger   *slog.Logger
-	Seen     Observer // see Grant
+	Observer Observer // see Grant
 }
 
 // Begin tells the grant what its caller asks for.
-func (g *Grant) Begin(h Hold) {
+func (g *Grant) Begin(h HoldOptions) {
 	l := g.Lease
 	l.mu.Lock()
 	defer l.unlock()
-	g.Logger, g.Seen = h.Logger, h.Seen
+	g.Logger, g.Observer = h.Logger, h.Observer
 	if h.Max > 0 || h.Min > 0 {
 		g.limitLocked(h, g.beganLocked())
 	}
@@ -51,7 +51,7 @@ func (g *Grant) Begin(h Hold) {
 
 // LimitAll applies the limits of h to grants that were acquired together, counted
 // from the last of them.
-func LimitAll(grants []*Grant, h Hold) {
+func LimitAll(grants []*Grant, h HoldOptions) {
 	if h.Max == 0 && h.Min == 0 {
 		return
 	}
@@ -77,7 +77,7 @@ func (g *Grant) beganLocked() time.Time {
 
 // limitLocked sets the hold limits. A free lock lasts for the TTL without any
 // renewal, so every other grant may be renewed that far too.
-func (g *Grant) limitLocked(h Hold, began time.Time) {
+func (g *Grant) limitLocked(h HoldOptions, began time.Time) {
 	if h.Max > 0 {
 		g.until = began.Add(max(h.Max, g.Lease.Terms.TTL))
 	}
@@ -197,8 +197,8 @@ func (g *Grant) End() (first bool, how error) {
 	return first, g.ended
 }
 
-// Left accounts for a lease that has ended and whose key is another's from now on: nothing is to be deleted.
-func (g *Grant) Left() {
+// HandedOver accounts for a lease that has ended and whose key is another's from now on: nothing is to be deleted.
+func (g *Grant) HandedOver() {
 	g.Lease.mu.Lock()
 	defer g.Lease.unlock()
 	g.Lease.deletes.done = true
@@ -206,8 +206,8 @@ func (g *Grant) Left() {
 
 func (g *Grant) endLocked(how error) { g.ended, g.deadline = how, g.Lease.deadline }
 
-// Lasts tells whether the grant is held, and enough of the lease is left to begin something: more than a quarter.
-func (g *Grant) Lasts() bool {
+// Usable tells whether the grant is held, and enough of the lease is left to begin something: more than a quarter.
+func (g *Grant) Usable() bool {
 	g.Lease.mu.Lock()
 	defer g.Lease.unlock()
 	g.Lease.checkAnsweredLocked() // who has handed it on has just counted suspensions

@@ -50,8 +50,8 @@ type Terms struct {
 	Owner    string // what others are told of who holds the lease; empty: nothing
 }
 
-// Watch is where leases are kept an eye on. It belongs to the watchdog, and is shared by the leases of a Locker and its variants.
-type Watch struct {
+// Schedule is where leases are kept an eye on. It belongs to the watchdog, and is shared by the leases of a Locker and its variants.
+type Schedule struct {
 	Renewals *sched.TimerQueue[*Lease] // by the time of the next renewal
 	Alarms   *sched.TimerQueue[*Lease] // by deadline
 	Busy     sched.Counter             // held leases, those who wait for one, and commands under way
@@ -70,20 +70,20 @@ type Observer interface {
 	CleanedUp(took time.Duration, err error)
 }
 
-// Taken is what an acquire has brought.
-type Taken struct {
-	Key       driver.Key
-	Token     string
-	Terms     Terms
-	Sent      Moment        // when the command was sent that took the key
-	Lasts     time.Duration // how long the key was set for, if a release has given it to one who waited; zero: for the TTL
-	Fence     int64         // the last fence that belongs to the lease
-	Given     bool          // see Lease
-	Reserved  int64         // how many of the fences are for later grants
-	Unsettled Unsettled     // earlier sends of the token
+// Acquired is what an acquire has brought.
+type Acquired struct {
+	Key        driver.Key
+	Token      string
+	Terms      Terms
+	Sent       Instant       // when the command was sent that took the key
+	InitialTTL time.Duration // how long the key was set for, if a release has given it to one who waited; zero: for the TTL
+	Fence      int64         // the last fence that belongs to the lease
+	FromQueue  bool          // see Lease
+	Reserved   int64         // how many of the fences are for later grants
+	InDoubt    InDoubt       // earlier sends of the token
 
-	RowSize   int // how many times in a row it may be handed on, if that is known to be more than Terms say
-	StoodBack int // how often in a row others were let go first before, and did not come
+	StreakLimit int // how many times in a row it may be handed on, if that is known to be more than Terms say
+	Yields      int // how often in a row others were let go first before, and did not come
 }
 
 // Lease is one token in Redis. The fields in front never change; Beside is set before Begin.
@@ -91,11 +91,11 @@ type Lease struct {
 	Key       driver.Key
 	Token     string
 	Terms     Terms
-	Unsettled Unsettled
-	Given     bool // a release of another process has given it to one who waited
-	Beside    bool // the turn is somebody else's: it was taken beside a line of waiters, or is of a semaphore
+	InDoubt   InDoubt
+	FromQueue bool // a release of another process has given it to one who waited
+	Barged    bool // the turn is somebody else's: it was taken beside a line of waiters, or is of a semaphore
 
-	watch   *Watch
+	watch   *Schedule
 	renewal sched.TimerItem[*Lease] // its place in watch.Renewals
 	alarm   sched.TimerItem[*Lease] // its place in watch.Alarms
 
@@ -124,13 +124,13 @@ type Lease struct {
 }
 
 // New makes a lease, which is not under watch before Begin.
-func New(w *Watch, t *Taken) *Lease {
-	l := &Lease{Key: t.Key, Token: t.Token, Terms: t.Terms, Unsettled: t.Unsettled, Given: t.Given, watch: w}
+func New(w *Schedule, t *Acquired) *Lease {
+	l := &Lease{Key: t.Key, Token: t.Token, Terms: t.Terms, InDoubt: t.InDoubt, FromQueue: t.FromQueue, watch: w}
 	l.renewal.Value, l.alarm.Value = l, l
 	l.confirmed, l.suspended = t.Sent.Time, t.Sent.Suspended
 	l.lasts = t.Terms.TTL
-	if t.Lasts > 0 {
-		l.lasts = t.Lasts
+	if t.InitialTTL > 0 {
+		l.lasts = t.InitialTTL
 	}
 	l.deadline = t.Sent.Time.Add(l.lasts - Drift(l.lasts))
 	l.lastsUntil = time.Now().Add(t.Terms.TTL) // the command may have waited in the network
@@ -160,14 +160,14 @@ func (l *Lease) Logger() *slog.Logger {
 	return l.holder.Logger
 }
 
-// Seen returns what tells an observer of the current grant, and how much is left of the lease; nil: nothing does.
-func (l *Lease) Seen() (by Observer, left time.Duration) {
+// Observer returns what tells an observer of the current grant, and how much is left of the lease; nil: nothing does.
+func (l *Lease) Observer() (by Observer, left time.Duration) {
 	l.mu.Lock()
 	defer l.unlock()
-	if l.holder.Seen != nil {
+	if l.holder.Observer != nil {
 		left = time.Until(l.deadline)
 	}
-	return l.holder.Seen, left
+	return l.holder.Observer, left
 }
 
 // Held tells whether the lease is held. It looks at the clock.
@@ -186,9 +186,9 @@ func (l *Lease) HeldError() error {
 	return schema.WithHolder(driver.ErrHeld, &driver.AcquireReply{Owner: l.Terms.Owner, Since: l.row.began, Remaining: time.Until(l.deadline)})
 }
 
-// HeldStill tells whether the lease has not ended, as far as is known: a Store may ask while it renews, as Release may have come
+// Active tells whether the lease has not ended, as far as is known: a Store may ask while it renews, as Release may have come
 // meanwhile.
-func (l *Lease) HeldStill() bool {
+func (l *Lease) Active() bool {
 	l.mu.Lock()
 	defer l.unlock()
 	return l.ended == nil
@@ -227,9 +227,9 @@ func (l *Lease) unconfirmedLocked() error {
 	}
 }
 
-// Gone ends the lease because the server has said that the key is gone or another's or, if err matches driver.ErrBroken, that somebody
+// MarkLost ends the lease because the server has said that the key is gone or another's or, if err matches driver.ErrBroken, that somebody
 // has broken the lock. Then the key is there until the holder releases it.
-func (l *Lease) Gone(err error) {
+func (l *Lease) MarkLost(err error) {
 	l.mu.Lock()
 	defer l.unlock()
 	switch {
@@ -274,15 +274,15 @@ func (l *Lease) endLocked(how error) {
 
 // Loss is what is logged of a lost lease.
 type Loss struct {
-	Logger  *slog.Logger // nil: slog.Default()
-	Seen    Observer     // see Grant
-	Message string
-	Name    string // of the lock
-	Err     error
+	Logger   *slog.Logger // nil: slog.Default()
+	Observer Observer     // see Grant
+	Message  string
+	Name     string // of the lock
+	Err      error
 }
 
-// Report returns what to log if the lease is lost, once; ok is false if it is not, or was reported before.
-func (l *Lease) Report() (loss Loss, ok bool) {
+// TakeLoss returns what to log if the lease is lost, once; ok is false if it is not, or was reported before.
+func (l *Lease) TakeLoss() (loss Loss, ok bool) {
 	l.mu.Lock()
 	defer l.unlock()
 	l.watch.Alarms.Remove(&l.alarm)
@@ -300,18 +300,18 @@ func (l *Lease) Report() (loss Loss, ok bool) {
 	case time.Now().Before(l.holder.keep):
 		message = "lock: lost, and not kept for as long as WithMinHold says"
 	}
-	return Loss{l.holder.Logger, l.holder.Seen, message, l.Terms.Name, l.ended}, true
+	return Loss{l.holder.Logger, l.holder.Observer, message, l.Terms.Name, l.ended}, true
 }
 
-// LastsUntil returns when the key ends at the latest.
-func (l *Lease) LastsUntil() time.Time {
+// LatestExpiry returns when the key ends at the latest.
+func (l *Lease) LatestExpiry() time.Time {
 	l.mu.Lock()
 	defer l.unlock()
 	return l.lastsUntil
 }
 
-// Longest returns how long the key may last from now.
-func (l *Lease) Longest() time.Duration {
+// MaxRemaining returns how long the key may last from now.
+func (l *Lease) MaxRemaining() time.Duration {
 	l.mu.Lock()
 	defer l.unlock()
 	if !l.extended {

@@ -16,30 +16,30 @@ func WithDrift(d time.Duration) time.Duration {
 	return (d + time.Millisecond - 1).Truncate(time.Millisecond)
 }
 
-// Moment is an instant on Go's monotonic clock, and how long the machine had been suspended by then, which that clock does not
+// Instant is an instant on Go's monotonic clock, and how long the machine had been suspended by then, which that clock does not
 // count.
-type Moment struct {
+type Instant struct {
 	Time      time.Time
 	Suspended time.Duration
 }
 
 // Now is called before the first byte of a command leaves: the server can only begin to count later.
-func Now() Moment { return Moment{Suspended: SuspendedAtLeast(), Time: time.Now()} }
+func Now() Instant { return Instant{Suspended: SuspendedAtLeast(), Time: time.Now()} }
 
 // OrAt is m or, if that is known, a later instant at which the command really left: it may have waited for a connection before.
 // If the machine was suspended meanwhile, that counts against the lease, which errs on the safe side.
-func (m Moment) OrAt(sent time.Time) Moment {
+func (m Instant) OrAt(sent time.Time) Instant {
 	if !sent.IsZero() {
 		m.Time = sent
 	}
 	return m
 }
 
-// Unsettled counts the sends of a token whose outcome is unknown: each may have taken the key, or may do so yet.
-type Unsettled struct {
+// InDoubt counts the sends of a token whose outcome is unknown: each may have taken the key, or may do so yet.
+type InDoubt struct {
 	Sends int
 	Last  time.Time // by when the last of them had left the process
 }
 
 // Add counts a send that has just ended. It may have waited in the process before it left, so it counts from now on.
-func (u *Unsettled) Add() { u.Sends, u.Last = u.Sends+1, time.Now() }
+func (u *InDoubt) Add() { u.Sends, u.Last = u.Sends+1, time.Now() }

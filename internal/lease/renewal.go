@@ -19,9 +19,9 @@ const (
 	raiseAfter = 10 * time.Millisecond
 )
 
-// Early returns how much earlier than planned the lease is renewed if that is together with others. Else each would take a pipeline
+// RenewalSlack returns how much earlier than planned the lease is renewed if that is together with others. Else each would take a pipeline
 // of its own, and a client sends few at a time.
-func (l *Lease) Early() time.Duration { return min(l.Terms.TTL/30, 100*time.Millisecond) }
+func (l *Lease) RenewalSlack() time.Duration { return min(l.Terms.TTL/30, 100*time.Millisecond) }
 
 // renewAt returns when to renew after a command that left then: when a third of the time is over, or a little earlier at random, so
 // that neither processes nor very many leases stay together.
@@ -71,7 +71,7 @@ func (l *Lease) RenewRequest(ttl time.Duration) driver.RenewRequest {
 }
 
 func (l *Lease) renewRequest() driver.RenewRequest {
-	return driver.RenewRequest{Key: l.Key, Token: l.Token, Owner: l.Terms.Owner, Held: l.HeldStill}
+	return driver.RenewRequest{Key: l.Key, Token: l.Token, Owner: l.Terms.Owner, Held: l.Active}
 }
 
 // ttlLocked is the TTL that a renewal at that time may give to the lease.
@@ -89,14 +89,14 @@ func (l *Lease) atMaxHoldLocked() bool {
 }
 
 // Renewed accounts for how a renewal has ended that left at sent. An answer counts whenever it comes.
-func (l *Lease) Renewed(sent Moment, ttl time.Duration, err error) {
+func (l *Lease) Renewed(sent Instant, ttl time.Duration, err error) {
 	switch {
 	case err == nil:
 		if l.Confirm(sent, ttl) == nil {
 			l.plan(sent.Time)
 		}
 	case errors.Is(err, driver.ErrLost):
-		l.Gone(err)
+		l.MarkLost(err)
 	default:
 		l.failed(sent, err)
 	}
@@ -104,7 +104,7 @@ func (l *Lease) Renewed(sent Moment, ttl time.Duration, err error) {
 
 // Confirm accounts for a command that left at sent, after which the server keeps the key for at least ttl. The deadline never
 // moves back. A lease that has ended is not revived: then Confirm returns how it has ended.
-func (l *Lease) Confirm(sent Moment, ttl time.Duration) error {
+func (l *Lease) Confirm(sent Instant, ttl time.Duration) error {
 	l.mu.Lock()
 	defer l.unlock()
 	l.checkAnsweredLocked()
@@ -133,7 +133,7 @@ func (l *Lease) plan(sent time.Time) {
 }
 
 // failed plans the next try after one of no avail: soon, then with growing pauses, but again sooner near the deadline.
-func (l *Lease) failed(sent Moment, err error) {
+func (l *Lease) failed(sent Instant, err error) {
 	l.mu.Lock()
 	defer l.unlock()
 	if l.confirmed.After(sent.Time) { // a later one has worked

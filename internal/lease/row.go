@@ -30,43 +30,43 @@ const (
 	maxRowSize = 1024
 )
 
-func newRow(t *Taken) row {
+func newRow(t *Acquired) row {
 	size := t.Terms.Handoffs
 	if size > 0 {
-		size = max(size, int32(t.RowSize))
+		size = max(size, int32(t.StreakLimit))
 	}
-	began, waited := t.Sent.Time, t.Lasts > 0
+	began, waited := t.Sent.Time, t.InitialTTL > 0
 	if waited {
 		began = time.Now()
 	}
 	return row{
 		asked: began, rivals: waited, rivalsFrom: began, // who has waited in line has left others behind, as a rule
-		began: began, limit: size, size: size, stoodBack: int32(t.StoodBack),
+		began: began, limit: size, size: size, stoodBack: int32(t.Yields),
 		next: t.Fence - t.Reserved + 1, last: t.Fence,
 	}
 }
 
-// RowSize returns how many times in a row a lease after this one may be handed on, if nobody else listens.
-func (l *Lease) RowSize() int {
+// StreakLimit returns how many times in a row a lease after this one may be handed on, if nobody else listens.
+func (l *Lease) StreakLimit() int {
 	l.mu.Lock()
 	defer l.unlock()
 	return int(l.row.size)
 }
 
-// RowIsOver tells whether the lease was handed on for as long as it may be.
-func (l *Lease) RowIsOver() bool {
+// StreakExpired tells whether the lease was handed on for as long as it may be.
+func (l *Lease) StreakExpired() bool {
 	l.mu.Lock()
 	defer l.unlock()
 	return l.row.grants > 0 && time.Since(l.row.began) >= rowTime
 }
 
-// StoodBack returns how often in a row others were let go first before this lease, and did not come.
-func (l *Lease) StoodBack() int { return int(l.row.stoodBack) }
+// Yields returns how often in a row others were let go first before this lease, and did not come.
+func (l *Lease) Yields() int { return int(l.row.stoodBack) }
 
-// HandOn ends the grant and begins another on the given terms, under the same lease. It returns nil if the lease has to be
+// HandOff ends the grant and begins another on the given terms, under the same lease. It returns nil if the lease has to be
 // released instead. The caller has to end the context of the old grant: see EndContext. HandOn is called with the mutex
 // of queue.Queue locked, so it looks at the clock only, and not for suspensions.
-func (g *Grant) HandOn(to Terms) *Grant {
+func (g *Grant) HandOff(to Terms) *Grant {
 	l := g.Lease
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -102,9 +102,9 @@ func (g *Grant) EndContext() {
 	}
 }
 
-// Prepare returns what to send so that the lease can be handed on more often, if few grants are left that it is prepared for.
+// ReservationRequest returns what to send so that the lease can be handed on more often, if few grants are left that it is prepared for.
 // Then Prepared has to follow, and the caller has to take one off Watch.Busy when nothing of it is under way any more.
-func (l *Lease) Prepare() (r driver.RenewRequest, ok bool) {
+func (l *Lease) ReservationRequest() (r driver.RenewRequest, ok bool) {
 	l.mu.Lock()
 	defer l.unlock()
 	if !l.shortLocked() || l.row.preparing || time.Now().Before(l.row.prepareFrom) {
@@ -138,9 +138,9 @@ func (l *Lease) shortLocked() bool {
 	return !r.rivals && (r.limit-r.grants <= few || time.Since(r.asked) >= askAfter)
 }
 
-// Prepared accounts for how the request r has ended that Prepare gave, and that left at sent. A failure means fewer grants, and says
+// Reserved accounts for how the request r has ended that Prepare gave, and that left at sent. A failure means fewer grants, and says
 // nothing of the lease: that is what renewals are for.
-func (l *Lease) Prepared(sent Moment, r *driver.RenewRequest, reply driver.RenewReply, err error) {
+func (l *Lease) Reserved(sent Instant, r *driver.RenewRequest, reply driver.RenewReply, err error) {
 	if err == nil || errors.Is(err, driver.ErrLost) {
 		l.Renewed(sent, r.TTL, err)
 	}

@@ -28,23 +28,23 @@ func Warn(logger *slog.Logger, msg string, args ...any) {
 	logger.Warn(msg, args...)
 }
 
-// Seldom counts what goes wrong again and again, so that it is logged once a minute at most. It is safe for concurrent use, and
+// Throttle counts what goes wrong again and again, so that it is logged once a minute at most. It is safe for concurrent use, and
 // its zero value is ready.
-type Seldom struct {
+type Throttle struct {
 	mu   sync.Mutex // guards the fields below
 	n    int        // how often it has gone wrong since it was logged
 	last time.Time  // when it was logged; zero: never
 }
 
 // Add counts one time.
-func (s *Seldom) Add() {
+func (s *Throttle) Add() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.n++
 }
 
 // Due tells whether to log now and, if so, how often it has gone wrong since it was logged.
-func (s *Seldom) Due() (n int, due bool) {
+func (s *Throttle) Due() (n int, due bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if now := time.Now(); s.last.IsZero() || now.Sub(s.last) >= time.Minute {
@@ -53,11 +53,11 @@ func (s *Seldom) Due() (n int, due bool) {
 	return n, n > 0
 }
 
-// Panics logs that a hook of the Redis client has panicked in a goroutine of the library's own, where there is no caller to tell.
-type Panics struct{ seldom Seldom }
+// PanicLog logs that a hook of the Redis client has panicked in a goroutine of the library's own, where there is no caller to tell.
+type PanicLog struct{ seldom Throttle }
 
-// Note logs, if a hook's panic is how a command for name has ended.
-func (p *Panics) Note(logger *slog.Logger, name string, err error) {
+// Record logs, if a hook's panic is how a command for name has ended.
+func (p *PanicLog) Record(logger *slog.Logger, name string, err error) {
 	value, panicked := transport.Panicked(err)
 	if !panicked {
 		return

@@ -20,8 +20,8 @@ const (
 // for concurrent use.
 type Dispatcher[E any] struct {
 	f      func(E)
-	missed Seldom // events that there was no room for
-	panics Seldom // of f
+	missed Throttle // events that there was no room for
+	panics Throttle // of f
 
 	mu     sync.Mutex // guards the fields below
 	events []queued[E]
@@ -36,9 +36,9 @@ type queued[E any] struct {
 // NewDispatcher returns a Teller that calls f.
 func NewDispatcher[E any](f func(E)) *Dispatcher[E] { return &Dispatcher[E]{f: f} }
 
-// Tell has f called with e soon. It does not block: if f is too slow for thousands of events, e is left out, and that is logged.
+// Emit has f called with e soon. It does not block: if f is too slow for thousands of events, e is left out, and that is logged.
 // pending counts the event until f has returned.
-func (t *Dispatcher[E]) Tell(e E, pending *sched.Counter) {
+func (t *Dispatcher[E]) Emit(e E, pending *sched.Counter) {
 	t.mu.Lock()
 	full, first := len(t.events) >= most, !t.runs
 	if !full {
@@ -95,7 +95,7 @@ func (t *Dispatcher[E]) tell(q queued[E]) {
 }
 
 // say logs what goes wrong, once a minute at most, and how often it has.
-func say(s *Seldom, message string) {
+func say(s *Throttle, message string) {
 	s.Add()
 	if n, due := s.Due(); due {
 		go Warn(nil, message, "times", n)

@@ -363,7 +363,7 @@ func (l *line) refuse(c *conn, err error) error {
 	if acl && strings.Contains(text, "'ping'") {
 		return nil
 	}
-	if class == transport.NotDone || len(c.asked) == 0 {
+	if class == transport.Retryable || len(c.asked) == 0 {
 		return err
 	}
 	a := c.asked[0]
@@ -374,7 +374,7 @@ func (l *line) refuse(c *conn, err error) error {
 	case c.sharded && !channelOnly:
 		l.hub.classic.Add(l.node, reply, transport.LongRefusal)
 		return errAgain
-	case acl || class == transport.Never:
+	case acl || class == transport.Permanent:
 		l.deny(c, a.name, reply, transport.LongRefusal)
 	default:
 		l.deny(c, a.name, reply, transport.ShortRefusal)

@@ -71,22 +71,22 @@ func New(rdb redis.UniversalClient) *Hub {
 	return &Hub{rdb: rdb, lines: map[node]*line{}, channels: map[string]*channel{}}
 }
 
-// Listen returns when the subscription is confirmed: from then on wake is called for each message, and with "" whenever
+// Subscribe returns when the subscription is confirmed: from then on wake is called for each message, and with "" whenever
 // messages may have been missed. wake must not block. Listen fails when ctx ends before, or when the server can't be
 // reached or refuses; it then matches errors.ErrUnsupported while the refusal is remembered. stop ends listening.
-func (h *Hub) Listen(ctx context.Context, name string, wake func(payload string)) (stop func(), err error) {
+func (h *Hub) Subscribe(ctx context.Context, name string, wake func(payload string)) (stop func(), err error) {
 	return h.listen(ctx, name, false, wake)
 }
 
-// Attend is Listen, but the subscription outlives its last listener for a while, in which Join costs nothing.
-func (h *Hub) Attend(ctx context.Context, name string, wake func(payload string)) (stop func(), err error) {
+// SubscribeGrants is Listen, but the subscription outlives its last listener for a while, in which Join costs nothing.
+func (h *Hub) SubscribeGrants(ctx context.Context, name string, wake func(payload string)) (stop func(), err error) {
 	return h.listen(ctx, name, true, wake)
 }
 
 var errNotReady = errors.New("not subscribed")
 
-// Attended tells whether Join may find anything.
-func (h *Hub) Attended() bool { return h.attended.Load() > 0 }
+// HasGrantSubscriptions tells whether Join may find anything.
+func (h *Hub) HasGrantSubscriptions() bool { return h.attended.Load() > 0 }
 
 // Join is Attend where the channel is subscribed to already. Else it fails at once.
 func (h *Hub) Join(name string, wake func(payload string)) (stop func(), err error) {

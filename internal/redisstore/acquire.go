@@ -58,8 +58,8 @@ func (s *Store) needsScript(r *driver.AcquireRequest) bool {
 
 // set makes m the SET NX of a request.
 func (s *Store) set(ctx context.Context, m *setMessage, r *driver.AcquireRequest) {
-	m.cmd = *redis.NewStatusCmd(ctx, append(m.args[:0], "set", r.Key.Lock, m.Proof(r.Token+schema.OwnerSuffix(r.Owner)), "px", s.ttl.Of(r.TTL.Milliseconds()), "nx")...)
-	m.Cmder, m.Way = &m.cmd, transport.WayOfOne(r.Unanswered)
+	m.cmd = *redis.NewStatusCmd(ctx, append(m.args[:0], "set", r.Key.Lock, m.Marker(r.Token+schema.OwnerSuffix(r.Owner)), "px", s.ttl.Of(r.TTL.Milliseconds()), "nx")...)
+	m.Cmder, m.Route = &m.cmd, transport.CommandRoute(r.Unanswered)
 }
 
 // readSet reads the outcome of a SET NX that has ended with err.
@@ -86,8 +86,8 @@ func (s *Store) acquireByScript(ctx context.Context, r driver.AcquireRequest) (d
 func (s *Store) acquisition(m *transport.Message, args []any, r *driver.AcquireRequest) []any {
 	ttl, text := s.ttl.Of(r.TTL.Milliseconds()), schema.OwnerSuffix(r.Owner)
 	if r.Fence != driver.FenceOff {
-		args = append(args, 2, r.Key.Lock, r.Key.Fence, m.Proof(r.Token), ttl, text, r.Reserve+1, modeArgument(r.Fence))
-	} else if args = append(args, 1, r.Key.Lock, m.Proof(r.Token), ttl, text); r.From != "" {
+		args = append(args, 2, r.Key.Lock, r.Key.Fence, m.Marker(r.Token), ttl, text, r.Reserve+1, modeArgument(r.Fence))
+	} else if args = append(args, 1, r.Key.Lock, m.Marker(r.Token), ttl, text); r.From != "" {
 		args = append(args, 0, "")
 	}
 	if r.From != "" {
@@ -179,12 +179,12 @@ func (s *Store) enter(ctx context.Context, r *driver.AcquireRequest) (got driver
 			args[2] = 3
 			args = append(args, r.Key.Fence)
 		}
-		return append(args, m.Proof(r.Token), s.ttl.Of(r.TTL.Milliseconds()), place, how, mode, fences, s.others(&r.Key), schema.OwnerSuffix(r.Owner))
+		return append(args, m.Marker(r.Token), s.ttl.Of(r.TTL.Milliseconds()), place, how, mode, fences, s.others(&r.Key), schema.OwnerSuffix(r.Owner))
 	})
 	if addCounter(&r.Key, reply) {
 		return s.enter(ctx, r)
 	}
-	got.Place, refused = place, transport.MayDoWithLess(err)
+	got.Place, refused = place, transport.AllowsFallback(err)
 	if err = s.outcome(err); err != nil {
 		return got, err, refused
 	}

@@ -29,7 +29,7 @@ func broken(reason string) error {
 // fence counter or queue that cannot be read.
 func (s *Store) Inspect(ctx context.Context, key driver.Key) (driver.Info, error) {
 	reply, err := s.inspect(ctx, 3, key.Lock, key.Fence, key.Queue)
-	if transport.MayDoWithLess(err) {
+	if transport.AllowsFallback(err) {
 		reply, err = s.inspect(ctx, 1, key.Lock)
 		if list, ok := reply.([]any); ok && len(list) == 5 {
 			list[2], list[3] = s.tryRead(ctx, "get", key.Fence), s.tryRead(ctx, "llen", key.Queue)
@@ -140,7 +140,7 @@ func (s *Store) BreakIf(ctx context.Context, r driver.BreakRequest, match func(d
 		return driver.Permanent(errEndless)
 	}
 	reply, _, err := s.run(ctx, s.scripts.Break, 0, 0, func(m *transport.Message, args []any) []any {
-		return append(args, 1, r.Key.Lock, m.Proof(token), r.Reason)
+		return append(args, 1, r.Key.Lock, m.Marker(token), r.Reason)
 	})
 	if err = s.outcome(err); err == nil && reply != int64(0) && reply != int64(1) {
 		err = Unexpected(reply)
@@ -162,7 +162,7 @@ func (s *Store) Keys(ctx context.Context, pattern string) iter.Seq2[string, erro
 		for _, c := range clients {
 			for cursor := uint64(0); ; {
 				m := new(transport.Message)
-				cmd := redis.NewScanCmd(ctx, nil, "scan", cursor, "match", m.Proof(pattern), "count", pageSize)
+				cmd := redis.NewScanCmd(ctx, nil, "scan", cursor, "match", m.Marker(pattern), "count", pageSize)
 				m.Cmder = cmd
 				if err := c.Process(ctx, m, 0); err != nil {
 					yield("", s.outcome(err))

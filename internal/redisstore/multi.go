@@ -91,7 +91,7 @@ const maxGroup = 256
 
 // together tells whether one command may have two keys.
 func (s *Store) together(a, b string) bool {
-	return !s.client.Follows() || schema.Slot(a) == schema.Slot(b)
+	return !s.client.IsCluster() || schema.Slot(a) == schema.Slot(b)
 }
 
 // passesWith tells whether a request can be made together with the first.
@@ -114,7 +114,7 @@ func (s *Store) passEach(ctx context.Context, rs []driver.ReleaseRequest, group 
 			done(i, driver.ReleaseReply{}, errAlone)
 			continue
 		}
-		if transport.MayDoWithLess(err) || err == nil && (transport.Refuses(one) || one == int64(0)) {
+		if transport.AllowsFallback(err) || err == nil && (transport.IsRefusal(one) || one == int64(0)) {
 			// Behind a proxy the keys may be on several servers: see AcquireEach. Other
 			// refusals concern single keys, and Release finds out which.
 			if one == int64(0) || transport.HasCode(err, "CROSSSLOT") {
@@ -140,7 +140,7 @@ func passEachArguments(m *transport.Message, args []any, rs []driver.ReleaseRequ
 	}
 	size := (len(args) - 3) / len(group)
 	args[2] = size * len(group)
-	args = append(args, m.Proof(rs[group[0]].From))
+	args = append(args, m.Marker(rs[group[0]].From))
 	for k, i := range group {
 		args = append(args, rs[i].Token, args[3+k*size]) // the key is once in an interface, as it is used twice
 	}

@@ -78,7 +78,7 @@ func (s *Store) Attend(ctx context.Context, key driver.Key, ready bool, told fun
 	if err := s.noQueue.Get(key.Lock); err != nil {
 		return nil, err
 	}
-	if ready && !s.hub.Attended() {
+	if ready && !s.hub.HasGrantSubscriptions() {
 		return nil, errNotReady
 	}
 	channel := schema.GrantChannel(key.Lock, s.id)
@@ -90,13 +90,13 @@ func (s *Store) Attend(ctx context.Context, key driver.Key, ready bool, told fun
 	if ready {
 		return s.hub.Join(channel, hear)
 	}
-	ctx, cancel := context.WithTimeout(ctx, transport.Limit)
+	ctx, cancel := context.WithTimeout(ctx, transport.Timeout)
 	defer cancel()
-	return s.hub.Attend(ctx, channel, hear)
+	return s.hub.SubscribeGrants(ctx, channel, hear)
 }
 
-// Together makes Stores that nobody uses yet one waiter: a token has the same place in line at each of them.
-func Together(stores []driver.Store) {
+// ShareID makes Stores that nobody uses yet one waiter: a token has the same place in line at each of them.
+func ShareID(stores []driver.Store) {
 	id := stores[0].(*Store).id
 	for _, s := range stores {
 		s.(*Store).id = id

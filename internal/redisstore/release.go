@@ -39,7 +39,7 @@ func (s *Store) release(ctx context.Context, r *driver.ReleaseRequest) (driver.R
 	}
 	reply, _, err := s.run(ctx, script, r.Unanswered, r.Limit, func(m *transport.Message, args []any) []any {
 		var key any = r.Key.Lock // once in an interface, as it is used twice
-		args = append(args, 1, key, m.Proof(r.Token), s.from.Of(from), key)
+		args = append(args, 1, key, m.Marker(r.Token), s.from.Of(from), key)
 		if r.Keep > 0 {
 			args = append(args, r.Keep.Milliseconds()+1, mark(r))
 		}
@@ -69,19 +69,19 @@ func (s *Store) pass(ctx context.Context, r *driver.ReleaseRequest) (got driver.
 		var key any = r.Key.Lock // once in an interface, as it is used twice
 		args = append(args, 2, key, r.Key.Queue)
 		if r.Keep > 0 {
-			return append(args, m.Proof(r.Token), s.from.Of(from), key, r.Keep.Milliseconds()+1, mark(r))
+			return append(args, m.Marker(r.Token), s.from.Of(from), key, r.Keep.Milliseconds()+1, mark(r))
 		}
 		if r.Key.Fence != "" {
 			args[2] = 3
 			args = append(args, r.Key.Fence)
 		}
-		return append(args, m.Proof(r.Token), s.from.Of(from), key, r.Place, s.others(&r.Key))
+		return append(args, m.Marker(r.Token), s.from.Of(from), key, r.Place, s.others(&r.Key))
 	})
 	if addCounter(&r.Key, reply) {
 		return s.pass(ctx, r)
 	}
 	got, err2 := s.readReleased(r.Key.Lock, reply, err)
-	return got, err2, transport.MayDoWithLess(err)
+	return got, err2, transport.AllowsFallback(err)
 }
 
 // readReleased reads the reply or error of a release script: see lua/pass.lua.

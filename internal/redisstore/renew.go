@@ -16,11 +16,11 @@ import (
 func (s *Store) Renew(ctx context.Context, rs []driver.RenewRequest, done func(int, driver.RenewReply, error)) {
 	type pipeline struct {
 		node string
-		way  transport.Way
+		way  transport.Route
 	}
 	groups := map[pipeline][]int{}
 	for i, r := range rs {
-		p := pipeline{s.client.Node(ctx, r.Key.Lock), transport.WayOfRenewals(r.Unanswered)}
+		p := pipeline{s.client.Node(ctx, r.Key.Lock), transport.RenewalRoute(r.Unanswered)}
 		groups[p] = append(groups[p], i)
 	}
 	var wg sync.WaitGroup
@@ -38,7 +38,7 @@ func (s *Store) renewGroup(ctx context.Context, rs []driver.RenewRequest, group 
 	for k, i := range group {
 		byText := text || rs[i].Unanswered > 0 || !s.renews.Load() && !prolongs(&rs[i])
 		ms[k] = new(transport.Message)
-		ms[k].Cmder, ms[k].Way = redis.NewCmd(ctx, s.renewal(&rs[i], ms[k], byText)...), transport.WayOfRenewals(rs[i].Unanswered)
+		ms[k].Cmder, ms[k].Route = redis.NewCmd(ctx, s.renewal(&rs[i], ms[k], byText)...), transport.RenewalRoute(rs[i].Unanswered)
 	}
 	var again []int
 	for k, err := range s.client.Pipeline(ctx, ms) {
@@ -69,7 +69,7 @@ func prolongs(r *driver.RenewRequest) bool { return r.Grants > 0 || r.Floor > 0 
 
 // renewal returns the arguments of the command that renews, or prolongs if grants are to follow.
 func (s *Store) renewal(r *driver.RenewRequest, m *transport.Message, byText bool) []any {
-	token, ttl := m.Proof(r.Token), r.TTL.Milliseconds()
+	token, ttl := m.Marker(r.Token), r.TTL.Milliseconds()
 	if !prolongs(r) {
 		name, by := s.scripts.Renew.Command(byText)
 		return s.withPlaces([]any{name, by, 1, r.Key.Lock, token, ttl})

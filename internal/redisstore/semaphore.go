@@ -8,14 +8,14 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// InPlaces returns a Store on the same client in which each key has n permits.
+// WithPermits returns a Store on the same client in which each key has n permits.
 // acquirePrelude runs before the scripts that acquire, and prelude before the
 // others. Both get n as the last argument.
-func (s *Store) InPlaces(n int, prelude, acquirePrelude string) *Store {
+func (s *Store) WithPermits(n int, prelude, acquirePrelude string) *Store {
 	of := s.scripts
-	before := func(script *transport.Script) *transport.Script { return script.After(prelude) }
+	before := func(script *transport.Script) *transport.Script { return script.WithPrelude(prelude) }
 	return &Store{client: s.client, hub: s.hub, id: s.id, places: n, scripts: &Scripts{
-		Acquire: of.Acquire.After(acquirePrelude), Enter: of.Enter.After(acquirePrelude), Renew: before(of.Renew), Prolong: before(of.Prolong),
+		Acquire: of.Acquire.WithPrelude(acquirePrelude), Enter: of.Enter.WithPrelude(acquirePrelude), Renew: before(of.Renew), Prolong: before(of.Prolong),
 		Release: before(of.Release), Hold: before(of.Hold), Pass: before(of.Pass), Inspect: before(of.Inspect), Break: before(of.Break),
 		Raise: of.Raise,
 	}}

@@ -60,7 +60,7 @@ var (
 
 // New returns the Store on what rdb connects to. It does no I/O.
 func New(rdb redis.UniversalClient, scripts *Scripts) *Store {
-	return &Store{client: transport.NewBatcher(transport.New(rdb)), scripts: scripts, hub: pubsub.New(transport.Inner(rdb)), id: uuid.NewString()[:8]}
+	return &Store{client: transport.NewBatcher(transport.New(rdb)), scripts: scripts, hub: pubsub.New(transport.Unwrap(rdb)), id: uuid.NewString()[:8]}
 }
 
 // SharesKeys tells whether other is the Store of the same client, or of one that was derived from it and has its connections.
@@ -79,9 +79,9 @@ func Unexpected(reply any) error {
 
 // Listen subscribes to the channel that has the same name as the key.
 func (s *Store) Listen(ctx context.Context, key driver.Key, wake func(from string)) (stop func(), err error) {
-	ctx, cancel := context.WithTimeout(ctx, transport.Limit)
+	ctx, cancel := context.WithTimeout(ctx, transport.Timeout)
 	defer cancel()
-	return s.hub.Listen(ctx, key.Lock, wake)
+	return s.hub.Subscribe(ctx, key.Lock, wake)
 }
 
 // Wait blocks until all subscriptions and connection probes have ended.
@@ -102,7 +102,7 @@ func (s *Store) outcome(err error) error { return Outcome(s.client, err) }
 
 // Outcome translates how a command has ended into what a Store answers.
 func Outcome(client *transport.Batcher, err error) error {
-	if transport.HasCode(err, "MOVED") && !client.Follows() {
+	if transport.HasCode(err, "MOVED") && !client.IsCluster() {
 		return driver.Permanent(fmt.Errorf("the server is a node of a cluster, which takes a redis.ClusterClient: %w", errwrap.Wrap(err)))
 	}
 	if transport.HasCode(err, "PLACES") {
@@ -111,9 +111,9 @@ func Outcome(client *transport.Batcher, err error) error {
 	switch transport.ClassOf(err) {
 	case transport.Done:
 		return nil
-	case transport.Never:
+	case transport.Permanent:
 		return driver.Permanent(errwrap.Wrap(err))
-	case transport.NotDone:
+	case transport.Retryable:
 		return errwrap.Wrap(err)
 	default:
 		return fmt.Errorf("%w: %w", driver.ErrUnknown, errwrap.Wrap(err))
@@ -123,7 +123,7 @@ func Outcome(client *transport.Batcher, err error) error {
 // RaiseFence runs Scripts.Raise.
 func (s *Store) RaiseFence(ctx context.Context, r driver.RaiseRequest) error {
 	reply, _, err := s.client.Run(ctx, s.scripts.Raise, r.Unanswered, 0, func(m *transport.Message, args []any) []any {
-		return append(args, 1, r.Key.Fence, m.Proof(strconv.FormatInt(r.AtLeast, 10)))
+		return append(args, 1, r.Key.Fence, m.Marker(strconv.FormatInt(r.AtLeast, 10)))
 	})
 	if err = s.outcome(err); err == nil && reply != int64(1) {
 		err = Unexpected(reply)

@@ -36,15 +36,15 @@ func (p *Backoff) Next(remaining time.Duration) time.Duration {
 	return atMost(d, remaining)
 }
 
-// Told is Next for one who is told of releases.
-func (p *Backoff) Told(remaining time.Duration) time.Duration {
+// Subscribed is Next for one who is told of releases.
+func (p *Backoff) Subscribed(remaining time.Duration) time.Duration {
 	return atMost(FallbackInterval-rand.N(FallbackInterval/4), remaining)
 }
 
-// InLine is Next for one who is told when it is given the lock, and has so many before it. To see whether one is still in line the server searches
+// Queued is Next for one who is told when it is given the lock, and has so many before it. To see whether one is still in line the server searches
 // for it from the front: so the further behind one is the less often it asks, and only those in front see to it that the lock of a
 // holder who has died goes on.
-func (p *Backoff) InLine(ahead int, remaining time.Duration) time.Duration {
+func (p *Backoff) Queued(ahead int, remaining time.Duration) time.Duration {
 	pause := min(inLine+time.Duration(ahead)*perPlace, longestInLine)
 	pause += rand.N(pause / 4)
 	if ahead >= inFront {
@@ -53,9 +53,9 @@ func (p *Backoff) InLine(ahead int, remaining time.Duration) time.Duration {
 	return atMost(pause, remaining)
 }
 
-// Behind is Next for one who waits behind a holder that tells nobody: sooner where holders change from one look to the next. There are
+// Polling is Next for one who waits behind a holder that tells nobody: sooner where holders change from one look to the next. There are
 // twenty looks a second at most.
-func (p *Backoff) Behind(changed bool, remaining time.Duration) time.Duration {
+func (p *Backoff) Polling(changed bool, remaining time.Duration) time.Duration {
 	if p.next = min(max(p.next*3/2, behind), longest); changed {
 		p.next = behind
 	}

@@ -50,9 +50,9 @@ func TestSleepEndsWithTheContext(t *testing.T) {
 func TestTheFurtherBehindOneIsInLineTheLessOftenItAsks(t *testing.T) {
 	var p sched.Backoff
 	for range 100 {
-		require.LessOrEqual(t, p.InLine(0, 3*time.Millisecond), 4*time.Millisecond)
-		require.LessOrEqual(t, p.InLine(0, 0), 625*time.Millisecond)
-		require.GreaterOrEqual(t, p.InLine(1000, 3*time.Millisecond), 2500*time.Millisecond)
-		require.LessOrEqual(t, p.InLine(1_000_000, 0), 6250*time.Millisecond, "the line is forgotten after 10 s")
+		require.LessOrEqual(t, p.Queued(0, 3*time.Millisecond), 4*time.Millisecond)
+		require.LessOrEqual(t, p.Queued(0, 0), 625*time.Millisecond)
+		require.GreaterOrEqual(t, p.Queued(1000, 3*time.Millisecond), 2500*time.Millisecond)
+		require.LessOrEqual(t, p.Queued(1_000_000, 0), 6250*time.Millisecond, "the line is forgotten after 10 s")
 	}
 }

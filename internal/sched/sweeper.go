@@ -20,7 +20,7 @@ type Task struct {
 	// Until is when trying ends: one is made close to it, and none that had to wait for others begins after it.
 	Until time.Time
 	// Over, if there is one, is called when no try is left to make.
-	Over func()
+	OnFinish func()
 }
 
 // Sweeper runs tasks. It is safe for concurrent use.
@@ -102,8 +102,8 @@ func (s *Sweeper) try(j *job) (done bool) {
 	defer cancel()
 	defer func() {
 		_ = recover()
-		if done = done || !time.Now().Before(j.Until); done && j.Over != nil {
-			j.Over()
+		if done = done || !time.Now().Before(j.Until); done && j.OnFinish != nil {
+			j.OnFinish()
 		}
 	}()
 	return j.Do(ctx)
@@ -136,8 +136,8 @@ func (s *Sweeper) next(done bool) *job {
 		}
 		go func() {
 			defer s.left.Add(-1)
-			if j.Over != nil {
-				j.Over()
+			if j.OnFinish != nil {
+				j.OnFinish()
 			}
 		}()
 	}
@@ -145,8 +145,8 @@ func (s *Sweeper) next(done bool) *job {
 	return nil
 }
 
-// Left returns how many tasks are not finished.
-func (s *Sweeper) Left() int { return s.left.Count() }
+// Pending returns how many tasks are not finished.
+func (s *Sweeper) Pending() int { return s.left.Count() }
 
 // Wait returns nil once no task is left, or ctx's error.
 func (s *Sweeper) Wait(ctx context.Context) error { return s.left.Wait(ctx) }

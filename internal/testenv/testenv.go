@@ -78,8 +78,8 @@ func (w *World) Wrapped(t *testing.T) *lock.Locker {
 	return l
 }
 
-// Alone returns a Locker on rdb as where the server refuses the queue: releases wake everybody who waits.
-func Alone(t *testing.T, rdb redis.UniversalClient, opts ...lock.Option) *lock.Locker {
+// WithoutQueue returns a Locker on rdb as where the server refuses the queue: releases wake everybody who waits.
+func WithoutQueue(t *testing.T, rdb redis.UniversalClient, opts ...lock.Option) *lock.Locker {
 	t.Helper()
 	l := lock.NewWithStore(&struct{ lock.Store }{lock.NewStore(rdb)}, opts...)
 	t.Cleanup(func() { Settle(t, l) })
@@ -116,13 +116,13 @@ func Acquire(t *testing.T, l *lock.Locker, name string) *lock.Lock {
 // Release is the ordinary end of a test's lock, when the lock is Shut.
 func Release(t *testing.T, lk *lock.Lock) {
 	t.Helper()
-	Shut()
+	SkipFairnessWindow()
 	require.NoError(t, lk.Release(context.Background()))
 }
 
-// Shut waits until a release gives the lock to the next in line, and returns the time. Now and then, by the server's clock, a release
+// SkipFairnessWindow waits until a release gives the lock to the next in line, and returns the time. Now and then, by the server's clock, a release
 // leaves the lock free for a while, and then chance would decide what a test sees. A test that measures from a release starts here.
-func Shut() time.Time {
+func SkipFairnessWindow() time.Time {
 	const period, open = 2_000_000, 40_000 // as in the scripts
 	const margin = 5000                    // until the command arrives
 	if left := period - time.Now().UnixMicro()%period; left <= open+margin {
@@ -179,8 +179,8 @@ func Wait(t *testing.T, l *lock.Locker, name string) *Waiter {
 	return w
 }
 
-// Line starts n waiters, one after the other.
-func Line(t *testing.T, l *lock.Locker, name string, n int) []*Waiter {
+// Waiters starts n waiters, one after the other.
+func Waiters(t *testing.T, l *lock.Locker, name string, n int) []*Waiter {
 	t.Helper()
 	ws := make([]*Waiter, n)
 	for i := range ws {
@@ -208,8 +208,8 @@ func (w *Waiter) Lock(t *testing.T) *lock.Lock {
 // Commands returns how many of ours have been sent, without those about subscriptions.
 func (w *World) Commands() int { return w.Proxy.Count(redistest.Cmd("SET", "EVAL", "EVALSHA")) }
 
-// Ends returns a context that is cancelled after d with a cause, as errgroup does with the error of another.
-func Ends(t *testing.T, d time.Duration, cause error) context.Context {
+// CancelAfter returns a context that is cancelled after d with a cause, as errgroup does with the error of another.
+func CancelAfter(t *testing.T, d time.Duration, cause error) context.Context {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	timer := time.AfterFunc(d, func() { cancel(cause) })
 	t.Cleanup(func() { timer.Stop(); cancel(nil) })
@@ -273,21 +273,21 @@ func Within(t *testing.T) context.Context {
 	return ctx
 }
 
-// Journal is a log that is read while others may write to it.
-type Journal struct {
+// LogBuffer is a log that is read while others may write to it.
+type LogBuffer struct {
 	mu   sync.Mutex // guards text
 	text strings.Builder
 }
 
 // Write adds a line.
-func (j *Journal) Write(line []byte) (int, error) {
+func (j *LogBuffer) Write(line []byte) (int, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.text.Write(line)
 }
 
 // String returns what was written.
-func (j *Journal) String() string {
+func (j *LogBuffer) String() string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.text.String()

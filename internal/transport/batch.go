@@ -99,7 +99,7 @@ type batch struct {
 // NewBatcher returns a Batcher that sends through c.
 func NewBatcher(c Client) *Batcher {
 	b := &Batcher{Client: c, maxDirect: math.MaxInt}
-	if !c.Follows() {
+	if !c.IsCluster() {
 		b.maxDirect = defaultMaxDirect()
 	}
 	if cluster, ok := c.inner.(clusterClient); ok {
@@ -138,11 +138,11 @@ func (b *Batcher) Process(ctx context.Context, m *Message, limit time.Duration) 
 	if primary := b.forPrimary(ctx, m); primary != nil {
 		return primary.Process(ctx, m, limit)
 	}
-	direct := b.begin() || m.Way == Anew
+	direct := b.begin() || m.Route == Anew
 	defer b.end()
 	if direct {
 		if !b.acquirePermit(ctx) {
-			return b.newBudget(ctx, Limit).notSent()
+			return b.newBudget(ctx, Timeout).notSent()
 		}
 		defer b.releasePermit()
 		return b.processDirect(ctx, m, limit)

@@ -143,7 +143,7 @@ func TestBatchUnansweredDoesNotBlockQueue(t *testing.T) {
 					require.Equal(t, transport.Unknown, transport.ClassOf(err))
 				}
 			}
-			require.LessOrEqual(t, time.Since(start), transport.Limit)
+			require.LessOrEqual(t, time.Since(start), transport.Timeout)
 		})
 		synctest.Wait()
 		for _, err := range c.each(t.Context(), many, func(i int) []any { return set(many + i) }) {
@@ -173,14 +173,14 @@ func TestBatchObeysContext(t *testing.T) {
 			start := time.Now()
 			err := c.each(ctx, 1, func(int) []any { return []any{"set", "late", 1} })[0]
 			require.ErrorIs(t, err, context.DeadlineExceeded)
-			require.Equal(t, transport.NotDone, transport.ClassOf(err), "it was not sent")
+			require.Equal(t, transport.Retryable, transport.ClassOf(err), "it was not sent")
 			require.Equal(t, 10*time.Millisecond, time.Since(start))
 		})
 		late.Wait()
 		start := time.Now()
 		stop()
 		held.Wait()
-		require.LessOrEqual(t, time.Since(start), transport.Limit, "those that are sent by themselves are the last")
+		require.LessOrEqual(t, time.Since(start), transport.Timeout, "those that are sent by themselves are the last")
 		c.proxy.Heal()
 		time.Sleep(10 * time.Second) // whatever was sent has come by now
 		require.False(t, c.mini.Exists("late"))
@@ -197,12 +197,12 @@ func TestBatchClassifiesFailures(t *testing.T) {
 			c.proxy.Cut()
 			c.proxy.RefuseAll()
 			c.warmUp()
-		}, transport.NotDone},
+		}, transport.Retryable},
 		"a wrong password": {func(c *batchEnv) {
 			c.proxy.Cut()
 			c.mini.RequireAuth("secret")
 			c.warmUp()
-		}, transport.Never},
+		}, transport.Permanent},
 		"nobody answers": {func(c *batchEnv) { c.proxy.Silence() }, transport.Unknown},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -219,7 +219,7 @@ func TestBatchClassifiesFailures(t *testing.T) {
 				require.LessOrEqual(t, time.Since(start), 520*time.Millisecond)
 				require.Zero(t, classes[transport.Done])
 				if f.class == transport.Unknown { // a pipeline may have waited for a connection: what is in there was not sent
-					classes[transport.Unknown] += classes[transport.NotDone]
+					classes[transport.Unknown] += classes[transport.Retryable]
 				}
 				require.Greater(t, classes[f.class], many*9/10, "%v", classes)
 				if f.class != transport.Unknown {
@@ -343,7 +343,7 @@ func TestBatchAuthFailureWithTracingHook(t *testing.T) {
 		c.mini.RequireAuth("secret")
 		c.rdb.AddHook(tracing{})
 		for _, err := range c.each(t.Context(), many, set) {
-			require.Equal(t, transport.Never, transport.ClassOf(err), "%v", err)
+			require.Equal(t, transport.Permanent, transport.ClassOf(err), "%v", err)
 		}
 	})
 }
@@ -356,7 +356,7 @@ func TestBatchSurvivesGoexitInHook(t *testing.T) {
 		ends.Store(true)
 		for _, err := range c.each(t.Context(), many, set) {
 			if err != nil {
-				require.Equal(t, transport.NotDone, transport.ClassOf(err), "the arguments were read, but not written")
+				require.Equal(t, transport.Retryable, transport.ClassOf(err), "the arguments were read, but not written")
 			}
 		}
 		ends.Store(false)
@@ -386,7 +386,7 @@ func TestBatchPartlyWithdrawn(t *testing.T) {
 				defer cancel()
 				err := c.Process(ctx, message(ctx, set(i)...), 0)
 				if i%2 == 0 {
-					require.Equal(t, transport.NotDone, transport.ClassOf(err))
+					require.Equal(t, transport.Retryable, transport.ClassOf(err))
 				} else {
 					require.NoError(t, err)
 				}
@@ -503,7 +503,7 @@ func putFromMany(t *testing.T, rdb redis.UniversalClient, n int, keys string) {
 
 func put(key, value string) *transport.Message {
 	m := &transport.Message{}
-	m.Cmder = redis.NewStatusCmd(context.Background(), "set", key, m.Proof(value), "px", 10_000)
+	m.Cmder = redis.NewStatusCmd(context.Background(), "set", key, m.Marker(value), "px", 10_000)
 	return m
 }
 

@@ -22,9 +22,9 @@ const (
 	// Done: the server executed the command and answered.
 	Done Class = iota
 	// NotDone: the command had no effect; a later try may succeed.
-	NotDone
+	Retryable
 	// Never: the command had no effect, and waiting will not change that.
-	Never
+	Permanent
 	// Unknown: the command may have been executed, now or later.
 	Unknown
 )
@@ -75,14 +75,14 @@ func HasCode(err error, code string) bool {
 // forOneKey are the first words of replies that may refuse a command for one of its keys only, or for a command within a script.
 var forOneKey = []string{"NOPERM", "The", "ACL", "TRYAGAIN", "CROSSSLOT", "WRONGTYPE", "unknown", "Unknown", "This"}
 
-// MayDoWithLess tells whether a script that was refused might run if it touched fewer keys, and needed fewer commands.
-func MayDoWithLess(err error) bool {
+// AllowsFallback tells whether a script that was refused might run if it touched fewer keys, and needed fewer commands.
+func AllowsFallback(err error) bool {
 	f := failureOf(err)
 	return f != nil && hasCode(f.reply, forOneKey)
 }
 
-// Refuses tells whether a part of a script's reply is an error with which Redis itself has refused a command of the script.
-func Refuses(part any) bool {
+// IsRefusal tells whether a part of a script's reply is an error with which Redis itself has refused a command of the script.
+func IsRefusal(part any) bool {
 	err, ok := part.(error)
 	return ok && ofClient(err, true) < Unknown
 }
@@ -92,7 +92,7 @@ func Refuses(part any) bool {
 func ReplyClass(reply redis.Error) Class {
 	class, code := ofReply(reply.Error())
 	if slices.Contains(credentials, code) {
-		return NotDone
+		return Retryable
 	}
 	return class
 }
@@ -101,10 +101,10 @@ func ReplyClass(reply redis.Error) Class {
 // may have left, whole whether the connection was its alone, so that a write that failed was not written to its end.
 func classify(err error, sent, whole bool) Class {
 	class := ofClient(err, whole)
-	if sent || class == Never {
+	if sent || class == Permanent {
 		return class
 	}
-	return NotDone
+	return Retryable
 }
 
 // ofClient is the class of an error of the client, if the command may have been sent.
@@ -113,13 +113,13 @@ func ofClient(err error, whole bool) Class {
 	var reply redis.Error
 	switch {
 	case errors.As(err, &op) && (op.Op == "dial" || op.Op == "write" && whole):
-		return NotDone
+		return Retryable
 	case errors.Is(err, redis.ErrClosed):
-		return Never
+		return Permanent
 	case errors.Is(err, redis.ErrPoolTimeout), errors.Is(err, redis.ErrPoolExhausted):
-		return NotDone
+		return Retryable
 	case strings.Contains(err.Error(), "redis: can't marshal"):
-		return Never // an argument that go-redis can't send
+		return Permanent // an argument that go-redis can't send
 	case errors.As(err, &reply):
 		class, _ := ofReply(reply.Error())
 		return class
@@ -139,45 +139,45 @@ var refusals = []struct {
 	text  string // without ERR
 }{
 	// The state of the server may pass.
-	{NotDone, `READONLY You can't write against a read only replica`},                            // server.c
-	{NotDone, `LOADING (Redis|Valkey) is loading the dataset in memory`},                         // server.c
-	{NotDone, `MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'`}, // server.c
-	{NotDone, `NOREPLICAS Not enough good replicas to write`},                                    // server.c
-	{NotDone, `OOM command not allowed when used memory > 'maxmemory'`},                          // server.c
-	{NotDone, `MISCONF (Redis|Valkey) is configured to save RDB snapshots, but it`},              // server.c
-	{NotDone, `MISCONF Errors writing to the AOF file: `},                                        // server.c
-	{NotDone, `BUSY (Redis|Valkey) is busy running a (script|module command)`},                   // server.c
-	{NotDone, `NOSCRIPT No matching script`},                                                     // server.c
-	{NotDone, `CLUSTERDOWN (The cluster is down|Hash slot not served)`},                          // cluster.c
-	{NotDone, `TRYAGAIN Multiple keys request during rehashing of slot`},                         // cluster.c
-	{NotDone, `TRYAGAIN Slot is being trimmed`},                                                  // cluster.c, Redis 8.4
-	{NotDone, `(MOVED|ASK) \d+ \S*:\d+$`},                                                        // cluster.c: slot and address
-	{NotDone, `max number of clients (\+ cluster connections )?reached`},                         // networking.c
+	{Retryable, `READONLY You can't write against a read only replica`},                            // server.c
+	{Retryable, `LOADING (Redis|Valkey) is loading the dataset in memory`},                         // server.c
+	{Retryable, `MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'`}, // server.c
+	{Retryable, `NOREPLICAS Not enough good replicas to write`},                                    // server.c
+	{Retryable, `OOM command not allowed when used memory > 'maxmemory'`},                          // server.c
+	{Retryable, `MISCONF (Redis|Valkey) is configured to save RDB snapshots, but it`},              // server.c
+	{Retryable, `MISCONF Errors writing to the AOF file: `},                                        // server.c
+	{Retryable, `BUSY (Redis|Valkey) is busy running a (script|module command)`},                   // server.c
+	{Retryable, `NOSCRIPT No matching script`},                                                     // server.c
+	{Retryable, `CLUSTERDOWN (The cluster is down|Hash slot not served)`},                          // cluster.c
+	{Retryable, `TRYAGAIN Multiple keys request during rehashing of slot`},                         // cluster.c
+	{Retryable, `TRYAGAIN Slot is being trimmed`},                                                  // cluster.c, Redis 8.4
+	{Retryable, `(MOVED|ASK) \d+ \S*:\d+$`},                                                        // cluster.c: slot and address
+	{Retryable, `max number of clients (\+ cluster connections )?reached`},                         // networking.c
 
 	// Waiting does not change who the client is and what it may do.
-	{Never, `NOAUTH Authentication required`},                                   // server.c
-	{Never, `Protocol error: unauthenticated (multi)?bulk length`},              // networking.c: the same, of a long command
-	{Never, `WRONGPASS invalid username-password pair`},                         // acl.c
-	{Never, `AUTH <password> called without any password configured`},           // acl.c
-	{Never, `DENIED (Redis is running|Running) in protected mode`},              // networking.c
-	{Never, `NOPERM (this user|User \S+) has no permissions to `},               // server.c; acl.c since 7.2
-	{Never, `NOPERM No permissions to access `},                                 // acl.c since 7.2
-	{Never, `The user executing the script can't `},                             // scripting.c in 6, script.c in 7.0
-	{Never, `ACL failure in script: `},                                          // script.c since 7.2
-	{Never, `(DB index is out of range|SELECT is not allowed in cluster mode)`}, // db.c
+	{Permanent, `NOAUTH Authentication required`},                                   // server.c
+	{Permanent, `Protocol error: unauthenticated (multi)?bulk length`},              // networking.c: the same, of a long command
+	{Permanent, `WRONGPASS invalid username-password pair`},                         // acl.c
+	{Permanent, `AUTH <password> called without any password configured`},           // acl.c
+	{Permanent, `DENIED (Redis is running|Running) in protected mode`},              // networking.c
+	{Permanent, `NOPERM (this user|User \S+) has no permissions to `},               // server.c; acl.c since 7.2
+	{Permanent, `NOPERM No permissions to access `},                                 // acl.c since 7.2
+	{Permanent, `The user executing the script can't `},                             // scripting.c in 6, script.c in 7.0
+	{Permanent, `ACL failure in script: `},                                          // script.c since 7.2
+	{Permanent, `(DB index is out of range|SELECT is not allowed in cluster mode)`}, // db.c
 
 	// Nor does it change the commands that the server knows, their arguments and what a key holds.
-	{Never, `unknown command \S+, with args beginning with: `},                   // server.c
-	{Never, `Unknown (Redis )?command called from (Lua )?script`},                // scripting.c in 6, script.c
-	{Never, `This (Redis |Valkey )?command is not allowed from script`},          // scripting.c in 6, script.c
-	{Never, `wrong number of arguments for '\S+' command`},                       // server.c
-	{Never, `value is not an integer or out of range`},                           // object.c
-	{Never, `increment or decrement would overflow`},                             // t_string.c
-	{Never, `user_script:\d+: `},                                                 // Lua's own errors
-	{Never, `WRONGTYPE Operation against a key holding the wrong kind of value`}, // server.c
-	{Never, `CROSSSLOT Keys in request don't hash to the same slot`},             // cluster.c
-	{Never, `TIME is required for `},                                             // our scripts
-	{Never, `PLACES are \d+ now, and not \d+`},                                   // our semaphore/lua/acquire_prelude.lua
+	{Permanent, `unknown command \S+, with args beginning with: `},                   // server.c
+	{Permanent, `Unknown (Redis )?command called from (Lua )?script`},                // scripting.c in 6, script.c
+	{Permanent, `This (Redis |Valkey )?command is not allowed from script`},          // scripting.c in 6, script.c
+	{Permanent, `wrong number of arguments for '\S+' command`},                       // server.c
+	{Permanent, `value is not an integer or out of range`},                           // object.c
+	{Permanent, `increment or decrement would overflow`},                             // t_string.c
+	{Permanent, `user_script:\d+: `},                                                 // Lua's own errors
+	{Permanent, `WRONGTYPE Operation against a key holding the wrong kind of value`}, // server.c
+	{Permanent, `CROSSSLOT Keys in request don't hash to the same slot`},             // cluster.c
+	{Permanent, `TIME is required for `},                                             // our scripts
+	{Permanent, `PLACES are \d+ now, and not \d+`},                                   // our semaphore/lua/acquire_prelude.lua
 }
 
 // inFront is what may stand in front of these texts. Redis 6 says of an error in a script that it is one, unless the script

@@ -30,24 +30,24 @@ func TestWhatAFailedCommandMeans(t *testing.T) {
 		err          error
 		sent, unsent Class // if the command may have left, and if it has not
 	}{
-		{redis.ErrClosed, Never, Never},
-		{redis.ErrPoolTimeout, NotDone, NotDone},
-		{redis.ErrPoolExhausted, NotDone, NotDone},
-		{tcp("dial", syscall.ECONNREFUSED), NotDone, NotDone},
-		{tcp("dial", redis.Nil), NotDone, NotDone},
-		{tcp("write", syscall.EPIPE), NotDone, NotDone}, // it was not written to its end
-		{tcp("read", io.EOF), Unknown, NotDone},
-		{tcp("read", os.ErrDeadlineExceeded), Unknown, NotDone},
-		{io.EOF, Unknown, NotDone},
-		{syscall.EPIPE, Unknown, NotDone}, // a hook's, maybe
-		{context.DeadlineExceeded, Unknown, NotDone},
-		{context.Canceled, Unknown, NotDone},
-		{errors.New("circuit breaker is open"), Unknown, NotDone},
-		{errors.New("tls: failed to verify certificate"), Unknown, NotDone},
-		{errors.New("redis: can't marshal chan int"), Never, Never},
-		{reply("LOADING Redis is loading the dataset in memory"), NotDone, NotDone},
-		{reply("NOAUTH Authentication required."), Never, Never},
-		{reply("ERR Connection timed out"), Unknown, NotDone}, // a proxy's
+		{redis.ErrClosed, Permanent, Permanent},
+		{redis.ErrPoolTimeout, Retryable, Retryable},
+		{redis.ErrPoolExhausted, Retryable, Retryable},
+		{tcp("dial", syscall.ECONNREFUSED), Retryable, Retryable},
+		{tcp("dial", redis.Nil), Retryable, Retryable},
+		{tcp("write", syscall.EPIPE), Retryable, Retryable}, // it was not written to its end
+		{tcp("read", io.EOF), Unknown, Retryable},
+		{tcp("read", os.ErrDeadlineExceeded), Unknown, Retryable},
+		{io.EOF, Unknown, Retryable},
+		{syscall.EPIPE, Unknown, Retryable}, // a hook's, maybe
+		{context.DeadlineExceeded, Unknown, Retryable},
+		{context.Canceled, Unknown, Retryable},
+		{errors.New("circuit breaker is open"), Unknown, Retryable},
+		{errors.New("tls: failed to verify certificate"), Unknown, Retryable},
+		{errors.New("redis: can't marshal chan int"), Permanent, Permanent},
+		{reply("LOADING Redis is loading the dataset in memory"), Retryable, Retryable},
+		{reply("NOAUTH Authentication required."), Permanent, Permanent},
+		{reply("ERR Connection timed out"), Unknown, Retryable}, // a proxy's
 	} {
 		for _, err := range []error{c.err, fmt.Errorf("wrapped: %w", c.err)} {
 			require.Equal(t, c.sent, classify(err, true, true), "%v, sent", err)
@@ -68,55 +68,55 @@ func TestOnlyWhatRedisItselfWritesIsCertain(t *testing.T) {
 		text  string
 		class Class
 	}{
-		{"READONLY You can't write against a read only replica.", NotDone},
-		{"LOADING Redis is loading the dataset in memory", NotDone},
-		{"LOADING Valkey is loading the dataset in memory", NotDone},
-		{"MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.", NotDone},
-		{"MISCONF Redis is configured to save RDB snapshots, but it is currently not able to persist on disk.", NotDone},
-		{"MISCONF Valkey is configured to save RDB snapshots, but it's currently unable to persist to disk.", NotDone},
-		{"MISCONF Errors writing to the AOF file: No space left on device", NotDone},
-		{"BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.", NotDone},
-		{"BUSY Valkey is busy running a module command.", NotDone},
-		{"NOSCRIPT No matching script. Please use EVAL.", NotDone},
-		{"NOSCRIPT No matching script.", NotDone}, // Valkey 9
-		{"CLUSTERDOWN Hash slot not served", NotDone},
-		{"CLUSTERDOWN The cluster is down and only accepts read commands", NotDone},
-		{"TRYAGAIN Multiple keys request during rehashing of slot", NotDone},
-		{"TRYAGAIN Slot is being trimmed", NotDone},
-		{"MOVED 3999 127.0.0.1:6381", NotDone},
-		{"MOVED 3999 :6381", NotDone}, // the address is the one that was asked
-		{"ASK 3999 ::1:6381", NotDone},
-		{"ERR max number of clients reached", NotDone},
-		{"ERR max number of clients + cluster connections reached", NotDone},
-		{"NOAUTH Authentication required.", Never},
-		{"ERR Protocol error: unauthenticated multibulk length", Never},
-		{"ERR Protocol error: unauthenticated bulk length", Never},
-		{"WRONGPASS invalid username-password pair", Never},
-		{"WRONGPASS invalid username-password pair or user is disabled.", Never},
-		{"ERR AUTH <password> called without any password configured for the default user. Are you sure?", Never},
-		{"DENIED Redis is running in protected mode because protected mode is enabled", Never},
-		{"DENIED Running in protected mode because protected mode is enabled", Never},
-		{"NOPERM this user has no permissions to run the 'set' command or its subcommand", Never},
-		{"ERR SELECT is not allowed in cluster mode", Never},
-		{"ERR unknown command `EVALSHA`, with args beginning with: `8b19`, `1`, `k`, ", Never},
-		{"ERR wrong number of arguments for 'set' command", Never},
-		{"CROSSSLOT Keys in request don't hash to the same slot", Never},
+		{"READONLY You can't write against a read only replica.", Retryable},
+		{"LOADING Redis is loading the dataset in memory", Retryable},
+		{"LOADING Valkey is loading the dataset in memory", Retryable},
+		{"MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.", Retryable},
+		{"MISCONF Redis is configured to save RDB snapshots, but it is currently not able to persist on disk.", Retryable},
+		{"MISCONF Valkey is configured to save RDB snapshots, but it's currently unable to persist to disk.", Retryable},
+		{"MISCONF Errors writing to the AOF file: No space left on device", Retryable},
+		{"BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.", Retryable},
+		{"BUSY Valkey is busy running a module command.", Retryable},
+		{"NOSCRIPT No matching script. Please use EVAL.", Retryable},
+		{"NOSCRIPT No matching script.", Retryable}, // Valkey 9
+		{"CLUSTERDOWN Hash slot not served", Retryable},
+		{"CLUSTERDOWN The cluster is down and only accepts read commands", Retryable},
+		{"TRYAGAIN Multiple keys request during rehashing of slot", Retryable},
+		{"TRYAGAIN Slot is being trimmed", Retryable},
+		{"MOVED 3999 127.0.0.1:6381", Retryable},
+		{"MOVED 3999 :6381", Retryable}, // the address is the one that was asked
+		{"ASK 3999 ::1:6381", Retryable},
+		{"ERR max number of clients reached", Retryable},
+		{"ERR max number of clients + cluster connections reached", Retryable},
+		{"NOAUTH Authentication required.", Permanent},
+		{"ERR Protocol error: unauthenticated multibulk length", Permanent},
+		{"ERR Protocol error: unauthenticated bulk length", Permanent},
+		{"WRONGPASS invalid username-password pair", Permanent},
+		{"WRONGPASS invalid username-password pair or user is disabled.", Permanent},
+		{"ERR AUTH <password> called without any password configured for the default user. Are you sure?", Permanent},
+		{"DENIED Redis is running in protected mode because protected mode is enabled", Permanent},
+		{"DENIED Running in protected mode because protected mode is enabled", Permanent},
+		{"NOPERM this user has no permissions to run the 'set' command or its subcommand", Permanent},
+		{"ERR SELECT is not allowed in cluster mode", Permanent},
+		{"ERR unknown command `EVALSHA`, with args beginning with: `8b19`, `1`, `k`, ", Permanent},
+		{"ERR wrong number of arguments for 'set' command", Permanent},
+		{"CROSSSLOT Keys in request don't hash to the same slot", Permanent},
 
 		// Redis 6, in a script.
-		{script + "@user_script: 1: -OOM command not allowed when used memory > 'maxmemory'.", NotDone},
-		{"@user_script: 1: -READONLY You can't write against a read only replica.  ", NotDone}, // of pcall
-		{script + "WRONGTYPE Operation against a key holding the wrong kind of value", Never},
-		{script + "ERR value is not an integer or out of range", Never},
-		{script + "@user_script: 1: The user executing the script can't run this command or subcommand", Never},
-		{script + "@user_script: 1: Unknown Redis command called from Lua script", Never},
-		{script + "user_script:1: attempt to compare number with nil", Never},
+		{script + "@user_script: 1: -OOM command not allowed when used memory > 'maxmemory'.", Retryable},
+		{"@user_script: 1: -READONLY You can't write against a read only replica.  ", Retryable}, // of pcall
+		{script + "WRONGTYPE Operation against a key holding the wrong kind of value", Permanent},
+		{script + "ERR value is not an integer or out of range", Permanent},
+		{script + "@user_script: 1: The user executing the script can't run this command or subcommand", Permanent},
+		{script + "@user_script: 1: Unknown Redis command called from Lua script", Permanent},
+		{script + "user_script:1: attempt to compare number with nil", Permanent},
 		{script + "Script killed by user with SCRIPT KILL...", Unknown},
 
 		// Redis 7 and later, in a script.
-		{"OOM command not allowed when used memory > 'maxmemory'." + behind, NotDone},
-		{"ERR The user executing the script can't run this command or subcommand" + behind, Never},
-		{"ERR user_script:1: attempt to compare number with nil" + behind, Never},
-		{"ERR OOM command not allowed when used memory > 'maxmemory'. script: on @user_script:1.", NotDone}, // Valkey 9.1
+		{"OOM command not allowed when used memory > 'maxmemory'." + behind, Retryable},
+		{"ERR The user executing the script can't run this command or subcommand" + behind, Permanent},
+		{"ERR user_script:1: attempt to compare number with nil" + behind, Permanent},
+		{"ERR OOM command not allowed when used memory > 'maxmemory'. script: on @user_script:1.", Retryable}, // Valkey 9.1
 
 		// Proxies, although the server may have run the command.
 		{"ERR Connection timed out", Unknown},
@@ -164,17 +164,17 @@ func TestTheWordsOfEachServerAreKnown(t *testing.T) {
 				class          Class
 				end            string // of the state
 			}{
-				{"LPUSH list 1", "GET list", Never, "DEL list"},
-				{"SET n text", "INCRBY n 1", Never, "DEL n"},
-				{"SET n 9223372036854775807", "INCRBY n 1", Never, "DEL n"},
-				{"PING", "NOSUCHCOMMAND k", Never, "PING"},
-				{"PING", "SELECT 99", Never, "PING"},
-				{"ACL SETUSER default -set", "SET k v", Never, "ACL SETUSER default +set"},
-				{"ACL SETUSER default resetkeys", "SET k v", Never, "ACL SETUSER default allkeys"},
-				{"CONFIG SET maxmemory 1", "SET k v", NotDone, "CONFIG SET maxmemory 0"},
-				{"CONFIG SET min-replicas-to-write 1", "SET k v", NotDone, "CONFIG SET min-replicas-to-write 0"},
-				{"REPLICAOF 127.0.0.1 1", "SET k v", NotDone, "CONFIG SET replica-serve-stale-data no"},
-				{"REPLICAOF 127.0.0.1 1", "GET k", NotDone, "REPLICAOF NO ONE"},
+				{"LPUSH list 1", "GET list", Permanent, "DEL list"},
+				{"SET n text", "INCRBY n 1", Permanent, "DEL n"},
+				{"SET n 9223372036854775807", "INCRBY n 1", Permanent, "DEL n"},
+				{"PING", "NOSUCHCOMMAND k", Permanent, "PING"},
+				{"PING", "SELECT 99", Permanent, "PING"},
+				{"ACL SETUSER default -set", "SET k v", Permanent, "ACL SETUSER default +set"},
+				{"ACL SETUSER default resetkeys", "SET k v", Permanent, "ACL SETUSER default allkeys"},
+				{"CONFIG SET maxmemory 1", "SET k v", Retryable, "CONFIG SET maxmemory 0"},
+				{"CONFIG SET min-replicas-to-write 1", "SET k v", Retryable, "CONFIG SET min-replicas-to-write 0"},
+				{"REPLICAOF 127.0.0.1 1", "SET k v", Retryable, "CONFIG SET replica-serve-stale-data no"},
+				{"REPLICAOF 127.0.0.1 1", "GET k", Retryable, "REPLICAOF NO ONE"},
 			} {
 				if kind == redistest.Redis6 && strings.Contains(c.state, "min-replicas") {
 					continue // Redis 6.2.6 does not apply it to scripts
@@ -187,15 +187,15 @@ func TestTheWordsOfEachServerAreKnown(t *testing.T) {
 				require.NoError(t, do(c.end), c.end)
 			}
 			notFromScript := rdb.Eval(t.Context(), "return redis.call('MULTI')", nil).Err()
-			require.Equal(t, Never, classify(notFromScript, true, true), notFromScript)
-			require.Equal(t, NotDone, classify(rdb.EvalSha(t.Context(), "none", nil).Err(), true, true))
+			require.Equal(t, Permanent, classify(notFromScript, true, true), notFromScript)
+			require.Equal(t, Retryable, classify(rdb.EvalSha(t.Context(), "none", nil).Err(), true, true))
 		})
 	}
 }
 
 func TestOnlyARefusalHasACode(t *testing.T) {
 	failed := func(err error) error {
-		return budget{t.Context(), Limit, false}.commandError(t.Context(), new(Message), result{err: err}, true)
+		return budget{t.Context(), Timeout, false}.commandError(t.Context(), new(Message), result{err: err}, true)
 	}
 	const wrongType = "WRONGTYPE Operation against a key holding the wrong kind of value"
 	require.True(t, HasCode(failed(reply("NOSCRIPT No matching script.")), "NOSCRIPT"))
@@ -218,12 +218,12 @@ func TestACauseIsNeverClassified(t *testing.T) {
 	} {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(cause)
-		e, m := budget{ctx, Limit, false}, new(Message)
-		m.Proof("k")
+		e, m := budget{ctx, Timeout, false}, new(Message)
+		m.Marker("k")
 		err := e.commandError(ctx, m, result{err: cause}, true)
-		require.Equal(t, NotDone, ClassOf(err), "%v", cause)
+		require.Equal(t, Retryable, ClassOf(err), "%v", cause)
 		m = new(Message)
-		m.Proof("k")
+		m.Marker("k")
 		_, werr := m.marker.MarshalBinary()
 		require.NoError(t, werr)
 		for _, said := range []error{cause, fmt.Errorf("hook: %w", cause), context.Canceled} {

@@ -28,7 +28,7 @@ import (
 const (
 	// Limit is the default time limit of one command. It also bounds how late an
 	// inline command notices cancellation, which cannot interrupt a read.
-	Limit = time.Second
+	Timeout = time.Second
 
 	// grace is how long a caller keeps waiting for a worker after its context has
 	// ended. A reply in that time settles the outcome and saves a cleanup.
@@ -60,7 +60,7 @@ func New(rdb redis.UniversalClient) Client {
 		panic("lock: a Redis client must be comparable; use a pointer")
 	}
 	rejectUnsupported(rdb)
-	inner := Inner(rdb)
+	inner := Unwrap(rdb)
 	return Client{
 		rdb:                 rdb,
 		inner:               inner,
@@ -86,7 +86,7 @@ func (c Client) process(b budget, m *Message) error {
 	if b.ctx.Err() != nil {
 		return b.notSent()
 	}
-	if m.Way == Anew {
+	if m.Route == Anew {
 		// Probing has its own limit. A command sent with the remainder could time
 		// out, which would close the connection that was just found.
 		probeCtx, cancel := context.WithTimeout(b.ctx, b.limit)
@@ -177,8 +177,8 @@ func (c Client) refreshTopology(ctx context.Context, err error) {
 	}
 }
 
-// Follows reports whether the client follows cluster redirects.
-func (c Client) Follows() bool {
+// IsCluster reports whether the client follows cluster redirects.
+func (c Client) IsCluster() bool {
 	_, single := c.inner.(singleClient)
 	return !single
 }

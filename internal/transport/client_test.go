@@ -26,7 +26,7 @@ func get(ctx context.Context, c transport.Client) error {
 func message(ctx context.Context, args ...any) *transport.Message {
 	m := new(transport.Message)
 	last := len(args) - 1
-	m.Cmder = redis.NewCmd(ctx, append(args[:last:last], m.Proof(fmt.Sprint(args[last])))...)
+	m.Cmder = redis.NewCmd(ctx, append(args[:last:last], m.Marker(fmt.Sprint(args[last])))...)
 	return m
 }
 
@@ -73,7 +73,7 @@ type embeddingClient struct{ *redis.Client }
 func TestProcessInlineOrOnWorker(t *testing.T) {
 	cancellable, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	near, cancel := context.WithTimeout(t.Context(), 2*transport.Limit)
+	near, cancel := context.WithTimeout(t.Context(), 2*transport.Timeout)
 	defer cancel()
 	for _, c := range []struct {
 		inline, wrapped bool
@@ -113,8 +113,8 @@ func TestProcessTimesOut(t *testing.T) {
 			cancel()
 			require.Equal(t, transport.Unknown, transport.ClassOf(err))
 			require.NotErrorIs(t, err, context.Canceled)
-			require.LessOrEqual(t, time.Since(start), transport.Limit, "no command takes longer")
-			require.Greater(t, time.Since(start), transport.Limit*9/10)
+			require.LessOrEqual(t, time.Since(start), transport.Timeout, "no command takes longer")
+			require.Greater(t, time.Since(start), transport.Timeout*9/10)
 
 			p.Cut()
 			p.Heal()
@@ -142,7 +142,7 @@ func TestProcessWithEndedContext(t *testing.T) {
 	err := get(ctx, transport.New(p.Client(t)))
 	require.ErrorIs(t, err, context.Canceled)
 	require.ErrorIs(t, err, why)
-	require.Equal(t, transport.NotDone, transport.ClassOf(err))
+	require.Equal(t, transport.Retryable, transport.ClassOf(err))
 	require.Zero(t, p.Count(redistest.Any()))
 }
 

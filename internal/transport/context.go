@@ -14,7 +14,7 @@ import (
 // own.
 func (c Client) inlineContext(b budget, m *Message) (context.Context, context.CancelFunc) {
 	ctx, limit := b.ctx, b.limit
-	if d, ok := ctx.Deadline(); limit != Limit || ok && time.Until(d) < Limit {
+	if d, ok := ctx.Deadline(); limit != Timeout || ok && time.Until(d) < Timeout {
 		return context.WithTimeout(ctx, limit)
 	}
 	shared := c.deadline.get()
@@ -42,7 +42,7 @@ func (v *mergedContext) Value(key any) any {
 
 // shareWindow is how long a shared context is handed out. A command loses at
 // most this much of its limit.
-const shareWindow = Limit / 20
+const shareWindow = Timeout / 20
 
 // shareAfter is the number of commands before sharing starts, so that a short-
 // lived Client leaves no timer behind.
@@ -68,7 +68,7 @@ func (s *sharedDeadline) get() context.Context {
 	now := time.Now()
 	if s.ctx == nil || !now.Before(s.until) {
 		// The previous context is still in use and expires by itself.
-		s.ctx, s.cancel = context.WithDeadline(context.Background(), now.Add(Limit))
+		s.ctx, s.cancel = context.WithDeadline(context.Background(), now.Add(Timeout))
 		s.until = now.Add(shareWindow)
 	}
 	return s.ctx

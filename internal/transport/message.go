@@ -14,17 +14,17 @@ import (
 // to allocate them together.
 type Message struct {
 	redis.Cmder
-	Way    Way
-	marker Proof
+	Route  Route
+	marker WriteMarker
 	ctx    mergedContext // storage for inlineContext, which saves an allocation
 }
 
-// Way selects the connection that a message is sent on.
-type Way int
+// Route selects the connection that a message is sent on.
+type Route int
 
 const (
 	// Pooled uses the main pool, which the application's commands may exhaust.
-	Pooled Way = iota
+	Pooled Route = iota
 	// Piped uses the pipeline pool. Process treats it as Pooled.
 	Piped
 	// Anew first probes the pool for a working connection, which costs at least
@@ -36,9 +36,9 @@ const (
 // outcome ambiguous.
 func (*Message) NoRetry() bool { return true }
 
-// Proof returns text as the message's write marker, to be used as one of its
+// Marker returns text as the message's write marker, to be used as one of its
 // arguments. A failed message without a marker is assumed to have been sent.
-func (m *Message) Proof(text string) *Proof {
+func (m *Message) Marker(text string) *WriteMarker {
 	m.marker.text, m.marker.used = text, true
 	return &m.marker
 }
@@ -82,10 +82,10 @@ func (m *Message) withdraw() bool {
 	return m.marker.used && (m.marker.state.CompareAndSwap(unwritten, withdrawn) || m.marker.state.Load() == withdrawn)
 }
 
-// Proof is a write marker: an argument that records when go-redis serializes
+// WriteMarker is a write marker: an argument that records when go-redis serializes
 // it. Until then the server cannot have received the whole command, so it
 // cannot have executed it.
-type Proof struct {
+type WriteMarker struct {
 	text      string
 	used      bool
 	state     atomic.Int32 // unwritten, written or withdrawn
@@ -102,7 +102,7 @@ const (
 var errWithdrawn = errors.New("the caller has left")
 
 // MarshalBinary is called by go-redis when it writes the command.
-func (p *Proof) MarshalBinary() ([]byte, error) {
+func (p *WriteMarker) MarshalBinary() ([]byte, error) {
 	writtenAt := time.Now()
 	switch {
 	case p.state.CompareAndSwap(unwritten, written):
@@ -114,7 +114,7 @@ func (p *Proof) MarshalBinary() ([]byte, error) {
 }
 
 // String returns the text, for hooks that print arguments.
-func (p *Proof) String() string { return p.text }
+func (p *WriteMarker) String() string { return p.text }
 
 // MarshalText returns the text, for hooks that log arguments as JSON.
-func (p *Proof) MarshalText() ([]byte, error) { return []byte(p.text), nil }
+func (p *WriteMarker) MarshalText() ([]byte, error) { return []byte(p.text), nil }

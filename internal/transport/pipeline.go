@@ -45,7 +45,7 @@ func (b *Batcher) ProcessEach(ctx context.Context, ms []*Message) []error {
 		return nil
 	}
 	defer b.releasePermit()
-	return b.processPipeline(b.newBudget(ctx, Limit), ms)
+	return b.processPipeline(b.newBudget(ctx, Timeout), ms)
 }
 
 // processPipeline is process for several commands.
@@ -99,7 +99,7 @@ func mapErrors(ms []*Message, errorOf func(*Message) error) []error {
 // route sends ms on the pool that the Way of the first selects. It runs on a
 // worker.
 func (c Client) route(ctx context.Context, ms []*Message) result {
-	way := ms[0].Way
+	way := ms[0].Route
 	pool := pipelinePool
 	switch {
 	case way == Piped:

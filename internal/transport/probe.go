@@ -18,11 +18,11 @@ const (
 	// evictAfter is the timeout of one probe in each round. If half-open
 	// connections fill the pool, it makes room for a new one. The other probes wait
 	// as long as a command would, because a timeout closes the connection.
-	evictAfter = Limit / 4
+	evictAfter = Timeout / 4
 
 	// connectLimit is the timeout of a probe's second attempt. That one usually
 	// opens a connection, which takes several round trips.
-	connectLimit = 5 * Limit
+	connectLimit = 5 * Timeout
 )
 
 // poolKind selects one of the two connection pools of a go-redis client.
@@ -101,12 +101,12 @@ func (c Client) runRound(ctx context.Context, key string, target probeTarget, re
 	defer markReady()
 
 	n := c.idleConns(target.pool) + 1
-	if c.Follows() {
+	if c.IsCluster() {
 		n = min(n, maxClusterProbes)
 	}
 	workers := make([]<-chan result, n)
 	for i := range workers {
-		timeout := Limit
+		timeout := Timeout
 		if i == 0 {
 			timeout = evictAfter
 		}
@@ -118,7 +118,7 @@ func (c Client) runRound(ctx context.Context, key string, target probeTarget, re
 			return result{}
 		})
 	}
-	giveUp := time.After(Limit + connectLimit) // a client without timeouts may never return
+	giveUp := time.After(Timeout + connectLimit) // a client without timeouts may never return
 	for _, done := range workers {
 		select {
 		case <-done:

@@ -56,7 +56,7 @@ type budget struct {
 }
 
 func (c Client) newBudget(ctx context.Context, limit time.Duration) budget {
-	return budget{ctx: ctx, limit: cmp.Or(limit, Limit), retryAuth: c.rotatingCredentials}
+	return budget{ctx: ctx, limit: cmp.Or(limit, Timeout), retryAuth: c.rotatingCredentials}
 }
 
 // awaitGrace gives a worker the grace period if the caller's context has ended.
@@ -83,10 +83,10 @@ func (b budget) abandon(m *Message) error {
 }
 
 // notSent returns the failure of a command that was not written in time.
-func (b budget) notSent() error { return &Failure{Class: NotDone, err: b.notSentReason()} }
+func (b budget) notSent() error { return &Failure{Class: Retryable, err: b.notSentReason()} }
 
 func (b budget) notSentReason() error {
-	if Over(b.ctx) {
+	if Expired(b.ctx) {
 		return fmt.Errorf("not sent to Redis in time: %w", b.reason())
 	}
 	return fmt.Errorf("not sent to Redis within %v", b.limit)
@@ -97,15 +97,15 @@ func (b budget) reason() error {
 	switch {
 	case b.ctx.Err() != nil:
 		return errwrap.Context(b.ctx)
-	case Over(b.ctx):
+	case Expired(b.ctx):
 		return context.DeadlineExceeded
 	}
 	return fmt.Errorf("no answer within %v", b.limit)
 }
 
-// Over reports whether ctx has ended or passed its deadline. It reads the clock
+// Expired reports whether ctx has ended or passed its deadline. It reads the clock
 // because a socket deadline can fire just before the context's timer.
-func Over(ctx context.Context) bool {
+func Expired(ctx context.Context) bool {
 	d, ok := ctx.Deadline()
 	return ctx.Err() != nil || ok && !time.Now().Before(d)
 }
@@ -127,21 +127,21 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 	// command reported as not sent is never sent.
 	class := classify(err, !m.withdraw(), alone)
 	if b.retryAuth && hasCode(replyText(err), credentials) {
-		class = NotDone
+		class = Retryable
 	}
-	interrupted := Over(sendCtx) || b.ctx.Err() != nil
+	interrupted := Expired(sendCtx) || b.ctx.Err() != nil
 	if interrupted && ofClient(err, alone) == Unknown && res.panicked == nil {
 		switch {
 		case !isContextError(err):
 			err = fmt.Errorf("%w: %w", b.reason(), err)
-		case class == NotDone:
+		case class == Retryable:
 			err = b.notSentReason()
 		default:
 			err = b.reason()
 		}
 	}
 	reply := replyText(err)
-	if !Over(b.ctx) && isContextError(err) {
+	if !Expired(b.ctx) && isContextError(err) {
 		err = errwrap.Background(err) // go-redis may return the error of another caller's dial
 	}
 	return &Failure{Class: class, Panicked: res.panicked, err: err, reply: reply}

@@ -27,8 +27,8 @@ func NewScript(name, text string) *Script {
 	return s.(*Script)
 }
 
-// After returns a Script of the same name with text prepended.
-func (s *Script) After(text string) *Script { return NewScript(s.name, text+s.text.(string)) }
+// WithPrelude returns a Script of the same name with text prepended.
+func (s *Script) WithPrelude(text string) *Script { return NewScript(s.name, text+s.text.(string)) }
 
 // NameOf returns the name of the Script that a command runs, or "".
 func NameOf(args []any) string {
@@ -70,7 +70,7 @@ func (b *Batcher) Run(
 		m := new(scriptCall)
 		name, script := s.Command(byText)
 		m.cmd = *redis.NewCmd(ctx, fill(&m.Message, append(m.args[:0], name, script))...)
-		m.Cmder, m.Way = &m.cmd, WayOfOne(unanswered)
+		m.Cmder, m.Route = &m.cmd, CommandRoute(unanswered)
 		err = b.Process(ctx, &m.Message, limit)
 		if !byText && HasCode(err, "NOSCRIPT") {
 			continue
@@ -82,19 +82,19 @@ func (b *Batcher) Run(
 	}
 }
 
-// WayOfOne routes a single command after the given number of consecutive
+// CommandRoute routes a single command after the given number of consecutive
 // unanswered attempts. Only every other attempt probes, because probing takes
 // time.
-func WayOfOne(unanswered int) Way {
+func CommandRoute(unanswered int) Route {
 	if unanswered%2 == 1 {
 		return Anew
 	}
 	return Pooled
 }
 
-// WayOfRenewals routes a renewal after the given number of consecutive
+// RenewalRoute routes a renewal after the given number of consecutive
 // unanswered attempts: the main pool twice, then the pipeline pool in case the
 // main pool is exhausted, then a probe in case all connections are half-open.
-func WayOfRenewals(unanswered int) Way {
-	return []Way{Pooled, Pooled, Piped, Anew}[unanswered%4]
+func RenewalRoute(unanswered int) Route {
+	return []Route{Pooled, Pooled, Piped, Anew}[unanswered%4]
 }

@@ -10,9 +10,9 @@ import (
 
 // Probing takes time, so retries alternate between probing and not.
 func TestWayOfOneAlternates(t *testing.T) {
-	var ways []transport.Way
+	var ways []transport.Route
 	for unanswered := range 4 {
-		ways = append(ways, transport.WayOfOne(unanswered))
+		ways = append(ways, transport.CommandRoute(unanswered))
 	}
-	require.Equal(t, []transport.Way{transport.Pooled, transport.Anew, transport.Pooled, transport.Anew}, ways)
+	require.Equal(t, []transport.Route{transport.Pooled, transport.Anew, transport.Pooled, transport.Anew}, ways)
 }

@@ -63,11 +63,11 @@ func TestProcessLimitsBackgroundContext(t *testing.T) {
 		c := transport.New(rdb)
 		require.NoError(t, c.Process(context.Background(), ping(), 0))
 		p.Silence()
-		for limit, want := range map[time.Duration]time.Duration{0: transport.Limit, time.Second / 2: time.Second / 2} {
+		for limit, want := range map[time.Duration]time.Duration{0: transport.Timeout, time.Second / 2: time.Second / 2} {
 			start := time.Now()
 			err := c.Process(context.Background(), ping(), limit)
 			require.Equal(t, transport.Unknown, transport.ClassOf(err))
-			require.InDelta(t, want, time.Since(start), float64(transport.Limit/20))
+			require.InDelta(t, want, time.Since(start), float64(transport.Timeout/20))
 		}
 		require.False(t, rdb.Options().ContextTimeoutEnabled, "the caller's client is as it was")
 	})
@@ -116,9 +116,9 @@ func TestProcessOnConnWithoutDeadlines(t *testing.T) {
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		for _, way := range []transport.Way{transport.Pooled, transport.Anew} {
+		for _, way := range []transport.Route{transport.Pooled, transport.Anew} {
 			m := ping()
-			m.Way = way
+			m.Route = way
 			require.NoError(t, transport.New(rdb).Process(ctx, m, 0))
 		}
 	})
@@ -132,7 +132,7 @@ func TestProcessWithSlowCredentialsProvider(t *testing.T) {
 			o.MinIdleConns = 1 // idle, but not authenticated until its first use
 		})
 		synctest.Wait()
-		ctx := testenv.Ends(t, 100*time.Millisecond, nil)
+		ctx := testenv.CancelAfter(t, 100*time.Millisecond, nil)
 		start := time.Now()
 		require.Error(t, transport.New(rdb).Process(ctx, ping(), 0))
 		require.Less(t, time.Since(start), 200*time.Millisecond)
@@ -186,10 +186,10 @@ func TestProcessWithStatefulHook(t *testing.T) {
 // No single read times out here, but together they exceed the limit.
 func TestProcessLimitCoversHandshake(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		w.Proxy.Latency(transport.Limit * 9 / 10)
+		w.Proxy.Latency(transport.Timeout * 9 / 10)
 		err := get(context.Background(), transport.New(w.Client))
-		require.Equal(t, transport.NotDone, transport.ClassOf(err))
-		require.LessOrEqual(t, w.Elapsed(), transport.Limit)
+		require.Equal(t, transport.Retryable, transport.ClassOf(err))
+		require.LessOrEqual(t, w.Elapsed(), transport.Timeout)
 	})
 }
 

@@ -6,10 +6,10 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Inner returns the client that an application's wrapper embeds as an exported
+// Unwrap returns the client that an application's wrapper embeds as an exported
 // field, or else rdb. Embedding an interface hides methods such as MasterForKey;
 // Inner recovers them. Commands still go through the wrapper.
-func Inner(rdb redis.UniversalClient) redis.UniversalClient {
+func Unwrap(rdb redis.UniversalClient) redis.UniversalClient {
 	for inner := rdb; inner != nil; inner = unwrap(inner) {
 		switch inner.(type) {
 		case singleClient, clusterClient:

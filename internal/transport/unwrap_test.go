@@ -35,7 +35,7 @@ func TestInnerUnwrapsExportedFields(t *testing.T) {
 		{private{"", cluster}, private{"", cluster}}, // unexported fields are not read
 		{concrete{cluster}, concrete{cluster}},       // hides no methods
 	} {
-		require.Equal(t, c.inner, transport.Inner(c.rdb), "%T", c.rdb)
+		require.Equal(t, c.inner, transport.Unwrap(c.rdb), "%T", c.rdb)
 	}
 }
 
