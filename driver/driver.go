@@ -1,9 +1,20 @@
-// Package driver is what a lock.Locker asks of whatever keeps its leases, as database/sql/driver is to database/sql. Those who
-// only take locks don't need it: lock.New makes the Store on one Redis, and redlock.New the one on a quorum of nodes. It is for
-// those who write another Store, or put one of their own around these. It is experimental until v1: structs may gain fields.
+// Package driver defines the storage interface behind a lock.Locker, as
+// database/sql/driver does for database/sql. It is needed only to implement or
+// wrap a [Store]. Structs may gain fields, so use keyed literals.
 //
-// A lease is a key with a random token and a TTL. The Locker derives the key, makes the token, decides when to renew, and
-// cleans up after attempts of unknown outcome; a Store makes one attempt a call.
+// A lease is a key with a random token and a TTL. The Locker derives the key,
+// generates the token, schedules renewals, retries, and cleans up after unknown
+// outcomes. A Store makes one attempt per call. The other interfaces are
+// optional capabilities of a Store.
+//
+// Some names differ from the usual terms:
+//
+//   - Listen subscribes to releases, and Attend to grants from the wait queue.
+//   - A Place is an entry in the wait queue. Places are a semaphore's permits.
+//   - Ajar is the fairness window, in which a lock is left free for clients
+//     that poll.
+//   - Deaf describes a holder that is unaware of the wait queue.
+//   - Mute is the error of a publish that the server denied.
 package driver
 
 import (
@@ -14,67 +25,74 @@ import (
 	"github.com/lock/lock/internal/errwrap"
 )
 
-// What a Store's error may match, by errors.Is. Any other error means that the attempt certainly had no effect.
+// Errors that a Store returns, for errors.Is. Any other error means that the
+// attempt certainly had no effect.
 var (
-	// ErrHeld: another token has the key.
+	// ErrHeld means that another token holds the key.
 	ErrHeld = errwrap.Sentinel("lock held by another")
 
-	// ErrDone: a Release with Keep has left a done mark at the key. It matches ErrHeld.
+	// ErrDone means that a Release with Keep has left a done mark at the key.
+	// It also matches ErrHeld.
 	ErrDone = errwrap.Narrower("already done", ErrHeld)
 
-	// ErrLost: the key is gone, or another token has it.
+	// ErrLost means that the key is gone or another token holds it.
 	ErrLost = errwrap.Sentinel("lock lost")
 
-	// ErrNotHeld: nobody has the key.
+	// ErrNotHeld means that no token holds the key.
 	ErrNotHeld = errwrap.Sentinel("lock not held")
 
-	// ErrBroken: somebody has broken the lock. It matches ErrLost.
+	// ErrBroken means that Break revoked the lease. It also matches ErrLost.
 	ErrBroken = errwrap.Narrower("lock broken", ErrLost)
 
-	// ErrUnknown: the attempt may have had its effect, or have it later.
+	// ErrUnknown means that the attempt may have taken effect, or may do so
+	// later.
 	ErrUnknown = errwrap.Sentinel("outcome unknown")
 )
 
-// Store keeps leases. Each call makes one attempt, and ends when ctx does. A Store must be comparable and safe for concurrent
-// use.
+// Store stores leases. Each call makes one attempt and returns when ctx ends,
+// at the latest. A Store must be comparable and safe for concurrent use.
 type Store interface {
-	// Acquire takes the key for the token, unless another token has it (ErrHeld, or ErrDone with WantHolder). If the key has the token already, its TTL is
-	// raised to the request's, and the fence is the same as before.
+	// Acquire sets the key to the token. If the key is taken, it returns
+	// ErrHeld or, with WantHolder and a done mark, ErrDone. If the key already
+	// has the token, Acquire raises its TTL to the request's and returns the
+	// same fence as before.
 	Acquire(ctx context.Context, r AcquireRequest) (AcquireReply, error)
 
-	// Renew raises the TTLs of leases, never lowering one. It calls done exactly once for each request, from any goroutine, as
-	// soon as that request is decided, and returns after the last. ErrLost says that the key is gone or another's; ErrBroken, that an
-	// Inspector has broken the lock.
+	// Renew raises the TTLs of leases and never lowers one. It calls done
+	// exactly once per request, from any goroutine, as soon as the result is
+	// known, and returns after the last call. A lease that has ended fails with
+	// ErrLost or ErrBroken.
 	Renew(ctx context.Context, rs []RenewRequest, done func(i int, r RenewReply, err error))
 
-	// Release deletes the key if it has the token. With Keep set the key stays for that long under another value: nobody holds it, and
-	// nobody can take it.
-	// Then it tells those who listen to the key. ErrLost says that the key is gone or another's.
+	// Release deletes the key and notifies its listeners, or returns ErrLost if
+	// the key does not have the token. With Keep, the key instead stays for
+	// that long under another value, so that it is neither held nor available.
 	Release(ctx context.Context, r ReleaseRequest) (ReleaseReply, error)
 
-	// Listen returns once it is certain that wake will be called for each Release of the key from now on, with the request's
-	// From, and with "" whenever a Release may have been missed. wake does not block. An error that matches
-	// errors.ErrUnsupported says that there is no use in asking again. stop ends listening; it does not block.
+	// Listen subscribes to releases of the key. Once it has returned, wake is
+	// called with the From of every Release, and with "" whenever one may have
+	// been missed. stop unsubscribes. Neither wake nor stop may block.
+	// errors.ErrUnsupported means that retrying is pointless.
 	Listen(ctx context.Context, key Key, wake func(from string)) (stop func(), err error)
 
-	// Wait returns nil when nothing of the Store runs in the background and nobody listens, or ctx's error. It ends what is
-	// only kept for the next use.
+	// Wait blocks until the Store has no background work or subscribers, or
+	// returns ctx's error. It closes idle resources that are kept for reuse.
 	Wait(ctx context.Context) error
 }
 
-// FenceRaiser is what a Store can do besides, if it counts fences.
+// FenceRaiser is a Store whose fence counters can be raised.
 type FenceRaiser interface {
-	// RaiseFence makes the fence counter of the key at least the request's AtLeast. It never lowers it.
+	// RaiseFence raises the key's counter to r.AtLeast. It never lowers it.
 	RaiseFence(ctx context.Context, r RaiseRequest) error
 }
 
-// KeySharer is what a Store can tell besides: whether it keeps its leases in the same place as another. Without it, two Stores do
-// if they are equal.
+// KeySharer is a Store that can report whether another Store uses the same
+// keyspace. Without it, only equal Stores are assumed to.
 type KeySharer interface {
 	SharesKeys(other Store) bool
 }
 
-// SharesKeys tells whether two Stores keep their leases in the same place, as far as that shows.
+// SharesKeys reports whether a and b are known to use the same keyspace.
 func SharesKeys(a, b Store) bool {
 	if sharer, ok := a.(KeySharer); ok {
 		return sharer.SharesKeys(b)
@@ -82,170 +100,181 @@ func SharesKeys(a, b Store) bool {
 	return a == b
 }
 
-// Mover is what a Store has that can take a key over from another token, as AcquireRequest.From asks. A quorum can't: two who do so could
-// each get some nodes.
+// Mover is a Store that can transfer a key between tokens, as
+// AcquireRequest.From asks. A quorum cannot, because two concurrent transfers
+// could each win some of the nodes.
 type Mover interface {
-	Moves() // does nothing
+	Moves() // a marker method that does nothing
 }
 
-// Semaphore is what a Store has that lets several tokens have a key at a time. Then a place is what is said here of a key.
+// Semaphore is a Store that lets several tokens hold a key at once. What this
+// package says about a key then applies to one permit.
 type Semaphore interface {
-	Places() int // how many each key has
+	Places() int // the number of permits per key
 }
 
-// ErrPlaces is the error of an Acquire whose key others use with another number of places.
+// ErrPlaces is returned by Acquire if the key is in use with a different number
+// of permits.
 var ErrPlaces = errwrap.Sentinel("semaphore is in use with another number of places")
 
-// Grouper is what a Store can do besides, if several requests at once cost less than one by one. Each method calls done exactly once for each
-// request, one after the other, before it returns. An error that matches errors.ErrUnsupported says that nothing was done, and that the
-// request is to be made by itself. No request of these has Wait or Place.
+// Grouper is a Store that can batch requests. Each method calls done exactly
+// once per request, sequentially, before it returns. errors.ErrUnsupported
+// means that the request had no effect and must be sent on its own. Batched
+// requests never have Wait or Place set.
 type Grouper interface {
 	AcquireEach(ctx context.Context, rs []AcquireRequest, done func(i int, r AcquireReply, err error))
 	ReleaseEach(ctx context.Context, rs []ReleaseRequest, done func(i int, r ReleaseReply, err error))
 }
 
-// Queuer is what a Store can do besides, if those who wait in several processes take turns: then a Release gives the key to the first
-// in line. An Acquire with Wait gets in line.
+// Queuer is a Store with a wait queue shared between processes. An Acquire with
+// Wait joins the queue, and a Release grants the key to the first waiter.
 type Queuer interface {
-	// Attend returns once it is certain that told will be called for each such grant to a waiter of this Store, and with an empty Grant
-	// whenever one may have been missed. told does not block. With ready it fails unless it can return at once, without a command.
-	// An error that matches errors.ErrUnsupported says that nobody takes turns for this key, now: those who wait then Listen. stop ends
-	// it; it does not block.
+	// Attend subscribes to grants of the key. Once it has returned, the
+	// callback told receives every grant to a waiter of this Store, and an
+	// empty Grant whenever one may have been missed. stop unsubscribes. Neither
+	// told nor stop may block.
+	//
+	// If ready is set, Attend fails unless it can return at once, without a
+	// command. errors.ErrUnsupported means that the key's queue is currently
+	// unavailable, and waiters then use Listen.
 	Attend(ctx context.Context, key Key, ready bool, told func(Grant)) (stop func(), err error)
 }
 
-// Grant is what one who waits in line is told. The waiter may trust a grant without
-// asking, so a Store must never revoke one. If Lasts is zero, the waiter confirms
-// the grant with Acquire first.
+// Grant is a notification to a queued waiter. The waiter may trust it without
+// checking, so a Store must never revoke one. If Lasts is zero, the waiter
+// first confirms the grant with Acquire.
 type Grant struct {
-	Token string        // has the key; empty: there is reason to try
-	Lasts time.Duration // for how long the key was set; without a Token, how long to wait before that
+	Token string        // the new holder; if empty, the waiter should retry
+	Lasts time.Duration // the key's TTL; without Token, the delay before the retry
 	Fence int64         // see AcquireReply
 }
 
-// Key is where a name lives in Redis.
+// Key holds the Redis keys of one name.
 type Key struct {
 	Lock  string // holds the token
 	Fence string // holds the fence counter; empty without fencing
-	Queue string // holds those who wait; empty if the Store is no Queuer
+	Queue string // holds the wait queue; may be empty unless the Store is a Queuer
 
-	Polled bool // clients want the lock, too, that don't stand in line but ask for it now and then
+	Polled bool // other clients poll for this lock instead of queueing
 }
 
-// FenceMode says how fences are counted.
+// FenceMode selects how fencing tokens are generated.
 type FenceMode uint8
 
 const (
-	FenceOff     FenceMode = iota // there are none
+	FenceOff     FenceMode = iota // no fencing
 	FenceCounter                  // one more than the last
 	FenceClock                    // the same, but at least the server's time in microseconds
 )
 
-// AcquireRequest is what Acquire is asked for.
+// AcquireRequest holds the arguments of Store.Acquire.
 type AcquireRequest struct {
 	Key        Key
 	Token      string
-	From       string        // for a Mover: take the key only from this token, whose holder has handed it over; ErrHeld if the key is gone, too
+	From       string        // for a Mover: the token to take over from; ErrHeld if it is gone
 	TTL        time.Duration // in whole milliseconds
 	Fence      FenceMode
-	Reserve    int           // how many fences to reserve beside the grant's own, for grants that follow
+	Reserve    int           // extra fences to reserve for later handoffs
 	Resent     bool          // the token was sent before, so the key may have it already
-	WantHolder bool          // an earlier try has not got the key: tell Remaining, Holder and Owner
-	Owner      string        // what others are to be told of who holds the key; empty: nothing
-	Limit      time.Duration // how long the command may take; zero: a second
-	Unanswered int           // how many commands in a row had no answer before this one: the function Unanswered counts them
+	WantHolder bool          // an earlier attempt failed: return Remaining, Holder and Owner
+	Owner      string        // identifies the holder to others; may be empty
+	Limit      time.Duration // the command's timeout; zero means one second
+	Unanswered int           // preceding commands without a reply: see func Unanswered
 
-	Wait    bool   // get in line if another has the key; the caller attends
-	Place   string // where the token stands in line already, or may: an earlier reply has told
-	Granted bool   // the caller was told of a grant to the token, which this is to confirm
+	Wait    bool   // join the queue if the key is held; the caller has called Attend
+	Place   string // the queue entry that the token may have, from an earlier reply
+	Granted bool   // this request confirms a Grant that the caller received
 
-	// Exclusive makes a Semaphore fail with a permanent ErrPlaces unless the key
-	// has exactly one permit. Other Stores ignore it.
+	// Exclusive makes a Semaphore fail with a permanent ErrPlaces unless the
+	// key has exactly one permit. Other Stores ignore it.
 	Exclusive bool
 }
 
-// AcquireReply is what Acquire answers.
+// AcquireReply is the result of Store.Acquire.
 type AcquireReply struct {
-	Fence       int64     // the last number that was reserved or, without Reserve, the grant's own
-	AlreadyOurs bool      // the key had the token already, from an earlier send; nothing was reserved
+	Fence       int64     // the last fence reserved or, without Reserve, the grant's own
+	AlreadyOurs bool      // the key already had the token; nothing was reserved
 	WasFree     bool      // with AlreadyOurs: this call found the key free; no release granted it
-	Token       string    // what the key has now, if that is not the request's
+	Token       string    // the token now at the key, if it differs from the request's
 	Sent        time.Time // when the command left the process; zero: when Acquire was called
 
-	// These come with an error.
-	TokenSpent bool          // the Store has given the token up and cleans up after it: the next try needs another
-	Place      string        // with ErrHeld, where the token stands in line; with ErrUnknown, where it may stand; empty: nowhere
-	Ahead      int           // with Place: how many were in line before it
-	PlaceLost  bool          // the next try needs another token; without ErrHeld, release this one too
-	Deaf       bool          // with ErrHeld: the holder knows nothing of those in line, and tells none of them when it releases the key
-	Remaining  time.Duration // with ErrHeld: when the key ends unless it is renewed; not positive if unknown
-	Holder     string        // with ErrHeld: a name for the holder, the same as long as it is the same token; empty if unknown
-	Owner      string        // with ErrHeld: what the holder's request said; empty if unknown
+	// The following fields accompany an error.
+	TokenSpent bool          // the Store cleans up this token; retry with a new one
+	Place      string        // the token's queue entry, if any; in doubt with ErrUnknown
+	Ahead      int           // with Place: the number of waiters ahead
+	PlaceLost  bool          // retry with a new token; without ErrHeld, also release this one
+	Deaf       bool          // with ErrHeld: the holder's release will ignore the queue
+	Remaining  time.Duration // with ErrHeld: the key's remaining TTL; not positive if unknown
+	Holder     string        // with ErrHeld: a stable ID of the holder's token, if known
+	Owner      string        // with ErrHeld: the holder's AcquireRequest.Owner, if known
 	Since      time.Time     // with Owner: when the holder got the key
 
-	Partial error // what failed beside a success, as at single nodes of a quorum: it is only logged
+	Partial error // a failure despite overall success, as of one quorum node; only logged
 }
 
-// RenewRequest is what Renew is asked for, for one lease.
+// RenewRequest holds the arguments of Store.Renew for one lease.
 type RenewRequest struct {
 	Key        Key
 	Token      string
 	TTL        time.Duration // in whole milliseconds
 	Owner      string        // as in the AcquireRequest
-	Held       func() bool   // whether the holder still has the lease; nil: it has
+	Held       func() bool   // reports whether the lease is still held; nil means that it is
 	Unanswered int           // see AcquireRequest
 
-	// If more grants are to follow under the lease, fences are reserved for them, and the reply says who else listens.
-	Grants int       // how many; zero: the lease is only renewed
+	// Before handoffs, in which local waiters reuse the lease, a renewal also
+	// reserves their fences and counts the other contenders.
+	Grants int       // the number of handoffs; zero for a plain renewal
 	Fence  FenceMode // how their fences are counted
-	Floor  int64     // the highest fence that is known: what is reserved lies above
+	Floor  int64     // the highest known fence; reserved fences must exceed it
 }
 
-// RenewReply is what Renew answers, for one lease.
+// RenewReply is the result of Store.Renew for one lease.
 type RenewReply struct {
-	Fence     int64     // with Grants: the last number that was reserved
-	Listeners int       // with Grants: how many listen to the key or stand in line for it; negative if unknown
+	Fence     int64     // with Grants: the last fence reserved
+	Listeners int       // with Grants: subscribers plus queued waiters; negative if unknown
 	Sent      time.Time // when the command left the process; zero: when Renew was called
 	Partial   error     // see AcquireReply
 }
 
-// ReleaseRequest is what Release is asked for.
+// ReleaseRequest holds the arguments of Store.Release.
 type ReleaseRequest struct {
 	Key        Key
 	Token      string
-	TTL        time.Duration // how long the key may last at most, if nothing is done
-	Keep       time.Duration // how much longer the key stays, although nobody holds it; zero: it is deleted
-	From       string        // who releases: what those who listen are told
-	Quiet      bool          // nobody is told
-	Place      string        // where the token stands in line, or may: it leaves, and that is a success, too
-	Limit      time.Duration // how long the command may take; zero: a second
+	TTL        time.Duration // an upper bound on the key's remaining lifetime
+	Keep       time.Duration // how long the key stays after the release; zero deletes it
+	From       string        // identifies the releaser to listeners
+	Quiet      bool          // do not notify listeners
+	Place      string        // a queue entry to remove; removing it also counts as success
+	Limit      time.Duration // the command's timeout; zero means one second
 	Unanswered int           // see AcquireRequest
 
-	// MinHold says that Keep only blocks the key: Acquire answers ErrHeld. Without
-	// it, Keep stores a done mark: Acquire answers ErrDone, and Release succeeds
-	// only if the mark is stored.
+	// MinHold means that Keep only blocks the key, and Acquire returns ErrHeld.
+	// Otherwise Keep stores a done mark: Acquire returns ErrDone, and Release
+	// succeeds only if the mark is stored.
 	MinHold bool
 }
 
-// ReleaseReply is what Release answers.
+// ReleaseReply is the result of Store.Release.
 type ReleaseReply struct {
-	Passed    bool          // the next in line has the key; nothing is known of Listeners then
-	Ajar      time.Duration // for how long the key is to be left to others, who don't stand in line
-	Listeners int           // how many listen to the key; negative if unknown
-	Mute      error         // why those who listen were not told, if they were not
+	Passed    bool          // the key was granted to the next waiter; Listeners is unknown
+	Ajar      time.Duration // fairness window: how long to leave the key to unqueued clients
+	Listeners int           // the number of subscribers; negative if unknown
+	Mute      error         // why publishing the release was denied, if it was
 	Partial   error         // see AcquireReply
 }
 
-// RaiseRequest is what RaiseFence is asked for.
+// RaiseRequest holds the arguments of FenceRaiser.RaiseFence.
 type RaiseRequest struct {
 	Key        Key
-	TTL        time.Duration // of the Locker's leases: a Store may derive its patience from it
+	TTL        time.Duration // the Locker's TTL, from which a Store may derive a timeout
 	AtLeast    int64
 	Unanswered int // see AcquireRequest
 }
 
-// Unanswered returns the value for the next request's field Unanswered, from that of the last request and the error it has ended
-// with. Commands without an answer may have met dead connections; so a Store should send the next one another way.
+// Unanswered counts consecutive commands without a reply. Given the previous
+// request's Unanswered field and error, it returns the field for the next. Such
+// commands may have hit dead connections, so a Store should try a different
+// one.
 func Unanswered(before int, err error) int {
 	if errors.Is(err, ErrUnknown) {
 		return before + 1
@@ -253,7 +282,8 @@ func Unanswered(before int, err error) int {
 	return 0
 }
 
-// Permanent marks err as one that waiting does not heal: a waiting Acquire gives up at once. A nil err stays nil.
+// Permanent marks err as not retryable, so that a waiting Acquire fails at
+// once. It returns nil if err is nil.
 func Permanent(err error) error {
 	if err == nil {
 		return nil
@@ -261,7 +291,7 @@ func Permanent(err error) error {
 	return permanent{err}
 }
 
-// IsPermanent tells whether err was marked by Permanent.
+// IsPermanent reports whether err was marked by [Permanent].
 func IsPermanent(err error) bool {
 	var p permanent
 	return errors.As(err, &p)
@@ -271,5 +301,6 @@ type permanent struct{ error }
 
 func (p permanent) Unwrap() error { return p.error }
 
-// OnlyOurs keeps an error from outside from being taken for one that was marked.
+// OnlyOurs makes package errwrap hide the mark when it arrives inside an
+// external error, such as a context's cause.
 func (permanent) OnlyOurs() {}

@@ -6,54 +6,57 @@ import (
 	"time"
 )
 
-// Inspector is what a Store can do besides, for those who run a service.
+// Inspector is a Store that supports administration.
 type Inspector interface {
-	// Inspect asks for what is known of a key.
+	// Inspect returns the state of a key.
 	Inspect(ctx context.Context, key Key) (Info, error)
 
-	// Break ends the lease that has the key, without its holder. It returns ErrNotHeld if there is none.
+	// Break revokes the key's lease. It returns ErrNotHeld if there is none.
 	Break(ctx context.Context, r BreakRequest) error
 
-	// Keys returns all locks' keys that match a pattern as SCAN's. A key may come more than once. The last pair may have an error.
+	// Keys yields the lock keys that match a SCAN pattern, possibly with
+	// duplicates. An error ends the sequence.
 	Keys(ctx context.Context, pattern string) iter.Seq2[string, error]
 }
 
-// BreakRequest is what Break is asked for.
+// BreakRequest holds the arguments of Inspector.Break.
 type BreakRequest struct {
 	Key    Key
-	Reason string // is told to the holder
-	Now    bool   // free the key at once. Else the holder's next renewal fails, and the key lasts until its TTL is over, or the holder releases it
+	Reason string // reported to the holder
+	// Now frees the key at once. Otherwise the holder's next renewal fails, and
+	// the key stays until it expires or is released.
+	Now bool
 }
 
-// Holder is what a holder tells of itself.
+// Holder describes the holder of a lock.
 type Holder struct {
-	Owner     string        // the text of WithOwner; empty: nothing
-	Since     time.Time     // with Owner: when its process got the lock, by a clock of that time
-	Remaining time.Duration // until the lock is free, unless it is renewed; negative: it is never; zero: unknown
+	Owner     string        // the text of WithOwner, if any
+	Since     time.Time     // with Owner: the wall-clock time when its process got the lock
+	Remaining time.Duration // the key's TTL; negative if it never expires, zero if unknown
 }
 
-// Info is what Redis tells of a name.
+// Info is the state of a lock in Redis.
 type Info struct {
-	Name string // of the lock
+	Name string // the lock's name
 
 	Held    bool   // the lock is taken; its holder may be dead
-	Holder         // of whoever does
+	Holder         // the current holder
 	Foreign bool   // the holder uses another library
-	Kept    bool   // nobody holds the lock any more, but Once or WithMinHold keeps it for the remaining time
-	Broken  bool   // somebody has broken the lock, so it is not renewed any more
-	Reason  string // with Broken: why
+	Kept    bool   // released, but Once or WithMinHold blocks the name for Remaining
+	Broken  bool   // revoked by Break, so renewals fail
+	Reason  string // the reason passed to Break
 
-	Fence   int64    // the highest fence that was given or reserved; zero: none was
-	Waiting int      // how many processes stand in line
+	Fence   int64    // the highest fence issued or reserved; zero if none
+	Waiting int      // the number of queued processes
 	Waiters []Waiter // the first hundred of them
 
-	Token string // a name for the holder's token, which is told to nobody; the same as long as that is the same
+	Token string // a stable ID of the holder's token; the token itself stays secret
 
-	Nodes []Info // of a quorum: what each node says
-	Err   error  // in Nodes: why a node says nothing
+	Nodes []Info // for a quorum: the state on each node
+	Err   error  // in Nodes: why the node could not be inspected
 }
 
-// Waiter is a process that stands in line.
+// Waiter is a process in the wait queue.
 type Waiter struct {
 	Owner string    // as in Holder
 	Since time.Time // by the process's own clock
