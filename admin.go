@@ -14,27 +14,32 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
-// Info is what Locker.Inspect tells of a lock. For its fields: go doc driver.Info.
+// Info is the state of a lock. See [driver.Info] for its fields.
 type Info = driver.Info
 
-// Inspect asks Redis who holds a lock, for how long, and who waits for it. A lock that nobody holds is no error. It is for those who
-// run a service: what it says may be over by now, so it is no way to find out whether to go on. The error is an *Error.
+// Inspect returns who holds a lock, for how long, and who is waiting. A free
+// lock is not an error. The result is for operators: it may already be stale,
+// so do not use it to decide whether to proceed. The error is an [*Error].
 func (l *Locker) Inspect(ctx context.Context, name string) (Info, error) {
 	in, err := l.inspector()
 	if err == nil {
 		_, err = l.checkedKey(name)
 	}
 	if err != nil {
-		return Info{Name: name}, failed("inspect", name, err)
+		return Info{Name: name}, opError("inspect", name, err)
 	}
-	i, err := in.Inspect(ctx, l.wholeKey(name))
+	i, err := in.Inspect(ctx, l.allKeys(name))
 	i.Name = name
-	return i, failed("inspect", name, err)
+	return i, opError("inspect", name, err)
 }
 
-// List returns, for each held lock whose name matches a pattern, what Inspect returns. The pattern is one of Redis' SCAN, such as "job:*"; an
-// empty one matches all. It looks at all keys of each primary, in pages, so it takes a while where there are millions, but it holds up nobody. Locks
-// that come or go meanwhile may be missing, and all are where a hook of the client writes other keys. After an error the loop ends.
+// List yields the [Info] of each locked name that matches a Redis SCAN pattern,
+// such as "job:*". An empty pattern matches all names. The sequence ends after
+// an error.
+//
+// List scans all keys of every primary in pages, which is slow with millions of
+// keys but does not block Redis. It may miss locks that are acquired or
+// released meanwhile, and finds none if a client hook rewrites keys.
 func (l *Locker) List(ctx context.Context, pattern string) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
 		in, err := l.inspector()
@@ -42,37 +47,45 @@ func (l *Locker) List(ctx context.Context, pattern string) iter.Seq2[Info, error
 			err = checkLength("pattern", pattern, maxName)
 		}
 		if err != nil {
-			yield(Info{}, failed("list", pattern, err))
+			yield(Info{}, opError("list", pattern, err))
 			return
 		}
 		if l.opts.key != nil {
-			yield(Info{}, failed("list", pattern, fmt.Errorf("%w: nothing tells the names of keys that WithKey has chosen", errors.ErrUnsupported)))
+			yield(Info{}, opError("list", pattern, fmt.Errorf(
+				"%w: nothing tells the names of keys that WithKey has chosen", errors.ErrUnsupported)))
 			return
 		}
-		before := schema.LockKey(l.prefix(), "")
-		find := func(lock string) driver.Key { return l.wholeKey(strings.TrimPrefix(lock, before)) }
-		for i, err := range inspectAll(ctx, in, scanPattern(before, pattern), find) {
-			i.Name = strings.TrimPrefix(i.Name, before)
-			if !yield(i, failed("list", pattern, err)) {
+		prefix := schema.LockKey(l.prefix(), "")
+		keysOf := func(lock string) driver.Key { return l.allKeys(strings.TrimPrefix(lock, prefix)) }
+		for i, err := range inspectAll(ctx, in, scanPattern(prefix, pattern), keysOf) {
+			i.Name = strings.TrimPrefix(i.Name, prefix)
+			if !yield(i, opError("list", pattern, err)) {
 				return
 			}
 		}
 	}
 }
 
-// Break opens a lock whose holder hangs, and never gives it away while the holder's lease is valid. The holder's next renewal fails,
-// so its context ends, within a third of its TTL, with a cause that matches ErrBroken and has the reason. The next gets the lock as
-// soon as the holder releases it, and at the latest when its lease ends. Code that hangs and does not look at its context goes on
-// after that: if this must not be, stop its process first. If the holder's process has handed the lock on meanwhile, without asking
-// Redis, the goroutine that has it now is told. The reason is up to 200 bytes of printable text; the text of WithOwner is added.
+// Break revokes a lock whose holder hangs, without granting it to anyone else
+// while the lease is valid. The holder's next renewal fails, within a third of
+// its TTL, and cancels its context with a cause that matches [ErrBroken] and
+// includes reason. After a handoff, that applies to the goroutine that then
+// holds the lock.
 //
-// The error is an *Error. It matches ErrNotHeld if nobody holds the lock.
+// The next waiter gets the lock when the holder releases it or the lease
+// expires. Code that ignores its context keeps running after that; if that is
+// unacceptable, stop its process first.
+//
+// The reason is up to 200 bytes of printable text, to which the text of
+// [WithOwner] is added. The error is an [*Error], and matches [ErrNotHeld] if
+// the lock is free.
 func (l *Locker) Break(ctx context.Context, name, reason string) error {
 	return l.breakLock(ctx, name, reason, false)
 }
 
-// BreakNow deletes the key of a lock, and gives it to the next in line at once. Use it only if the holder is known to be dead: one that
-// lives does not hear of it before its next renewal, and two are in the critical section until then.
+// BreakNow deletes a lock's key and grants the lock to the next waiter at once.
+// Use it only if the holder is known to be dead: a live holder does not notice
+// until its next renewal, and until then there are two holders.
 func (l *Locker) BreakNow(ctx context.Context, name string) error {
 	return l.breakLock(ctx, name, "", true)
 }
@@ -81,15 +94,17 @@ func (l *Locker) breakLock(ctx context.Context, name, reason string, now bool) e
 	in, err := l.inspector()
 	_, invalid := l.checkedKey(name)
 	if err = cmp.Or(err, invalid, schema.CheckText(reason)); err != nil {
-		return failed("break", name, err)
+		return opError("break", name, err)
 	}
 	if l.opts.owner != "" {
 		reason = strings.TrimSuffix("by "+l.opts.owner+": "+reason, ": ")
 	}
-	return failed("break", name, in.Break(ctx, driver.BreakRequest{Key: l.wholeKey(name), Reason: reason, Now: now}))
+	return opError("break", name, in.Break(ctx, driver.BreakRequest{
+		Key: l.allKeys(name), Reason: reason, Now: now,
+	}))
 }
 
-// inspector returns what looks after locks for those who run a service.
+// inspector returns the store as an Inspector, or errors.ErrUnsupported.
 func (l *Locker) inspector() (driver.Inspector, error) {
 	if in, ok := l.core.store.(driver.Inspector); ok {
 		return in, nil
@@ -97,62 +112,70 @@ func (l *Locker) inspector() (driver.Inspector, error) {
 	return nil, fmt.Errorf("%w by this Store", errors.ErrUnsupported)
 }
 
-// inspectBatchSize is how many locks are asked about at a time.
+// inspectBatchSize is how many locks List inspects concurrently.
 const inspectBatchSize = 64
 
-// scanPattern returns the pattern of the keys of the names that match one as SCAN's; an empty one matches all. before is what the keys begin
-// with.
-func scanPattern(before, names string) string {
+// scanPattern returns the SCAN pattern for keys that consist of the literal
+// prefix and a match of names. An empty names matches everything.
+func scanPattern(prefix, names string) string {
 	if names == "" {
 		names = "*"
 	}
-	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`).Replace(before) + names
+	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`).
+		Replace(prefix) + names
 }
 
-// inspectAll tells, once for each lock that is held or kept, what is known of it. find says which key is meant by that of a lock. After an error
-// nothing follows. It remembers a hash for each lock.
-func inspectAll(ctx context.Context, in driver.Inspector, pattern string, find func(lock string) driver.Key) iter.Seq2[driver.Info, error] {
+// inspectAll yields each held or kept lock that matches pattern, and stops
+// after an error. keysOf maps a lock key to all keys of that lock. SCAN can
+// repeat keys, so inspectAll stores a hash of each to skip duplicates.
+func inspectAll(
+	ctx context.Context, in driver.Inspector, pattern string, keysOf func(lock string) driver.Key,
+) iter.Seq2[driver.Info, error] {
 	return func(yield func(driver.Info, error) bool) {
 		seed, seen := maphash.MakeSeed(), map[uint64]struct{}{}
-		var some []driver.Key
+		var batch []driver.Key
 		for lock, err := range in.Keys(ctx, pattern) {
 			if err != nil {
 				yield(driver.Info{}, err)
 				return
 			}
 			hash := maphash.String(seed, lock)
-			if _, twice := seen[hash]; twice {
+			if _, dup := seen[hash]; dup {
 				continue
 			}
 			seen[hash] = struct{}{}
-			if some = append(some, find(lock)); len(some) == inspectBatchSize {
-				if !inspectBatch(ctx, in, some, yield) {
+			if batch = append(batch, keysOf(lock)); len(batch) == inspectBatchSize {
+				if !inspectBatch(ctx, in, batch, yield) {
 					return
 				}
-				some = some[:0]
+				batch = batch[:0]
 			}
 		}
-		inspectBatch(ctx, in, some, yield)
+		inspectBatch(ctx, in, batch, yield)
 	}
 }
 
-// inspectBatch asks about some locks side by side, and tells of them in order. It returns false if no more is wanted.
-func inspectBatch(ctx context.Context, in driver.Inspector, some []driver.Key, yield func(driver.Info, error) bool) bool {
-	infos, errs := make([]driver.Info, len(some)), make([]error, len(some))
+// inspectBatch inspects locks concurrently and yields them in order. It reports
+// whether the iteration should continue.
+func inspectBatch(
+	ctx context.Context, in driver.Inspector, batch []driver.Key, yield func(driver.Info, error) bool,
+) bool {
+	infos, errs := make([]driver.Info, len(batch)), make([]error, len(batch))
 	var wg sync.WaitGroup
-	for i, key := range some {
+	for i, key := range batch {
 		wg.Go(func() {
 			infos[i], errs[i] = in.Inspect(ctx, key)
 			infos[i].Name = key.Lock
 		})
 	}
 	wg.Wait()
-	for i := range some {
+	for i := range batch {
 		if errs[i] != nil {
 			yield(driver.Info{}, errs[i])
 			return false
 		}
-		if (infos[i].Held || infos[i].Kept) && !yield(infos[i], nil) { // else it has ended meanwhile
+		// Skip locks that have been freed since the scan.
+		if (infos[i].Held || infos[i].Kept) && !yield(infos[i], nil) {
 			return false
 		}
 	}

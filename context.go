@@ -10,8 +10,40 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// group indexes locks that were acquired together. The context of each also belongs
-// to those with lower keys.
+// FromContext returns the innermost lock that ctx belongs to, such as the lock
+// that [Locker.Do] holds for its function. To choose among several locks, use
+// [FromContextByName].
+func FromContext(ctx context.Context) (*Lock, bool) {
+	lk, ok := ctx.Value(ownerKey{}).(*Lock)
+	return lk, ok
+}
+
+// FromContextByName returns the innermost lock with the given name that ctx
+// belongs to. Use it inside [Locker.DoAll] or nested calls of [Locker.Do].
+func FromContextByName(ctx context.Context, name string) (*Lock, bool) {
+	for lk, ok := FromContext(ctx); ok; lk, ok = FromContext(lk.ctx.outer) {
+		if found := lk.byName(name); found != nil {
+			return found, true
+		}
+	}
+	return nil, false
+}
+
+// isHeldBy reports whether ctx belongs to a holder of key, which would deadlock
+// if it waited for key.
+func (l *Locker) isHeldBy(ctx context.Context, key string) bool {
+	for lk, ok := FromContext(ctx); ok; lk, ok = FromContext(lk.ctx.outer) {
+		_ = lk.grant.Check() // cancels an expired lock's context, so nothing starts under it
+		if same := lk.byKey(key); same != nil && same.Valid() &&
+			driver.SharesKeys(lk.core.store, l.core.store) {
+			return true
+		}
+	}
+	return false
+}
+
+// group indexes locks that were acquired together. Lookups treat them as nested
+// in key order: a lock's context also finds the locks with lower keys.
 type group struct {
 	locks Locks // sorted by key
 	index sync.Once
@@ -26,7 +58,9 @@ func (lk *Lock) byKey(key string) *Lock {
 		return lk
 	}
 	if g := lk.group; g != nil && key < lk.key() {
-		if i, ok := sort.Find(len(g.locks), func(i int) int { return strings.Compare(key, g.locks[i].key()) }); ok {
+		if i, ok := sort.Find(len(g.locks), func(i int) int {
+			return strings.Compare(key, g.locks[i].key())
+		}); ok {
 			return g.locks[i]
 		}
 	}
@@ -54,81 +88,47 @@ func (lk *Lock) byName(name string) *Lock {
 	return nil
 }
 
-// isHeldBy tells whether ctx comes from a holder of the key, who would wait for itself.
-func (l *Locker) isHeldBy(ctx context.Context, key string) bool {
-	for lk, ok := FromContext(ctx); ok; lk, ok = FromContext(lk.ctx.Outer()) {
-		_ = lk.grant.Check() // ends the context of an expired lock: nothing new is to begin under it
-		if same := lk.byKey(key); same != nil && same.Valid() && driver.SharesKeys(lk.core.store, l.core.store) {
-			return true
-		}
-	}
-	return false
-}
-
-// FromContext returns the innermost lock that ctx belongs to: inside the fn of Do, the one that fn holds. Where that holds several see
-// FromContextByName.
-func FromContext(ctx context.Context) (*Lock, bool) {
-	lk, ok := contextOwner(ctx).(*Lock)
-	return lk, ok
-}
-
-// FromContextByName returns the innermost lock with that name of all that ctx belongs to: inside the fn of DoAll, or of a Do within a Do.
-func FromContextByName(ctx context.Context, name string) (*Lock, bool) {
-	for lk, ok := FromContext(ctx); ok; lk, ok = FromContext(lk.ctx.Outer()) {
-		if found := lk.byName(name); found != nil {
-			return found, true
-		}
-	}
-	return nil, false
-}
-
-// lockContext is the context of a lock. It embeds a standard cancel context, as contexts derived from any other cost a goroutine each.
+// lockContext is the context of a Lock. It embeds a standard cancel context,
+// because deriving from a custom one costs a goroutine per child.
 type lockContext struct {
 	context.Context
-	outer   context.Context // the one that the lock was acquired with, which has the values
-	follows bool            // the embedded context comes from outer, and so has its values
-	owner   any
-	heard   atomic.Bool // somebody waits for its end, or has derived another from it
+	outer   context.Context // the acquiring context, which supplies the values
+	derived bool            // the embedded context is derived from outer
+	owner   *Lock
+	watched atomic.Bool // Done was called, perhaps to derive a child
 }
 
 type ownerKey struct{}
 
-// Begin makes c the context of owner, with the values of outer, and returns what ends it. It ends with parent too, which is outer or
-// the background.
-func (c *lockContext) Begin(owner any, outer, parent context.Context) context.CancelCauseFunc {
+// init makes c the context of owner and returns its cancel function. c has the
+// values of outer and ends with parent, which must be outer or
+// context.Background().
+func (c *lockContext) init(owner *Lock, outer, parent context.Context) context.CancelCauseFunc {
 	var cancel context.CancelCauseFunc
 	c.Context, cancel = context.WithCancelCause(parent)
-	c.outer, c.owner, c.follows = outer, owner, parent != context.Background()
+	c.outer, c.owner, c.derived = outer, owner, parent != context.Background()
 	return cancel
 }
 
-// String returns a name. Without it, whoever prints a context would read fields that others write.
+// String keeps fmt from reading c's fields, which would be a data race.
 func (c *lockContext) String() string { return "lock.Context" }
 
-// Outer returns the context that the lock was acquired with.
-func (c *lockContext) Outer() context.Context { return c.outer }
-
-// Heard tells whether somebody may wait for the end of c.
-func (c *lockContext) Heard() bool { return c.heard.Load() }
-
-// Done returns what is closed when c has ended.
+// Done implements context.Context and records that c is being watched.
 func (c *lockContext) Done() <-chan struct{} {
-	if !c.heard.Load() {
-		c.heard.Store(true)
+	if !c.watched.Load() {
+		c.watched.Store(true)
 	}
 	return c.Context.Done()
 }
 
-// Value returns the owner for the package's own key, else what outer has.
+// Value returns the Lock for ownerKey, and otherwise the value in outer.
 func (c *lockContext) Value(key any) any {
 	if key == (ownerKey{}) {
 		return c.owner
 	}
-	if v := c.Context.Value(key); v != nil || c.follows { // to look into outer again would double the work with each Do in a Do
+	// Searching outer twice would double the work at each level of nesting.
+	if v := c.Context.Value(key); v != nil || c.derived {
 		return v
 	}
 	return c.outer.Value(key)
 }
-
-// contextOwner returns the owner of the innermost Context that ctx comes from, or nil.
-func contextOwner(ctx context.Context) any { return ctx.Value(ownerKey{}) }

@@ -7,7 +7,7 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// noDefault is the Store behind Default before SetDefault: it fails closed.
+// noDefault is the default Store until SetDefault is called. It fails closed.
 type noDefault struct{ Store }
 
 func (noDefault) Acquire(context.Context, driver.AcquireRequest) (r driver.AcquireReply, err error) {
@@ -24,7 +24,7 @@ var defaultLocker atomic.Pointer[Locker]
 
 func init() { defaultLocker.Store(NewWithStore(noDefault{})) }
 
-// SetDefault makes l the Locker of the package-level functions. It panics if l is nil.
+// SetDefault sets the Locker that [Do] and [TryDo] use. It panics if l is nil.
 func SetDefault(l *Locker) {
 	if l == nil {
 		panic("lock: SetDefault of a nil Locker")
@@ -32,8 +32,8 @@ func SetDefault(l *Locker) {
 	defaultLocker.Store(l)
 }
 
-// Default returns the Locker of the package-level functions. Before SetDefault it is one whose calls fail with
-// ErrNoDefault.
+// Default returns the Locker that [Do] and [TryDo] use. Until [SetDefault] is
+// called, its acquisitions fail with [ErrNoDefault].
 func Default() *Locker { return defaultLocker.Load() }
 
 // Do calls Do of the default Locker.

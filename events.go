@@ -15,134 +15,165 @@ import (
 // Event is something that has happened to a lock. See WithObserver.
 type Event struct {
 	Kind    EventKind
-	ID      uint64          // of the call that asks for the lock: all that comes of it has the same, in this process
-	Name    string          // of the lock
+	ID      uint64          // shared by all events of one acquisition; unique in the process
+	Name    string          // the lock's name
 	At      time.Time       // when it happened
-	Context context.Context // of the caller, as it may belong to a trace; context.Background() for what the library finds out by itself
-	Took    time.Duration   // Granted, Refused: the wait; Released, Lost: how long it was held; Renewed, NotRenewed: until the answer; CleanedUp: until then
-	Left    time.Duration   // Renewed, NotRenewed: how much of the lease was left when the answer came
-	TTL     time.Duration   // WithTTL
-	Waited  bool            // Granted, Refused: a Waiting event came first
-	From    Origin          // Granted: where the lock came from
-	Fence   Fence           // Granted: its fence, if there is one
-	Err     error           // why; nil for success
+	Context context.Context // the caller's, for tracing; Background for background work
+	// Took is the time spent waiting (Granted, Refused), holding the lock
+	// (Released, Lost), awaiting the reply (Renewed, NotRenewed) or cleaning up
+	// (CleanedUp).
+	Took   time.Duration
+	Left   time.Duration // Renewed, NotRenewed: the lease time left when the reply came
+	TTL    time.Duration // the Locker's TTL
+	Waited bool          // Granted, Refused: a Waiting event came first
+	From   Origin        // Granted: where the lock came from
+	Fence  Fence         // Granted: its fence, if there is one
+	Err    error         // nil on success
 }
 
-// EventKind says what has happened.
+// EventKind is the type of an [Event].
 type EventKind string
 
-// What happens to a lock.
+// The kinds of events.
 const (
-	Waiting    EventKind = "waiting"     // the caller has to wait; Granted or Refused follows
-	Granted    EventKind = "granted"     // Released or Lost follows
-	Refused    EventKind = "refused"     // it was not granted: Err matches ErrHeld, or says what went wrong
-	Renewed    EventKind = "renewed"     // with less than half of the TTL left something was slow
-	NotRenewed EventKind = "not renewed" // the lease goes on until its deadline, and is renewed again before
-	Released   EventKind = "released"    // with Err: it was given up, but Redis has not confirmed that
-	Lost       EventKind = "lost"        // the lease ran out, the key was gone, or somebody has broken the lock (Err matches ErrBroken)
-	CleanedUp  EventKind = "cleaned up"  // nothing is left in Redis of a lock that was refused, released or lost; Err: that was not confirmed, but it has run out
-	FellBack   EventKind = "fell back"   // Redis refuses what makes waiting fair or quick, so the lock does without; Err says what
+	// Waiting means that the caller has to wait. Granted or Refused follows.
+	Waiting EventKind = "waiting"
+	// Granted means that the caller holds the lock. Released or Lost follows.
+	Granted EventKind = "granted"
+	// Refused means that the acquisition failed, with ErrHeld or another Err.
+	Refused EventKind = "refused"
+	// Renewed means that a renewal succeeded. It was slow if Left is less than
+	// half the TTL.
+	Renewed EventKind = "renewed"
+	// NotRenewed means that a renewal failed. It is retried until the deadline.
+	NotRenewed EventKind = "not renewed"
+	// Released means that the holder released the lock. If Err is set, Redis
+	// has not confirmed the release.
+	Released EventKind = "released"
+	// Lost means that the lease expired, the key was gone, or the lock was
+	// broken (Err matches ErrBroken).
+	Lost EventKind = "lost"
+	// CleanedUp means that the background cleanup of a refused, released or
+	// lost lock has ended. If Err is set, the delete was not confirmed and the
+	// key was left to expire.
+	CleanedUp EventKind = "cleaned up"
+	// FellBack means that Redis refused queueing or pub/sub, so waiting is
+	// slower or less fair. Err is the refusal.
+	FellBack EventKind = "fell back"
 )
 
 // Origin says where a lock came from.
 type Origin string
 
-// Where a lock comes from.
+// The origins of a grant.
 const (
-	Free    Origin = "free"    // nobody had it
-	Passed  Origin = "passed"  // another process has released it to this one, whose turn it was
-	Handoff Origin = "handoff" // another goroutine of this process has handed it on
+	Free    Origin = "free"    // the lock was not held
+	Passed  Origin = "passed"  // a release granted it through the Redis queue
+	Handoff Origin = "handoff" // another goroutine of this process handed it off
 )
 
-// section is one caller's way through a lock, as far as an observer is told of it. It is safe for concurrent use. A lease reaches it, so it
-// must not reach the caller's context, which may know the Lock: see package lease.
-type section struct {
-	to      *observe.Dispatcher[Event]
-	pending *sched.Counter
-	event   Event        // what all of its events have; At is when the lock was asked for
-	waited  atomic.Int64 // how long it took until it was granted
-	waits   atomic.Bool  // that was told
-	behind  atomic.Bool  // that it fell back was told
-	over    atomic.Bool
+// emitter emits the events of one acquisition, from the request to the cleanup.
+// It implements lease.Observer and is safe for concurrent use.
+//
+// It must not store the caller's context. The lease references the emitter and
+// the context may reference the Lock, so a leaked Lock would never be
+// garbage-collected and would be renewed forever.
+type emitter struct {
+	dispatcher *observe.Dispatcher[Event]
+	pending    *sched.Counter
+	event      Event        // the fields common to all events; At is the request time
+	waitTime   atomic.Int64 // nanoseconds from request to grant
+	waited     atomic.Bool  // Waiting was emitted
+	fellBack   atomic.Bool  // FellBack was emitted
+	ended      atomic.Bool
 }
 
-var lastSection atomic.Uint64
+var lastEventID atomic.Uint64
 
-// newSection returns nil if nobody observes.
-func (l *Locker) newSection(name string) *section {
+// newEmitter returns nil if l has no observer.
+func (l *Locker) newEmitter(name string) *emitter {
 	if l.opts.observer == nil {
 		return nil
 	}
-	return &section{to: l.opts.observer, pending: &l.core.events, event: Event{ID: lastSection.Add(1), Name: name, TTL: l.opts.ttl, At: time.Now()}}
-}
-
-// waiting tells, once, that the caller has to wait.
-func (s *section) waiting(ctx context.Context) {
-	if !s.waits.Swap(true) {
-		s.tell(ctx, Event{Kind: Waiting})
+	return &emitter{
+		dispatcher: l.opts.observer,
+		pending:    &l.core.events,
+		event:      Event{ID: lastEventID.Add(1), Name: name, TTL: l.opts.ttl, At: time.Now()},
 	}
 }
 
-// asked tells how the waiting has ended.
-func (s *section) asked(ctx context.Context, g *lease.Grant, err error) {
-	took := time.Since(s.event.At)
+// waiting emits Waiting, at most once.
+func (em *emitter) waiting(ctx context.Context) {
+	if !em.waited.Swap(true) {
+		em.emit(ctx, Event{Kind: Waiting})
+	}
+}
+
+// acquireDone emits Granted or Refused.
+func (em *emitter) acquireDone(ctx context.Context, g *lease.Grant, err error) {
+	took := time.Since(em.event.At)
 	if err != nil {
-		s.tell(ctx, Event{Kind: Refused, Took: took, Waited: s.waits.Load(), Err: err})
+		em.emit(ctx, Event{Kind: Refused, Took: took, Waited: em.waited.Load(), Err: err})
 		return
 	}
-	s.waited.Store(int64(took))
-	e := Event{Kind: Granted, Took: took, Waited: s.waits.Load(), Fence: Fence(g.Fence), From: Free}
+	em.waitTime.Store(int64(took))
+	e := Event{Kind: Granted, Took: took, Waited: em.waited.Load(), Fence: Fence(g.Fence), From: Free}
 	switch {
 	case g != g.Lease.First():
 		e.From = Handoff
 	case g.Lease.FromQueue:
 		e.From = Passed
 	}
-	s.tell(ctx, e)
+	em.emit(ctx, e)
 }
 
-// renewed tells how a renewal has ended that left at sent.
-func (s *section) Renewed(sent time.Time, left time.Duration, err error) {
-	if s.over.Load() || errors.Is(err, ErrLost) { // that is told as the end
+// Renewed emits Renewed or NotRenewed.
+func (em *emitter) Renewed(sent time.Time, left time.Duration, err error) {
+	if em.ended.Load() || errors.Is(err, ErrLost) { // Ended reports a loss
 		return
 	}
 	e := Event{Kind: Renewed, Took: time.Since(sent), Left: left, Err: err}
 	if err != nil {
 		e.Kind = NotRenewed
 	}
-	s.tell(context.Background(), e)
+	em.emit(context.Background(), e)
 }
 
 // CleanedUp implements lease.Observer.
-func (s *section) CleanedUp(took time.Duration, err error) {
-	s.tell(context.Background(), Event{Kind: CleanedUp, Took: took, Err: err})
+func (em *emitter) CleanedUp(took time.Duration, err error) {
+	em.emit(context.Background(), Event{Kind: CleanedUp, Took: took, Err: err})
 }
 
 // FellBack implements lease.Observer. It emits one event per acquisition.
-func (s *section) FellBack(cause error) {
-	if !s.behind.Swap(true) {
-		s.tell(context.Background(), Event{Kind: FellBack, Err: cause})
+func (em *emitter) FellBack(cause error) {
+	if !em.fellBack.Swap(true) {
+		em.emit(context.Background(), Event{Kind: FellBack, Err: cause})
 	}
 }
 
-// ended tells, once, how long the lock was held. A loss is no release, whoever finds it out.
-func (s *section) Ended(ctx context.Context, err error) {
-	if s.over.Swap(true) {
+// Ended emits Lost if err matches ErrLost and otherwise Released, at most once.
+func (em *emitter) Ended(ctx context.Context, err error) {
+	if em.ended.Swap(true) {
 		return
 	}
-	e := Event{Kind: Released, Took: time.Since(s.event.At) - time.Duration(s.waited.Load()), Err: err}
+	e := Event{
+		Kind: Released,
+		Took: time.Since(em.event.At) - time.Duration(em.waitTime.Load()),
+		Err:  err,
+	}
 	if errors.Is(err, ErrLost) {
 		e.Kind = Lost
 	}
-	s.tell(ctx, e)
+	em.emit(ctx, e)
 }
 
-// tell completes an event.
-func (s *section) tell(ctx context.Context, e Event) {
-	e.ID, e.Name, e.Context, e.TTL, e.At = s.event.ID, s.event.Name, ctx, s.event.TTL, time.Now()
-	s.to.Emit(e, s.pending)
+// emit fills in the common fields and queues e for the observer.
+func (em *emitter) emit(ctx context.Context, e Event) {
+	e.ID, e.Name, e.Context, e.TTL, e.At = em.event.ID, em.event.Name, ctx, em.event.TTL, time.Now()
+	em.dispatcher.Emit(e, em.pending)
 }
 
-// Purpose says why the library has sent a command that no caller asked for: "renewal", "clean-up", "subscription", or "batch" for a
-// pipeline that callers share. It is empty for all other commands. It is for hooks of the client, such as that of lockotel.
+// Purpose tells a client hook, such as lockotel's, why the library sent a
+// command on its own: "renewal", "clean-up", "subscription", or "batch" for a
+// pipeline shared by several callers. It returns "" for all other commands.
 func Purpose(ctx context.Context) string { return transport.PurposeOf(ctx) }

@@ -14,7 +14,7 @@ import (
 	"github.com/lock/lock"
 )
 
-// newClient stands for the client that a service has already. Here it talks to a Redis in memory.
+// newClient stands in for a service's client. It uses an in-memory Redis.
 func newClient() (rdb *redis.Client, stop func()) {
 	server := miniredis.NewMiniRedis()
 	if err := server.Start(); err != nil {
@@ -33,7 +33,7 @@ func Example() {
 	locker := lock.New(rdb)
 
 	err := locker.Do(context.Background(), "account:42", func(ctx context.Context) error {
-		// Only one process at a time is here. Pass ctx on: it ends when the lock is lost.
+		// One process at a time runs this. ctx ends if the lock is lost.
 		fmt.Println("moving money")
 		return nil
 	})
@@ -100,7 +100,7 @@ func ExampleLocker_Acquire() {
 		fmt.Println("not acquired:", err)
 		return
 	}
-	defer held.Release(ctx) // right even if ctx has ended
+	defer held.Release(ctx) // works even if ctx has ended
 
 	ctx, cancel = context.WithTimeout(ctx, 50*time.Millisecond)
 	defer cancel()
@@ -110,8 +110,9 @@ func ExampleLocker_Acquire() {
 	// true true
 }
 
-// A job that is scheduled on every machine of a fleet, and is to run on one. TryDo alone means one at a time; once in a
-// period takes WithMinHold too, longer than the clocks of the machines differ and shorter than the period.
+// A job is scheduled on every machine and should run on one. TryDo alone
+// prevents only overlapping runs. For one run per period, add a WithMinHold
+// that is longer than the clock skew and shorter than the period.
 func ExampleLocker_TryDo() {
 	rdb, stop := newClient()
 	defer stop()
@@ -136,7 +137,7 @@ func ExampleLocker_TryDo() {
 	// nothing to do on b
 }
 
-// What no lock can prevent, a holder that was paused and goes on too late, a fence makes harmless.
+// A fence rejects the writes of a holder that resumes after its lease ended.
 func Example_fencing() {
 	rdb, stop := newClient()
 	defer stop()
@@ -160,13 +161,14 @@ func Example_fencing() {
 	fmt.Println(current.Fence().Set(ctx, rdb, "settings", "new"))
 	err = old.Fence().Set(ctx, rdb, "settings", "old")
 	fmt.Println(errors.Is(err, lock.ErrStale), rdb.Get(ctx, "settings").Val())
-	_ = old.Release(ctx) // tells of the loss
+	_ = old.Release(ctx) // returns ErrLost
 	// Output:
 	// <nil>
 	// true new
 }
 
-// A job hangs. Whoever is on call sees who holds its lock, and opens it. The job's context ends, and the log says why.
+// An operator inspects and breaks the lock of a job that hangs. The job's
+// context is cancelled with the reason.
 func ExampleLocker_Break() {
 	rdb, stop := newClient()
 	defer stop()
@@ -238,7 +240,7 @@ func ExampleLocker_DoAll() {
 	defer stop()
 	locker := lock.New(rdb)
 
-	// Another may move money from 7 to 42 at the same time: nobody waits in a circle.
+	// A concurrent transfer from 7 to 42 cannot deadlock with this one.
 	err := locker.DoAll(context.Background(), []string{"account:42", "account:7"}, func(ctx context.Context) error {
 		fmt.Println("moving money from 42 to 7")
 		return nil
@@ -267,7 +269,7 @@ func ExampleLock_Handover() {
 		return
 	}
 
-	// There, with the ticket from a queue.
+	// The other process receives the ticket, for example from a job queue.
 	lk, err = locker.Resume(ctx, ticket)
 	if err != nil {
 		fmt.Println("too late:", err)
@@ -283,7 +285,7 @@ func ExampleLock_Handover() {
 	// <nil>
 }
 
-// Who holds which locks, as an admin page shows it.
+// List the held locks and their owners, as for an admin page.
 func ExampleLocker_List() {
 	rdb, stop := newClient()
 	defer stop()
@@ -304,14 +306,15 @@ func ExampleLocker_List() {
 		}
 		lines = append(lines, fmt.Sprintf("%s is held by %s at %s", info.Name, info.Owner, locker.Key(info.Name)))
 	}
-	slices.Sort(lines) // Redis tells them in no order
+	slices.Sort(lines) // List has no defined order
 	fmt.Println(strings.Join(lines, "\n"))
 	// Output:
 	// job:bills is held by worker-7 at lock:job:bills
 	// job:mail is held by worker-7 at lock:job:mail
 }
 
-// Another library, or a script, locks "mutex/payment" by SET NX and polls. With the same key the two exclude each other.
+// Another library locks "mutex/payment" with SET NX and polls. Using the same
+// key makes the two exclude each other.
 func ExampleWithKey() {
 	rdb, stop := newClient()
 	defer stop()
@@ -324,8 +327,8 @@ func ExampleWithKey() {
 	// Output: true
 }
 
-// How long callers wait, and how long they hold the lock, for metrics of your own. Packages lockprom and lockotel have them for Prometheus and
-// OpenTelemetry.
+// Record wait and hold times in your own metrics. Packages lockprom and
+// lockotel do this for Prometheus and OpenTelemetry.
 func ExampleWithObserver() {
 	rdb, stop := newClient()
 	defer stop()
@@ -336,13 +339,13 @@ func ExampleWithObserver() {
 		}
 	}))
 	_ = locker.Do(ctx, "report", func(context.Context) error { return nil })
-	_ = locker.Wait(ctx) // until all is told
+	_ = locker.Wait(ctx) // until all events are delivered
 	// Output:
 	// granted report true <nil>
 	// released report true <nil>
 }
 
-// A section that hangs is not renewed for ever.
+// The lock of a function that hangs is not renewed forever.
 func ExampleWithMaxHold() {
 	rdb, stop := newClient()
 	defer stop()
@@ -355,7 +358,7 @@ func ExampleWithMaxHold() {
 	// Output: true
 }
 
-// Before a step that must not be interrupted, make sure that the lock lasts for all of it.
+// Make the lease cover a step that must not be interrupted.
 func ExampleLock_Extend() {
 	rdb, stop := newClient()
 	defer stop()

@@ -2,8 +2,9 @@ package lock
 
 import "weak"
 
-// Kept returns what tells whether anything still holds on to the watchdog of l.
-func Kept(l *Locker) func() bool {
-	shared := weak.Make(l.core.dog)
+// Reachable returns a function that reports whether l's watchdog has not yet
+// been garbage-collected.
+func Reachable(l *Locker) func() bool {
+	shared := weak.Make(l.core.watchdog)
 	return func() bool { return shared.Value() != nil }
 }

@@ -17,27 +17,33 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// Fence is a fencing token: a number that rises with every grant of a name, though not always by one. A resource that
-// remembers the highest it has seen, and refuses lower ones, is safe from a holder that was paused and goes on after
-// its lease has ended, which no lock can prevent (see Kleppmann, "How to do distributed locking", 2016).
+// Fence is a fencing token: a number that increases with every grant of a name,
+// though not always by one. No lock can stop a paused holder from resuming
+// after its lease has ended. A resource is safe from such a holder if it
+// remembers the highest fence it has seen and rejects lower ones (see
+// Kleppmann, "How to do distributed locking", 2016).
 //
-// The counter lives in Redis. If Redis loses it (a flush, an eviction, a restore, a new server), fences of WithFencing begin at
-// 1 again, and a resource that has seen higher ones refuses every holder until RaiseFence has been called. Fences of
-// WithClockFencing go on above the old ones, as far as the server's clock does: prefer these.
+// If Redis loses the counter (by a flush, eviction, restore or new server),
+// [WithFencing] restarts at 1, and resources reject every holder until
+// [Locker.RaiseFence] is called. Prefer [WithClockFencing], whose fences keep
+// increasing as long as the server's clock does.
 //
-// Zero means that the lock was taken without fencing.
+// Zero means that the lock was acquired without fencing.
 type Fence int64
 
-// RaiseFence makes the next fence of name higher than atLeast, and never lower than it would be. That is how to go on when
-// Redis has lost its data: counters begin at 1 again, and resources that have seen higher fences refuse every holder. Raise
-// the counter to the highest fence that any resource of the name has seen. A process that passes the lock from one waiter to
-// the next has reserved fences for them, and may give out lower ones for one second more. With WithClockFencing none of this is
-// needed, as long as the server's clock was not set back.
+// RaiseFence makes the next fence of name higher than atLeast. It never lowers
+// the counter. After Redis has lost its data, call it with the highest fence
+// that any resource has seen. [WithClockFencing] makes that unnecessary unless
+// the server's clock was set back.
 //
-// The counter is that of name under the Locker's prefix. It is raised whether or not the lock is held; a holder keeps the
-// fence that it has. RaiseFence repeats a command that fails, for about a second. The error is an *Error. It matches
-// ErrUnknown if no answer came: then it is safe to call again. It matches ErrNoFence if atLeast is not positive, and
-// errors.ErrUnsupported if the Store can't raise fences. RaiseFence may be called concurrently.
+// The counter is raised even if the lock is held, and the holder keeps its
+// fence. A process that has reserved fences for handoffs may issue lower ones
+// for one more second.
+//
+// RaiseFence retries for about a second. The error is an [*Error]. It matches
+// [ErrUnknown] if no reply came, and calling again is then safe. It matches
+// [ErrNoFence] if atLeast is not positive, and [errors.ErrUnsupported] if the
+// Store cannot raise fences.
 func (l *Locker) RaiseFence(ctx context.Context, name string, atLeast Fence) error {
 	if err := l.raiseFence(ctx, name, atLeast); err != nil {
 		return &Error{Op: "raise fence", Name: name, Err: err}
@@ -45,7 +51,7 @@ func (l *Locker) RaiseFence(ctx context.Context, name string, atLeast Fence) err
 	return nil
 }
 
-// maxRaise leaves as many numbers above as below: a counter at the end of its range could not rise any more.
+// maxRaise leaves half of the counter's range for later grants.
 const maxRaise = math.MaxInt64 / 2
 
 func (l *Locker) raiseFence(ctx context.Context, name string, atLeast Fence) error {
@@ -62,25 +68,32 @@ func (l *Locker) raiseFence(ctx context.Context, name string, atLeast Fence) err
 	case ctx.Err() != nil:
 		return errwrap.Context(ctx)
 	}
-	key := l.wholeKey(name)
+	key := l.allKeys(name)
 	err := coordinator.Retry(ctx, func(unanswered int) error {
-		return raiser.RaiseFence(ctx, driver.RaiseRequest{Key: key, TTL: l.opts.ttl, AtLeast: int64(atLeast), Unanswered: unanswered})
+		return raiser.RaiseFence(ctx, driver.RaiseRequest{
+			Key:        key,
+			TTL:        l.opts.ttl,
+			AtLeast:    int64(atLeast),
+			Unanswered: unanswered,
+		})
 	})
 	repanic(err)
 	return err
 }
 
-// Set writes value to key in Redis unless a holder with a newer fence has written there before, atomically. As SET does,
-// it replaces whatever is there, and its TTL. The same fence may write again and again. It is what a protected resource does,
-// for a resource that is a Redis value; docs/fencing.md shows the same in SQL.
+// Set atomically writes value to a Redis key unless a higher fence has already
+// written there. Like SET, it replaces any value and TTL. One fence may write
+// many times, also concurrently. docs/fencing.md shows the same check in SQL.
 //
-// The highest fence seen is kept at a second key of the same cluster slot, key followed by ":fenced" and, if key has no
-// hash tag, by ":{key}"; for a key with braces that are no tag it is one that begins with "fenced:", or that has a number
-// in the braces. It has no TTL: deleting it lets stale holders write again.
+// The highest fence seen is stored at a second key in the same cluster slot:
+// key+":fenced", followed by ":{key}" if key has no hash tag. If key has braces
+// that form no tag, the second key starts with "fenced:" or has a numeric tag.
+// It has no TTL, and deleting it lets stale holders write again.
 //
-// The error is an *Error that matches ErrStale if the write was refused, ErrNoFence if f is zero, and ErrUnknown if no
-// answer came: then writing again is safe, and the write may also happen late, but never after one with a newer fence.
-// Set may be called concurrently.
+// The error is an [*Error]. It matches [ErrStale] if the write was refused,
+// [ErrNoFence] if f is zero, and [ErrUnknown] if no reply came. In the last
+// case a retry is safe. The write may also happen late, but never after one
+// with a higher fence.
 func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, value any) error {
 	if f <= 0 {
 		return &Error{Op: "write", Name: key, Err: ErrNoFence}
@@ -90,7 +103,8 @@ func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, v
 	}
 	client := transport.NewBatcher(transport.New(rdb))
 	reply, _, err := client.Run(ctx, setScript, 0, 0, func(m *transport.Message, args []any) []any {
-		return append(args, 2, key, schema.FenceMarkKey(key), m.Marker(strconv.FormatInt(int64(f), 10)), value)
+		return append(args, 2, key, schema.FenceMarkKey(key),
+			m.Marker(strconv.FormatInt(int64(f), 10)), value)
 	})
 	err = redisstore.Outcome(client, err)
 	switch {
@@ -100,9 +114,5 @@ func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, v
 	default:
 		err = redisstore.Unexpected(reply)
 	}
-	repanic(err)
-	if err != nil {
-		return &Error{Op: "write", Name: key, Err: err}
-	}
-	return nil
+	return opError("write", key, err)
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// onServers runs f on every kind of server and on a cluster, with a prefix of its own.
+// onServers runs f on every kind of server and on a cluster.
 func onServers(t *testing.T, f func(t *testing.T, rdb redis.UniversalClient)) {
 	t.Helper()
 	for _, kind := range redistest.Kinds() {
@@ -34,7 +34,7 @@ func onServers(t *testing.T, f func(t *testing.T, rdb redis.UniversalClient)) {
 	t.Run("miniredis", func(t *testing.T) { f(t, redistest.MiniClient(t, redistest.Mini(t))) })
 }
 
-func TestAStaleFenceWritesNothing(t *testing.T) {
+func TestFenceSetRejectsStaleFence(t *testing.T) {
 	onServers(t, func(t *testing.T, rdb redis.UniversalClient) {
 		ctx := t.Context()
 		for _, key := range []string{"fenced-value", "{tag}:value", "un}paired", "bro{ken", "{}", "9"} {
@@ -59,7 +59,7 @@ func TestAStaleFenceWritesNothing(t *testing.T) {
 	})
 }
 
-func TestAFencedWriteOfUnknownOutcomeMayBeRepeated(t *testing.T) {
+func TestFenceSetRetriesAfterUnknownOutcome(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Proxy.On(redistest.Any(), redistest.DropReply()).Times(1)
 		require.ErrorIs(t, lock.Fence(1).Set(t.Context(), w.Client, "k", "v"), lock.ErrUnknown)
@@ -68,7 +68,7 @@ func TestAFencedWriteOfUnknownOutcomeMayBeRepeated(t *testing.T) {
 	})
 }
 
-func TestC29FencesRiseWhateverHappensToTheLock(t *testing.T) {
+func TestFenceIncreasesAcrossGrants(t *testing.T) {
 	onServers(t, func(t *testing.T, rdb redis.UniversalClient) {
 		ctx := t.Context()
 		const name = "c29"
@@ -96,7 +96,7 @@ func TestC29FencesRiseWhateverHappensToTheLock(t *testing.T) {
 	})
 }
 
-func TestALostReplyRepeatsTheFence(t *testing.T) {
+func TestFenceUnchangedAfterLostReply(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for i, mode := range []lock.Option{lock.WithFencing(), lock.WithClockFencing()} {
 			l := w.Locker(t, mode)
@@ -113,7 +113,7 @@ func TestALostReplyRepeatsTheFence(t *testing.T) {
 	})
 }
 
-func TestClockFencesRiseWhenRedisHasLostItsData(t *testing.T) {
+func TestClockFenceIncreasesAfterDataLoss(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	rdb := server.Client(t)
 	l := lock.New(rdb, lock.WithClockFencing())
@@ -140,7 +140,7 @@ func TestClockFencesRiseWhenRedisHasLostItsData(t *testing.T) {
 	testenv.Release(t, lk)
 }
 
-func TestACounterThatCantRiseMeansNoLock(t *testing.T) {
+func TestAcquireFailsIfCounterCannotIncrease(t *testing.T) {
 	onServers(t, func(t *testing.T, rdb redis.UniversalClient) {
 		ctx := t.Context()
 		l := lock.New(rdb, lock.WithFencing())
@@ -162,7 +162,7 @@ func TestACounterThatCantRiseMeansNoLock(t *testing.T) {
 	})
 }
 
-func TestTheProtectedValueIsNeverOverwrittenByAnOlderHolder(t *testing.T) {
+func TestFenceSetRejectsOlderHolder(t *testing.T) {
 	server := redistest.Shared(t, redistest.Redis7)
 	rdb := server.Client(t)
 	var wg sync.WaitGroup
@@ -173,7 +173,7 @@ func TestTheProtectedValueIsNeverOverwrittenByAnOlderHolder(t *testing.T) {
 	require.EqualValues(t, 64, testenv.Must(rdb.Get(t.Context(), "contended").Int64()))
 }
 
-func TestC47ARaisedCounterGoesOnAboveWhatResourcesHaveSeen(t *testing.T) {
+func TestRaiseFenceAfterDataLoss(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing())
 		for _, name := range []string{"n", "braces{tag}"} {
@@ -202,7 +202,7 @@ func TestC47ARaisedCounterGoesOnAboveWhatResourcesHaveSeen(t *testing.T) {
 	})
 }
 
-func TestC47RaisingAFenceKeepsItsWord(t *testing.T) {
+func TestRaiseFenceValidatesAndRetries(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		const high = lock.Fence(1<<62 - 1)
 		l := w.Locker(t, lock.WithPrefix("p:"), lock.WithFencing())
@@ -243,7 +243,7 @@ func TestC47RaisingAFenceKeepsItsWord(t *testing.T) {
 	})
 }
 
-func TestC47RaisingAFenceOnServers(t *testing.T) {
+func TestRaiseFenceOnServers(t *testing.T) {
 	onServers(t, func(t *testing.T, rdb redis.UniversalClient) {
 		l := lock.New(rdb, lock.WithFencing())
 		const name, seen = "C47", lock.Fence(1 << 53)
@@ -255,8 +255,9 @@ func TestC47RaisingAFenceOnServers(t *testing.T) {
 	})
 }
 
-// The first try takes the lock, but its answer is lost. When it is repeated others wait, for whom nothing was reserved then.
-func TestAFenceThatARetryFindsIsNotLoweredForThoseWhoWait(t *testing.T) {
+// The first attempt acquires the lock but loses its reply. By the retry there
+// are local waiters, for which the first attempt reserved no fences.
+func TestFenceNotLoweredByRetryWithWaiters(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing())
 		before := testenv.Acquire(t, l, "n")
@@ -274,8 +275,9 @@ func TestAFenceThatARetryFindsIsNotLoweredForThoseWhoWait(t *testing.T) {
 	})
 }
 
-// Each command of an acquire is held up in turn, and another process gets the lock and gives it up meanwhile.
-func TestAFenceIsCountedTogetherWithTheGrant(t *testing.T) {
+// Each command of an acquire is delayed in turn, while another process acquires
+// and releases the lock.
+func TestFenceIsAtomicWithGrant(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		slow, quick := w.Locker(t, lock.WithFencing()), w.Direct(t, lock.WithFencing())
 		testenv.Release(t, testenv.Acquire(t, slow, "warm"))

@@ -5,18 +5,21 @@ import (
 	"sync"
 )
 
-// gate lets one caller through at a time, until the outcome is final. Its zero value is ready.
+// gate is a cancellable mutex for an operation that may be retried until its
+// outcome is final. Later callers receive that outcome instead of entering. The
+// zero value is ready to use.
 type gate struct {
 	mu      sync.Mutex    // guards the fields below
-	busy    bool          // somebody is behind the gate
-	open    chan struct{} // closed when nobody is; nil while nobody waits for that
+	busy    bool          // a caller has entered and not yet left
+	open    chan struct{} // closed by leave; nil if no caller is waiting
 	final   bool
-	outcome error // once it is final
+	outcome error // valid if final is set
 }
 
-// Enter returns the outcome, with true, once it is final. Otherwise it waits until nobody is behind the gate, or ctx ends: then it
-// returns ctx's error. If it returns false and nil the caller is let through, and has to call Leave.
-func (g *gate) Enter(ctx context.Context) (final bool, err error) {
+// enter waits until the gate is free. It returns true and the outcome if that
+// is final, or false and ctx's error if ctx ends first. If it returns false and
+// nil, the caller has entered and must call leave.
+func (g *gate) enter(ctx context.Context) (final bool, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for g.busy {
@@ -41,8 +44,8 @@ func (g *gate) Enter(ctx context.Context) (final bool, err error) {
 	return false, nil
 }
 
-// TryEnter is Enter, but does not wait, and tells only whether the caller is let through.
-func (g *gate) TryEnter() bool {
+// tryEnter is like enter but does not wait. It reports whether it entered.
+func (g *gate) tryEnter() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.busy || g.final {
@@ -52,8 +55,8 @@ func (g *gate) TryEnter() bool {
 	return true
 }
 
-// Leave tells the outcome, and whether it is final, and lets the next through.
-func (g *gate) Leave(outcome error, final bool) {
+// leave frees the gate, and records outcome if it is final.
+func (g *gate) leave(outcome error, final bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.busy = false

@@ -8,11 +8,11 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
-// Key returns the key of Redis at which a name is locked.
+// Key returns the Redis key at which name is locked.
 func (l *Locker) Key(name string) string { return l.key(name).Lock }
 
-// prefix goes before the names of all keys.
-func (l *Locker) prefix() string { return l.opts.prefix + l.core.kind }
+// prefix returns the prefix of all keys, unless WithKey is used.
+func (l *Locker) prefix() string { return l.opts.prefix + l.core.namespace }
 
 // checkedKey is key, with an error for a name that can't be locked.
 func (l *Locker) checkedKey(name string) (k driver.Key, err error) {
@@ -38,12 +38,13 @@ func checkLength(what, text string, limit int) error {
 	return nil
 }
 
-// key says where a name is in Redis, but for its fence.
+// key returns the keys needed to lock name. It may omit the fence key, which
+// costs an allocation.
 func (l *Locker) key(name string) (k driver.Key) {
 	if l.opts.key != nil {
-		k = l.wholeKey(name)
+		k = l.allKeys(name)
 		k.Polled = l.opts.polled
-	} else if l.core.turns {
+	} else if l.core.hasQueue {
 		k.Lock, k.Queue = schema.LockAndQueueKeys(l.prefix(), name)
 		k.Polled = l.opts.polled
 	} else {
@@ -52,12 +53,14 @@ func (l *Locker) key(name string) (k driver.Key) {
 	return k
 }
 
-// wholeKey says where all that belongs to a name is in Redis.
-func (l *Locker) wholeKey(name string) (k driver.Key) {
+// allKeys returns the lock, queue and fence keys of name.
+func (l *Locker) allKeys(name string) (k driver.Key) {
 	if l.opts.key != nil {
 		k.Lock = l.opts.key(name)
 		k.Queue, k.Fence = schema.DerivedKeys(k.Lock)
-		if l.core.kind != "" { // a lock's release must not give the key to one who wants a place, nor the other way round
+		// Separate queues keep a lock's release from granting the key to a
+		// semaphore's waiter, and vice versa.
+		if l.core.namespace != "" {
 			k.Queue = schema.SemaphoreQueueKey(k.Queue)
 		}
 		return k

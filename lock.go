@@ -19,38 +19,41 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
-// A Locker takes locks. It is made by New, and safe for concurrent use; a process needs one for each Redis. It runs
-// nothing while no lock is held, so there is nothing to close.
+// A Locker acquires locks. Create one with [New] for each Redis and share it;
+// it is safe for concurrent use. An idle Locker runs nothing, so there is
+// nothing to close.
 type Locker struct {
 	core *core
 	opts options
 }
 
-// core is what a Locker shares with its variants.
+// core is the state shared by a Locker and the variants that With returns.
 type core struct {
-	store  driver.Store
-	dog    *watchdog
-	room   *coordinator.Coordinator
-	events sched.Counter // not yet delivered to an observer
-	turns  bool          // those who wait in several processes take turns
-	kind   string        // goes behind the prefix of keys: a semaphore has others than a lock
+	store       driver.Store
+	watchdog    *watchdog
+	coordinator *coordinator.Coordinator
+	events      sched.Counter // not yet delivered to an observer
+	hasQueue    bool          // the store has wait queues
+	namespace   string        // follows the key prefix: "semaphore:", or empty for locks
 }
 
-// New returns a Locker on one Redis: a single server, the primary that Sentinel names, or a Cluster. It does no I/O.
+// New returns a Locker on one Redis: a single server, a Sentinel-managed
+// primary, or a Cluster. It does no I/O.
 //
-// Any client works as it is, but ContextTimeoutEnabled makes commands cheaper.
-// Without it, each command runs on a WithTimeout clone or in its own goroutine.
-// New logs a warning if PipelinePoolSize is negative, because renewals use the
-// pipeline pool when the main pool is exhausted.
+// The client needs no special options, but ContextTimeoutEnabled makes commands
+// cheaper. Without it, each command runs on a WithTimeout clone or in its own
+// goroutine. New logs a warning if PipelinePoolSize is negative, because
+// renewals use the pipeline pool when the main pool is exhausted.
 //
-// New panics if rdb can't carry a lock (nil, a redis.Ring, a redis.AutoPipeliner, or a struct that embeds one) or if an option is
-// invalid.
+// New panics if an option is invalid, or if rdb is nil, a redis.Ring, a
+// redis.AutoPipeliner, or a struct that embeds one.
 func New(rdb redis.UniversalClient, opts ...Option) *Locker {
 	return NewWithStore(NewStore(rdb), opts...)
 }
 
-// NewWithStore returns a Locker on a Store. It is experimental until v1. Lockers on equal Stores are taken to
-// share their keys. It panics if s is nil or not comparable, or if an option is invalid.
+// NewWithStore returns a Locker on s. Lockers on equal Stores are assumed to
+// share their keys. It panics if s is nil or not comparable, or if an option is
+// invalid.
 func NewWithStore(s Store, opts ...Option) *Locker {
 	if v := reflect.ValueOf(s); s == nil || v.Kind() == reflect.Pointer && v.IsNil() {
 		panic("lock: nil Store")
@@ -58,12 +61,16 @@ func NewWithStore(s Store, opts ...Option) *Locker {
 	if !reflect.ValueOf(s).Comparable() {
 		panic("lock: a Store must be comparable; use a pointer")
 	}
-	dog := newWatchdog(s)
-	c := &core{store: s, dog: dog, room: coordinator.New(s, &dog.Schedule, &dog.panics)}
-	dog.lost = c.room.LeaseLost
-	_, c.turns = s.(driver.Queuer)
+	w := newWatchdog(s)
+	c := &core{
+		store:       s,
+		watchdog:    w,
+		coordinator: coordinator.New(s, &w.Schedule, &w.panics),
+	}
+	w.onLost = c.coordinator.LeaseLost
+	_, c.hasQueue = s.(driver.Queuer)
 	if _, ok := s.(driver.Semaphore); ok {
-		c.kind = "semaphore:"
+		c.namespace = "semaphore:"
 	}
 	l := &Locker{core: c, opts: options{ttl: defaultTTL, handoffs: defaultHandoffs}}
 	l = l.With(opts...)
@@ -74,8 +81,9 @@ func NewWithStore(s Store, opts ...Option) *Locker {
 	return l
 }
 
-// With returns a variant of l with other options. The two share the watchdog and the waiting room, and exclude each other
-// as any two Lockers on one Redis do. With panics if an option is invalid.
+// With returns a variant of l with opts applied. The two share their renewal
+// timers and local wait queues, and exclude each other like any two Lockers on
+// one Redis. With panics if an option is invalid.
 func (l *Locker) With(opts ...Option) *Locker {
 	v := &Locker{core: l.core, opts: l.opts}
 	for _, opt := range opts {
@@ -91,88 +99,58 @@ func (l *Locker) With(opts ...Option) *Locker {
 	return v
 }
 
-// Do waits for the lock, runs fn while holding it, and releases it when fn has returned, panicked or called
-// runtime.Goexit. The lock is renewed until then, even if ctx has ended and fn does not listen.
+// Acquire waits until it holds the lock, ctx ends or [WithMaxWait] elapses. The
+// lock is then renewed until it is released, even if ctx ends. Prefer
+// [Locker.Do] unless the lock has to outlive a function.
 //
-// The context of fn has the values and the deadline of ctx, and ends with it. It ends too when the lock is lost, with a
-// cause that matches ErrLost: fn should then stop at once. That is before the lease can expire. Where Redis has lost the key, or
-// somebody has deleted it, it is within a third of the TTL, and another may be in already.
+// A grant that arrives with a quarter of the TTL or less left is renewed before
+// it is returned.
 //
-// Do returns fn's error. If the section may not have been exclusive up to fn's return, the error matches ErrLost too:
-// test for that first. A release that fails is logged, not returned: fn's work was exclusive, and the lease ends by
-// itself. If fn did not run, the error is one of Acquire's: an *Error whose Op is "acquire".
+// The error is an [*Error]. It matches:
 //
-// If the lock is handed to another goroutine, nil means only that no loss was known:
-// see WithMaxHandoffs.
-func (l *Locker) Do(ctx context.Context, name string, fn func(ctx context.Context) error) error {
-	return l.do(ctx, name, fn, false)
-}
-
-// TryDo is Do, but does not wait: if another holds the lock it returns an error that matches ErrHeld at once. An fn
-// that takes other locks should not return their ErrHeld as it is, if the caller is to tell the two apart.
-func (l *Locker) TryDo(ctx context.Context, name string, fn func(ctx context.Context) error) error {
-	return l.do(ctx, name, fn, true)
-}
-
-func (l *Locker) do(ctx context.Context, name string, fn func(context.Context) error, try bool) (err error) {
-	if fn == nil {
-		return &Error{Op: "do", Name: name, Err: errNoFunction}
-	}
-	lk, err := l.take(ctx, name, try, ctx)
-	if err != nil {
-		return err
-	}
-	defer func() { err = lk.conclude(ctx, err) }() // also if fn panics or ends the goroutine
-	return fn(&lk.ctx)
-}
-
-// conclude releases the lock after fn has ended with err, and returns what Do does.
-func (lk *Lock) conclude(ctx context.Context, err error) error {
-	return lk.concluded(lk.grant.Overran(), lk.Release(ctx), err)
-}
-
-// concluded returns what Do does of a lock that was released, after fn has ended with err. wentOn tells that fn had released it before, without
-// an answer, and gone on beyond the lease.
-func (lk *Lock) concluded(wentOn bool, released, err error) error {
-	switch {
-	case errors.Is(released, ErrLost):
-	case wentOn:
-		released = errUnconfirmed
-	case released != nil:
-		observe.Warn(lk.grant.Logger, "lock: release failed; the lease ends by itself", "name", lk.Name(), "error", released)
-		return err
-	default:
-		return err
-	}
-	if lk.lossIsIn(err) {
-		return err
-	}
-	return withLoss(lk.doing(released), err)
-}
-
-// Acquire waits until it holds the lock, or ctx or WithMaxWait ends the waiting. The lock is renewed until it is
-// released: the end of ctx does not end it. Use Do where you can; use Acquire where a lock has to outlive a function.
+//   - [ErrHeld] if the lock was still held when the wait ended;
+//   - ctx's error if ctx ended the wait;
+//   - [ErrUnknown] if the last command got no reply;
+//   - [ErrReentrant], at once, if ctx belongs to a holder of this lock;
+//   - otherwise the client's error: Redis was unreachable or refused the
+//     command.
 //
-// A grant that comes too late to be of use, with a quarter of the TTL or less left, is not returned but renewed first.
-//
-// The error is an *Error. It matches ErrHeld if another held the lock up to the end, and ctx's error if that was the
-// end; ErrUnknown if the last command got no answer; ErrReentrant at once if ctx comes from a holder of the lock.
-// Otherwise it carries the client's error: Redis could not be reached, or refused. What time may heal is tried again,
-// with growing pauses, for as long as ctx and WithMaxWait let it; what it does not heal, such as missing permissions,
-// is returned at once.
+// Transient failures are retried with backoff until the wait ends. Permanent
+// ones, such as missing permissions, are returned at once.
 func (l *Locker) Acquire(ctx context.Context, name string) (*Lock, error) {
-	return l.take(ctx, name, false, context.Background())
+	return l.acquire(ctx, name, false, context.Background())
 }
 
-// TryAcquire is Acquire, but makes one attempt, also if others wait: if another holds the lock, its error matches
-// ErrHeld. An attempt whose outcome is unknown is asked about once more.
+// TryAcquire is like Acquire but makes a single attempt, even if others are
+// waiting. If the lock is held, the error matches [ErrHeld]. An attempt with an
+// unknown outcome is retried once.
 func (l *Locker) TryAcquire(ctx context.Context, name string) (*Lock, error) {
-	return l.take(ctx, name, true, context.Background())
+	return l.acquire(ctx, name, true, context.Background())
 }
 
-// take is Acquire or, with try, TryAcquire. The lock's context ends with parent.
-func (l *Locker) take(ctx context.Context, name string, try bool, parent context.Context) (*Lock, error) {
-	g, err := l.grant(ctx, name, try)
+// acquire implements Acquire or, if try is set, TryAcquire. The lock's context
+// ends with parent. The steps are:
+//
+//  1. newRequest validates the call and derives the Redis keys.
+//  2. awaitGrant calls coordinator.Coordinator.Acquire, which queues the caller
+//     locally. The caller either receives the previous holder's lease by
+//     handoff or, as queue head, contends in Redis.
+//  3. redisstore.Store.Acquire makes each attempt. It sends SET NX PX, or
+//     lua/acquire.lua if it needs more than yes or no, such as a fence. A
+//     waiter joins the Redis queue with lua/enter.lua, and the holder's
+//     lua/pass.lua later grants it the lock.
+//  4. Package lease computes the deadline and schedules the renewals, which
+//     watchdog.go sends.
+//  5. newLock and attach tie the caller's Lock and its context to the grant.
+func (l *Locker) acquire(
+	ctx context.Context, name string, try bool, parent context.Context,
+) (*Lock, error) {
+	req, err := l.newRequest(ctx, name)
+	if err != nil {
+		return nil, &Error{Op: "acquire", Name: name, Err: err}
+	}
+	req.Try = try
+	g, err := l.awaitGrant(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -181,209 +159,317 @@ func (l *Locker) take(ctx context.Context, name string, try bool, parent context
 	return lk, nil
 }
 
-// grant waits for a lock or, with try, does not.
-func (l *Locker) grant(ctx context.Context, name string, try bool) (*lease.Grant, error) {
-	w, err := l.want(ctx, name)
-	if err != nil {
-		return nil, &Error{Op: "acquire", Name: name, Err: err}
-	}
-	w.Try = try
-	return l.ask(ctx, w)
-}
-
-// ask waits for a lock or, with w.Try, does not.
-func (l *Locker) ask(ctx context.Context, w coordinator.Request) (*lease.Grant, error) {
-	seen := l.newSection(w.Name)
-	if seen != nil {
-		w.OnWait, w.Observer, w.Hold.Observer = func() { seen.waiting(ctx) }, seen, seen
-	}
-	g, err := l.core.room.Acquire(ctx, w)
-	if seen != nil {
-		seen.asked(ctx, g, err)
-	}
-	if err != nil {
-		repanic(err)
-		return nil, refused(w.Name, err)
-	}
-	return g, nil
-}
-
-// want returns what to ask for, or an error if it is clear without asking that it can't succeed.
-func (l *Locker) want(ctx context.Context, name string) (w coordinator.Request, err error) {
+// newRequest builds the request for name. It fails if the acquisition cannot
+// succeed whatever the state of Redis.
+func (l *Locker) newRequest(ctx context.Context, name string) (req coordinator.Request, err error) {
 	key, err := l.checkedKey(name)
 	if err != nil {
-		return w, err
+		return req, err
 	}
-	reentrant := l.isHeldBy(ctx, key.Lock) // this may find an outer lock over, and end ctx
+	reentrant := l.isHeldBy(ctx, key.Lock) // first: ends ctx if an outer lock has expired
 	switch {
 	case ctx.Err() != nil:
-		return w, errwrap.Context(ctx)
+		return req, errwrap.Context(ctx)
 	case reentrant:
-		return w, ErrReentrant
-	case l.opts.exclusive && l.core.places() > 1:
-		return w, errNotExclusive
+		return req, ErrReentrant
+	case l.opts.exclusive && l.core.permits() > 1:
+		return req, errNotExclusive
 	}
 	if l.opts.fence == driver.FenceOff {
 		key.Fence = ""
 	} else if key.Fence == "" {
 		key.Fence = schema.FenceKey(l.prefix(), name)
 	}
-	w.Name, w.Key, w.Logger, w.Once = name, key, l.opts.logger, l.opts.once
-	w.From = l.opts.from
-	w.Terms = lease.Terms{Name: name, TTL: l.opts.ttl, Handoffs: int32(l.opts.handoffs), Fence: l.opts.fence, Owner: l.opts.owner}
-	if l.core.kind != "" {
-		w.Terms.Handoffs = 0 // each takes a place of its own
-		w.Exclusive = l.opts.exclusive
+	req.Name, req.Key, req.Logger, req.Once = name, key, l.opts.logger, l.opts.once
+	req.From = l.opts.resumeToken
+	req.Terms = lease.Terms{
+		Name:     name,
+		TTL:      l.opts.ttl,
+		Handoffs: int32(l.opts.handoffs),
+		Fence:    l.opts.fence,
+		Owner:    l.opts.owner,
 	}
-	w.Hold = lease.HoldOptions{Max: l.opts.maxHold, Min: l.opts.minHold, Logger: l.opts.logger}
-	if w.MaxWait = l.opts.maxWait; w.MaxWait > 0 {
-		w.Caller = ctx
+	if l.core.namespace != "" {
+		req.Terms.Handoffs = 0 // each semaphore holder needs its own permit
+		req.Exclusive = l.opts.exclusive
 	}
-	return w, nil
+	req.Hold = lease.HoldOptions{Max: l.opts.maxHold, Min: l.opts.minHold, Logger: l.opts.logger}
+	if req.MaxWait = l.opts.maxWait; req.MaxWait > 0 {
+		req.Caller = ctx
+	}
+	return req, nil
 }
 
-func (c *core) places() int {
-	if s, ok := c.store.(driver.Semaphore); ok {
-		return s.Places()
+// awaitGrant passes req to the coordinator and emits the observer's events. It
+// waits unless req.Try is set.
+func (l *Locker) awaitGrant(ctx context.Context, req coordinator.Request) (*lease.Grant, error) {
+	events := l.newEmitter(req.Name)
+	if events != nil {
+		req.OnWait, req.Observer, req.Hold.Observer = func() { events.waiting(ctx) }, events, events
 	}
-	return 1
+	g, err := l.core.coordinator.Acquire(ctx, req)
+	if events != nil {
+		events.acquireDone(ctx, g, err)
+	}
+	if err != nil {
+		repanic(err)
+		return nil, acquireError(req.Name, err)
+	}
+	return g, nil
 }
 
-// Wait returns nil when no lease of l and its variants is held, nobody waits for one, and no clean-up, subscription or event
-// is left, or ctx's error. Call it before the process exits, so that deletes in the background are not cut off; and at
-// the end of tests.
-func (l *Locker) Wait(ctx context.Context) error {
-	busy := &l.core.dog.Busy
-	for {
-		for _, wait := range []func(context.Context) error{busy.Wait, l.core.room.WaitForCleanup, l.core.store.Wait} {
-			if err := wait(ctx); err != nil {
-				return err
-			}
-		}
-		if busy.Count() == 0 && l.core.room.PendingCleanups() == 0 { // still, or again
-			return l.core.events.Wait(ctx)
-		}
-	}
-}
-
-// A Lock is one grant of a name. It is made by Acquire and TryAcquire, or reached through FromContext, and is safe for
-// concurrent use. Most callers need Context, to stop when the lock is lost, and Release. A Lock that is dropped without
-// Release is no longer renewed once it has been garbage-collected.
+// A Lock is one grant of a name, returned by [Locker.Acquire],
+// [Locker.TryAcquire] or [FromContext]. It is safe for concurrent use. Most
+// callers need only [Lock.Context], to stop when the lock is lost, and
+// [Lock.Release]. A Lock that is dropped without Release is no longer renewed
+// once it has been garbage-collected.
 type Lock struct {
-	core   *core
-	grant  *lease.Grant
-	ctx    lockContext
-	handle *lease.Handle // keeps the lease renewed; nil once the outcome of the release is definite
-	group  *group        // nil unless it was acquired with others
-	joint  bool          // its end is also that of another's context
-	gate   gate          // one Release at a time; it guards handle and ending
-	ending coordinator.Releaser
+	core      *core
+	grant     *lease.Grant
+	ctx       lockContext
+	handle    *lease.Handle // keeps the lease renewed; nil once the release is final
+	group     *group        // nil unless it was acquired with others
+	endsGroup bool          // its end also cancels the group's context
+	gate      gate          // serializes Release and Handover; guards handle and releaser
+	releaser  coordinator.Releaser
 }
 
-// newLock makes the Lock of a grant, and returns what ends its context, for attach. The context has the values of ctx, and ends with parent.
+// newLock returns the Lock for g and the cancel function to pass to attach. The
+// lock's context has the values of ctx and ends with parent.
 func newLock(c *core, g *lease.Grant, ctx, parent context.Context) (*Lock, context.CancelCauseFunc) {
-	lk := &Lock{core: c, grant: g, ending: c.room.NewReleaser(g)}
-	return lk, lk.ctx.Begin(lk, ctx, parent)
+	lk := &Lock{core: c, grant: g, releaser: c.coordinator.NewReleaser(g)}
+	return lk, lk.ctx.init(lk, ctx, parent)
 }
 
-// attach has the end of the grant call cancel, and keeps the lease renewed.
+// attach arranges for cancel to be called when the grant ends, and keeps the
+// lease renewed while lk is reachable.
 func (lk *Lock) attach(cancel context.CancelCauseFunc) {
-	lk.handle = lk.grant.Attach(cancel, (*ending)(lk.grant))
-}
-
-// Do runs fn under a lock that was acquired before, and releases it after that, by the rules of Locker.Do: so its result says whether the lock
-// was lost. The context of fn is that of the lock.
-func (lk *Lock) Do(fn func(ctx context.Context) error) (err error) {
-	if fn == nil {
-		return &Error{Op: "do", Name: lk.Name(), Err: errNoFunction}
-	}
-	if err := lk.grant.Check(); err != nil {
-		_ = lk.Release(lk.ctx.Outer()) // a lock that was broken is the next one's as soon as it is released
-		return &Error{Op: "do", Name: lk.Name(), Err: err}
-	}
-	defer func() { err = lk.conclude(context.WithoutCancel(lk.ctx.Outer()), err) }()
-	return fn(&lk.ctx)
+	lk.handle = lk.grant.Attach(cancel, (*endCause)(lk.grant))
 }
 
 // Name returns the name that is locked.
 func (lk *Lock) Name() string { return lk.grant.Lease.Terms.Name }
 
-// Fence returns the fencing token of this grant, or zero without WithFencing or WithClockFencing.
+// Fence returns the fencing token of this grant, or zero without [WithFencing]
+// or [WithClockFencing].
 func (lk *Lock) Fence() Fence { return Fence(lk.grant.Fence) }
 
-// Context returns a context that ends when the lock is lost or released. Its cause then is an *Error that matches
-// ErrLost, or ErrReleased. It has the values of the context that the lock was acquired with; inside Do it ends with
-// that context too, but a Lock of Acquire does not: work that is to stop with the acquiring context has to look at both,
-// or use Do. A context derived from it keeps the Lock from being garbage-collected until it ends.
+// Context returns a context that is cancelled when the lock is lost or
+// released. Its cause then matches [ErrLost], as an [*Error], or [ErrReleased].
+//
+// It has the values of the context that acquired the lock. Inside [Locker.Do]
+// it also ends with that context. After Acquire it does not, so work that
+// should stop with either has to watch both. Until it ends, a context derived
+// from it keeps the Lock from being garbage-collected.
 func (lk *Lock) Context() context.Context { return &lk.ctx }
 
-// Deadline returns when the lease ends unless it is renewed before. It moves with every renewal.
+// Deadline returns when the lease ends unless it is renewed. Renewals move it
+// forward.
 func (lk *Lock) Deadline() time.Time { return lk.grant.Deadline() }
 
-// Valid tells whether the lock is held and its deadline has not passed. It reads the clock, so it is right at once
-// after the process was stopped and goes on; on Linux it counts the time of a suspended machine too. It asks nobody.
+// Valid reports whether the lock is held and its deadline has not passed. It
+// does not contact Redis. It reads the clock, so it is accurate immediately
+// after a process pause and, on Linux, after a system suspend.
 func (lk *Lock) Valid() bool { return lk.grant.Check() == nil }
 
-// Release gives the lock up. The lock's context ends first, with the cause ErrReleased; then the key is deleted.
+// Release cancels the lock's context with the cause [ErrReleased] and then
+// deletes the key. If another goroutine is waiting, Release may hand the lock
+// off to it instead, without contacting Redis.
 //
-// It works even if ctx has ended, and then tries for about a second, so defer lk.Release(ctx) is safe. If ctx ends meanwhile it
-// returns soon, and the delete goes on in the background for as long as the lease may last. On a Redis that does not
-// answer it takes two seconds.
+// If ctx has already ended, Release still tries for about a second, so defer
+// lk.Release(ctx) is safe. If ctx ends during the call, Release returns soon.
+// If Redis does not reply, it returns after two seconds. An unconfirmed delete
+// is retried in the background for as long as the key may exist.
 //
-// If others of the process wait the lock may be passed on to the first of them, without anything being sent.
-//
-// It returns nil if the lock was released, also by an earlier call, and an *Error that matches ErrLost if the lock was
-// lost before. These outcomes are final. Otherwise Redis could not be reached, or, if it matches ErrUnknown, did not
-// answer; a further call tries again. Concurrent calls wait for the one under way.
+// Release returns nil if this or an earlier call released the lock, and an
+// [*Error] that matches [ErrLost] if the lock was lost first. These results are
+// final. Any other error means that Redis was unreachable, refused the command
+// or ([ErrUnknown]) did not reply, and a further call tries again. Concurrent
+// calls wait for the one in progress.
 func (lk *Lock) Release(ctx context.Context) error {
-	budget, outlives, cancel := budget(ctx, lk)
+	budget, detached, cancel := releaseBudget(ctx, lk)
 	defer cancel()
-	final, err := lk.gate.Enter(budget)
+	final, err := lk.gate.enter(budget)
 	switch {
 	case final:
 		return err
 	case err != nil:
-		return &Error{Op: "release", Name: lk.Name(), Err: fmt.Errorf("%w: %w", ErrUnknown, errwrap.Context(budget))}
+		return &Error{
+			Op:   "release",
+			Name: lk.Name(),
+			Err:  fmt.Errorf("%w: %w", ErrUnknown, errwrap.Context(budget)),
+		}
 	}
-	return lk.releaseOnce(ctx, budget, outlives)
+	return lk.releaseLocked(ctx, budget, detached)
 }
 
-// budget returns the context in which to release locks, and tells whether it outlives ctx.
-func budget(ctx context.Context, all ...*Lock) (budget context.Context, outlives bool, cancel context.CancelFunc) {
-	outlives = ctx.Err() != nil
-	mayEndIt := func(lk *Lock) bool { return lk.joint || lk.ctx.Heard() } // the end of the lock's own context
-	switch {
-	case outlives:
-		budget, cancel = coordinator.DetachedContext(ctx)
-	case ctx.Done() != nil && slices.ContainsFunc(all, mayEndIt): // in this order: ctx may be the lock's own
-		budget, cancel = coordinator.ReleaseContext(ctx)
-	default:
-		budget, cancel = ctx, func() {}
-	}
-	return budget, outlives, cancel
-}
-
-// releaseOnce is Release for the one whose turn it is, within budget. outlives tells that ctx had ended before.
-func (lk *Lock) releaseOnce(ctx, budget context.Context, outlives bool) (err error) {
+// releaseLocked performs the release. The caller must have entered lk.gate, and
+// releaseLocked leaves it. The steps are:
+//
+//  1. coordinator.Releaser.Release hands the lease off to a local waiter if it
+//     may. Otherwise it ends the grant, which stops the renewals.
+//  2. redisstore.Store.Release runs lua/pass.lua, which frees the key or grants
+//     it to the next queued process. It runs lua/release.lua instead if the
+//     queue is unavailable, and lua/hold.lua for Once and WithMinHold.
+//  3. lease.Grant.Delete interprets the reply. A key without our token means
+//     that the lock was lost, unless an earlier delete got no reply and may
+//     have removed it, or the lease expired after the release began.
+//  4. If the reply is lost, the Releaser retries, first within budget and then
+//     in the background.
+func (lk *Lock) releaseLocked(ctx, budget context.Context, detached bool) (err error) {
 	var final bool
 	defer func() {
 		if final {
 			lk.handle.Free()
 			lk.handle = nil
 		}
-		lk.gate.Leave(err, final)
+		lk.gate.leave(err, final)
 	}()
-	told, settled := lk.ending.Release(budget)
+	result, settled := lk.releaser.Release(budget)
 	final = settled
-	if told != nil && !final && outlives { // the end of the budget is nobody's but ours
-		told = errwrap.WithContext(ctx, errwrap.Background(told))
+	if result != nil && !final && detached { // report ctx's error, not our own timeout
+		result = errwrap.WithContext(ctx, errwrap.Background(result))
 	}
-	if told != nil {
-		err = &Error{Op: "release", Name: lk.Name(), Err: told}
+	if result != nil {
+		err = &Error{Op: "release", Name: lk.Name(), Err: result}
 	}
 	if o := lk.grant.Observer; o != nil {
-		o.Ended(lk.ctx.Outer(), told)
+		o.Ended(lk.ctx.outer, result)
 	}
-	repanic(told)
+	repanic(result)
 	return err
+}
+
+// releaseBudget returns the context that bounds a release. detached means that
+// ctx had already ended, so the budget has a timeout of its own.
+func releaseBudget(
+	ctx context.Context, all ...*Lock,
+) (budget context.Context, detached bool, cancel context.CancelFunc) {
+	detached = ctx.Err() != nil
+	// A release cancels the lock's context. If ctx depends on that context, the
+	// release must not abort itself.
+	mayCancelCtx := func(lk *Lock) bool { return lk.endsGroup || lk.ctx.watched.Load() }
+	switch {
+	case detached:
+		budget, cancel = coordinator.DetachedContext(ctx)
+	// Call Done first: if ctx is the lock's own context, that sets watched.
+	case ctx.Done() != nil && slices.ContainsFunc(all, mayCancelCtx):
+		budget, cancel = coordinator.ReleaseContext(ctx)
+	default:
+		budget, cancel = ctx, func() {}
+	}
+	return budget, detached, cancel
+}
+
+// Do waits for the lock, runs fn, and releases the lock when fn returns, panics
+// or calls runtime.Goexit. The lock is renewed until then, even if ctx has
+// ended.
+//
+// The context passed to fn is derived from ctx. It is also cancelled when the
+// lock is lost, with a cause that matches [ErrLost], and fn should then stop at
+// once. If renewals fail, the cancellation is due before the key can expire. If
+// the key is deleted or Redis loses it, the cancellation comes within a third
+// of the TTL, and another holder may already be running.
+//
+// Do returns fn's error. If the lock may have been lost before fn returned, the
+// error also matches ErrLost; test for that first. A failed release is only
+// logged, because fn's work was exclusive and the lease expires by itself. If
+// fn did not run, the error is that of [Locker.Acquire], an [*Error] whose Op
+// is "acquire".
+//
+// After a handoff to another goroutine, nil means only that no loss was known:
+// see [WithMaxHandoffs].
+func (l *Locker) Do(ctx context.Context, name string, fn func(ctx context.Context) error) error {
+	return l.do(ctx, name, fn, false)
+}
+
+// TryDo is like Do but does not wait: if the lock is held, the error matches
+// [ErrHeld]. If fn acquires other locks, it should not return their ErrHeld
+// unchanged, or the caller cannot tell the two cases apart.
+func (l *Locker) TryDo(ctx context.Context, name string, fn func(ctx context.Context) error) error {
+	return l.do(ctx, name, fn, true)
+}
+
+func (l *Locker) do(
+	ctx context.Context, name string, fn func(context.Context) error, try bool,
+) (err error) {
+	if fn == nil {
+		return &Error{Op: "do", Name: name, Err: errNoFunction}
+	}
+	lk, err := l.acquire(ctx, name, try, ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { err = lk.finishDo(ctx, err) }() // also on panic or Goexit
+	return fn(&lk.ctx)
+}
+
+// Do runs fn with the lock's context and then releases the lock. As with
+// [Locker.Do], the result reports whether the lock was lost.
+func (lk *Lock) Do(fn func(ctx context.Context) error) (err error) {
+	if fn == nil {
+		return &Error{Op: "do", Name: lk.Name(), Err: errNoFunction}
+	}
+	if err := lk.grant.Check(); err != nil {
+		_ = lk.Release(lk.ctx.outer) // frees a broken lock for the next waiter
+		return &Error{Op: "do", Name: lk.Name(), Err: err}
+	}
+	defer func() { err = lk.finishDo(context.WithoutCancel(lk.ctx.outer), err) }()
+	return fn(&lk.ctx)
+}
+
+// finishDo releases the lock after fn has returned err, and returns the result
+// of Do.
+func (lk *Lock) finishDo(ctx context.Context, err error) error {
+	return lk.doResult(lk.grant.Overran(), lk.Release(ctx), err)
+}
+
+// doResult combines the errors of Release and fn into the result of Do. overran
+// means that fn released the lock itself, got no confirmation, and kept running
+// past the deadline.
+func (lk *Lock) doResult(overran bool, releaseErr, err error) error {
+	switch {
+	case errors.Is(releaseErr, ErrLost):
+	case overran:
+		releaseErr = errUnconfirmed
+	case releaseErr != nil:
+		observe.Warn(lk.grant.Logger, "lock: release failed; the lease ends by itself",
+			"name", lk.Name(), "error", releaseErr)
+		return err
+	default:
+		return err
+	}
+	if lk.lossReportedBy(err) {
+		return err
+	}
+	return withLoss(lk.wrapLoss(releaseErr), err)
+}
+
+// Wait blocks until l and its variants have no held locks, waiters, cleanups,
+// subscriptions or undelivered events. It returns ctx's error if ctx ends
+// first. Call it at the end of a test, and before the process exits so that
+// background deletes can finish.
+func (l *Locker) Wait(ctx context.Context) error {
+	busy := &l.core.watchdog.Busy
+	for {
+		for _, wait := range []func(context.Context) error{
+			busy.Wait, l.core.coordinator.WaitForCleanup, l.core.store.Wait,
+		} {
+			if err := wait(ctx); err != nil {
+				return err
+			}
+		}
+		// New work may have started during the waits above.
+		if busy.Count() == 0 && l.core.coordinator.PendingCleanups() == 0 {
+			return l.core.events.Wait(ctx)
+		}
+	}
+}
+
+// permits returns how many holders a name may have at a time.
+func (c *core) permits() int {
+	if s, ok := c.store.(driver.Semaphore); ok {
+		return s.Places()
+	}
+	return 1
 }

@@ -28,7 +28,7 @@ import (
 
 func TestMain(m *testing.M) { testenv.Main(m) }
 
-func TestDoFollowsTheCallersContext(t *testing.T) {
+func TestDoFollowsCallerContext(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		type key struct{}
 		ctx, cancel := context.WithTimeout(context.WithValue(t.Context(), key{}, "v"), time.Second)
@@ -48,7 +48,7 @@ func TestDoFollowsTheCallersContext(t *testing.T) {
 	})
 }
 
-func TestAcquiresContextBoundsTheWaitingOnly(t *testing.T) {
+func TestAcquireContextBoundsOnlyTheWait(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		type key struct{}
 		ctx, cancel := context.WithTimeout(context.WithValue(t.Context(), key{}, "v"), time.Second)
@@ -66,7 +66,7 @@ func TestAcquiresContextBoundsTheWaitingOnly(t *testing.T) {
 	})
 }
 
-func TestReleaseEndsTheContextBeforeAnythingIsSent(t *testing.T) {
+func TestReleaseCancelsContextBeforeSending(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		lk := testenv.Acquire(t, l, "n")
@@ -82,7 +82,7 @@ func TestReleaseEndsTheContextBeforeAnythingIsSent(t *testing.T) {
 	})
 }
 
-func TestWaitingEndsAtMaxWaitWithTheReason(t *testing.T) {
+func TestMaxWaitReturnsCause(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		defer testenv.Release(t, lk)
@@ -122,13 +122,13 @@ func TestMaxWaitDoesNotBoundTheWork(t *testing.T) {
 	})
 }
 
-func TestC20TheLockIsHeldUntilFnHasReturnedWhateverItsContextDoes(t *testing.T) {
+func TestDoHoldsLockUntilFnReturns(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		other := w.Direct(t)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		require.NoError(t, w.Locker(t).Do(ctx, "n", func(ctx context.Context) error {
-			for range 10 { // fn does not listen
+			for range 10 { // fn ignores its context
 				time.Sleep(testenv.TTL)
 				require.ErrorIs(t, other.TryDo(t.Context(), "n", func(context.Context) error { return nil }), lock.ErrHeld)
 			}
@@ -139,7 +139,7 @@ func TestC20TheLockIsHeldUntilFnHasReturnedWhateverItsContextDoes(t *testing.T) 
 	})
 }
 
-func TestMinHoldKeepsTheNameUntilExactlyThen(t *testing.T) {
+func TestMinHoldKeepsNameForExactDuration(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithMinHold(time.Minute))
 		lk := testenv.Acquire(t, l, "n")
@@ -158,7 +158,7 @@ func TestMinHoldKeepsTheNameUntilExactlyThen(t *testing.T) {
 	})
 }
 
-func TestMinHoldThatIsOverKeepsNothing(t *testing.T) {
+func TestMinHoldElapsedKeepsNothing(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t, lock.WithMinHold(time.Minute)), "n")
 		time.Sleep(time.Minute)
@@ -167,7 +167,7 @@ func TestMinHoldThatIsOverKeepsNothing(t *testing.T) {
 	})
 }
 
-func TestALateRenewalDoesNotProlongMinHold(t *testing.T) {
+func TestMinHoldNotExtendedByLateRenewal(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t, lock.WithMinHold(5*time.Second)), "n")
 		slow := w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.HoldRequest()).Times(1)
@@ -180,7 +180,7 @@ func TestALateRenewalDoesNotProlongMinHold(t *testing.T) {
 	})
 }
 
-func TestABrokenLockGoesToTheNextWhenItsHolderIsOut(t *testing.T) {
+func TestBreakGrantsNextAfterHolderEnds(t *testing.T) {
 	for _, hangs := range []bool{false, true} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			lk := testenv.Acquire(t, w.Locker(t), "n")
@@ -208,7 +208,7 @@ func TestABrokenLockGoesToTheNextWhenItsHolderIsOut(t *testing.T) {
 	}
 }
 
-func TestALateBreakHarmsNoLaterHolder(t *testing.T) {
+func TestBreakDelayedSparesLaterHolder(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		w.Proxy.On(testenv.Runs("break"), redistest.DelayRequest(3*time.Second))
@@ -221,7 +221,7 @@ func TestALateBreakHarmsNoLaterHolder(t *testing.T) {
 	})
 }
 
-func TestARefusalThatMayHaveTakenTheLockIsUnknown(t *testing.T) {
+func TestTryAcquireUnansweredHolderLookupIsUnknown(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		w.Proxy.On(testenv.Runs("acquire"), redistest.HoldReply()).Times(1) // it asks who has the lock
@@ -231,7 +231,7 @@ func TestARefusalThatMayHaveTakenTheLockIsUnknown(t *testing.T) {
 	})
 }
 
-func TestC33ReentryIsRefusedAtOnce(t *testing.T) {
+func TestAcquireRejectsReentry(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		twin := lock.New(w.Client, lock.WithTTL(time.Second))
@@ -263,7 +263,7 @@ func TestC33ReentryIsRefusedAtOnce(t *testing.T) {
 	})
 }
 
-func TestDoTellsALossAndKeepsFnsError(t *testing.T) {
+func TestDoReportsLossWithFnError(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		own := errors.New("own")
 		for _, err := range []error{own, nil} {
@@ -287,7 +287,7 @@ func TestDoTellsALossAndKeepsFnsError(t *testing.T) {
 	})
 }
 
-func TestDoLogsAReleaseThatFailed(t *testing.T) {
+func TestDoLogsFailedRelease(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var log bytes.Buffer
 		l := w.Locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
@@ -300,7 +300,7 @@ func TestDoLogsAReleaseThatFailed(t *testing.T) {
 	})
 }
 
-func TestThePackageLevelFunctionsFailClosedWithoutADefault(t *testing.T) {
+func TestDefaultUnsetFailsClosed(t *testing.T) {
 	err := lock.Do(t.Context(), "n", func(context.Context) error { panic("ran") })
 	require.ErrorIs(t, err, lock.ErrNoDefault)
 	err = lock.TryDo(t.Context(), "n", func(context.Context) error { panic("ran") })
@@ -310,7 +310,7 @@ func TestThePackageLevelFunctionsFailClosedWithoutADefault(t *testing.T) {
 	require.Panics(t, func() { lock.SetDefault(nil) })
 }
 
-func TestSetDefaultServesThePackageLevelFunctions(t *testing.T) {
+func TestSetDefaultServesPackageFunctions(t *testing.T) {
 	before := lock.Default()
 	defer lock.SetDefault(before)
 	synctest.Test(t, func(t *testing.T) {
@@ -325,7 +325,7 @@ func TestSetDefaultServesThePackageLevelFunctions(t *testing.T) {
 	})
 }
 
-func TestAVariantSharesTheWatchdogAndKeepsItsOwnOptions(t *testing.T) {
+func TestWithSharesWatchdogNotOptions(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		v := l.With(lock.WithTTL(time.Second), lock.WithPrefix("p:"))
@@ -339,7 +339,7 @@ func TestAVariantSharesTheWatchdogAndKeepsItsOwnOptions(t *testing.T) {
 	})
 }
 
-func TestAnOwnerIsInTheValueAndCostsNoCommand(t *testing.T) {
+func TestOwnerStoredWithoutExtraCommand(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		value := func(opts ...lock.Option) string {
 			l := w.Locker(t, opts...)
@@ -359,7 +359,7 @@ func TestAnOwnerIsInTheValueAndCostsNoCommand(t *testing.T) {
 	lock.Default().With(lock.WithOwner(lock.ProcessOwner())) // it is valid
 }
 
-func TestInvalidOptionsPanic(t *testing.T) {
+func TestOptionsPanicIfInvalid(t *testing.T) {
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
 	defer rdb.Close()
 	for _, opt := range []lock.Option{
@@ -373,7 +373,7 @@ func TestInvalidOptionsPanic(t *testing.T) {
 	require.NotPanics(t, func() { lock.New(rdb, lock.WithLogger(nil), lock.WithTTL(10*time.Millisecond)) })
 }
 
-func TestAcquireAndReleaseAllocateNoMoreThanTheRawCommands(t *testing.T) {
+func TestAcquireReleaseAllocations(t *testing.T) {
 	redistest.WithoutRace(t, "what the race detector allocates does not count")
 	server := redistest.Shared(t, redistest.Redis7)
 	rdb := server.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
@@ -404,7 +404,7 @@ func TestAcquireAndReleaseAllocateNoMoreThanTheRawCommands(t *testing.T) {
 	require.LessOrEqual(t, ours, raw-3, "what was reached once is not to be lost")
 }
 
-func TestHoldingALockCostsNoGoroutine(t *testing.T) {
+func TestHoldUsesNoGoroutine(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		testenv.Release(t, testenv.Acquire(t, l, "warm"))
@@ -425,7 +425,8 @@ func TestHoldingALockCostsNoGoroutine(t *testing.T) {
 	})
 }
 
-// goroutines counts those of the bubble that it is called in: another bubble runs beside it, and goroutines of the process come and go.
+// goroutines counts the goroutines in the caller's synctest bubble. Those
+// outside it start and stop independently of the test.
 func goroutines() int {
 	stacks := make([]byte, 1<<20)
 	stacks = stacks[:runtime.Stack(stacks, true)]
@@ -440,7 +441,7 @@ func goroutines() int {
 	return count
 }
 
-func TestErrorsNameWhatFailed(t *testing.T) {
+func TestErrorNamesOperationAndLock(t *testing.T) {
 	_, err := lock.Default().Acquire(t.Context(), "")
 	var e *lock.Error
 	require.ErrorAs(t, err, &e)
@@ -449,7 +450,7 @@ func TestErrorsNameWhatFailed(t *testing.T) {
 	require.EqualError(t, lock.Do(t.Context(), "n", nil), `lock: do "n": nil function`)
 }
 
-func TestC07NamesAreBytesAndNeverEmpty(t *testing.T) {
+func TestAcquireAcceptsAnyNonEmptyName(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithPrefix("p:"))
 		_, err := l.Acquire(t.Context(), "")
@@ -467,7 +468,7 @@ func TestC07NamesAreBytesAndNeverEmpty(t *testing.T) {
 	})
 }
 
-func TestC08AnInvalidTTLChangesNothing(t *testing.T) {
+func TestTTLInvalidChangesNothing(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t, lock.WithTTL(5*time.Second)), "n")
 		left, deadline, n := w.Mini.TTL("lock:n"), lk.Deadline(), w.Proxy.Count(redistest.Any())
@@ -483,7 +484,7 @@ func TestC08AnInvalidTTLChangesNothing(t *testing.T) {
 	})
 }
 
-func TestC08TheLongestTTLIsOneThatAServerTakes(t *testing.T) {
+func TestTTLMaximumAcceptedByServer(t *testing.T) {
 	onServers(t, func(t *testing.T, rdb redis.UniversalClient) {
 		l := lock.New(rdb, lock.WithTTL(10*365*24*time.Hour), lock.WithFencing())
 		lk := testenv.Acquire(t, l, "longest")
@@ -494,7 +495,7 @@ func TestC08TheLongestTTLIsOneThatAServerTakes(t *testing.T) {
 	})
 }
 
-func TestC09ShortTTLsAreKeptToTheMillisecond(t *testing.T) {
+func TestTTLHasMillisecondPrecision(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, d := range []time.Duration{1500 * time.Millisecond, 500 * time.Millisecond, 15500 * time.Microsecond, 10 * time.Millisecond} {
 			l := w.Locker(t, lock.WithTTL(d))
@@ -513,21 +514,28 @@ func TestC09ShortTTLsAreKeptToTheMillisecond(t *testing.T) {
 	})
 }
 
-// The packages that take locks stand in layers, and nothing points back up. docs/architecture.md has the picture.
-func TestNothingPointsBack(t *testing.T) {
+// Each package may import only those listed after it. Every internal package
+// that the root depends on must be listed.
+func TestImportsFollowLayers(t *testing.T) {
 	const module = "github.com/lock/lock"
-	layers := []string{module, module + "/internal/coordinator", module + "/internal/lease", module + "/driver"}
+	layers := []string{
+		"", // the root
+		"/internal/coordinator", "/internal/lease", "/internal/observe",
+		"/internal/redisstore", "/internal/pubsub", "/internal/transport",
+		"/internal/schema", "/driver", "/internal/sched", "/internal/errwrap",
+	}
 	for i, layer := range layers {
-		out, err := exec.Command("go", "list", "-f", `{{join .Deps "\n"}}`, layer).Output()
+		out, err := exec.Command("go", "list", "-f", `{{join .Imports " "}}`, module+layer).Output()
 		require.NoError(t, err)
-		deps := strings.Split(string(out), "\n")
-		for _, above := range layers[:i] {
-			require.NotContains(t, deps, above, layer)
+		for path := range strings.FieldsSeq(string(out)) {
+			if dep, ok := strings.CutPrefix(path, module); ok {
+				require.Contains(t, layers[i+1:], dep, "imported by %s", module+layer)
+			}
 		}
 	}
 }
 
-func TestAValueIsLookedUpOnceHoweverDeepLocksAreNested(t *testing.T) {
+func TestContextValueWithDeepNesting(t *testing.T) {
 	l := lock.New(redistest.Shared(t, redistest.Redis7).Client(t))
 	const depth = 40 // if each doubled the work it would never end
 	var nest func(ctx context.Context, i int) error
@@ -541,13 +549,13 @@ func TestAValueIsLookedUpOnceHoweverDeepLocksAreNested(t *testing.T) {
 	require.NoError(t, nest(t.Context(), 0))
 }
 
-// The deadline of ctx and what follows the end of ctx come at the same time.
-func TestAReleaseThatReachesItsDeadlineWasNotCancelled(t *testing.T) {
+// The release's own deadline races with the cancellation propagated from ctx.
+func TestReleaseDeadlineIsNotCancellation(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		for range 50 {
 			lk := testenv.Acquire(t, l, "n")
-			lk.Context().Done() // so somebody listens to its end
+			lk.Context().Done() // marks the context as watched
 			w.Proxy.Silence()
 			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 			require.NotErrorIs(t, lk.Release(ctx), context.Canceled)

@@ -12,25 +12,28 @@ import (
 	"github.com/lock/lock/internal/lease"
 )
 
-// DoAll is Do under several locks. The context of fn ends when one of them is lost, and its cause says which. See AcquireAll.
+// DoAll is like [Locker.Do] for several locks, acquired as by
+// [Locker.AcquireAll]. The context passed to fn is cancelled when any of them
+// is lost, and its cause names that lock.
 //
-// Each name has a fence of its own, which FromContextByName finds: a write to what belongs to one name needs the fence of that name.
+// Each name has its own fence, which writes to that name's resource must use.
+// [FromContextByName] finds it.
 func (l *Locker) DoAll(ctx context.Context, names []string, fn func(ctx context.Context) error) (err error) {
 	if fn == nil {
 		return &Error{Op: "do", Name: strings.Join(names, ", "), Err: errNoFunction}
 	}
-	all, err := l.takeAll(ctx, names, ctx)
+	all, err := l.acquireAll(ctx, names, ctx)
 	if err != nil {
 		return err
 	}
 	defer func() {
-		wentOn := make([]bool, len(all))
+		overran := make([]bool, len(all))
 		for i, lk := range all {
-			wentOn[i] = lk.grant.Overran()
+			overran[i] = lk.grant.Overran()
 		}
 		losses := all.release(ctx)
 		for i, lk := range all {
-			if losses[i] = lk.concluded(wentOn[i], losses[i], nil); lk.lossIsIn(err) {
+			if losses[i] = lk.doResult(overran[i], losses[i], nil); lk.lossReportedBy(err) {
 				losses[i] = nil
 			}
 		}
@@ -39,19 +42,26 @@ func (l *Locker) DoAll(ctx context.Context, names []string, fn func(ctx context.
 	return fn(all.Context())
 }
 
-// AcquireAll waits until it holds the locks of all names, in whatever order they are given, and however often. Those that are free are taken in one
-// round trip; in a Cluster that needs names in one slot. If others take several of these locks too, also by AcquireAll
-// or DoAll, nobody waits in a circle. If it fails, none is held. Should one be lost while it waits for the others, it gives all back and begins
-// again, with what is left of WithMaxWait. WithMaxHold and WithMinHold count from the
-// last grant.
+// AcquireAll waits until it holds the locks of all names, or fails and holds
+// none. Order and duplicates do not matter: it waits in key order, so calls of
+// AcquireAll and DoAll cannot deadlock with each other. Free locks are acquired
+// in one round trip; in a Cluster that requires names in one slot.
 //
-// The error is that of the first lock that was not granted: see Acquire. WithMaxWait bounds the waiting for each; on a Redis that does not answer
-// it takes as long again to give others back. An Observer is told of each attempt, also of those before the waiting.
+// If a lock is lost during the wait for the others, AcquireAll releases them
+// all and starts over with the rest of [WithMaxWait]. [WithMaxHold] and
+// [WithMinHold] count from the last grant.
+//
+// The error is that of the first lock that was not granted: see
+// [Locker.Acquire]. WithMaxWait bounds the wait for each lock. If Redis does
+// not reply, the rollback can take as long again. An observer receives events
+// for every attempt, including those before the wait.
 func (l *Locker) AcquireAll(ctx context.Context, names []string) (Locks, error) {
-	return l.takeAll(ctx, names, context.Background())
+	return l.acquireAll(ctx, names, context.Background())
 }
 
-func (l *Locker) takeAll(ctx context.Context, names []string, parent context.Context) (Locks, error) {
+func (l *Locker) acquireAll(
+	ctx context.Context, names []string, parent context.Context,
+) (Locks, error) {
 	if len(names) == 0 {
 		return nil, &Error{Op: "acquire", Err: errors.New("no names")}
 	}
@@ -59,38 +69,42 @@ func (l *Locker) takeAll(ctx context.Context, names []string, parent context.Con
 		err := fmt.Errorf("%d names are over the limit of %d", len(names), maxNames)
 		return nil, &Error{Op: "acquire", Name: names[0], Err: err}
 	}
-	ws := make([]coordinator.Request, len(names))
+	reqs := make([]coordinator.Request, len(names))
 	for i, name := range names {
 		var err error
-		if ws[i], err = l.want(ctx, name); err != nil {
+		if reqs[i], err = l.newRequest(ctx, name); err != nil {
 			return nil, &Error{Op: "acquire", Name: name, Err: err}
 		}
-		ws[i].Hold.Max, ws[i].Hold.Min = 0, 0 // applied once all are held
+		reqs[i].Hold.Max, reqs[i].Hold.Min = 0, 0 // applied once all are held
 	}
-	slices.SortFunc(ws, func(a, b coordinator.Request) int { return strings.Compare(a.Key.Lock, b.Key.Lock) })
-	ws = slices.CompactFunc(ws, func(a, b coordinator.Request) bool { return a.Key.Lock == b.Key.Lock })
+	slices.SortFunc(reqs, func(a, b coordinator.Request) int {
+		return strings.Compare(a.Key.Lock, b.Key.Lock)
+	})
+	reqs = slices.CompactFunc(reqs, func(a, b coordinator.Request) bool {
+		return a.Key.Lock == b.Key.Lock
+	})
 	defer func() {
-		for i := range ws {
-			l.core.room.Abandon(&ws[i])
+		for i := range reqs {
+			l.core.coordinator.Abandon(&reqs[i])
 		}
 	}()
 	try := func(first, end int, got func(int, *lease.Grant)) {
-		l.takeFree(ctx, ws[first:end], func(i int, g *lease.Grant) { got(first+i, g) })
+		l.acquireFree(ctx, reqs[first:end], func(i int, g *lease.Grant) { got(first+i, g) })
 	}
-	failed := false
+	givingUp := false
 	wait := func(i int) (*lease.Grant, error) {
-		ws[i].Try = false
-		g, err := l.ask(ctx, ws[i])
-		failed = err != nil
+		reqs[i].Try = false
+		g, err := l.awaitGrant(ctx, reqs[i])
+		givingUp = err != nil
 		return g, err
 	}
-	giveBack := func(grants []*lease.Grant) {
-		soon, cancel := coordinator.RollbackContext(ctx, l.opts.maxWait, failed)
+	rollback := func(grants []*lease.Grant) {
+		budget, cancel := coordinator.RollbackContext(ctx, l.opts.maxWait, givingUp)
 		defer cancel()
-		_ = newLocks(l.core, grants, ctx, ctx).release(soon)
+		_ = newLocks(l.core, grants, ctx, ctx).release(budget)
 	}
 	for start := time.Now(); ; {
-		grants, err := coordinator.AcquireInOrder(len(ws), try, wait, giveBack)
+		grants, err := coordinator.AcquireInOrder(len(reqs), try, wait, rollback)
 		if err != nil {
 			return nil, err
 		}
@@ -99,21 +113,22 @@ func (l *Locker) takeAll(ctx context.Context, names []string, parent context.Con
 			return newLocks(l.core, grants, ctx, parent), nil
 		}
 		lost := grants[slices.IndexFunc(grants, func(g *lease.Grant) bool { return g.Ended() != nil })]
-		failed = l.opts.maxWait > 0 && time.Since(start) >= l.opts.maxWait
-		giveBack(grants)
-		if failed {
+		givingUp = l.opts.maxWait > 0 && time.Since(start) >= l.opts.maxWait
+		rollback(grants)
+		if givingUp {
 			err = fmt.Errorf("%w: WithMaxWait is over; %v", ErrHeld, lost.Ended())
 			return nil, &Error{Op: "acquire", Name: lost.Lease.Terms.Name, Err: err}
 		}
-		for i := range ws {
+		for i := range reqs {
 			if l.opts.maxWait > 0 {
-				ws[i].MaxWait = max(l.opts.maxWait-time.Since(start), 1)
+				reqs[i].MaxWait = max(l.opts.maxWait-time.Since(start), 1)
 			}
 		}
 	}
 }
 
-// newLocks makes the Locks of several grants. The context of the last ends with the first of them that does.
+// newLocks returns the Locks for grants. The context of the last lock stands
+// for the group, and ends as soon as any of the grants does.
 func newLocks(c *core, grants []*lease.Grant, ctx, parent context.Context) Locks {
 	all, cancels := make(Locks, len(grants)), make([]context.CancelCauseFunc, len(grants))
 	group := &group{}
@@ -124,7 +139,7 @@ func newLocks(c *core, grants []*lease.Grant, ctx, parent context.Context) Locks
 	group.locks = slices.Clone(all) // the caller may change its slice
 	last := len(all) - 1
 	for i, lk := range all[:last] {
-		lk.joint = true
+		lk.endsGroup = true
 		lk.attach(func(cause error) {
 			cancels[i](cause)
 			cancels[last](cause)
@@ -134,11 +149,13 @@ func newLocks(c *core, grants []*lease.Grant, ctx, parent context.Context) Locks
 	return all
 }
 
-// Locks are several locks that were acquired together, in the order of their keys.
+// Locks are locks that were acquired together, sorted by key.
 type Locks []*Lock
 
-// Context returns a context that ends when one of the locks is lost or released: see Lock.Context. It is that of the last lock; those of the
-// others end only with their own. For no locks it has already ended, with the cause ErrReleased.
+// Context returns a context that is cancelled when any of the locks is lost or
+// released. It is the [Lock.Context] of the last lock; the other contexts end
+// only with their own lock. For an empty Locks it is already cancelled, with
+// the cause [ErrReleased].
 func (all Locks) Context() context.Context {
 	if len(all) == 0 {
 		ctx, cancel := context.WithCancelCause(context.Background())
@@ -148,61 +165,68 @@ func (all Locks) Context() context.Context {
 	return all[len(all)-1].Context()
 }
 
-// Release gives up all locks at the same time, and returns the errors of those that have failed: see Lock.Release.
+// Release releases all locks concurrently and joins their errors. See
+// [Lock.Release].
 func (all Locks) Release(ctx context.Context) error {
 	return errors.Join(all.release(ctx)...)
 }
 
-// release gives up all locks, mostly in one round trip, and returns how that has ended for each.
+// release returns one result per lock. BeginReleases sends the deletes, usually
+// in one round trip. The deferred function then completes each release,
+// concurrently for those that may still block.
 func (all Locks) release(ctx context.Context) []error {
 	errs := make([]error, len(all))
 	if len(all) == 0 {
 		return errs
 	}
-	budget, outlives, cancel := budget(ctx, all...)
+	budget, detached, cancel := releaseBudget(ctx, all...)
 	defer cancel()
-	mine := make([]bool, len(all)) // whose gate is passed
-	defer func() {                 // also if something has panicked
-		var now, slowly []int
+	entered := make([]bool, len(all)) // this call has entered the lock's gate
+	defer func() {                    // leaves the gates even after a panic
+		var settled, pending []int
 		for i, lk := range all {
-			if mine[i] && lk.ending.Settled() {
-				now = append(now, i)
+			if entered[i] && lk.releaser.Settled() {
+				settled = append(settled, i)
 			} else {
-				slowly = append(slowly, i)
+				pending = append(pending, i)
 			}
 		}
 		end := func(i int) {
-			if mine[i] {
-				errs[i] = all[i].releaseOnce(ctx, budget, outlives)
+			if entered[i] {
+				errs[i] = all[i].releaseLocked(ctx, budget, detached)
 			} else {
 				errs[i] = all[i].Release(ctx)
 			}
 		}
-		defer coordinator.Concurrently(len(slowly), func(k int) { end(slowly[k]) })
-		coordinator.Sequentially(len(now), func(k int) { end(now[k]) })
+		defer coordinator.Concurrently(len(pending), func(k int) { end(pending[k]) })
+		coordinator.Sequentially(len(settled), func(k int) { end(settled[k]) })
 	}()
-	endings := make([]*coordinator.Releaser, 0, len(all))
+	releasers := make([]*coordinator.Releaser, 0, len(all))
 	for i, lk := range all {
-		if mine[i] = lk.core == all[0].core && lk.gate.TryEnter(); mine[i] { // else it is another Locker's, or somebody releases it, or has
-			endings = append(endings, &lk.ending)
+		// A lock of another Locker, or one whose release is in progress or
+		// final, goes through Lock.Release instead.
+		if entered[i] = lk.core == all[0].core && lk.gate.tryEnter(); entered[i] {
+			releasers = append(releasers, &lk.releaser)
 		}
 	}
-	all[0].core.room.BeginReleases(budget, endings)
+	all[0].core.coordinator.BeginReleases(budget, releasers)
 	return errs
 }
 
-// takeFree takes those locks that are free, and calls got for each.
-func (l *Locker) takeFree(ctx context.Context, ws []coordinator.Request, got func(i int, g *lease.Grant)) {
-	errs := make([]error, len(ws))
-	for i := range ws {
-		ws[i].Observer, ws[i].Hold.Observer = nil, nil
-		if seen := l.newSection(ws[i].Name); seen != nil {
-			ws[i].Observer, ws[i].Hold.Observer = seen, seen
+// acquireFree acquires the locks that are free, and calls got for each.
+func (l *Locker) acquireFree(
+	ctx context.Context, reqs []coordinator.Request, got func(i int, g *lease.Grant),
+) {
+	errs := make([]error, len(reqs))
+	for i := range reqs {
+		reqs[i].Observer, reqs[i].Hold.Observer = nil, nil
+		if events := l.newEmitter(reqs[i].Name); events != nil {
+			reqs[i].Observer, reqs[i].Hold.Observer = events, events
 		}
 	}
-	l.core.room.AcquireFree(ctx, ws, func(i int, g *lease.Grant, err error) {
-		if seen, ok := ws[i].Observer.(*section); ok {
-			seen.asked(ctx, g, err)
+	l.core.coordinator.AcquireFree(ctx, reqs, func(i int, g *lease.Grant, err error) {
+		if events, ok := reqs[i].Observer.(*emitter); ok {
+			events.acquireDone(ctx, g, err)
 		}
 		if errs[i] = err; err == nil {
 			got(i, g)

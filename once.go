@@ -9,52 +9,62 @@ import (
 	"github.com/lock/lock/internal/errwrap"
 )
 
-// Once runs fn so that it succeeds once in all processes, and remembers that for
-// the time keep. Use it for work that a message, a schedule or a request may ask for
-// twice. Other callers wait while fn runs. If it fails, the next caller runs its own.
+// Once runs fn unless it has already succeeded under name in any process. It
+// records success as a done mark in Redis for the duration keep. Use it for
+// work that a message, schedule or request may trigger twice. Other callers
+// wait while fn runs, and if it fails the next one runs its own fn.
 //
 // The result is one of:
 //
 //   - nil: fn succeeded and the done mark is stored.
-//   - ErrDone: the job of this name succeeded before, and fn did not run.
-//   - ErrNotMarked: fn succeeded, but the mark is not confirmed, so the job may run
-//     again. The error also matches the cause: ErrUnknown, ErrLost or ErrReleased.
-//   - An error of Do. If fn itself returns ErrDone or ErrNotMarked, as from a nested
-//     Once, the result keeps the text but matches neither.
+//   - [ErrDone]: the job succeeded earlier, and fn did not run.
+//   - [ErrNotMarked]: fn succeeded, but the mark is not confirmed, so the job
+//     may run again. The error also matches the cause: ErrUnknown, ErrLost or
+//     ErrReleased.
+//   - An error of [Locker.Do]. If fn itself returns ErrDone or ErrNotMarked, as
+//     from a nested Once, the result keeps the text but matches neither.
 //
-// The mark keeps the name locked, so use a name of its own. Break removes it. A job
-// also runs again if its process crashes before the mark is stored, or if Redis loses
-// the mark: use a fence or an idempotent job where that matters.
+// The mark keeps the name locked, so give each job its own name. [Locker.Break]
+// removes the mark. A job also runs again if its process crashes before the
+// mark is stored, or if Redis loses the mark. Use a fence or an idempotent job
+// where that matters.
 func (l *Locker) Once(ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error) error {
 	return l.once(ctx, name, keep, fn, false)
 }
 
-// TryOnce is Once, but does not wait: while another runs its fn, it returns an error that matches ErrHeld and not ErrDone.
+// TryOnce is like Once but does not wait. While another caller runs the job,
+// the error matches [ErrHeld] and not [ErrDone].
 func (l *Locker) TryOnce(ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error) error {
 	return l.once(ctx, name, keep, fn, true)
 }
 
-func (l *Locker) once(ctx context.Context, name string, keep time.Duration, fn func(context.Context) error, try bool) (err error) {
+func (l *Locker) once(
+	ctx context.Context, name string, keep time.Duration, fn func(context.Context) error, try bool,
+) (err error) {
 	switch {
 	case fn == nil:
 		return &Error{Op: "once", Name: name, Err: errNoFunction}
-	case l.core.places() > 1:
+	case l.core.permits() > 1:
 		return &Error{Op: "once", Name: name, Err: errNotExclusive}
 	case keep < minTTL || keep > maxTTL:
-		return &Error{Op: "once", Name: name, Err: fmt.Errorf("%v is not between %v and %v", keep, minTTL, maxTTL)}
+		return &Error{
+			Op:   "once",
+			Name: name,
+			Err:  fmt.Errorf("%v is not between %v and %v", keep, minTTL, maxTTL),
+		}
 	}
 	v := &Locker{core: l.core, opts: l.opts}
 	v.opts.once, v.opts.exclusive, v.opts.minHold = true, true, 0
-	lk, err := v.take(ctx, name, try, ctx)
+	lk, err := v.acquire(ctx, name, try, ctx)
 	if err != nil {
 		return err
 	}
 	succeeded := false
-	defer func() { // also if fn panics or ends the goroutine
+	defer func() { // also on panic or Goexit
 		if succeeded {
 			err = lk.markDone(ctx, keep)
 		} else {
-			err = lk.conclude(ctx, errwrap.Hide(err, ErrDone, ErrNotMarked))
+			err = lk.finishDo(ctx, errwrap.Hide(err, ErrDone, ErrNotMarked))
 		}
 	}()
 	err = fn(&lk.ctx)
@@ -65,11 +75,11 @@ func (l *Locker) once(ctx context.Context, name string, keep time.Duration, fn f
 // markDone replaces the lock with a done mark, and returns the result of Once.
 func (lk *Lock) markDone(ctx context.Context, keep time.Duration) error {
 	lk.grant.MarkDone(keep)
-	early, wentOn := lk.grant.Ended() == ErrReleased, lk.grant.Overran()
+	early, overran := lk.grant.Ended() == ErrReleased, lk.grant.Overran()
 	cause := errors.Unwrap(lk.Release(ctx))
 	switch {
 	case errors.Is(cause, ErrLost):
-	case wentOn:
+	case overran:
 		cause = fmt.Errorf("%w: %w", ErrReleased, errUnconfirmed)
 	case early:
 		cause = ErrReleased

@@ -10,12 +10,13 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// Store keeps leases: it is to a Locker what a slog.Handler is to a Logger. Users call a Locker; package driver has what those
-// need who write a Store. It is experimental until v1.
+// Store is the back end of a [Locker], as a slog.Handler is of a slog.Logger.
+// See package [driver] to implement one.
 type Store = driver.Store
 
-// NewStore returns the Store that keeps each key on one primary: what New uses, and what a quorum is composed of. It panics on a
-// client that can't carry a lock: nil, a redis.Ring, a redis.AutoPipeliner, or a struct that embeds one of these.
+// NewStore returns the Store that [New] uses, which keeps each key on one
+// primary. Package redlock combines several into a quorum. NewStore panics if
+// rdb is nil, a redis.Ring, a redis.AutoPipeliner, or a struct that embeds one.
 func NewStore(rdb redis.UniversalClient) Store {
 	return redisstore.New(rdb, &scripts)
 }

@@ -28,7 +28,7 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-func TestC23ScriptsAreSentAgainAfterAFlushOnEveryPath(t *testing.T) {
+func TestScriptsReloadAfterFlushOnEveryPath(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	rdb := server.Client(t)
 	flush := func() { require.NoError(t, rdb.ScriptFlush(t.Context()).Err()) }
@@ -46,7 +46,7 @@ func TestC23ScriptsAreSentAgainAfterAFlushOnEveryPath(t *testing.T) {
 	testenv.Release(t, testenv.Acquire(t, l.With(lock.WithMinHold(time.Millisecond)), "n"))
 }
 
-func TestC23ALockOutlivesARestartThatKeepsItsData(t *testing.T) {
+func TestLockSurvivesRestartWithData(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7, "--appendonly", "yes", "--appendfsync", "always")
 	l := lock.New(server.Client(t), lock.WithFencing(), lock.WithTTL(5*time.Second))
 	lk := testenv.Acquire(t, l, "n")
@@ -59,7 +59,7 @@ func TestC23ALockOutlivesARestartThatKeepsItsData(t *testing.T) {
 	testenv.Release(t, next)
 }
 
-func TestC24APrefixIsAllThatAUserHasToBeGranted(t *testing.T) {
+func TestACLNeedsOnlyPrefix(t *testing.T) {
 	server := redistest.Shared(t, redistest.Redis7)
 	require.NoError(t, server.Client(t).Do(t.Context(), "ACL", "LOG", "RESET").Err())
 	// Exactly what docs/clients.md says, and what go-redis needs to connect.
@@ -77,7 +77,7 @@ func TestC24APrefixIsAllThatAUserHasToBeGranted(t *testing.T) {
 		testenv.Release(t, lk)
 		testenv.Release(t, other)
 		testenv.Release(t, testenv.Acquire(t, l.With(lock.WithMinHold(time.Millisecond)), name))
-		waitInLine(t, l, lock.New(server.Client(t), lock.WithPrefix("app1:")), name)
+		waitInQueue(t, l, lock.New(server.Client(t), lock.WithPrefix("app1:")), name)
 	}
 	acl := server.Client(t).Do(t.Context(), "ACL", "LOG").Val()
 	require.NotContains(t, fmt.Sprint(acl), "app1", "nothing was denied")
@@ -93,8 +93,9 @@ func TestC24APrefixIsAllThatAUserHasToBeGranted(t *testing.T) {
 	require.Zero(t, server.Client(t).Exists(t.Context(), "app3:lock:n").Val())
 }
 
-// waitInLine makes two callers of l wait for a lock that another process releases, and pass it on.
-func waitInLine(t *testing.T, l, another *lock.Locker, name string) {
+// waitInQueue makes two callers of l wait for a lock that another process
+// releases, and acquire it in turn.
+func waitInQueue(t *testing.T, l, another *lock.Locker, name string) {
 	t.Helper()
 	lk := testenv.Acquire(t, another, name)
 	var wg sync.WaitGroup
@@ -106,7 +107,7 @@ func waitInLine(t *testing.T, l, another *lock.Locker, name string) {
 	wg.Wait()
 }
 
-func TestC24ADenialInsideAScriptLeavesNoLock(t *testing.T) {
+func TestACLDenialInScriptLeavesNoLock(t *testing.T) {
 	server := redistest.Shared(t, redistest.Redis7)
 	noIncr := testenv.User(t, server, "noincr", "resetchannels", "-@all", "+hello", "+client", "+set", "+get", "+pttl", "+pexpire", "+del", "+evalsha", "+eval", "~*")
 	_, err := lock.New(noIncr, lock.WithFencing()).Acquire(t.Context(), "denied")
@@ -139,7 +140,7 @@ func luaSources(t *testing.T) map[string]string {
 // Cluster routing and key-prefix hooks need every key to come from KEYS. So a
 // command's key must be a plain variable named as one, and such a variable may
 // be assigned only from KEYS and never concatenated.
-func TestC25NoScriptBuildsAKey(t *testing.T) {
+func TestScriptsBuildNoKeys(t *testing.T) {
 	command := regexp.MustCompile(`redis\.p?call\('([A-Z]+)'(?:, ([^,)]+))?`)
 	assignment := regexp.MustCompile(`\w_key(?:, \w+)* = ([^{].*)`)
 	n := 0
@@ -189,7 +190,7 @@ func TestLoadLuaIncludesOnceAndKeepsLineNumbers(t *testing.T) {
 	require.Panics(t, func() { transport.LoadLua(files, "missing.lua") })
 }
 
-func TestC26BothKeysOfEveryNameAreInOneSlot(t *testing.T) {
+func TestKeysShareClusterSlot(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.SharedCluster(t)
 	node := redis.NewClient(&redis.Options{Addr: cluster.Addrs()[0]})
@@ -245,7 +246,7 @@ func replica(t *testing.T, primary *redistest.Server) *redistest.Server {
 	return r
 }
 
-func TestC28WhatAReplicaSaysIsNoLoss(t *testing.T) {
+func TestReplicaReplyIsNotLoss(t *testing.T) {
 	t.Parallel()
 	primary := redistest.Start(t, redistest.Redis7)
 	follower := replica(t, primary)
@@ -301,7 +302,7 @@ func awaitReplica(t *testing.T, follower *redistest.Server, key string) {
 	require.Eventually(t, func() bool { return rdb.Exists(t.Context(), key).Val() == 1 }, 30*time.Second, 10*time.Millisecond)
 }
 
-func TestC28AClusterClientThatPrefersReplicasStillAsksThePrimary(t *testing.T) {
+func TestClusterReadOnlyClientUsesPrimary(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.SharedCluster(t)
 	rdb := cluster.Client(t, func(o *redis.ClusterOptions) { o.ReadOnly, o.RouteRandomly = true, true })
@@ -315,10 +316,10 @@ func TestC28AClusterClientThatPrefersReplicasStillAsksThePrimary(t *testing.T) {
 	}
 }
 
-func TestC27ALockThatTheNewPrimaryNeverHeardOfIsLostSoon(t *testing.T) {
+func TestFailoverLosesUnreplicatedLock(t *testing.T) {
 	t.Parallel()
 	primary := redistest.Start(t, redistest.Redis7)
-	follower := redistest.Start(t, redistest.Redis7) // the link is cut: it knows nothing
+	follower := redistest.Start(t, redistest.Redis7) // a replica that has received nothing
 	var current atomic.Pointer[redistest.Server]
 	current.Store(primary)
 	proxy := redistest.NewProxy(t, func(ctx context.Context) (net.Conn, error) {
@@ -343,7 +344,7 @@ func TestC27ALockThatTheNewPrimaryNeverHeardOfIsLostSoon(t *testing.T) {
 	testenv.Release(t, other)
 }
 
-func TestOutOfMemoryRefusesALockAndKeepsAHeldOne(t *testing.T) {
+func TestOutOfMemoryRefusesNewLockKeepsHeld(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	rdb := server.Client(t)
 	l := lock.New(server.Client(t), lock.WithFencing(), lock.WithTTL(time.Second))
@@ -361,7 +362,7 @@ func TestOutOfMemoryRefusesALockAndKeepsAHeldOne(t *testing.T) {
 	require.Greater(t, rdb.PTTL(t.Context(), "lock:kept").Val(), 50*time.Second, "MinHold keeps its promise")
 }
 
-func TestAKeyOfAnotherTypeIsAPermanentError(t *testing.T) {
+func TestWrongKeyTypeIsPermanentError(t *testing.T) {
 	onServers(t, func(t *testing.T, rdb redis.UniversalClient) {
 		require.NoError(t, rdb.LPush(t.Context(), "lock:list", "x").Err())
 		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
@@ -373,7 +374,7 @@ func TestAKeyOfAnotherTypeIsAPermanentError(t *testing.T) {
 	})
 }
 
-func TestStoresSayWhatTimeCantHeal(t *testing.T) {
+func TestAcquireStopsOnPermanentStoreError(t *testing.T) {
 	require.NoError(t, driver.Permanent(nil))
 	err := driver.Permanent(os.ErrNotExist)
 	require.ErrorIs(t, err, os.ErrNotExist)
@@ -411,7 +412,7 @@ type uncomparable struct {
 	_ []int
 }
 
-func TestALeaseThatIsAlmostOverIsKnownToBe(t *testing.T) {
+func TestStoreAcquireReportsNearlyExpiredLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := redistest.Mini(t)
 		require.NoError(t, m.Set("lock:n", "another"))
@@ -424,7 +425,7 @@ func TestALeaseThatIsAlmostOverIsKnownToBe(t *testing.T) {
 	})
 }
 
-func TestThatWorkIsDoneIsRememberedAlsoWithoutMemory(t *testing.T) {
+func TestOnceMarksDoneWhenOutOfMemory(t *testing.T) {
 	t.Parallel()
 	rdb := redistest.Start(t, redistest.Redis7).Client(t)
 	l := lock.New(rdb)
@@ -445,7 +446,7 @@ func subscribe(t *testing.T, server *redistest.Server, channel string) *redis.Pu
 	return sub
 }
 
-// messages returns everything that the primary has published on a channel so far.
+// messages returns all that the primary has published on a channel so far.
 func messages(t *testing.T, primary *redis.Client, sub *redis.PubSub, channel string) []string {
 	t.Helper()
 	require.NoError(t, primary.SPublish(t.Context(), channel, "end").Err())
@@ -460,7 +461,7 @@ func messages(t *testing.T, primary *redis.Client, sub *redis.PubSub, channel st
 	}
 }
 
-func TestReleasePublishesOnlyTheGrantThatStands(t *testing.T) {
+func TestReleasePublishesOnlyFinalGrant(t *testing.T) {
 	t.Parallel()
 	primary := redistest.Start(t, redistest.Redis7)
 	follower, admin := replica(t, primary), primary.Client(t)

@@ -15,52 +15,106 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// watchdog renews the leases of a Locker and its variants, and raises the alarm at their deadlines. While it waits there are two
-// timers and no goroutine. When a lease is due, it is renewed together with all that are due about then, in pipelines that run side
-// by side and that nothing else waits for.
+// watchdog renews the leases of a Locker and its variants, and expires them at
+// their deadlines. Between renewals it has two timers and no goroutine.
 //
-// When answers are slow, late or lost, this is how a lease is renewed:
+//  1. About every third of the TTL, the Renewals timer calls renewAll with the
+//     leases that are due or nearly due.
+//  2. renew sends each batch through redisstore.Store.Renew, which runs
+//     lua/renew.lua in pipelines. Batches do not wait for each other.
+//  3. lease.Lease.Renewed applies each reply. Success moves the deadline to
+//     sent + TTL - lease.Drift(TTL), where sent is when the command left the
+//     process. So a late reply is safe to use while the lease is still valid.
+//  4. At the deadline, or after a reply that reports a loss, the Alarms timer
+//     calls expire. The timer can be late under CPU starvation, which is why
+//     Lock.Valid reads the clock.
 //
-//   - An answer counts whenever it comes, as long as the lease that it confirms has not run out: the deadline is counted from
-//     when the command left the process.
-//   - A renewal without an answer is sent again after a ninth of the TTL, beside the one before. So there are six tries in a
-//     lease, each on another connection, as each keeps the one that it has.
-//   - The first two tries use the client's main pool and the third its pipeline
-//     pool. The fourth probes for a working connection: see call.WayOfRenewals.
-//   - Only an answer, or the deadline, ends a lease. The deadline is a timer's, which may be late where there is no CPU to be had;
-//     Valid reads the clock.
+// A renewal without a reply is resent after a ninth of the TTL, which allows
+// six attempts per lease. Earlier attempts stay in flight, so each uses a
+// different connection. The first two use the client's main pool, the third its
+// pipeline pool, and the fourth probes for a working connection: see
+// transport.RenewalRoute.
 type watchdog struct {
 	lease.Schedule
 	store  driver.Store
-	panics observe.PanicLog   // of hooks, in goroutines that are the library's own
-	lost   func(*lease.Lease) // is called with each lease that was lost
+	panics observe.PanicLog   // logs panics of client hooks in background goroutines
+	onLost func(*lease.Lease) // called for each lost lease
 }
 
 const (
-	perBatch  = 500         // renewals in a pipeline
-	maxAnswer = time.Minute // how long the answer to a renewal is waited for, if the lease does not end before
+	maxRenewalBatch = 500         // renewals in a pipeline
+	maxReplyWait    = time.Minute // caps the wait for a renewal's reply under a long TTL
 )
 
-// newWatchdog returns a watchdog; lost has to be set before its first lease.
+// newWatchdog returns a watchdog. The caller must set onLost before the first
+// lease is acquired.
 func newWatchdog(s driver.Store) *watchdog {
 	w := &watchdog{store: s}
 	w.Renewals = sched.NewTimerQueueWithSlack((*lease.Lease).RenewalSlack, w.renewAll)
-	w.Alarms = sched.NewTimerQueue(w.alarm)
+	w.Alarms = sched.NewTimerQueue(w.expire)
 	return w
 }
 
-// alarm tells the holders of leases whose deadline has come; then the waiting room, of all that were lost. Only when all have been
-// told does it log, as a log handler may take its time, or ask the Lock.
-func (w *watchdog) alarm(ls []*lease.Lease) {
+// renewAll splits leases into batches and renews each in its own goroutine. A
+// batch has a single TTL, because the TTL sets its timeout.
+func (w *watchdog) renewAll(leases []*lease.Lease) {
+	slices.SortStableFunc(leases, func(a, b *lease.Lease) int { return int(a.Terms.TTL - b.Terms.TTL) })
+	for len(leases) > 0 {
+		n := 1
+		for n < len(leases) && n < maxRenewalBatch && leases[n].Terms.TTL == leases[0].Terms.TTL {
+			n++
+		}
+		w.Busy.Add(1)
+		go w.renew(leases[:n])
+		leases = leases[n:]
+	}
+}
+
+// renew sends one renewal for each lease that still needs it, and applies the
+// replies as they arrive.
+func (w *watchdog) renew(leases []*lease.Lease) {
+	defer w.Busy.Add(-1)
+	sent, suspended := lease.Now(), lease.SuspendedAtMost()
+	var held []*lease.Lease
+	var reqs []driver.RenewRequest
+	for _, l := range leases {
+		if r, ok := l.Renewal(sent.Time, suspended); ok {
+			held, reqs = append(held, l), append(reqs, r)
+		}
+	}
+	if len(held) == 0 {
+		return
+	}
+	ctx, cancel := context.WithDeadline(transport.RenewalContext,
+		sent.Time.Add(min(leases[0].Terms.TTL, maxReplyWait)))
+	defer cancel()
+	w.store.Renew(ctx, reqs, func(i int, reply driver.RenewReply, err error) {
+		l := held[i]
+		if o, left := l.Observer(); o != nil {
+			o.Renewed(sent.Time, left, err)
+		}
+		l.Renewed(sent.OrAt(reply.Sent), reqs[i].TTL, err)
+		if err != nil {
+			w.panics.Record(l.Logger(), l.Terms.Name, err)
+		} else if reply.Partial != nil {
+			w.panics.Record(l.Logger(), l.Terms.Name, reply.Partial)
+		}
+	})
+}
+
+// expire cancels the contexts of leases that are past their deadline, and then
+// reports every lost lease to the coordinator. It logs last, because a log
+// handler may block or call methods of the Lock.
+func (w *watchdog) expire(leases []*lease.Lease) {
 	suspended := lease.SuspendedAtMost()
-	for _, l := range ls {
+	for _, l := range leases {
 		l.Check(suspended)
 	}
 	var losses []lease.Loss
-	for _, l := range ls {
+	for _, l := range leases {
 		if loss, ok := l.TakeLoss(); ok {
 			losses = append(losses, loss)
-			w.lost(l)
+			w.onLost(l)
 		}
 	}
 	for _, loss := range losses {
@@ -71,64 +125,18 @@ func (w *watchdog) alarm(ls []*lease.Lease) {
 	}
 }
 
-// renewAll renews leases of one TTL together, as the TTL says how long an answer may take.
-func (w *watchdog) renewAll(ls []*lease.Lease) {
-	slices.SortStableFunc(ls, func(a, b *lease.Lease) int { return int(a.Terms.TTL - b.Terms.TTL) })
-	for len(ls) > 0 {
-		n := 1
-		for n < len(ls) && n < perBatch && ls[n].Terms.TTL == ls[0].Terms.TTL {
-			n++
-		}
-		w.Busy.Add(1)
-		go w.renew(ls[:n])
-		ls = ls[n:]
-	}
-}
-
-// renew sends one renewal for each lease. Answers are used until the leases would have run out.
-func (w *watchdog) renew(ls []*lease.Lease) {
-	defer w.Busy.Add(-1)
-	sent, suspended := lease.Now(), lease.SuspendedAtMost()
-	var held []*lease.Lease
-	var rs []driver.RenewRequest
-	for _, l := range ls {
-		if r, ok := l.Renewal(sent.Time, suspended); ok {
-			held, rs = append(held, l), append(rs, r)
-		}
-	}
-	if len(held) == 0 {
-		return
-	}
-	ctx, cancel := context.WithDeadline(transport.RenewalContext, sent.Time.Add(min(ls[0].Terms.TTL, maxAnswer)))
-	defer cancel()
-	w.store.Renew(ctx, rs, func(i int, reply driver.RenewReply, err error) {
-		l := held[i]
-		if by, left := l.Observer(); by != nil {
-			by.Renewed(sent.Time, left, err)
-		}
-		l.Renewed(sent.OrAt(reply.Sent), rs[i].TTL, err)
-		if err != nil {
-			w.panics.Record(l.Logger(), l.Terms.Name, err)
-		} else if reply.Partial != nil {
-			w.panics.Record(l.Logger(), l.Terms.Name, reply.Partial)
-		}
-	})
-}
-
-// Extend makes the lease last for at least ttl from now: Deadline is then no earlier, and the key lasts for longer by what
-// clocks may differ in. It never shortens the lease. Later renewals use the Locker's TTL again. It is for work that can't be
-// renewed for a while, such as before a planned pause. A ttl is rounded up to whole milliseconds.
+// Extend moves [Lock.Deadline] to at least ttl from now, for example before a
+// planned pause in which renewals cannot run. It never shortens the lease, and
+// later renewals use the Locker's TTL again. The key's TTL is ttl plus the
+// allowance for clock drift, rounded up to whole milliseconds.
 //
-// A Redis that fails is tried again for about a second, or two if it does not answer, or until ctx ends. The error is an
-// *Error: it matches ErrLost or ErrReleased if the lock is no longer held, ErrUnknown if no answer came; then the lock is
-// as valid as before. An invalid ttl changes nothing.
+// Extend retries until ctx ends, for about a second at most, or two if Redis
+// does not reply. The error is an [*Error]. It matches [ErrLost] or
+// [ErrReleased] if the lock is no longer held. It matches [ErrUnknown] if no
+// reply came, and the previous deadline then stands. An invalid ttl changes
+// nothing.
 func (lk *Lock) Extend(ctx context.Context, ttl time.Duration) error {
-	err := lk.extend(ctx, ttl)
-	repanic(err)
-	if err != nil {
-		return &Error{Op: "extend", Name: lk.Name(), Err: err}
-	}
-	return nil
+	return opError("extend", lk.Name(), lk.extend(ctx, ttl))
 }
 
 func (lk *Lock) extend(ctx context.Context, ttl time.Duration) error {
@@ -153,11 +161,13 @@ func (lk *Lock) extend(ctx context.Context, ttl time.Duration) error {
 		sent := lease.Now()
 		var reply driver.RenewReply
 		var err error
-		lk.core.store.Renew(step, []driver.RenewRequest{r}, func(_ int, a driver.RenewReply, e error) { reply, err = a, e })
+		lk.core.store.Renew(step, []driver.RenewRequest{r}, func(_ int, a driver.RenewReply, e error) {
+			reply, err = a, e
+		})
 		if err == nil {
 			return l.Confirm(sent.OrAt(reply.Sent), r.TTL)
 		}
-		return withoutStep(ctx, step, err)
+		return hideStepTimeout(ctx, step, err)
 	})
 	if errors.Is(err, ErrLost) {
 		l.MarkLost(err)

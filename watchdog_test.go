@@ -26,7 +26,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-func TestTheDeadlineCountsFromTheSendAndNotFromTheReply(t *testing.T) {
+func TestDeadlineCountsFromAcquireSend(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 			testenv.Release(t, testenv.Acquire(t, w.Locker(t, opts...), "n")) // now the server knows the scripts
@@ -50,7 +50,7 @@ func TestTheDeadlineCountsFromTheSendAndNotFromTheReply(t *testing.T) {
 	})
 }
 
-func TestTheDeadlineCountsFromTheSendOfARenewal(t *testing.T) {
+func TestDeadlineCountsFromRenewalSend(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		time.Sleep(testenv.TTL) // the server knows the script by now
@@ -67,7 +67,7 @@ func TestTheDeadlineCountsFromTheSendOfARenewal(t *testing.T) {
 	})
 }
 
-func TestAGrantThatARetryFoundIsNotTrustedBeyondTheKeysExpiry(t *testing.T) {
+func TestDeadlineAfterRetryPrecedesKeyExpiry(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 			w.Proxy.On(redistest.Any(), redistest.DropReply()).Times(1)
@@ -80,8 +80,9 @@ func TestAGrantThatARetryFoundIsNotTrustedBeyondTheKeysExpiry(t *testing.T) {
 	})
 }
 
-func TestC18TheHolderHearsBeforeAnyoneElseCanGetIn(t *testing.T) {
-	// The network goes silent at any moment of a lease; what counts is when the last confirmed renewal was sent.
+func TestExpiryCancelsHolderBeforeNextGrant(t *testing.T) {
+	// The network fails at various points of a lease. The deadline depends on
+	// when the last confirmed renewal was sent.
 	for i := range 20 {
 		synctest.Test(t, func(t *testing.T) {
 			w := testenv.NewWorld(t, i%2 == 0)
@@ -106,7 +107,7 @@ func TestC18TheHolderHearsBeforeAnyoneElseCanGetIn(t *testing.T) {
 	}
 }
 
-func TestALeaseIsRenewedThreeTimesInItsTTL(t *testing.T) {
+func TestRenewThreeTimesPerTTL(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		time.Sleep(3 * time.Hour)
@@ -132,7 +133,7 @@ func TestALeaseIsRenewedThreeTimesInItsTTL(t *testing.T) {
 	})
 }
 
-func TestLeasesTakenTogetherAreRenewedTogetherButNotInStep(t *testing.T) {
+func TestRenewBatchesWithJitter(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		var held []*lock.Lock
@@ -156,9 +157,9 @@ func TestLeasesTakenTogetherAreRenewedTogetherButNotInStep(t *testing.T) {
 	})
 }
 
-func TestARenewalWithoutAnAnswerIsSentAgainOnAnotherConnection(t *testing.T) {
+func TestRenewUnansweredUsesAnotherConnection(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		// So short a lease would be over before the command that gets no answer is given up.
+		// This lease would expire before the unanswered command times out.
 		lk := testenv.Acquire(t, w.Locker(t, lock.WithTTL(time.Second)), "n")
 		for range 5 {
 			dead := w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.SwallowReply()).Times(1)
@@ -170,7 +171,7 @@ func TestARenewalWithoutAnAnswerIsSentAgainOnAnotherConnection(t *testing.T) {
 	})
 }
 
-func TestASlowAnswerIsUsedAndDelaysNoOther(t *testing.T) {
+func TestRenewSlowReplyDelaysNoOther(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		slow, quick := testenv.Acquire(t, l, "slow"), testenv.Acquire(t, l, "quick")
@@ -184,7 +185,7 @@ func TestASlowAnswerIsUsedAndDelaysNoOther(t *testing.T) {
 	})
 }
 
-func TestRenewalsThatFailAreRepeatedWithGrowingPausesUntilTheDeadline(t *testing.T) {
+func TestRenewBacksOffUntilDeadline(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		deadline := lk.Deadline()
@@ -202,7 +203,7 @@ func TestRenewalsThatFailAreRepeatedWithGrowingPausesUntilTheDeadline(t *testing
 	})
 }
 
-func TestALeaseSurvivesAnOutageShorterThanItself(t *testing.T) {
+func TestRenewSurvivesShortOutage(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		for range 10 {
@@ -218,7 +219,7 @@ func TestALeaseSurvivesAnOutageShorterThanItself(t *testing.T) {
 	})
 }
 
-func TestTheServersWordIsALossAtOnce(t *testing.T) {
+func TestRenewRejectedIsImmediateLoss(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for what, change := range map[string]func(){
 			"deleted":     func() { w.Mini.Del("lock:n") },
@@ -242,7 +243,7 @@ func TestTheServersWordIsALossAtOnce(t *testing.T) {
 	})
 }
 
-func TestALateAnswerRevivesNothing(t *testing.T) {
+func TestRenewLateReplyDoesNotReviveLease(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		require.NoError(t, lk.Extend(t.Context(), testenv.TTL)) // the server knows the script
@@ -257,7 +258,7 @@ func TestALateAnswerRevivesNothing(t *testing.T) {
 	})
 }
 
-func TestC17ALateRenewalAfterReleaseTouchesNobody(t *testing.T) {
+func TestRenewAfterReleaseHasNoEffect(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var log bytes.Buffer
 		lk := testenv.Acquire(t, w.Locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))), "n")
@@ -275,7 +276,7 @@ func TestC17ALateRenewalAfterReleaseTouchesNobody(t *testing.T) {
 	})
 }
 
-func TestMaxHoldEndsTheLeaseExactlyThen(t *testing.T) {
+func TestMaxHoldEndsLeaseOnTime(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, hold := range []time.Duration{25 * time.Second, time.Hour, 11 * time.Second} {
 			start := time.Now()
@@ -296,7 +297,7 @@ func TestMaxHoldEndsTheLeaseExactlyThen(t *testing.T) {
 	})
 }
 
-func TestMaxHoldWithinTheTTLMeansNoRenewal(t *testing.T) {
+func TestMaxHoldWithinTTLSkipsRenewal(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, hold := range []time.Duration{testenv.TTL, time.Second} {
 			l := w.Locker(t, lock.WithMaxHold(hold))
@@ -312,14 +313,14 @@ func TestMaxHoldWithinTheTTLMeansNoRenewal(t *testing.T) {
 	})
 }
 
-func TestAForgottenLockIsNoLongerRenewed(t *testing.T) {
+func TestRenewStopsForLeakedLock(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var log bytes.Buffer
 		l := w.Locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 		kept := testenv.Acquire(t, l, "kept")
 		ctx := testenv.Acquire(t, l, "context kept").Context()
 		func() { _ = testenv.Acquire(t, l, "forgotten") }()
-		func() { // an observer is told of contexts, and these may know the lock
+		func() { // events carry contexts, which may reference the lock
 			var request struct{ lk *lock.Lock }
 			var err error
 			observed := l.With(lock.WithObserver(func(lock.Event) {}))
@@ -344,7 +345,7 @@ func TestAForgottenLockIsNoLongerRenewed(t *testing.T) {
 	})
 }
 
-func TestC22HundredsOfLeasesOutliveASecondOfSilence(t *testing.T) {
+func TestRenewManyLeasesThroughOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := testenv.NewWorld(t, true)
 		l := w.Locker(t)
@@ -365,13 +366,13 @@ func TestC22HundredsOfLeasesOutliveASecondOfSilence(t *testing.T) {
 		for _, lk := range held {
 			<-lk.Context().Done()
 		}
-		require.LessOrEqual(t, time.Since(start), testenv.TTL, "all are told in time when it stays silent")
+		require.LessOrEqual(t, time.Since(start), testenv.TTL, "all are cancelled in time if the outage lasts")
 		w.Proxy.Cut()
 		w.Proxy.Heal()
 	})
 }
 
-func TestC23ScriptsAreSentAgainWhenTheServerHasForgottenThem(t *testing.T) {
+func TestRenewReloadsFlushedScripts(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		flush := func() { require.NoError(t, redistest.MiniClient(t, w.Mini).ScriptFlush(t.Context()).Err()) }
 		l := w.Locker(t, lock.WithFencing())
@@ -390,8 +391,8 @@ func TestC23ScriptsAreSentAgainWhenTheServerHasForgottenThem(t *testing.T) {
 	})
 }
 
-// A Locker is meant to be shared; but one for each request leaves nothing behind either, once its lock is released.
-func TestC49NothingKeepsALockerThatIsDone(t *testing.T) {
+// A Locker should be shared, but one per request must not leak either.
+func TestLockerIsCollectedWhenIdle(t *testing.T) {
 	server := redistest.Shared(t, redistest.Redis7)
 	for _, inline := range []bool{false, true} {
 		rdb := server.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = inline })
@@ -406,7 +407,7 @@ func TestC49NothingKeepsALockerThatIsDone(t *testing.T) {
 						t.Error(err)
 					}
 					mu.Lock()
-					lockers = append(lockers, lock.Kept(l))
+					lockers = append(lockers, lock.Reachable(l))
 					mu.Unlock()
 				}
 			})
@@ -421,13 +422,14 @@ func TestC49NothingKeepsALockerThatIsDone(t *testing.T) {
 			}
 			return n
 		}
-		// A waiter's subscription lingers for a second; a timer of a lease would take ten.
+		// A subscription lingers for a second; a lease timer would take ten.
 		require.Eventually(t, func() bool { return kept() == 0 }, 5*time.Second, 100*time.Millisecond, "something is kept")
 	}
 }
 
-// watched returns an option that records events, and what tells and forgets them.
-func watched(l *lock.Locker) (v *lock.Locker, told func(t *testing.T) []lock.Event) {
+// watched returns a variant of l that records events, and a function that
+// drains them.
+func watched(l *lock.Locker) (v *lock.Locker, drain func(t *testing.T) []lock.Event) {
 	var events []lock.Event
 	v = l.With(lock.WithObserver(func(e lock.Event) { events = append(events, e) }))
 	return v, func(t *testing.T) []lock.Event {
@@ -446,9 +448,9 @@ func kinds(events []lock.Event) (all []lock.EventKind) {
 	return all
 }
 
-func TestAnObserverHearsWhatHappensToALock(t *testing.T) {
+func TestObserverReceivesLifecycleEvents(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l, told := watched(w.Locker(t, lock.WithFencing()))
+		l, drain := watched(w.Locker(t, lock.WithFencing()))
 		other := w.Direct(t, lock.WithFencing())
 		ctx := context.WithValue(t.Context(), t, "trace")
 
@@ -456,13 +458,13 @@ func TestAnObserverHearsWhatHappensToALock(t *testing.T) {
 		require.NoError(t, err)
 		time.Sleep(testenv.TTL / 2)
 		testenv.Release(t, lk)
-		events := told(t)
+		events := drain(t)
 		require.Equal(t, []lock.EventKind{lock.Granted, lock.Renewed, lock.Released}, kinds(events))
 		for _, e := range events {
 			require.Equal(t, "n", e.Name)
 			require.Equal(t, events[0].ID, e.ID)
 			require.NoError(t, e.Err)
-			if e.Kind != lock.Renewed { // which nobody has asked for
+			if e.Kind != lock.Renewed { // renewals have no caller
 				require.Equal(t, "trace", e.Context.Value(t))
 			}
 		}
@@ -474,7 +476,7 @@ func TestAnObserverHearsWhatHappensToALock(t *testing.T) {
 		theirs := testenv.Acquire(t, other, "n")
 		_, err = l.TryAcquire(ctx, "n")
 		require.ErrorIs(t, err, lock.ErrHeld)
-		events = told(t)
+		events = drain(t)
 		require.Equal(t, []lock.EventKind{lock.Refused}, kinds(events))
 		require.ErrorIs(t, events[0].Err, lock.ErrHeld)
 
@@ -488,7 +490,7 @@ func TestAnObserverHearsWhatHappensToALock(t *testing.T) {
 		require.NoError(t, other.Break(t.Context(), "n", "why not"))
 		<-lk.Context().Done()
 		_ = lk.Release(t.Context())
-		events = slices.DeleteFunc(told(t), func(e lock.Event) bool { return e.Kind == lock.Renewed })
+		events = slices.DeleteFunc(drain(t), func(e lock.Event) bool { return e.Kind == lock.Renewed })
 		require.Equal(t, []lock.EventKind{lock.Waiting, lock.Waiting, lock.Granted, lock.Released, lock.Granted, lock.Lost, lock.CleanedUp}, kinds(events))
 		require.Equal(t, lock.Passed, events[2].From)
 		require.GreaterOrEqual(t, events[2].Took, time.Second)
@@ -497,15 +499,15 @@ func TestAnObserverHearsWhatHappensToALock(t *testing.T) {
 	})
 }
 
-func TestAnObserverHearsOfCleanUpsAndOfWhatRedisRefuses(t *testing.T) {
+func TestObserverReceivesCleanupAndFallback(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l, told := watched(w.Locker(t))
+		l, drain := watched(w.Locker(t))
 		lost := w.Proxy.On(redistest.Cmd("SET"), redistest.SwallowReply())
 		_, err := l.TryAcquire(testenv.CancelAfter(t, time.Second, nil), "n")
 		require.ErrorIs(t, err, lock.ErrUnknown)
 		lost.Off()
 		time.Sleep(testenv.TTL) // it might arrive until then
-		events := told(t)
+		events := drain(t)
 		require.Equal(t, []lock.EventKind{lock.Refused, lock.CleanedUp}, kinds(events))
 		require.Equal(t, events[0].ID, events[1].ID)
 		require.NoError(t, events[1].Err)
@@ -516,13 +518,13 @@ func TestAnObserverHearsOfCleanUpsAndOfWhatRedisRefuses(t *testing.T) {
 		time.Sleep(time.Second)
 		testenv.Release(t, theirs)
 		testenv.Release(t, waiter.Lock(t))
-		events = told(t)
+		events = drain(t)
 		require.Equal(t, []lock.EventKind{lock.Waiting, lock.FellBack, lock.Granted, lock.Released}, kinds(events))
 		require.ErrorContains(t, events[1].Err, "NOPERM")
 	})
 }
 
-// free is a Store where nobody else is.
+// free is a Store whose locks are always free.
 type free struct{ lock.Store }
 
 func (free) Acquire(context.Context, driver.AcquireRequest) (r driver.AcquireReply, err error) {
@@ -535,7 +537,7 @@ func (free) Release(context.Context, driver.ReleaseRequest) (r driver.ReleaseRep
 
 func (free) Wait(context.Context) error { return nil }
 
-func TestAnObserverHoldsUpNoLock(t *testing.T) {
+func TestObserverDoesNotBlockLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var calls atomic.Int32
 		wait := make(chan struct{})
@@ -557,7 +559,7 @@ func TestAnObserverHoldsUpNoLock(t *testing.T) {
 		require.ErrorIs(t, l.Wait(ctx), context.DeadlineExceeded, "it waits for the observer")
 		close(wait)
 		require.NoError(t, l.Wait(t.Context()))
-		require.GreaterOrEqual(t, calls.Load(), int32(10_000), "it hears of what there was room for")
+		require.GreaterOrEqual(t, calls.Load(), int32(10_000), "the buffered events are delivered")
 		require.Less(t, calls.Load(), int32(11_000))
 	})
 }
