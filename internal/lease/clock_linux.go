@@ -13,70 +13,79 @@ const (
 	boottime  = unix.CLOCK_BOOTTIME // also counts time spent suspended
 )
 
-// fresh is how long a lower bound is used again, as system calls cost more than all else that is done for a lock.
-const fresh = 10 * time.Millisecond
+// lowerBoundMaxAge is how long a lower bound is cached. The system calls cost
+// more than all the other local work for a lock.
+const lowerBoundMaxAge = 10 * time.Millisecond
 
 var (
-	began, monotonicBegan = begin() // one instant, on Go's clock and as CLOCK_MONOTONIC
+	// The same instant on Go's clock and on CLOCK_MONOTONIC.
+	origin, monotonicOrigin = readOrigin()
 
-	bound atomic.Int64 // the last lower bound that was found
-	until atomic.Int64 // and how long it is used, from began
+	lowerBound       atomic.Int64 // cached result of SuspendedAtLeast
+	lowerBoundExpiry atomic.Int64 // nanoseconds since origin
 )
 
-// SuspendedAtLeast returns a lower bound of the time for which the machine has been suspended since it was started. A bound that was
-// found up to 10 ms ago is one still.
+// SuspendedAtLeast returns a lower bound on the time that the machine has spent
+// suspended since boot. The bound may be 10 ms old; it stays valid because the
+// total only grows.
 func SuspendedAtLeast() time.Duration {
-	at := time.Since(began)
-	if left := until.Load() - int64(at); 0 < left && left <= int64(fresh) { // else it is another clock's, such as a bubble's
-		return time.Duration(bound.Load())
+	at := time.Since(origin)
+	// An expiry too far ahead comes from another clock, such as synctest's.
+	if left := lowerBoundExpiry.Load() - int64(at); 0 < left && left <= int64(lowerBoundMaxAge) {
+		return time.Duration(lowerBound.Load())
 	}
-	low := closely(func() time.Duration {
-		b := read(boottime) // the first: time that passes between the two is not mistaken for suspension
-		return b - read(monotonic)
+	low := measure(func() time.Duration {
+		// Read boottime first, so that the time between the two reads is not
+		// mistaken for suspension.
+		b := readClock(boottime)
+		return b - readClock(monotonic)
 	})
-	bound.Store(int64(low))
-	until.Store(int64(at + fresh))
+	lowerBound.Store(int64(low))
+	lowerBoundExpiry.Store(int64(at + lowerBoundMaxAge))
 	return low
 }
 
-// SuspendedAtMost returns an upper bound of the same.
+// SuspendedAtMost returns an upper bound on the time that the machine has spent
+// suspended since boot.
 func SuspendedAtMost() time.Duration {
-	if at := time.Since(began); at >= 0 { // this spares a system call
-		if d := read(boottime) - monotonicBegan - at; d >= 0 {
+	if at := time.Since(origin); at >= 0 { // using Go's clock saves a system call
+		if d := readClock(boottime) - monotonicOrigin - at; d >= 0 {
 			return d
 		}
 	}
-	return closely(func() time.Duration { // Go's clock is another, such as a bubble's
-		m := read(monotonic)
-		return read(boottime) - m
+	return measure(func() time.Duration { // Go's clock is fake, as under synctest
+		m := readClock(monotonic)
+		return readClock(boottime) - m
 	})
 }
 
-// closely returns what f finds, which reads two clocks. It calls f again if the process could not run for a while meanwhile, as the bound is not
-// close then. The last one counts: the machine may have been suspended since those before.
-func closely(f func() time.Duration) (bound time.Duration) {
+// measure returns the result of f, which compares two clocks. It repeats f if
+// the process stalled during the call, which loosens the bound. The last result
+// counts, since the machine may have been suspended after the earlier ones.
+func measure(f func() time.Duration) (bound time.Duration) {
 	for range 5 {
-		from := read(monotonic)
-		if bound = f(); read(monotonic)-from < time.Millisecond {
+		from := readClock(monotonic)
+		if bound = f(); readClock(monotonic)-from < time.Millisecond {
 			break
 		}
 	}
 	return bound
 }
 
-// begin reads both clocks. What it returns for CLOCK_MONOTONIC is no later than the other, and as little before as it can be.
-func begin() (at time.Time, m time.Duration) {
+// readOrigin reads Go's clock and CLOCK_MONOTONIC as close together as it can.
+// m is never later than at.
+func readOrigin() (at time.Time, m time.Duration) {
 	closest := time.Duration(math.MaxInt64)
 	for range 5 {
-		before, now := read(monotonic), time.Now()
-		if d := read(monotonic) - before; d < closest {
+		before, now := readClock(monotonic), time.Now()
+		if d := readClock(monotonic) - before; d < closest {
 			at, m, closest = now, before, d
 		}
 	}
 	return at, m
 }
 
-func read(id int32) time.Duration {
+func readClock(id int32) time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(id, &ts); err != nil {
 		return 0

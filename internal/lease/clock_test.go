@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTheBoundsEncloseTheTruth(t *testing.T) {
+func TestSuspendedBoundsAreOrdered(t *testing.T) {
 	for range 1000 {
 		low, high := SuspendedAtLeast(), SuspendedAtMost()
 		require.LessOrEqual(t, low, high)
@@ -16,8 +16,8 @@ func TestTheBoundsEncloseTheTruth(t *testing.T) {
 	}
 }
 
-// In a bubble Go's clock is another, which says nothing of the machine's.
-func TestTheBoundsAreTheSameInABubble(t *testing.T) {
+// The fake clock of synctest must not affect the bounds.
+func TestSuspendedBoundsIgnoreFakeClock(t *testing.T) {
 	outside := SuspendedAtLeast()
 	synctest.Test(t, func(t *testing.T) {
 		for range 3 {

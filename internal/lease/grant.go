@@ -9,36 +9,37 @@ import (
 	"weak"
 )
 
-// Grant is one caller's turn under a lease. Several in a row may share one.
+// A Grant is one caller's hold on a lease. With handoffs, consecutive grants
+// share a lease. Grants come from [Lease.First] and [Grant.HandOff].
 type Grant struct {
 	Lease *Lease
 	Fence int64 // zero without fencing
 
-	// These are set by Begin, and don't change after that.
+	// Begin sets these fields, and they do not change afterwards.
 	Logger   *slog.Logger // nil: slog.Default()
-	Observer Observer     // belongs to package lock: it tells an observer what becomes of the grant; nil: there is none
+	Observer Observer     // optional
 
-	// These are guarded by the lease's mutex.
-	cancel   context.CancelCauseFunc // ends the Lock's context; nil while there is no Lock yet
-	cause    error                   // what it ends with
-	handle   weak.Pointer[Handle]    // what the Lock holds on to
-	until    time.Time               // no renewal carries the lease beyond it; zero: no limit
-	doneFor  time.Duration           // the release stores a done mark for this long; zero: none
-	keep     time.Time               // a release before it leaves the key until then; zero: none does
-	ended    error                   // nil while held; then ErrReleased, or how the lease was lost
-	deadline time.Time               // the lease's when the grant ended
+	// Lease.mu guards these fields.
+	cancel     context.CancelCauseFunc // cancels the Lock's context; nil before Attach
+	cause      error                   // argument for cancel
+	handle     weak.Pointer[Handle]    // detects a leaked Lock
+	maxHoldEnd time.Time               // renewals do not reach beyond it; zero: no limit
+	doneFor    time.Duration           // TTL of the done mark to store; zero: none
+	minHoldEnd time.Time               // an earlier release keeps the key until then
+	ended      error                   // nil while held; then ErrReleased or the loss
+	deadline   time.Time               // the lease's deadline when the grant ended
 
-	told atomic.Bool // the context has ended
+	canceled atomic.Bool // Lease.unlock has canceled the context
 }
 
-// HoldOptions is what a caller asks for.
+// HoldOptions are the settings that may differ between grants of one lease.
 type HoldOptions struct {
 	Max, Min time.Duration // see lock.WithMaxHold and lock.WithMinHold; zero: none
 	Logger   *slog.Logger
-	Observer Observer // see Grant
+	Observer Observer // optional
 }
 
-// Begin tells the grant what its caller asks for.
+// Begin applies the holder's options to a new grant.
 func (g *Grant) Begin(h HoldOptions) {
 	l := g.Lease
 	l.mu.Lock()
@@ -49,8 +50,8 @@ func (g *Grant) Begin(h HoldOptions) {
 	}
 }
 
-// LimitAll applies the limits of h to grants that were acquired together, counted
-// from the last of them.
+// LimitAll applies the limits of h to grants that were acquired together,
+// counted from the last of them.
 func LimitAll(grants []*Grant, h HoldOptions) {
 	if h.Max == 0 && h.Min == 0 {
 		return
@@ -66,11 +67,12 @@ func LimitAll(grants []*Grant, h HoldOptions) {
 	}
 }
 
-// beganLocked returns the start of a grant that was just obtained. For a free lock
-// that is when the command was sent, since the server may have granted it then.
+// beganLocked returns the start of a grant that was just obtained. For a free
+// lock that is when the command was sent, since the server may have granted it
+// then.
 func (g *Grant) beganLocked() time.Time {
 	if g == &g.Lease.first {
-		return g.Lease.row.began
+		return g.Lease.streak.began
 	}
 	return time.Now()
 }
@@ -79,15 +81,16 @@ func (g *Grant) beganLocked() time.Time {
 // renewal, so every other grant may be renewed that far too.
 func (g *Grant) limitLocked(h HoldOptions, began time.Time) {
 	if h.Max > 0 {
-		g.until = began.Add(max(h.Max, g.Lease.Terms.TTL))
+		g.maxHoldEnd = began.Add(max(h.Max, g.Lease.Terms.TTL))
 	}
 	if h.Min > 0 {
-		g.keep = time.Now().Add(h.Min)
+		g.minHoldEnd = time.Now().Add(h.Min)
 	}
 }
 
-// Attach makes cancel end the Lock's context with cause when the grant ends: at once, if it has ended already. The Lock has to
-// hold on to the Handle; when that is collected, nobody can release the lease any more, and it is no longer renewed.
+// Attach arranges for cancel(cause) to be called when the grant ends, or at
+// once if it has ended. The Lock must keep the returned Handle. Once that is
+// garbage collected, no caller can release the lease, so renewal stops.
 func (g *Grant) Attach(cancel context.CancelCauseFunc, cause error) *Handle {
 	l := g.Lease
 	l.mu.Lock()
@@ -95,26 +98,28 @@ func (g *Grant) Attach(cancel context.CancelCauseFunc, cause error) *Handle {
 	h := handles.Get().(*Handle)
 	g.handle, g.cancel, g.cause = h.self, cancel, cause
 	if g.ended != nil {
-		l.over = g
+		l.toCancel = g
 	}
 	return h
 }
 
-// Handle is what a Lock holds on to for as long as it can be reached; its lease has only a weak pointer to it.
+// A Handle detects a leaked Lock: the Lock has the only strong pointer to it,
+// and the grant a weak one.
 type Handle struct{ self weak.Pointer[Handle] }
 
-// handles are used again, as weak pointers are dear to make.
+// handles pools Handles, because weak pointers are expensive to create.
 var handles = sync.Pool{New: func() any {
 	h := new(Handle)
 	h.self = weak.Make(h)
 	return h
 }}
 
-// Free gives the Handle back, once the outcome of the release is definite.
+// Free recycles the Handle. Call it once the release has a definite outcome.
 func (h *Handle) Free() { handles.Put(h) }
 
-// Check returns nil while the grant is held, else how it has ended. It looks at the clock rather than wait for the alarm, so it
-// is right at once when a process was stopped and goes on.
+// Check returns nil while the grant is held, and otherwise why it ended. It
+// reads the clock instead of relying on the alarm, so it is correct as soon as
+// a stopped process resumes.
 func (g *Grant) Check() error {
 	suspended := SuspendedAtMost()
 	g.Lease.mu.Lock()
@@ -123,7 +128,8 @@ func (g *Grant) Check() error {
 	return g.ended
 }
 
-// AllHeld tells whether all grants are held. It looks at the clock once, and may miss a suspension that has ended just now: see End.
+// AllHeld reports whether all grants are held. It reads the suspended time once
+// and, like [Grant.End], may miss a suspension that has only just ended.
 func AllHeld(grants []*Grant) bool {
 	suspended := SuspendedAtLeast()
 	for _, g := range grants {
@@ -135,8 +141,8 @@ func AllHeld(grants []*Grant) bool {
 	return true
 }
 
-// MarkDone makes the release store a done mark that lasts for d. It does nothing
-// if the grant has ended.
+// MarkDone makes the release store a done mark that lasts for d. It does
+// nothing if the grant has ended.
 func (g *Grant) MarkDone(d time.Duration) {
 	suspended := SuspendedAtMost()
 	g.Lease.mu.Lock()
@@ -159,21 +165,22 @@ func (g *Grant) Marked() bool {
 func (g *Grant) Keep() (d time.Duration, minHold bool) {
 	g.Lease.mu.Lock()
 	defer g.Lease.unlock()
-	if g.keep.IsZero() {
+	if g.minHoldEnd.IsZero() {
 		return g.doneFor, false
 	}
-	return max(0, time.Until(g.keep)), true
+	return max(0, time.Until(g.minHoldEnd)), true
 }
 
-// Ended returns how the grant has ended, as far as is known by now; nil while it is held. Only the answer to the delete tells
-// whether a lock that was released had been lost before.
+// Ended is like Check, but does not read the clock. ErrReleased can still turn
+// into a loss when the reply to the delete arrives.
 func (g *Grant) Ended() error {
 	g.Lease.mu.Lock()
 	defer g.Lease.unlock()
 	return g.ended
 }
 
-// Deadline returns the lease's deadline, or the one that it had when the grant ended.
+// Deadline returns the lease's deadline, or the one that it had when the grant
+// ended.
 func (g *Grant) Deadline() time.Time {
 	g.Lease.mu.Lock()
 	defer g.Lease.unlock()
@@ -183,39 +190,42 @@ func (g *Grant) Deadline() time.Time {
 	return g.Lease.deadline
 }
 
-// End ends the lease from the side of its holder, if that is the first to end it, and returns how the grant has ended. It may miss a
-// suspension that has ended just now, as AtMost costs a system call: then the answer to the delete tells that the lease was over.
-func (g *Grant) End() (first bool, how error) {
+// End ends the lease on behalf of its holder. It reports whether this call
+// ended the grant, and why the grant ended. To save a system call it may miss a
+// suspension that has only just ended; recordDelete detects that case.
+func (g *Grant) End() (first bool, reason error) {
 	suspended := SuspendedAtLeast()
 	g.Lease.mu.Lock()
 	defer g.Lease.unlock()
 	g.Lease.checkLocked(suspended)
 	if first = g.ended == nil; first {
-		g.Lease.deletes.counted = suspended
+		g.Lease.deletes.suspended = suspended
 		g.Lease.endLocked(ErrReleased)
 	}
 	return first, g.ended
 }
 
-// HandedOver accounts for a lease that has ended and whose key is another's from now on: nothing is to be deleted.
+// HandedOver records that the key of this ended grant belongs to the recipient
+// of a handover and must not be deleted.
 func (g *Grant) HandedOver() {
 	g.Lease.mu.Lock()
 	defer g.Lease.unlock()
 	g.Lease.deletes.done = true
 }
 
-func (g *Grant) endLocked(how error) { g.ended, g.deadline = how, g.Lease.deadline }
+func (g *Grant) endLocked(reason error) { g.ended, g.deadline = reason, g.Lease.deadline }
 
-// Usable tells whether the grant is held, and enough of the lease is left to begin something: more than a quarter.
+// Usable reports whether the grant is held with over a quarter of its TTL left.
 func (g *Grant) Usable() bool {
 	g.Lease.mu.Lock()
 	defer g.Lease.unlock()
-	g.Lease.checkAnsweredLocked() // who has handed it on has just counted suspensions
-	return g.ended == nil && time.Until(g.Lease.deadline) > g.Lease.lasts/4
+	g.Lease.checkMonotonicLocked() // the handoff has just checked for suspension
+	return g.ended == nil && time.Until(g.Lease.deadline) > g.Lease.currentTTL/4
 }
 
-// Extend accounts for a command that is to make the key last for ttl. From then on the lease is not handed on: the next holder's
-// crash would block others for as long. It returns how the grant has ended, if it has.
+// Extend records that a command is about to extend the key to ttl. This
+// disables handoffs, because a crash of the next holder would block others for
+// that long. If the grant has ended, Extend returns the reason.
 func (g *Grant) Extend(ttl time.Duration) error {
 	l, suspended := g.Lease, SuspendedAtMost()
 	l.mu.Lock()
@@ -223,7 +233,7 @@ func (g *Grant) Extend(ttl time.Duration) error {
 	l.checkLocked(suspended)
 	if g.ended == nil {
 		l.extended = true
-		l.mayLastLocked(time.Now(), ttl)
+		l.raiseLatestExpiryLocked(time.Now(), ttl)
 	}
 	return g.ended
 }

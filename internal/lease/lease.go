@@ -1,9 +1,3 @@
-// Package lease is the life of a lease: of what a Locker holds in Redis, for one grant after another. It decides until when a
-// lease may be trusted, when it is to be renewed, whether it can be handed on, and what is told of its end. It does no I/O and
-// starts no goroutine.
-//
-// A lease never reaches the Lock of a caller, nor a context that knows the Lock: else a Lock that was forgotten could never be
-// collected.
 package lease
 
 import (
@@ -20,47 +14,49 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
-// How a lease ends. A lease that has run out without a word of the server ends with an error of its own: see unconfirmedLocked.
+// Reasons why a lease ends. For expiry, see expiryErrorLocked.
 var (
-	// ErrReleased: its holder has given it up.
+	// ErrReleased means that the holder released the lock.
 	ErrReleased = errwrap.Sentinel("lock released")
 
-	// errGone: the server has said so.
+	// errGone means that the server no longer has the token in the key.
 	errGone = fmt.Errorf("%w: the key is gone or another's", driver.ErrLost)
 
-	// errForgotten: nobody can release it any more.
-	errForgotten = fmt.Errorf("%w: the Lock was dropped without Release", driver.ErrLost)
+	// errLeaked means that the Lock was garbage collected while held.
+	errLeaked = fmt.Errorf("%w: the Lock was dropped without Release", driver.ErrLost)
 )
 
-// errRanOut matches driver.ErrUnknown, as the key may be there yet.
-var errRanOut error = ranOut{}
+// errExpired matches driver.ErrUnknown, because the key may still exist.
+var errExpired error = expiredError{}
 
-type ranOut struct{}
+type expiredError struct{}
 
-func (ranOut) Error() string { return "the lease ran out before a renewal was confirmed" }
+func (expiredError) Error() string { return "the lease ran out before a renewal was confirmed" }
 
-func (ranOut) Unwrap() error { return driver.ErrUnknown }
+func (expiredError) Unwrap() error { return driver.ErrUnknown }
 
-// Terms are what a lease and a waiter must have in common for the lease to be handed to the waiter.
+// Terms are the settings that a lease and a waiter must share for a handoff.
 type Terms struct {
-	Name     string // what callers lock; two names may have one key
+	Name     string // the lock's name; two names may map to one key
 	TTL      time.Duration
-	Handoffs int32 // how many times in a row a lease may be handed on while other processes wait
+	Handoffs int32 // limit on consecutive handoffs while other processes wait
 	Fence    driver.FenceMode
-	Owner    string // what others are told of who holds the lease; empty: nothing
+	Owner    string // optional description of the holder, shown to others
 }
 
-// Schedule is where leases are kept an eye on. It belongs to the watchdog, and is shared by the leases of a Locker and its variants.
+// Schedule holds the timers for the leases of a Locker and of the Lockers
+// derived from it. The watchdog in package lock owns and serves it.
 type Schedule struct {
 	Renewals *sched.TimerQueue[*Lease] // by the time of the next renewal
 	Alarms   *sched.TimerQueue[*Lease] // by deadline
-	Busy     sched.Counter             // held leases, those who wait for one, and commands under way
+	Busy     sched.Counter             // counts held leases, waiters and commands in flight
 }
 
 // Observer receives the events of one acquisition that happen outside the
 // acquiring call. It must not block, or refer to the caller's context.
 type Observer interface {
-	// Renewed reports the result of a renewal, and how much of the lease was left.
+	// Renewed reports the result of a renewal, and how much of the lease was
+	// left.
 	Renewed(sent time.Time, left time.Duration, err error)
 	// Ended reports the release or the loss. Only the first call counts.
 	Ended(ctx context.Context, err error)
@@ -70,97 +66,103 @@ type Observer interface {
 	CleanedUp(took time.Duration, err error)
 }
 
-// Acquired is what an acquire has brought.
+// Acquired describes a successful acquisition. It is the input to [New].
 type Acquired struct {
 	Key        driver.Key
 	Token      string
 	Terms      Terms
-	Sent       Instant       // when the command was sent that took the key
-	InitialTTL time.Duration // how long the key was set for, if a release has given it to one who waited; zero: for the TTL
+	Sent       Instant       // no later than when the server started the key's TTL
+	InitialTTL time.Duration // TTL from a grant message; zero: Terms.TTL
 	Fence      int64         // the last fence that belongs to the lease
 	FromQueue  bool          // see Lease
 	Reserved   int64         // how many of the fences are for later grants
 	InDoubt    InDoubt       // earlier sends of the token
 
-	StreakLimit int // how many times in a row it may be handed on, if that is known to be more than Terms say
-	Yields      int // how often in a row others were let go first before, and did not come
+	StreakLimit int // handoffs allowed, if above Terms.Handoffs
+	Yields      int // see Lease.Yields
 }
 
-// Lease is one token in Redis. The fields in front never change; Beside is set before Begin.
+// A Lease is one token's ownership of a key. Create one with [New]. Its
+// exported fields are constant, except that Barged may be set before Begin.
 type Lease struct {
 	Key       driver.Key
 	Token     string
 	Terms     Terms
 	InDoubt   InDoubt
-	FromQueue bool // a release of another process has given it to one who waited
-	Barged    bool // the turn is somebody else's: it was taken beside a line of waiters, or is of a semaphore
+	FromQueue bool // a release granted the lease through the wait queue
+	Barged    bool // the holder is not the local queue head; always so for a semaphore
 
-	watch   *Schedule
-	renewal sched.TimerItem[*Lease] // its place in watch.Renewals
-	alarm   sched.TimerItem[*Lease] // its place in watch.Alarms
+	schedule *Schedule
+	renewal  sched.TimerItem[*Lease] // entry in schedule.Renewals
+	alarm    sched.TimerItem[*Lease] // entry in schedule.Alarms
 
-	// mu guards the fields below, and those of the grants. Lock order: the mutex of queue.Queue, then this, then those inside
-	// watch. Nothing is sent, logged, cancelled or waited for with it. unlock unlocks it.
+	// mu guards the fields below and those of the grants. Lock order: the
+	// coordinator's local queue, then mu, then the mutexes in schedule. Never
+	// send, log, cancel or wait while holding mu. Release it with l.unlock.
 	mu     sync.Mutex
-	first  Grant  // in here, as most leases have one
+	first  Grant  // stored inline, since most leases have only one grant
 	holder *Grant // the current grant, or the last
-	row    row
+	streak streak
 
-	ended      error         // nil while held; then how it has ended
-	over       *Grant        // its context ends when mu is unlocked; nil: none does
-	unreported bool          // it is lost, and that was not logged yet
-	confirmed  time.Time     // when the last command left that the server has confirmed
-	lasts      time.Duration // how long the key was set for; the TTL, once the lease was renewed
-	deadline   time.Time     // from then on the lease must not be trusted
-	suspended  time.Duration // how long the machine had been suspended when the command left that the deadline counts from
-	extended   bool          // Extend was called: the key may last longer than Terms say
-	lastsUntil time.Time     // when the key ends at the latest, whatever became of the commands sent for it
+	ended        error         // nil while held; then ErrReleased or the loss
+	toCancel     *Grant        // grant whose context unlock must cancel, or nil
+	unreported   bool          // lost, and TakeLoss has not returned the loss yet
+	confirmed    time.Time     // send time of the latest confirmed command
+	currentTTL   time.Duration // the initial TTL; Terms.TTL once renewed
+	deadline     time.Time     // the lease must not be trusted from this time on
+	suspended    time.Duration // Instant.Suspended of the command that set deadline
+	extended     bool          // Extend was called: the key may outlast Terms.TTL
+	latestExpiry time.Time     // when the key expires if all commands took effect
 
-	failure    error // of the last renewal; nil after one that worked
-	failures   uint8 // how many renewals have failed since the last that worked
-	unanswered int   // how many commands in a row got no answer
+	failure    error // error of the last renewal, or nil
+	failures   uint8 // consecutive failed renewals
+	unanswered int   // consecutive commands without a reply
 
-	deletes ends
+	deletes deleteState
 }
 
-// New makes a lease, which is not under watch before Begin.
-func New(w *Schedule, t *Acquired) *Lease {
-	l := &Lease{Key: t.Key, Token: t.Token, Terms: t.Terms, InDoubt: t.InDoubt, FromQueue: t.FromQueue, watch: w}
+// New returns a lease. It is not renewed until Begin is called.
+func New(schedule *Schedule, t *Acquired) *Lease {
+	l := &Lease{
+		Key: t.Key, Token: t.Token, Terms: t.Terms,
+		InDoubt: t.InDoubt, FromQueue: t.FromQueue, schedule: schedule,
+	}
 	l.renewal.Value, l.alarm.Value = l, l
 	l.confirmed, l.suspended = t.Sent.Time, t.Sent.Suspended
-	l.lasts = t.Terms.TTL
+	l.currentTTL = t.Terms.TTL
 	if t.InitialTTL > 0 {
-		l.lasts = t.InitialTTL
+		l.currentTTL = t.InitialTTL
 	}
-	l.deadline = t.Sent.Time.Add(l.lasts - Drift(l.lasts))
-	l.lastsUntil = time.Now().Add(t.Terms.TTL) // the command may have waited in the network
+	l.deadline = t.Sent.Time.Add(l.currentTTL - Drift(l.currentTTL))
+	l.latestExpiry = time.Now().Add(t.Terms.TTL) // the network may have delayed the command
 	l.first = Grant{Lease: l, Fence: t.Fence - t.Reserved}
 	l.holder = &l.first
-	l.row = newRow(t)
+	l.streak = newStreak(t)
 	return l
 }
 
 // First returns the first grant of the lease.
 func (l *Lease) First() *Grant { return &l.first }
 
-// Begin puts the lease under watch.
+// Begin schedules the first renewal and the alarm at the deadline.
 func (l *Lease) Begin() {
 	l.mu.Lock()
 	defer l.unlock()
-	if l.ended == nil { // a waiter may have called Held before, and found the deadline passed
-		l.watch.Alarms.Put(&l.alarm, l.deadline)
-		l.planLocked(l.renewAt(l.confirmed))
+	if l.ended == nil { // a waiter's call to Held may already have found it expired
+		l.schedule.Alarms.Put(&l.alarm, l.deadline)
+		l.scheduleRenewalLocked(l.renewAt(l.confirmed))
 	}
 }
 
-// Logger returns where the holder wants to be told; nil is slog.Default().
+// Logger returns the current holder's logger; nil means slog.Default().
 func (l *Lease) Logger() *slog.Logger {
 	l.mu.Lock()
 	defer l.unlock()
 	return l.holder.Logger
 }
 
-// Observer returns what tells an observer of the current grant, and how much is left of the lease; nil: nothing does.
+// Observer returns the current holder's observer and the time left until the
+// deadline, or nil and zero if there is no observer.
 func (l *Lease) Observer() (by Observer, left time.Duration) {
 	l.mu.Lock()
 	defer l.unlock()
@@ -170,7 +172,7 @@ func (l *Lease) Observer() (by Observer, left time.Duration) {
 	return l.holder.Observer, left
 }
 
-// Held tells whether the lease is held. It looks at the clock.
+// Held checks the deadline and reports whether the lease is still held.
 func (l *Lease) Held() bool {
 	suspended := SuspendedAtMost()
 	l.mu.Lock()
@@ -179,56 +181,61 @@ func (l *Lease) Held() bool {
 	return l.ended == nil
 }
 
-// HeldError is what one is told who finds the lease held in this process.
+// HeldError returns the error for a local caller that finds the lease held.
 func (l *Lease) HeldError() error {
 	l.mu.Lock()
 	defer l.unlock()
-	return schema.WithHolder(driver.ErrHeld, &driver.AcquireReply{Owner: l.Terms.Owner, Since: l.row.began, Remaining: time.Until(l.deadline)})
+	return schema.WithHolder(driver.ErrHeld, &driver.AcquireReply{
+		Owner: l.Terms.Owner, Since: l.streak.began, Remaining: time.Until(l.deadline),
+	})
 }
 
-// Active tells whether the lease has not ended, as far as is known: a Store may ask while it renews, as Release may have come
-// meanwhile.
+// Active is like Held, but does not read the clock. A store may call it during
+// a renewal to detect a concurrent release.
 func (l *Lease) Active() bool {
 	l.mu.Lock()
 	defer l.unlock()
 	return l.ended == nil
 }
 
-// Check ends the lease if its time is over. suspended is what clock.AtMost says.
+// Check marks the lease lost if its deadline has passed. suspended is the
+// machine's total suspended time, normally from [SuspendedAtMost].
 func (l *Lease) Check(suspended time.Duration) {
 	l.mu.Lock()
 	defer l.unlock()
 	l.checkLocked(suspended)
 }
 
-// checkLocked loses the lease if its time is over. The monotonic clock does not count the time in which the machine was suspended,
-// so that is added: what has come since the lease was confirmed.
+// checkLocked implements Check. The monotonic clock omits suspensions, so any
+// since the command that set the deadline count against the time left.
 func (l *Lease) checkLocked(suspended time.Duration) {
 	if l.ended == nil && time.Until(l.deadline) <= suspended-l.suspended {
-		l.loseLocked(l.unconfirmedLocked())
+		l.loseLocked(l.expiryErrorLocked())
 	}
 }
 
-// checkAnsweredLocked is checkLocked where the server's word has just come, on which a suspension has no bearing, or where
-// suspensions have just been counted. It spares system calls.
-func (l *Lease) checkAnsweredLocked() { l.checkLocked(l.suspended) }
+// checkMonotonicLocked is checkLocked without regard to suspension, which saves
+// system calls. It suffices when the server has just confirmed the key, or when
+// suspension has just been checked.
+func (l *Lease) checkMonotonicLocked() { l.checkLocked(l.suspended) }
 
-// unconfirmedLocked is the loss that nobody tells of: the time is over, and no answer has prolonged it.
-func (l *Lease) unconfirmedLocked() error {
+// expiryErrorLocked returns the error for a lease whose deadline has passed.
+func (l *Lease) expiryErrorLocked() error {
 	switch {
 	case l.atMaxHoldLocked():
 		return fmt.Errorf("%w: held for as long as WithMaxHold allows", driver.ErrLost)
 	case l.failure == nil:
-		return fmt.Errorf("%w: %w", driver.ErrLost, errRanOut)
+		return fmt.Errorf("%w: %w", driver.ErrLost, errExpired)
 	case errors.Is(l.failure, driver.ErrUnknown):
 		return fmt.Errorf("%w: the lease ran out: %w", driver.ErrLost, l.failure)
 	default:
-		return fmt.Errorf("%w: %w: %w", driver.ErrLost, errRanOut, l.failure)
+		return fmt.Errorf("%w: %w: %w", driver.ErrLost, errExpired, l.failure)
 	}
 }
 
-// MarkLost ends the lease because the server has said that the key is gone or another's or, if err matches driver.ErrBroken, that somebody
-// has broken the lock. Then the key is there until the holder releases it.
+// MarkLost ends the lease because the server reported the key missing, held by
+// another token, or broken (driver.ErrBroken). A broken key remains until the
+// holder releases it.
 func (l *Lease) MarkLost(err error) {
 	l.mu.Lock()
 	defer l.unlock()
@@ -241,73 +248,78 @@ func (l *Lease) MarkLost(err error) {
 	}
 }
 
-// loseLocked ends the lease, and sets off the watchdog's alarm at once, which passes the turn on and logs.
-func (l *Lease) loseLocked(how error) {
-	l.endLocked(how)
+// loseLocked ends the lease and fires its alarm at once, so that the watchdog
+// advances the local queue and logs the loss.
+func (l *Lease) loseLocked(reason error) {
+	l.endLocked(reason)
 	l.unreported = true
-	l.watch.Alarms.Put(&l.alarm, time.Now())
+	l.schedule.Alarms.Put(&l.alarm, time.Now())
 }
 
-// unlock unlocks mu, and ends the context of a grant that is over. A context that ends calls into the one that it comes from; that may be
-// of a type of the caller's, which may ask the Lock. Whoever comes next ends the context too: nobody may go on before it has ended.
+// unlock releases mu and then cancels the context of an ended grant. Canceling
+// calls into the parent context, which may be a custom type that calls the
+// Lock, so mu must not be held. Concurrent callers all cancel, so that none
+// returns before the context has ended.
 func (l *Lease) unlock() {
-	g := l.over
-	if g == nil || g.cancel == nil || g.told.Load() {
+	g := l.toCancel
+	if g == nil || g.cancel == nil || g.canceled.Load() {
 		l.mu.Unlock()
 		return
 	}
 	cancel, cause := g.cancel, g.cause
 	l.mu.Unlock()
 	cancel(cause)
-	g.told.Store(true)
+	g.canceled.Store(true)
 }
 
-// endLocked stops everything that keeps the lease alive. unlock tells the holder.
-func (l *Lease) endLocked(how error) {
-	l.ended = how
-	l.holder.endLocked(how)
-	l.over = l.holder
-	l.watch.Alarms.Remove(&l.alarm)
-	l.watch.Renewals.Remove(&l.renewal)
-	l.watch.Busy.Add(-1)
+// endLocked ends the lease and stops its timers. The following unlock cancels
+// the holder's context.
+func (l *Lease) endLocked(reason error) {
+	l.ended = reason
+	l.holder.endLocked(reason)
+	l.toCancel = l.holder
+	l.schedule.Alarms.Remove(&l.alarm)
+	l.schedule.Renewals.Remove(&l.renewal)
+	l.schedule.Busy.Add(-1)
 }
 
-// Loss is what is logged of a lost lease.
+// Loss describes a lost lease for the log and the observer.
 type Loss struct {
 	Logger   *slog.Logger // nil: slog.Default()
-	Observer Observer     // see Grant
+	Observer Observer     // optional
 	Message  string
 	Name     string // of the lock
 	Err      error
 }
 
-// TakeLoss returns what to log if the lease is lost, once; ok is false if it is not, or was reported before.
+// TakeLoss returns the lease's loss, at most once. If the lease is still held,
+// it sets the alarm again.
 func (l *Lease) TakeLoss() (loss Loss, ok bool) {
 	l.mu.Lock()
 	defer l.unlock()
-	l.watch.Alarms.Remove(&l.alarm)
+	l.schedule.Alarms.Remove(&l.alarm)
 	if !l.unreported {
-		if l.ended == nil { // a renewal has moved the deadline before the alarm came
-			l.watch.Alarms.Put(&l.alarm, l.deadline)
+		if l.ended == nil { // a renewal moved the deadline before the alarm was handled
+			l.schedule.Alarms.Put(&l.alarm, l.deadline)
 		}
 		return Loss{}, false
 	}
 	l.unreported = false
 	message := "lock: lost"
 	switch {
-	case l.ended == errForgotten:
+	case l.ended == errLeaked:
 		message = "lock: no longer renewed"
-	case time.Now().Before(l.holder.keep):
+	case time.Now().Before(l.holder.minHoldEnd):
 		message = "lock: lost, and not kept for as long as WithMinHold says"
 	}
 	return Loss{l.holder.Logger, l.holder.Observer, message, l.Terms.Name, l.ended}, true
 }
 
-// LatestExpiry returns when the key ends at the latest.
+// LatestExpiry returns when the key expires if all commands sent took effect.
 func (l *Lease) LatestExpiry() time.Time {
 	l.mu.Lock()
 	defer l.unlock()
-	return l.lastsUntil
+	return l.latestExpiry
 }
 
 // MaxRemaining returns how long the key may last from now.
@@ -317,20 +329,21 @@ func (l *Lease) MaxRemaining() time.Duration {
 	if !l.extended {
 		return l.Terms.TTL
 	}
-	return max(time.Until(l.lastsUntil), l.Terms.TTL)
+	return max(time.Until(l.latestExpiry), l.Terms.TTL)
 }
 
-// mayLastLocked accounts for a command that may make the key last for ttl from then.
-func (l *Lease) mayLastLocked(at time.Time, ttl time.Duration) {
-	if end := at.Add(ttl); end.After(l.lastsUntil) {
-		l.lastsUntil = end
+// raiseLatestExpiryLocked records a command that may keep the key until at+ttl.
+func (l *Lease) raiseLatestExpiryLocked(at time.Time, ttl time.Duration) {
+	if end := at.Add(ttl); end.After(l.latestExpiry) {
+		l.latestExpiry = end
 	}
 }
 
-// Suspend makes it seem, for tests, that the machine has been suspended for d since the lease was last confirmed.
+// Suspend simulates, for tests, a suspension of length d since the lease was
+// last confirmed.
 func (l *Lease) Suspend(d time.Duration) {
 	l.mu.Lock()
 	defer l.unlock()
 	l.suspended -= d
-	l.deletes.counted -= d
+	l.deletes.suspended -= d
 }

@@ -10,37 +10,39 @@ import (
 )
 
 const (
-	// A lease is renewed when a third of its TTL is over, and again after a ninth while no answer comes: six times in a lease.
-	renewAfter = 3
-	againAfter = 9
+	// A lease is renewed after a third of its TTL. While no reply arrives, the
+	// renewal is resent every ninth of the TTL, for six tries in all.
+	renewDivisor  = 3
+	resendDivisor = 9
 
-	// raiseAfter is when a short grant from the queue is renewed to the TTL. The
-	// delay spares brief critical sections a command.
+	// raiseAfter is when a short grant from the queue is renewed to the TTL.
+	// The delay spares brief critical sections a command.
 	raiseAfter = 10 * time.Millisecond
 )
 
-// RenewalSlack returns how much earlier than planned the lease is renewed if that is together with others. Else each would take a pipeline
-// of its own, and a client sends few at a time.
+// RenewalSlack returns how much earlier the lease may be renewed in order to
+// join a batch. Without it each lease would need its own pipeline, and a client
+// runs few of those at a time.
 func (l *Lease) RenewalSlack() time.Duration { return min(l.Terms.TTL/30, 100*time.Millisecond) }
 
-// renewAt returns when to renew after a command that left then: when a third of the time is over, or a little earlier at random, so
-// that neither processes nor very many leases stay together.
+// renewAt returns when to renew after a command sent at the given time. Jitter
+// keeps processes, and large numbers of leases, from renewing in step.
 func (l *Lease) renewAt(sent time.Time) time.Time {
-	if l.lasts < l.Terms.TTL {
+	if l.currentTTL < l.Terms.TTL {
 		return time.Now().Add(raiseAfter)
 	}
-	return sent.Add(l.lasts/renewAfter - rand.N(l.lasts/30))
+	return sent.Add(l.currentTTL/renewDivisor - rand.N(l.currentTTL/30))
 }
 
-// planLocked sets the time of the next renewal.
-func (l *Lease) planLocked(at time.Time) {
+// scheduleRenewalLocked sets the time of the next renewal.
+func (l *Lease) scheduleRenewalLocked(at time.Time) {
 	if l.ended == nil {
-		l.watch.Renewals.Put(&l.renewal, at)
+		l.schedule.Renewals.Put(&l.renewal, at)
 	}
 }
 
-// Renewal returns what to send for the lease now, if anything, and plans the next try in case no answer comes. suspended is what
-// clock.AtMost says.
+// Renewal returns the renewal to send now, if any, and schedules a resend in
+// case no reply arrives. suspended is the result of [SuspendedAtMost].
 func (l *Lease) Renewal(at time.Time, suspended time.Duration) (r driver.RenewRequest, ok bool) {
 	l.mu.Lock()
 	defer l.unlock()
@@ -49,65 +51,64 @@ func (l *Lease) Renewal(at time.Time, suspended time.Duration) (r driver.RenewRe
 		return r, false
 	}
 	if l.holder.cancel != nil && l.holder.handle.Value() == nil {
-		l.loseLocked(errForgotten)
+		l.loseLocked(errLeaked)
 		return r, false
 	}
 	if l.atMaxHoldLocked() {
 		return r, false
 	}
-	r = l.renewRequest()
-	r.TTL, r.Unanswered = l.ttlLocked(at), l.unanswered
+	r = l.RenewRequest(l.ttlLocked(at))
+	r.Unanswered = l.unanswered
 	l.unanswered++
-	l.mayLastLocked(at, r.TTL)
-	l.planLocked(at.Add(l.lasts / againAfter))
+	l.raiseLatestExpiryLocked(at, r.TTL)
+	l.scheduleRenewalLocked(at.Add(l.currentTTL / resendDivisor))
 	return r, true
 }
 
-// RenewRequest begins a request that makes the key last for ttl.
+// RenewRequest returns a request that makes the key last for ttl.
 func (l *Lease) RenewRequest(ttl time.Duration) driver.RenewRequest {
-	r := l.renewRequest()
-	r.TTL = ttl
-	return r
+	return driver.RenewRequest{
+		Key: l.Key, Token: l.Token, TTL: ttl, Owner: l.Terms.Owner, Held: l.Active,
+	}
 }
 
-func (l *Lease) renewRequest() driver.RenewRequest {
-	return driver.RenewRequest{Key: l.Key, Token: l.Token, Owner: l.Terms.Owner, Held: l.Active}
-}
-
-// ttlLocked is the TTL that a renewal at that time may give to the lease.
+// ttlLocked returns the TTL for a renewal at that time, capped by WithMaxHold.
 func (l *Lease) ttlLocked(at time.Time) time.Duration {
-	if l.holder.until.IsZero() {
+	if l.holder.maxHoldEnd.IsZero() {
 		return l.Terms.TTL
 	}
-	return min(l.Terms.TTL, l.holder.until.Sub(at).Truncate(time.Millisecond))
+	return min(l.Terms.TTL, l.holder.maxHoldEnd.Sub(at).Truncate(time.Millisecond))
 }
 
-// atMaxHoldLocked tells whether the lease reaches as far as WithMaxHold lets renewals carry it.
+// atMaxHoldLocked reports whether the deadline is as late as WithMaxHold
+// allows.
 func (l *Lease) atMaxHoldLocked() bool {
-	until := l.holder.until
+	until := l.holder.maxHoldEnd
 	return !until.IsZero() && !l.deadline.Before(until.Add(-Drift(l.Terms.TTL)))
 }
 
-// Renewed accounts for how a renewal has ended that left at sent. An answer counts whenever it comes.
+// Renewed records the result of a renewal. Results may arrive late or out of
+// order.
 func (l *Lease) Renewed(sent Instant, ttl time.Duration, err error) {
 	switch {
 	case err == nil:
 		if l.Confirm(sent, ttl) == nil {
-			l.plan(sent.Time)
+			l.scheduleNextRenewal(sent.Time)
 		}
 	case errors.Is(err, driver.ErrLost):
 		l.MarkLost(err)
 	default:
-		l.failed(sent, err)
+		l.renewalFailed(sent, err)
 	}
 }
 
-// Confirm accounts for a command that left at sent, after which the server keeps the key for at least ttl. The deadline never
-// moves back. A lease that has ended is not revived: then Confirm returns how it has ended.
+// Confirm records that the server keeps the key for at least ttl from sent, and
+// advances the deadline. The deadline never moves back. An ended lease is not
+// revived: Confirm then returns why it ended.
 func (l *Lease) Confirm(sent Instant, ttl time.Duration) error {
 	l.mu.Lock()
 	defer l.unlock()
-	l.checkAnsweredLocked()
+	l.checkMonotonicLocked()
 	if l.ended != nil {
 		return l.ended
 	}
@@ -117,34 +118,36 @@ func (l *Lease) Confirm(sent Instant, ttl time.Duration) error {
 		l.failures, l.failure = 0, nil
 	}
 	if d := sent.Time.Add(ttl - Drift(ttl)); d.After(l.deadline) {
-		l.deadline, l.suspended, l.lasts = d, sent.Suspended, l.Terms.TTL
-		l.watch.Alarms.Put(&l.alarm, d)
+		l.deadline, l.suspended, l.currentTTL = d, sent.Suspended, l.Terms.TTL
+		l.schedule.Alarms.Put(&l.alarm, d)
 	}
 	return nil
 }
 
-// plan sets the time of the renewal after one that left at sent, unless a later one was confirmed.
-func (l *Lease) plan(sent time.Time) {
+// scheduleNextRenewal schedules the successor of the renewal sent at the given
+// time, unless a later command has been confirmed.
+func (l *Lease) scheduleNextRenewal(sent time.Time) {
 	l.mu.Lock()
 	defer l.unlock()
 	if !l.confirmed.After(sent) {
-		l.planLocked(l.renewAt(sent))
+		l.scheduleRenewalLocked(l.renewAt(sent))
 	}
 }
 
-// failed plans the next try after one of no avail: soon, then with growing pauses, but again sooner near the deadline.
-func (l *Lease) failed(sent Instant, err error) {
+// renewalFailed schedules a retry. The delay grows exponentially, but shrinks
+// again near the deadline.
+func (l *Lease) renewalFailed(sent Instant, err error) {
 	l.mu.Lock()
 	defer l.unlock()
-	if l.confirmed.After(sent.Time) { // a later one has worked
+	if l.confirmed.After(sent.Time) { // a later renewal succeeded
 		return
 	}
 	if !errors.Is(err, driver.ErrUnknown) {
 		l.unanswered = 0
 	}
 	l.failure = errwrap.Background(err)
-	least := l.lasts / 60
-	pause := min(least<<l.failures, l.lasts/6, max(time.Until(l.deadline)/3, least))
-	l.failures = min(l.failures+1, 8) // far beyond the longest pause, and no overflow
-	l.planLocked(time.Now().Add(pause/2 + rand.N(pause/2)))
+	least := l.currentTTL / 60
+	pause := min(least<<l.failures, l.currentTTL/6, max(time.Until(l.deadline)/3, least))
+	l.failures = min(l.failures+1, 8) // the cap keeps the shift from overflowing
+	l.scheduleRenewalLocked(time.Now().Add(pause/2 + rand.N(pause/2)))
 }

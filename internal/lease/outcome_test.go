@@ -10,8 +10,7 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// The rule for what the end of a grant tells, after the answer to a delete.
-func TestWhatADeleteTellsOfTheEnd(t *testing.T) {
+func TestReleaseOutcome(t *testing.T) {
 	var (
 		refused    = errors.New("OOM")
 		unanswered = driver.ErrUnknown
@@ -19,14 +18,16 @@ func TestWhatADeleteTellsOfTheEnd(t *testing.T) {
 	)
 	for _, c := range []struct {
 		name        string
-		how, answer error
+		reason, err error
 		ambiguous   bool
-		told        error
+		result      error
 		final       bool
 	}{
 		{"deleted", ErrReleased, nil, false, nil, true},
-		{"gone, and no other delete can have done it", ErrReleased, driver.ErrLost, false, errGone, true},
-		{"gone, and another delete may have done it, or the lease has run out", ErrReleased, driver.ErrLost, true, nil, true},
+		{"gone, and no other delete can have done it", ErrReleased, driver.ErrLost, false, errGone,
+			true},
+		{"gone, and another delete may have done it, or the lease has run out", ErrReleased,
+			driver.ErrLost, true, nil, true},
 		{"refused", ErrReleased, refused, false, refused, false},
 		{"refused, after one without an answer", ErrReleased, refused, true, refused, false},
 		{"not answered", ErrReleased, unanswered, true, unanswered, false},
@@ -34,8 +35,8 @@ func TestWhatADeleteTellsOfTheEnd(t *testing.T) {
 		{"lost before, and gone", lost, driver.ErrLost, true, lost, true},
 		{"lost before, and refused", lost, refused, false, lost, false},
 	} {
-		told, final := verdict(c.how, c.answer, c.ambiguous)
-		require.Equal(t, c.told, told, c.name)
+		result, final := releaseOutcome(c.reason, c.err, c.ambiguous)
+		require.Equal(t, c.result, result, c.name)
 		require.Equal(t, c.final, final, c.name)
 	}
 }
@@ -44,11 +45,13 @@ var unconfirmedLoss = new(Lease).unconfirmed()
 
 func (l *Lease) unconfirmed() error {
 	l.holder = new(Grant)
-	return l.unconfirmedLocked()
+	return l.expiryErrorLocked()
 }
 
-func TestAKeyLastsLongEnoughForWhatIsPromised(t *testing.T) {
-	for _, from := range []time.Duration{1, time.Millisecond, 99 * time.Millisecond, time.Second, time.Hour, 10 * 365 * 24 * time.Hour} {
+func TestWithDriftCoversDuration(t *testing.T) {
+	for _, from := range []time.Duration{
+		1, time.Millisecond, 99 * time.Millisecond, time.Second, time.Hour, 10 * 365 * 24 * time.Hour,
+	} {
 		for k := range time.Duration(200) {
 			asked := from + k*1_234_567
 			ttl := WithDrift(asked)

@@ -1,0 +1,184 @@
+package lease
+
+import (
+	"errors"
+	"time"
+
+	"github.com/lock/lock/driver"
+)
+
+// A streak is a series of handoffs under one lease. Other processes may be
+// waiting, so it is limited in count and duration; after that the lock is
+// released in Redis.
+type streak struct {
+	began                time.Time
+	nextFence, lastFence int64     // range of fences reserved for handoffs
+	handoffs             int32     // handoffs so far
+	limit                int32     // handoffs allowed
+	size                 int32     // handoffs that the next reservation asks for
+	yields               int32     // see Lease.Yields
+	retryAt              time.Time // earliest reservation after a failed one
+	reserving            bool
+	checkedAt            time.Time // when contended was last updated
+	contended            bool      // other processes wait, or the server could not tell
+	contendedSince       time.Time // when contended was last set
+}
+
+const (
+	maxStreakTime           = time.Second           // limit on a streak's duration
+	maxContendedStreakTime  = 20 * time.Millisecond // limit once other processes wait
+	contentionCheckInterval = 50 * time.Millisecond // how long "uncontended" is trusted
+	maxReservation          = 1024
+)
+
+func newStreak(t *Acquired) streak {
+	size := t.Terms.Handoffs
+	if size > 0 {
+		size = max(size, int32(t.StreakLimit))
+	}
+	began, waited := t.Sent.Time, t.InitialTTL > 0
+	if waited {
+		began = time.Now()
+	}
+	return streak{
+		// A lease from the wait queue usually has other waiters behind it.
+		checkedAt: began, contended: waited, contendedSince: began,
+		began: began, limit: size, size: size, yields: int32(t.Yields),
+		nextFence: t.Fence - t.Reserved + 1, lastFence: t.Fence,
+	}
+}
+
+// StreakLimit returns how many handoffs the key's next lease may start with if
+// no other process is waiting.
+func (l *Lease) StreakLimit() int {
+	l.mu.Lock()
+	defer l.unlock()
+	return int(l.streak.size)
+}
+
+// StreakExpired reports whether a handoff streak has reached its time limit.
+func (l *Lease) StreakExpired() bool {
+	l.mu.Lock()
+	defer l.unlock()
+	return l.streak.handoffs > 0 && time.Since(l.streak.began) >= maxStreakTime
+}
+
+// Yields returns how many consecutive times the process yielded before this
+// lease without another process taking the lock.
+func (l *Lease) Yields() int { return int(l.streak.yields) }
+
+// HandOff ends g and returns a new grant of the same lease for a waiter with
+// the given terms. The caller must then call g.EndContext. HandOff returns nil
+// if the lease must be released instead.
+//
+// It runs under the mutex of the coordinator's local queue, so it neither
+// cancels contexts nor checks for suspension.
+func (g *Grant) HandOff(to Terms) *Grant {
+	l := g.Lease
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s, now := &l.streak, time.Now()
+	switch {
+	case g.ended != nil, l.extended, to != l.Terms:
+		return nil
+	case now.Add(l.currentTTL / 3).After(l.deadline): // too little time is left
+		return nil
+	case s.handoffs >= s.limit, now.Sub(s.began) >= maxStreakTime,
+		s.contended && now.Sub(s.contendedSince) >= maxContendedStreakTime:
+		// The streak is over: other processes get their chance.
+		return nil
+	case l.Terms.Fence != driver.FenceOff && s.nextFence > s.lastFence: // no fence is left
+		return nil
+	}
+	next := &Grant{Lease: l}
+	if l.Terms.Fence != driver.FenceOff {
+		next.Fence = s.nextFence
+		s.nextFence++
+	}
+	s.handoffs++
+	if l.atMaxHoldLocked() { // resume renewals: g's WithMaxHold no longer applies
+		l.scheduleRenewalLocked(l.renewAt(l.confirmed))
+	}
+	g.endLocked(ErrReleased)
+	l.holder = next
+	return next
+}
+
+// EndContext cancels the context of a grant that was handed off. Call it before
+// waking the next holder.
+func (g *Grant) EndContext() {
+	if g.cancel != nil {
+		g.cancel(ErrReleased)
+	}
+}
+
+// ReservationRequest returns a renewal that also reserves fences for handoffs
+// and checks for waiting processes, if one is due. The caller must pass the
+// result to Reserved, and decrement Schedule.Busy when the command is finished.
+func (l *Lease) ReservationRequest() (r driver.RenewRequest, ok bool) {
+	l.mu.Lock()
+	defer l.unlock()
+	if !l.needsReservationLocked() || l.streak.reserving || time.Now().Before(l.streak.retryAt) {
+		return r, false
+	}
+	if l.Terms.Handoffs == 0 || l.ended != nil || l.extended {
+		return r, false
+	}
+	// A lease at its MaxHold still needs fences for handoffs. ttlLocked keeps
+	// the request within that limit.
+	now := time.Now()
+	if l.atMaxHoldLocked() && (l.Terms.Fence == driver.FenceOff || l.ttlLocked(now) < l.currentTTL/3) {
+		return r, false
+	}
+	l.streak.reserving = true
+	l.schedule.Busy.Add(1)
+	r = l.RenewRequest(l.ttlLocked(now))
+	r.Unanswered = l.unanswered
+	r.Grants, r.Fence, r.Floor = int(l.streak.size), l.Terms.Fence, l.streak.lastFence
+	l.raiseLatestExpiryLocked(now, r.TTL)
+	return r, true
+}
+
+// needsReservationLocked reports whether fences are running out, or whether an
+// uncontended streak is near its limit or due for a contention check.
+func (l *Lease) needsReservationLocked() bool {
+	s := &l.streak
+	few, fences := s.size/2, int32(s.lastFence-s.nextFence)+1
+	if l.Terms.Fence != driver.FenceOff && fences <= min(few, s.limit-s.handoffs-1) {
+		return true
+	}
+	return !s.contended &&
+		(s.limit-s.handoffs <= few || time.Since(s.checkedAt) >= contentionCheckInterval)
+}
+
+// Reserved records the result of a request from ReservationRequest. An error
+// other than driver.ErrLost only means fewer handoffs; the regular renewals
+// decide whether the lease survives.
+func (l *Lease) Reserved(sent Instant, r *driver.RenewRequest, reply driver.RenewReply, err error) {
+	if err == nil || errors.Is(err, driver.ErrLost) {
+		l.Renewed(sent, r.TTL, err)
+	}
+	l.mu.Lock()
+	defer l.unlock()
+	l.streak.reserving = false
+	if err != nil {
+		l.streak.retryAt = time.Now().Add(l.Terms.TTL / 6)
+		return
+	}
+	l.streak.applyReservation(r, reply, l.Terms.Handoffs)
+}
+
+// applyReservation stores the reserved fences. It shortens the streak if other
+// processes are waiting, and lengthens it otherwise.
+func (s *streak) applyReservation(req *driver.RenewRequest, reply driver.RenewReply, handoffs int32) {
+	s.checkedAt = time.Now()
+	if first := reply.Fence - int64(req.Grants) + 1; first > s.lastFence {
+		s.nextFence, s.lastFence = first, reply.Fence
+	}
+	if s.contended = reply.Listeners != 0; s.contended {
+		s.contendedSince, s.limit = s.checkedAt, min(s.limit, s.handoffs+handoffs)
+	} else {
+		s.limit = max(s.limit, s.handoffs+int32(req.Grants))
+		s.size = min(2*s.size, maxReservation)
+	}
+}
