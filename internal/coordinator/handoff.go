@@ -9,121 +9,80 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-const (
-	// After a release that others listen to, the process stands back for four times as long as the release took, within these
-	// bounds, before any of its waiters tries again: they would always be faster. TryAcquire does not wait for that. While the others don't come
-	// the pause doubles, up to this many times.
-	minStandBack = 2 * time.Millisecond
-	maxStandBack = 100 * time.Millisecond
-	maxStoodBack = 6
-
-	// ajar is for how long the lock is left free after a row that has lasted as long as one may, for clients that only ask now and then.
-	ajar = 20 * time.Millisecond
-)
-
-// handOn gives the grant's lease to the next in line, if that is one that it may be given to. Nothing is sent.
-func (r *Coordinator) handOn(g *lease.Grant) bool {
+// handOff passes g's lease to the next local waiter, if the lease allows that,
+// and reports whether it did. It does not wait for Redis.
+func (c *Coordinator) handOff(g *lease.Grant) bool {
 	l := g.Lease
-	if l.Barged || r.queue.Waiting(l.Key.Lock) == 0 || g.Check() != nil {
+	if l.Barged || c.queue.waiting(l.Key.Lock) == 0 || g.Check() != nil {
 		return false
 	}
 	var next *lease.Grant
-	w := r.queue.Next(l.Key.Lock, func(to waiterInfo) bool {
+	w := c.queue.popIf(l.Key.Lock, func(to waiterInfo) bool {
 		next = g.HandOff(to.terms)
 		return next != nil
 	})
 	if w == nil {
 		return false
 	}
-	g.EndContext() // before the next holder can know
-	w.Give(turn{grant: next, shown: l})
-	r.prepare(l)
+	g.EndContext() // before the next holder can run
+	w.deliver(headState{grant: next, held: l})
+	c.reserveIfNeeded(l)
 	return true
 }
 
-// prepare sees to it, in the background, that the lease can be handed on more often, if few grants are left.
-func (r *Coordinator) prepare(l *lease.Lease) {
-	if ask, ok := l.ReservationRequest(); ok {
-		go r.prolong(l, ask)
+// reserveIfNeeded starts a background reservation if the lease needs one for
+// further handoffs.
+func (c *Coordinator) reserveIfNeeded(l *lease.Lease) {
+	if req, ok := l.ReservationRequest(); ok {
+		go c.reserve(l, req)
 	}
 }
 
-// prolong raises the TTL for the grants to come, reserves their fences, and asks who else listens.
-func (r *Coordinator) prolong(l *lease.Lease, ask driver.RenewRequest) {
-	defer r.watch.Busy.Add(-1)
+// reserve renews the lease, reserves fences for handoffs, and learns whether
+// other processes are waiting.
+func (c *Coordinator) reserve(l *lease.Lease, req driver.RenewRequest) {
+	defer c.schedule.Busy.Add(-1)
 	sent := lease.Now()
-	ctx, cancel := context.WithDeadline(transport.RenewalContext, sent.Time.Add(ask.TTL))
+	ctx, cancel := context.WithDeadline(transport.RenewalContext, sent.Time.Add(req.TTL))
 	defer cancel()
-	r.store.Renew(ctx, []driver.RenewRequest{ask}, func(_ int, reply driver.RenewReply, err error) {
-		r.panics.Record(l.Logger(), l.Terms.Name, err)
-		l.Reserved(sent.OrAt(reply.Sent), &ask, reply, err)
+	c.store.Renew(ctx, []driver.RenewRequest{req}, func(_ int, reply driver.RenewReply, err error) {
+		c.panics.Record(l.Logger(), l.Terms.Name, err)
+		l.Reserved(sent.OrAt(reply.Sent), &req, reply, err)
 	})
 }
 
-// drop gives up a grant that nobody can use any more. What has to be sent for that is sent in the background.
-func (r *Coordinator) drop(g *lease.Grant) {
-	if r.handOn(g) {
+// discard releases a handed-off grant that its recipient cannot use. Any
+// command is sent in the background.
+func (c *Coordinator) discard(g *lease.Grant) {
+	if c.handOff(g) {
 		return
 	}
-	r.watch.Busy.Add(1)
-	if first, _ := g.End(); !first {
-		defer r.watch.Busy.Add(-1)
-		_, final := g.ReleaseResult() // it is not if the lease was lost by time: the key may be there yet
-		r.cleanUp(g, final)
+	c.schedule.Busy.Add(1)
+	if wasHeld, _ := g.End(); !wasHeld {
+		defer c.schedule.Busy.Add(-1)
+		_, final := g.ReleaseResult() // not final after expiry: the key may still exist
+		c.finishDiscard(g, final)
 		return
 	}
 	go func() {
-		defer r.watch.Busy.Add(-1)
+		defer c.schedule.Busy.Add(-1)
 		ctx, cancel := context.WithTimeout(transport.CleanupContext, transport.Timeout)
 		defer cancel()
 		began, reply, final := time.Now(), driver.ReleaseReply{Listeners: -1}, false
-		defer func() { // also if a hook ends the goroutine
-			r.cleanUp(g, final)
-			r.vacate(g.Lease, &reply, time.Since(began))
+		defer func() { // also if a hook calls Goexit
+			c.finishDiscard(g, final)
+			c.passHeadAfterRelease(g.Lease, &reply, time.Since(began))
 		}()
-		reply, _, final = r.delete(ctx, g, r.releaseRequest(g.Lease), nil)
+		reply, _, final = c.delete(ctx, g, c.releaseRequest(g.Lease), nil)
 	}()
 }
 
-// cleanUp does what is left after the first delete for a grant. final tells that its outcome was definite.
-func (r *Coordinator) cleanUp(g *lease.Grant, final bool) {
+// finishDiscard starts the cleanup that a discarded grant still needs. final
+// means that the outcome of its release is definite.
+func (c *Coordinator) finishDiscard(g *lease.Grant, final bool) {
 	if final {
-		r.giveBackUnsettled(g.Lease)
+		c.rollBackLeaseInDoubt(g.Lease)
 	} else {
-		r.deleteBehind(g)
-	}
-}
-
-// vacate gives up the turn that goes with a lease, after a release that took so long and was answered so. If others listen they get
-// time to take the lock. Those of this process listen meanwhile, so they know if it becomes free before.
-func (r *Coordinator) vacate(l *lease.Lease, reply *driver.ReleaseReply, took time.Duration) {
-	switch {
-	case l.Barged: // the turn is somebody else's
-	case reply.Passed:
-		r.queue.Pass(l.Key.Lock, turn{})
-	case reply.Ajar > 0:
-		r.standBack(l.Key.Lock, reply.Ajar, contention{})
-	case reply.Listeners == 0 && l.StreakExpired():
-		r.standBack(l.Key.Lock, ajar, contention{RowSize: l.StreakLimit()})
-	case reply.Listeners == 0:
-		r.queue.Pass(l.Key.Lock, turn{others: contention{RowSize: l.StreakLimit()}})
-	default:
-		stoodBack := l.Yields()
-		pause := min(max(4*took, minStandBack)<<stoodBack, maxStandBack)
-		r.standBack(l.Key.Lock, pause, contention{StoodBack: min(stoodBack+1, maxStoodBack)})
-	}
-}
-
-// standBack gives up the turn, but nobody of the process is to try for that long.
-func (r *Coordinator) standBack(key string, pause time.Duration, o contention) {
-	if forget := r.queue.Keep(key, turn{notBefore: time.Now().Add(pause), others: o}); forget != nil {
-		time.AfterFunc(pause, forget)
-	}
-}
-
-// LeaseLost is called when a lease was lost that its holder has not given up: the turn goes on.
-func (r *Coordinator) LeaseLost(l *lease.Lease) {
-	if !l.Barged {
-		r.queue.Pass(l.Key.Lock, turn{})
+		c.deleteInBackground(g)
 	}
 }

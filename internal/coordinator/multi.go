@@ -11,143 +11,206 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// begun is a turn that TakeFree has, with a try that has failed: Take goes on from there.
-type begun struct {
-	turn
-	waiting context.Context    // see visit
-	cancel  context.CancelFunc // ends that; nil while others may need it
-	over    bool               // somebody has gone on, or given up
+// pendingAcquire is a failed try of AcquireFree that Acquire can resume. Until
+// then its caller remains the queue head.
+type pendingAcquire struct {
+	headState
+	waiting  context.Context    // see acquisition
+	cancel   context.CancelFunc // cancels waiting; nil while other tries share it
+	consumed bool               // already resumed or abandoned
 }
 
-// goOn is Take.
-func (b *begun) goOn(ctx context.Context, r *Coordinator, w Request) (g *lease.Grant, err error) {
-	b.over = true
-	defer b.cancel()
+// resume implements Acquire for a request with a pending try.
+func (p *pendingAcquire) resume(
+	ctx context.Context, c *Coordinator, req Request,
+) (g *lease.Grant, err error) {
+	p.consumed = true
+	defer p.cancel()
 	defer func() {
-		if g == nil { // else the count is the lease's from now on
-			r.watch.Busy.Add(-1)
+		if g == nil { // otherwise the lease takes over the count
+			c.schedule.Busy.Add(-1)
 		}
 	}()
-	v := visit{Coordinator: r, want: w, caller: ctx, waiting: b.waiting}
-	return v.compete(b.turn)
+	q := acquisition{Coordinator: c, req: req, caller: ctx, waiting: p.waiting}
+	return q.acquireAsHead(p.headState)
 }
 
-// AcquireFree takes several locks, mostly in one round trip, up to the first that this process has or waits for. It calls done, maybe from several
-// goroutines, for each that it has asked for: with the grant, or with the reason why there is none. A Take of the first that is missing may go on
-// with the same try; if there is no Take, GiveUp has to be called.
-func (r *Coordinator) AcquireFree(ctx context.Context, ws []Request, done func(i int, g *lease.Grant, err error)) {
-	wants := make([]*Params, 0, len(ws)) // those of which this caller has the turn
-	for i := range ws {
-		ws[i].Try, ws[i].begun = true, nil
-		if !r.tryEnter(ws[i].Key.Lock) {
+// AcquireFree tries several locks, usually in one round trip. It stops before
+// the first lock that this process holds, waits for or is yielding. It calls
+// done, possibly concurrently, with the result for each lock that it tried.
+//
+// The try for the first missing lock may remain pending. The caller must pass
+// that request to Acquire or Abandon.
+func (c *Coordinator) AcquireFree(
+	ctx context.Context, reqs []Request, done func(i int, g *lease.Grant, err error),
+) {
+	params := make([]*Params, 0, len(reqs)) // locks for which the caller is the queue head
+	for i := range reqs {
+		reqs[i].Try, reqs[i].pending = true, nil
+		if !c.tryEnter(reqs[i].Key.Lock) {
 			break
 		}
-		wants = append(wants, &ws[i].Params)
+		params = append(params, &reqs[i].Params)
 	}
-	waiting, cancel := ws[0].until(ctx)
-	r.watch.Busy.Add(len(wants))
-	answered, granted := make([]bool, len(wants)), make([]bool, len(ws))
-	answer := func(i int, l *lease.Lease, left *attempt, err error) {
-		answered[i], granted[i] = true, l != nil
+	waiting, cancel := reqs[0].waitContext(ctx)
+	c.schedule.Busy.Add(len(params))
+	replied, granted := make([]bool, len(params)), make([]bool, len(reqs))
+	onReply := func(i int, l *lease.Lease, unfinished *attempt, err error) {
+		replied[i], granted[i] = true, l != nil
 		if l != nil {
-			v := visit{Coordinator: r, want: ws[i]}
-			done(i, v.hold(l), nil)
+			q := acquisition{Coordinator: c, req: reqs[i]}
+			done(i, q.hold(l), nil)
 			return
 		}
-		if transport.Expired(waiting) { // the socket's deadline may come a moment before the context's
+		if transport.Expired(waiting) { // the socket may time out just before the context
 			<-waiting.Done()
 		}
-		ws[i].begun = &begun{turn: turn{attempt: left, tried: err}, waiting: waiting}
-		done(i, nil, left.Explain(ctx, waiting, err))
+		reqs[i].pending = &pendingAcquire{
+			headState: headState{attempt: unfinished, ownErr: err}, waiting: waiting,
+		}
+		done(i, nil, unfinished.explain(ctx, waiting, err))
 	}
-	defer func() { // also if the Store has panicked
-		defer func() { r.keepFirst(ws, granted, cancel) }()
-		r.firstAlone(waiting, wants, answered, answer)
+	defer func() { // also if the store panicked
+		defer func() { c.keepFirstPending(reqs, granted, cancel) }()
+		c.tryFirstSeparately(waiting, params, replied, onReply)
 	}()
-	r.contender.FirstOfEach(waiting, wants, answer)
+	c.tryFirstBatch(waiting, params, onReply)
 }
 
-// tryEnter takes the turn for a key, unless somebody has it, or other processes are to have the lock first.
-func (r *Coordinator) tryEnter(key string) bool {
-	t, free := r.queue.TryEnter(key)
-	if pause := time.Until(t.notBefore); free && pause > 0 {
-		r.standBack(key, pause, t.others)
+// tryEnter makes the caller the queue head for key, unless there is a head or
+// the process is yielding.
+func (c *Coordinator) tryEnter(key string) bool {
+	head, free := c.queue.tryEnter(key)
+	if pause := time.Until(head.notBefore); free && pause > 0 {
+		c.yield(key, pause, head.contention)
 		return false
 	}
 	return free
 }
 
-// keepFirst gives up the tries that are left, but for that of the first lock that is missing. If locks behind that were granted it is given up, too:
-// they have to be given back first, and nobody should wait for that.
-func (r *Coordinator) keepFirst(ws []Request, granted []bool, cancel context.CancelFunc) {
+// keepFirstPending abandons all failed tries except that of the first missing
+// lock. It abandons that one too if later locks were granted: those must be
+// rolled back first, and other waiters should not be held up meanwhile.
+func (c *Coordinator) keepFirstPending(reqs []Request, granted []bool, cancel context.CancelFunc) {
 	missing := slices.Index(granted, false)
 	if missing >= 0 && slices.Contains(granted[missing:], true) {
 		missing = -1
 	}
-	for i := range ws {
+	for i := range reqs {
 		if i != missing {
-			r.Abandon(&ws[i])
+			c.Abandon(&reqs[i])
 		}
 	}
-	if missing >= 0 && ws[missing].begun != nil && !ws[missing].begun.over {
-		ws[missing].begun.cancel = cancel
+	if missing >= 0 && reqs[missing].pending != nil && !reqs[missing].pending.consumed {
+		reqs[missing].pending.cancel = cancel
 	} else {
 		cancel()
 	}
 }
 
-// firstAlone makes the first try for those that have no answer yet: each by itself, but all at the same time.
-func (r *Coordinator) firstAlone(ctx context.Context, ws []*Params, answered []bool, answer func(int, *lease.Lease, *attempt, error)) {
+// tryFirstSeparately calls tryFirst concurrently for each lock that has no
+// reply yet.
+func (c *Coordinator) tryFirstSeparately(
+	ctx context.Context,
+	reqs []*Params,
+	replied []bool,
+	onReply func(int, *lease.Lease, *attempt, error),
+) {
 	var rest []int
-	for k := range ws {
-		if !answered[k] {
+	for k := range reqs {
+		if !replied[k] {
 			rest = append(rest, k)
 		}
 	}
 	Concurrently(len(rest), func(i int) {
 		var l *lease.Lease
-		var left *attempt
-		err := driver.ErrUnknown // unless the Store returns
-		defer func() { answer(rest[i], l, left, err) }()
-		l, err = r.contender.First(ctx, ws[rest[i]], contention{}, &left)
+		var unfinished *attempt
+		err := driver.ErrUnknown // in case the store panics
+		defer func() { onReply(rest[i], l, unfinished, err) }()
+		l, err = c.tryFirst(ctx, reqs[rest[i]], contention{}, &unfinished)
 	})
 }
 
-// Abandon ends a try that TakeFree has left for a Take.
-func (r *Coordinator) Abandon(w *Request) {
-	b := w.begun
-	if b == nil || b.over {
+// Abandon ends the try that AcquireFree left pending for req, if any.
+func (c *Coordinator) Abandon(req *Request) {
+	p := req.pending
+	if p == nil || p.consumed {
 		return
 	}
-	b.over = true
-	if b.cancel != nil {
-		defer b.cancel()
+	p.consumed = true
+	if p.cancel != nil {
+		defer p.cancel()
 	}
-	b.lastWord, b.tried = b.attempt.Leave(b.waiting), nil
-	r.pass(w.Key.Lock, b.turn)
-	r.watch.Busy.Add(-1)
+	p.lastErr, p.ownErr = p.attempt.leave(p.waiting), nil
+	c.passHead(req.Key.Lock, p.headState)
+	c.schedule.Busy.Add(-1)
 }
 
-// BeginReleases begins several endings. Those whose keys have to be deleted get one delete for all, if the Store can do that. Try has to follow for
-// each.
-func (r *Coordinator) BeginReleases(ctx context.Context, all []*Releaser) {
-	store, ok := r.store.(driver.Grouper)
+// BeginReleases ends several grants and sends their deletes in one batch, if
+// the store supports that. The caller must then call Release on each Releaser.
+func (c *Coordinator) BeginReleases(ctx context.Context, all []*Releaser) {
+	store, ok := c.store.(driver.Grouper)
 	if !ok || len(all) < 2 {
 		return
 	}
-	ends := make([]ended, len(all))
-	asks, asked := make([]driver.ReleaseRequest, 0, len(all)), make([]*ended, 0, len(all))
-	for i, e := range all {
-		ends[i] = e.begin()
-		if e.early = &ends[i]; ends[i].first && ends[i].how == lease.ErrReleased {
-			asks, asked = append(asks, r.keepRequest(e.grant)), append(asked, e.early)
-			e.early.answered, e.early.err = true, driver.ErrUnknown // as it stays if the Store panics
+	starts := make([]releaseStart, len(all))
+	reqs, sent := make([]driver.ReleaseRequest, 0, len(all)), make([]*releaseStart, 0, len(all))
+	for i, rel := range all {
+		starts[i] = rel.begin()
+		if rel.started = &starts[i]; starts[i].wasHeld && starts[i].reason == lease.ErrReleased {
+			reqs, sent = append(reqs, c.keepRequest(rel.grant)), append(sent, rel.started)
+			// This result stands if the store panics.
+			rel.started.hasReply, rel.started.err = true, driver.ErrUnknown
 		}
 	}
-	if len(asks) > 0 {
-		store.ReleaseEach(ctx, asks, func(i int, reply driver.ReleaseReply, err error) {
-			asked[i].answered = !errors.Is(err, errors.ErrUnsupported)
-			asked[i].reply, asked[i].err = reply, err
+	if len(reqs) > 0 {
+		store.ReleaseEach(ctx, reqs, func(i int, reply driver.ReleaseReply, err error) {
+			sent[i].hasReply = !errors.Is(err, errors.ErrUnsupported)
+			sent[i].reply, sent[i].err = reply, err
 		})
 	}
+}
+
+// tryFirstBatch makes the first try for several locks in one batch, if the
+// store supports that. It calls done, with the results that tryFirst would
+// give, for each lock that it tried. The caller must use tryFirst for the rest.
+func (c *Coordinator) tryFirstBatch(
+	ctx context.Context,
+	params []*Params,
+	done func(i int, l *lease.Lease, unfinished *attempt, err error),
+) {
+	store, ok := c.store.(driver.Grouper)
+	if !ok || len(params) < 2 {
+		return
+	}
+	ctx, cancel := params[0].firstTryContext(ctx)
+	defer cancel()
+	reqs, replied := make([]driver.AcquireRequest, len(params)), make([]bool, len(params))
+	for i, p := range params {
+		a := c.newAttempt(p)
+		reqs[i] = a.nextRequest()
+	}
+	sent := lease.Now()
+	onReply := func(i int, reply driver.AcquireReply, err error) {
+		if replied[i] = true; errors.Is(err, errors.ErrUnsupported) {
+			return
+		}
+		a := c.newAttempt(params[i])
+		a.request = reqs[i]
+		a.request.WantHolder, a.request.Resent = true, true
+		l, err := a.handleReply(ctx, &reqs[i], sent, &reply, err)
+		if err != nil {
+			done(i, nil, a.forWaiting(), err)
+		} else {
+			done(i, l, nil, nil)
+		}
+	}
+	defer func() {
+		for i := range replied {
+			if !replied[i] { // the store panicked: the outcome is unknown
+				onReply(i, driver.AcquireReply{}, driver.ErrUnknown)
+			}
+		}
+	}()
+	store.AcquireEach(ctx, reqs, onReply)
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// things are taken and given back.
-type things struct {
+// heldSet records which items are held.
+type heldSet struct {
 	mu   sync.Mutex
 	held map[int]bool
 }
 
-func (h *things) set(i int, held bool) {
+func (h *heldSet) set(i int, held bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if held {
@@ -25,17 +25,17 @@ func (h *things) set(i int, held bool) {
 	}
 }
 
-func TestWhoWaitsHoldsNothingLater(t *testing.T) {
-	h := things{held: map[int]bool{}}
+func TestAcquireInOrderWaitsWithoutLaterItems(t *testing.T) {
+	h := heldSet{held: map[int]bool{}}
 	busy := errors.New("busy")
-	giveBack := func(back []int) {
+	rollBack := func(back []int) {
 		for _, i := range back {
 			h.set(i, false)
 		}
 	}
 	for _, end := range []error{nil, busy} {
 		var waited []int
-		all, err := AcquireInOrder(5, func(first, end int, got func(i, thing int)) {
+		all, err := AcquireInOrder(5, func(first, end int, got func(i, item int)) {
 			for i := first; i < end; i++ {
 				if i != 1 && i != 3 {
 					h.set(i, true)
@@ -52,21 +52,21 @@ func TestWhoWaitsHoldsNothingLater(t *testing.T) {
 			}
 			h.set(i, true)
 			return i, nil
-		}, giveBack)
+		}, rollBack)
 		require.Equal(t, end, err)
 		require.Equal(t, []int{1, 3}, waited[:2])
 		if end == nil {
 			require.Equal(t, []int{0, 1, 2, 3, 4}, all)
-			giveBack(all)
+			rollBack(all)
 		}
 		require.Empty(t, h.held)
 	}
 }
 
-func TestAPanicLeavesNothing(t *testing.T) {
-	h := things{held: map[int]bool{}}
+func TestAcquireInOrderRollsBackOnPanic(t *testing.T) {
+	h := heldSet{held: map[int]bool{}}
 	require.PanicsWithValue(t, "hook", func() {
-		_, _ = AcquireInOrder(3, func(_, _ int, got func(i, thing int)) {
+		_, _ = AcquireInOrder(3, func(_, _ int, got func(i, item int)) {
 			h.set(2, true)
 			got(2, 2)
 			panic("hook")
@@ -75,15 +75,15 @@ func TestAPanicLeavesNothing(t *testing.T) {
 	require.Empty(t, h.held)
 }
 
-// Every second thing is not free at first.
-func TestMostTriesAreOfUse(t *testing.T) {
+// Every second item is busy at first.
+func TestAcquireInOrderWastesFewTries(t *testing.T) {
 	const n = 1000
 	tries, waits, busy := 0, 0, map[int]bool{}
 	for i := 1; i < n; i += 2 {
 		busy[i] = true
 	}
 	run := func() {
-		all, err := AcquireInOrder(n, func(first, end int, got func(i, thing int)) {
+		all, err := AcquireInOrder(n, func(first, end int, got func(i, item int)) {
 			for i := first; i < end; i++ {
 				if tries++; !busy[i] {
 					got(i, i)
@@ -104,7 +104,7 @@ func TestMostTriesAreOfUse(t *testing.T) {
 	require.Equal(t, 1, waits)
 }
 
-func TestInTurnMakesAllCalls(t *testing.T) {
+func TestConcurrentlyAndSequentiallyFinishAfterPanic(t *testing.T) {
 	for _, each := range []func(int, func(int)){Concurrently, Sequentially} {
 		var made [4]bool
 		require.PanicsWithValue(t, "hook", func() {
@@ -119,7 +119,7 @@ func TestInTurnMakesAllCalls(t *testing.T) {
 	}
 }
 
-func TestGoexitGoesOnToTheCaller(t *testing.T) {
+func TestConcurrentlyPropagatesGoexit(t *testing.T) {
 	ended := make(chan bool)
 	go func() {
 		defer close(ended)

@@ -1,4 +1,3 @@
-// Package queue lets the goroutines of a process take turns for a key, first come first served. It does no I/O.
 package coordinator
 
 import (
@@ -6,125 +5,130 @@ import (
 	"sync"
 )
 
-// localQueue has a line of waiters for each key. Who finds no line, or has reached the head of one, has the turn, and keeps it until
-// they pass it on. K is what the owner of a turn may ask of those in line; T is what is passed on with the turn. A key that
-// nobody has the turn for takes no memory. A Queue is safe for concurrent use, and its zero value is ready.
+// localQueue is a FIFO queue of goroutines for each key. A goroutine that finds
+// the queue empty, or reaches its front, is the head until it passes that role
+// on. K describes a waiter. T is the state that the head shares with the
+// waiters and passes to its successor. An unused key takes no memory.
+//
+// A localQueue does no I/O and is safe for concurrent use. Its zero value is
+// empty and ready to use.
 type localQueue[K, T any] struct {
-	mu     sync.Mutex // guards the fields below, the places, and the links between waiters
-	places map[string]*keyQueue[K, T]
-	spare  *keyQueue[K, T] // one that is not in use, or nil: most keys are used for a short while
+	mu    sync.Mutex // guards the fields below, each keyQueue, and the waiters' links
+	byKey map[string]*keyQueue[K, T]
+	spare *keyQueue[K, T] // kept for reuse, since most keys are used briefly
 }
 
-// keyQueue belongs to one key: what the owner of the turn shows to others, and the line.
+// keyQueue holds the head's state and the list of waiters for one key.
 type keyQueue[K, T any] struct {
-	shown       T
+	state       T
 	first, last *localWaiter[K, T]
 	waiting     int
-	kept        bool // nobody has the turn, but the next to come finds what is shown
+	vacant      bool // there is no head; the next to enter inherits state
 }
 
-// localWaiter is one in line.
+// localWaiter is a goroutine queued behind the head.
 type localWaiter[K, T any] struct {
 	queue      *localQueue[K, T]
-	place      *keyQueue[K, T]
-	kind       K
+	list       *keyQueue[K, T]
+	info       K
 	prev, next *localWaiter[K, T]
-	inLine     bool
-	dismissed  bool   // given carries a result, not the turn
-	given      chan T // gets the turn, once
+	queued     bool
+	dismissed  bool   // removed from the queue without becoming the head
+	result     chan T // receives at most one value
 }
 
-// Enter takes the turn if nobody has it, and returns nil and what was kept with it. Otherwise the caller is in line, and
-// gets what the owner of the turn shows.
-func (q *localQueue[K, T]) Enter(key string, kind K) (*localWaiter[K, T], T) {
+// enter makes the caller the head and returns a nil waiter, or queues the
+// caller if there is a head already. It also returns the key's state.
+func (q *localQueue[K, T]) enter(key string, info K) (*localWaiter[K, T], T) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	p, free := q.claimLocked(key)
+	list, free := q.claimLocked(key)
 	if free {
-		return nil, p.shown
+		return nil, list.state
 	}
-	w := &localWaiter[K, T]{queue: q, place: p, kind: kind, prev: p.last, inLine: true, given: make(chan T, 1)}
-	if p.last == nil {
-		p.first = w
+	w := &localWaiter[K, T]{queue: q, list: list, info: info, prev: list.last, queued: true,
+		result: make(chan T, 1)}
+	if list.last == nil {
+		list.first = w
 	} else {
-		p.last.next = w
+		list.last.next = w
 	}
-	p.last = w
-	p.waiting++
-	return w, p.shown
+	list.last = w
+	list.waiting++
+	return w, list.state
 }
 
-// TryEnter takes the turn if nobody has it. Otherwise it returns what the owner of the turn shows.
-func (q *localQueue[K, T]) TryEnter(key string) (shown T, ok bool) {
+// tryEnter is like enter, but reports false instead of queueing the caller.
+func (q *localQueue[K, T]) tryEnter(key string) (state T, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	p, free := q.claimLocked(key)
-	return p.shown, free
+	list, free := q.claimLocked(key)
+	return list.state, free
 }
 
-// claimLocked takes the turn if nobody has it.
-func (q *localQueue[K, T]) claimLocked(key string) (p *keyQueue[K, T], free bool) {
-	p = q.places[key]
-	if p == nil {
-		if p, q.spare = q.spare, nil; p == nil {
-			p = new(keyQueue[K, T])
+// claimLocked makes the caller the head if there is none.
+func (q *localQueue[K, T]) claimLocked(key string) (list *keyQueue[K, T], free bool) {
+	list = q.byKey[key]
+	if list == nil {
+		if list, q.spare = q.spare, nil; list == nil {
+			list = new(keyQueue[K, T])
 		}
-		q.putLocked(key, p)
-		return p, true
+		q.putLocked(key, list)
+		return list, true
 	}
-	free = p.kept
-	p.kept = false
-	return p, free
+	free = list.vacant
+	list.vacant = false
+	return list, free
 }
 
-func (q *localQueue[K, T]) putLocked(key string, p *keyQueue[K, T]) {
-	if q.places == nil {
-		q.places = map[string]*keyQueue[K, T]{}
+func (q *localQueue[K, T]) putLocked(key string, list *keyQueue[K, T]) {
+	if q.byKey == nil {
+		q.byKey = map[string]*keyQueue[K, T]{}
 	}
-	q.places[key] = p
+	q.byKey[key] = list
 }
 
-// Show sets what those who enter see. Only the owner of the turn may call it.
-func (q *localQueue[K, T]) Show(key string, t T) {
+// setState sets the state that waiters see. Only the head may call it.
+func (q *localQueue[K, T]) setState(key string, t T) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if p := q.places[key]; p != nil {
-		p.shown = t
+	if list := q.byKey[key]; list != nil {
+		list.state = t
 	}
 }
 
-// Waiting returns how many are in line.
-func (q *localQueue[K, T]) Waiting(key string) int {
+// waiting returns the number of waiters behind the head.
+func (q *localQueue[K, T]) waiting(key string) int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if p := q.places[key]; p != nil {
-		return p.waiting
+	if list := q.byKey[key]; list != nil {
+		return list.waiting
 	}
 	return 0
 }
 
-// Shown returns what the owner of the turn shows, and whether there is an owner.
-func (q *localQueue[K, T]) Shown(key string) (shown T, ok bool) {
+// state returns the head's state, and whether there is a head.
+func (q *localQueue[K, T]) state(key string) (state T, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if p := q.places[key]; p != nil && !p.kept {
-		return p.shown, true
+	if list := q.byKey[key]; list != nil && !list.vacant {
+		return list.state, true
 	}
-	return shown, false
+	return state, false
 }
 
-// Pass gives the turn to the first in line, with t, which is what the others see from then on. If nobody is in line the turn
-// ends, and Pass returns false: t has gone to nobody. Only the owner of the turn may call it.
-func (q *localQueue[K, T]) Pass(key string, t T) bool {
+// pass makes the first waiter the head, with state t. If there is no waiter, it
+// forgets the key and returns false. Only the head may call it.
+func (q *localQueue[K, T]) pass(key string, t T) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.passLocked(key, t) {
 		return true
 	}
-	if p := q.places[key]; p != nil {
-		delete(q.places, key)
-		*p = keyQueue[K, T]{}
-		q.spare = p
+	if list := q.byKey[key]; list != nil {
+		delete(q.byKey, key)
+		*list = keyQueue[K, T]{}
+		q.spare = list
 	}
 	return false
 }
@@ -135,101 +139,103 @@ func (q *localQueue[K, T]) passLocked(key string, t T) bool {
 		return false
 	}
 	q.unlinkLocked(w)
-	w.place.shown = t
-	w.Give(t)
+	w.list.state = t
+	w.deliver(t)
 	return true
 }
 
-// Keep is Pass, but if nobody is in line it keeps t for the next to come, until forget is called. forget is nil if the turn was
-// given to somebody.
-func (q *localQueue[K, T]) Keep(key string, t T) (forget func()) {
+// passOrKeep is like pass, but if there is no waiter it keeps t for the next
+// caller to enter, until forget is called. forget is nil if there was a waiter.
+func (q *localQueue[K, T]) passOrKeep(key string, t T) (forget func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.passLocked(key, t) {
 		return nil
 	}
-	p := &keyQueue[K, T]{shown: t, kept: true}
-	q.putLocked(key, p)
+	list := &keyQueue[K, T]{state: t, vacant: true}
+	q.putLocked(key, list)
 	return func() {
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		if q.places[key] == p && p.kept { // else somebody has come meanwhile
-			delete(q.places, key)
+		if q.byKey[key] == list && list.vacant { // no caller has entered since
+			delete(q.byKey, key)
 		}
 	}
 }
 
-// Next takes the first waiter out of the line, if accept agrees. Then the turn is that waiter's, and the caller has to Give it;
-// the others go on to see what they saw. Otherwise it returns nil, and the turn stays with the caller. accept is called with
-// the Queue's mutex locked. Only the owner of the turn may call Next.
-func (q *localQueue[K, T]) Next(key string, accept func(kind K) bool) *localWaiter[K, T] {
+// popIf makes the first waiter the head if accept agrees, leaving the state
+// unchanged. The caller must then call deliver on that waiter. Otherwise popIf
+// returns nil and the caller remains the head. accept runs with q.mu held. Only
+// the head may call popIf.
+func (q *localQueue[K, T]) popIf(key string, accept func(info K) bool) *localWaiter[K, T] {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	w := q.firstLocked(key)
-	if w == nil || !accept(w.kind) {
+	if w == nil || !accept(w.info) {
 		return nil
 	}
 	q.unlinkLocked(w)
 	return w
 }
 
-// Dismiss removes the waiters that match. Their Wait returns t and false. match is
-// called with the Queue's mutex locked.
-func (q *localQueue[K, T]) Dismiss(key string, match func(kind K) bool, t T) {
+// dismiss removes the waiters that match; their wait returns t and false. match
+// runs with q.mu held.
+func (q *localQueue[K, T]) dismiss(key string, match func(info K) bool, t T) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for w := q.firstLocked(key); w != nil; {
 		next := w.next
-		if match(w.kind) {
+		if match(w.info) {
 			q.unlinkLocked(w)
 			w.dismissed = true
-			w.Give(t)
+			w.deliver(t)
 		}
 		w = next
 	}
 }
 
 func (q *localQueue[K, T]) firstLocked(key string) *localWaiter[K, T] {
-	if p := q.places[key]; p != nil {
-		return p.first
+	if list := q.byKey[key]; list != nil {
+		return list.first
 	}
 	return nil
 }
 
 func (q *localQueue[K, T]) unlinkLocked(w *localWaiter[K, T]) {
-	p := w.place
+	list := w.list
 	if w.prev == nil {
-		p.first = w.next
+		list.first = w.next
 	} else {
 		w.prev.next = w.next
 	}
 	if w.next == nil {
-		p.last = w.prev
+		list.last = w.prev
 	} else {
 		w.next.prev = w.prev
 	}
-	w.prev, w.next, w.inLine = nil, nil, false
-	p.waiting--
+	w.prev, w.next, w.queued = nil, nil, false
+	list.waiting--
 }
 
-// Give hands over the turn that Next has promised. It never blocks.
-func (w *localWaiter[K, T]) Give(t T) { w.given <- t }
+// deliver wakes a waiter that was removed from the list. It never blocks.
+func (w *localWaiter[K, T]) deliver(t T) { w.result <- t }
 
-// Wait returns what has been passed on, with true: the turn is the caller's, even if ctx has ended meanwhile. If ctx ends
-// before, the waiter leaves the line, and gets what the owner of the turn shows, with false.
-func (w *localWaiter[K, T]) Wait(ctx context.Context) (T, bool) {
+// wait returns the delivered state and true once the waiter is the head, even
+// if ctx has ended meanwhile. If ctx ends first, the waiter leaves the queue,
+// and wait returns the head's state and false. See also dismiss.
+func (w *localWaiter[K, T]) wait(ctx context.Context) (T, bool) {
 	select {
-	case t := <-w.given:
+	case t := <-w.result:
 		return t, !w.dismissed
 	case <-ctx.Done():
 	}
 	w.queue.mu.Lock()
-	if w.inLine {
-		shown := w.place.shown
+	if w.queued {
+		state := w.list.state
 		w.queue.unlinkLocked(w)
 		w.queue.mu.Unlock()
-		return shown, false
+		return state, false
 	}
 	w.queue.mu.Unlock()
-	return <-w.given, !w.dismissed // the waiter was removed, so a value is on its way
+	return <-w.result, !w.dismissed // the waiter was removed, so a value is on its way
 }

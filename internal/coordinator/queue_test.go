@@ -14,84 +14,86 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTurnsAreTakenInOrder(t *testing.T) {
-	var r localQueue[int, string]
-	first, _ := r.Enter("k", 0)
-	require.Nil(t, first, "nobody has the turn")
-	r.Show("k", "shown")
-	_, free := r.TryEnter("k")
+func TestLocalQueuePassInOrder(t *testing.T) {
+	var q localQueue[int, string]
+	first, _ := q.enter("k", 0)
+	require.Nil(t, first, "the first caller is the head")
+	q.setState("k", "state")
+	_, free := q.tryEnter("k")
 	require.False(t, free)
 	var ws []*localWaiter[int, string]
 	for i := range 5 {
-		w, shown := r.Enter("k", i)
-		require.Equal(t, "shown", shown)
+		w, state := q.enter("k", i)
+		require.Equal(t, "state", state)
 		ws = append(ws, w)
 	}
-	require.Equal(t, 5, r.Waiting("k"))
+	require.Equal(t, 5, q.waiting("k"))
 	for i, w := range ws {
-		require.True(t, r.Pass("k", fmt.Sprint(i)))
-		got, mine := w.Wait(t.Context())
-		require.True(t, mine)
+		require.True(t, q.pass("k", fmt.Sprint(i)))
+		got, isHead := w.wait(t.Context())
+		require.True(t, isHead)
 		require.Equal(t, fmt.Sprint(i), got)
 	}
-	require.False(t, r.Pass("k", ""), "nobody is in line")
-	_, free = r.TryEnter("k")
-	require.True(t, free, "so the turn has ended")
+	require.False(t, q.pass("k", ""), "no waiter is left")
+	_, free = q.tryEnter("k")
+	require.True(t, free, "the key has no head")
 }
 
-func TestNextAsksWhetherTheFirstWillDo(t *testing.T) {
-	var r localQueue[int, string]
-	r.Enter("k", 0)
-	w, _ := r.Enter("k", 7)
-	require.Nil(t, r.Next("k", func(kind int) bool { return kind != 7 }))
-	require.Equal(t, 1, r.Waiting("k"), "it stays in line")
-	require.Same(t, w, r.Next("k", func(kind int) bool { return kind == 7 }))
-	require.Nil(t, r.Next("k", func(int) bool { return true }), "nobody is left")
-	w.Give("turn")
-	got, mine := w.Wait(t.Context())
-	require.True(t, mine)
-	require.Equal(t, "turn", got)
+func TestLocalQueuePopIf(t *testing.T) {
+	var q localQueue[int, string]
+	q.enter("k", 0)
+	w, _ := q.enter("k", 7)
+	require.Nil(t, q.popIf("k", func(info int) bool { return info != 7 }))
+	require.Equal(t, 1, q.waiting("k"), "the waiter stays queued")
+	require.Same(t, w, q.popIf("k", func(info int) bool { return info == 7 }))
+	require.Nil(t, q.popIf("k", func(int) bool { return true }), "nobody is left")
+	w.deliver("state")
+	got, isHead := w.wait(t.Context())
+	require.True(t, isHead)
+	require.Equal(t, "state", got)
 }
 
-func TestWhoLeavesTheLineGetsWhatIsShown(t *testing.T) {
+func TestLocalQueueWaitTimeoutReturnsState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r localQueue[int, string]
-		r.Enter("k", 0)
-		r.Show("k", "shown")
+		var q localQueue[int, string]
+		q.enter("k", 0)
+		q.setState("k", "state")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		w, _ := r.Enter("k", 0)
-		shown, mine := w.Wait(ctx)
-		require.False(t, mine)
-		require.Equal(t, "shown", shown)
-		require.Zero(t, r.Waiting("k"))
+		w, _ := q.enter("k", 0)
+		state, isHead := w.wait(ctx)
+		require.False(t, isHead)
+		require.Equal(t, "state", state)
+		require.Zero(t, q.waiting("k"))
 	})
 }
 
-// Many goroutines, of which many give up at random moments, pass one turn around: it is never lost and never doubled.
-func TestTheTurnIsNeitherLostNorDoubled(t *testing.T) {
-	var r localQueue[int, int]
+// Many goroutines queue for one key and give up at random moments. The role of
+// head is never lost or duplicated.
+func TestLocalQueueKeepsOneHead(t *testing.T) {
+	var q localQueue[int, int]
 	var wg sync.WaitGroup
 	var inside, served atomic.Int64
 	for range 32 {
 		wg.Go(func() {
 			for range 500 {
-				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(rand.N(200))*time.Microsecond)
-				w, _ := r.Enter("k", 0)
-				mine := true
+				ctx, cancel := context.WithTimeout(t.Context(),
+					time.Duration(rand.N(200))*time.Microsecond)
+				w, _ := q.enter("k", 0)
+				isHead := true
 				if w != nil {
-					_, mine = w.Wait(ctx)
+					_, isHead = w.wait(ctx)
 				}
-				if mine {
+				if isHead {
 					if inside.Add(1) != 1 {
-						t.Error("two have the turn")
+						t.Error("two heads at once")
 					}
 					served.Add(1)
 					inside.Add(-1)
-					if next := r.Next("k", func(int) bool { return rand.N(2) == 0 }); next != nil {
-						next.Give(0)
+					if next := q.popIf("k", func(int) bool { return rand.N(2) == 0 }); next != nil {
+						next.deliver(0)
 					} else {
-						r.Pass("k", 0)
+						q.pass("k", 0)
 					}
 				}
 				cancel()
@@ -100,12 +102,12 @@ func TestTheTurnIsNeitherLostNorDoubled(t *testing.T) {
 	}
 	wg.Wait()
 	require.Positive(t, served.Load())
-	_, free := r.TryEnter("k")
+	_, free := q.tryEnter("k")
 	require.True(t, free)
 }
 
-func TestKeysUsedOnceLeaveNothing(t *testing.T) {
-	var r localQueue[int, string]
+func TestLocalQueueFreesUnusedKeys(t *testing.T) {
+	var q localQueue[int, string]
 	heap := func() uint64 {
 		runtime.GC()
 		var m runtime.MemStats
@@ -115,13 +117,13 @@ func TestKeysUsedOnceLeaveNothing(t *testing.T) {
 	use := func(n int) {
 		for i := range n {
 			key := fmt.Sprint("key", n, i)
-			r.Enter(key, 0)
-			r.Pass(key, "")
+			q.enter(key, 0)
+			q.pass(key, "")
 		}
 	}
 	use(1000)
 	before := heap()
 	use(1_000_000)
 	require.Less(t, heap(), before+1<<20)
-	runtime.KeepAlive(&r)
+	runtime.KeepAlive(&q)
 }

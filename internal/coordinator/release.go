@@ -11,225 +11,242 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-// Releaser gives up one grant. Its owner calls Try until the outcome is definite, one call at a time.
+// A Releaser releases one grant. Its owner may call Release until the outcome
+// is definite, but not concurrently. Create one with [Coordinator.NewReleaser].
 type Releaser struct {
-	room   *Coordinator
-	grant  *lease.Grant
-	behind bool   // the delete goes on in the background
-	early  *ended // what BeginEach has done; nil: nothing
+	coordinator  *Coordinator
+	grant        *lease.Grant
+	inBackground bool          // a background delete was started
+	started      *releaseStart // set by BeginReleases for the next Release
 }
 
-// ended is the first part of an ending: the grant is over.
-type ended struct {
-	at       time.Time
-	handedOn bool  // the lease goes on
-	first    bool  // the grant was held until then
-	how      error // it has ended
+// releaseStart is the result of a release's first step, ending the grant.
+type releaseStart struct {
+	at        time.Time
+	handedOff bool  // a local waiter now holds the lease
+	wasHeld   bool  // the grant had not ended before
+	reason    error // lease.ErrReleased or the loss
 
-	answered bool // the first delete was sent, and this is its answer
+	hasReply bool // reply and err hold the unread result of a batched delete
 	reply    driver.ReleaseReply
 	err      error
 }
 
-// NewReleaser returns the Ending of a grant.
-func (r *Coordinator) NewReleaser(g *lease.Grant) Releaser { return Releaser{room: r, grant: g} }
+// NewReleaser returns a Releaser for g.
+func (c *Coordinator) NewReleaser(g *lease.Grant) Releaser {
+	return Releaser{coordinator: c, grant: g}
+}
 
-// Release hands the lease on to the next in line, or deletes the key. It returns what is told of the end, and whether that is definite.
-// If it is not, the delete goes on in the background, for as long as the key may last.
-func (e *Releaser) Release(ctx context.Context) (told error, final bool) {
-	b := e.early
-	if e.early = nil; b == nil {
-		b = new(ended)
-		*b = e.begin()
+// Release hands the lease off to the next local waiter, or deletes the key. It
+// returns the result for the holder and whether that is definite. If it is not,
+// the delete is retried in the background for as long as the key may exist.
+func (r *Releaser) Release(ctx context.Context) (result error, final bool) {
+	start := r.started
+	if r.started = nil; start == nil {
+		start = new(releaseStart)
+		*start = r.begin()
 	}
-	if b.handedOn {
+	if start.handedOff {
 		return nil, true
 	}
-	r, g, how := e.room, e.grant, b.how
+	c, g, reason := r.coordinator, r.grant, start.reason
 	l := g.Lease
-	defer r.watch.Busy.Add(-1)
+	defer c.schedule.Busy.Add(-1)
 	reply := driver.ReleaseReply{Listeners: -1}
-	defer func() { r.sayMute(g, reply.Mute) }() // the last, when the turn was passed on
-	if b.first {
+	defer func() { c.reportPublishDenied(g, reply.Mute) }() // runs after the head is passed on
+	if start.wasHeld {
 		defer func() {
 			if g.Marked() {
-				r.dismiss(l.Key.Lock, time.Now())
+				c.dismissOnce(l.Key.Lock, time.Now())
 			}
-			r.vacate(l, &reply, time.Since(b.at))
+			c.passHeadAfterRelease(l, &reply, time.Since(start.at))
 		}()
 	}
-	if told, final = g.ReleaseResult(); final { // by the server, or by the background
-		r.giveBackUnsettled(l)
-		return told, true
+	if result, final = g.ReleaseResult(); final { // known from a renewal or an earlier delete
+		c.rollBackLeaseInDoubt(l)
+		return result, true
 	}
-	if how != lease.ErrReleased {
-		if errors.Is(how, driver.ErrBroken) { // the next waits for this; and the program may end after it
-			reply, _, _ = r.delete(ctx, g, r.releaseRequest(l), nil)
+	if reason != lease.ErrReleased {
+		if errors.Is(reason, driver.ErrBroken) {
+			// Delete now: the next holder is waiting for it, and the program
+			// may exit after Release.
+			reply, _, _ = c.delete(ctx, g, c.releaseRequest(l), nil)
 		}
-		e.goOnBehind() // renewals may have arrived whose answers did not, so the key may be there yet
-		return how, true
+		// Renewals whose replies were lost may have kept the key alive.
+		r.continueInBackground()
+		return reason, true
 	}
 	defer func() {
-		if !final { // also if a Store has panicked, or a hook has ended the goroutine
-			e.goOnBehind()
+		if !final { // also after a panic or Goexit in the store
+			r.continueInBackground()
 		}
 	}()
-	told = Retry(ctx, func(unanswered int) (err error) {
-		ask := r.keepRequest(g)
-		ask.Unanswered = unanswered
-		reply, err, final = r.delete(ctx, g, ask, b)
+	result = Retry(ctx, func(unanswered int) (err error) {
+		req := c.keepRequest(g)
+		req.Unanswered = unanswered
+		reply, err, final = c.delete(ctx, g, req, start)
 		return err
 	})
 	if final {
-		r.giveBackUnsettled(l)
+		c.rollBackLeaseInDoubt(l)
 	}
-	return told, final
+	return result, final
 }
 
-// begin hands the lease on to the next in line, or ends it. In the second case Try has to follow.
-func (e *Releaser) begin() ended {
-	r, g, b := e.room, e.grant, ended{at: time.Now()}
+// begin hands the lease off or ends it. In the second case it increments
+// schedule.Busy, and Release must follow to decrement it.
+func (r *Releaser) begin() releaseStart {
+	c, g, start := r.coordinator, r.grant, releaseStart{at: time.Now()}
 	keep, minHold := g.Keep()
-	if b.handedOn = keep == 0 && !minHold && r.handOn(g); b.handedOn {
-		return b
+	if start.handedOff = keep == 0 && !minHold && c.handOff(g); start.handedOff {
+		return start
 	}
-	r.watch.Busy.Add(1)
+	c.schedule.Busy.Add(1)
 	defer func() {
-		if b.how == nil { // a context of the caller's has panicked
-			r.watch.Busy.Add(-1)
+		if start.reason == nil { // a custom context panicked during cancellation
+			c.schedule.Busy.Add(-1)
 		}
 	}()
-	b.first, b.how = g.End()
-	return b
+	start.wasHeld, start.reason = g.End()
+	return start
 }
 
-// Settled tells that Try will have nothing to send.
-func (e *Releaser) Settled() bool {
-	return e.early != nil && (e.early.handedOn || e.early.answered && e.early.err == nil)
+// Settled reports whether BeginReleases left Release nothing to send.
+func (r *Releaser) Settled() bool {
+	return r.started != nil && (r.started.handedOff || r.started.hasReply && r.started.err == nil)
 }
 
-// release sends a delete, unless b has the answer to one.
-func (r *Coordinator) release(ctx context.Context, ask driver.ReleaseRequest, b *ended) (driver.ReleaseReply, error) {
-	if b == nil || !b.answered {
-		return r.store.Release(ctx, ask)
+// sendRelease sends a delete, or consumes the batched reply in start.
+func (c *Coordinator) sendRelease(
+	ctx context.Context, req driver.ReleaseRequest, start *releaseStart,
+) (driver.ReleaseReply, error) {
+	if start == nil || !start.hasReply {
+		return c.store.Release(ctx, req)
 	}
-	b.answered = false
-	return b.reply, b.err
+	start.hasReply = false
+	return start.reply, start.err
 }
 
-// Detach ends the grant, but leaves the key to whoever takes it over. It returns how the lease was lost, if it was. What an earlier send of the
-// token may yet bring is not cleaned up, as that would delete the key: at worst nobody gets the lock for a TTL later.
-func (e *Releaser) Detach() error {
-	l := e.grant.Lease
-	first, how := e.grant.End()
-	if first && !l.Barged {
-		e.room.queue.Pass(l.Key.Lock, turn{})
+// Detach ends the grant but leaves the key for a handover. It returns the loss,
+// if the lease was lost. In-doubt acquires are not rolled back, since that
+// would delete the key. At worst a late one blocks the lock for one TTL.
+func (r *Releaser) Detach() error {
+	l := r.grant.Lease
+	wasHeld, reason := r.grant.End()
+	if wasHeld && !l.Barged {
+		r.coordinator.queue.pass(l.Key.Lock, headState{})
 	}
-	if how != lease.ErrReleased {
-		return how
+	if reason != lease.ErrReleased {
+		return reason
 	}
-	e.grant.HandedOver()
+	r.grant.HandedOver()
 	return nil
 }
 
-// sayMute tells the observer, and logs once, that waiters are not told of releases. It does not wait for the log handler, which may want the lock.
-func (r *Coordinator) sayMute(g *lease.Grant, why error) {
-	if why == nil {
+// reportPublishDenied notifies the observer, and logs once, that a release
+// could not be published. It does not wait for the log handler, which might
+// acquire the lock.
+func (c *Coordinator) reportPublishDenied(g *lease.Grant, cause error) {
+	if cause == nil {
 		return
 	}
 	if g.Observer != nil {
-		g.Observer.FellBack(why)
+		g.Observer.FellBack(cause)
 	}
-	if !r.mute.Swap(true) {
-		go observe.Warn(g.Logger, "lock: waiters are not told of releases, and find out by asking", "error", why)
+	if !c.loggedPublishDenied.Swap(true) {
+		go observe.Warn(g.Logger, "lock: waiters are not told of releases, and find out by asking",
+			"error", cause)
 	}
 }
 
-// releaseRequest asks to delete the key and to wake other processes: in this one the turn is passed on
-// when that is done.
-func (r *Coordinator) releaseRequest(l *lease.Lease) driver.ReleaseRequest {
-	ask := driver.ReleaseRequest{Key: l.Key, Token: l.Token, TTL: l.MaxRemaining()}
+// releaseRequest returns a request to delete the key and wake waiters. If the
+// holder is the queue head, From makes local waiters ignore the message, since
+// the local queue wakes them.
+func (c *Coordinator) releaseRequest(l *lease.Lease) driver.ReleaseRequest {
+	req := driver.ReleaseRequest{Key: l.Key, Token: l.Token, TTL: l.MaxRemaining()}
 	if !l.Barged {
-		ask.From = r.contender.ID
+		req.From = c.id
 	}
-	return ask
+	return req
 }
 
-// keepRequest is releaseRequest, but leaves the key if the grant asks for that.
-func (r *Coordinator) keepRequest(g *lease.Grant) driver.ReleaseRequest {
-	ask := r.releaseRequest(g.Lease)
-	ask.Keep, ask.MinHold = g.Keep()
-	return ask
+// keepRequest is like releaseRequest, but keeps the key if the grant has a
+// minimum hold or a done mark.
+func (c *Coordinator) keepRequest(g *lease.Grant) driver.ReleaseRequest {
+	req := c.releaseRequest(g.Lease)
+	req.Keep, req.MinHold = g.Keep()
+	return req
 }
 
-// delete sends one delete for a grant that has ended, unless b has the answer to one, and returns what is told of the end, and whether that
-// is definite.
-func (r *Coordinator) delete(ctx context.Context, g *lease.Grant, ask driver.ReleaseRequest, b *ended) (reply driver.ReleaseReply, told error, final bool) {
+// delete runs one delete for an ended grant. It returns the reply, the result
+// for the holder, and whether that result is definite. start may be nil.
+func (c *Coordinator) delete(
+	ctx context.Context, g *lease.Grant, req driver.ReleaseRequest, start *releaseStart,
+) (reply driver.ReleaseReply, result error, final bool) {
 	reply.Listeners = -1
 	gone := false
-	told, final = g.Delete(ctx, func() error {
-		answer, err := r.release(ctx, ask, b)
-		r.panics.Record(g.Logger, g.Lease.Terms.Name, answer.Partial)
+	result, final = g.Delete(ctx, func() error {
+		got, err := c.sendRelease(ctx, req, start)
+		c.panics.Record(g.Logger, g.Lease.Terms.Name, got.Partial)
 		if err == nil {
-			reply = answer
+			reply = got
 		}
 		gone = errors.Is(err, driver.ErrLost)
 		return err
 	})
-	if gone && told == nil && ask.Keep > 0 && ask.MinHold {
-		sayNotKept(g)
+	if gone && result == nil && req.Keep > 0 && req.MinHold {
+		logMinHoldMissed(g)
 	}
-	return reply, told, final
+	return reply, result, final
 }
 
-// sayNotKept logs that a release came too late for WithMinHold.
-func sayNotKept(g *lease.Grant) {
-	go observe.Warn(g.Logger, "lock: not released in time to be kept for as long as WithMinHold says", "name", g.Lease.Terms.Name)
+// logMinHoldMissed logs that a release came too late for WithMinHold.
+func logMinHoldMissed(g *lease.Grant) {
+	go observe.Warn(g.Logger,
+		"lock: not released in time to be kept for as long as WithMinHold says", "name", g.Lease.Terms.Name)
 }
 
-// goOnBehind has the delete go on in the background.
-func (e *Releaser) goOnBehind() {
-	if !e.behind {
-		e.behind = true
-		e.room.deleteBehind(e.grant)
+// continueInBackground starts the background delete, at most once.
+func (r *Releaser) continueInBackground() {
+	if !r.inBackground {
+		r.inBackground = true
+		r.coordinator.deleteInBackground(r.grant)
 	}
 }
 
-// deleteBehind deletes in the background, for as long as the key may last, and wakes everybody. What it finds out is what a further
-// Release tells; a loss is logged, too.
-func (r *Coordinator) deleteBehind(g *lease.Grant) {
+// deleteInBackground retries the delete for as long as the key may exist. Its
+// release message also wakes local waiters. A later Release returns the
+// outcome, and a newly discovered loss is logged.
+func (c *Coordinator) deleteInBackground(g *lease.Grant) {
 	l := g.Lease
 	unanswered, began, last := l.BeginBackgroundDelete(), time.Now(), error(nil)
-	over := func() {
+	finish := func() {
 		if g.Observer != nil {
 			g.Observer.CleanedUp(time.Since(began), last)
 		}
 	}
-	r.cleanup.Add(sched.Task{Until: l.LatestExpiry(), OnFinish: over, Do: func(ctx context.Context) bool {
-		ask := r.keepRequest(g)
-		ask.From, ask.Unanswered = "", unanswered
+	step := func(ctx context.Context) bool {
+		req := c.keepRequest(g)
+		req.From, req.Unanswered = "", unanswered
 		knownLoss := g.Check() != lease.ErrReleased
-		_, told, final := r.delete(ctx, g, ask, nil)
-		if last = told; final { // told may be an earlier loss
+		_, result, final := c.delete(ctx, g, req, nil)
+		if last = result; final { // result may be an earlier loss
 			last = nil
 		}
-		unanswered = driver.Unanswered(unanswered, told)
-		r.panics.Record(g.Logger, l.Terms.Name, told)
+		unanswered = driver.Unanswered(unanswered, result)
+		c.panics.Record(g.Logger, l.Terms.Name, result)
 		if !final {
 			if keep, minHold := g.Keep(); minHold && keep > 0 && !time.Now().Before(l.LatestExpiry()) {
-				sayNotKept(g)
+				logMinHoldMissed(g)
 			}
-			return driver.IsPermanent(told)
+			return driver.IsPermanent(result)
 		}
-		r.giveBackUnsettled(l)
-		if told != nil && !knownLoss {
-			go observe.Warn(g.Logger, "lock: lost", "name", l.Terms.Name, "error", told) // a handler that hangs would hold up clean-ups
+		c.rollBackLeaseInDoubt(l)
+		if result != nil && !knownLoss {
+			// A blocked log handler must not hold up other cleanups.
+			go observe.Warn(g.Logger, "lock: lost", "name", l.Terms.Name, "error", result)
 		}
 		return true
-	}})
-}
-
-// giveBackUnsettled deletes what earlier sends of the token may yet bring.
-func (r *Coordinator) giveBackUnsettled(l *lease.Lease) {
-	r.contender.GiveBack(driver.ReleaseRequest{Key: l.Key, Token: l.Token, TTL: l.Terms.TTL}, l.InDoubt, nil)
+	}
+	c.cleanup.Add(sched.Task{Until: l.LatestExpiry(), OnFinish: finish, Do: step})
 }

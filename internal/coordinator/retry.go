@@ -13,20 +13,25 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// RetryBudget is the time that Release, Extend and RaiseFence give to a Redis that fails, before they try once more at most. It is also
-// all that a Release takes whose context has ended before.
-const RetryBudget = time.Second
+// retryBudget is how long Release, Extend and RaiseFence retry against a
+// failing Redis; at most one more try follows. It also bounds a Release whose
+// context has already ended.
+const retryBudget = time.Second
 
-// DetachedContext returns a context for a release whose own has ended before.
+// DetachedContext returns a context for a release whose own context has already
+// ended. It keeps ctx's values and expires after retryBudget.
 func DetachedContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(ctx), RetryBudget)
+	return context.WithTimeout(context.WithoutCancel(ctx), retryBudget)
 }
 
-// RollbackContext returns a context for the release of a lock that nobody has used. The caller does not wait long for that, as it goes on in the
-// background: no longer than maxWait, if that is set, and hardly at all if ctx has ended, or the caller has waited for long enough.
-func RollbackContext(ctx context.Context, maxWait time.Duration, enough bool) (context.Context, context.CancelFunc) {
+// RollbackContext returns a context for releasing locks that were never used.
+// The release continues in the background, so the caller waits at most maxWait,
+// if set, and only briefly if ctx has ended or the acquisition has failed.
+func RollbackContext(
+	ctx context.Context, maxWait time.Duration, failed bool,
+) (context.Context, context.CancelFunc) {
 	switch {
-	case enough || ctx.Err() != nil:
+	case failed || ctx.Err() != nil:
 		return context.WithTimeout(context.WithoutCancel(ctx), 50*time.Millisecond)
 	case maxWait > 0:
 		return context.WithTimeout(ctx, maxWait)
@@ -35,26 +40,29 @@ func RollbackContext(ctx context.Context, maxWait time.Duration, enough bool) (c
 	}
 }
 
-// linked: if ctx ends this soon after a release begins, the release is taken to be the reason. See Unlink.
-const linked = 20 * time.Millisecond
+// selfCancelWindow is the time after the start of a release in which a
+// cancellation is attributed to the release itself. See ReleaseContext.
+const selfCancelWindow = 20 * time.Millisecond
 
-// ReleaseContext returns a context that ends with ctx, unless the release that now begins is what ends ctx. A release ends the lock's
-// context, and ctx may be that, derived from that, or cancelled by somebody who waits for that. Then the release has a Budget.
+// ReleaseContext returns a context that ends with ctx, unless the release
+// itself cancels ctx; the release then gets retryBudget to finish. A release
+// cancels the lock's context, and ctx may be that context, derive from it, or
+// be canceled by a goroutine that watches it.
 func ReleaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	began := time.Now()
 	parent, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-	deadline, ends := ctx.Deadline()
+	deadline, hasDeadline := ctx.Deadline()
 	stop := context.AfterFunc(ctx, func() {
-		if ends && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			return // the budget ends then by itself, and its error is the right one
+		if hasDeadline && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			return // budget has the same deadline and reports the right error
 		}
-		if time.Since(began) < linked {
-			sched.Sleep(parent, RetryBudget)
+		if time.Since(began) < selfCancelWindow {
+			sched.Sleep(parent, retryBudget)
 		}
 		cancel(context.Cause(ctx))
 	})
 	budget, end := parent, context.CancelFunc(func() {})
-	if ends {
+	if hasDeadline {
 		budget, end = context.WithDeadline(parent, deadline)
 	}
 	return budget, func() {
@@ -64,12 +72,14 @@ func ReleaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
-// Retry repeats step while it fails for a reason that may pass, until ctx or the Budget ends, but at least once: the first may have
-// spent the Budget on a connection that is dead. Each step is told how many before it in a row got no answer.
+// Retry repeats step after retryable errors until ctx ends or retryBudget is
+// spent. The budget always allows a second call, because the first may have
+// spent it on a dead connection. step receives the number of consecutive calls
+// before it that got no reply.
 func Retry(ctx context.Context, step func(unanswered int) error) error {
-	var pause sched.Backoff
+	var backoff sched.Backoff
 	var unknown, err error
-	end := time.Now().Add(RetryBudget)
+	end := time.Now().Add(retryBudget)
 	for again, n := false, 0; ; again = true {
 		err = step(n)
 		n = driver.Unanswered(n, err)
@@ -78,12 +88,12 @@ func Retry(ctx context.Context, step func(unanswered int) error) error {
 		}
 		if errors.Is(err, driver.ErrUnknown) {
 			unknown = err
-		} else if unknown != nil { // this one had no effect, but an earlier one may have
+		} else if unknown != nil { // this call had no effect, but an earlier one may have
 			err = fmt.Errorf("%w; before: %w", err, unknown)
 		}
 		_, panicked := transport.Panicked(err)
 		late := again && !time.Now().Before(end)
-		if panicked || driver.IsPermanent(err) || late || !sched.Sleep(ctx, pause.Next(0)) {
+		if panicked || driver.IsPermanent(err) || late || !sched.Sleep(ctx, backoff.Next(0)) {
 			return errwrap.WithContext(ctx, err)
 		}
 	}

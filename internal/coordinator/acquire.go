@@ -1,0 +1,232 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/errwrap"
+	"github.com/lock/lock/internal/lease"
+)
+
+// acquisition is the state of one call to Acquire.
+type acquisition struct {
+	*Coordinator
+	req     Request
+	caller  context.Context // the caller's context
+	waiting context.Context // caller, bounded by MaxWait
+}
+
+// Acquire returns a grant of the lock, waiting for it unless req.Try is set. On
+// failure it returns the last error seen for the lock, combined with ctx's
+// error if ctx has ended.
+func (c *Coordinator) Acquire(ctx context.Context, req Request) (g *lease.Grant, err error) {
+	if pending := req.pending; pending != nil && !pending.consumed {
+		return pending.resume(ctx, c, req)
+	}
+	waiting, cancel := req.waitContext(ctx)
+	defer cancel()
+	q := acquisition{Coordinator: c, req: req, caller: ctx, waiting: waiting}
+	c.schedule.Busy.Add(1)
+	defer func() {
+		if g == nil { // otherwise the lease takes over the count
+			c.schedule.Busy.Add(-1)
+		}
+	}()
+	if req.Try {
+		return q.try()
+	}
+	if (c.semaphore || req.Once) && q.shouldBarge() {
+		g, err = q.barge()
+		if err == nil || req.Once && errors.Is(err, driver.ErrDone) || isFinal(waiting, err) {
+			return g, err
+		}
+	}
+	return q.wait()
+}
+
+// shouldBarge reports whether to ask Redis before queueing behind other
+// goroutines. Once does so if the queue head is waiting out a done mark. A
+// semaphore does so unless the head has found it full, since the queue admits
+// one goroutine per round trip.
+func (q *acquisition) shouldBarge() bool {
+	head, ok := q.queue.state(q.req.Key.Lock)
+	if q.req.Once {
+		return errors.Is(head.lastErr, driver.ErrDone)
+	}
+	return ok && head.lastErr == nil && head.notBefore.IsZero() &&
+		q.store.(driver.Semaphore).Places() > 1
+}
+
+// wait waits in the local queue until the caller is the head. Unless it
+// receives the lock by handoff, it then acquires the lock from the store.
+func (q *acquisition) wait() (*lease.Grant, error) {
+	key, info := q.req.Key.Lock, waiterInfo{terms: q.req.Terms}
+	if q.req.Once {
+		info.onceSince = time.Now()
+	}
+	for {
+		w, head := q.queue.enter(key, info)
+		if w != nil {
+			q.notifyWait()
+			if head.held != nil {
+				q.reserveIfNeeded(head.held) // this waiter may need a handoff
+			}
+			var isHead bool
+			if head, isHead = w.wait(q.waiting); !isHead {
+				return q.giveUp(&head)
+			}
+		}
+		switch ended := q.waiting.Err() != nil; {
+		case head.grant == nil && !ended:
+			return q.acquireAsHead(head)
+		case head.grant == nil:
+			q.passHead(key, head)
+			return q.giveUp(&head)
+		case !ended && head.grant.Usable():
+			q.schedule.Busy.Add(-1) // the lease is counted already
+			head.grant.Begin(q.req.Hold)
+			return head.grant, nil
+		case ended:
+			q.discard(head.grant)
+			return q.giveUp(&head)
+		default: // too little of the lease is left
+			q.discard(head.grant)
+		}
+	}
+}
+
+// giveUp ends a wait in the local queue with what the queue head has learned.
+// If that is nothing, the lock may be free, and WithMaxWait allows one try.
+func (q *acquisition) giveUp(head *headState) (*lease.Grant, error) {
+	err := head.lastErr
+	switch {
+	case head.held != nil && head.held.Held():
+		err = head.held.HeldError()
+	case err == nil && q.req.mayTry():
+		q.req.Try = true
+		return q.try()
+	case err == nil:
+		err = errwrap.Context(q.waiting)
+	}
+	return nil, (*attempt)(nil).explain(q.caller, q.waiting, err)
+}
+
+// try acquires the lock without waiting. It sends nothing if another goroutine
+// is known to hold the lock, unless the caller has a handover ticket (From),
+// which only Redis can refuse.
+func (q *acquisition) try() (*lease.Grant, error) {
+	head, free := q.queue.tryEnter(q.req.Key.Lock)
+	switch {
+	case free:
+		return q.acquireAsHead(headState{})
+	case q.req.From == "" && head.held != nil && head.held.Held():
+		return nil, head.held.HeldError()
+	default:
+		return q.barge()
+	}
+}
+
+// barge tries the store without waiting while another goroutine is the queue
+// head. To the local queue the caller looks like another process.
+func (q *acquisition) barge() (*lease.Grant, error) {
+	params := q.req.Params
+	params.Try = true
+	var unfinished *attempt
+	var l *lease.Lease
+	defer func() {
+		if l == nil && unfinished != nil { // also if the store panicked
+			unfinished.close()
+		}
+	}()
+	l, err := q.tryFirst(q.waiting, &params, contention{}, &unfinished)
+	if err != nil {
+		unfinished.barging = true
+		if l, err = unfinished.retry(q.waiting, true, err); err != nil {
+			return nil, unfinished.explain(q.caller, q.waiting, err)
+		}
+	}
+	l.Barged = true
+	return q.begin(l), nil
+}
+
+// acquireAsHead acquires the lock from the store. The caller must be the queue
+// head. On failure the next waiter becomes the head.
+func (q *acquisition) acquireAsHead(head headState) (*lease.Grant, error) {
+	key, taken := q.req.Key.Lock, false
+	defer func() {
+		if !taken { // also after a panic or Goexit in the store
+			head.notBefore, head.contention = time.Time{}, contention{}
+			q.passHead(key, head)
+		}
+	}()
+	l, err := q.contend(&head)
+	if err != nil {
+		return nil, err
+	}
+	taken = true
+	return q.hold(l), nil
+}
+
+// hold starts a lease that the queue head has acquired. The holder remains the
+// head until its grant ends. With a semaphore the next waiter becomes the head
+// at once, because another permit may be free.
+func (q *acquisition) hold(l *lease.Lease) *lease.Grant {
+	key := l.Key.Lock
+	if l.Barged = q.semaphore; l.Barged {
+		q.passHead(key, headState{})
+		return q.begin(l)
+	}
+	q.queue.setState(key, headState{held: l})
+	g := q.begin(l)
+	if q.queue.waiting(key) > 0 {
+		q.reserveIfNeeded(l)
+	}
+	return g
+}
+
+// contend tries until it has a lease or gives up. On failure it leaves in head
+// what the next head needs to continue.
+func (q *acquisition) contend(head *headState) (*lease.Lease, error) {
+	params := &q.req.Params
+	if d, ok := q.waiting.Deadline(); ok && !head.notBefore.Before(d) {
+		head.notBefore = time.Time{} // the yield would outlast the wait, so try now
+	}
+	if head.attempt == nil && !head.notBefore.IsZero() && !q.req.Try {
+		head.attempt = q.delayedAttempt(params, head.notBefore, head.lastErr)
+	}
+	var l *lease.Lease
+	var err error
+	if head.attempt == nil {
+		if l, err = q.tryFirst(q.waiting, params, head.contention, &head.attempt); err == nil {
+			return l, nil
+		}
+	} else {
+		head.attempt.adopt(params, head.contention)
+		err, head.ownErr = head.ownErr, nil
+	}
+	q.notifyWait()
+	if l, err = head.attempt.retry(q.waiting, q.req.Try, err); err != nil {
+		err = head.attempt.explain(q.caller, q.waiting, err)
+		head.lastErr = head.attempt.leave(q.waiting)
+		return nil, err
+	}
+	head.attempt.unsubscribe()
+	return l, nil
+}
+
+// notifyWait calls OnWait, unless the caller does not wait.
+func (q *acquisition) notifyWait() {
+	if q.req.OnWait != nil && !q.req.Try {
+		q.req.OnWait()
+	}
+}
+
+// begin schedules a new lease for renewal and returns its first grant.
+func (q *acquisition) begin(l *lease.Lease) *lease.Grant {
+	g := l.First()
+	g.Begin(q.req.Hold)
+	l.Begin()
+	return g
+}

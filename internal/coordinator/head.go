@@ -1,0 +1,104 @@
+package coordinator
+
+import (
+	"time"
+
+	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/lease"
+)
+
+// headState is what a queue head passes to its successor. The goroutines behind
+// the head can also read it. The zero value means: try Redis now.
+type headState struct {
+	grant   *lease.Grant // set by a handoff: the successor holds the lock
+	attempt *attempt     // unfinished attempt to continue, or nil
+	held    *lease.Lease // the lease that the head holds, or nil
+	lastErr error        // error of the last try
+	ownErr  error        // error of the head's own try in AcquireFree, or nil
+
+	notBefore  time.Time // end of a yield to other processes, or zero
+	contention contention
+}
+
+// contention is what earlier leases revealed about other processes that want
+// the same lock.
+type contention struct {
+	streakLimit int // handoffs allowed per lease, if above Terms.Handoffs
+	yields      int // consecutive yields that no other process made use of
+}
+
+// waiterInfo describes a goroutine in the local queue.
+type waiterInfo struct {
+	terms     lease.Terms
+	onceSince time.Time // when a caller of Once began to wait; zero for other callers
+}
+
+// dismissOnce returns ErrDone to the callers of Once that were already waiting
+// at a time when the key had a done mark. If each asked Redis in turn, the mark
+// could expire before the last of them did.
+func (c *Coordinator) dismissOnce(key string, marked time.Time) {
+	c.queue.dismiss(key, func(w waiterInfo) bool {
+		return !w.onceSince.IsZero() && !w.onceSince.After(marked)
+	}, headState{lastErr: driver.ErrDone})
+}
+
+// passHead makes the next waiter the queue head. If there is none, it closes
+// the unfinished attempt.
+func (c *Coordinator) passHead(key string, head headState) {
+	if !c.queue.pass(key, head) && head.attempt != nil {
+		head.attempt.close()
+	}
+}
+
+const (
+	// After a release that other processes subscribe to, local waiters yield,
+	// because they would otherwise always win. The pause is four times the
+	// duration of the release, within these bounds. It doubles each time that
+	// no other process makes use of it. TryAcquire does not yield.
+	minYield          = 2 * time.Millisecond
+	maxYield          = 100 * time.Millisecond
+	maxYieldDoublings = 6
+
+	// fairnessWindow is how long the lock stays free for polling clients after
+	// a handoff streak has reached its time limit.
+	fairnessWindow = 20 * time.Millisecond
+)
+
+// passHeadAfterRelease makes the next waiter the queue head, given the reply
+// and the duration of a release. If other processes may want the lock, the new
+// head yields to them. It subscribes meanwhile, so it notices an early release.
+func (c *Coordinator) passHeadAfterRelease(
+	l *lease.Lease, reply *driver.ReleaseReply, took time.Duration,
+) {
+	switch {
+	case l.Barged: // the holder was not the head
+	case reply.Passed:
+		c.queue.pass(l.Key.Lock, headState{})
+	case reply.Ajar > 0:
+		c.yield(l.Key.Lock, reply.Ajar, contention{})
+	case reply.Listeners == 0 && l.StreakExpired():
+		c.yield(l.Key.Lock, fairnessWindow, contention{streakLimit: l.StreakLimit()})
+	case reply.Listeners == 0:
+		c.queue.pass(l.Key.Lock, headState{contention: contention{streakLimit: l.StreakLimit()}})
+	default:
+		yields := l.Yields()
+		pause := min(max(4*took, minYield)<<yields, maxYield)
+		c.yield(l.Key.Lock, pause, contention{yields: min(yields+1, maxYieldDoublings)})
+	}
+}
+
+// yield makes the next waiter, or the next caller to arrive, the queue head,
+// and delays its first try until pause has elapsed.
+func (c *Coordinator) yield(key string, pause time.Duration, others contention) {
+	head := headState{notBefore: time.Now().Add(pause), contention: others}
+	if forget := c.queue.passOrKeep(key, head); forget != nil {
+		time.AfterFunc(pause, forget)
+	}
+}
+
+// LeaseLost makes the next waiter the queue head after l was lost while held.
+func (c *Coordinator) LeaseLost(l *lease.Lease) {
+	if !l.Barged {
+		c.queue.pass(l.Key.Lock, headState{})
+	}
+}
