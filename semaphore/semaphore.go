@@ -133,14 +133,6 @@ type store struct {
 	n int
 }
 
-// Acquire takes a permit, and enforces r.Exclusive.
-func (s store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.AcquireReply, error) {
-	if r.Exclusive {
-		ctx = redisstore.WithExclusive(ctx)
-	}
-	return s.Store.Acquire(ctx, r)
-}
-
 // Places makes it a driver.Semaphore.
 func (s store) Places() int { return s.n }
 

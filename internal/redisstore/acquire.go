@@ -76,9 +76,8 @@ func (s *Store) readSet(m *setMessage, err error) (driver.AcquireReply, error) {
 }
 
 func (s *Store) acquireByScript(ctx context.Context, r driver.AcquireRequest) (driver.AcquireReply, error) {
-	reply, sent, err := s.run(ctx, s.scripts.Acquire, r.Unanswered, r.Limit, func(m *transport.Message, args []any) []any {
-		return s.acquisition(m, args, &r)
-	})
+	fill := func(m *transport.Message, args []any) []any { return s.acquisition(m, args, &r) }
+	reply, sent, err := s.client.Run(ctx, s.scripts.Acquire, r.Unanswered, r.Limit, fill)
 	return s.readByScript(reply, sent, err, &r)
 }
 
@@ -93,7 +92,7 @@ func (s *Store) acquisition(m *transport.Message, args []any, r *driver.AcquireR
 	if r.From != "" {
 		args = append(args, r.From)
 	}
-	return args
+	return s.appendAcquirePermits(args, r)
 }
 
 // readByScript reads the outcome of Scripts.Acquire, which has ended with err.
@@ -173,14 +172,17 @@ func (s *Store) enter(ctx context.Context, r *driver.AcquireRequest) (got driver
 		place = fmt.Sprintf("%s %d %d %s %d %d %s%s", r.Token, min(r.TTL, passedTTL).Milliseconds(), fences, mode,
 			time.Now().Unix(), len(r.Owner), r.Owner, schema.GrantChannel(r.Key.Lock, s.id))
 	}
-	reply, sent, err := s.run(ctx, s.scripts.Enter, r.Unanswered, r.Limit, func(m *transport.Message, args []any) []any {
+	fill := func(m *transport.Message, args []any) []any {
 		args = append(args, 2, r.Key.Lock, r.Key.Queue)
 		if r.Key.Fence != "" {
 			args[2] = 3
 			args = append(args, r.Key.Fence)
 		}
-		return append(args, m.Marker(r.Token), s.ttl.Of(r.TTL.Milliseconds()), place, how, mode, fences, s.others(&r.Key), schema.OwnerSuffix(r.Owner))
-	})
+		args = append(args, m.Marker(r.Token), s.ttl.Of(r.TTL.Milliseconds()), place, how,
+			mode, fences, s.others(&r.Key), schema.OwnerSuffix(r.Owner))
+		return s.appendAcquirePermits(args, r)
+	}
+	reply, sent, err := s.client.Run(ctx, s.scripts.Enter, r.Unanswered, r.Limit, fill)
 	if addCounter(&r.Key, reply) {
 		return s.enter(ctx, r)
 	}

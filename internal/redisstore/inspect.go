@@ -28,9 +28,9 @@ func broken(reason string) error {
 // a slot migration or under an ACL, it reads them one by one, and leaves out a
 // fence counter or queue that cannot be read.
 func (s *Store) Inspect(ctx context.Context, key driver.Key) (driver.Info, error) {
-	reply, err := s.inspect(ctx, 3, key.Lock, key.Fence, key.Queue)
+	reply, err := s.runRaw(ctx, s.scripts.Inspect, 3, key.Lock, key.Fence, key.Queue)
 	if transport.AllowsFallback(err) {
-		reply, err = s.inspect(ctx, 1, key.Lock)
+		reply, err = s.runRaw(ctx, s.scripts.Inspect, 1, key.Lock)
 		if list, ok := reply.([]any); ok && len(list) == 5 {
 			list[2], list[3] = s.tryRead(ctx, "get", key.Fence), s.tryRead(ctx, "llen", key.Queue)
 			if waiting, _ := list[3].(int64); waiting > 0 {
@@ -40,14 +40,6 @@ func (s *Store) Inspect(ctx context.Context, key driver.Key) (driver.Info, error
 	}
 	i, _, err := s.readInspected(reply, err)
 	return i, err
-}
-
-// inspect runs Scripts.Inspect, and returns its raw outcome.
-func (s *Store) inspect(ctx context.Context, keysAndArguments ...any) (any, error) {
-	reply, _, err := s.run(ctx, s.scripts.Inspect, 0, 0, func(_ *transport.Message, args []any) []any {
-		return append(args, keysAndArguments...)
-	})
-	return reply, err
 }
 
 // tryRead returns the reply to a command, or nil if it fails.
@@ -120,7 +112,7 @@ func (s *Store) BreakIf(ctx context.Context, r driver.BreakRequest, match func(d
 	if r.Now && s.places != nil {
 		args = append(args, "break:now") // selects the permit: see package semaphore
 	}
-	i, token, err := s.readInspected(s.inspect(ctx, args...))
+	i, token, err := s.readInspected(s.runRaw(ctx, s.scripts.Inspect, args...))
 	switch {
 	case err != nil:
 		return err
@@ -139,9 +131,10 @@ func (s *Store) BreakIf(ctx context.Context, r driver.BreakRequest, match func(d
 	case i.Remaining < 0:
 		return driver.Permanent(errEndless)
 	}
-	reply, _, err := s.run(ctx, s.scripts.Break, 0, 0, func(m *transport.Message, args []any) []any {
-		return append(args, 1, r.Key.Lock, m.Marker(token), r.Reason)
-	})
+	fill := func(m *transport.Message, args []any) []any {
+		return s.withPlaces(append(args, 1, r.Key.Lock, m.Marker(token), r.Reason))
+	}
+	reply, _, err := s.client.Run(ctx, s.scripts.Break, 0, 0, fill)
 	if err = s.outcome(err); err == nil && reply != int64(0) && reply != int64(1) {
 		err = Unexpected(reply)
 	}

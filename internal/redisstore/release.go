@@ -12,40 +12,60 @@ import (
 
 // Release runs Scripts.Pass; or Scripts.Hold if the key is to stay for a while; or Scripts.Release if nobody takes turns.
 func (s *Store) Release(ctx context.Context, r driver.ReleaseRequest) (driver.ReleaseReply, error) {
-	if r.Key.Queue == "" || r.Place == "" && !s.canGrant(r.Key.Lock) {
-		return s.release(ctx, &r)
-	}
-	reply, err, refused := s.pass(ctx, &r)
-	if !refused {
+	useQueue := r.Key.Queue != "" && (r.Place != "" || s.canGrant(r.Key.Lock))
+	raw, rawErr := s.runRelease(ctx, &r, useQueue)
+	reply, err := s.readReleased(r.Key.Lock, raw, rawErr)
+	if !useQueue || !transport.AllowsFallback(rawErr) {
 		return reply, err
 	}
-	reply, without := s.release(ctx, &r)
-	if without == nil || errors.Is(without, driver.ErrLost) {
-		s.bypassQueue(r.Key.Lock, err)
+	refusal := err
+	raw, rawErr = s.runRelease(ctx, &r, false)
+	reply, err = s.readReleased(r.Key.Lock, raw, rawErr)
+	if err == nil || errors.Is(err, driver.ErrLost) {
+		s.bypassQueue(r.Key.Lock, refusal)
 	}
-	return reply, without
+	return reply, err
 }
 
 // canGrant reports whether a release may grant the key to a queued waiter.
 func (s *Store) canGrant(key string) bool { return !s.noQueue.Has(key) && !s.noPublish.Has(key) }
 
-func (s *Store) release(ctx context.Context, r *driver.ReleaseRequest) (driver.ReleaseReply, error) {
+// runRelease runs a release script and returns its raw reply or error. The script is Scripts.Hold if the key must stay blocked for r.Keep, else Scripts.Pass with the wait queue and Scripts.Release without it.
+func (s *Store) runRelease(
+	ctx context.Context, r *driver.ReleaseRequest, useQueue bool,
+) (any, error) {
 	script, from := s.scripts.Release, r.From
 	if r.Keep > 0 {
 		script = s.scripts.Hold
+	} else if useQueue {
+		script = s.scripts.Pass
 	}
 	if r.Quiet || s.noPublish.Has(r.Key.Lock) {
 		from = tellNobody
 	}
-	reply, _, err := s.run(ctx, script, r.Unanswered, r.Limit, func(m *transport.Message, args []any) []any {
-		var key any = r.Key.Lock // once in an interface, as it is used twice
-		args = append(args, 1, key, m.Marker(r.Token), s.from.Of(from), key)
+	fill := func(m *transport.Message, args []any) []any {
+		var key any = r.Key.Lock // also the channel; converting once saves an allocation
+		switch {
+		case !useQueue:
+			args = append(args, 1, key)
+		case r.Keep > 0 || r.Key.Fence == "":
+			args = append(args, 2, key, r.Key.Queue)
+		default:
+			args = append(args, 3, key, r.Key.Queue, r.Key.Fence)
+		}
+		args = append(args, m.Marker(r.Token), s.from.Of(from), key)
 		if r.Keep > 0 {
 			args = append(args, r.Keep.Milliseconds()+1, mark(r))
+		} else if useQueue {
+			args = append(args, r.Place, s.others(&r.Key))
 		}
-		return args
-	})
-	return s.readReleased(r.Key.Lock, reply, err)
+		return s.withPlaces(args)
+	}
+	reply, _, err := s.client.Run(ctx, script, r.Unanswered, r.Limit, fill)
+	if useQueue && addCounter(&r.Key, reply) {
+		return s.runRelease(ctx, r, useQueue)
+	}
+	return reply, err
 }
 
 // mark returns what Scripts.Hold appends to the token.
@@ -54,34 +74,6 @@ func mark(r *driver.ReleaseRequest) string {
 		return ":kept"
 	}
 	return ":done"
-}
-
-// pass is release with the queue key. It also reports whether the server refused it.
-func (s *Store) pass(ctx context.Context, r *driver.ReleaseRequest) (got driver.ReleaseReply, err error, refused bool) {
-	script, from := s.scripts.Pass, r.From
-	if r.Keep > 0 {
-		script = s.scripts.Hold
-	}
-	if r.Quiet || s.noPublish.Has(r.Key.Lock) {
-		from = tellNobody
-	}
-	reply, _, err := s.run(ctx, script, r.Unanswered, r.Limit, func(m *transport.Message, args []any) []any {
-		var key any = r.Key.Lock // once in an interface, as it is used twice
-		args = append(args, 2, key, r.Key.Queue)
-		if r.Keep > 0 {
-			return append(args, m.Marker(r.Token), s.from.Of(from), key, r.Keep.Milliseconds()+1, mark(r))
-		}
-		if r.Key.Fence != "" {
-			args[2] = 3
-			args = append(args, r.Key.Fence)
-		}
-		return append(args, m.Marker(r.Token), s.from.Of(from), key, r.Place, s.others(&r.Key))
-	})
-	if addCounter(&r.Key, reply) {
-		return s.pass(ctx, r)
-	}
-	got, err2 := s.readReleased(r.Key.Lock, reply, err)
-	return got, err2, transport.AllowsFallback(err)
 }
 
 // readReleased reads the reply or error of a release script: see lua/pass.lua.

@@ -3,8 +3,8 @@ package redisstore
 import (
 	"context"
 	"fmt"
-	"time"
 
+	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -12,46 +12,43 @@ import (
 // acquirePrelude runs before the scripts that acquire, and prelude before the
 // others. Both get n as the last argument.
 func (s *Store) WithPermits(n int, prelude, acquirePrelude string) *Store {
-	of := s.scripts
-	before := func(script *transport.Script) *transport.Script { return script.WithPrelude(prelude) }
 	return &Store{client: s.client, hub: s.hub, id: s.id, places: n, scripts: &Scripts{
-		Acquire: of.Acquire.WithPrelude(acquirePrelude), Enter: of.Enter.WithPrelude(acquirePrelude), Renew: before(of.Renew), Prolong: before(of.Prolong),
-		Release: before(of.Release), Hold: before(of.Hold), Pass: before(of.Pass), Inspect: before(of.Inspect), Break: before(of.Break),
-		Raise: of.Raise,
+		Acquire: s.scripts.Acquire.WithPrelude(acquirePrelude),
+		Enter:   s.scripts.Enter.WithPrelude(acquirePrelude),
+		Renew:   s.scripts.Renew.WithPrelude(prelude),
+		Prolong: s.scripts.Prolong.WithPrelude(prelude),
+		Release: s.scripts.Release.WithPrelude(prelude),
+		Hold:    s.scripts.Hold.WithPrelude(prelude),
+		Pass:    s.scripts.Pass.WithPrelude(prelude),
+		Inspect: s.scripts.Inspect.WithPrelude(prelude),
+		Break:   s.scripts.Break.WithPrelude(prelude),
+		Raise:   s.scripts.Raise,
 	}}
 }
 
-// Run runs a script that is none of a lock's.
-func (s *Store) Run(ctx context.Context, script *transport.Script, keysAndArguments ...any) (reply any, err error) {
-	reply, _, err = s.run(ctx, script, 0, 0, func(_ *transport.Message, args []any) []any { return append(args, keysAndArguments...) })
+// Run runs a script that is not one of [Scripts]. args are the number of keys, the keys and the arguments. A semaphore's Store appends its number of permits.
+func (s *Store) Run(ctx context.Context, script *transport.Script, args ...any) (any, error) {
+	reply, err := s.runRaw(ctx, script, args...)
 	return reply, s.outcome(err)
 }
 
-type exclusiveKey struct{}
-
-// WithExclusive returns a context in which Acquire, on a Store from InPlaces, adds
-// " exclusive" to the last argument of its scripts.
-func WithExclusive(ctx context.Context) context.Context {
-	return context.WithValue(ctx, exclusiveKey{}, true)
-}
-
-// run is call.Batcher.Run for a script that InPlaces has changed, or may have.
-func (s *Store) run(
-	ctx context.Context, script *transport.Script, unanswered int, limit time.Duration, fill func(m *transport.Message, args []any) []any,
-) (reply any, sent time.Time, err error) {
-	if s.places == nil {
-		return s.client.Run(ctx, script, unanswered, limit, fill)
-	}
-	last := s.places
-	acquires := script == s.scripts.Acquire || script == s.scripts.Enter
-	if acquires && ctx.Value(exclusiveKey{}) != nil {
-		last = fmt.Sprint(last, " exclusive")
-	}
-	return s.client.Run(ctx, script, unanswered, limit, func(m *transport.Message, args []any) []any {
-		return append(fill(m, args), last)
+// runRaw is like Run, but returns the transport's error untranslated.
+func (s *Store) runRaw(ctx context.Context, script *transport.Script, args ...any) (any, error) {
+	reply, _, err := s.client.Run(ctx, script, 0, 0, func(_ *transport.Message, cmd []any) []any {
+		return s.withPlaces(append(cmd, args...))
 	})
+	return reply, err
 }
 
+// appendAcquirePermits is appendPermits for the scripts that acquire, whose last argument also carries r.Exclusive.
+func (s *Store) appendAcquirePermits(args []any, r *driver.AcquireRequest) []any {
+	if s.places != nil && r.Exclusive {
+		return append(args, fmt.Sprint(s.places, " exclusive"))
+	}
+	return s.withPlaces(args)
+}
+
+// appendPermits appends the number of permits, which a semaphore's prelude expects as the last argument. For a plain lock it appends nothing.
 func (s *Store) withPlaces(args []any) []any {
 	if s.places == nil {
 		return args
