@@ -27,7 +27,7 @@
 --   A token that holds the lock only has its TTL raised, and "again" never
 --   enqueues. The client sends "new" once per token, and takes another token if
 --   the entry is lost. A repeat by a hook or proxy adds a second entry: see
---   Attempt.accept in the Go code, and LPOP in semaphore/lua/lib/adapter.lua.
+--   attempt.accept (package coordinator) and LPOP in the semaphore's adapter.lua.
 
 local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
 local token, ttl_ms, entry, attempt = ARGV[1], ARGV[2], ARGV[3], ARGV[4]

@@ -1,6 +1,9 @@
-// Package foreign keeps errors from outside from speaking for a lock. A hook, a dialer or the cause of a context may
-// hold any error, also one that this module has returned for another lock. Such an error keeps its text, but it never
-// matches what only this module may say.
+// Package errwrap controls what errors.Is and errors.As find in an error.
+//
+// A hook, a dialer or a context's cause can supply any error, even one that
+// this module returned for another lock. Such an external error must not pass
+// for the state of this lock. [Wrap] and [Context] keep its text, but stop it
+// from matching a [Sentinel] or a [Mark]. [Hide] masks chosen errors.
 package errwrap
 
 import (
@@ -10,106 +13,110 @@ import (
 	"slices"
 )
 
-// sentinel is an error that only this module may say.
+// sentinel is an error that only this module may report.
 type sentinel struct {
 	text  string
-	wider error // matches too; nil: nothing does
+	wider error // a more general error that also matches, or nil
 }
 
 func (s *sentinel) Error() string { return s.text }
 
 func (s *sentinel) Unwrap() error { return s.wider }
 
-// Sentinel returns an error that nothing from outside matches.
+// Sentinel returns a new error that wrapped external errors never match.
 func Sentinel(text string) error { return &sentinel{text: text} }
 
-// Narrower returns a Sentinel that matches a wider one too.
+// Narrower returns a Sentinel that also matches the more general error wider.
 func Narrower(text string, wider error) error { return &sentinel{text, wider} }
 
-// Mark is what a type has that errors.As does not find in an error from outside.
+// Mark is implemented by types that errors.As must not find in an external
+// error.
 type Mark interface{ OnlyOurs() }
 
-// Wrap returns err with its text and with all that it matches, but for Sentinels and Marks. A nil err stays nil.
+// Wrap marks err as external. The result has the same text and matches the same
+// errors, except for Sentinels and Marks. Wrap(nil) is nil.
 func Wrap(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &outside{err}
+	return &externalError{err}
 }
 
-type outside struct{ err error }
+type externalError struct{ err error }
 
-// Error returns the text of the error from outside.
-func (o *outside) Error() string { return o.err.Error() }
+// Error returns the text of the external error.
+func (e *externalError) Error() string { return e.err.Error() }
 
-// Is tells whether the error from outside matches, unless only this module may say target.
-func (o *outside) Is(target error) bool {
-	_, ours := target.(*sentinel)
-	return !ours && errors.Is(o.err, target)
+// Is matches the external error, unless target is a Sentinel.
+func (e *externalError) Is(target error) bool {
+	_, reserved := target.(*sentinel)
+	return !reserved && errors.Is(e.err, target)
 }
 
-// As finds what fits in the error from outside, unless it is a Mark.
-func (o *outside) As(target any) bool {
-	_, ours := target.(Mark)
-	return !ours && errors.As(o.err, target)
+// As searches the external error, unless target is a Mark.
+func (e *externalError) As(target any) bool {
+	_, reserved := target.(Mark)
+	return !reserved && errors.As(e.err, target)
 }
 
-// Context returns ctx.Err(), with the cause of the end in the text. The cause matches too, unless only this module may
-// say it: another lock's loss says nothing of the lock at hand.
+// Context returns ctx.Err() with the context's cause added to the text. The
+// result also matches the cause, except for Sentinels: the loss of another lock
+// implies nothing about this one.
 func Context(ctx context.Context) error {
 	err, cause := ctx.Err(), context.Cause(ctx)
 	if err == nil || cause.Error() == err.Error() {
 		return err
 	}
-	return &ended{err, outside{cause}}
+	return &contextError{err, externalError{cause}}
 }
 
-type ended struct {
+type contextError struct {
 	err   error
-	cause outside
+	cause externalError
 }
 
 // Error returns the context's error and the cause.
-func (e *ended) Error() string { return e.err.Error() + ": " + e.cause.Error() }
+func (e *contextError) Error() string { return e.err.Error() + ": " + e.cause.Error() }
 
 // Unwrap returns the context's error.
-func (e *ended) Unwrap() error { return e.err }
+func (e *contextError) Unwrap() error { return e.err }
 
-// Is tells whether the cause matches.
-func (e *ended) Is(target error) bool { return e.cause.Is(target) }
+// Is reports whether the cause matches target.
+func (e *contextError) Is(target error) bool { return e.cause.Is(target) }
 
-// Background returns err, which does not match the end of a context any more: what the library does in the background
-// has contexts of its own, of which nobody else knows.
+// Background hides context errors in err. Background work uses the library's
+// own contexts, whose errors a caller could mistake for those of its context.
 func Background(err error) error { return Hide(err, context.Canceled, context.DeadlineExceeded) }
 
-// Hide returns err with its text and all that it matches, except for targets. An
-// error that matches none of them is returned as it is.
+// Hide returns err with its text and all that it matches, except for targets.
+// An error that matches none of them is returned as it is.
 func Hide(err error, targets ...error) error {
 	for _, target := range targets {
 		if errors.Is(err, target) {
-			return &hidden{err, targets}
+			return &hiddenError{err, targets}
 		}
 	}
 	return err
 }
 
-type hidden struct {
+type hiddenError struct {
 	err     error
 	targets []error
 }
 
 // Error returns the text.
-func (h *hidden) Error() string { return h.err.Error() }
+func (h *hiddenError) Error() string { return h.err.Error() }
 
-// Is tells whether the error matches, unless target is hidden.
-func (h *hidden) Is(target error) bool {
+// Is matches the wrapped error, unless target is hidden.
+func (h *hiddenError) Is(target error) bool {
 	return !slices.Contains(h.targets, target) && errors.Is(h.err, target)
 }
 
-// As finds what fits in the error.
-func (h *hidden) As(target any) bool { return errors.As(h.err, target) }
+// As searches the wrapped error.
+func (h *hiddenError) As(target any) bool { return errors.As(h.err, target) }
 
-// WithContext adds ctx's error to err, if ctx has ended and err does not say so.
+// WithContext adds ctx's error to err, if ctx has ended and err does not
+// already match that error.
 func WithContext(ctx context.Context, err error) error {
 	if ctx.Err() == nil || errors.Is(err, ctx.Err()) {
 		return err

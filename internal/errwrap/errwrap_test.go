@@ -17,7 +17,7 @@ type mark struct{ error }
 
 func (mark) OnlyOurs() {}
 
-func TestAnErrorFromOutsideNeverSaysWhatOnlyWeMaySay(t *testing.T) {
+func TestWrapHidesSentinelsAndMarks(t *testing.T) {
 	theirs := errors.New("theirs")
 	err := errwrap.Wrap(fmt.Errorf("%w, %w, %w", theirs, errOurs, mark{theirs}))
 	require.ErrorIs(t, err, theirs)
@@ -28,7 +28,7 @@ func TestAnErrorFromOutsideNeverSaysWhatOnlyWeMaySay(t *testing.T) {
 	require.NoError(t, errwrap.Wrap(nil))
 }
 
-func TestTheCauseOfAContextStandsInTheText(t *testing.T) {
+func TestContextIncludesCause(t *testing.T) {
 	cancelled := func(cause error) error {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(cause)
@@ -51,7 +51,7 @@ func TestTheCauseOfAContextStandsInTheText(t *testing.T) {
 	require.False(t, errors.As(err, &m))
 }
 
-func TestTheEndOfAnInnerContextIsNobodysElse(t *testing.T) {
+func TestBackgroundHidesContextErrors(t *testing.T) {
 	theirs := errors.New("theirs")
 	err := errwrap.Background(fmt.Errorf("%w: %w, %w", errOurs, theirs, context.DeadlineExceeded))
 	require.ErrorIs(t, err, errOurs)

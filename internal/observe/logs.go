@@ -1,5 +1,3 @@
-// Package logs reports to the user's logger, whatever the log handler does: it may hang, panic, or use a lock. Call it with no
-// mutex locked, and after the turn was passed on; from where others would wait for it, in a goroutine of its own.
 package observe
 
 import (
@@ -12,14 +10,20 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-var handlerPanicked sync.Once // that is said once in a process
+var handlerPanicked sync.Once // limits the report to one per process
 
-// Warn logs. A nil logger is slog.Default(). That a handler has panicked is said on standard error, as there is nobody else to
-// tell.
+// Warn logs a warning to logger, or to slog.Default() if logger is nil. A panic
+// in the log handler is reported on standard error.
+//
+// The handler may block or acquire a lock. So call Warn with no mutex held, and
+// only after the next local waiter has been allowed to proceed. If other
+// goroutines wait for the caller, call it in a new goroutine.
 func Warn(logger *slog.Logger, msg string, args ...any) {
 	defer func() {
 		if r := recover(); r != nil {
-			handlerPanicked.Do(func() { fmt.Fprintf(os.Stderr, "lock: a log handler has panicked on %q: %v\n", msg, r) })
+			handlerPanicked.Do(func() {
+				fmt.Fprintf(os.Stderr, "lock: a log handler has panicked on %q: %v\n", msg, r)
+			})
 		}
 	}()
 	if logger == nil {
@@ -28,42 +32,44 @@ func Warn(logger *slog.Logger, msg string, args ...any) {
 	logger.Warn(msg, args...)
 }
 
-// Throttle counts what goes wrong again and again, so that it is logged once a minute at most. It is safe for concurrent use, and
-// its zero value is ready.
+// Throttle counts a recurring failure so that it is logged at most once a
+// minute. The zero value is ready for concurrent use.
 type Throttle struct {
 	mu   sync.Mutex // guards the fields below
-	n    int        // how often it has gone wrong since it was logged
-	last time.Time  // when it was logged; zero: never
+	n    int        // failures since the last log entry
+	last time.Time  // time of the last log entry, or zero
 }
 
-// Add counts one time.
-func (s *Throttle) Add() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.n++
+// Add counts one failure.
+func (t *Throttle) Add() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.n++
 }
 
-// Due tells whether to log now and, if so, how often it has gone wrong since it was logged.
-func (s *Throttle) Due() (n int, due bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if now := time.Now(); s.last.IsZero() || now.Sub(s.last) >= time.Minute {
-		n, s.n, s.last = s.n, 0, now
+// Due reports whether to log now. If so, it returns and resets the count.
+func (t *Throttle) Due() (n int, due bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if now := time.Now(); t.last.IsZero() || now.Sub(t.last) >= time.Minute {
+		n, t.n, t.last = t.n, 0, now
 	}
 	return n, n > 0
 }
 
-// PanicLog logs that a hook of the Redis client has panicked in a goroutine of the library's own, where there is no caller to tell.
-type PanicLog struct{ seldom Throttle }
+// PanicLog logs panics of Redis client hooks in background goroutines, which
+// have no caller to propagate them to. The zero value is ready to use.
+type PanicLog struct{ throttle Throttle }
 
-// Record logs, if a hook's panic is how a command for name has ended.
+// Record logs err if it is a hook's panic in a command for the named lock.
 func (p *PanicLog) Record(logger *slog.Logger, name string, err error) {
 	value, panicked := transport.Panicked(err)
 	if !panicked {
 		return
 	}
-	p.seldom.Add()
-	if n, due := p.seldom.Due(); due {
-		go Warn(logger, "lock: a hook of the Redis client has panicked", "name", name, "panic", value, "panics", n)
+	p.throttle.Add()
+	if n, due := p.throttle.Due(); due {
+		go Warn(logger, "lock: a hook of the Redis client has panicked",
+			"name", name, "panic", value, "panics", n)
 	}
 }

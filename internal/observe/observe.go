@@ -1,4 +1,7 @@
-// Package observe tells a function of the user what has happened, whatever that function does: it may be slow, hang, panic, or use a lock.
+// Package observe calls the application's observer and logger, which may be
+// slow, hang, panic or acquire a lock themselves. A [Dispatcher] delivers
+// events in the background, [Warn] logs, and a [Throttle] limits repeated
+// warnings.
 package observe
 
 import (
@@ -9,23 +12,23 @@ import (
 )
 
 const (
-	// soon is how long an event waits for others. So the cost of a goroutine is shared.
-	soon = 10 * time.Millisecond
+	// dispatchDelay lets events accumulate, so that they share one goroutine.
+	dispatchDelay = 10 * time.Millisecond
 
-	// most is how many events wait at most.
-	most = 10_000
+	// maxQueued is the capacity of the event queue.
+	maxQueued = 10_000
 )
 
-// Dispatcher calls a function with events, one at a time and in order, in a goroutine that is there only while there are some. It is safe
-// for concurrent use.
+// Dispatcher passes events to a function, one at a time and in order. Its
+// goroutine runs only while there are events. It is safe for concurrent use.
 type Dispatcher[E any] struct {
-	f      func(E)
-	missed Throttle // events that there was no room for
-	panics Throttle // of f
+	f       func(E)
+	dropped Throttle // events that found the queue full
+	panics  Throttle // panics in f
 
-	mu     sync.Mutex // guards the fields below
-	events []queued[E]
-	runs   bool // a goroutine tells events, or will do so soon
+	mu      sync.Mutex // guards the fields below
+	events  []queued[E]
+	running bool // run is active or scheduled
 }
 
 type queued[E any] struct {
@@ -33,69 +36,69 @@ type queued[E any] struct {
 	pending *sched.Counter
 }
 
-// NewDispatcher returns a Teller that calls f.
+// NewDispatcher returns a Dispatcher that calls f.
 func NewDispatcher[E any](f func(E)) *Dispatcher[E] { return &Dispatcher[E]{f: f} }
 
-// Emit has f called with e soon. It does not block: if f is too slow for thousands of events, e is left out, and that is logged.
-// pending counts the event until f has returned.
-func (t *Dispatcher[E]) Emit(e E, pending *sched.Counter) {
-	t.mu.Lock()
-	full, first := len(t.events) >= most, !t.runs
+// Emit queues e without blocking. If the queue is full, it drops e and logs a
+// warning. pending counts the event until it has been delivered.
+func (d *Dispatcher[E]) Emit(e E, pending *sched.Counter) {
+	d.mu.Lock()
+	full, first := len(d.events) >= maxQueued, !d.running
 	if !full {
-		t.events = append(t.events, queued[E]{e, pending})
-		t.runs = true
+		d.events = append(d.events, queued[E]{e, pending})
+		d.running = true
 		pending.Add(1)
 	}
-	t.mu.Unlock()
+	d.mu.Unlock()
 	switch {
 	case full:
-		say(&t.missed, "lock: the observer is too slow, and misses events")
+		warnThrottled(&d.dropped, "lock: the observer is too slow, and misses events")
 	case first:
-		time.AfterFunc(soon, func() { t.run(nil) })
+		time.AfterFunc(dispatchDelay, func() { d.run(nil) })
 	}
 }
 
-// run tells some events, and then others until there are none.
-func (t *Dispatcher[E]) run(events []queued[E]) {
+// run delivers events, and then drains the queue.
+func (d *Dispatcher[E]) run(events []queued[E]) {
 	done := 0
 	defer func() {
-		if done < len(events) { // f has ended the goroutine
-			go t.run(events[done+1:])
+		if done < len(events) { // f called runtime.Goexit
+			go d.run(events[done+1:])
 		}
 	}()
 	for {
 		for ; done < len(events); done++ {
-			t.tell(events[done])
+			d.deliver(events[done])
 		}
-		if events = t.next(events); len(events) == 0 {
+		if events = d.next(events); len(events) == 0 {
 			break
 		}
 		done = 0
 	}
 }
 
-// next returns the events that have come meanwhile. told is what is used again for those to come.
-func (t *Dispatcher[E]) next(told []queued[E]) (events []queued[E]) {
-	clear(told)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	events, t.events = t.events, told[:0]
-	t.runs = len(events) > 0
+// next takes all queued events, and reuses delivered as the queue's buffer.
+func (d *Dispatcher[E]) next(delivered []queued[E]) (events []queued[E]) {
+	clear(delivered)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	events, d.events = d.events, delivered[:0]
+	d.running = len(events) > 0
 	return events
 }
 
-func (t *Dispatcher[E]) tell(q queued[E]) {
+func (d *Dispatcher[E]) deliver(q queued[E]) {
 	defer q.pending.Add(-1)
 	defer func() {
 		if recover() != nil {
-			say(&t.panics, "lock: the observer has panicked")
+			warnThrottled(&d.panics, "lock: the observer has panicked")
 		}
 	}()
-	t.f(q.event)
+	d.f(q.event)
 }
 
-// say logs what goes wrong, once a minute at most, and how often it has.
-func say(s *Throttle, message string) {
+// warnThrottled counts a failure and logs the count at most once a minute.
+func warnThrottled(s *Throttle, message string) {
 	s.Add()
 	if n, due := s.Due(); due {
 		go Warn(nil, message, "times", n)

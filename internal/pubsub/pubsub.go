@@ -1,11 +1,16 @@
-// Package pubsub hears what is published on channels of Redis. A Hub has one connection to each primary that it listens
-// to, opened with the first listener and closed soon after the last; it subscribes again by itself when a connection
-// breaks, a server restarts or a slot moves.
+// Package pubsub shares Redis subscriptions among the waiters of a process.
 //
-// Sharded pub/sub (Redis 7) is used where the server allows it, whatever the client's type is, so that clients of both
-// types hear each other. In a cluster go-redis would subscribe again to all sharded channels of a connection in one
-// command, which fails for channels of several slots; so a broken connection is given up and each channel is asked for
-// on its own, where its slot is then.
+// A [Hub] maps each channel to its listeners, which are callbacks, and to the
+// subscriber for the channel's primary. A subscriber keeps one connection,
+// opened for the first listener and closed soon after the last. It resubscribes
+// when the connection breaks, the server restarts or a slot moves.
+//
+// Sharded pub/sub (Redis 7) is used wherever the server allows it, so that
+// cluster and standalone clients receive each other's messages. The fallback is
+// classic pub/sub, that is, SUBSCRIBE. go-redis would restore all sharded
+// channels of a connection in one command, which fails if they span slots. So a
+// broken connection is discarded, and each channel is resubscribed separately
+// on its current primary.
 package pubsub
 
 import (
@@ -23,119 +28,135 @@ import (
 )
 
 const (
-	linger     = time.Second // how long a connection outlives its last listener; and a channel that one attends
-	firstPause = 50 * time.Millisecond
-	maxPause   = 2 * time.Second
-	minAge     = time.Second      // limits the rate of Reconnect where it does not help
-	pingEvery  = 10 * time.Second // a connection that does not answer by the next ping is given up
+	linger       = time.Second // how long unused connections and grant channels stay
+	minBackoff   = 50 * time.Millisecond
+	maxBackoff   = 2 * time.Second
+	minAge       = time.Second      // limits the rate of Reconnect where it does not help
+	pingInterval = 10 * time.Second // also the time allowed for the reply
 )
 
-// Hub listens for its callers. It is safe for concurrent use.
+// Hub manages the subscriptions of one client. It is safe for concurrent use.
 type Hub struct {
 	rdb redis.UniversalClient
 
-	mu       sync.Mutex // guards all below, and all lines, connections and channels
-	lines    map[node]*line
-	channels map[string]*channel
+	mu          sync.Mutex // guards the maps and all subscribers, conns, channels and listeners
+	subscribers map[node]*subscriber
+	channels    map[string]*channel
 
 	classic transport.RefusalCache[node]   // servers that refuse sharded pub/sub
 	denied  transport.RefusalCache[string] // channels that cannot be subscribed to
 
-	running  sched.Counter // lines that have not ended; it has a mutex of its own
-	attended atomic.Int64  // channels that somebody attends, or has attended
+	running       sched.Counter // subscriber goroutines
+	grantChannels atomic.Int64  // channels with forGrants set
 }
 
-// node is the client of one primary, or of a server that is the only one.
+// node is the client of a cluster primary or of a standalone server.
 type node interface {
 	Subscribe(ctx context.Context, channels ...string) *redis.PubSub
 }
 
-// channel is one that is listened to.
+// channel is the subscription to one Redis channel.
 type channel struct {
-	name      string
-	line      *line
-	live      bool // the server has confirmed the subscription
-	listeners map[*listener]struct{}
-	attended  bool        // it outlives its last listener
-	unused    *time.Timer // ends it then
+	name       string
+	subscriber *subscriber
+	confirmed  bool // the server has confirmed the subscription
+	listeners  map[*listener]struct{}
+	forGrants  bool        // the subscription lingers after its last listener
+	idleTimer  *time.Timer // ends the lingering subscription
 }
 
+// listener is one caller's registration on a channel.
 type listener struct {
-	wake    func(payload string)
-	first   chan error // gets nil when the subscription is confirmed for the first time, or why it is not
-	settled bool       // first has got it
+	wake     func(payload string)
+	result   chan error // receives nil on the first confirmation, or an error
+	reported bool       // no further result is to be sent
 }
 
 // New returns a Hub on rdb. It does no I/O.
 func New(rdb redis.UniversalClient) *Hub {
-	return &Hub{rdb: rdb, lines: map[node]*line{}, channels: map[string]*channel{}}
+	return &Hub{rdb: rdb, subscribers: map[node]*subscriber{}, channels: map[string]*channel{}}
 }
 
-// Subscribe returns when the subscription is confirmed: from then on wake is called for each message, and with "" whenever
-// messages may have been missed. wake must not block. Listen fails when ctx ends before, or when the server can't be
-// reached or refuses; it then matches errors.ErrUnsupported while the refusal is remembered. stop ends listening.
-func (h *Hub) Subscribe(ctx context.Context, name string, wake func(payload string)) (stop func(), err error) {
+// Subscribe returns once the server has confirmed the subscription. Until stop
+// is called, wake is then called for each message, and with "" whenever
+// messages may have been missed. wake runs under the Hub's mutex and must not
+// block.
+//
+// Subscribe fails if ctx ends first, or if the server is unreachable or
+// refuses. While a refusal is remembered, the error matches
+// errors.ErrUnsupported.
+func (h *Hub) Subscribe(
+	ctx context.Context, name string, wake func(payload string),
+) (stop func(), err error) {
 	return h.listen(ctx, name, false, wake)
 }
 
-// SubscribeGrants is Listen, but the subscription outlives its last listener for a while, in which Join costs nothing.
-func (h *Hub) SubscribeGrants(ctx context.Context, name string, wake func(payload string)) (stop func(), err error) {
+// SubscribeGrants is like Subscribe, but the subscription briefly outlives its
+// last listener, so that Join can reuse it without a round trip.
+func (h *Hub) SubscribeGrants(
+	ctx context.Context, name string, wake func(payload string),
+) (stop func(), err error) {
 	return h.listen(ctx, name, true, wake)
 }
 
-var errNotReady = errors.New("not subscribed")
+var errNotSubscribed = errors.New("not subscribed")
 
-// HasGrantSubscriptions tells whether Join may find anything.
-func (h *Hub) HasGrantSubscriptions() bool { return h.attended.Load() > 0 }
+// HasGrantSubscriptions reports whether any subscription from SubscribeGrants
+// exists. It is a lock-free check to make before Join.
+func (h *Hub) HasGrantSubscriptions() bool { return h.grantChannels.Load() > 0 }
 
-// Join is Attend where the channel is subscribed to already. Else it fails at once.
+// Join adds a listener to a confirmed subscription. It fails immediately if
+// there is none.
 func (h *Hub) Join(name string, wake func(payload string)) (stop func(), err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	ch := h.channels[name]
-	if ch == nil || !ch.live {
-		return nil, errNotReady
+	if ch == nil || !ch.confirmed {
+		return nil, errNotSubscribed
 	}
-	e := &listener{wake: wake, settled: true}
-	ch.listeners[e] = struct{}{}
-	return sync.OnceFunc(func() { h.leave(name, e) }), nil
+	l := &listener{wake: wake, reported: true}
+	ch.listeners[l] = struct{}{}
+	return sync.OnceFunc(func() { h.removeListener(name, l) }), nil
 }
 
-func (h *Hub) listen(ctx context.Context, name string, attend bool, wake func(payload string)) (stop func(), err error) {
-	n, err := h.home(ctx, name)
+func (h *Hub) listen(
+	ctx context.Context, name string, forGrants bool, wake func(payload string),
+) (stop func(), err error) {
+	n, err := h.primaryFor(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	e := &listener{wake: wake, first: make(chan error, 1)}
-	if err := h.join(n, name, attend, e); err != nil {
+	l := &listener{wake: wake, result: make(chan error, 1)}
+	if err := h.addListener(n, name, forGrants, l); err != nil {
 		return nil, err
 	}
 	select {
-	case err = <-e.first:
+	case err = <-l.result:
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
 	if err != nil {
-		h.leave(name, e)
+		h.removeListener(name, l)
 		return nil, err
 	}
-	return sync.OnceFunc(func() { h.leave(name, e) }), nil
+	return sync.OnceFunc(func() { h.removeListener(name, l) }), nil
 }
 
-// Reconnect replaces the connection that carries a channel, and subscribes again
-// on the current primary. It is for callers who learn that the primary does not
-// count their subscription: a demoted server keeps its subscribers and does not
-// notify them. It does not block, and spares a connection younger than minAge.
+// Reconnect replaces the connection that carries a channel, and subscribes
+// again on the current primary. It is for callers who learn that the primary
+// does not count their subscription: a demoted server keeps its subscribers and
+// does not notify them. It does not block, and spares a connection younger than
+// minAge.
 func (h *Hub) Reconnect(name string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	ch := h.channels[name]
-	if ch == nil || !ch.live {
+	if ch == nil || !ch.confirmed {
 		return
 	}
-	if c := ch.line.conn; c != nil && time.Since(c.opened) >= minAge {
-		h.classic.Delete(ch.line.node) // the new primary may run a newer version
-		go c.pubsub.Close()            // the reader fails, and line.run dials again
+	if c := ch.subscriber.conn; c != nil && time.Since(c.opened) >= minAge {
+		h.classic.Delete(ch.subscriber.node) // the new primary may run a newer version
+		go c.pubsub.Close()                  // the read fails, and subscriber.run redials
 	}
 }
 
@@ -149,15 +170,15 @@ func (h *Hub) UseClassic(name string) {
 	if ch == nil {
 		return
 	}
-	h.classic.Add(ch.line.node, errors.ErrUnsupported, transport.LongRefusal)
-	if c := ch.line.conn; c != nil && c.up && (c.sharded || time.Since(c.opened) >= minAge) {
+	h.classic.Add(ch.subscriber.node, errors.ErrUnsupported, transport.LongRefusal)
+	if c := ch.subscriber.conn; c != nil && c.dialed && (c.sharded || time.Since(c.opened) >= minAge) {
 		go c.pubsub.Close()
 	}
 }
 
-// home returns the primary of a channel, as far as the client knows. It may ask a node for the slots: a hook that panics
-// at that is an error.
-func (h *Hub) home(ctx context.Context, name string) (n node, err error) {
+// primaryFor returns a channel's primary according to the client's slot map.
+// Loading the map runs hooks, whose panics are returned as errors.
+func (h *Hub) primaryFor(ctx context.Context, name string) (n node, err error) {
 	cluster, ok := h.rdb.(interface {
 		MasterForKey(context.Context, string) (*redis.Client, error)
 	})
@@ -172,7 +193,7 @@ func (h *Hub) home(ctx context.Context, name string) (n node, err error) {
 	return cluster.MasterForKey(ctx, name)
 }
 
-func (h *Hub) join(n node, name string, attend bool, e *listener) error {
+func (h *Hub) addListener(n node, name string, forGrants bool, l *listener) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if err := h.denied.Get(name); err != nil {
@@ -180,70 +201,71 @@ func (h *Hub) join(n node, name string, attend bool, e *listener) error {
 	}
 	ch := h.channels[name]
 	if ch == nil {
-		ch = &channel{name: name, listeners: map[*listener]struct{}{}, attended: attend}
+		ch = &channel{name: name, listeners: map[*listener]struct{}{}, forGrants: forGrants}
 		h.channels[name] = ch
-		if attend {
-			h.attended.Add(1)
+		if forGrants {
+			h.grantChannels.Add(1)
 		}
-		h.put(n, ch)
-	} else if ch.live {
-		e.settle(nil)
+		h.assignLocked(n, ch)
+	} else if ch.confirmed {
+		l.report(nil)
 	}
-	ch.listeners[e] = struct{}{}
+	ch.listeners[l] = struct{}{}
 	return nil
 }
 
-// put makes ch one of the line to n.
-func (h *Hub) put(n node, ch *channel) {
-	l := h.lines[n]
-	if l == nil {
-		l = &line{hub: h, node: n, channels: map[string]*channel{}, quit: make(chan struct{})}
-		h.lines[n] = l
+// assignLocked adds ch to the subscriber for n, starting one if necessary.
+func (h *Hub) assignLocked(n node, ch *channel) {
+	s := h.subscribers[n]
+	if s == nil {
+		s = &subscriber{hub: h, node: n, channels: map[string]*channel{}, quit: make(chan struct{})}
+		h.subscribers[n] = s
 		h.running.Add(1)
-		go l.run()
+		go s.run()
 	}
-	ch.line = l
-	l.channels[ch.name] = ch
-	l.send(ask{subscribe, ch.name})
+	ch.subscriber = s
+	s.channels[ch.name] = ch
+	s.sendLocked(command{subscribe, ch.name})
 }
 
-func (h *Hub) leave(name string, e *listener) {
+func (h *Hub) removeListener(name string, l *listener) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	ch := h.channels[name]
 	if ch == nil {
 		return
 	}
-	delete(ch.listeners, e)
+	delete(ch.listeners, l)
 	switch {
 	case len(ch.listeners) > 0:
-	case !ch.attended:
-		h.drop(ch)
-	case ch.unused == nil:
-		ch.unused = time.AfterFunc(linger, func() {
+	case !ch.forGrants:
+		h.dropIfUnusedLocked(ch)
+	case ch.idleTimer == nil:
+		ch.idleTimer = time.AfterFunc(linger, func() {
 			h.mu.Lock()
 			defer h.mu.Unlock()
-			h.drop(ch)
+			h.dropIfUnusedLocked(ch)
 		})
 	default:
-		ch.unused.Reset(linger)
+		ch.idleTimer.Reset(linger)
 	}
 }
 
-// drop ends a subscription, unless somebody listens.
-func (h *Hub) drop(ch *channel) {
+// dropIfUnusedLocked unsubscribes from ch if it has no listeners.
+func (h *Hub) dropIfUnusedLocked(ch *channel) {
 	if len(ch.listeners) > 0 || h.channels[ch.name] != ch {
 		return
 	}
 	delete(h.channels, ch.name)
-	if ch.attended {
-		h.attended.Add(-1)
+	if ch.forGrants {
+		h.grantChannels.Add(-1)
 	}
-	ch.line.send(ask{unsubscribe, ch.name})
-	ch.line.remove(ch)
+	ch.subscriber.sendLocked(command{unsubscribe, ch.name})
+	ch.subscriber.removeLocked(ch)
 }
 
-// Wait returns nil when no connection is left, or ctx's error. It does not wait for the time that unused ones linger.
+// Wait blocks until all connections are closed or ctx ends. It closes unused
+// connections immediately instead of letting them linger.
 func (h *Hub) Wait(ctx context.Context) error {
 	for h.closeUnused(); h.running.Count() > 0; h.closeUnused() {
 		if err := h.running.Wait(ctx); err != nil {
@@ -257,35 +279,36 @@ func (h *Hub) closeUnused() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, ch := range h.channels {
-		h.drop(ch)
+		h.dropIfUnusedLocked(ch)
 	}
-	for _, l := range h.lines {
-		if len(l.channels) == 0 {
-			l.close()
+	for _, s := range h.subscribers {
+		if len(s.channels) == 0 {
+			s.closeLocked()
 		}
 	}
 }
 
-func (e *listener) settle(err error) {
-	if !e.settled {
-		e.settled = true
-		e.first <- err
+func (l *listener) report(err error) {
+	if !l.reported {
+		l.reported = true
+		l.result <- err
 	}
 }
 
-// ring wakes who listens to ch already, and tells the others that they do from now on.
-func (ch *channel) ring(payload string) {
-	for e := range ch.listeners {
-		if e.settled {
-			e.wake(payload)
+// notify passes payload to the established listeners, and confirms the
+// subscription to the new ones.
+func (ch *channel) notify(payload string) {
+	for l := range ch.listeners {
+		if l.reported {
+			l.wake(payload)
 		}
-		e.settle(nil)
+		l.report(nil)
 	}
 }
 
-// fail tells those whose subscription is not confirmed yet that it won't be.
+// fail reports err to the listeners that still await confirmation.
 func (ch *channel) fail(err error) {
-	for e := range ch.listeners {
-		e.settle(err)
+	for l := range ch.listeners {
+		l.report(err)
 	}
 }

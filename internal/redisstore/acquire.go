@@ -13,17 +13,19 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// setMessage is a SET NX on its way, in one allocation.
+// setMessage holds a SET NX and its arguments in one allocation.
 type setMessage struct {
 	transport.Message
 	cmd  redis.StatusCmd
 	args [6]any
 }
 
-// Acquire sends a SET NX, which answers yes or no. The script is for those who want to know more, or need more than the key.
+// Acquire makes one attempt to acquire a key. A request that may wait runs
+// Scripts.Enter. Any other is a plain SET NX, or Scripts.Acquire if it needs
+// more than a yes or no.
 func (s *Store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.AcquireReply, error) {
 	if r.Wait && !s.noQueue.Has(r.Key.Lock) {
-		reply, err, refused := s.enter(ctx, &r)
+		reply, err, refused := s.acquireOrEnqueue(ctx, &r)
 		if !refused {
 			return reply, err
 		}
@@ -37,32 +39,35 @@ func (s *Store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.Ac
 		return s.acquireByScript(ctx, r)
 	}
 	m := new(setMessage)
-	s.set(ctx, m, &r)
+	s.buildSet(ctx, m, &r)
 	return s.readSet(m, s.client.Process(ctx, &m.Message, r.Limit))
 }
 
 // abandonEntry makes a waiter start over with a new token when it can no longer
 // reach its queue entry, as during a slot migration. The entry may still be
-// granted, so its token must not be used in any other way: the grant would shorten
-// a semaphore permit that the token holds, and a late message could pass for the
-// grant of a second entry.
+// granted, so its token must not be used in any other way: the grant would
+// shorten a semaphore permit that the token holds, and a late message could
+// pass for the grant of a second entry.
 func abandonEntry(entry string, cause error) (driver.AcquireReply, error) {
-	// Not wrapped: a permanent cause would end the wait, which can go on unqueued.
+	// Not wrapped: a permanent cause would end the wait, which can go on
+	// unqueued.
 	err := fmt.Errorf("wait queue unavailable: %v", cause)
 	return driver.AcquireReply{Place: entry, PlaceLost: true}, err
 }
 
 func (s *Store) needsScript(r *driver.AcquireRequest) bool {
-	return r.From != "" || r.Resent || r.WantHolder || r.Fence != driver.FenceOff || s.places != nil
+	return r.From != "" || r.Resent || r.WantHolder || r.Fence != driver.FenceOff || s.permits != nil
 }
 
-// set makes m the SET NX of a request.
-func (s *Store) set(ctx context.Context, m *setMessage, r *driver.AcquireRequest) {
-	m.cmd = *redis.NewStatusCmd(ctx, append(m.args[:0], "set", r.Key.Lock, m.Marker(r.Token+schema.OwnerSuffix(r.Owner)), "px", s.ttl.Of(r.TTL.Milliseconds()), "nx")...)
+// buildSet initializes m as the SET NX for r.
+func (s *Store) buildSet(ctx context.Context, m *setMessage, r *driver.AcquireRequest) {
+	m.cmd = *redis.NewStatusCmd(ctx, append(m.args[:0], "set", r.Key.Lock,
+		m.Marker(r.Token+schema.OwnerSuffix(r.Owner)),
+		"px", s.ttl.Of(r.TTL.Milliseconds()), "nx")...)
 	m.Cmder, m.Route = &m.cmd, transport.CommandRoute(r.Unanswered)
 }
 
-// readSet reads the outcome of a SET NX that has ended with err.
+// readSet decodes the result of a SET NX. err is the transport's error.
 func (s *Store) readSet(m *setMessage, err error) (driver.AcquireReply, error) {
 	switch {
 	case err == redis.Nil:
@@ -75,17 +80,22 @@ func (s *Store) readSet(m *setMessage, err error) (driver.AcquireReply, error) {
 	return driver.AcquireReply{Sent: m.Sent()}, nil
 }
 
-func (s *Store) acquireByScript(ctx context.Context, r driver.AcquireRequest) (driver.AcquireReply, error) {
-	fill := func(m *transport.Message, args []any) []any { return s.acquisition(m, args, &r) }
+func (s *Store) acquireByScript(
+	ctx context.Context, r driver.AcquireRequest,
+) (driver.AcquireReply, error) {
+	fill := func(m *transport.Message, args []any) []any { return s.appendAcquireArgs(m, args, &r) }
 	reply, sent, err := s.client.Run(ctx, s.scripts.Acquire, r.Unanswered, r.Limit, fill)
-	return s.readByScript(reply, sent, err, &r)
+	return s.readAcquireResult(reply, sent, err, &r)
 }
 
-// acquisition appends the keys and the arguments of Scripts.Acquire.
-func (s *Store) acquisition(m *transport.Message, args []any, r *driver.AcquireRequest) []any {
+// appendAcquireArgs appends the keys and arguments of Scripts.Acquire.
+func (s *Store) appendAcquireArgs(
+	m *transport.Message, args []any, r *driver.AcquireRequest,
+) []any {
 	ttl, text := s.ttl.Of(r.TTL.Milliseconds()), schema.OwnerSuffix(r.Owner)
 	if r.Fence != driver.FenceOff {
-		args = append(args, 2, r.Key.Lock, r.Key.Fence, m.Marker(r.Token), ttl, text, r.Reserve+1, modeArgument(r.Fence))
+		args = append(args, 2, r.Key.Lock, r.Key.Fence,
+			m.Marker(r.Token), ttl, text, r.Reserve+1, fenceModeArg(r.Fence))
 	} else if args = append(args, 1, r.Key.Lock, m.Marker(r.Token), ttl, text); r.From != "" {
 		args = append(args, 0, "")
 	}
@@ -95,8 +105,11 @@ func (s *Store) acquisition(m *transport.Message, args []any, r *driver.AcquireR
 	return s.appendAcquirePermits(args, r)
 }
 
-// readByScript reads the outcome of Scripts.Acquire, which has ended with err.
-func (s *Store) readByScript(reply any, sent time.Time, err error, r *driver.AcquireRequest) (driver.AcquireReply, error) {
+// readAcquireResult decodes the reply or error of Scripts.Acquire and validates
+// the fence.
+func (s *Store) readAcquireResult(
+	reply any, sent time.Time, err error, r *driver.AcquireRequest,
+) (driver.AcquireReply, error) {
 	if err = s.outcome(err); err != nil {
 		return driver.AcquireReply{}, err
 	}
@@ -104,14 +117,15 @@ func (s *Store) readByScript(reply any, sent time.Time, err error, r *driver.Acq
 	if err != nil {
 		return got, err
 	}
-	if r.Fence != driver.FenceOff && (got.Fence <= 0 || !got.AlreadyOurs && got.Fence <= int64(r.Reserve)) {
+	if r.Fence != driver.FenceOff &&
+		(got.Fence <= 0 || !got.AlreadyOurs && got.Fence <= int64(r.Reserve)) {
 		return driver.AcquireReply{}, Unexpected(reply)
 	}
 	got.Sent = sent
 	return got, nil
 }
 
-func modeArgument(f driver.FenceMode) string {
+func fenceModeArg(f driver.FenceMode) string {
 	if f == driver.FenceClock {
 		return "clock"
 	}
@@ -135,23 +149,27 @@ func readAcquired(reply any) (driver.AcquireReply, error) {
 	return driver.AcquireReply{}, Unexpected(reply)
 }
 
-// hashLength is how much of a token's hash the scripts tell.
+// hashLength is how many hex digits of a token's hash the scripts return.
 const hashLength = 16
 
+// readHeld decodes the {ms, holder} reply for a key that was not acquired.
 func readHeld(list []any) (driver.AcquireReply, error) {
 	remaining, ok := list[0].(int64)
-	who, ok2 := list[1].(string)
+	holder, ok2 := list[1].(string)
 	if !ok || !ok2 {
 		return driver.AcquireReply{}, Unexpected(list)
 	}
 	if remaining == 0 {
-		remaining = 1 // less than that is left, but it is known
+		remaining = 1 // under 1 ms is left, and 0 would mean unknown
 	}
-	reply := driver.AcquireReply{Remaining: time.Duration(remaining) * time.Millisecond, Holder: who[:min(hashLength, len(who))]}
-	if who[len(reply.Holder):] == " done" {
+	reply := driver.AcquireReply{
+		Remaining: time.Duration(remaining) * time.Millisecond,
+		Holder:    holder[:min(hashLength, len(holder))],
+	}
+	if holder[len(reply.Holder):] == " done" {
 		return reply, driver.ErrDone
 	}
-	reply.Owner, reply.Since = schema.ParseOwnerSuffix(who[len(reply.Holder):])
+	reply.Owner, reply.Since = schema.ParseOwnerSuffix(holder[len(reply.Holder):])
 	return reply, driver.ErrHeld
 }
 
@@ -160,64 +178,3 @@ func readFence(reply any) (int64, bool) {
 	n, err := strconv.ParseInt(text, 10, 64)
 	return n, err == nil && n >= 0
 }
-
-// enter runs Scripts.Enter, and tells whether the server has refused that.
-func (s *Store) enter(ctx context.Context, r *driver.AcquireRequest) (got driver.AcquireReply, err error, refused bool) {
-	place, how, mode, fences := r.Place, "again", "", 0
-	if r.Fence != driver.FenceOff {
-		mode, fences = modeArgument(r.Fence), r.Reserve+1
-	}
-	if place == "" {
-		how = "new"
-		place = fmt.Sprintf("%s %d %d %s %d %d %s%s", r.Token, min(r.TTL, passedTTL).Milliseconds(), fences, mode,
-			time.Now().Unix(), len(r.Owner), r.Owner, schema.GrantChannel(r.Key.Lock, s.id))
-	}
-	fill := func(m *transport.Message, args []any) []any {
-		args = append(args, 2, r.Key.Lock, r.Key.Queue)
-		if r.Key.Fence != "" {
-			args[2] = 3
-			args = append(args, r.Key.Fence)
-		}
-		args = append(args, m.Marker(r.Token), s.ttl.Of(r.TTL.Milliseconds()), place, how,
-			mode, fences, s.others(&r.Key), schema.OwnerSuffix(r.Owner))
-		return s.appendAcquirePermits(args, r)
-	}
-	reply, sent, err := s.client.Run(ctx, s.scripts.Enter, r.Unanswered, r.Limit, fill)
-	if addCounter(&r.Key, reply) {
-		return s.enter(ctx, r)
-	}
-	got.Place, refused = place, transport.AllowsFallback(err)
-	if err = s.outcome(err); err != nil {
-		return got, err, refused
-	}
-	if list, ok := reply.([]any); ok && len(list) == 5 {
-		got, err = readHeld(list[:2])
-		got.Sent = sent
-		inLine, _ := list[2].(int64)
-		switch {
-		case inLine > 0:
-			got.Place, got.Ahead = place, int(inLine-1)
-		case how == "again":
-			got.PlaceLost = true
-		default:
-			s.noQueue.Add(r.Key.Lock, errFull, transport.LongRefusal)
-		}
-		if list[3] != int64(1) {
-			got.Deaf = true
-			s.mixed.Add(r.Key.Lock, kindOf(list[3]), transport.LongRefusal)
-		}
-		switch list[4] {
-		case int64(1): // the primary does not count our subscription
-			s.hub.Reconnect(schema.GrantChannel(r.Key.Lock, s.id))
-		case int64(2): // scripts cannot publish to it
-			s.hub.UseClassic(schema.GrantChannel(r.Key.Lock, s.id))
-		}
-		return got, err, false
-	}
-	got, err = readAcquired(reply)
-	got.Sent = sent
-	return got, err, false
-}
-
-// passedTTL is how long the key is set for when a release gives it to one who waits: a waiter who has died costs no more.
-const passedTTL = 1600 * time.Millisecond

@@ -16,17 +16,17 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// broken is the loss of a lease that somebody has broken.
-func broken(reason string) error {
+// brokenError returns the error for a lease that was ended by Break.
+func brokenError(reason string) error {
 	if reason == "" {
 		return driver.ErrBroken
 	}
 	return fmt.Errorf("%w: %s", driver.ErrBroken, reason)
 }
 
-// Inspect runs Scripts.Inspect. If the server refuses the keys together, as during
-// a slot migration or under an ACL, it reads them one by one, and leaves out a
-// fence counter or queue that cannot be read.
+// Inspect runs Scripts.Inspect. If the server refuses the keys together, as
+// during a slot migration or under an ACL, it reads them one by one, and leaves
+// out a fence counter or queue that cannot be read.
 func (s *Store) Inspect(ctx context.Context, key driver.Key) (driver.Info, error) {
 	reply, err := s.runRaw(ctx, s.scripts.Inspect, 3, key.Lock, key.Fence, key.Queue)
 	if transport.AllowsFallback(err) {
@@ -38,8 +38,8 @@ func (s *Store) Inspect(ctx context.Context, key driver.Key) (driver.Info, error
 			}
 		}
 	}
-	i, _, err := s.readInspected(reply, err)
-	return i, err
+	info, _, err := s.readInspected(reply, err)
+	return info, err
 }
 
 // tryRead returns the reply to a command, or nil if it fails.
@@ -51,39 +51,40 @@ func (s *Store) tryRead(ctx context.Context, args ...any) any {
 	return cmd.Val()
 }
 
-// readInspected reads the outcome of inspect. The token releases the holder's lease.
-func (s *Store) readInspected(reply any, err error) (i driver.Info, token string, _ error) {
+// readInspected decodes the reply or error of Scripts.Inspect. It also returns
+// the token that releases the holder's lease.
+func (s *Store) readInspected(reply any, err error) (info driver.Info, token string, _ error) {
 	if err = s.outcome(err); err != nil {
-		return i, "", err
+		return info, "", err
 	}
 	list, ok := reply.([]any)
 	if !ok || len(list) != 5 {
-		return i, "", Unexpected(reply)
+		return info, "", Unexpected(reply)
 	}
 	switch value := list[0].(type) {
 	case string:
-		i, token = schema.ParseValue(value)
-	case []any: // another type
-		i.Held, i.Foreign = true, true
+		info, token = schema.ParseValue(value)
+	case []any: // the key is not a string
+		info.Held, info.Foreign = true, true
 	}
-	left, _ := list[1].(int64)
-	if i.Held || i.Kept {
-		i.Remaining = time.Duration(left) * time.Millisecond
+	remaining, _ := list[1].(int64)
+	if info.Held || info.Kept {
+		info.Remaining = time.Duration(remaining) * time.Millisecond
 	}
-	i.Fence, _ = readFence(list[2])
+	info.Fence, _ = readFence(list[2])
 	waiting, _ := list[3].(int64)
-	i.Waiting = int(waiting)
-	places, _ := list[4].([]any)
-	for _, place := range places {
-		text, _ := place.(string)
-		i.Waiters = append(i.Waiters, readPlace(text))
+	info.Waiting = int(waiting)
+	entries, _ := list[4].([]any)
+	for _, entry := range entries {
+		text, _ := entry.(string)
+		info.Waiters = append(info.Waiters, parseQueueEntry(text))
 	}
-	return i, token, nil
+	return info, token, nil
 }
 
-// readPlace reads who stands at a place in line: see the scripts.
-func readPlace(place string) (w driver.Waiter) {
-	fields := strings.SplitN(place, " ", 7)
+// parseQueueEntry returns the waiter of a queue entry: see lua/lib/queue.lua.
+func parseQueueEntry(entry string) (w driver.Waiter) {
+	fields := strings.SplitN(entry, " ", 7)
 	if len(fields) < 7 {
 		return w
 	}
@@ -94,45 +95,49 @@ func readPlace(place string) (w driver.Waiter) {
 	return w
 }
 
-// What can't be broken.
+// Errors for keys that Break cannot handle.
 var (
-	errEndless   = errors.New("its key never ends by itself, so only its holder can open it, or a break at once")
+	errNoExpiry = errors.New(
+		"its key never ends by itself, so only its holder can open it, or a break at once")
 	errOtherType = errors.New("its key is another library's, and no string")
 )
 
-// Break asks who holds the lock, and breaks the lease of that one and no other. To break at once is to release the lock for its holder.
-// Should that have left by now, it is done.
+// Break looks up the current holder and breaks only that holder's lease. With
+// r.Now it releases the lock on the holder's behalf. It also succeeds if the
+// holder has released the lock since the lookup.
 func (s *Store) Break(ctx context.Context, r driver.BreakRequest) error {
 	return s.BreakIf(ctx, r, func(driver.Info) bool { return true })
 }
 
 // BreakIf is Break, but returns ErrNotHeld unless match accepts the holder.
-func (s *Store) BreakIf(ctx context.Context, r driver.BreakRequest, match func(driver.Info) bool) error {
+func (s *Store) BreakIf(
+	ctx context.Context, r driver.BreakRequest, match func(driver.Info) bool,
+) error {
 	args := []any{1, r.Key.Lock}
-	if r.Now && s.places != nil {
+	if r.Now && s.permits != nil {
 		args = append(args, "break:now") // selects the permit: see package semaphore
 	}
-	i, token, err := s.readInspected(s.runRaw(ctx, s.scripts.Inspect, args...))
+	info, token, err := s.readInspected(s.runRaw(ctx, s.scripts.Inspect, args...))
 	switch {
 	case err != nil:
 		return err
-	case !i.Held && !i.Kept, !match(i):
+	case !info.Held && !info.Kept, !match(info):
 		return driver.ErrNotHeld
 	case token == "":
 		return driver.Permanent(errOtherType)
-	case r.Now || i.Kept:
+	case r.Now || info.Kept:
 		_, err = s.Release(ctx, driver.ReleaseRequest{Key: r.Key, Token: token})
 		if errors.Is(err, driver.ErrLost) {
 			return nil
 		}
 		return err
-	case i.Broken:
+	case info.Broken:
 		return nil
-	case i.Remaining < 0:
-		return driver.Permanent(errEndless)
+	case info.Remaining < 0:
+		return driver.Permanent(errNoExpiry)
 	}
 	fill := func(m *transport.Message, args []any) []any {
-		return s.withPlaces(append(args, 1, r.Key.Lock, m.Marker(token), r.Reason))
+		return s.appendPermits(append(args, 1, r.Key.Lock, m.Marker(token), r.Reason))
 	}
 	reply, _, err := s.client.Run(ctx, s.scripts.Break, 0, 0, fill)
 	if err = s.outcome(err); err == nil && reply != int64(0) && reply != int64(1) {
@@ -141,7 +146,7 @@ func (s *Store) BreakIf(ctx context.Context, r driver.BreakRequest, match func(d
 	return err
 }
 
-// pageSize is how many keys a server looks at for one command.
+// pageSize is the COUNT of each SCAN.
 const pageSize = 1000
 
 // Keys scans each primary, one after the other.
@@ -155,7 +160,8 @@ func (s *Store) Keys(ctx context.Context, pattern string) iter.Seq2[string, erro
 		for _, c := range clients {
 			for cursor := uint64(0); ; {
 				m := new(transport.Message)
-				cmd := redis.NewScanCmd(ctx, nil, "scan", cursor, "match", m.Marker(pattern), "count", pageSize)
+				cmd := redis.NewScanCmd(ctx, nil,
+					"scan", cursor, "match", m.Marker(pattern), "count", pageSize)
 				m.Cmder = cmd
 				if err := c.Process(ctx, m, 0); err != nil {
 					yield("", s.outcome(err))

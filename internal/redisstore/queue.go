@@ -3,6 +3,7 @@ package redisstore
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -11,6 +12,73 @@ import (
 	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/transport"
 )
+
+// acquireOrEnqueue runs Scripts.Enter, which acquires the key or else adds or
+// checks the caller's queue entry. refused means that the server rejected the
+// script but may accept one that does not use the queue.
+func (s *Store) acquireOrEnqueue(
+	ctx context.Context, r *driver.AcquireRequest,
+) (got driver.AcquireReply, err error, refused bool) {
+	entry, attempt, mode, fences := r.Place, "again", "", 0
+	if r.Fence != driver.FenceOff {
+		mode, fences = fenceModeArg(r.Fence), r.Reserve+1
+	}
+	if entry == "" {
+		attempt = "new"
+		entry = fmt.Sprintf("%s %d %d %s %d %d %s%s",
+			r.Token, min(r.TTL, grantTTL).Milliseconds(), fences, mode,
+			time.Now().Unix(), len(r.Owner), r.Owner, schema.GrantChannel(r.Key.Lock, s.id))
+	}
+	fill := func(m *transport.Message, args []any) []any {
+		args = append(args, 2, r.Key.Lock, r.Key.Queue)
+		if r.Key.Fence != "" {
+			args[2] = 3
+			args = append(args, r.Key.Fence)
+		}
+		args = append(args, m.Marker(r.Token), s.ttl.Of(r.TTL.Milliseconds()), entry, attempt,
+			mode, fences, s.unawareClients(&r.Key), schema.OwnerSuffix(r.Owner))
+		return s.appendAcquirePermits(args, r)
+	}
+	reply, sent, err := s.client.Run(ctx, s.scripts.Enter, r.Unanswered, r.Limit, fill)
+	if addCounter(&r.Key, reply) {
+		return s.acquireOrEnqueue(ctx, r)
+	}
+	got.Place, refused = entry, transport.AllowsFallback(err)
+	if err = s.outcome(err); err != nil {
+		return got, err, refused
+	}
+	if list, ok := reply.([]any); ok && len(list) == 5 {
+		got, err = readHeld(list[:2])
+		got.Sent = sent
+		position, _ := list[2].(int64)
+		switch {
+		case position > 0:
+			got.Place, got.Ahead = entry, int(position-1)
+		case attempt == "again":
+			got.PlaceLost = true
+		default:
+			s.noQueue.Add(r.Key.Lock, errQueueFull, transport.LongRefusal)
+		}
+		if list[3] != int64(1) {
+			got.Deaf = true
+			s.unaware.Add(r.Key.Lock, unawareCause(list[3]), transport.LongRefusal)
+		}
+		switch list[4] {
+		case int64(1): // the primary does not count our subscription
+			s.hub.Reconnect(schema.GrantChannel(r.Key.Lock, s.id))
+		case int64(2): // scripts cannot publish to it
+			s.hub.UseClassic(schema.GrantChannel(r.Key.Lock, s.id))
+		}
+		return got, err, false
+	}
+	got, err = readAcquired(reply)
+	got.Sent = sent
+	return got, err, false
+}
+
+// grantTTL caps the initial TTL of a key that is granted to a queued waiter,
+// and so the time for which a dead waiter blocks the lock.
+const grantTTL = 1600 * time.Millisecond
 
 // bypassQueue remembers that the server refused a queue script for a key.
 func (s *Store) bypassQueue(key string, cause error) {
@@ -21,38 +89,42 @@ func (s *Store) bypassQueue(key string, cause error) {
 	s.noQueue.Add(key, cause, ttl)
 }
 
-// What others do who want a key, but don't stand in line for it: Scripts.Enter and Scripts.Pass leave the lock free for them now and then.
+// Script arguments that describe a key's queue-unaware clients. Scripts.Enter
+// and Scripts.Pass periodically leave the lock free for them: see
+// lua/lib/fairness.lua.
 var (
-	nobody any = "" // once in interfaces
-	poll   any = "poll"
-	listen any = "listen"
+	unawareNone       any = "" // typed any to avoid a conversion per command
+	unawarePolling    any = "poll"
+	unawareSubscribed any = "listen"
 )
 
-// errFull: the queue is as long as it may be.
-var errFull = errors.New("ten thousand processes wait already")
+// errQueueFull means that the wait queue has reached its maximum length.
+var errQueueFull = errors.New("ten thousand processes wait already")
 
-// What was seen at a key.
+// Reasons why a holder ignores the wait queue.
 var (
-	errForeign = errors.New("locked by another library")
-	errOlder   = errors.New("locked by a version that has no queue")
+	errOtherLibrary = errors.New("locked by another library")
+	errOlderVersion = errors.New("locked by a version that has no queue")
 )
 
-// kindOf reads what Scripts.Enter says of a holder that does not serve the queue.
-func kindOf(holder any) error {
+// unawareCause decodes the kind of a queue-unaware holder, a HOLDER_ constant
+// of lua/enter.lua.
+func unawareCause(holder any) error {
 	if holder == int64(2) {
-		return errOlder
+		return errOlderVersion
 	}
-	return errForeign
+	return errOtherLibrary
 }
 
-func (s *Store) others(key *driver.Key) any {
-	switch seen := s.mixed.Get(key.Lock); {
-	case errors.Is(seen, errOlder):
-		return listen
+// unawareClients returns what is known of the queue-unaware clients of key.
+func (s *Store) unawareClients(key *driver.Key) any {
+	switch seen := s.unaware.Get(key.Lock); {
+	case errors.Is(seen, errOlderVersion):
+		return unawareSubscribed
 	case key.Polled, seen != nil:
-		return poll
+		return unawarePolling
 	default:
-		return nobody
+		return unawareNone
 	}
 }
 
@@ -70,32 +142,36 @@ func addCounter(key *driver.Key, reply any) bool {
 	return true
 }
 
-// probe is the message that scripts publish only to count its receivers.
-const probe = "- 0 0"
+// probeMessage is published by scripts only to count its receivers.
+const probeMessage = "- 0 0"
 
-// Attend subscribes to the channel of this Store for the key.
-func (s *Store) Attend(ctx context.Context, key driver.Key, ready bool, told func(driver.Grant)) (stop func(), err error) {
+// Attend subscribes to this Store's grant channel for key. If ready is set, it
+// only joins an existing subscription and does no I/O.
+func (s *Store) Attend(
+	ctx context.Context, key driver.Key, ready bool, onGrant func(driver.Grant),
+) (stop func(), err error) {
 	if err := s.noQueue.Get(key.Lock); err != nil {
 		return nil, err
 	}
 	if ready && !s.hub.HasGrantSubscriptions() {
-		return nil, errNotReady
+		return nil, errNotSubscribed
 	}
 	channel := schema.GrantChannel(key.Lock, s.id)
-	hear := func(text string) {
-		if text != probe {
-			told(readGrant(text))
+	onMessage := func(text string) {
+		if text != probeMessage {
+			onGrant(readGrant(text))
 		}
 	}
 	if ready {
-		return s.hub.Join(channel, hear)
+		return s.hub.Join(channel, onMessage)
 	}
 	ctx, cancel := context.WithTimeout(ctx, transport.Timeout)
 	defer cancel()
-	return s.hub.SubscribeGrants(ctx, channel, hear)
+	return s.hub.SubscribeGrants(ctx, channel, onMessage)
 }
 
-// ShareID makes Stores that nobody uses yet one waiter: a token has the same place in line at each of them.
+// ShareID gives all stores the same grant channel names, so that a token has
+// the same queue entry on each. Call it before the stores are used.
 func ShareID(stores []driver.Store) {
 	id := stores[0].(*Store).id
 	for _, s := range stores {
@@ -103,12 +179,14 @@ func ShareID(stores []driver.Store) {
 	}
 }
 
-// readGrant reads a message from lua/lib/grant.lua: a token, for how many ms it has the key, and its fence; or that there is reason to try, maybe after
-// so many ms.
+// readGrant decodes a message on a grant channel. The message is either a grant
+// from lua/lib/grant.lua, with a token, its TTL in ms and its fence, or a hint
+// to try again, with an optional delay in ms.
 //
 // A "+" before the duration marks a grant as final. Earlier versions parse the
-// sign as part of the number, and publish grants without it that their script may
-// have revoked. Such a grant gets no duration, so a command has to confirm it.
+// sign as part of the number, and publish grants without it that their script
+// may have revoked. Such a grant gets no duration, so a command has to confirm
+// it.
 func readGrant(text string) (g driver.Grant) {
 	token, rest, _ := strings.Cut(text, " ")
 	ms, fence, granted := strings.Cut(rest, " ")
@@ -124,4 +202,4 @@ func readGrant(text string) (g driver.Grant) {
 	return g
 }
 
-var errNotReady = errors.New("lock: not subscribed")
+var errNotSubscribed = errors.New("lock: not subscribed")

@@ -10,7 +10,9 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// Release runs Scripts.Pass; or Scripts.Hold if the key is to stay for a while; or Scripts.Release if nobody takes turns.
+// Release releases a key and grants it to the next queued waiter, if possible.
+// If the server refuses the script that uses the wait queue, Release retries
+// without the queue. If that works, the queue is bypassed for a while.
 func (s *Store) Release(ctx context.Context, r driver.ReleaseRequest) (driver.ReleaseReply, error) {
 	useQueue := r.Key.Queue != "" && (r.Place != "" || s.canGrant(r.Key.Lock))
 	raw, rawErr := s.runRelease(ctx, &r, useQueue)
@@ -30,7 +32,9 @@ func (s *Store) Release(ctx context.Context, r driver.ReleaseRequest) (driver.Re
 // canGrant reports whether a release may grant the key to a queued waiter.
 func (s *Store) canGrant(key string) bool { return !s.noQueue.Has(key) && !s.noPublish.Has(key) }
 
-// runRelease runs a release script and returns its raw reply or error. The script is Scripts.Hold if the key must stay blocked for r.Keep, else Scripts.Pass with the wait queue and Scripts.Release without it.
+// runRelease runs a release script and returns its raw reply or error. The
+// script is Scripts.Hold if the key must stay blocked for r.Keep, else
+// Scripts.Pass with the wait queue and Scripts.Release without it.
 func (s *Store) runRelease(
 	ctx context.Context, r *driver.ReleaseRequest, useQueue bool,
 ) (any, error) {
@@ -41,7 +45,7 @@ func (s *Store) runRelease(
 		script = s.scripts.Pass
 	}
 	if r.Quiet || s.noPublish.Has(r.Key.Lock) {
-		from = tellNobody
+		from = noMessage
 	}
 	fill := func(m *transport.Message, args []any) []any {
 		var key any = r.Key.Lock // also the channel; converting once saves an allocation
@@ -55,11 +59,11 @@ func (s *Store) runRelease(
 		}
 		args = append(args, m.Marker(r.Token), s.from.Of(from), key)
 		if r.Keep > 0 {
-			args = append(args, r.Keep.Milliseconds()+1, mark(r))
+			args = append(args, r.Keep.Milliseconds()+1, keepMark(r))
 		} else if useQueue {
-			args = append(args, r.Place, s.others(&r.Key))
+			args = append(args, r.Place, s.unawareClients(&r.Key))
 		}
-		return s.withPlaces(args)
+		return s.appendPermits(args)
 	}
 	reply, _, err := s.client.Run(ctx, script, r.Unanswered, r.Limit, fill)
 	if useQueue && addCounter(&r.Key, reply) {
@@ -68,8 +72,8 @@ func (s *Store) runRelease(
 	return reply, err
 }
 
-// mark returns what Scripts.Hold appends to the token.
-func mark(r *driver.ReleaseRequest) string {
+// keepMark returns the mark that Scripts.Hold appends to the token.
+func keepMark(r *driver.ReleaseRequest) string {
 	if r.MinHold {
 		return ":kept"
 	}
@@ -102,5 +106,5 @@ func (s *Store) readReleased(key string, reply any, err error) (driver.ReleaseRe
 	return r, nil
 }
 
-// tellNobody is what the script gets where publishing is refused.
-const tellNobody = "tell nobody"
+// noMessage is the message argument that makes a script skip publishing.
+const noMessage = "tell nobody"

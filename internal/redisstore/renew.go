@@ -11,12 +11,14 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// Renew sends one pipeline for each primary, side by side: one over several shards would return only when the slowest has
-// answered. What goes another way has a pipeline of its own.
-func (s *Store) Renew(ctx context.Context, rs []driver.RenewRequest, done func(int, driver.RenewReply, error)) {
+// Renew sends one pipeline per primary and route, concurrently. A pipeline that
+// spanned primaries would wait for the slowest.
+func (s *Store) Renew(
+	ctx context.Context, rs []driver.RenewRequest, done func(int, driver.RenewReply, error),
+) {
 	type pipeline struct {
-		node string
-		way  transport.Route
+		node  string
+		route transport.Route
 	}
 	groups := map[pipeline][]int{}
 	for i, r := range rs {
@@ -30,52 +32,58 @@ func (s *Store) Renew(ctx context.Context, rs []driver.RenewRequest, done func(i
 	wg.Wait()
 }
 
-// renewGroup renews rs[i] for each i of the group by the scripts' hashes; then, with the text, those for which the server did not
-// know the hash. The text goes at once where a second round trip may be one too many: with the first renewal of a client, and
-// after one without an answer.
-func (s *Store) renewGroup(ctx context.Context, rs []driver.RenewRequest, group []int, text bool, done func(int, driver.RenewReply, error)) {
+// renewGroup renews rs[i] for each i in group. It uses EVALSHA, and repeats
+// with EVAL the requests that fail with NOSCRIPT. It starts with EVAL where a
+// second round trip might come too late: until a Store's first renewal has run,
+// and after an unanswered one.
+func (s *Store) renewGroup(
+	ctx context.Context, rs []driver.RenewRequest, group []int, forceEval bool,
+	done func(int, driver.RenewReply, error),
+) {
 	ms := make([]*transport.Message, len(group))
 	for k, i := range group {
-		byText := text || rs[i].Unanswered > 0 || !s.renews.Load() && !prolongs(&rs[i])
+		byText := forceEval || rs[i].Unanswered > 0 || !s.renewLoaded.Load() && !needsProlong(&rs[i])
 		ms[k] = new(transport.Message)
-		ms[k].Cmder, ms[k].Route = redis.NewCmd(ctx, s.renewal(&rs[i], ms[k], byText)...), transport.RenewalRoute(rs[i].Unanswered)
+		ms[k].Cmder = redis.NewCmd(ctx, s.renewArgs(&rs[i], ms[k], byText)...)
+		ms[k].Route = transport.RenewalRoute(rs[i].Unanswered)
 	}
-	var again []int
+	var retry []int
 	for k, err := range s.client.Pipeline(ctx, ms) {
 		r := &rs[group[k]]
-		if !text && transport.HasCode(err, "NOSCRIPT") {
-			again = append(again, group[k])
+		if !forceEval && transport.HasCode(err, "NOSCRIPT") {
+			retry = append(retry, group[k])
 			continue
 		}
-		if err == nil && !prolongs(r) && !s.renews.Load() {
-			s.renews.Store(true)
+		if err == nil && !needsProlong(r) && !s.renewLoaded.Load() {
+			s.renewLoaded.Store(true)
 		}
-		reply, err := s.readRenewed(ms[k].Cmder.(*redis.Cmd), err, prolongs(r))
+		reply, err := s.readRenewed(ms[k].Cmder.(*redis.Cmd), err, needsProlong(r))
 		if err == nil {
 			reply.Sent = ms[k].Sent()
-			if prolongs(r) && s.others(&r.Key) != nobody {
-				reply.Listeners++ // who only asks now and then
+			if needsProlong(r) && s.unawareClients(&r.Key) != unawareNone {
+				reply.Listeners++ // stands for clients that poll
 			}
 		}
 		done(group[k], reply, err)
 	}
-	if len(again) > 0 {
-		s.renewGroup(ctx, rs, again, true, done)
+	if len(retry) > 0 {
+		s.renewGroup(ctx, rs, retry, true, done)
 	}
 }
 
-// prolongs tells whether a request asks for more than to renew the lease.
-func prolongs(r *driver.RenewRequest) bool { return r.Grants > 0 || r.Floor > 0 }
+// needsProlong reports whether r also prepares handoffs or raises the fence
+// counter, which takes Scripts.Prolong.
+func needsProlong(r *driver.RenewRequest) bool { return r.Grants > 0 || r.Floor > 0 }
 
-// renewal returns the arguments of the command that renews, or prolongs if grants are to follow.
-func (s *Store) renewal(r *driver.RenewRequest, m *transport.Message, byText bool) []any {
+// renewArgs returns the command that runs Scripts.Renew or Scripts.Prolong.
+func (s *Store) renewArgs(r *driver.RenewRequest, m *transport.Message, byText bool) []any {
 	token, ttl := m.Marker(r.Token), r.TTL.Milliseconds()
-	if !prolongs(r) {
-		name, by := s.scripts.Renew.Command(byText)
-		return s.withPlaces([]any{name, by, 1, r.Key.Lock, token, ttl})
+	if !needsProlong(r) {
+		name, script := s.scripts.Renew.Command(byText)
+		return s.appendPermits([]any{name, script, 1, r.Key.Lock, token, ttl})
 	}
-	name, by := s.scripts.Prolong.Command(byText)
-	args := []any{name, by, 1, r.Key.Lock}
+	name, script := s.scripts.Prolong.Command(byText)
+	args := []any{name, script, 1, r.Key.Lock}
 	if r.Fence != driver.FenceOff {
 		args = append(args, r.Key.Fence)
 	}
@@ -87,18 +95,18 @@ func (s *Store) renewal(r *driver.RenewRequest, m *transport.Message, byText boo
 	args[2] = len(args) - 3
 	args = append(args, token, ttl, r.Key.Lock, queue)
 	if r.Fence != driver.FenceOff {
-		args = append(args, r.Grants, r.Floor, modeArgument(r.Fence))
+		args = append(args, r.Grants, r.Floor, fenceModeArg(r.Fence))
 	}
-	return s.withPlaces(args)
+	return s.appendPermits(args)
 }
 
-// readRenewed reads the outcome of one renewal, which has ended with err.
+// readRenewed decodes the result of a renewal. err is the transport's error.
 func (s *Store) readRenewed(cmd *redis.Cmd, err error, prolonged bool) (driver.RenewReply, error) {
 	if isWrongType(err) {
 		return driver.RenewReply{}, driver.ErrLost
 	}
 	if err = s.outcome(err); err != nil {
-		return driver.RenewReply{}, err // the command may still be running: it must not be read
+		return driver.RenewReply{}, err // a worker may still be writing to cmd
 	}
 	reply := cmd.Val()
 	if reply == int64(0) {
@@ -106,7 +114,7 @@ func (s *Store) readRenewed(cmd *redis.Cmd, err error, prolonged bool) (driver.R
 	}
 	list, _ := reply.([]any)
 	if len(list) == 2 && list[0] == "broken" {
-		return driver.RenewReply{}, broken(fmt.Sprint(list[1]))
+		return driver.RenewReply{}, brokenError(fmt.Sprint(list[1]))
 	}
 	if reply == int64(1) && !prolonged {
 		return driver.RenewReply{}, nil

@@ -8,11 +8,11 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// WithPermits returns a Store on the same client in which each key has n permits.
-// acquirePrelude runs before the scripts that acquire, and prelude before the
-// others. Both get n as the last argument.
+// WithPermits returns a Store on the same client in which each key has n
+// permits. acquirePrelude runs before the scripts that acquire, and prelude
+// before the others. Both get n as the last argument.
 func (s *Store) WithPermits(n int, prelude, acquirePrelude string) *Store {
-	return &Store{client: s.client, hub: s.hub, id: s.id, places: n, scripts: &Scripts{
+	return &Store{client: s.client, hub: s.hub, id: s.id, permits: n, scripts: &Scripts{
 		Acquire: s.scripts.Acquire.WithPrelude(acquirePrelude),
 		Enter:   s.scripts.Enter.WithPrelude(acquirePrelude),
 		Renew:   s.scripts.Renew.WithPrelude(prelude),
@@ -26,7 +26,9 @@ func (s *Store) WithPermits(n int, prelude, acquirePrelude string) *Store {
 	}}
 }
 
-// Run runs a script that is not one of [Scripts]. args are the number of keys, the keys and the arguments. A semaphore's Store appends its number of permits.
+// Run runs a script that is not one of [Scripts]. args are the number of keys,
+// the keys and the arguments. A semaphore's Store appends its number of
+// permits.
 func (s *Store) Run(ctx context.Context, script *transport.Script, args ...any) (any, error) {
 	reply, err := s.runRaw(ctx, script, args...)
 	return reply, s.outcome(err)
@@ -35,23 +37,25 @@ func (s *Store) Run(ctx context.Context, script *transport.Script, args ...any) 
 // runRaw is like Run, but returns the transport's error untranslated.
 func (s *Store) runRaw(ctx context.Context, script *transport.Script, args ...any) (any, error) {
 	reply, _, err := s.client.Run(ctx, script, 0, 0, func(_ *transport.Message, cmd []any) []any {
-		return s.withPlaces(append(cmd, args...))
+		return s.appendPermits(append(cmd, args...))
 	})
 	return reply, err
 }
 
-// appendAcquirePermits is appendPermits for the scripts that acquire, whose last argument also carries r.Exclusive.
+// appendAcquirePermits is appendPermits for the scripts that acquire, whose
+// last argument also carries r.Exclusive.
 func (s *Store) appendAcquirePermits(args []any, r *driver.AcquireRequest) []any {
-	if s.places != nil && r.Exclusive {
-		return append(args, fmt.Sprint(s.places, " exclusive"))
+	if s.permits != nil && r.Exclusive {
+		return append(args, fmt.Sprint(s.permits, " exclusive"))
 	}
-	return s.withPlaces(args)
+	return s.appendPermits(args)
 }
 
-// appendPermits appends the number of permits, which a semaphore's prelude expects as the last argument. For a plain lock it appends nothing.
-func (s *Store) withPlaces(args []any) []any {
-	if s.places == nil {
+// appendPermits appends the number of permits, which a semaphore's prelude
+// expects as the last argument. For a plain lock it appends nothing.
+func (s *Store) appendPermits(args []any) []any {
+	if s.permits == nil {
 		return args
 	}
-	return append(args, s.places)
+	return append(args, s.permits)
 }

@@ -1,5 +1,11 @@
-// Package node is the Store on one Redis, or one Redis Cluster, where each key has one primary. It sends single commands and the scripts of
-// package lock, and says what their replies mean.
+// Package redisstore implements [driver.Store] on one Redis server or one Redis
+// Cluster, where each key has a single primary.
+//
+// A [Store] turns each request into a SET or one of the [Scripts], and decodes
+// the reply. It sends commands through package transport and receives
+// notifications through package pubsub. If the server refuses an optional
+// feature, such as the wait queue, the Store works without it for a while.
+// [Store.WithPermits] adapts the same scripts to a semaphore.
 package redisstore
 
 import (
@@ -17,7 +23,8 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// Scripts are those of package lock, where each says what its keys, its arguments and its reply are.
+// Scripts holds the Lua scripts that package lock embeds. The header of each
+// file in lua/ lists its keys, arguments and replies.
 type Scripts struct {
 	Acquire, Enter *transport.Script
 	Renew, Prolong *transport.Script
@@ -29,21 +36,21 @@ type Scripts struct {
 
 // Store implements driver.Store.
 type Store struct {
-	client  *transport.Batcher
-	scripts *Scripts
-	hub     *pubsub.Hub
-	renews  atomic.Bool // a server has run Scripts.Renew, so it knows the hash
-	places  any         // how many may have a key at a time; nil: one
-	id      string      // is in the names of the channels on which waiters are told of grants
+	client      *transport.Batcher
+	scripts     *Scripts
+	hub         *pubsub.Hub
+	renewLoaded atomic.Bool // a server has run Scripts.Renew and knows its hash
+	permits     any         // a semaphore's number of permits; nil for a plain lock
+	id          string      // distinguishes this Store's grant channels
 
 	// What was learned about each lock key.
 	noQueue   transport.RefusalCache[string] // the wait queue is refused or full
 	noPublish transport.RefusalCache[string] // publishing is refused: retries only fill the ACL log
-	mixed     transport.RefusalCache[string] // a holder ignored the queue: errForeign or errOlder
+	unaware   transport.RefusalCache[string] // a holder ignored the queue: see unawareCause
 
-	noGroups transport.RefusalCache[struct{}] // the server cannot release several locks in one script
+	noGroups transport.RefusalCache[struct{}] // Scripts.PassEach does not work here
 
-	// Arguments that are mostly the same.
+	// Cached arguments that rarely change.
 	ttl  transport.Argument[int64]
 	from transport.Argument[string]
 }
@@ -58,27 +65,37 @@ var (
 	_ driver.Grouper     = (*Store)(nil)
 )
 
-// New returns the Store on what rdb connects to. It does no I/O.
+// New returns a Store that uses rdb. It does no I/O.
 func New(rdb redis.UniversalClient, scripts *Scripts) *Store {
-	return &Store{client: transport.NewBatcher(transport.New(rdb)), scripts: scripts, hub: pubsub.New(transport.Unwrap(rdb)), id: uuid.NewString()[:8]}
+	return &Store{
+		client:  transport.NewBatcher(transport.New(rdb)),
+		scripts: scripts,
+		hub:     pubsub.New(transport.Unwrap(rdb)),
+		id:      uuid.NewString()[:8],
+	}
 }
 
-// SharesKeys tells whether other is the Store of the same client, or of one that was derived from it and has its connections.
+// SharesKeys reports whether other uses the same client, or a clone that shares
+// its connections.
 func (s *Store) SharesKeys(other driver.Store) bool {
 	o, ok := other.(*Store)
 	return ok && s.client.SharesPool(o.client.Client)
 }
 
-// Moves says that Acquire takes a key over from another token.
+// Moves implements [driver.Mover]: Acquire can take a key over from another
+// token.
 func (s *Store) Moves() {}
 
-// Unexpected is the error of a reply that no script has.
+// Unexpected returns the error for a malformed reply, which leaves the
+// command's effect unknown.
 func Unexpected(reply any) error {
 	return fmt.Errorf("%w: unexpected reply %v", driver.ErrUnknown, reply)
 }
 
 // Listen subscribes to the channel that has the same name as the key.
-func (s *Store) Listen(ctx context.Context, key driver.Key, wake func(from string)) (stop func(), err error) {
+func (s *Store) Listen(
+	ctx context.Context, key driver.Key, wake func(from string),
+) (stop func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, transport.Timeout)
 	defer cancel()
 	return s.hub.Subscribe(ctx, key.Lock, wake)
@@ -95,15 +112,19 @@ func (s *Store) Wait(ctx context.Context) error {
 // PipelinePoolDisabled reports whether renewals depend on the main pool alone.
 func (s *Store) PipelinePoolDisabled() bool { return s.client.PipelinePoolDisabled() }
 
-// isWrongType tells that the key holds what no lease of ours could be: it is another's.
+// isWrongType reports whether the key has another Redis type, and so cannot
+// hold the caller's lease.
 func isWrongType(err error) bool { return transport.HasCode(err, "WRONGTYPE") }
 
 func (s *Store) outcome(err error) error { return Outcome(s.client, err) }
 
-// Outcome translates how a command has ended into what a Store answers.
+// Outcome translates a transport error into the error that a driver.Store
+// returns: retryable, permanent, or matching driver.ErrUnknown.
 func Outcome(client *transport.Batcher, err error) error {
 	if transport.HasCode(err, "MOVED") && !client.IsCluster() {
-		return driver.Permanent(fmt.Errorf("the server is a node of a cluster, which takes a redis.ClusterClient: %w", errwrap.Wrap(err)))
+		return driver.Permanent(fmt.Errorf(
+			"the server is a node of a cluster, which takes a redis.ClusterClient: %w",
+			errwrap.Wrap(err)))
 	}
 	if transport.HasCode(err, "PLACES") {
 		return driver.Permanent(fmt.Errorf("%w: %w", driver.ErrPlaces, errwrap.Wrap(err)))
@@ -122,9 +143,10 @@ func Outcome(client *transport.Batcher, err error) error {
 
 // RaiseFence runs Scripts.Raise.
 func (s *Store) RaiseFence(ctx context.Context, r driver.RaiseRequest) error {
-	reply, _, err := s.client.Run(ctx, s.scripts.Raise, r.Unanswered, 0, func(m *transport.Message, args []any) []any {
-		return append(args, 1, r.Key.Fence, m.Marker(strconv.FormatInt(r.AtLeast, 10)))
-	})
+	reply, _, err := s.client.Run(ctx, s.scripts.Raise, r.Unanswered, 0,
+		func(m *transport.Message, args []any) []any {
+			return append(args, 1, r.Key.Fence, m.Marker(strconv.FormatInt(r.AtLeast, 10)))
+		})
 	if err = s.outcome(err); err == nil && reply != int64(1) {
 		err = Unexpected(reply)
 	}

@@ -1,4 +1,9 @@
-// Package backoff decides how long to pause between two tries.
+// Package sched provides timing for retries and background work.
+//
+// [Backoff] computes the delay between attempts, [TimerQueue] serves many
+// deadlines with one timer, and [Counter] waits for work in progress. [Sweeper]
+// uses the last two to retry cleanup tasks. None of them keeps a goroutine
+// while idle.
 package sched
 
 import (
@@ -8,68 +13,72 @@ import (
 )
 
 const (
-	shortest = 5 * time.Millisecond
-	longest  = 250 * time.Millisecond // of one who has to ask again
-	inLine   = 500 * time.Millisecond // of one who only makes sure of its place
-	behind   = 50 * time.Millisecond  // of one behind a holder that tells nobody
+	minDelay       = 5 * time.Millisecond
+	maxDelay       = 250 * time.Millisecond // for Next and Polling
+	minQueuedDelay = 500 * time.Millisecond // for Queued
+	minPollDelay   = 50 * time.Millisecond  // for Polling
 
-	inFront       = 10                   // how many in line are
-	perPlace      = 2 * time.Millisecond // how much longer one in line pauses for each before it
-	longestInLine = 5 * time.Second
+	frontWaiters   = 10                   // this many waiters also wake at lease expiry
+	delayPerWaiter = 2 * time.Millisecond // added for each waiter ahead
+	maxQueuedDelay = 5 * time.Second
 
-	// Fallback is the longest pause of one who is told of releases: some releases tell nobody.
+	// FallbackInterval is the longest delay of a waiter that subscribes to
+	// releases. It still has to poll, because not every release is published.
 	FallbackInterval = time.Second
 )
 
-// Backoff is the pause between two tries. It grows from try to try, and is random, so that waiters do not march in step. The
-// zero value is ready.
+// Backoff computes the delay between attempts. Delays are randomized so that
+// waiters do not retry in step. The zero value is ready to use.
 type Backoff struct{ next time.Duration }
 
-// Next returns how long to sleep before the next try, when nobody tells of a release. A positive remaining is how long the
-// holder's lease lasts unless it is renewed: there is no use in sleeping longer.
-func (p *Backoff) Next(remaining time.Duration) time.Duration {
-	if p.next == 0 {
-		p.next = shortest
+// Next returns an exponentially growing delay, for a caller that gets no
+// notifications. If remaining is positive, it is the time until the holder's
+// lease expires, and caps the delay.
+func (b *Backoff) Next(remaining time.Duration) time.Duration {
+	if b.next == 0 {
+		b.next = minDelay
 	}
-	d := p.next/2 + rand.N(p.next/2)
-	p.next = min(p.next*3/2, longest)
-	return atMost(d, remaining)
+	d := b.next/2 + rand.N(b.next/2)
+	b.next = min(b.next*3/2, maxDelay)
+	return capAtExpiry(d, remaining)
 }
 
-// Subscribed is Next for one who is told of releases.
-func (p *Backoff) Subscribed(remaining time.Duration) time.Duration {
-	return atMost(FallbackInterval-rand.N(FallbackInterval/4), remaining)
+// Subscribed returns the delay for a waiter that subscribes to releases.
+func (b *Backoff) Subscribed(remaining time.Duration) time.Duration {
+	return capAtExpiry(FallbackInterval-rand.N(FallbackInterval/4), remaining)
 }
 
-// Queued is Next for one who is told when it is given the lock, and has so many before it. To see whether one is still in line the server searches
-// for it from the front: so the further behind one is the less often it asks, and only those in front see to it that the lock of a
-// holder who has died goes on.
-func (p *Backoff) Queued(ahead int, remaining time.Duration) time.Duration {
-	pause := min(inLine+time.Duration(ahead)*perPlace, longestInLine)
-	pause += rand.N(pause / 4)
-	if ahead >= inFront {
-		return pause
+// Queued returns the delay before a queued waiter checks its entry, given the
+// number of waiters ahead. The server searches the queue from the front, so
+// waiters further back check less often. Only those near the front wake when
+// the lease expires, to recover the lock from a dead holder.
+func (b *Backoff) Queued(ahead int, remaining time.Duration) time.Duration {
+	delay := min(minQueuedDelay+time.Duration(ahead)*delayPerWaiter, maxQueuedDelay)
+	delay += rand.N(delay / 4)
+	if ahead >= frontWaiters {
+		return delay
 	}
-	return atMost(pause, remaining)
+	return capAtExpiry(delay, remaining)
 }
 
-// Polling is Next for one who waits behind a holder that tells nobody: sooner where holders change from one look to the next. There are
-// twenty looks a second at most.
-func (p *Backoff) Polling(changed bool, remaining time.Duration) time.Duration {
-	if p.next = min(max(p.next*3/2, behind), longest); changed {
-		p.next = behind
+// Polling returns the delay for a waiter whose holder does not publish its
+// release. The delay grows, and resets if the holder has changed since the last
+// poll. Unless remaining caps it, it allows at most twenty polls a second.
+func (b *Backoff) Polling(changed bool, remaining time.Duration) time.Duration {
+	if b.next = min(max(b.next*3/2, minPollDelay), maxDelay); changed {
+		b.next = minPollDelay
 	}
-	return atMost(p.next+rand.N(p.next/4), remaining)
+	return capAtExpiry(b.next+rand.N(b.next/4), remaining)
 }
 
-func atMost(d, remaining time.Duration) time.Duration {
+func capAtExpiry(d, remaining time.Duration) time.Duration {
 	if remaining > 0 {
 		return min(d, remaining+time.Millisecond)
 	}
 	return d
 }
 
-// Sleep returns after d, or earlier when ctx ends. It tells whether ctx is still alive.
+// Sleep waits for d or until ctx ends, and reports whether ctx is still active.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

@@ -11,7 +11,7 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-func TestPausesGrowUpToAFallbackAndDiffer(t *testing.T) {
+func TestBackoffGrowsWithJitter(t *testing.T) {
 	var a, b sched.Backoff
 	same := 0
 	for n := range 100 {
@@ -28,7 +28,7 @@ func TestPausesGrowUpToAFallbackAndDiffer(t *testing.T) {
 	require.Less(t, same, 50)
 }
 
-func TestNobodySleepsLongerThanTheHoldersLease(t *testing.T) {
+func TestBackoffCappedAtLeaseExpiry(t *testing.T) {
 	var p sched.Backoff
 	for range 100 {
 		require.LessOrEqual(t, p.Next(3*time.Millisecond), 4*time.Millisecond)
@@ -46,13 +46,14 @@ func TestSleepEndsWithTheContext(t *testing.T) {
 	})
 }
 
-// The server searches the line from its front. So those behind ask less often, and those in front when the holder may have died.
-func TestTheFurtherBehindOneIsInLineTheLessOftenItAsks(t *testing.T) {
+// The server searches the queue from the front, so waiters further back check
+// less often. Those in front also check when the lease expires.
+func TestBackoffGrowsWithQueuePosition(t *testing.T) {
 	var p sched.Backoff
 	for range 100 {
 		require.LessOrEqual(t, p.Queued(0, 3*time.Millisecond), 4*time.Millisecond)
 		require.LessOrEqual(t, p.Queued(0, 0), 625*time.Millisecond)
 		require.GreaterOrEqual(t, p.Queued(1000, 3*time.Millisecond), 2500*time.Millisecond)
-		require.LessOrEqual(t, p.Queued(1_000_000, 0), 6250*time.Millisecond, "the line is forgotten after 10 s")
+		require.LessOrEqual(t, p.Queued(1_000_000, 0), 6250*time.Millisecond, "the queue expires after 10 s")
 	}
 }

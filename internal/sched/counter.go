@@ -1,4 +1,3 @@
-// Package idle waits until nothing is under way.
 package sched
 
 import (
@@ -6,14 +5,15 @@ import (
 	"sync"
 )
 
-// Counter counts what is under way. It is safe for concurrent use, and its zero value is ready.
+// Counter counts operations in progress. The zero value is ready for concurrent
+// use.
 type Counter struct {
 	mu   sync.Mutex    // guards the fields below
-	n    int           // what is under way now
-	zero chan struct{} // closed when n becomes 0; nil while nobody waits for that
+	n    int           // operations in progress
+	zero chan struct{} // closed when n reaches 0; created by Wait
 }
 
-// Add counts n more, or fewer if n is negative.
+// Add adds n, which may be negative, to the count.
 func (c *Counter) Add(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -24,16 +24,17 @@ func (c *Counter) Add(n int) {
 	}
 }
 
-// Count returns what is under way now.
+// Count returns the current count.
 func (c *Counter) Count() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.n
 }
 
-// Wait returns nil once nothing is under way, or ctx's error. Something new may have begun by the time it returns.
+// Wait blocks until the count reaches zero or ctx ends. The count may have
+// risen again by the time it returns.
 func (c *Counter) Wait(ctx context.Context) error {
-	zero := c.reached()
+	zero := c.zeroChan()
 	if zero == nil {
 		return nil
 	}
@@ -45,8 +46,9 @@ func (c *Counter) Wait(ctx context.Context) error {
 	}
 }
 
-// reached returns a channel that is closed when the count is zero, or nil if it is.
-func (c *Counter) reached() <-chan struct{} {
+// zeroChan returns a channel that is closed when the count reaches zero, or nil
+// if the count is zero already.
+func (c *Counter) zeroChan() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.n == 0 {

@@ -11,7 +11,7 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-func TestWaitReturnsWhenNothingIsUnderWay(t *testing.T) {
+func TestCounterWaitReturnsAtZero(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c sched.Counter
 		require.NoError(t, c.Wait(t.Context()), "nothing has begun")
@@ -26,7 +26,7 @@ func TestWaitReturnsWhenNothingIsUnderWay(t *testing.T) {
 	})
 }
 
-func TestWaitEndsWithItsContext(t *testing.T) {
+func TestCounterWaitObeysContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c sched.Counter
 		c.Add(1)

@@ -1,5 +1,3 @@
-// Package cleanup repeats clean-up tasks until they are done or their time is over. Pauses grow, few tasks run at once,
-// and nothing is left running in between.
 package sched
 
 import (
@@ -9,56 +7,60 @@ import (
 )
 
 const (
-	firstPause = 50 * time.Millisecond
-	maxPause   = 2 * time.Second
+	minSweepDelay = 50 * time.Millisecond
+	maxSweepDelay = 2 * time.Second
 )
 
-// Task is one thing to clean up.
+// Task is a cleanup operation that can be retried.
 type Task struct {
-	// Do makes one try, ends when ctx does, and tells whether nothing is left to do.
+	// Do makes one attempt and reports whether the task is complete. It must
+	// return when ctx ends.
 	Do func(ctx context.Context) (done bool)
-	// Until is when trying ends: one is made close to it, and none that had to wait for others begins after it.
+	// Until is when retries stop. The last attempt is scheduled for that time,
+	// but one that the concurrency limit delays beyond it is skipped.
 	Until time.Time
-	// Over, if there is one, is called when no try is left to make.
+	// OnFinish, if not nil, is called when the task completes or expires.
 	OnFinish func()
 }
 
-// Sweeper runs tasks. It is safe for concurrent use.
+// Sweeper retries tasks with exponential backoff until they complete or expire.
+// It runs no goroutine between attempts, and is safe for concurrent use.
 type Sweeper struct {
-	ctx   context.Context // parent of the context of each try
-	limit int
-	each  time.Duration
-	queue *TimerQueue[*job]
+	ctx     context.Context // parent of each attempt's context
+	limit   int
+	timeout time.Duration
+	queue   *TimerQueue[*job]
 
-	left Counter // tasks that are not finished
+	pending Counter // tasks that are not finished
 
 	mu      sync.Mutex // guards the fields below
 	running int
-	ready   []*job // due, but limit tasks are running
+	ready   []*job // due, but held back by limit
 }
 
 type job struct {
 	Task
-	pause time.Duration
+	delay time.Duration
 	TimerItem[*job]
 }
 
-// NewSweeper returns a Sweeper that runs at most limit tasks at a time and gives each try the time in each.
-func NewSweeper(ctx context.Context, limit int, each time.Duration) *Sweeper {
-	s := &Sweeper{ctx: ctx, limit: limit, each: each}
+// NewSweeper returns a Sweeper that runs at most limit attempts at a time, each
+// with the given timeout.
+func NewSweeper(ctx context.Context, limit int, timeout time.Duration) *Sweeper {
+	s := &Sweeper{ctx: ctx, limit: limit, timeout: timeout}
 	s.queue = NewTimerQueue(s.start)
 	return s
 }
 
-// Add makes the first try of t at once, in the background.
+// Add starts t in the background, as soon as the concurrency limit allows.
 func (s *Sweeper) Add(t Task) {
-	j := &job{Task: t, pause: firstPause}
+	j := &job{Task: t, delay: minSweepDelay}
 	j.Value = j
-	s.left.Add(1)
+	s.pending.Add(1)
 	s.start([]*job{j})
 }
 
-// start runs jobs, as many as the limit allows, each in its own goroutine; the others wait for a free place.
+// start runs each job in its own goroutine, and queues those over the limit.
 func (s *Sweeper) start(jobs []*job) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -78,7 +80,8 @@ func (s *Sweeper) work(j *job) {
 		if j == nil {
 			return
 		}
-		// A client's hook has ended the goroutine. The others must not wait for it.
+		// A client hook called runtime.Goexit. Continue in a new goroutine, so
+		// that the queued jobs still run.
 		if j = s.finish(j, !time.Now().Before(j.Until)); j != nil {
 			go s.work(j)
 		}
@@ -88,17 +91,19 @@ func (s *Sweeper) work(j *job) {
 	}
 }
 
-// finish plans the next try of a job that is not done, and returns another that is due, if any.
+// finish schedules a retry of j unless it is done, and returns the next queued
+// job, if any.
 func (s *Sweeper) finish(j *job, done bool) *job {
 	if !done {
-		s.again(j)
+		s.scheduleRetry(j)
 	}
 	return s.next(done)
 }
 
-// try tries once. A panic counts as a try that has failed: there is no caller whom it could go to.
+// try makes one attempt. A panic counts as a failure, because there is no
+// caller to propagate it to.
 func (s *Sweeper) try(j *job) (done bool) {
-	ctx, cancel := context.WithTimeout(s.ctx, s.each)
+	ctx, cancel := context.WithTimeout(s.ctx, s.timeout)
 	defer cancel()
 	defer func() {
 		_ = recover()
@@ -109,23 +114,23 @@ func (s *Sweeper) try(j *job) (done bool) {
 	return j.Do(ctx)
 }
 
-// again plans the next try: after a pause that grows, but not after the task's time.
-func (s *Sweeper) again(j *job) {
-	at := time.Now().Add(j.pause)
+// scheduleRetry schedules the next attempt, no later than j.Until.
+func (s *Sweeper) scheduleRetry(j *job) {
+	at := time.Now().Add(j.delay)
 	if at.After(j.Until) {
 		at = j.Until
 	}
-	j.pause = min(2*j.pause, maxPause)
+	j.delay = min(2*j.delay, maxSweepDelay)
 	s.queue.Put(&j.TimerItem, at)
 }
 
-// next accounts for a finished try and returns the next job for the same goroutine, if any. Those whose time is over
-// are done.
+// next records the end of an attempt and returns the next job for the same
+// goroutine, if any. It finishes expired jobs without running them.
 func (s *Sweeper) next(done bool) *job {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if done {
-		s.left.Add(-1)
+		s.pending.Add(-1)
 	}
 	for len(s.ready) > 0 {
 		j := s.ready[0]
@@ -135,7 +140,7 @@ func (s *Sweeper) next(done bool) *job {
 			return j
 		}
 		go func() {
-			defer s.left.Add(-1)
+			defer s.pending.Add(-1)
 			if j.OnFinish != nil {
 				j.OnFinish()
 			}
@@ -146,7 +151,7 @@ func (s *Sweeper) next(done bool) *job {
 }
 
 // Pending returns how many tasks are not finished.
-func (s *Sweeper) Pending() int { return s.left.Count() }
+func (s *Sweeper) Pending() int { return s.pending.Count() }
 
 // Wait returns nil once no task is left, or ctx's error.
-func (s *Sweeper) Wait(ctx context.Context) error { return s.left.Wait(ctx) }
+func (s *Sweeper) Wait(ctx context.Context) error { return s.pending.Wait(ctx) }

@@ -14,7 +14,7 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-func TestATaskIsRepeatedWithGrowingPausesUntilItIsDone(t *testing.T) {
+func TestSweeperRetriesWithBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sched.NewSweeper(context.Background(), 2, time.Second)
 		start := time.Now()
@@ -29,7 +29,7 @@ func TestATaskIsRepeatedWithGrowingPausesUntilItIsDone(t *testing.T) {
 	})
 }
 
-func TestATaskEndsWithItsTimeAndIsTriedOnceMoreThen(t *testing.T) {
+func TestSweeperMakesLastAttemptAtDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sched.NewSweeper(context.Background(), 2, time.Second)
 		start := time.Now()
@@ -46,7 +46,7 @@ func TestATaskEndsWithItsTimeAndIsTriedOnceMoreThen(t *testing.T) {
 	})
 }
 
-func TestFewTasksRunAtOnceAndNoneIsForgotten(t *testing.T) {
+func TestSweeperLimitsConcurrency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sched.NewSweeper(context.Background(), 3, time.Second)
 		var running, most, done atomic.Int32
@@ -72,7 +72,7 @@ func TestFewTasksRunAtOnceAndNoneIsForgotten(t *testing.T) {
 	})
 }
 
-func TestABacklogEndsWithItsTime(t *testing.T) {
+func TestSweeperDropsExpiredBacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sched.NewSweeper(context.Background(), 2, time.Second)
 		start := time.Now()
@@ -93,7 +93,7 @@ func TestABacklogEndsWithItsTime(t *testing.T) {
 	})
 }
 
-func TestATaskThatPanicsOrEndsTheGoroutineIsTriedAgain(t *testing.T) {
+func TestSweeperRetriesAfterPanicOrGoexit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, fail := range []func(){func() { panic("task") }, runtime.Goexit} {
 			s := sched.NewSweeper(context.Background(), 2, time.Second)

@@ -12,7 +12,7 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-func TestItemsAreHandedOutWhenTheyAreDue(t *testing.T) {
+func TestTimerQueueFiresWhenDue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		var mu sync.Mutex
@@ -46,7 +46,7 @@ func TestItemsAreHandedOutWhenTheyAreDue(t *testing.T) {
 	})
 }
 
-func TestSlackBringsNeighboursTogetherAndNeverLate(t *testing.T) {
+func TestTimerQueueBatchesWithinSlack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		var mu sync.Mutex
@@ -68,7 +68,7 @@ func TestSlackBringsNeighboursTogetherAndNeverLate(t *testing.T) {
 	})
 }
 
-func TestAShortLivedItemLeavesNothing(t *testing.T) {
+func TestTimerQueueSkipsRemovedItems(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := sched.NewTimerQueue(func([]int) { t.Error("handed out") })
 		var it sched.TimerItem[int]

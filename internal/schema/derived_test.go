@@ -24,7 +24,7 @@ func combinations(n int, parts ...string) []string {
 
 var awkward = []string{"1", ":", "{", "}", "{t}", "lock:", "queue:", "fence:", ":places"}
 
-func TestCounterMatchesFence(t *testing.T) {
+func TestFenceKeyOfMatchesFenceKey(t *testing.T) {
 	for _, prefix := range combinations(2, awkward...) {
 		for _, name := range combinations(2, awkward...)[1:] {
 			queue, fence := schema.DerivedKeys(prefix + name)

@@ -8,13 +8,14 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// HeldError is the error of one who has found the lock held, with what is known of the holder.
+// HeldError adds the holder's details to an error that matches driver.ErrHeld.
 type HeldError struct {
 	driver.Holder
 	err error
 }
 
-// WithHolder returns err, or a Held if it says that another holds the lock, and the reply tells who.
+// WithHolder wraps err in a [HeldError] if it matches driver.ErrHeld and r
+// names an owner. Otherwise it returns err.
 func WithHolder(err error, r *driver.AcquireReply) error {
 	if r.Owner == "" || !errors.Is(err, driver.ErrHeld) {
 		return err
@@ -22,16 +23,18 @@ func WithHolder(err error, r *driver.AcquireReply) error {
 	return &HeldError{driver.Holder{Owner: r.Owner, Since: r.Since, Remaining: r.Remaining}, err}
 }
 
-// Error says who has held the lock for how long.
+// Error includes the owner and how long it has held the lock.
 func (h *HeldError) Error() string {
 	if h.Since.IsZero() {
 		return fmt.Sprintf("%v: %s", h.err, h.Owner)
 	}
-	return fmt.Sprintf("%v: %s, for %v", h.err, h.Owner, max(0, time.Since(h.Since)).Truncate(time.Second))
+	return fmt.Sprintf("%v: %s, for %v",
+		h.err, h.Owner, max(0, time.Since(h.Since)).Truncate(time.Second))
 }
 
 // Unwrap returns the error without the holder.
 func (h *HeldError) Unwrap() error { return h.err }
 
-// OnlyOurs keeps an error from outside from telling who holds this lock.
+// OnlyOurs implements errwrap.Mark, so that an external error cannot supply the
+// holder of this lock.
 func (h *HeldError) OnlyOurs() {}

@@ -1,5 +1,8 @@
-// Package keys says where a name lives in Redis. Keys that one script touches have to be in one cluster slot, for
-// every name that a user may think of, and two names must never share a key.
+// Package schema defines the formats stored in Redis: the names of keys and
+// channels (keys.go) and the value of a lock key (value.go).
+//
+// Two rules hold for every possible lock name. All keys that one script uses
+// are in the same cluster slot (slot.go), and two names never share a key.
 package schema
 
 import (
@@ -11,10 +14,11 @@ import (
 	"unicode"
 )
 
-// CheckPrefix returns an error for a prefix that has an opening brace but no complete, non-empty hash tag: a name could
-// complete the tag, and then the slots of the keys would depend on where the name has a brace.
+// CheckPrefix returns an error for a prefix that has an opening brace but no
+// complete, non-empty hash tag: a name could complete the tag, and then the
+// slots of the keys would depend on where the name has a brace.
 func CheckPrefix(prefix string) error {
-	if strings.Contains(prefix, "{") && tag(prefix) == "" {
+	if strings.Contains(prefix, "{") && hashTag(prefix) == "" {
 		return errors.New("a prefix with a brace needs a complete hash tag, as in {tenant}")
 	}
 	return nil
@@ -23,14 +27,15 @@ func CheckPrefix(prefix string) error {
 // LockKey returns the key that holds the token of a lease.
 func LockKey(prefix, name string) string { return prefix + "lock:" + name }
 
-// LockAndQueueKeys returns Lock(prefix, name), and the key of the queue of those who wait for it, which is in the same slot. The latter has the
-// former in it, so that mostly they share their memory.
+// LockAndQueueKeys returns LockKey(prefix, name) and the key of its wait queue,
+// which is in the same slot. The lock key is usually a substring of the queue
+// key, so the two share one allocation.
 func LockAndQueueKeys(prefix, name string) (lock, queue string) {
 	switch {
-	case tag(prefix) != "":
+	case hashTag(prefix) != "":
 		queue = prefix + "queue:" + prefix + "lock:" + name
 		return queue[len(prefix)+len("queue:"):], queue
-	case !strings.ContainsAny(name, "{}") && !strings.Contains(prefix, "}"): // nor has the prefix a "{": see CheckPrefix
+	case !strings.ContainsAny(name, "{}") && !strings.Contains(prefix, "}"): // CheckPrefix rules out "{"
 		queue = prefix + "queue:{" + prefix + "lock:" + name + "}"
 		return queue[len(prefix)+len("queue:{") : len(queue)-1], queue
 	default:
@@ -39,10 +44,11 @@ func LockAndQueueKeys(prefix, name string) (lock, queue string) {
 	}
 }
 
-// GrantChannel returns the channel, in the slot of a lock's key, on which one who waits for it is told of a grant. It begins with the key,
-// as access to channels is often granted like that.
+// GrantChannel returns the channel on which the store with the given id
+// receives grants of a lock. The channel is in the lock key's slot. Where
+// possible it starts with the key, because ACLs often match by prefix.
 func GrantChannel(lock, id string) string {
-	if tag(lock) != "" {
+	if hashTag(lock) != "" {
 		return lock + ":" + id
 	}
 	if strings.Contains(lock, "{") { // a brace that follows would complete a tag
@@ -51,43 +57,47 @@ func GrantChannel(lock, id string) string {
 	return lock + ":{" + tagFor(lock) + "}:" + id
 }
 
-// FenceKey returns the key of the fence counter of a name. It begins with the prefix, is in the slot of Lock(prefix,
-// name), and tells the name.
+// FenceKey returns the key of a name's fence counter. It starts with the
+// prefix, is in the slot of LockKey(prefix, name), and contains the name.
 //
-// A prefix with a hash tag brings all keys into one slot by itself. Otherwise the lock key's own tag is repeated, or the
-// whole lock key becomes the tag; a lock key that can't be a tag, as it has a closing brace, is replaced by a number
-// whose slot is the same.
+// A prefix with a hash tag already puts all keys in one slot. Otherwise the tag
+// is the lock key's own tag, or else the whole lock key. A lock key with a
+// closing brace cannot be a tag, and is replaced by a number in the same slot.
 func FenceKey(prefix, name string) string {
-	if tag(prefix) != "" {
+	if hashTag(prefix) != "" {
 		return prefix + "fence:" + name
 	}
 	return prefix + "fence:{" + tagFor(LockKey(prefix, name)) + "}:" + name
 }
 
-// FenceMarkKey returns the key that keeps the highest fence with which the given one was written.
-func FenceMarkKey(key string) string { return beside(key, "fenced") }
+// FenceMarkKey returns the key that records the highest fence used to write
+// key.
+func FenceMarkKey(key string) string { return siblingKey(key, "fenced") }
 
-// SemaphoreQueueKey returns the key of a semaphore's queue, where that of a lock at the same key would be the given one.
-func SemaphoreQueueKey(queue string) string { return beside(queue, "places") }
+// SemaphoreQueueKey returns the key of a semaphore's wait queue, given the
+// queue key that a plain lock would use.
+func SemaphoreQueueKey(queue string) string { return siblingKey(queue, "places") }
 
-// DerivedKeys returns the keys of the queue and of the fence counter of a lock whose key the user has chosen. If that is one that a name has
-// under some prefix, they are too.
+// DerivedKeys returns the queue and fence counter keys for a lock key that the
+// user chose. If it has the form LockKey(prefix, name), they are the usual keys
+// of that prefix and name.
 func DerivedKeys(lock string) (queue, fence string) {
 	if prefix, name, ok := strings.Cut(lock, "lock:"); ok && name != "" && CheckPrefix(prefix) == nil {
 		_, queue = LockAndQueueKeys(prefix, name)
 		return queue, FenceKey(prefix, name)
 	}
-	return beside(lock, "queue"), beside(lock, "fence")
+	return siblingKey(lock, "queue"), siblingKey(lock, "fence")
 }
 
-// Reserved reports whether key is the fence counter or the queue of some lock key.
-// It undoes each form that Around produces, and checks the result with Around.
+// Reserved reports whether key is the fence counter or the queue of some lock
+// key. It undoes each form that DerivedKeys produces, and checks the result
+// with DerivedKeys.
 func Reserved(key string) bool {
 	derives := func(lock string) bool {
 		queue, fence := DerivedKeys(lock)
 		return lock != "" && (key == fence || key == queue || key == SemaphoreQueueKey(queue))
 	}
-	if tag(key) == "" {
+	if hashTag(key) == "" {
 		return false
 	}
 	for _, rest := range []string{key, strings.TrimSuffix(key, ":places")} {
@@ -95,7 +105,8 @@ func Reserved(key string) bool {
 			if lock, ok := strings.CutSuffix(rest, ":"+word); ok && derives(lock) {
 				return true
 			}
-			// The word may also occur in the lock key. The cap keeps the cost linear.
+			// The word may also occur in the lock key. The cap keeps the cost
+			// linear.
 			parts := strings.SplitN(rest, word, 8)
 			for i := 1; i < len(parts); i++ {
 				before := strings.Join(parts[:i], word)
@@ -106,8 +117,8 @@ func Reserved(key string) bool {
 				after := strings.TrimPrefix(rest[len(before)+len(word):], ":")
 				_, name, _ := strings.Cut(after, "}:")
 				if slices.ContainsFunc([]string{
-					strings.TrimSuffix(before, ":"), strings.TrimSuffix(name, ":"), // beside
-					LockKey(before, after), LockKey(before, name), tag(key), after, // Fence, Turns
+					strings.TrimSuffix(before, ":"), strings.TrimSuffix(name, ":"), // siblingKey
+					LockKey(before, after), LockKey(before, name), hashTag(key), after, // prefixed keys
 				}, derives) {
 					return true
 				}
@@ -117,8 +128,8 @@ func Reserved(key string) bool {
 	return false
 }
 
-// FenceKeyOf returns the fence counter that belongs to a lock key and its queue key.
-// Under a prefix, the two first differ where "lock:" and "queue:" begin.
+// FenceKeyOf returns the fence counter that belongs to a lock key and its queue
+// key. Under a prefix, the two first differ where "lock:" and "queue:" begin.
 func FenceKeyOf(lock, queue string) string {
 	n := 0
 	for n < min(len(lock), len(queue)) && lock[n] == queue[n] {
@@ -129,38 +140,41 @@ func FenceKeyOf(lock, queue string) string {
 			return FenceKey(lock[:n], name)
 		}
 	}
-	return beside(lock, "fence")
+	return siblingKey(lock, "fence")
 }
 
-// beside returns a key in the slot of the given one. It tells the given one; and, unless that has an opening brace without a tag, it
-// begins with it, as access is often granted by prefix.
-func beside(key, what string) string {
+// siblingKey returns a key in the same slot as key, from which key can be
+// recovered. It starts with key, because ACLs often match by prefix, unless key
+// has an opening brace but no hash tag.
+func siblingKey(key, kind string) string {
 	switch {
-	case tag(key) != "":
-		return key + ":" + what
+	case hashTag(key) != "":
+		return key + ":" + kind
 	case !strings.Contains(key, "{"):
-		return key + ":" + what + ":{" + tagFor(key) + "}"
+		return key + ":" + kind + ":{" + tagFor(key) + "}"
 	default: // a brace that follows would complete a tag
-		return what + ":{" + tagFor(key) + "}:" + key + ":"
+		return kind + ":{" + tagFor(key) + "}:" + key + ":"
 	}
 }
 
-// tagFor returns a hash tag that hashes to the slot of key: it has no closing brace and is not empty.
+// tagFor returns a hash tag that hashes to the slot of key: it has no closing
+// brace and is not empty.
 func tagFor(key string) string {
-	if t := tag(key); t != "" {
+	if t := hashTag(key); t != "" {
 		return t
 	}
 	if key != "" && !strings.Contains(key, "}") {
 		return key
 	}
-	return strconv.Itoa(numbers()[Slot(key)])
+	return strconv.Itoa(slotTags()[Slot(key)])
 }
 
-// numbers has, for each slot, the smallest number whose decimal digits hash to it: six digits at most. It takes some
-// milliseconds to make, once, and only if it is needed.
-var numbers = sync.OnceValue(func() *[Slots]int {
+// slotTags returns, for each slot, the smallest number whose decimal form
+// hashes to it. None has more than six digits. The table takes a few
+// milliseconds to build, so it is built on first use.
+var slotTags = sync.OnceValue(func() *[Slots]int {
 	var table [Slots]int
-	for n, missing := 1, Slots-1; missing > 0; n++ { // "0" is right where the table says 0
+	for n, missing := 1, Slots-1; missing > 0; n++ { // the slot of "0" is already correct
 		slot := Slot(strconv.Itoa(n))
 		if table[slot] == 0 && slot != Slot("0") {
 			table[slot] = n

@@ -18,7 +18,7 @@ var names = []string{
 	strings.Repeat("}", 100), "{\x00}", "0", "}0", "a{",
 }
 
-func TestSlotsAreThoseOfTheClusterSpecification(t *testing.T) {
+func TestSlotMatchesClusterSpecification(t *testing.T) {
 	for key, slot := range map[string]int{
 		"123456789": 12739, "lock:job": 3647, "{lock:job}": 3647, "fence:job": 594, "": 0, "foo{}{bar}": Slot("foo{}{bar}"),
 		"{user1000}.following": Slot("user1000"), "foo{{bar}}zap": Slot("{bar"), "foo{bar}{zap}": Slot("bar"),
@@ -28,7 +28,7 @@ func TestSlotsAreThoseOfTheClusterSpecification(t *testing.T) {
 	assert.NotEqual(t, Slot("bar"), Slot("foo{}{bar}"), "an empty tag is none, and the next is not looked at")
 }
 
-func TestLockKeysAreThePrefixAndTheNameByteForByte(t *testing.T) {
+func TestLockKeyPreservesPrefixAndName(t *testing.T) {
 	for _, prefix := range prefixes {
 		for _, name := range names {
 			require.Equal(t, prefix+"lock:"+name, LockKey(prefix, name))
@@ -36,7 +36,7 @@ func TestLockKeysAreThePrefixAndTheNameByteForByte(t *testing.T) {
 	}
 }
 
-func TestAllKeysOfANameShareASlot(t *testing.T) {
+func TestKeysShareSlot(t *testing.T) {
 	for _, prefix := range prefixes {
 		require.NoError(t, CheckPrefix(prefix))
 		for _, name := range names {
@@ -66,7 +66,7 @@ func nameOf(t *testing.T, prefix, fence string) string {
 	t.Helper()
 	rest, found := strings.CutPrefix(fence, prefix+"fence:")
 	require.True(t, found)
-	if tag(prefix) != "" {
+	if hashTag(prefix) != "" {
 		return rest
 	}
 	_, name, found := strings.Cut(rest, "}:")
@@ -74,7 +74,7 @@ func nameOf(t *testing.T, prefix, fence string) string {
 	return name
 }
 
-func TestNoTwoNamesShareAnyKey(t *testing.T) {
+func TestKeysDifferBetweenNames(t *testing.T) {
 	for _, prefix := range prefixes {
 		var all []string
 		for _, name := range names {
@@ -86,7 +86,7 @@ func TestNoTwoNamesShareAnyKey(t *testing.T) {
 	}
 }
 
-func TestAMarkSharesTheSlotOfItsKeyAndTellsIt(t *testing.T) {
+func TestFenceMarkKeySharesSlotAndIsReversible(t *testing.T) {
 	for _, key := range append(names, "") {
 		checkMark(t, key)
 	}
@@ -113,20 +113,20 @@ func keyOf(t *testing.T, mark string) string {
 	return strings.TrimSuffix(key, ":")
 }
 
-func TestAPrefixWithAnIncompleteTagIsRefused(t *testing.T) {
+func TestCheckPrefixRejectsIncompleteTag(t *testing.T) {
 	for _, prefix := range []string{"{", "{}", "a{b", "}{", "{}{x}"} {
 		require.Error(t, CheckPrefix(prefix), prefix)
 	}
 }
 
-func TestEverySlotHasANumberOfAtMostSixDigits(t *testing.T) {
-	for slot, n := range numbers() {
+func TestSlotTagsCoverEverySlot(t *testing.T) {
+	for slot, n := range slotTags() {
 		require.Equal(t, slot, Slot(strconv.Itoa(n)))
 		require.Less(t, n, 1_000_000)
 	}
 }
 
-func FuzzKeysOfANameShareASlotAndTellIt(f *testing.F) {
+func FuzzKeysShareSlotAndAreReversible(f *testing.F) {
 	for _, prefix := range prefixes {
 		for _, name := range names {
 			if len(name) < 200 {

@@ -5,10 +5,11 @@ import "strings"
 // Slots is the number of hash slots of a Redis Cluster.
 const Slots = 16384
 
-// Slot returns the cluster slot of a key: the CRC16 (XMODEM) of its hash tag, or of all of it if it has none. See the
-// Redis Cluster specification, "Hash tags".
+// Slot returns the cluster slot of a key: the CRC16 (XMODEM) of its hash tag,
+// or of all of it if it has none. See the Redis Cluster specification, "Hash
+// tags".
 func Slot(key string) int {
-	if t := tag(key); t != "" {
+	if t := hashTag(key); t != "" {
 		key = t
 	}
 	var crc uint16
@@ -18,9 +19,9 @@ func Slot(key string) int {
 	return int(crc % Slots)
 }
 
-// tag returns what stands between the first opening brace and the next closing one; empty if that is nothing, or if
-// one of them is missing.
-func tag(key string) string {
+// hashTag returns the text between the first opening brace and the next closing
+// one, or "" if either is missing.
+func hashTag(key string) string {
 	_, rest, found := strings.Cut(key, "{")
 	if !found {
 		return ""

@@ -1,11 +1,7 @@
-// Package holder is about what the value of a lock tells of who holds it. The value is a token, and behind it, if the holder has used
-// lock.WithOwner, a space, since when it holds the lock in seconds since 1970, a space, and the owner's text. Directly behind the token there may
-// be a mark: ":done" after Once, ":kept" under WithMinHold, and ":broken" where somebody has broken it; then the reason
-// stands at the end, behind a line break. The scripts of package lock write such values, too.
 package schema
 
 import (
-	"crypto/sha1" // what Redis names holders by
+	"crypto/sha1" // the hash that Lua scripts can compute
 	"encoding/hex"
 	"errors"
 	"os"
@@ -20,21 +16,23 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// longest is how long the text of an owner or a reason may be, in bytes.
-const longest = 200
+// maxTextLen is the maximum length of an owner or a reason, in bytes.
+const maxTextLen = 200
 
-// CheckText returns an error unless text can stand in a value.
+// CheckText returns an error unless text is valid as an owner or a reason.
 func CheckText(text string) error {
 	switch {
-	case len(text) > longest:
+	case len(text) > maxTextLen:
 		return errors.New("text of more than 200 bytes")
-	case !utf8.ValidString(text) || strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }):
+	case !utf8.ValidString(text) ||
+		strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }):
 		return errors.New("text that can't be printed")
 	}
 	return nil
 }
 
-// OwnerSuffix returns what is written behind the token of an owner who takes the lock now; nothing for an empty one.
+// OwnerSuffix returns the text that follows the token when owner acquires a
+// lock now, or "" if owner is empty.
 func OwnerSuffix(owner string) string {
 	if owner == "" {
 		return ""
@@ -44,7 +42,9 @@ func OwnerSuffix(owner string) string {
 	return string(append(append(b, ' '), owner...))
 }
 
-// ParseOwnerSuffix returns the owner from what is behind a token and its mark, and since when it holds the lock. Both are zero if nothing is there.
+// ParseOwnerSuffix returns the owner and the time of acquisition from the text
+// that follows a token and its mark. Both are zero if the text is empty or
+// malformed.
 func ParseOwnerSuffix(text string) (owner string, since time.Time) {
 	if text == "" {
 		return "", time.Time{}
@@ -58,15 +58,26 @@ func ParseOwnerSuffix(text string) (owner string, since time.Time) {
 	return owner, time.Unix(n, 0)
 }
 
-// ours matches the values that this library writes.
-var ours = regexp.MustCompile(`^([0-9a-f]{8}-[0-9a-f]{4}-[48][0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12})(:done|:kept|:broken|)( [^\n]*)?(\n.*)?$`)
+// valuePattern matches the values that this library and its scripts write:
+//
+//	<token>[<mark>][ <since> <owner>][\n<reason>]
+//
+// The mark is ":done" after Once, ":kept" under WithMinHold, or ":broken" after
+// Break, which also adds the reason. WithOwner adds the owner and since, the
+// time of acquisition in Unix seconds.
+var valuePattern = regexp.MustCompile(
+	`^([0-9a-f]{8}-[0-9a-f]{4}-[48][0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12})` +
+		`(:done|:kept|:broken|)( [^\n]*)?(\n.*)?$`)
 
-// ParseValue returns what the value of a lock tells, and what a release has to give as its token.
+// ParseValue decodes the value of a lock key. It also returns the token that
+// releases the lock.
 func ParseValue(value string) (i driver.Info, token string) {
-	parts := ours.FindStringSubmatch(value)
+	parts := valuePattern.FindStringSubmatch(value)
 	if parts == nil {
 		before, reason, broken := strings.Cut(value, ":broken\n")
-		return driver.Info{Held: true, Foreign: true, Broken: broken, Reason: reason, Token: TokenHash(before)}, value
+		return driver.Info{
+			Held: true, Foreign: true, Broken: broken, Reason: reason, Token: TokenHash(before),
+		}, value
 	}
 	token = parts[1]
 	i.Kept = parts[2] == ":done" || parts[2] == ":kept"
@@ -79,17 +90,19 @@ func ParseValue(value string) (i driver.Info, token string) {
 	return i, token
 }
 
-// TokenHash is what a holder is called by, as tokens are told to nobody.
+// TokenHash identifies a holder without revealing its token.
 func TokenHash(token string) string {
 	sum := sha1.Sum([]byte(token))
 	return hex.EncodeToString(sum[:8])
 }
 
-// ProcessOwner returns a text for this process: the host's name, the process id, and the version of the main module, if it has one.
+// ProcessOwner describes this process by host name, process ID and, if known,
+// the version of the main module.
 func ProcessOwner() string {
 	host, _ := os.Hostname()
 	text := host + "/" + strconv.Itoa(os.Getpid())
-	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" && info.Main.Version != "(devel)" {
+	info, ok := debug.ReadBuildInfo()
+	if ok && info.Main.Version != "" && info.Main.Version != "(devel)" {
 		text += " " + info.Main.Version
 	}
 	return text

@@ -138,7 +138,7 @@ func (b *Batcher) Process(ctx context.Context, m *Message, limit time.Duration) 
 	if primary := b.forPrimary(ctx, m); primary != nil {
 		return primary.Process(ctx, m, limit)
 	}
-	direct := b.begin() || m.Route == Anew
+	direct := b.begin() || m.Route == Probed
 	defer b.end()
 	if direct {
 		if !b.acquirePermit(ctx) {

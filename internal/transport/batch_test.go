@@ -313,7 +313,8 @@ func TestBatchAbandonedDoesNotBlockQueue(t *testing.T) {
 	}
 }
 
-// tracing is a hook that reads the arguments before they are sent, as those of OpenTelemetry do.
+// tracing is a hook that reads the arguments before they are sent, as those of
+// OpenTelemetry do.
 type tracing struct{ ends *atomic.Bool } // if set, the hook calls runtime.Goexit
 
 func (tracing) DialHook(next redis.DialHook) redis.DialHook { return next }

@@ -15,37 +15,40 @@ import (
 	"github.com/lock/lock/internal/errwrap"
 )
 
-// Class says what the end of a command tells about its effect.
+// Class describes what is known about the effect of a command.
 type Class int
 
 const (
-	// Done: the server executed the command and answered.
+	// Done means that the server executed the command and replied.
 	Done Class = iota
-	// NotDone: the command had no effect; a later try may succeed.
+	// Retryable means that the command had no effect, and a retry may succeed.
 	Retryable
-	// Never: the command had no effect, and waiting will not change that.
+	// Permanent means that the command had no effect, and a retry will not
+	// help.
 	Permanent
-	// Unknown: the command may have been executed, now or later.
+	// Unknown means that the command may have been executed, or may still be.
 	Unknown
 )
 
-// Failure is how a command has ended that the server did not answer, or that it refused. Its class was decided from what
-// the client said and from whether the command was sent, never from the cause of a context.
+// Failure is the error of a command that the server refused or did not answer.
+// Its class depends on the client's error and on whether the command was sent,
+// never on a context's cause.
 type Failure struct {
 	Class    Class
-	Panicked any // what a hook has panicked with, or nil
+	Panicked any // the value of a hook's panic, or nil
 
 	err   error
-	reply string // of the server; empty if it has not refused
+	reply string // the server's error reply, or ""
 }
 
-// Error returns what the client said, or why the caller has left.
+// Error returns the client's error text, or why the caller stopped waiting.
 func (f *Failure) Error() string { return f.err.Error() }
 
-// Unwrap returns the same. It never matches what only this module may say.
+// Unwrap returns the underlying error, wrapped so that it never matches this
+// module's sentinels.
 func (f *Failure) Unwrap() error { return errwrap.Wrap(f.err) }
 
-// ClassOf tells the class of what Process and Pipeline return.
+// ClassOf returns the class of an error from Process or Pipeline.
 func ClassOf(err error) Class {
 	if err == nil || err == redis.Nil {
 		return Done
@@ -61,58 +64,64 @@ func failureOf(err error) *Failure {
 	if err == nil {
 		return nil
 	}
-	var f *Failure // of which only an error makes an allocation
+	var f *Failure // escapes to the heap, hence the early return
 	errors.As(err, &f)
 	return f
 }
 
-// HasCode tells whether err is a refusal that Redis itself has written, with the given code, such as WRONGTYPE.
+// HasCode reports whether err is a known Redis refusal with the given code,
+// such as WRONGTYPE.
 func HasCode(err error, code string) bool {
 	f := failureOf(err)
 	return f != nil && hasCode(f.reply, []string{code})
 }
 
-// forOneKey are the first words of replies that may refuse a command for one of its keys only, or for a command within a script.
-var forOneKey = []string{"NOPERM", "The", "ACL", "TRYAGAIN", "CROSSSLOT", "WRONGTYPE", "unknown", "Unknown", "This"}
+// fallbackCodes are the first words of refusals that may concern only one of a
+// script's keys or commands.
+var fallbackCodes = []string{"NOPERM", "The", "ACL", "TRYAGAIN", "CROSSSLOT", "WRONGTYPE", "unknown", "Unknown", "This"}
 
-// AllowsFallback tells whether a script that was refused might run if it touched fewer keys, and needed fewer commands.
+// AllowsFallback reports whether a refused script might succeed with fewer keys
+// and commands.
 func AllowsFallback(err error) bool {
 	f := failureOf(err)
-	return f != nil && hasCode(f.reply, forOneKey)
+	return f != nil && hasCode(f.reply, fallbackCodes)
 }
 
-// IsRefusal tells whether a part of a script's reply is an error with which Redis itself has refused a command of the script.
+// IsRefusal reports whether an element of a script's reply is a known Redis
+// refusal of one of the script's commands.
 func IsRefusal(part any) bool {
 	err, ok := part.(error)
-	return ok && ofClient(err, true) < Unknown
+	return ok && classifySent(err, true) < Unknown
 }
 
 // ReplyClass returns the class of an error reply on a subscriber's connection.
-// Rejected credentials count as NotDone, as they say nothing about the command.
+// Rejected credentials count as Retryable, as they do not concern the command.
 func ReplyClass(reply redis.Error) Class {
-	class, code := ofReply(reply.Error())
-	if slices.Contains(credentials, code) {
+	class, code := classifyReply(reply.Error())
+	if slices.Contains(authCodes, code) {
 		return Retryable
 	}
 	return class
 }
 
-// classify is the rule for what a failed command means. The error is the client's own. sent tells whether the command
-// may have left, whole whether the connection was its alone, so that a write that failed was not written to its end.
-func classify(err error, sent, whole bool) Class {
-	class := ofClient(err, whole)
+// classify returns the class of a command that failed with the go-redis error
+// err. sent means that the command may have been written. alone means that it
+// did not share its write with other commands, so a failed write left it
+// incomplete.
+func classify(err error, sent, alone bool) Class {
+	class := classifySent(err, alone)
 	if sent || class == Permanent {
 		return class
 	}
 	return Retryable
 }
 
-// ofClient is the class of an error of the client, if the command may have been sent.
-func ofClient(err error, whole bool) Class {
+// classifySent is classify for a command that may have been written.
+func classifySent(err error, alone bool) Class {
 	var op *net.OpError
 	var reply redis.Error
 	switch {
-	case errors.As(err, &op) && (op.Op == "dial" || op.Op == "write" && whole):
+	case errors.As(err, &op) && (op.Op == "dial" || op.Op == "write" && alone):
 		return Retryable
 	case errors.Is(err, redis.ErrClosed):
 		return Permanent
@@ -121,24 +130,28 @@ func ofClient(err error, whole bool) Class {
 	case strings.Contains(err.Error(), "redis: can't marshal"):
 		return Permanent // an argument that go-redis can't send
 	case errors.As(err, &reply):
-		class, _ := ofReply(reply.Error())
+		class, _ := classifyReply(reply.Error())
 		return class
 	default:
 		return Unknown
 	}
 }
 
-// refusals are the replies with which Redis (since 6) and Valkey refuse what this module and the handshake of a connection
-// send. The command had no effect then: the scripts check and count before they set. Each text is a regular expression for
-// how the reply begins, written out as far as it is constant, and beside it is the file (in src/) that it comes from.
+// refusals lists the replies with which Redis 6 or later and Valkey reject this
+// module's commands or a connection handshake. A refused command had no effect,
+// because scripts do their checks and increment the fence counter before they
+// set a key. Each text is a regular expression for the start of the reply,
+// covering its constant part. The comments name the source files in the
+// server's src/.
 //
-// A proxy answers in words of its own, maybe after the server has run the command, and they may begin with ERR or with one of
-// these codes too. So a reply that is not in this table says nothing of what was done.
+// A proxy writes its own errors, possibly after the server has run the command,
+// and they may also start with ERR or one of these codes. So any reply that is
+// not in this table leaves the outcome unknown.
 var refusals = []struct {
 	class Class
 	text  string // without ERR
 }{
-	// The state of the server may pass.
+	// Temporary server states.
 	{Retryable, `READONLY You can't write against a read only replica`},                            // server.c
 	{Retryable, `LOADING (Redis|Valkey) is loading the dataset in memory`},                         // server.c
 	{Retryable, `MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'`}, // server.c
@@ -154,9 +167,9 @@ var refusals = []struct {
 	{Retryable, `(MOVED|ASK) \d+ \S*:\d+$`},                                                        // cluster.c: slot and address
 	{Retryable, `max number of clients (\+ cluster connections )?reached`},                         // networking.c
 
-	// Waiting does not change who the client is and what it may do.
+	// Authentication and permissions.
 	{Permanent, `NOAUTH Authentication required`},                                   // server.c
-	{Permanent, `Protocol error: unauthenticated (multi)?bulk length`},              // networking.c: the same, of a long command
+	{Permanent, `Protocol error: unauthenticated (multi)?bulk length`},              // networking.c: NOAUTH for a long command
 	{Permanent, `WRONGPASS invalid username-password pair`},                         // acl.c
 	{Permanent, `AUTH <password> called without any password configured`},           // acl.c
 	{Permanent, `DENIED (Redis is running|Running) in protected mode`},              // networking.c
@@ -166,7 +179,7 @@ var refusals = []struct {
 	{Permanent, `ACL failure in script: `},                                          // script.c since 7.2
 	{Permanent, `(DB index is out of range|SELECT is not allowed in cluster mode)`}, // db.c
 
-	// Nor does it change the commands that the server knows, their arguments and what a key holds.
+	// Unsupported commands, invalid arguments and invalid stored data.
 	{Permanent, `unknown command \S+, with args beginning with: `},                   // server.c
 	{Permanent, `Unknown (Redis )?command called from (Lua )?script`},                // scripting.c in 6, script.c
 	{Permanent, `This (Redis |Valkey )?command is not allowed from script`},          // scripting.c in 6, script.c
@@ -180,25 +193,28 @@ var refusals = []struct {
 	{Permanent, `PLACES are \d+ now, and not \d+`},                                   // our semaphore/lua/acquire_prelude.lua
 }
 
-// inFront is what may stand in front of these texts. Redis 6 says of an error in a script that it is one, unless the script
-// itself has returned it, and names the line, once or twice; later versions do that behind the error. In scripts Redis 6
-// often leaves ERR out, and Valkey 9.1 wrote it before other codes too, until its issue 3663 was solved. miniredis, which
-// tests run on, writes "compiling" for "running", and of the line only the number.
-const inFront = `(ERR Error (running|compiling) script \([^)]*\): )?((@user_script)?: ?\d+: )*-?(ERR )*`
+// replyPrefix matches what may precede the text of a refusal. Redis 6 prefixes
+// an error in a script with a notice, unless the script returned the error, and
+// with the line number, once or twice. Later versions append these. In scripts
+// Redis 6 often omits ERR, and some builds of Valkey 9.1 put it before other
+// codes. miniredis, which tests use, writes "compiling" for "running", and the
+// line number without a script name.
+const replyPrefix = `(ERR Error (running|compiling) script \([^)]*\): )?((@user_script)?: ?\d+: )*-?(ERR )*`
 
-// patterns has the expressions of refusals, in their order, and the one of inFront. It is made when the first command is
-// refused, as that takes half a millisecond.
-var patterns = sync.OnceValues(func() (texts []*regexp.Regexp, front *regexp.Regexp) {
+// refusalPatterns compiles refusals, in order, and replyPrefix. That takes half
+// a millisecond, so it is deferred until first use.
+var refusalPatterns = sync.OnceValues(func() (texts []*regexp.Regexp, prefix *regexp.Regexp) {
 	for _, r := range refusals {
 		texts = append(texts, regexp.MustCompile("^(?:"+r.text+")"))
 	}
-	return texts, regexp.MustCompile("^" + inFront)
+	return texts, regexp.MustCompile("^" + replyPrefix)
 })
 
-// ofReply is the class of an error reply and, if it is one of the refusals, its first word: the code, if it has one.
-func ofReply(text string) (class Class, code string) {
-	texts, front := patterns()
-	text = text[len(front.FindString(text)):]
+// classifyReply returns the class of an error reply. For a known refusal it
+// also returns the first word, which is the error code if there is one.
+func classifyReply(text string) (class Class, code string) {
+	texts, prefix := refusalPatterns()
+	text = text[len(prefix.FindString(text)):]
 	i := slices.IndexFunc(texts, func(r *regexp.Regexp) bool { return r.MatchString(text) })
 	if i < 0 {
 		return Unknown, ""
@@ -207,16 +223,16 @@ func ofReply(text string) (class Class, code string) {
 	return refusals[i].class, code
 }
 
-// Codes of replies with which a client is refused that has not shown who it is.
-var credentials = []string{"NOAUTH", "Protocol", "WRONGPASS"}
+// authCodes are the first words of replies to an unauthenticated client.
+var authCodes = []string{"NOAUTH", "Protocol", "WRONGPASS"}
 
-// hasCode tells whether text is one of the refusals, with one of codes.
+// hasCode reports whether text is a known refusal with one of codes.
 func hasCode(text string, codes []string) bool {
-	_, code := ofReply(text)
+	_, code := classifyReply(text)
 	return slices.Contains(codes, code)
 }
 
-// replyText is the text of a server's refusal, or empty.
+// replyText returns the server's error reply in err, or "".
 func replyText(err error) string {
 	var reply redis.Error
 	if errors.As(err, &reply) {
@@ -225,8 +241,9 @@ func replyText(err error) string {
 	return ""
 }
 
-// saysWhy tells whether err is, or may be, what the context has ended with: then it is no word of the client's.
-func saysWhy(ctx context.Context, err error) bool {
+// isContextCause reports whether err may be the cause of ctx's cancellation,
+// rather than an error of the client.
+func isContextCause(ctx context.Context, err error) bool {
 	if ctx.Err() == nil || context.Cause(ctx) == ctx.Err() {
 		return false
 	}
@@ -237,7 +254,7 @@ func saysWhy(ctx context.Context, err error) bool {
 	return errors.Is(err, cause)
 }
 
-// Panicked returns what a hook has panicked with, if that is how a command has ended.
+// Panicked returns the panic value if err resulted from a panic in a hook.
 func Panicked(err error) (value any, ok bool) {
 	if f := failureOf(err); f != nil && f.Panicked != nil {
 		return f.Panicked, true

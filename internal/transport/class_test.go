@@ -23,23 +23,23 @@ type reply string
 func (r reply) Error() string { return string(r) }
 func (reply) RedisError()     {}
 
-// The rule for what a failed command means: one row for each thing that a client may say.
-func TestWhatAFailedCommandMeans(t *testing.T) {
+// The table has one row for each kind of error that a client can return.
+func TestClassifyClientErrors(t *testing.T) {
 	tcp := func(op string, err error) error { return &net.OpError{Op: op, Err: err} }
 	for _, c := range []struct {
 		err          error
-		sent, unsent Class // if the command may have left, and if it has not
+		sent, unsent Class // with and without a possible write
 	}{
 		{redis.ErrClosed, Permanent, Permanent},
 		{redis.ErrPoolTimeout, Retryable, Retryable},
 		{redis.ErrPoolExhausted, Retryable, Retryable},
 		{tcp("dial", syscall.ECONNREFUSED), Retryable, Retryable},
 		{tcp("dial", redis.Nil), Retryable, Retryable},
-		{tcp("write", syscall.EPIPE), Retryable, Retryable}, // it was not written to its end
+		{tcp("write", syscall.EPIPE), Retryable, Retryable}, // the write was incomplete
 		{tcp("read", io.EOF), Unknown, Retryable},
 		{tcp("read", os.ErrDeadlineExceeded), Unknown, Retryable},
 		{io.EOF, Unknown, Retryable},
-		{syscall.EPIPE, Unknown, Retryable}, // a hook's, maybe
+		{syscall.EPIPE, Unknown, Retryable}, // may come from a hook
 		{context.DeadlineExceeded, Unknown, Retryable},
 		{context.Canceled, Unknown, Retryable},
 		{errors.New("circuit breaker is open"), Unknown, Retryable},
@@ -61,7 +61,7 @@ func TestWhatAFailedCommandMeans(t *testing.T) {
 }
 
 // Replies as servers and proxies write them. Those of Redis 6 are from 6.0.16.
-func TestOnlyWhatRedisItselfWritesIsCertain(t *testing.T) {
+func TestClassifyReplyTrustsOnlyKnownRefusals(t *testing.T) {
 	const script = "ERR Error running script (call to f_8b1993b9760a262e2bd7fdb92cea6f04dee03feb): @user_script:1: "
 	const behind = " script: 8b1993b9760a262e2bd7fdb92cea6f04dee03feb, on @user_script:1."
 	for _, c := range []struct {
@@ -142,13 +142,14 @@ func TestOnlyWhatRedisItselfWritesIsCertain(t *testing.T) {
 		{"ERR", Unknown},
 		{"", Unknown},
 	} {
-		class, _ := ofReply(c.text)
+		class, _ := classifyReply(c.text)
 		require.Equal(t, c.class, class, c.text)
 	}
 }
 
-// Each version has words of its own, and others where a script has sent the command: so each is sent in both ways.
-func TestTheWordsOfEachServerAreKnown(t *testing.T) {
+// Error texts differ between versions, and inside scripts, so each command is
+// sent both directly and from a script.
+func TestClassifyRealServerReplies(t *testing.T) {
 	for _, kind := range redistest.Kinds() {
 		t.Run(string(kind), func(t *testing.T) {
 			t.Parallel()
@@ -162,7 +163,7 @@ func TestTheWordsOfEachServerAreKnown(t *testing.T) {
 			for _, c := range []struct {
 				state, command string
 				class          Class
-				end            string // of the state
+				end            string // undoes the state
 			}{
 				{"LPUSH list 1", "GET list", Permanent, "DEL list"},
 				{"SET n text", "INCRBY n 1", Permanent, "DEL n"},
@@ -193,7 +194,7 @@ func TestTheWordsOfEachServerAreKnown(t *testing.T) {
 	}
 }
 
-func TestOnlyARefusalHasACode(t *testing.T) {
+func TestHasCodeMatchesOnlyRefusals(t *testing.T) {
 	failed := func(err error) error {
 		return budget{t.Context(), Timeout, false}.commandError(t.Context(), new(Message), result{err: err}, true)
 	}
@@ -208,8 +209,9 @@ func TestOnlyARefusalHasACode(t *testing.T) {
 	require.False(t, HasCode(reply("NOSCRIPT No matching script."), "NOSCRIPT"), "not from here")
 }
 
-// Whatever a context ends with, it says nothing of what the server did, also where a hook returns it.
-func TestACauseIsNeverClassified(t *testing.T) {
+// A context's cause implies nothing about the server, even if a hook returns
+// it.
+func TestClassifyIgnoresContextCause(t *testing.T) {
 	ours := errwrap.Sentinel("ours")
 	for _, cause := range []error{
 		redis.Nil, redis.ErrClosed, redis.ErrPoolTimeout, ours,

@@ -1,4 +1,4 @@
-// Package call sends commands through go-redis and adds two guarantees: a
+// Package transport sends commands through go-redis and adds two guarantees: a
 // command is sent at most once, and the caller's wait is bounded.
 //
 // By default go-redis ignores the context while it reads a reply, so a command
@@ -12,7 +12,9 @@
 //     its context ends or the time limit expires.
 //
 // Under load, a [Batcher] combines concurrent commands into pipelines. All
-// commands use the pools and hooks of the application's client.
+// commands use the pools and hooks of the application's client. The [Class] of
+// a failure states whether the command may have taken effect, and a
+// [RefusalCache] lets callers avoid commands that the server keeps refusing.
 package transport
 
 import (
@@ -26,12 +28,12 @@ import (
 )
 
 const (
-	// Limit is the default time limit of one command. It also bounds how late an
-	// inline command notices cancellation, which cannot interrupt a read.
+	// Timeout is the default time limit of one command. It also bounds how late
+	// an inline command notices cancellation, which cannot interrupt a read.
 	Timeout = time.Second
 
-	// grace is how long a caller keeps waiting for a worker after its context has
-	// ended. A reply in that time settles the outcome and saves a cleanup.
+	// grace is how long a caller keeps waiting for a worker after its context
+	// has ended. A reply in that time settles the outcome and saves a cleanup.
 	grace = 20 * time.Millisecond
 )
 
@@ -73,9 +75,9 @@ func New(rdb redis.UniversalClient) Client {
 	}
 }
 
-// Process sends m and waits for the reply for up to limit, or [Limit] if limit
-// is zero. It returns nil or redis.Nil if the server executed the command, and
-// a [*Failure] otherwise.
+// Process sends m and waits for the reply for up to limit, or [Timeout] if
+// limit is zero. It returns nil or redis.Nil if the server executed the
+// command, and a [*Failure] otherwise.
 func (c Client) Process(ctx context.Context, m *Message, limit time.Duration) error {
 	err := c.process(c.newBudget(ctx, limit), m)
 	c.refreshTopology(ctx, err)
@@ -86,9 +88,9 @@ func (c Client) process(b budget, m *Message) error {
 	if b.ctx.Err() != nil {
 		return b.notSent()
 	}
-	if m.Route == Anew {
-		// Probing has its own limit. A command sent with the remainder could time
-		// out, which would close the connection that was just found.
+	if m.Route == Probed {
+		// Probing has its own limit. A command sent with the remainder could
+		// time out, which would close the connection that was just found.
 		probeCtx, cancel := context.WithTimeout(b.ctx, b.limit)
 		defer cancel()
 		if c.probe(probeCtx, m, mainPool); probeCtx.Err() != nil {
@@ -202,8 +204,8 @@ func (c Client) Primaries(ctx context.Context) (all []Client, err error) {
 	return all, err
 }
 
-// Node returns the address of the primary that owns key, or "" if it is unknown.
-// The address may be stale: use it for grouping, not for routing.
+// Node returns the address of the primary that owns key, or "" if it is
+// unknown. The address may be stale: use it for grouping, not for routing.
 func (c Client) Node(ctx context.Context, key string) (address string) {
 	cluster, ok := c.inner.(interface {
 		MasterForKey(context.Context, string) (*redis.Client, error)

@@ -49,7 +49,9 @@ func TestProcessSendsAtMostOnce(t *testing.T) {
 type goroutineHook struct{ last []byte }
 
 func (w *goroutineHook) DialHook(next redis.DialHook) redis.DialHook { return next }
-func (w *goroutineHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+func (w *goroutineHook) ProcessPipelineHook(
+	next redis.ProcessPipelineHook,
+) redis.ProcessPipelineHook {
 	return next
 }
 

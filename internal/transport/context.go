@@ -44,11 +44,11 @@ func (v *mergedContext) Value(key any) any {
 // most this much of its limit.
 const shareWindow = Timeout / 20
 
-// shareAfter is the number of commands before sharing starts, so that a short-
-// lived Client leaves no timer behind.
+// shareAfter is the number of commands before sharing starts, so that a
+// short-lived Client leaves no timer behind.
 const shareAfter = 16
 
-// sharedDeadline hands out contexts that expire after about Limit.
+// sharedDeadline hands out contexts that expire after about Timeout.
 type sharedDeadline struct {
 	mu     sync.Mutex // guards the fields below
 	calls  int        // stops counting at shareAfter

@@ -20,8 +20,8 @@ func LoadLua(files fs.FS, name string) string {
 	return strings.Join(expandLua(files, name, map[string]bool{}), "\n")
 }
 
-// LoadLuaPrelude is LoadLua for code that is passed to Script.After. The result
-// has no line breaks, so the script keeps its line numbers.
+// LoadLuaPrelude is LoadLua for code that is passed to Script.WithPrelude. The
+// result has no line breaks, so the script keeps its line numbers.
 func LoadLuaPrelude(files fs.FS, name string) string {
 	return oneLine(expandLua(files, name, map[string]bool{}))
 }

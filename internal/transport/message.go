@@ -27,9 +27,9 @@ const (
 	Pooled Route = iota
 	// Piped uses the pipeline pool. Process treats it as Pooled.
 	Piped
-	// Anew first probes the pool for a working connection, which costs at least
-	// one more round trip.
-	Anew
+	// Probed first probes the pool for a working connection, which costs at
+	// least one more round trip.
+	Probed
 )
 
 // NoRetry stops go-redis from resending the command, which would make its
@@ -79,10 +79,11 @@ func (m *Message) maybeSent() bool { return !m.marker.used || m.marker.state.Loa
 // withdraw prevents the command from being written. It returns false if the
 // command may have been written already.
 func (m *Message) withdraw() bool {
-	return m.marker.used && (m.marker.state.CompareAndSwap(unwritten, withdrawn) || m.marker.state.Load() == withdrawn)
+	return m.marker.used && (m.marker.state.CompareAndSwap(unwritten, withdrawn) ||
+		m.marker.state.Load() == withdrawn)
 }
 
-// WriteMarker is a write marker: an argument that records when go-redis serializes
+// WriteMarker is an argument that records when go-redis serializes
 // it. Until then the server cannot have received the whole command, so it
 // cannot have executed it.
 type WriteMarker struct {

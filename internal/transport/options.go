@@ -85,9 +85,9 @@ func (c Client) PipelinePoolDisabled() bool {
 // SharesPool reports whether c and other use the same go-redis client or
 // WithTimeout clones of it.
 //
-// go-redis does not expose its pools, so clones are recognized by the dialer and
-// the push processor, which it creates once per client. Separate clients match
-// only if they were given the same dialer, address, database and user.
+// go-redis does not expose its pools, so clones are recognized by the dialer
+// and the push processor, which it creates once per client. Separate clients
+// match only if they were given the same dialer, address, database and user.
 func (c Client) SharesPool(other Client) bool {
 	a, b := innermost(c.inner), innermost(other.inner)
 	if a == b {

@@ -11,9 +11,9 @@ import (
 // maxParallel is the largest group of commands that sendParallel is used for.
 const maxParallel = 64
 
-// Pipeline sends ms together, by the Way of the first, and waits until ctx ends.
-// It returns for each message what Process would. Renewals use it: there is no
-// time limit, because a late reply still extends a lease.
+// Pipeline sends ms together, by the Route of the first, and waits until ctx
+// ends. It returns for each message what Process would. Renewals use it: there
+// is no time limit, because a late reply still extends a lease.
 func (c Client) Pipeline(ctx context.Context, ms []*Message) []error {
 	sendCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -64,7 +64,8 @@ func (c Client) processPipeline(b budget, ms []*Message) []error {
 	return c.awaitPipeline(ctx, b, ms, done)
 }
 
-// awaitPipeline waits for the worker that sends ms, and abandons it if ctx ends.
+// awaitPipeline waits for the worker that sends ms, and abandons it if ctx
+// ends.
 func (c Client) awaitPipeline(
 	ctx context.Context, b budget, ms []*Message, done <-chan result,
 ) []error {
@@ -96,17 +97,17 @@ func mapErrors(ms []*Message, errorOf func(*Message) error) []error {
 	return errs
 }
 
-// route sends ms on the pool that the Way of the first selects. It runs on a
+// route sends ms on the pool that the Route of the first selects. It runs on a
 // worker.
 func (c Client) route(ctx context.Context, ms []*Message) result {
-	way := ms[0].Route
+	route := ms[0].Route
 	pool := pipelinePool
 	switch {
-	case way == Piped:
-	case len(ms) == 1, c.cloneable != nil, way == Anew && len(ms) <= maxParallel:
+	case route == Piped:
+	case len(ms) == 1, c.cloneable != nil, route == Probed && len(ms) <= maxParallel:
 		pool = mainPool
 	}
-	if way == Anew {
+	if route == Probed {
 		c.probe(ctx, ms[0], pool)
 	}
 	switch {

@@ -16,8 +16,8 @@ const (
 	maxClusterProbes = 64
 
 	// evictAfter is the timeout of one probe in each round. If half-open
-	// connections fill the pool, it makes room for a new one. The other probes wait
-	// as long as a command would, because a timeout closes the connection.
+	// connections fill the pool, it makes room for a new one. The other probes
+	// wait as long as a command would, because a timeout closes the connection.
 	evictAfter = Timeout / 4
 
 	// connectLimit is the timeout of a probe's second attempt. That one usually
@@ -129,7 +129,9 @@ func (c Client) runRound(ctx context.Context, key string, target probeTarget, re
 }
 
 // sendProbe reports whether the server replies to a PTTL, even with an error.
-func (c Client) sendProbe(ctx context.Context, key string, pool poolKind, limit time.Duration) bool {
+func (c Client) sendProbe(
+	ctx context.Context, key string, pool poolKind, limit time.Duration,
+) bool {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	m := &Message{Cmder: redis.NewCmd(ctx, "pttl", key)}

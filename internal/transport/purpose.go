@@ -1,25 +1,26 @@
-// Package purpose has the contexts of commands that are sent for no caller. They say what the commands are for: else a trace has
-// commands of which nobody knows whence they come.
 package transport
 
 import "context"
 
 type purposeKey struct{}
 
-// The contexts. They never end.
+// Contexts for commands that belong to no single caller. Each carries a
+// purpose, so that a trace can show why the command was sent. They are never
+// cancelled.
 var (
-	RenewalContext      = withPurpose("renewal")      // of leases
-	CleanupContext      = withPurpose("clean-up")     // of what commands may have left, or may leave yet
-	SubscriptionContext = withPurpose("subscription") // to releases
-	batchContext        = withPurpose("batch")        // of commands of several callers
+	RenewalContext      = withPurpose("renewal")      // lease renewals
+	CleanupContext      = withPurpose("clean-up")     // removal of what failed commands may leave
+	SubscriptionContext = withPurpose("subscription") // pub/sub connections
+	batchContext        = withPurpose("batch")        // pipelines that several callers share
 )
 
-func withPurpose(what string) context.Context {
-	return context.WithValue(context.Background(), purposeKey{}, what)
+func withPurpose(purpose string) context.Context {
+	return context.WithValue(context.Background(), purposeKey{}, purpose)
 }
 
-// PurposeOf returns what a command is for; empty if it is sent for a caller.
+// PurposeOf returns the purpose in a command's context, or "" if the command is
+// sent for a caller.
 func PurposeOf(ctx context.Context) string {
-	what, _ := ctx.Value(purposeKey{}).(string)
-	return what
+	purpose, _ := ctx.Value(purposeKey{}).(string)
+	return purpose
 }

@@ -1,6 +1,3 @@
-// Package refusal remembers what a server has refused, per key and for a limited
-// time. Callers use a fallback while an entry lasts, and then ask the server
-// again. An entry only saves round trips: safety must not depend on it.
 package transport
 
 import (
@@ -19,7 +16,8 @@ const (
 // maxRefusals bounds memory where a server refuses every one of many keys.
 const maxRefusals = 1 << 14
 
-// RefusalError is a remembered refusal. It matches its cause and errors.ErrUnsupported.
+// RefusalError is a remembered refusal. It matches its cause and
+// errors.ErrUnsupported.
 type RefusalError struct {
 	Cause error
 	Until time.Time
@@ -31,8 +29,8 @@ func (e *RefusalError) Error() string { return e.Cause.Error() }
 // Unwrap returns the cause and errors.ErrUnsupported.
 func (e *RefusalError) Unwrap() []error { return []error{e.Cause, errors.ErrUnsupported} }
 
-// RefusalRemaining returns how much longer the refusal in err is remembered, or Long if
-// err does not come from a Cache.
+// RefusalRemaining returns how much longer the refusal in err is remembered, or
+// LongRefusal if err does not come from a RefusalCache.
 func RefusalRemaining(err error) time.Duration {
 	if e, ok := errors.AsType[*RefusalError](err); ok {
 		return time.Until(e.Until)
@@ -40,8 +38,12 @@ func RefusalRemaining(err error) time.Duration {
 	return LongRefusal
 }
 
-// RefusalCache holds refusals by key. All operations take constant time, and a lookup in
-// an empty Cache takes no lock. The zero value is ready for concurrent use.
+// RefusalCache remembers what a server has refused, per key and for a limited
+// time. Callers use a fallback while an entry lasts, and then ask the server
+// again. An entry only saves round trips: safety must not depend on it.
+//
+// All operations take constant time, and a lookup in an empty cache takes no
+// lock. The zero value is ready for concurrent use.
 type RefusalCache[K comparable] struct {
 	used atomic.Bool // entries is not nil
 
@@ -50,8 +52,8 @@ type RefusalCache[K comparable] struct {
 	last    time.Time // when the last entry expires
 }
 
-// Add remembers cause for ttl, and returns it as an *Error. A full Cache evicts
-// an arbitrary entry.
+// Add remembers cause for ttl, and returns it as a *RefusalError. A full cache
+// evicts an arbitrary entry.
 func (c *RefusalCache[K]) Add(key K, cause error, ttl time.Duration) error {
 	now := time.Now()
 	e := &RefusalError{Cause: cause, Until: now.Add(ttl)}
@@ -61,7 +63,8 @@ func (c *RefusalCache[K]) Add(key K, cause error, ttl time.Duration) error {
 		c.entries = map[K]*RefusalError{}
 		c.used.Store(true)
 	}
-	// Checking a few random entries per insertion keeps expired ones a minority.
+	// Checking a few random entries per insertion keeps expired ones a
+	// minority.
 	samples := 4
 	for k, old := range c.entries {
 		if !now.Before(old.Until) || len(c.entries) >= maxRefusals {
@@ -78,7 +81,7 @@ func (c *RefusalCache[K]) Add(key K, cause error, ttl time.Duration) error {
 	return e
 }
 
-// Get returns the *Error that is remembered for key, or nil.
+// Get returns the *RefusalError that is remembered for key, or nil.
 func (c *RefusalCache[K]) Get(key K) error {
 	if !c.used.Load() {
 		return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestGetExpiresEachKey(t *testing.T) {
+func TestRefusalCacheExpiresEachKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c RefusalCache[string]
 		c.Add("long", io.EOF, LongRefusal)
@@ -29,7 +29,7 @@ func TestGetExpiresEachKey(t *testing.T) {
 	})
 }
 
-func TestAddBoundsMemory(t *testing.T) {
+func TestRefusalCacheBoundsMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c RefusalCache[int]
 		for i := range 2 * maxRefusals {

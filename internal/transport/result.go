@@ -19,8 +19,8 @@ type result struct {
 	panicked any // the value of a hook's panic, or nil
 }
 
-// capturePanic records a hook's panic, so that the library can restore its state
-// before the panic reaches the application. It must be deferred directly.
+// capturePanic records a hook's panic, so that the library can restore its
+// state before the panic reaches the application. It must be deferred directly.
 func (res *result) capturePanic() {
 	if r := recover(); r != nil {
 		res.err, res.panicked = fmt.Errorf("a hook has panicked: %v", r), r
@@ -47,8 +47,8 @@ func startWorker(send func() result) <-chan result {
 
 const noLimit = time.Duration(math.MaxInt64)
 
-// budget bounds the wait for a command by the caller's context and a time limit.
-// Its methods build the errors that the caller sees.
+// budget bounds the wait for a command by the caller's context and a time
+// limit. Its methods build the errors that the caller sees.
 type budget struct {
 	ctx       context.Context
 	limit     time.Duration
@@ -103,21 +103,22 @@ func (b budget) reason() error {
 	return fmt.Errorf("no answer within %v", b.limit)
 }
 
-// Expired reports whether ctx has ended or passed its deadline. It reads the clock
-// because a socket deadline can fire just before the context's timer.
+// Expired reports whether ctx has ended or passed its deadline. It reads the
+// clock because a socket deadline can fire just before the context's timer.
 func Expired(ctx context.Context) bool {
 	d, ok := ctx.Deadline()
 	return ctx.Err() != nil || ok && !time.Now().Before(d)
 }
 
 // commandError converts the result of sending m under sendCtx to nil, redis.Nil
-// or a *Failure. alone means that m did not share its write with other commands.
+// or a *Failure. alone means that m did not share its write with other
+// commands.
 func (b budget) commandError(sendCtx context.Context, m *Message, res result, alone bool) error {
 	err := res.err
 	switch {
 	case err == nil:
 		return nil
-	case saysWhy(sendCtx, err) || saysWhy(b.ctx, err):
+	case isContextCause(sendCtx, err) || isContextCause(b.ctx, err):
 		// A hook returned the context's cause, which must not pass for a reply.
 		err = context.Canceled
 	case errors.Is(err, redis.Nil):
@@ -126,11 +127,11 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 	// A hook may still be sending in the background. Withdrawing ensures that a
 	// command reported as not sent is never sent.
 	class := classify(err, !m.withdraw(), alone)
-	if b.retryAuth && hasCode(replyText(err), credentials) {
+	if b.retryAuth && hasCode(replyText(err), authCodes) {
 		class = Retryable
 	}
 	interrupted := Expired(sendCtx) || b.ctx.Err() != nil
-	if interrupted && ofClient(err, alone) == Unknown && res.panicked == nil {
+	if interrupted && classifySent(err, alone) == Unknown && res.panicked == nil {
 		switch {
 		case !isContextError(err):
 			err = fmt.Errorf("%w: %w", b.reason(), err)
@@ -148,8 +149,8 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 }
 
 // pipelinedError is commandError for one command of a finished pipeline. The
-// pipeline's result applies if a hook aborted it or m was never written, because
-// go-redis does not always set the command's error then.
+// pipeline's result applies if a hook aborted it or m was never written,
+// because go-redis does not always set the command's error then.
 func (b budget) pipelinedError(sendCtx context.Context, m *Message, pipe result, alone bool) error {
 	res := result{err: m.Err()}
 	if pipe.aborted() || res.err == nil && pipe.err != nil && !m.maybeSent() {

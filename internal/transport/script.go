@@ -87,7 +87,7 @@ func (b *Batcher) Run(
 // time.
 func CommandRoute(unanswered int) Route {
 	if unanswered%2 == 1 {
-		return Anew
+		return Probed
 	}
 	return Pooled
 }
@@ -96,5 +96,5 @@ func CommandRoute(unanswered int) Route {
 // unanswered attempts: the main pool twice, then the pipeline pool in case the
 // main pool is exhausted, then a probe in case all connections are half-open.
 func RenewalRoute(unanswered int) Route {
-	return []Route{Pooled, Pooled, Piped, Anew}[unanswered%4]
+	return []Route{Pooled, Pooled, Piped, Probed}[unanswered%4]
 }

@@ -9,10 +9,10 @@ import (
 )
 
 // Probing takes time, so retries alternate between probing and not.
-func TestWayOfOneAlternates(t *testing.T) {
-	var ways []transport.Route
+func TestCommandRouteAlternates(t *testing.T) {
+	var routes []transport.Route
 	for unanswered := range 4 {
-		ways = append(ways, transport.CommandRoute(unanswered))
+		routes = append(routes, transport.CommandRoute(unanswered))
 	}
-	require.Equal(t, []transport.Route{transport.Pooled, transport.Anew, transport.Pooled, transport.Anew}, ways)
+	require.Equal(t, []transport.Route{transport.Pooled, transport.Probed, transport.Pooled, transport.Probed}, routes)
 }

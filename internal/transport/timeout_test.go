@@ -116,9 +116,9 @@ func TestProcessOnConnWithoutDeadlines(t *testing.T) {
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		for _, way := range []transport.Route{transport.Pooled, transport.Anew} {
+		for _, route := range []transport.Route{transport.Pooled, transport.Probed} {
 			m := ping()
-			m.Route = way
+			m.Route = route
 			require.NoError(t, transport.New(rdb).Process(ctx, m, 0))
 		}
 	})

@@ -7,8 +7,8 @@ import (
 )
 
 // Unwrap returns the client that an application's wrapper embeds as an exported
-// field, or else rdb. Embedding an interface hides methods such as MasterForKey;
-// Inner recovers them. Commands still go through the wrapper.
+// field, or else rdb. Embedding an interface hides methods such as
+// MasterForKey; Unwrap recovers them. Commands still go through the wrapper.
 func Unwrap(rdb redis.UniversalClient) redis.UniversalClient {
 	for inner := rdb; inner != nil; inner = unwrap(inner) {
 		switch inner.(type) {

@@ -19,7 +19,7 @@ type (
 	concrete struct{ *redis.ClusterClient }
 )
 
-func TestInnerUnwrapsExportedFields(t *testing.T) {
+func TestUnwrapFollowsExportedFields(t *testing.T) {
 	cluster := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{"127.0.0.1:1"}})
 	defer cluster.Close()
 	single := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})

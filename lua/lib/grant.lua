@@ -5,7 +5,7 @@
 -- A published grant is never revoked. Subscriber counts cover one node, while
 -- replicas deliver messages too, so a count of 0 does not prove that nobody
 -- received the grant. The count is only used beforehand, to skip dead waiters.
--- The "+" marks the grant as final: see readGrant in the Go code.
+-- The "+" marks the grant as final: see readGrant in package redisstore.
 
 --@include counter.lua
 --@include publish.lua
