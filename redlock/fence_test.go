@@ -9,7 +9,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-func TestC47AFenceIsRaisedAtAQuorum(t *testing.T) {
+func TestRaiseFenceOnQuorum(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		l := w.locker(t, lock.WithFencing())
 		testenv.Release(t, testenv.Acquire(t, l, "n"))

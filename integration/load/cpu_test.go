@@ -68,7 +68,7 @@ func compute() {
 
 // Under CPU starvation, a lease with twice the TTL survives wherever a plain
 // renewal loop does. Virtual time cannot show this.
-func TestC48AProcessShortOfCPUKeepsItsLeases(t *testing.T) {
+func TestRenewUnderCPUStarvation(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	child := exec.Command(os.Args[0], "-test.run=^TestBusyProcess$", "-test.timeout=2m")
 	child.Env = append(os.Environ(), busyAddr+"="+server.Addr())
@@ -111,7 +111,7 @@ func TestShortOfCPUProcess(t *testing.T) {
 	})
 }
 
-func TestC48ConformanceOfAProcessShortOfCPU(t *testing.T) {
+func TestConformanceUnderCPUStarvation(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	child := exec.Command(os.Args[0], "-test.run=^TestShortOfCPUProcess$", "-test.timeout=5m")
 	child.Env = append(os.Environ(), shortAddr+"="+server.Addr())

@@ -22,8 +22,8 @@ func adminLockers(rdb redis.UniversalClient, opts ...lock.Option) map[string]*lo
 	}
 }
 
-// requireAdministrable inspects, lists, breaks and frees a held lock. It returns
-// the first result of Inspect.
+// requireAdministrable inspects, lists, breaks and frees a held lock. It
+// returns the first result of Inspect.
 func requireAdministrable(t *testing.T, l *lock.Locker, lk *lock.Lock) lock.Info {
 	t.Helper()
 	ctx, name := t.Context(), lk.Name()

@@ -16,7 +16,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// warm makes n connections in each of the client's pools, and leaves them idle.
+// warm opens n idle connections in each of the client's pools.
 func warm(t *testing.T, w *testenv.World, n int) {
 	t.Helper()
 	w.Proxy.Latency(time.Second / 10)
@@ -32,8 +32,8 @@ func warm(t *testing.T, w *testenv.World, n int) {
 	all.Wait()
 }
 
-// A NAT has forgotten all idle connections, and says so of none. Those that are made from now on work.
-func TestC37ALeaseOutlivesConnectionsThatWereForgotten(t *testing.T) {
+// A NAT silently drops all idle connections. New connections work.
+func TestLeaseSurvivesHalfOpenConnections(t *testing.T) {
 	for _, idle := range []int{10, 5, 3} {
 		for _, lasts := range []time.Duration{3 * time.Second, 10 * time.Second} {
 			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
@@ -66,8 +66,8 @@ func TestC37ALeaseOutlivesConnectionsThatWereForgotten(t *testing.T) {
 	}
 }
 
-// A server that is stopped gets no flood of connections from those who hold many locks there.
-func TestASilentServerGetsFewConnectionsForManyLeases(t *testing.T) {
+// A process with many locks must not flood a stalled server with connections.
+func TestRenewLimitsConnectionsToStalledServer(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		var held []*lock.Lock
@@ -87,9 +87,9 @@ func TestASilentServerGetsFewConnectionsForManyLeases(t *testing.T) {
 	})
 }
 
-// To make a connection takes several round trips, for which a command's time is too short here: so only every other try
-// probes the pool.
-func TestASlowNetworkIsNotTriedOverNewConnectionsOnly(t *testing.T) {
+// Connecting takes several round trips, which here exceed the command timeout.
+// Only every other attempt may therefore probe the pool.
+func TestRetryReusesConnectionsOnSlowNetwork(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		require.NoError(t, l.Do(t.Context(), "n", func(context.Context) error { return nil }))
@@ -109,7 +109,7 @@ func TestASlowNetworkIsNotTriedOverNewConnectionsOnly(t *testing.T) {
 	})
 }
 
-// oneNode is a cluster client at a single server that has all slots.
+// oneNode returns a cluster client for a single server that owns all slots.
 func oneNode(t *testing.T, p *redistest.Proxy, inline bool) *redis.ClusterClient {
 	const addr = "127.0.0.1:6379" // never used, as the proxy dials
 	c := redis.NewClusterClient(&redis.ClusterOptions{
@@ -123,7 +123,7 @@ func oneNode(t *testing.T, p *redistest.Proxy, inline bool) *redis.ClusterClient
 }
 
 // Real time, because the goroutines of a cluster client never block durably.
-func TestC37ForgottenConnectionsOfClustersAndWrappers(t *testing.T) {
+func TestLeaseSurvivesHalfOpenClusterAndWrapperConnections(t *testing.T) {
 	t.Parallel()
 	server := redistest.Shared(t, redistest.Redis7)
 	const lasts = 3 * time.Second
@@ -138,7 +138,7 @@ func TestC37ForgottenConnectionsOfClustersAndWrappers(t *testing.T) {
 						rdb = &houseClient{p.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled, o.PoolSize = inline, 30 })}
 					}
 					l := lock.New(rdb, lock.WithTTL(lasts))
-					idle := func() { // ten connections in each pool, forgotten
+					idle := func() { // leaves ten half-open connections in each pool
 						p.Latency(50 * time.Millisecond)
 						var all sync.WaitGroup
 						for range 10 {
@@ -152,7 +152,9 @@ func TestC37ForgottenConnectionsOfClustersAndWrappers(t *testing.T) {
 						p.Forget()
 					}
 					idle()
-					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // ten dead connections, one after the other, take longer
+					// Trying ten dead connections in sequence would take longer
+					// than this.
+					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 					defer cancel()
 					var held []*lock.Lock
 					for i := range leases {
@@ -172,13 +174,14 @@ func TestC37ForgottenConnectionsOfClustersAndWrappers(t *testing.T) {
 	}
 }
 
-// go-redis answers with the error of an earlier dial once as many have failed as the pool is large. That dial had a context of
-// its own.
-func TestAnErrorMatchesNoEndOfAnothersContext(t *testing.T) {
-	for _, inline := range []bool{false, true} { // in real time, as the pool is used up
+// After PoolSize failed dials, go-redis returns the error of an earlier dial,
+// which ran under another caller's context.
+func TestTryAcquireHidesContextErrorOfEarlierDial(t *testing.T) {
+	for _, inline := range []bool{false, true} { // real time, because the pool is exhausted
 		rdb := redis.NewClient(&redis.Options{
 			Addr: "127.0.0.1:1", PoolSize: 2, DialTimeout: 100 * time.Millisecond, ContextTimeoutEnabled: inline, DialerRetries: 1,
-			Dialer: func(ctx context.Context, _, _ string) (net.Conn, error) { // as on a silent network
+			// The dial hangs, as on a network that drops packets.
+			Dialer: func(ctx context.Context, _, _ string) (net.Conn, error) {
 				<-ctx.Done()
 				return nil, &net.OpError{Op: "dial", Net: "tcp", Err: ctx.Err()}
 			},

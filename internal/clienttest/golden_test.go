@@ -23,10 +23,12 @@ import (
 
 var update = flag.Bool("update", false, "write testdata/golden.txt")
 
-// The golden table: what each method tells after each end of a lock, with each context. testdata/golden.txt is for
-// people to read; go test -run TestGolden -update writes it. A dropped handle has no methods: TestAForgottenLock and its
-// neighbours in watchdog_test.go say what becomes of it.
-func TestGoldenTableOfEnds(t *testing.T) {
+// The golden table records what each method returns for each way a lock can end
+// and each kind of context. Leaked locks, on which no method can be called, are
+// tested in the root package. To rewrite testdata/golden.txt, run:
+//
+//	go test -run TestGolden -update
+func TestGoldenLockOutcomes(t *testing.T) {
 	const file = "testdata/golden.txt"
 	if *update {
 		require.NoError(t, os.MkdirAll("testdata", 0o755))
@@ -37,7 +39,7 @@ func TestGoldenTableOfEnds(t *testing.T) {
 	for _, quorum := range []bool{false, true} {
 		for _, inline := range []bool{false, true} {
 			if redistest.Race && (quorum || inline) {
-				continue // it takes long with the race detector; CI runs this test without it as well
+				continue // slow with -race; CI also runs this test without it
 			}
 			t.Run(fmt.Sprintf("Redlock=%v/ContextTimeoutEnabled=%v", quorum, inline), func(t *testing.T) {
 				t.Parallel()
@@ -47,7 +49,7 @@ func TestGoldenTableOfEnds(t *testing.T) {
 	}
 }
 
-// goldenEnds are the ends, with the rule for what is told of each.
+// goldenEnds lists the ways a lock can end, each with the rule for its results.
 var goldenEnds = []struct {
 	name, rule string
 	end        func(g *golden)
@@ -59,7 +61,7 @@ var goldenEnds = []struct {
 	{"passed on", "As released: the next of the process has it.", func(g *golden) {
 		next := testenv.Wait(g.t, g.l, "n")
 		require.NoError(g.t, g.lk.Release(context.Background()))
-		synctest.Wait() // it has it
+		synctest.Wait() // the handoff is complete
 		g.after = append(g.after, func() { _ = next.Lock(g.t).Release(context.Background()) })
 	}},
 	{"lost by reply", "The server said that the key is gone: all say ErrLost.", func(g *golden) {
@@ -118,7 +120,8 @@ var goldenContexts = []struct {
 	{"silent, cause ErrHeld", func(g *golden) context.Context { return g.silent(lock.ErrHeld) }},
 }
 
-// goldenMethods are the methods, in the order of the rows. Each is called on a lock of its own.
+// goldenMethods are the methods, in the order of the rows. Each is called on a
+// lock of its own.
 var goldenMethods = []struct {
 	name string
 	call func(g *golden, ctx context.Context) string
@@ -173,7 +176,7 @@ var goldenMethods = []struct {
 	}, true},
 }
 
-// word says which errors err matches.
+// word names the known errors that err matches.
 func word(err error) string {
 	if err == nil {
 		return "nil"
@@ -196,7 +199,7 @@ func word(err error) string {
 	return strings.Join(words, "+")
 }
 
-// golden is a lock that is to end, and what is around it.
+// golden is the fixture for one cell of the table.
 type golden struct {
 	t       *testing.T
 	worlds  []*testenv.World
@@ -205,7 +208,7 @@ type golden struct {
 	another *lock.Lock // lost
 	after   []func()
 
-	cancel context.CancelFunc // the parent's, inside Do
+	cancel context.CancelFunc // cancels the context passed to Do
 	fn     chan error         // what the fn of Do returns
 	done   chan error         // what Do returns
 }
@@ -224,9 +227,11 @@ func (g *golden) heal() {
 	}
 }
 
-// silent returns a context that ends in a while, with a cause, on a network that has fallen silent.
+// silent makes the network drop all traffic, and returns a context that is soon
+// cancelled with cause.
 func (g *golden) silent(cause error) context.Context {
-	g.each(func(w *testenv.World) { // there are connections, also for what runs in the background: what is sent leaves
+	// Open connections first, so that even background commands get written.
+	g.each(func(w *testenv.World) {
 		w.Proxy.Latency(time.Millisecond)
 		defer w.Proxy.Latency(0)
 		var all sync.WaitGroup
@@ -239,7 +244,8 @@ func (g *golden) silent(cause error) context.Context {
 	return testenv.CancelAfter(g.t, 100*time.Millisecond, cause)
 }
 
-// do ends the Do that the lock is held by: fn returns nil, or the cause of the lock's context.
+// do finishes the Do call that holds the lock. Its function returns the cause
+// of lk's context, or nil if lk is nil.
 func (g *golden) do(lk *lock.Lock) error {
 	var err error
 	if lk != nil {
@@ -281,7 +287,7 @@ func newGolden(t *testing.T, quorum, inline bool, opts ...lock.Option) *golden {
 		})
 	}()
 	g.lk = <-held
-	require.NoError(t, g.lk.Extend(context.Background(), testenv.TTL)) // the servers know the scripts
+	require.NoError(t, g.lk.Extend(context.Background(), testenv.TTL)) // loads the script
 	return g
 }
 
@@ -294,7 +300,7 @@ func newWorldAt(t *testing.T, inline bool, i int) *testenv.World {
 	return &testenv.World{Mini: m, Proxy: p, Client: rdb, Start: time.Now(), Inline: inline}
 }
 
-// finish ends what an end or a context has begun.
+// finish runs the cleanups that goldenEnds and goldenContexts registered.
 func (g *golden) finish() {
 	for _, f := range g.after {
 		f()
@@ -302,7 +308,7 @@ func (g *golden) finish() {
 	g.after = nil
 }
 
-// close ends what the cell has left.
+// close releases the cell's remaining locks.
 func (g *golden) close() {
 	g.heal()
 	g.fn <- nil

@@ -22,7 +22,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// requirePrefixedOnce sees that each key has its prefix, once.
+// requirePrefixedOnce checks that each key has the tenant prefix exactly once.
 func requirePrefixedOnce(t *testing.T, w *testenv.World) {
 	t.Helper()
 	for _, key := range w.Mini.Keys() {
@@ -31,9 +31,10 @@ func requirePrefixedOnce(t *testing.T, w *testenv.World) {
 	}
 }
 
-// No hook sees the channel that waiters listen to. So what a release publishes to is not the key, which the hook rewrites.
-// As where the server refuses the queue: then a release wakes everybody, over a channel that is named as the key was before the hook.
-func TestC35WaitersBehindSuchAHookAreWokenWithoutAQueueToo(t *testing.T) {
+// Without the queue, a release wakes all waiters through a channel named after
+// the key. Hooks do not see subscriptions, so the release must publish to the
+// original name and not to the rewritten key.
+func TestReleaseWakesUnqueuedWaitersWithPrefixHook(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Client.AddHook(testenv.Hook(tenant))
 		a, b := testenv.WithoutQueue(t, w.Client), testenv.WithoutQueue(t, w.Client)
@@ -46,7 +47,7 @@ func TestC35WaitersBehindSuchAHookAreWokenWithoutAQueueToo(t *testing.T) {
 	})
 }
 
-func TestC35WaitersBehindAHookThatRewritesArgumentsAreWoken(t *testing.T) {
+func TestReleaseWakesWaitersWithPrefixHook(t *testing.T) {
 	for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}, {lock.WithClockFencing()}, {lock.WithMinHold(time.Millisecond)}} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			a, b := w.Hooked(t, testenv.Hook(tenant), opts...), w.Hooked(t, testenv.Hook(tenant), opts...)
@@ -64,7 +65,7 @@ func TestC35WaitersBehindAHookThatRewritesArgumentsAreWoken(t *testing.T) {
 			got := first.Lock(t)
 			require.LessOrEqual(t, time.Since(start), 10*time.Millisecond)
 			require.NoError(t, w.Client.ScriptFlush(t.Context()).Err())
-			time.Sleep(3 * testenv.TTL) // prolongations, as another waits
+			time.Sleep(3 * testenv.TTL) // runs "prolong", because a local waiter exists
 			require.True(t, got.Valid())
 			requirePrefixedOnce(t, w)
 			testenv.Release(t, got)
@@ -82,7 +83,7 @@ func TestC35WaitersBehindAHookThatRewritesArgumentsAreWoken(t *testing.T) {
 	}
 }
 
-func TestManyLeasesBehindAHookThatRewritesArgumentsAreKept(t *testing.T) {
+func TestRenewManyLeasesWithPrefixHook(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Proxy.Latency(time.Millisecond) // so that pipelines are used
 		a, b := w.Hooked(t, testenv.Hook(tenant)), w.Hooked(t, testenv.Hook(tenant))
@@ -110,7 +111,7 @@ func TestManyLeasesBehindAHookThatRewritesArgumentsAreKept(t *testing.T) {
 	})
 }
 
-// contextHooks look at the context that they are given in all the ways that hooks do.
+// contextHooks use their context in each of the ways that real hooks do.
 var contextHooks = map[string]testenv.Hook{
 	"waits in a goroutine": func(ctx context.Context, _ redis.Cmder, send func() error) error {
 		result := make(chan error, 1)
@@ -157,11 +158,12 @@ var contextHooks = map[string]testenv.Hook{
 	},
 }
 
-// keeping is a hook that keeps each context beyond its command: it sees that Done closes by the deadline, and that Err
-// agrees from then on.
+// keeping returns a hook that retains each context after its command. It checks
+// that Done closes by the deadline and that Err stays non-nil afterwards.
 func keeping(t *testing.T, inner testenv.Hook) testenv.Hook {
 	return func(ctx context.Context, cmd redis.Cmder, send func() error) error {
-		if ctx.Err() == nil && ctx.Done() != nil { // go-redis may still open a connection for one who has left
+		// go-redis may still open a connection for a caller that has returned.
+		if ctx.Err() == nil && ctx.Done() != nil {
 			deadline, bounded := ctx.Deadline()
 			go func() {
 				<-ctx.Done()
@@ -181,11 +183,11 @@ func keeping(t *testing.T, inner testenv.Hook) testenv.Hook {
 	}
 }
 
-func TestAHookMayLookAtItsContextInAnyWay(t *testing.T) {
+func TestHookMayUseAndRetainContext(t *testing.T) {
 	for name, inner := range contextHooks {
 		t.Run(name, func(t *testing.T) {
 			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-				t.Cleanup(func() { time.Sleep(time.Minute) }) // for those that were kept
+				t.Cleanup(func() { time.Sleep(time.Minute) }) // lets retained contexts end
 				l := w.Hooked(t, keeping(t, inner))
 				parents := map[string]func() (context.Context, context.CancelFunc){
 					"bounded": func() (context.Context, context.CancelFunc) {
@@ -234,7 +236,7 @@ func TestAHookMayLookAtItsContextInAnyWay(t *testing.T) {
 	}
 }
 
-func TestManyWhoseHookLooksAtItsContextAreNotHeldUp(t *testing.T) {
+func TestDoMeetsDeadlineUnderLoadWithContextHooks(t *testing.T) {
 	for name, inner := range contextHooks {
 		t.Run(name, func(t *testing.T) {
 			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
@@ -266,7 +268,7 @@ func TestManyWhoseHookLooksAtItsContextAreNotHeldUp(t *testing.T) {
 	}
 }
 
-// impatient is a hook that gives up after a while, and leaves what it has begun: then it still runs.
+// impatient is a hook that times out and leaves the command running.
 type impatient struct{ patience time.Duration }
 
 func (impatient) DialHook(next redis.DialHook) redis.DialHook { return next }
@@ -294,7 +296,7 @@ func (h impatient) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Pro
 	}
 }
 
-func TestWhatAHookHasLeftIsNotSentAfterwardsIfThatWasTold(t *testing.T) {
+func TestTryAcquireSendsNothingAfterHookTimeout(t *testing.T) {
 	redistest.WithoutRace(t, "go-redis writes a command's error when a hook returns, and once more when the send does")
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, n := range []int{1, 40} {
@@ -324,7 +326,7 @@ func TestWhatAHookHasLeftIsNotSentAfterwardsIfThatWasTold(t *testing.T) {
 	})
 }
 
-func TestLostAnswersBehindAHookThatReplacesArguments(t *testing.T) {
+func TestLostReplyWithHookThatReplacesArguments(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Hooked(t, testenv.Hook(texts))
 		testenv.Release(t, testenv.Acquire(t, l, "warm"))
@@ -339,7 +341,7 @@ func TestLostAnswersBehindAHookThatReplacesArguments(t *testing.T) {
 	})
 }
 
-func TestArgumentsInJSONAreWhatRedisGets(t *testing.T) {
+func TestHookArgumentsMarshalAsSent(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var seen []byte
 		l := w.Hooked(t, testenv.Hook(func(_ context.Context, cmd redis.Cmder, send func() error) error {
@@ -355,7 +357,7 @@ func TestArgumentsInJSONAreWhatRedisGets(t *testing.T) {
 	})
 }
 
-func TestAHookBehindAWrapperThatWaitsForItsContextIsNotLeftHanging(t *testing.T) {
+func TestHookContextExpiresOnWrappedClient(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Client.AddHook(testenv.Hook(func(ctx context.Context, cmd redis.Cmder, send func() error) error {
 			if cmd.Name() == "set" {
@@ -370,7 +372,7 @@ func TestAHookBehindAWrapperThatWaitsForItsContextIsNotLeftHanging(t *testing.T)
 	})
 }
 
-func TestAHookThatRewritesArgumentsDoesItOnce(t *testing.T) {
+func TestHookRewritesArgumentsOnce(t *testing.T) {
 	for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			process := func() (*lock.Locker, *redis.Client) {
@@ -382,7 +384,7 @@ func TestAHookThatRewritesArgumentsDoesItOnce(t *testing.T) {
 			}
 			a, rdb := process()
 			b, _ := process()
-			for range 2 { // the server knows no script, and again in mid-lease
+			for range 2 { // the script cache is empty at first, and again in mid-lease
 				lk := testenv.Acquire(t, a, "n")
 				_, err := b.TryAcquire(t.Context(), "n")
 				require.ErrorIs(t, err, lock.ErrHeld)
@@ -410,7 +412,7 @@ func TestAHookThatRewritesArgumentsDoesItOnce(t *testing.T) {
 	}
 }
 
-func TestAHooksContextKeepsItsPromises(t *testing.T) {
+func TestHookContextFollowsContextContract(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		type key struct{}
 		var kept []context.Context
@@ -440,7 +442,7 @@ func TestAHooksContextKeepsItsPromises(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			kept = append(kept, ctx)
-			go func() { _, _ = ctx.Err(), ctx.Value(key{}) }() // one that looks later
+			go func() { _, _ = ctx.Err(), ctx.Value(key{}) }() // used after the hook returns
 			return ctx.Err()
 		}))
 		l := w.Locker(t)
@@ -480,8 +482,9 @@ func (argsHook) ProcessPipelineHook(n redis.ProcessPipelineHook) redis.ProcessPi
 	}
 }
 
-// go-redis tells of a refused connection only the pipeline as a whole; a hook that reads arguments makes it look as if all was sent.
-func TestAWrongPasswordIsToldWhateverHooksRead(t *testing.T) {
+// go-redis reports a failed handshake only for the pipeline as a whole. A hook
+// that reads the arguments must not make the commands count as sent.
+func TestTryAcquireWrongPasswordWithHookThatReadsArguments(t *testing.T) {
 	inACrowd(t, func(o *redis.Options) { o.Password = "wrong" }, func(t *testing.T, w *testenv.World) {
 		w.Mini.RequireAuth("secret")
 		w.Client.AddHook(argsHook{})
@@ -541,9 +544,9 @@ func (h *valueHook) ProcessPipelineHook(n redis.ProcessPipelineHook) redis.Proce
 	}
 }
 
-// A command that is sent by itself has the values of its caller's context; one that shares a pipeline has nobody's: see
-// TestTracesShowEachCommandUnderItsOwnCallerAndAsItIs.
-func TestHooksSeeTheValuesOfAContext(t *testing.T) {
+// A command sent alone carries its caller's context values. A batched command
+// carries none; see TestHookSeesCorrectCallerAndArguments.
+func TestHookSeesContextValues(t *testing.T) {
 	inACrowd(t, nil, func(t *testing.T, w *testenv.World) {
 		h := &valueHook{}
 		w.Client.AddHook(h)
@@ -557,7 +560,8 @@ func TestHooksSeeTheValuesOfAContext(t *testing.T) {
 	})
 }
 
-// spans is a hook as tracing has them: it sees in whose context a command is sent, and prints the arguments.
+// spans returns a tracing hook that passes each command's caller and arguments
+// to seen.
 func spans(seen func(caller any, args []any)) testenv.Hook {
 	return func(ctx context.Context, cmd redis.Cmder, send func() error) error {
 		seen(ctx.Value(callerKey{}), cmd.Args())
@@ -565,7 +569,7 @@ func spans(seen func(caller any, args []any)) testenv.Hook {
 	}
 }
 
-func TestTracesShowEachCommandUnderItsOwnCallerAndAsItIs(t *testing.T) {
+func TestHookSeesCorrectCallerAndArguments(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Proxy.Latency(time.Millisecond) // so that pipelines are used
 		var mu sync.Mutex
@@ -603,10 +607,12 @@ func TestTracesShowEachCommandUnderItsOwnCallerAndAsItIs(t *testing.T) {
 	})
 }
 
-// houseClient is what teams put around their clients. It hides all that is not in the interface.
+// houseClient is an application's client wrapper. It hides every method outside
+// the interface.
 type houseClient struct{ redis.UniversalClient }
 
-// texts is a hook that puts the text of each argument in its place, as one does that encrypts or normalises.
+// texts is a hook that replaces each argument with its string form, as an
+// encrypting or normalising hook would.
 func texts(_ context.Context, cmd redis.Cmder, send func() error) error {
 	args := cmd.Args()
 	for i := range args {
@@ -615,7 +621,8 @@ func texts(_ context.Context, cmd redis.Cmder, send func() error) error {
 	return send()
 }
 
-// tenant is what a team writes in front of each key, as go-redis has no option for that.
+// tenant is a hook that prefixes each key. Applications write such hooks
+// because go-redis has no prefix option.
 func tenant(_ context.Context, cmd redis.Cmder, send func() error) error {
 	args := cmd.Args()
 	switch first, n := 1, 1; cmd.Name() {

@@ -18,7 +18,8 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// redisPy is redis-py's Lock behind lines of text: "acquire" and "release" are answered by what it says.
+// redisPy drives redis-py's Lock. It reads "acquire" or "release" lines and
+// prints each result.
 const redisPy = `
 import sys, redis
 client = redis.Redis(host=sys.argv[1], port=int(sys.argv[2]))
@@ -34,7 +35,7 @@ for line in sys.stdin:
         print(type(e).__name__, flush=True)
 `
 
-func TestRedisPyAndThisLibraryExcludeEachOther(t *testing.T) {
+func TestMutualExclusionWithRedisPy(t *testing.T) {
 	server := redistest.Shared(t, redistest.Redis7)
 	const name = "interop"
 	ask := startRedisPy(t, server.Addr(), "lock:"+name)
@@ -67,7 +68,8 @@ func TestRedisPyAndThisLibraryExcludeEachOther(t *testing.T) {
 	testenv.Release(t, ours)
 }
 
-// startRedisPy returns a way to ask redis-py's Lock on a key.
+// startRedisPy runs redisPy on key. The returned function sends a line and
+// returns the result.
 func startRedisPy(t *testing.T, addr, key string) (ask func(string) string) {
 	t.Helper()
 	host, port, err := net.SplitHostPort(addr)
@@ -96,7 +98,8 @@ func startRedisPy(t *testing.T, addr, key string) (ask func(string) string) {
 	}
 }
 
-// busyRedisPy takes redis-py's Lock again and again, as its documentation shows it.
+// busyRedisPy takes redis-py's Lock again and again, as its documentation shows
+// it.
 const busyRedisPy = `
 import sys, time, redis
 client = redis.Redis(host=sys.argv[1], port=int(sys.argv[2]))
@@ -106,8 +109,8 @@ while True:
         time.sleep(0.01)
 `
 
-// Their releases publish nothing, and they take the lock again at once.
-func TestAWaiterBehindBusyRedisPyGetsIn(t *testing.T) {
+// redis-py publishes nothing on release, and these clients reacquire at once.
+func TestAcquireCompetesWithBusyRedisPy(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Redis7)
 	host, port, err := net.SplitHostPort(server.Addr())

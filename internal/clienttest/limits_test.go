@@ -232,7 +232,7 @@ func TestTicketOfBrokenLock(t *testing.T) {
 	})
 }
 
-func TestResumeBesideStaleLease(t *testing.T) {
+func TestResumeWithStaleLocalLease(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		ctx, l, other := t.Context(), w.Locker(t), w.Direct(t)
 		stale := testenv.Acquire(t, l, "n")

@@ -21,13 +21,14 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// fuse is a hook that panics on some of the commands that match: before they are sent, or after.
+// fuse is a hook that panics on some of the commands that match: before they
+// are sent, or after.
 type fuse struct {
 	after bool
 	match func(args []any) bool
-	skip  atomic.Int64 // so many pass first
-	left  atomic.Int64 // so many panics are to come
-	value *mine        // nil: it does not panic, but ends the goroutine
+	skip  atomic.Int64 // matching commands to let through first
+	left  atomic.Int64 // remaining panics
+	value *mine        // the panic value; nil selects runtime.Goexit
 }
 
 func (f *fuse) blow() {
@@ -76,8 +77,8 @@ func named(names ...string) func([]any) bool {
 	return func(args []any) bool { return strings.Contains(strings.Join(names, " "), args[0].(string)) }
 }
 
-// withFuse runs f on both kinds of clients, with a hook that panics before or after a command of some kind is sent, as
-// soon as it is loaded.
+// withFuse runs f on both kinds of client, with a hook that panics before or
+// after a matching command is sent. Setting the hook's left field arms it.
 func withFuse(t *testing.T, match func([]any) bool, f func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse)) {
 	for _, after := range []bool{false, true} {
 		t.Run(fmt.Sprintf("after=%v", after), func(t *testing.T) {
@@ -89,7 +90,8 @@ func withFuse(t *testing.T, match func([]any) bool, f func(t *testing.T, w *test
 	}
 }
 
-// requireClean sees that everything is in order soon, well before a TTL is over.
+// requireClean checks that background work, keys and subscriptions are gone
+// well within a TTL.
 func requireClean(t *testing.T, w *testenv.World, l *lock.Locker) {
 	t.Helper()
 	start := time.Now()
@@ -100,9 +102,10 @@ func requireClean(t *testing.T, w *testenv.World, l *lock.Locker) {
 	require.Empty(t, w.Mini.PubSubChannels("*"), "nobody listens")
 }
 
-func TestAPanicOnARelease(t *testing.T) {
+func TestHookPanicDuringRelease(t *testing.T) {
 	withFuse(t, named("evalsha", "eval"), func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
-		for _, other := range []bool{false, true} { // does another of the process wait, who can't be passed the lease
+		// other adds a local waiter whose different TTL rules out a handoff.
+		for _, other := range []bool{false, true} {
 			for what, end := range map[string]func(lk *lock.Lock){
 				"Release": func(lk *lock.Lock) { _ = lk.Release(t.Context()) },
 				"a dead context": func(lk *lock.Lock) {
@@ -139,7 +142,7 @@ func TestAPanicOnARelease(t *testing.T) {
 	})
 }
 
-func TestAPanicOnTheFirstTry(t *testing.T) {
+func TestHookPanicDuringFirstAttempt(t *testing.T) {
 	withFuse(t, named("set"), func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
 		for what, take := range map[string]func(){
 			"Acquire":    func() { _, _ = l.Acquire(context.Background(), "n") },
@@ -151,8 +154,9 @@ func TestAPanicOnTheFirstTry(t *testing.T) {
 			requireClean(t, w, l)
 		}
 
-		// Others wait behind one whose hook panics.
-		w.Proxy.Latency(300 * time.Millisecond) // a new connection and a try take less than the time that an answer has
+		// A waiter is queued behind the caller whose hook panics.
+		// Connecting and one attempt still fit within the command timeout.
+		w.Proxy.Latency(300 * time.Millisecond)
 		fu.left.Store(1)
 		panicked := make(chan any)
 		go func() {
@@ -161,7 +165,7 @@ func TestAPanicOnTheFirstTry(t *testing.T) {
 		}()
 		synctest.Wait()
 		var next *testenv.Waiter
-		if fu.after { // the other is over by now
+		if fu.after { // otherwise the first caller has already panicked
 			next = testenv.Wait(t, l, "n")
 			require.Equal(t, 1, testenv.Waiting(l, "n"))
 		}
@@ -174,9 +178,9 @@ func TestAPanicOnTheFirstTry(t *testing.T) {
 	})
 }
 
-func TestAPanicWhileAnAcquireWaits(t *testing.T) {
+func TestHookPanicWhileWaiting(t *testing.T) {
 	withFuse(t, named("evalsha"), func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
-		for _, skip := range []int64{0, 1, 2} { // on which of its questions
+		for _, skip := range []int64{0, 1, 2} { // selects the attempt that panics
 			holder := testenv.Acquire(t, w.Direct(t), "n")
 			fu.skip.Store(skip)
 			fu.left.Store(1)
@@ -194,7 +198,7 @@ func TestAPanicWhileAnAcquireWaits(t *testing.T) {
 			testenv.Release(t, second.Lock(t))
 			testenv.Release(t, third.Lock(t))
 			require.LessOrEqual(t, time.Since(start), time.Second)
-			if fu.after { // it counts as one without an answer, which may have its effect later: that is watched for a TTL
+			if fu.after { // the command is in doubt, so cleanup continues for a TTL
 				testenv.Settle(t, l)
 			}
 			requireClean(t, w, l)
@@ -202,7 +206,7 @@ func TestAPanicWhileAnAcquireWaits(t *testing.T) {
 	})
 }
 
-func TestPanicsOnRenewalsCrashNothing(t *testing.T) {
+func TestHookPanicDuringRenewal(t *testing.T) {
 	withFuse(t, testenv.IsRenewal, func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
 		lk, fenced := testenv.Acquire(t, l, "n"), testenv.Acquire(t, l.With(lock.WithFencing()), "fenced")
 		first := lk.Deadline()
@@ -237,8 +241,8 @@ func TestPanicsOnRenewalsCrashNothing(t *testing.T) {
 	})
 }
 
-// As t.FailNow does in a hook.
-func TestAHookThatEndsTheGoroutineLeavesNothingBehind(t *testing.T) {
+// A hook that calls t.FailNow exits its goroutine in this way.
+func TestHookGoexitLeavesNoKeys(t *testing.T) {
 	withFuse(t, named("set", "evalsha", "eval"), func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
 		fu.value = nil
 		inGoroutine := func(f func()) {
@@ -263,7 +267,7 @@ func TestAHookThatEndsTheGoroutineLeavesNothingBehind(t *testing.T) {
 				fu.left.Store(1)
 				inGoroutine(f)
 				require.Zero(t, fu.left.Load(), what)
-				if !fu.after { // it may have been sent, and come later: that is watched for a TTL
+				if !fu.after { // the command is in doubt, so cleanup continues for a TTL
 					testenv.Settle(t, l)
 				}
 				requireClean(t, w, l)
@@ -293,7 +297,7 @@ func TestAHookThatEndsTheGoroutineLeavesNothingBehind(t *testing.T) {
 	})
 }
 
-func TestPanicsUnderALoadReachEachCaller(t *testing.T) {
+func TestHookPanicReachesEachBatchedCaller(t *testing.T) {
 	withFuse(t, named("set"), func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
 		w.Proxy.Latency(time.Millisecond)
 		fu.left.Store(1000)
@@ -312,10 +316,12 @@ func TestPanicsUnderALoadReachEachCaller(t *testing.T) {
 	})
 }
 
-// The handshake of a connection passes through hooks, also of that for subscriptions, which is opened in the background.
-func TestAPanicWhileTheSubscriptionIsOpenedCrashesNothing(t *testing.T) {
+// Hooks see the handshake of the subscriber connection, which is opened in the
+// background.
+func TestHookPanicDuringSubscribe(t *testing.T) {
 	withFuse(t, named("hello"), func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
-		require.NoError(t, l.Do(t.Context(), "n", func(context.Context) error { return nil })) // there is a connection
+		// Open the command connection first.
+		require.NoError(t, l.Do(t.Context(), "n", func(context.Context) error { return nil }))
 		for _, panics := range []int64{1, 1000} {
 			holder := testenv.Acquire(t, w.Direct(t), "n")
 			fu.left.Store(panics)
@@ -333,7 +339,7 @@ func TestAPanicWhileTheSubscriptionIsOpenedCrashesNothing(t *testing.T) {
 	})
 }
 
-func TestAPanicOnAFencedWriteReachesTheCaller(t *testing.T) {
+func TestHookPanicDuringFencedWrite(t *testing.T) {
 	withFuse(t, named("evalsha", "eval"), func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
 		fu.left.Store(1)
 		require.PanicsWithValue(t, fu.value, func() { _ = l.RaiseFence(t.Context(), "n", 7) })
@@ -353,7 +359,7 @@ func (h panicHook) ProcessPipelineHook(n redis.ProcessPipelineHook) redis.Proces
 	return func(ctx context.Context, cs []redis.Cmder) error { time.Sleep(5 * time.Millisecond); panic("hook") }
 }
 
-func TestAPanicInAHookReachesTheCaller(t *testing.T) {
+func TestHookPanicRecoverableOnRealServer(t *testing.T) {
 	s := redistest.Start(t, redistest.Redis7)
 	rdb := s.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
 	rdb.AddHook(panicHook{})
@@ -368,7 +374,7 @@ func TestAPanicInAHookReachesTheCaller(t *testing.T) {
 	wg.Wait()
 }
 
-func TestC41AHooksPanicInTheBackgroundIsLogged(t *testing.T) {
+func TestHookPanicInBackgroundIsLogged(t *testing.T) {
 	for _, what := range []string{"renewal", "delete"} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			var log testenv.LogBuffer
@@ -393,5 +399,5 @@ func TestC41AHooksPanicInTheBackgroundIsLogged(t *testing.T) {
 	}
 }
 
-// mine is what a hook panics with: the caller has to get the same value.
+// mine is a hook's panic value, which must reach the caller unchanged.
 type mine struct{ what string }

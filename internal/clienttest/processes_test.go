@@ -21,14 +21,16 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// A holder is a child process: this test binary, run again with these variables.
+// A holder is a child process: this test binary, run again with these
+// variables.
 const (
 	holderAddr = "LOCK_TEST_HOLDER_ADDR"
 	holderTTL  = "LOCK_TEST_HOLDER_TTL"
 )
 
-// TestHolderProcess is the child's main: it holds the lock "n" until SIGTERM. Each line on its standard input makes it
-// say whether it still thinks it holds the lock, and write "child" to "value" with its fence.
+// TestHolderProcess is the child's main function. It holds the lock "n" until
+// SIGTERM. For each line of input it writes "child" to "value" with its fence,
+// and prints the results of Valid and of that write.
 func TestHolderProcess(t *testing.T) {
 	addr := os.Getenv(holderAddr)
 	if addr == "" {
@@ -57,7 +59,7 @@ func TestHolderProcess(t *testing.T) {
 				if !errors.Is(context.Cause(ctx), lock.ErrLost) {
 					return nil
 				}
-				<-questions // a holder that has lost its lock is asked all the same
+				<-questions // the parent also queries a holder that has lost its lock
 			}
 			valid := lk.Valid()
 			fmt.Println(valid, lk.Fence().Set(context.Background(), rdb, "value", "child"))
@@ -98,7 +100,7 @@ func holder(t *testing.T, server *redistest.Server, TTL time.Duration) (cmd *exe
 	}, line
 }
 
-func TestC16AnOrderlyStopHandsOver(t *testing.T) {
+func TestDoReleasesOnSIGTERM(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Redis7)
 	cmd, _, line := holder(t, server, 20*time.Second)
@@ -110,14 +112,14 @@ func TestC16AnOrderlyStopHandsOver(t *testing.T) {
 	testenv.Release(t, lk)
 }
 
-func TestC16ACrashCostsATTL(t *testing.T) {
+func TestAcquireWaitsForTTLAfterHolderKilled(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Redis7)
 	rdb := server.Client(t)
 	cmd, _, _ := holder(t, server, 2*time.Second)
 	require.NoError(t, cmd.Process.Signal(syscall.SIGKILL))
 	_ = cmd.Wait()
-	start := time.Now() // before the question, as the answer may be late
+	start := time.Now() // before PTTL, whose reply may be late
 	left := rdb.PTTL(t.Context(), "lock:n").Val()
 	lk := testenv.Acquire(t, lock.New(rdb), "n")
 	require.GreaterOrEqual(t, time.Since(start), left-10*time.Millisecond)
@@ -125,7 +127,7 @@ func TestC16ACrashCostsATTL(t *testing.T) {
 	testenv.Release(t, lk)
 }
 
-func TestC21AFrozenHolderIsToldAtOnceAndItsWriteRefused(t *testing.T) {
+func TestFrozenHolderDetectsLossAndIsFenced(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Redis7)
 	rdb := server.Client(t)

@@ -24,13 +24,14 @@ import (
 )
 
 var (
-	seeds    = flag.Uint64("seeds", 20, "how many games TestCallsAtRandom plays")
+	seeds    = flag.Uint64("seeds", 20, "how many seeds TestRandomCallsUnderFaults runs")
 	fromSeed = flag.Uint64("seed", 1, "the first of them")
 )
 
-// Goroutines of three Lockers call what they like, with contexts and options of any kind, while commands fail. No name has two holders, and in the end
-// nothing is left: no turn, no context, no key.
-func TestCallsAtRandom(t *testing.T) {
+// Goroutines on three Lockers make random calls with random contexts and
+// options while commands fail. No name may have two holders, and no local
+// queue, context or lock key may remain at the end.
+func TestRandomCallsUnderFaults(t *testing.T) {
 	for seed := *fromSeed; seed < *fromSeed+*seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { newParty(t, seed).play() })
@@ -38,7 +39,7 @@ func TestCallsAtRandom(t *testing.T) {
 	}
 }
 
-// party is one game.
+// party is the state of the run for one seed.
 type party struct {
 	t       *testing.T
 	w       *testenv.World
@@ -49,8 +50,8 @@ type party struct {
 	rules   []*redistest.Rule
 
 	mu   sync.Mutex            // guards all below
-	last map[string]*lock.Lock // who was granted each name last
-	from []context.Context     // what callers' contexts come from, which does not end
+	last map[string]*lock.Lock // the latest lock granted for each name
+	from []context.Context     // parent contexts, which outlive the run
 }
 
 func newParty(t *testing.T, seed uint64) *party {
@@ -105,7 +106,7 @@ func (p *party) play() {
 	p.checkEnd()
 }
 
-// fail makes faults until the game is over.
+// fail injects faults until over is closed.
 func (p *party) fail(r *rand.Rand, over <-chan struct{}) {
 	commands := []redistest.Match{redistest.Cmd("SET"), redistest.Cmd("SET", "EVAL", "EVALSHA")}
 	for _, script := range []string{"pass each", "pass", "enter", "acquire", "renew"} {
@@ -144,7 +145,7 @@ func apart(f func()) {
 	<-ended
 }
 
-// enter checks that those who had the locks before know that they don't have them any more.
+// enter records new holders and checks that the previous locks have ended.
 func (p *party) enter(all ...*lock.Lock) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -162,7 +163,8 @@ func (p *party) enter(all ...*lock.Lock) {
 	}
 }
 
-// context returns one that may end, by when, and the reason that it ends with.
+// context returns a random kind of context, a bound on the caller's wait, and
+// the cause used if the context is cancelled.
 func (p *party) context(r *rand.Rand) (ctx context.Context, cancel func(), within time.Duration, reason error) {
 	ctx, cancel, reason = context.Background(), func() {}, fmt.Errorf("reason %d", r.Uint64())
 	if r.IntN(2) == 0 {
@@ -185,7 +187,8 @@ func (p *party) context(r *rand.Rand) (ctx context.Context, cancel func(), withi
 	return ctx, cancel, within, reason
 }
 
-// call takes locks in one of the ways that there are, holds them for a while, and gives them up.
+// call acquires locks through a random method, holds them briefly and releases
+// them.
 func (p *party) call(r *rand.Rand) {
 	l := p.lockers[r.IntN(len(p.lockers))]
 	for _, opt := range []lock.Option{
@@ -266,12 +269,13 @@ func (p *party) releaseAll(r *rand.Rand, all lock.Locks) {
 	}
 }
 
-// checkEnd sees that each lock can be had soon, and that nothing is left then.
+// checkEnd checks that each lock can be acquired promptly and that nothing
+// leaks.
 func (p *party) checkEnd() {
 	for _, l := range p.lockers {
 		testenv.Settle(p.t, l)
 	}
-	time.Sleep(3 * time.Second) // requests that are late
+	time.Sleep(3 * time.Second) // lets delayed requests arrive
 	for _, l := range p.lockers {
 		for _, name := range p.names {
 			start := time.Now()
@@ -280,7 +284,7 @@ func (p *party) checkEnd() {
 			assert.LessOrEqual(p.t, time.Since(start), 3*time.Second)
 		}
 	}
-	time.Sleep(time.Second) // see standBack
+	time.Sleep(time.Second) // a local queue is kept while it yields to other processes
 	synctest.Wait()
 	for _, l := range p.lockers {
 		assert.Zero(p.t, size(l, "core", "room", "queue", "places"), "turns are left")
@@ -293,7 +297,7 @@ func (p *party) checkEnd() {
 	}
 }
 
-// size returns the length of something deep inside of v.
+// size returns the length of the nested field of v that path names.
 func size(v any, path ...string) int {
 	at := reflect.ValueOf(v)
 	for _, field := range path {

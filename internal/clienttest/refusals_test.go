@@ -31,8 +31,8 @@ const (
 	slotMigrating = "TRYAGAIN Multiple keys request during rehashing of slot"
 )
 
-// refuseCommands makes the server refuse matching commands, also within scripts,
-// until allow is called.
+// refuseCommands makes the server refuse matching commands, also within
+// scripts, until allow is called.
 func refuseCommands(
 	t *testing.T, w *testenv.World, reply string, match redistest.Match,
 ) (allow func()) {
@@ -49,8 +49,8 @@ func refuseCommands(
 	return func() { allowed.Store(true) }
 }
 
-// requireGrant releases held, and returns the lock that the release has to grant
-// to the waiter through the queue, without delay.
+// requireGrant releases held, and returns the lock that the release has to
+// grant to the waiter through the queue, without delay.
 func requireGrant(t *testing.T, held *lock.Lock, waiter *testenv.Waiter) *lock.Lock {
 	t.Helper()
 	start := testenv.SkipFairnessWindow()
@@ -227,8 +227,8 @@ func TestListenResumesAfterDenialExpires(t *testing.T) {
 	})
 }
 
-// grantArrives queues a waiter for the free lock "n" behind dead ones, and reports
-// whether a single release grants it the lock and delivers the message.
+// grantArrives queues a waiter for the free lock "n" behind dead ones, and
+// reports whether a single release grants it the lock and delivers the message.
 func grantArrives(t *testing.T, admin *redis.Client, store lock.Store, dead int) bool {
 	t.Helper()
 	ctx, key := testenv.Within(t), driver.Key{Lock: "lock:n", Queue: queueKey("n")}

@@ -193,7 +193,8 @@ func (c *cell) releaseToWaiter() {
 	}
 }
 
-// origin returns where the waiter's lock of the contested name should come from.
+// origin returns where the waiter's lock of the contested name should come
+// from.
 func (c *cell) origin() lock.Origin {
 	switch {
 	case c.route.wait == 0, c.holder.minHold > 0:

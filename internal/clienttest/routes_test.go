@@ -33,9 +33,9 @@ func TestAcquireBehavesTheSameOnEveryRoute(t *testing.T) {
 	}
 }
 
-// cellStride returns n if only every nth cell runs. Lua is slow in miniredis, so
-// the three Redis stores share the pairs: each pair still meets every route and
-// every store.
+// cellStride returns n if only every nth cell runs. Lua is slow in miniredis,
+// so the three Redis stores share the pairs: each pair still meets every route
+// and every store.
 func cellStride(store routeStore, mix optionMix) int {
 	switch {
 	case *allCells:

@@ -17,7 +17,8 @@ import (
 	"github.com/lock/lock/locktest"
 )
 
-// sleeper is a waiter in real time, which returns once its subscription is confirmed by one of the servers.
+// sleeper starts a waiter in real time, and returns once one of the servers
+// shows a subscription or queue entry for name.
 func sleeper(t *testing.T, l *lock.Locker, name string, servers ...*redistest.Server) *testenv.Waiter {
 	t.Helper()
 	w := &testenv.Waiter{Result: make(chan *lock.Lock, 1)}
@@ -106,7 +107,7 @@ func TestConformanceOnServers(t *testing.T) {
 	}
 }
 
-func TestConformanceOnACluster(t *testing.T) {
+func TestConformanceOnCluster(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.SharedCluster(t)
 	for i, protocol := range []int{3, 2} {
@@ -123,14 +124,14 @@ func TestConformanceOnACluster(t *testing.T) {
 	}
 }
 
-func TestC44AWrapperWorksAsTheClientInside(t *testing.T) {
+func TestWrappedClusterClientPassesLocktest(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.SharedCluster(t)
 	client := func(t *testing.T) redis.UniversalClient { return &houseClient{cluster.Client(t)} }
 	locktest.Run(t, func(t *testing.T) locktest.Backend { return locktest.OnRedis(client(t), client) })
 }
 
-func TestC44WaitersBehindAWrapperAreWoken(t *testing.T) {
+func TestReleaseWakesWaitersOnWrappedClusterClient(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.SharedCluster(t)
 	a, b := lock.New(&houseClient{cluster.Client(t)}), lock.New(&houseClient{cluster.Client(t)})
@@ -138,7 +139,7 @@ func TestC44WaitersBehindAWrapperAreWoken(t *testing.T) {
 		var held []*lock.Lock
 		var waiters []*testenv.Waiter
 		for i := range 9 { // at all primaries, and all at once
-			name := fmt.Sprint("C44-", i)
+			name := fmt.Sprint("wrapped-", i)
 			held = append(held, testenv.Acquire(t, a, name))
 			waiters = append(waiters, sleeper(t, b, name, owner(t, cluster, name)))
 		}

@@ -43,8 +43,9 @@ func TestAcquireAfterLostReplyOnSlowNetwork(t *testing.T) {
 
 					want := transport.Timeout + 2*rtt + 100*time.Millisecond // probe, retry, backoff
 					if idle < 10 {
-						// The scheduler decides which probe gets an idle connection. If the
-						// evicting one does, the retry has to connect, and may time out too.
+						// The scheduler decides which probe gets an idle
+						// connection. If the evicting one does, the retry has
+						// to connect, and may time out too.
 						want += 2 * (2*transport.Timeout + 4*rtt)
 					}
 					require.LessOrEqual(t, took, want)

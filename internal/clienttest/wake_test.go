@@ -22,7 +22,8 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// rounds hands a lock to and fro, and fails if waking takes as long as asking would.
+// rounds passes a lock between a and b, and fails if waiters are as slow as
+// they would be by polling.
 func rounds(t *testing.T, n int, name string, a, b *lock.Locker, servers ...*redistest.Server) {
 	t.Helper()
 	var waited time.Duration
@@ -39,7 +40,7 @@ func rounds(t *testing.T, n int, name string, a, b *lock.Locker, servers ...*red
 	require.Less(t, waited, time.Duration(n)*400*time.Millisecond, "the fallback is at three quarters of a second at least")
 }
 
-func TestWakeUpsOnServers(t *testing.T) {
+func TestReleaseWakesWaiterOnServers(t *testing.T) {
 	for _, kind := range redistest.Kinds() {
 		server := redistest.Shared(t, kind)
 		for _, protocol := range []int{2, 3} {
@@ -49,7 +50,7 @@ func TestWakeUpsOnServers(t *testing.T) {
 	}
 }
 
-func TestWakeUpsOnAClusterReachBothTypesOfClients(t *testing.T) {
+func TestReleaseWakesClusterAndPlainClients(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.SharedCluster(t)
 	for i := range 6 {
@@ -62,7 +63,7 @@ func TestWakeUpsOnAClusterReachBothTypesOfClients(t *testing.T) {
 	}
 }
 
-func TestSubscriptionsAreRenewedWhenTheyAreKilled(t *testing.T) {
+func TestAcquireResubscribesAfterClientKill(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.StartCluster(t, redistest.Redis7, 3)
 	there, here := lock.New(cluster.Client(t)), lock.New(cluster.Client(t))
@@ -87,7 +88,7 @@ func TestSubscriptionsAreRenewedWhenTheyAreKilled(t *testing.T) {
 	}
 }
 
-func TestAWaiterFollowsASlotThatMoves(t *testing.T) {
+func TestAcquireFollowsSlotMigration(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.StartCluster(t, redistest.Redis7, 3)
 	there, here := lock.New(cluster.Client(t)), lock.New(cluster.Client(t))
@@ -103,7 +104,7 @@ func TestAWaiterFollowsASlotThatMoves(t *testing.T) {
 	require.Less(t, time.Since(start), 20*time.Second)
 }
 
-// move moves the slot of a key, with all that is in there, while it may be in use.
+// move migrates the slot of key with all its keys, which may be in use.
 func move(t *testing.T, cluster *redistest.Cluster, key string, from, to *redistest.Server) {
 	t.Helper()
 	ctx, slot := t.Context(), schema.Slot(key)
@@ -129,7 +130,7 @@ func move(t *testing.T, cluster *redistest.Cluster, key string, from, to *redist
 	}
 }
 
-func TestAWaiterOutlivesARestartOfTheServer(t *testing.T) {
+func TestAcquireSurvivesServerRestart(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Redis7, "--appendonly", "yes", "--appendfsync", "always")
 	there, here := lock.New(server.Client(t), lock.WithTTL(30*time.Second)), lock.New(server.Client(t))
@@ -142,14 +143,15 @@ func TestAWaiterOutlivesARestartOfTheServer(t *testing.T) {
 	testenv.Release(t, w.Lock(t))
 }
 
-// Without the right to subscribe or to publish a lock works: waiters ask, and the log says so once.
-func TestWaitersAskWhereTheServerForbidsToTell(t *testing.T) {
+// Without permission to subscribe or publish, waiters poll and each denial is
+// logged once.
+func TestAcquirePollsWhenPubSubDenied(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Redis7)
 	mute := testenv.User(t, server, "mute", "resetchannels", "+@all", "~*")
 	var log testenv.LogBuffer
 	l := lock.New(mute, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
-	listening := lock.New(server.Client(t)) // may publish, but is not heard
+	listening := lock.New(server.Client(t)) // may publish, but l cannot subscribe
 	for range 5 {
 		lk := testenv.Acquire(t, l, "n")
 		next := make(chan *lock.Lock)
@@ -174,7 +176,7 @@ func TestWaitersAskWhereTheServerForbidsToTell(t *testing.T) {
 	require.LessOrEqual(t, denied, 6, "each way is tried once; a release that leaves the lock free for a moment does not learn of it")
 }
 
-func TestWithoutTheRightToTheQueueAReleaseWakesEverybody(t *testing.T) {
+func TestReleaseWakesWaitersWhenQueueDenied(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Redis7)
 	var log testenv.LogBuffer
@@ -190,8 +192,9 @@ func TestWithoutTheRightToTheQueueAReleaseWakesEverybody(t *testing.T) {
 	require.LessOrEqual(t, strings.Count(log.String(), words), 2, "once a process")
 }
 
-// Whoever waits in another process gets the lock with the next release, however soon this one locks again.
-func TestAForeignWaiterGetsInWithTheFirstRelease(t *testing.T) {
+// A waiter in another process gets the lock at the next release, however soon
+// the releasing process acquires again.
+func TestReleaseGrantsToRemoteWaiterFirst(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Redis7)
 	hog, foreign := lock.New(server.Client(t)), lock.New(server.Client(t))
@@ -208,13 +211,15 @@ func TestAForeignWaiterGetsInWithTheFirstRelease(t *testing.T) {
 	}
 }
 
-// A contender is a child process in which several goroutines take a lock in turn, and count under it without INCR.
+// A contender is a child process whose goroutines compete for a lock and
+// increment a counter non-atomically under it.
 const (
 	contenderAddr = "LOCK_TEST_CONTENDER_ADDR"
 	contenderFor  = 2 * time.Second
 )
 
-// TestContenderProcess is the child's main. It prints how many sections each of its goroutines has had.
+// TestContenderProcess is the child's main function. It prints how many
+// critical sections each goroutine completed.
 func TestContenderProcess(t *testing.T) {
 	addr := os.Getenv(contenderAddr)
 	if addr == "" {
@@ -249,7 +254,7 @@ func TestContenderProcess(t *testing.T) {
 	fmt.Println("counts", strings.Trim(fmt.Sprint(counts), "[]"))
 }
 
-func TestProcessesShareALockFairly(t *testing.T) {
+func TestDoIsFairAcrossProcesses(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Redis7)
 	var children []*exec.Cmd

@@ -13,7 +13,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-func TestC06APipelineIsNoClient(t *testing.T) {
+func TestNewRejectsPipelineAndNilClient(t *testing.T) {
 	client := reflect.TypeFor[redis.UniversalClient]()
 	for _, pipe := range []reflect.Type{reflect.TypeFor[redis.Pipeliner](), reflect.TypeFor[*redis.Pipeline](), reflect.TypeFor[*redis.Tx]()} {
 		require.False(t, pipe.Implements(client), "%v would have to be refused by New", pipe)
@@ -38,7 +38,7 @@ func TestAcquireReentrantThroughClone(t *testing.T) {
 
 type nowhere struct{ lock.Store }
 
-func TestWhatCantWorkIsRefusedAtConstruction(t *testing.T) {
+func TestNewPanicsOnInvalidArguments(t *testing.T) {
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
 	defer rdb.Close()
 	require.PanicsWithValue(t, "lock: nil Option", func() { lock.New(rdb, nil) })
@@ -54,7 +54,7 @@ func TestWhatCantWorkIsRefusedAtConstruction(t *testing.T) {
 // pointerClient is a wrapper that hides nothing.
 type pointerClient struct{ *redis.Client }
 
-func TestAWrapperIsTheSameRedisAsTheClientInside(t *testing.T) {
+func TestDoReentrantThroughWrapper(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, wrapped := range []redis.UniversalClient{&pointerClient{w.Client}, &houseClient{w.Client}} {
 			ctx, cancel := context.WithTimeout(t.Context(), testenv.TTL)

@@ -13,8 +13,8 @@ import (
 	"github.com/lock/lock/semaphore"
 )
 
-// enqueueAgain repeats the command that queued the waiter behind the proxy, as a
-// retrying hook or proxy might.
+// enqueueAgain repeats the command that queued the waiter behind the proxy, as
+// a retrying hook or proxy might.
 func enqueueAgain(t *testing.T, w *testenv.World) {
 	t.Helper()
 	sent := w.Proxy.Commands()

@@ -16,13 +16,13 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-func TestALockIsPassedOnWithoutACommand(t *testing.T) {
+func TestHandoffSendsNoCommand(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 			l := w.Locker(t, opts...)
 			held := testenv.Acquire(t, l, "n")
 			ws := testenv.Waiters(t, l, "n", 8)
-			synctest.Wait() // for the reservation
+			synctest.Wait() // lets the fence reservation finish
 			token, _ := w.Mini.Get("lock:n")
 			n := w.Commands()
 			for _, waiter := range ws[:7] {
@@ -39,7 +39,7 @@ func TestALockIsPassedOnWithoutACommand(t *testing.T) {
 	})
 }
 
-func TestAGrantThatWasPassedOnCanDoNothingMore(t *testing.T) {
+func TestHandoffInvalidatesPreviousLock(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing())
 		old := testenv.Acquire(t, l, "n")
@@ -67,8 +67,9 @@ func TestAGrantThatWasPassedOnCanDoNothingMore(t *testing.T) {
 	})
 }
 
-// Each of these leases has to be released in Redis: the next gets a token of its own.
-func TestWhatIsNotPassedOn(t *testing.T) {
+// Each of these leases must be released in Redis, so the waiter gets a new
+// token.
+func TestHandoffSkippedForIneligibleLease(t *testing.T) {
 	for name, c := range map[string]struct {
 		hold, next []lock.Option
 		meanwhile  func(t *testing.T, w *testenv.World, lk *lock.Lock)
@@ -80,7 +81,7 @@ func TestWhatIsNotPassedOn(t *testing.T) {
 		"an extended lease": {meanwhile: func(t *testing.T, _ *testenv.World, lk *lock.Lock) {
 			require.NoError(t, lk.Extend(t.Context(), time.Minute))
 		}},
-		"a lease near its end": { // shorter than a run may be
+		"a lease near its end": { // within the time limit of a handoff streak
 			hold: []lock.Option{lock.WithTTL(time.Second)}, next: []lock.Option{lock.WithTTL(time.Second)},
 			meanwhile: func(_ *testing.T, w *testenv.World, lk *lock.Lock) {
 				w.Proxy.On(testenv.Renewals, redistest.ReplyError(testenv.OutOfMemory))
@@ -108,7 +109,7 @@ func TestWhatIsNotPassedOn(t *testing.T) {
 	}
 }
 
-func TestALeaseLostInTheMiddleOfARunIsTheHoldersLossAndTheNextContends(t *testing.T) {
+func TestHandoffStreakLossAffectsOnlyHolder(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing())
 		first := testenv.Acquire(t, l, "n")
@@ -140,7 +141,7 @@ func released(t *testing.T, lk *lock.Lock) {
 	}
 }
 
-func TestFencesOfARunRiseThroughLostReplies(t *testing.T) {
+func TestHandoffFencesRiseDespiteLostReplies(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing())
 		lk := testenv.Acquire(t, l, "n")
@@ -165,7 +166,7 @@ func TestFencesOfARunRiseThroughLostReplies(t *testing.T) {
 	})
 }
 
-func TestFencesOfARunRiseThoughTheCounterIsGone(t *testing.T) {
+func TestHandoffFencesRiseAfterCounterDeleted(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing())
 		lk := testenv.Acquire(t, l, "n")
@@ -183,7 +184,7 @@ func TestFencesOfARunRiseThoughTheCounterIsGone(t *testing.T) {
 	})
 }
 
-func TestAReservationThatFailsIsNoLoss(t *testing.T) {
+func TestReservationFailureKeepsLease(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing())
 		lk := testenv.Acquire(t, l, "n")
@@ -200,7 +201,7 @@ func TestAReservationThatFailsIsNoLoss(t *testing.T) {
 	})
 }
 
-func TestARunEndsAfterItsGrantsWhileOthersListen(t *testing.T) {
+func TestHandoffStreakLimitedWithRemoteWaiter(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 			here, there := w.Locker(t, opts...), w.Direct(t, opts...)
@@ -214,7 +215,7 @@ func TestARunEndsAfterItsGrantsWhileOthersListen(t *testing.T) {
 				if foreign.Served() {
 					break
 				}
-				time.Sleep(100 * time.Microsecond) // less than the time for which the process stands back
+				time.Sleep(100 * time.Microsecond) // shorter than the process yields
 				if foreign.Served() {
 					break
 				}
@@ -231,7 +232,7 @@ func TestARunEndsAfterItsGrantsWhileOthersListen(t *testing.T) {
 	})
 }
 
-func TestARunIsLongerWhenNobodyListensButNotInTime(t *testing.T) {
+func TestHandoffStreakLimitedByTimeWithoutRemoteWaiter(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		lk := testenv.Acquire(t, l, "n")
@@ -258,7 +259,7 @@ func TestARunIsLongerWhenNobodyListensButNotInTime(t *testing.T) {
 	})
 }
 
-func TestProlongationsThatFailCostNoLease(t *testing.T) {
+func TestReservationBacksOffAfterFailures(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing())
 		lk := testenv.Acquire(t, l, "n")
@@ -275,8 +276,9 @@ func TestProlongationsThatFailCostNoLease(t *testing.T) {
 	})
 }
 
-// The lease goes to a waiter whose context has just ended, while Redis is silent and hundreds of clean-ups are pending.
-func TestADroppedGrantWaitsForNoCleanUp(t *testing.T) {
+// The lease is handed off to a waiter that has just been cancelled, while Redis
+// does not reply and many cleanups are pending.
+func TestHandoffToCancelledWaiterDoesNotAwaitCleanups(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		var held []*lock.Lock
@@ -311,10 +313,12 @@ func TestADroppedGrantWaitsForNoCleanUp(t *testing.T) {
 	})
 }
 
-// The first's last renewal would have been due, and was left out because of its WithMaxHold.
-func TestTheNextIsNotBoundByTheMaxHoldOfTheOneBefore(t *testing.T) {
+// The first holder's WithMaxHold suppressed a renewal that the next holder
+// needs.
+func TestHandoffResetsMaxHold(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := w.Locker(t, lock.WithTTL(time.Second)) // the lease is near its end before a run is over
+		// The lease nears expiry within the time limit of a handoff streak.
+		l := w.Locker(t, lock.WithTTL(time.Second))
 		lk := testenv.Acquire(t, l.With(lock.WithMaxHold(time.Second)), "n")
 		next := testenv.Wait(t, l, "n")
 		time.Sleep(time.Second / 2)
@@ -327,10 +331,11 @@ func TestTheNextIsNotBoundByTheMaxHoldOfTheOneBefore(t *testing.T) {
 	})
 }
 
-// Between a third and a quarter of the TTL is left: enough for a waiter to begin something, but not to pass it on.
-func TestALeaseWithLittleLeftIsNotPassedOn(t *testing.T) {
+// Between a quarter and a third of the TTL remains: enough for a waiter to
+// accept the lease, but too little to start a handoff.
+func TestHandoffSkippedNearExpiry(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := w.Locker(t, lock.WithTTL(time.Second)) // shorter than a run may be
+		l := w.Locker(t, lock.WithTTL(time.Second)) // within the time limit of a handoff streak
 		lk := testenv.Acquire(t, l, "n")
 		next := testenv.Wait(t, l, "n")
 		w.Proxy.On(testenv.Renewals, redistest.ReplyError(testenv.OutOfMemory))
@@ -342,8 +347,9 @@ func TestALeaseWithLittleLeftIsNotPassedOn(t *testing.T) {
 	})
 }
 
-// The machine was suspended for longer than the lease lasts, so the alarm is still to come.
-func TestALeaseThatIsOverIsNotPassedOn(t *testing.T) {
+// The lease expired while the machine was suspended, so its timer has not
+// fired.
+func TestHandoffSkippedAfterSuspension(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		lk := testenv.Acquire(t, l, "n")

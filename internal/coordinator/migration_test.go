@@ -28,8 +28,8 @@ func migrate(w *testenv.World, scripts ...string) (finish func()) {
 	}
 }
 
-// A grant expires during the migration, and its message arrives after the waiter
-// has queued again.
+// A grant expires during the migration, and its message arrives after the
+// waiter has queued again.
 func TestAcquireIgnoresGrantFromBeforeMigration(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		fenced := lock.WithFencing()
@@ -53,8 +53,8 @@ func TestAcquireIgnoresGrantFromBeforeMigration(t *testing.T) {
 	})
 }
 
-// A waiter takes a permit outside the queue, where its entry remains. A grant to
-// that entry must not cut the permit's TTL to that of a grant.
+// A waiter takes a permit outside the queue, where its entry remains. A grant
+// to that entry must not cut the permit's TTL to that of a grant.
 func TestSemaphoreKeepsPermitTakenDuringMigration(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		ttl := lock.WithTTL(time.Minute)
@@ -78,8 +78,8 @@ func TestSemaphoreKeepsPermitTakenDuringMigration(t *testing.T) {
 	})
 }
 
-// requirePermitKept checks that held, one of two permits, outlasts a grant's TTL
-// in Redis. Then it releases the permit.
+// requirePermitKept checks that held, one of two permits, outlasts a grant's
+// TTL in Redis. Then it releases the permit.
 func requirePermitKept(t *testing.T, other *lock.Locker, held *lock.Lock) {
 	t.Helper()
 	time.Sleep(2 * given)

@@ -16,7 +16,8 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// scriptedStore is a Store that says yes to everything at once, but for what a test has written. n counts from 1.
+// scriptedStore is a Store whose calls succeed at once unless a callback
+// overrides them. The callbacks receive the call number, starting at 1.
 type scriptedStore struct {
 	onAcquire, onRenew, onRelease func(n int) error
 	onWait                        func(n int)
@@ -69,11 +70,12 @@ func (s *scriptedStore) sent(count *int) int {
 	return *count
 }
 
-// stoppingContext stops its caller for a while where the caller looks at it: as a process may be stopped anywhere.
+// stoppingContext runs a callback inside Err or Done, to simulate a process
+// that is paused at that point.
 type stoppingContext struct {
 	context.Context
-	mu     sync.Mutex // guards both
-	onErr  func()     // the next time, once
+	mu     sync.Mutex // guards onErr and onDone
+	onErr  func()     // runs once, on the next call
 	onDone func()
 }
 
@@ -103,7 +105,7 @@ func (c *stoppingContext) Done() <-chan struct{} {
 	return c.Context.Done()
 }
 
-func TestExtendWithADeadContextChangesNothing(t *testing.T) {
+func TestExtendWithCancelledContextChangesNothing(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		lk := testenv.Acquire(t, l, "n")
@@ -124,7 +126,7 @@ func TestExtendWithADeadContextChangesNothing(t *testing.T) {
 		testenv.Release(t, got)
 	})
 
-	synctest.Test(t, func(t *testing.T) { // where the Store would not look
+	synctest.Test(t, func(t *testing.T) { // a Store that ignores the context
 		s := &scriptedStore{}
 		lk := testenv.Acquire(t, lock.NewWithStore(s), "n")
 		ctx, cancel := context.WithCancel(t.Context())
@@ -135,12 +137,12 @@ func TestExtendWithADeadContextChangesNothing(t *testing.T) {
 	})
 }
 
-func TestALeaseThatRanOutOnTheWayWasReleasedAndOneThatWasGoneBeforeIsLost(t *testing.T) {
+func TestReleaseDistinguishesExpiryInFlightFromLoss(t *testing.T) {
 	for _, c := range []struct {
 		ranOut  bool
-		arrives time.Duration // from the deadline
+		arrives time.Duration // relative to the deadline
 	}{
-		{true, testenv.Drift(testenv.TTL) + 10*time.Millisecond}, // the key has ended by then
+		{true, testenv.Drift(testenv.TTL) + 10*time.Millisecond}, // the key has expired by then
 		{false, -5 * time.Millisecond},
 	} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
@@ -163,8 +165,9 @@ func TestALeaseThatRanOutOnTheWayWasReleasedAndOneThatWasGoneBeforeIsLost(t *tes
 	}
 }
 
-// The first renewal fails two seconds after it was sent, and the second has been confirmed a sixth of the TTL after it.
-func TestAFailureThatWasOvertakenCostsNoRenewal(t *testing.T) {
+// The first renewal fails after two seconds. The second, sent a sixth of the
+// TTL after the first, has succeeded by then.
+func TestRenewIgnoresSupersededFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var failed time.Time
 		s := &scriptedStore{onRenew: func(n int) error {
@@ -177,7 +180,7 @@ func TestAFailureThatWasOvertakenCostsNoRenewal(t *testing.T) {
 		}}
 		l := lock.NewWithStore(s)
 		lk := testenv.Acquire(t, l, "n")
-		time.Sleep(7 * time.Second) // the third is due after seven and a half at the earliest
+		time.Sleep(7 * time.Second) // the third renewal is due at 7.5 s at the earliest
 		synctest.Wait()
 		require.False(t, failed.IsZero())
 		require.Equal(t, 2, s.sent(&s.renewals))
@@ -186,7 +189,7 @@ func TestAFailureThatWasOvertakenCostsNoRenewal(t *testing.T) {
 	})
 }
 
-func TestWaitLooksAgainWhenItHasWaited(t *testing.T) {
+func TestWaitIncludesWorkStartedMeanwhile(t *testing.T) {
 	for what, meanwhile := range map[string]func(t *testing.T, l *lock.Locker, s *scriptedStore){
 		"a lease": func(t *testing.T, l *lock.Locker, _ *scriptedStore) {
 			lk := testenv.Acquire(t, l, "n")
@@ -209,7 +212,7 @@ func TestWaitLooksAgainWhenItHasWaited(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := &scriptedStore{}
 				l := lock.NewWithStore(s)
-				s.onWait = func(n int) { // by then it has waited for leases and clean-ups
+				s.onWait = func(n int) { // runs after the wait for leases and cleanups
 					if n == 1 {
 						meanwhile(t, l, s)
 					}
@@ -222,7 +225,7 @@ func TestWaitLooksAgainWhenItHasWaited(t *testing.T) {
 	}
 }
 
-func TestAGrantThatComesTooLateIsNotCalledHeld(t *testing.T) {
+func TestAcquireLateGrantIsNotErrHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedStore{onAcquire: func(n int) error {
 			if n < 3 {
@@ -241,8 +244,9 @@ func TestAGrantThatComesTooLateIsNotCalledHeld(t *testing.T) {
 	})
 }
 
-// A send that got no answer may arrive after everything: it is given back, also if the lease goes to a waiter who has just left.
-func TestWhatADroppedGrantMayLeaveIsGivenBack(t *testing.T) {
+// An attempt that got no reply may still arrive. It must be rolled back even if
+// the lease is handed off to a waiter that has just been cancelled.
+func TestHandoffToCancelledWaiterRollsBackInDoubtAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedStore{onAcquire: func(n int) error {
 			if n%2 == 1 {
@@ -266,8 +270,8 @@ func TestWhatADroppedGrantMayLeaveIsGivenBack(t *testing.T) {
 	})
 }
 
-// The lease is passed on in time, but the process stops before the next in line has seen it.
-func TestALeaseThatWasPassedOnTooLateIsNotReturned(t *testing.T) {
+// The handoff is in time, but the process pauses before the waiter sees it.
+func TestHandoffReceivedLateIsDiscarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedStore{onRenew: func(int) error { return errors.New("refused") }}
 		l := lock.NewWithStore(s)
@@ -296,8 +300,8 @@ func TestALeaseThatWasPassedOnTooLateIsNotReturned(t *testing.T) {
 	})
 }
 
-// The process stops between the grant and the making of the function's context.
-func TestALeaseThatIsLostBeforeItsContextIsMadeEndsTheContext(t *testing.T) {
+// The process pauses after the grant, before Do creates the function's context.
+func TestDoCancelsContextOfLeaseAlreadyLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := &stoppingContext{Context: context.Background()}
 		stopped := false

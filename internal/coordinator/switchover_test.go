@@ -21,8 +21,8 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// splitClient sends commands to one server and subscribes on another, as a client
-// does after a switchover.
+// splitClient sends commands to one server and subscribes on another, as a
+// client does after a switchover.
 type splitClient struct {
 	*redis.Client
 	subscriber *redis.Client
@@ -101,7 +101,8 @@ func TestAcquireMovesSubscriptionToNewPrimary(t *testing.T) {
 	})
 }
 
-// On a busy lock, a release drops the uncounted waiter before each of its checks.
+// On a busy lock, a release drops the uncounted waiter before each of its
+// checks.
 func TestAcquireMovesSubscriptionWhenAlwaysSkipped(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")

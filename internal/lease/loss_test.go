@@ -36,7 +36,7 @@ func TestExtendNeverShortens(t *testing.T) {
 	})
 }
 
-func TestALateCopyOfACommandShortensNothing(t *testing.T) {
+func TestExtendNotShortenedByDelayedRenewal(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t, lock.WithFencing()), "n")
 		late := w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.HoldRequest()).Times(1)
@@ -49,7 +49,7 @@ func TestALateCopyOfACommandShortensNothing(t *testing.T) {
 	})
 }
 
-func TestExtendGivesAKeyWithoutAnExpiryOneAgain(t *testing.T) {
+func TestExtendRestoresMissingExpiry(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		w.Mini.SetTTL("lock:n", 0) // what PERSIST does
@@ -59,12 +59,13 @@ func TestExtendGivesAKeyWithoutAnExpiryOneAgain(t *testing.T) {
 	})
 }
 
-func TestExtendOutlivesTheWatchdogsOutage(t *testing.T) {
+func TestExtendOutlastsRenewalOutage(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		require.NoError(t, lk.Extend(t.Context(), time.Minute))
 		w.Proxy.RefuseAll()
-		time.Sleep(time.Minute - 3*time.Second) // go-redis notices within a second or two that it can dial again
+		// go-redis needs a second or two to notice that it can dial again.
+		time.Sleep(time.Minute - 3*time.Second)
 		require.True(t, lk.Valid())
 		w.Proxy.Heal()
 		time.Sleep(time.Minute)
@@ -74,7 +75,7 @@ func TestExtendOutlivesTheWatchdogsOutage(t *testing.T) {
 	})
 }
 
-func TestExtendIsRepeatedWhileItsOutcomeIsUnknown(t *testing.T) {
+func TestExtendRetriesUnknownOutcome(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		w.Proxy.On(redistest.Any(), redistest.DropReply()).Times(2)
@@ -89,7 +90,7 @@ func TestExtendIsRepeatedWhileItsOutcomeIsUnknown(t *testing.T) {
 	})
 }
 
-func TestC17NothingRenewsAfterARelease(t *testing.T) {
+func TestRenewStopsAfterRelease(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	p := redistest.ProxyTo(t, server.Addr())
 	rdb := p.Client(t)
@@ -119,7 +120,7 @@ func TestC17NothingRenewsAfterARelease(t *testing.T) {
 	require.Equal(t, n, p.Count(redistest.Cmd("EVALSHA", "EVAL")), "nothing is sent any more")
 }
 
-func TestC18DoIsToldBeforeTheNextHolderGetsIn(t *testing.T) {
+func TestDoCancelsBeforeNextHolderOnPartition(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		const TTL = 2 * time.Second
 		other := w.Direct(t)
@@ -146,7 +147,7 @@ func TestC18DoIsToldBeforeTheNextHolderGetsIn(t *testing.T) {
 	})
 }
 
-func TestC19ALostLockIsNotRevivedAndTheNextIsRenewed(t *testing.T) {
+func TestRenewDoesNotReviveLostLock(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithTTL(time.Second))
 		lk := testenv.Acquire(t, l, "n")
@@ -168,7 +169,7 @@ func TestC19ALostLockIsNotRevivedAndTheNextIsRenewed(t *testing.T) {
 	})
 }
 
-func TestC22RenewalsHaveTheirOwnWayToRedis(t *testing.T) {
+func TestRenewWhileCallerBlocksOnlyConnection(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Redis7)
 	for _, inline := range []bool{false, true} {
@@ -179,7 +180,8 @@ func TestC22RenewalsHaveTheirOwnWayToRedis(t *testing.T) {
 			l := lock.New(rdb, lock.WithTTL(2*time.Second))
 			name := fmt.Sprint("pool", inline)
 			err := l.Do(t.Context(), name, func(ctx context.Context) error {
-				_, popped := rdb.BLPop(ctx, 3*time.Second, "nothing").Result() // takes the only connection
+				// BLPOP occupies the only connection of the main pool.
+				_, popped := rdb.BLPop(ctx, 3*time.Second, "nothing").Result()
 				if err := ctx.Err(); err != nil {
 					return err
 				}
@@ -192,8 +194,9 @@ func TestC22RenewalsHaveTheirOwnWayToRedis(t *testing.T) {
 	}
 }
 
-// What a command waited for in the process, such as a new connection, takes nothing from the lease.
-func TestALeaseCountsFromWhenItsCommandWasWritten(t *testing.T) {
+// Time spent before the command is written, such as dialling, does not shorten
+// the lease.
+func TestDeadlineCountsFromCommandWrite(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		rdb := w.Proxy.Client(t, func(o *redis.Options) {
 			o.ContextTimeoutEnabled = w.Inline
@@ -211,8 +214,8 @@ func TestALeaseCountsFromWhenItsCommandWasWritten(t *testing.T) {
 	})
 }
 
-// Whoever hears from Valid that the lock is over finds its context ended, with the cause.
-func TestNobodyHearsOfTheEndBeforeTheContextHasEnded(t *testing.T) {
+// Once Valid returns false, the lock's context must already be cancelled.
+func TestValidFalseImpliesContextDone(t *testing.T) {
 	l := lock.New(redistest.Shared(t, redistest.Redis7).Client(t))
 	for i := range 50 {
 		lk := testenv.Acquire(t, l, fmt.Sprint(t.Name(), i))

@@ -15,7 +15,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-func TestExtendChecksTheLockFirstAndTheTTLInOnePlace(t *testing.T) {
+func TestExtendChecksLockStateThenTTL(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		for _, invalid := range []time.Duration{-1, 0, time.Millisecond, 1<<63 - 1} {
@@ -30,7 +30,7 @@ func TestExtendChecksTheLockFirstAndTheTTLInOnePlace(t *testing.T) {
 	})
 }
 
-func TestAnExtendWhoseContextHasNoEndMatchesNone(t *testing.T) {
+func TestExtendTimeoutIsNotContextError(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for range 20 {
 			lk := testenv.Acquire(t, w.Locker(t), "n")
@@ -44,8 +44,8 @@ func TestAnExtendWhoseContextHasNoEndMatchesNone(t *testing.T) {
 	})
 }
 
-// A loss that nobody has seen yet is found out by who begins something under the lock, whatever the name.
-func TestNothingNewBeginsUnderALockThatIsOver(t *testing.T) {
+// Acquiring any name under a lock's context detects that the lock has expired.
+func TestTryDoFailsUnderExpiredLock(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		lk := testenv.Acquire(t, l, "outer")
@@ -58,7 +58,7 @@ func TestNothingNewBeginsUnderALockThatIsOver(t *testing.T) {
 	})
 }
 
-func TestOneWhoGoesOnAfterAnEarlyReleaseIsToldOfASuspension(t *testing.T) {
+func TestDoReportsSuspensionAfterEarlyRelease(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var silent *redistest.Rule
 		silence := func() { silent = w.Proxy.On(redistest.Cmd("EVAL", "EVALSHA"), redistest.SwallowReply()) }
@@ -87,7 +87,8 @@ func TestOneWhoGoesOnAfterAnEarlyReleaseIsToldOfASuspension(t *testing.T) {
 	})
 }
 
-// asking is a context type of a caller's own. It asks for the lock whenever somebody looks at it, or stops listening to it.
+// asking is a custom context that calls ask from Done, from Value and when an
+// AfterFunc is stopped.
 type asking struct {
 	context.Context
 	ask func()
@@ -100,12 +101,15 @@ func (a *asking) AfterFunc(f func()) func() bool {
 
 func (a *asking) Done() <-chan struct{} { a.ask(); return a.Context.Done() }
 
-func (a *asking) Value(any) any { a.ask(); return nil } // not a standard context, as far as others see
+// Value returns nil so that package context cannot find the embedded context.
+func (a *asking) Value(any) any { a.ask(); return nil }
 
-func TestACallersContextIsNotCalledWithAMutexLocked(t *testing.T) {
+func TestDoCallsParentContextWithoutMutexHeld(t *testing.T) {
 	server := redistest.Shared(t, redistest.Redis7)
 	rdb := server.Client(t)
-	l := lock.New(rdb, lock.WithTTL(time.Second)) // in real time: a bubble would wait for the mutex
+	// Real time, because virtual time stops while a goroutine waits for a
+	// mutex.
+	l := lock.New(rdb, lock.WithTTL(time.Second))
 	parent, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var held atomic.Pointer[lock.Lock]
@@ -137,14 +141,14 @@ func TestACallersContextIsNotCalledWithAMutexLocked(t *testing.T) {
 	require.ErrorIs(t, section(true), lock.ErrLost)
 }
 
-func TestALateCopyOfAnAcquireShortensNothing(t *testing.T) {
+func TestExtendNotShortenedByDelayedAcquire(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing())
 		testenv.Release(t, testenv.Acquire(t, l, "n"))
 		late := w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.HoldRequest()).Times(1)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		lk, err := l.Acquire(ctx, "n") // by its second try
+		lk, err := l.Acquire(ctx, "n") // the retry succeeds
 		require.NoError(t, err)
 		require.Equal(t, 1, late.Hits())
 		require.NoError(t, lk.Extend(t.Context(), time.Hour))
@@ -155,7 +159,7 @@ func TestALateCopyOfAnAcquireShortensNothing(t *testing.T) {
 	})
 }
 
-func TestALateCopyOfAProlongationShortensNothing(t *testing.T) {
+func TestExtendNotShortenedByDelayedReservation(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing())
 		lk := testenv.Acquire(t, l, "n")
@@ -173,7 +177,7 @@ func TestALateCopyOfAProlongationShortensNothing(t *testing.T) {
 	})
 }
 
-func TestAnAnswerLaterThanASecondRenewsToo(t *testing.T) {
+func TestRenewAcceptsSlowReply(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.DelayReply(1200*time.Millisecond))
@@ -183,7 +187,7 @@ func TestAnAnswerLaterThanASecondRenewsToo(t *testing.T) {
 	})
 }
 
-func TestASuspendedMachineHasLostItsLeases(t *testing.T) {
+func TestSuspensionExpiresLease(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		for what, during := range map[string]func(){
@@ -217,8 +221,9 @@ func TestASuspendedMachineHasLostItsLeases(t *testing.T) {
 	})
 }
 
-// The machine slept for an hour, another has had the lock meanwhile. The first delete's answer is lost, the second finds nothing.
-func TestASuspensionIsALossAlsoIfAnAnswerIsLost(t *testing.T) {
+// Another process took the lock during an hour's suspension. The reply to the
+// first delete is lost, and the retry does not find the token.
+func TestReleaseReportsSuspensionAfterLostReply(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		lk := testenv.Acquire(t, l, "n")
@@ -230,7 +235,7 @@ func TestASuspensionIsALossAlsoIfAnAnswerIsLost(t *testing.T) {
 	})
 }
 
-func TestDoTellsOfASuspensionAlsoIfAnAnswerIsLost(t *testing.T) {
+func TestDoReportsSuspensionAfterLostReply(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		err := l.Do(t.Context(), "n", func(ctx context.Context) error {
@@ -244,8 +249,8 @@ func TestDoTellsOfASuspensionAlsoIfAnAnswerIsLost(t *testing.T) {
 	})
 }
 
-// The same, where the answer comes after the deadline on the monotonic clock.
-func TestASuspensionIsALossAlsoIfTheAnswerComesLate(t *testing.T) {
+// The reply to the delete arrives after the deadline on the monotonic clock.
+func TestReleaseReportsSuspensionAfterLateReply(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithMaxHold(testenv.TTL)) // no renewal
 		lk := testenv.Acquire(t, l, "n")
@@ -258,8 +263,9 @@ func TestASuspensionIsALossAlsoIfTheAnswerComesLate(t *testing.T) {
 	})
 }
 
-// The clock is read seldom, so the holder may give up a lease that has just run out while the machine slept: only then it shows.
-func TestASuspensionIsALossAlsoIfTheReleaseHasMissedIt(t *testing.T) {
+// The suspension clock is read infrequently, so Release may start on a lease
+// that expired during a suspension and detect that only afterwards.
+func TestReleaseReportsSuspensionDetectedInFlight(t *testing.T) {
 	for what, during := range map[string]func(w *testenv.World){
 		"another has the key": func(w *testenv.World) { w.Mini.Set("lock:n", "another") },
 		"no answer":           func(w *testenv.World) { w.Proxy.Silence() },

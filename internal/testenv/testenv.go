@@ -1,5 +1,7 @@
-// Package virtual has what tests of a Locker share: a Redis in virtual time that fails on demand, waiters, hooks, and a look into
-// a Lock. Test files import it with a dot.
+// Package testenv provides the fixtures that tests of a Locker share. A [World]
+// is a Redis server in virtual time behind a fault-injecting proxy, and its
+// methods create Lockers. A [Waiter] blocks in Acquire, and a [Hook] intercepts
+// commands. [Lease] and [Waiting] read the private state of a Lock or Locker.
 package testenv
 
 import (
@@ -28,7 +30,8 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// World is one Redis in virtual time: seen through a proxy that fails on demand, and directly.
+// World is a Redis server in virtual time. Tests reach it directly or through a
+// proxy that injects faults.
 type World struct {
 	Mini   *miniredis.Miniredis
 	Proxy  *redistest.Proxy
@@ -37,10 +40,11 @@ type World struct {
 	Inline bool // the client has ContextTimeoutEnabled
 }
 
-// InVirtualTime runs f in two bubbles at the same time, one with each kind of client.
+// InVirtualTime runs f in two parallel synctest bubbles, on clients with and
+// without ContextTimeoutEnabled.
 func InVirtualTime(t *testing.T, f func(t *testing.T, w *World)) {
 	t.Helper()
-	t.Run("client", func(t *testing.T) { // it ends when both have
+	t.Run("client", func(t *testing.T) { // returns when both subtests have finished
 		for _, inline := range []bool{false, true} {
 			t.Run(fmt.Sprintf("ContextTimeoutEnabled=%v", inline), func(t *testing.T) {
 				t.Parallel()
@@ -50,10 +54,11 @@ func InVirtualTime(t *testing.T, f func(t *testing.T, w *World)) {
 	})
 }
 
-// NewWorld makes a World that ends with the test.
+// NewWorld returns a World that is closed when the test ends. The inline
+// argument sets the client's ContextTimeoutEnabled.
 func NewWorld(t *testing.T, inline bool) *World {
 	t.Helper()
-	// After a client is closed go-redis still sleeps between two dials.
+	// go-redis may still be sleeping between dials after the client is closed.
 	t.Cleanup(func() { time.Sleep(10 * time.Second) })
 	m := redistest.Mini(t)
 	p := redistest.ProxyMini(t, m)
@@ -61,7 +66,8 @@ func NewWorld(t *testing.T, inline bool) *World {
 	return &World{Mini: m, Proxy: p, Client: rdb, Start: time.Now(), Inline: inline}
 }
 
-// Locker returns a Locker through the proxy; the bubble does not end before all that it does in the background has.
+// Locker returns a Locker that connects through the proxy. The test's cleanup
+// waits for its background work.
 func (w *World) Locker(t *testing.T, opts ...lock.Option) *lock.Locker {
 	t.Helper()
 	l := lock.New(w.Client, opts...)
@@ -69,8 +75,9 @@ func (w *World) Locker(t *testing.T, opts ...lock.Option) *lock.Locker {
 	return l
 }
 
-// Wrapped is Locker, but on a client that a struct of the user's hides. There each command has a goroutine of its own, and a cancellation is
-// obeyed at once; on an ordinary client it is only when a command has ended.
+// Wrapped is like Locker, but hides the client in a wrapper struct. Commands
+// then run on a worker goroutine, so cancellation takes effect at once. On a
+// plain client it takes effect only when the command returns.
 func (w *World) Wrapped(t *testing.T) *lock.Locker {
 	t.Helper()
 	l := lock.New(&struct{ redis.UniversalClient }{w.Client})
@@ -78,7 +85,8 @@ func (w *World) Wrapped(t *testing.T) *lock.Locker {
 	return l
 }
 
-// WithoutQueue returns a Locker on rdb as where the server refuses the queue: releases wake everybody who waits.
+// WithoutQueue returns a Locker on rdb that does not use the wait queue in
+// Redis, as if the server denied access to it. A release wakes all waiters.
 func WithoutQueue(t *testing.T, rdb redis.UniversalClient, opts ...lock.Option) *lock.Locker {
 	t.Helper()
 	l := lock.NewWithStore(&struct{ lock.Store }{lock.NewStore(rdb)}, opts...)
@@ -86,7 +94,8 @@ func WithoutQueue(t *testing.T, rdb redis.UniversalClient, opts ...lock.Option) 
 	return l
 }
 
-// Direct returns a Locker that the proxy does not touch: another process.
+// Direct returns a Locker that bypasses the proxy. It represents another
+// process.
 func (w *World) Direct(t *testing.T, opts ...lock.Option) *lock.Locker {
 	t.Helper()
 	l := lock.New(redistest.MiniClient(t, w.Mini), opts...)
@@ -94,7 +103,8 @@ func (w *World) Direct(t *testing.T, opts ...lock.Option) *lock.Locker {
 	return l
 }
 
-// Settle waits until nothing of l is left.
+// Settle waits until l has no leases or background work, and fails the test
+// after a minute.
 func Settle(t *testing.T, l *lock.Locker) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -105,7 +115,7 @@ func Settle(t *testing.T, l *lock.Locker) {
 // Elapsed returns how long the test has run.
 func (w *World) Elapsed() time.Duration { return time.Since(w.Start) }
 
-// Acquire takes a lock, which has to be possible.
+// Acquire acquires a lock or fails the test.
 func Acquire(t *testing.T, l *lock.Locker, name string) *lock.Lock {
 	t.Helper()
 	lk, err := l.Acquire(context.Background(), name)
@@ -113,31 +123,35 @@ func Acquire(t *testing.T, l *lock.Locker, name string) *lock.Lock {
 	return lk
 }
 
-// Release is the ordinary end of a test's lock, when the lock is Shut.
+// Release releases lk outside the fairness window, and fails the test on error.
 func Release(t *testing.T, lk *lock.Lock) {
 	t.Helper()
 	SkipFairnessWindow()
 	require.NoError(t, lk.Release(context.Background()))
 }
 
-// SkipFairnessWindow waits until a release gives the lock to the next in line, and returns the time. Now and then, by the server's clock, a release
-// leaves the lock free for a while, and then chance would decide what a test sees. A test that measures from a release starts here.
+// SkipFairnessWindow sleeps past the fairness window if it is open or about to
+// open, and returns the current time. During that window a release leaves the
+// lock free for polling clients instead of granting it to the next waiter,
+// which would make a test nondeterministic. Tests that measure the time since a
+// release start from the result.
 func SkipFairnessWindow() time.Time {
-	const period, open = 2_000_000, 40_000 // as in the scripts
-	const margin = 5000                    // until the command arrives
+	const period, open = 2_000_000, 40_000 // microseconds, as in the Lua scripts
+	const margin = 5000                    // time for the command to arrive
 	if left := period - time.Now().UnixMicro()%period; left <= open+margin {
 		time.Sleep(time.Duration(left) * time.Microsecond)
 	}
 	return time.Now()
 }
 
-// TTL is a Locker's without WithTTL.
+// TTL is the default TTL of a Locker.
 const TTL = 10 * time.Second
 
-// Drift is the allowance that the package documents.
+// Drift returns the documented clock drift allowance for ttl.
 func Drift(ttl time.Duration) time.Duration { return ttl/100 + 2*time.Millisecond }
 
-// User makes a client of a new user of the server.
+// User creates an ACL user with the given rules and returns a client that
+// authenticates as that user.
 func User(t *testing.T, server *redistest.Server, name string, rules ...string) *redis.Client {
 	t.Helper()
 	args := []any{"ACL", "SETUSER", name, "reset", "on", ">secret"}
@@ -148,7 +162,7 @@ func User(t *testing.T, server *redistest.Server, name string, rules ...string) 
 	return server.Client(t, func(o *redis.Options) { o.Username, o.Password = name, "secret" })
 }
 
-// Must returns v if err is nil.
+// Must returns v, or panics if err is not nil.
 func Must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
@@ -160,11 +174,11 @@ func Must[T any](v T, err error) T {
 type Waiter struct {
 	Context context.Context
 	Cancel  context.CancelFunc
-	Result  chan *lock.Lock // gets nil if the waiter has failed
-	Err     error           // why; read it after Result
+	Result  chan *lock.Lock // receives nil if Acquire failed
+	Err     error           // valid after receiving from Result
 }
 
-// Wait starts a waiter, and returns when it waits.
+// Wait starts a Waiter and returns once it is blocked or has finished.
 func Wait(t *testing.T, l *lock.Locker, name string) *Waiter {
 	t.Helper()
 	w := &Waiter{Result: make(chan *lock.Lock, 1)}
@@ -189,10 +203,11 @@ func Waiters(t *testing.T, l *lock.Locker, name string, n int) []*Waiter {
 	return ws
 }
 
-// Served tells whether the waiter has its result.
+// Served reports whether a result is ready on w.Result.
 func (w *Waiter) Served() bool { return len(w.Result) > 0 }
 
-// Lock returns the lock once it is the waiter's. Ten minutes are more than any test needs.
+// Lock waits for the waiter's lock. It fails the test if Acquire fails or takes
+// more than ten minutes.
 func (w *Waiter) Lock(t *testing.T) *lock.Lock {
 	t.Helper()
 	select {
@@ -205,10 +220,12 @@ func (w *Waiter) Lock(t *testing.T) *lock.Lock {
 	}
 }
 
-// Commands returns how many of ours have been sent, without those about subscriptions.
+// Commands returns the number of SET and script commands that the proxy has
+// seen.
 func (w *World) Commands() int { return w.Proxy.Count(redistest.Cmd("SET", "EVAL", "EVALSHA")) }
 
-// CancelAfter returns a context that is cancelled after d with a cause, as errgroup does with the error of another.
+// CancelAfter returns a context that is cancelled with cause after d, as an
+// errgroup's context is when one of its goroutines fails.
 func CancelAfter(t *testing.T, d time.Duration, cause error) context.Context {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	timer := time.AfterFunc(d, func() { cancel(cause) })
@@ -222,10 +239,11 @@ type Reply string
 // Error returns the text.
 func (r Reply) Error() string { return string(r) }
 
-// RedisError makes it what go-redis takes for a reply.
+// RedisError implements [redis.Error].
 func (Reply) RedisError() {}
 
-// Hooked returns a Locker of another process, whose client has a hook and connections enough.
+// Hooked returns a Locker on a new client that has the hook h and a large pool.
+// It connects through the proxy.
 func (w *World) Hooked(t *testing.T, h redis.Hook, opts ...lock.Option) *lock.Locker {
 	t.Helper()
 	rdb := w.Proxy.Client(t, func(o *redis.Options) {
@@ -237,10 +255,11 @@ func (w *World) Hooked(t *testing.T, h redis.Hook, opts ...lock.Option) *lock.Lo
 	return l
 }
 
-// Hook is around each command, also of a pipeline: it calls send once.
+// Hook is a [redis.Hook] that wraps each command, including those in a
+// pipeline. It calls send once to send the command.
 type Hook func(ctx context.Context, cmd redis.Cmder, send func() error) error
 
-// DialHook leaves dials alone.
+// DialHook returns next unchanged.
 func (Hook) DialHook(next redis.DialHook) redis.DialHook { return next }
 
 // ProcessHook calls the Hook.
@@ -250,7 +269,7 @@ func (h Hook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	}
 }
 
-// ProcessPipelineHook calls the Hook for each command, one inside the other.
+// ProcessPipelineHook nests one call of the Hook per command.
 func (h Hook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []redis.Cmder) error {
 		send := func() error { return next(ctx, cmds) }
@@ -262,10 +281,10 @@ func (h Hook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessP
 	}
 }
 
-// OutOfMemory is what a full server says.
+// OutOfMemory is the error reply of a server that has reached maxmemory.
 const OutOfMemory = "OOM command not allowed when used memory > 'maxmemory'."
 
-// Within returns a context that ends when a test on a real server should have ended.
+// Within returns a context with a timeout suited to tests on a real server.
 func Within(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
@@ -273,7 +292,8 @@ func Within(t *testing.T) context.Context {
 	return ctx
 }
 
-// LogBuffer is a log that is read while others may write to it.
+// LogBuffer collects log output. It is safe for concurrent use, and its zero
+// value is empty.
 type LogBuffer struct {
 	mu   sync.Mutex // guards text
 	text strings.Builder
@@ -293,10 +313,12 @@ func (j *LogBuffer) String() string {
 	return j.text.String()
 }
 
-// Main is the TestMain of a package whose tests use this one: it lets many parallel tests run at a time, and sees that no goroutine
-// is left. Those that notice within a second that their client is closed have that time.
+// Main implements TestMain for packages that use testenv. It raises test
+// parallelism and fails on leaked goroutines. The leak check retries, because
+// some goroutines take a second to notice that their client is closed.
 func Main(m *testing.M) {
-	slog.SetDefault(slog.New(slog.DiscardHandler)) // losses are part of the tests, and so are failed dials
+	// Lost locks and failed dials are expected.
+	slog.SetDefault(slog.New(slog.DiscardHandler))
 	redis.SetLogger(&logging.VoidLogger{})
 	code := redistest.Main(m)
 	left := goleak.Find()
@@ -310,37 +332,39 @@ func Main(m *testing.M) {
 	os.Exit(code)
 }
 
-// Lease returns what a Lock holds.
+// Lease returns the lease behind lk.
 func Lease(lk *lock.Lock) *lease.Lease {
 	return (*lease.Grant)(reflect.ValueOf(lk).Elem().FieldByName("grant").UnsafePointer()).Lease
 }
 
-// Suspend makes it seem that the machine has been suspended for d since the lock was last confirmed.
+// Suspend simulates a machine suspension of d since lk was last renewed.
 func Suspend(lk *lock.Lock, d time.Duration) { Lease(lk).Suspend(d) }
 
-// SameLease tells whether one lock was passed on to become the other.
+// SameLease reports whether a and b share a lease, as they do after a handoff.
 func SameLease(a, b *lock.Lock) bool { return Lease(a) == Lease(b) }
 
-// Waiting returns how many of the process stand in line for a name, behind the one who has the turn.
+// Waiting returns the number of goroutines in l's local queue for name,
+// excluding the queue head.
 func Waiting(l *lock.Locker, name string) int {
 	locker := reflect.ValueOf(l).Elem()
 	r := (*coordinator.Coordinator)(locker.FieldByName("core").Elem().FieldByName("room").UnsafePointer())
 	return r.Waiting(schema.LockKey(locker.FieldByName("opts").FieldByName("prefix").String(), name))
 }
 
-// IsRenewal tells whether arguments of a command are those of a renewal, or of what prepares for more grants.
+// IsRenewal reports whether args run the "renew" script or the "prolong"
+// script, which also prepares a lease for handoffs.
 func IsRenewal(args []any) bool {
 	name := transport.NameOf(args)
 	return name == "renew" || name == "prolong"
 }
 
-// Renewals matches the same at a proxy.
+// Renewals is [IsRenewal] as a [redistest.Match].
 func Renewals(args []string) bool { return Runs("renew")(args) || Runs("prolong")(args) }
 
-// IsScript tells whether arguments of a command run the script of that name.
+// IsScript reports whether args run the named script.
 func IsScript(name string, args []any) bool { return transport.NameOf(args) == name }
 
-// Runs matches the runs of the script of that name.
+// Runs matches commands that run the named script.
 func Runs(script string) redistest.Match {
 	return func(args []string) bool {
 		command := make([]any, len(args))

@@ -19,7 +19,8 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// inACrowd is inVirtualTime for many goroutines: a client with connections enough.
+// inACrowd is like testenv.InVirtualTime, with a pool large enough for many
+// goroutines.
 func inACrowd(t *testing.T, o func(*redis.Options), f func(t *testing.T, w *testenv.World)) {
 	for _, inline := range []bool{false, true} {
 		t.Run(fmt.Sprintf("ContextTimeoutEnabled=%v", inline), func(t *testing.T) {
@@ -40,8 +41,8 @@ func inACrowd(t *testing.T, o func(*redis.Options), f func(t *testing.T, w *test
 	}
 }
 
-// Those who come after a pipeline without an answer are not held up, whatever they lock.
-func TestOneLostAnswerHoldsUpNoOtherLock(t *testing.T) {
+// A pipeline that gets no reply must not delay later callers.
+func TestTryDoNotDelayedByLostReplyOfOtherLock(t *testing.T) {
 	inACrowd(t, nil, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		all := func(from, n int) (worst time.Duration, failed int) {
@@ -79,8 +80,10 @@ func TestOneLostAnswerHoldsUpNoOtherLock(t *testing.T) {
 	})
 }
 
-// Held locks, renewals, forgotten: a Lock that failed to release and was dropped, a lost one, and others that reuse tethers.
-func TestATetherIsUsedAgainOnlyWhenItIsFree(t *testing.T) {
+// Leak detection reuses its per-lock state. After locks are released twice,
+// lost or released concurrently, held locks must still be renewed and leaked
+// ones must still expire.
+func TestLeakDetectionReusesOnlyFreeState(t *testing.T) {
 	inACrowd(t, nil, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		kept := testenv.Acquire(t, l, "kept")
@@ -136,9 +139,10 @@ func TestATetherIsUsedAgainOnlyWhenItIsFree(t *testing.T) {
 	})
 }
 
-// The pool is exhausted for 600 ms. Callers leave after 100 ms, before anything was sent; nothing may be sent later either, when
-// their clean-up has ended.
-func TestNothingIsSentForThoseWhoHaveLeft(t *testing.T) {
+// The pool is exhausted for 600 ms. Callers time out after 100 ms, before their
+// commands are sent. The commands must not be sent later, when no cleanup would
+// delete the keys.
+func TestTryAcquireSendsNothingAfterTimeout(t *testing.T) {
 	t.Parallel()
 	for _, inline := range []bool{false, true} {
 		t.Run(fmt.Sprint(inline), func(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-func TestAHeadThatIsCancelledLeavesItsAttemptToTheNext(t *testing.T) {
+func TestAcquireInheritsAttemptOfCancelledHead(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		testenv.Release(t, testenv.Acquire(t, l, "n"))
@@ -39,7 +39,7 @@ func TestAHeadThatIsCancelledLeavesItsAttemptToTheNext(t *testing.T) {
 	})
 }
 
-func TestAnAttemptOfAnotherKindIsNotGoneOnWith(t *testing.T) {
+func TestAcquireDoesNotInheritIncompatibleAttempt(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		fenced := l.With(lock.WithFencing(), lock.WithTTL(time.Minute))
@@ -57,8 +57,9 @@ func TestAnAttemptOfAnotherKindIsNotGoneOnWith(t *testing.T) {
 	})
 }
 
-func TestAStrayIsFollowedUpForAWholeTTL(t *testing.T) {
-	for _, released := range []time.Duration{0, 6 * time.Second} { // when the one who is granted gives the lock up; 0: none is
+func TestCleanupCoversDelayedAcquireForFullTTL(t *testing.T) {
+	// released is when the lock is released. With 0, Acquire times out.
+	for _, released := range []time.Duration{0, 6 * time.Second} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			const lands = 9 * time.Second
 			l := w.Locker(t)
@@ -84,11 +85,11 @@ func TestAStrayIsFollowedUpForAWholeTTL(t *testing.T) {
 	}
 }
 
-func TestATryThatIsKnownToHaveWorkedIsNotFollowedUp(t *testing.T) {
+func TestCleanupSkippedForConfirmedAttempt(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		w.Proxy.On(redistest.Cmd("SET"), redistest.DropReply()).Times(1)
-		lk, err := l.TryAcquire(t.Context(), "n") // by its second try, which finds what the first has left
+		lk, err := l.TryAcquire(t.Context(), "n") // the retry finds the first attempt's key
 		require.NoError(t, err)
 		testenv.Release(t, lk)
 		n := w.Commands()
@@ -98,7 +99,7 @@ func TestATryThatIsKnownToHaveWorkedIsNotFollowedUp(t *testing.T) {
 	})
 }
 
-func TestOfTwoStraysThatWhichHasNotLandedIsFollowedUp(t *testing.T) {
+func TestCleanupCoversRemainingInDoubtAttempt(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		const lands = 4 * time.Second
 		l := w.Locker(t)
@@ -107,7 +108,7 @@ func TestOfTwoStraysThatWhichHasNotLandedIsFollowedUp(t *testing.T) {
 		dropped := w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.DropReply()).Times(1)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		lk, err := l.Acquire(ctx, "n") // by its third try, which finds what the second has left
+		lk, err := l.Acquire(ctx, "n") // the third attempt finds the second one's key
 		require.NoError(t, err)
 		require.Equal(t, 1, dropped.Hits())
 		testenv.Release(t, lk)
@@ -120,7 +121,7 @@ func TestOfTwoStraysThatWhichHasNotLandedIsFollowedUp(t *testing.T) {
 	})
 }
 
-func TestAnAttemptIsGoneOnWithOnlyIfAllOfItIsAlike(t *testing.T) {
+func TestAcquireInheritsAttemptOnlyWithEqualOptions(t *testing.T) {
 	for _, c := range []struct {
 		head, next []lock.Option
 		ttl        time.Duration
@@ -144,7 +145,9 @@ func TestAnAttemptIsGoneOnWithOnlyIfAllOfItIsAlike(t *testing.T) {
 			lk := second.Lock(t)
 			now, _ := w.Mini.Get("lock:n")
 			require.NotEqual(t, token, now)
-			time.Sleep(time.Second) // the first's release may have given it the lock, for 1.6 s at first
+			// Wait for a renewal: the first waiter's rollback may have granted
+			// the lock from the queue, with an initial TTL of 1.6 s.
+			time.Sleep(time.Second)
 			require.InDelta(t, c.ttl, time.Until(lk.Deadline()), float64(c.ttl/5))
 			require.Equal(t, c.fenced, lk.Fence() > 0)
 			testenv.Release(t, lk)
@@ -152,7 +155,7 @@ func TestAnAttemptIsGoneOnWithOnlyIfAllOfItIsAlike(t *testing.T) {
 	}
 }
 
-func TestWhatIsNotGoneOnWithIsFollowedUp(t *testing.T) {
+func TestCleanupCoversAttemptNotInherited(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		const lands = 3 * time.Second
 		l := w.Locker(t)
@@ -171,13 +174,13 @@ func TestWhatIsNotGoneOnWithIsFollowedUp(t *testing.T) {
 	})
 }
 
-func TestALastCommandWithoutAnAnswerIsNotReportedAsHeld(t *testing.T) {
+func TestAcquireReportsUnknownWhenLastReplyLost(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		silent := w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.SwallowReply()).Times(1)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second/2)
 		defer cancel()
-		_, err := w.Locker(t).Acquire(ctx, "n") // the first try is a SET, and says that the lock is held
+		_, err := w.Locker(t).Acquire(ctx, "n") // the first attempt, a SET, finds the lock held
 		require.Equal(t, 1, silent.Hits())
 		require.ErrorIs(t, err, lock.ErrUnknown)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -186,13 +189,13 @@ func TestALastCommandWithoutAnAnswerIsNotReportedAsHeld(t *testing.T) {
 	})
 }
 
-// A second and more lie between the two tries: far more than the drift that a deadline leaves.
-func TestAGrantThatALateRetryFoundIsNotTrustedBeyondTheKeysExpiry(t *testing.T) {
+// The two attempts are over a second apart, far more than the drift allowance.
+func TestDeadlinePrecedesKeyExpiryAfterLateRetry(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for i, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 			name := fmt.Sprint(i)
 			l := w.Locker(t, opts...)
-			testenv.Release(t, testenv.Acquire(t, l, name)) // now the server knows the scripts
+			testenv.Release(t, testenv.Acquire(t, l, name)) // loads the scripts
 			silent := w.Proxy.On(redistest.Cmd("SET", "EVALSHA"), redistest.SwallowReply()).Times(1)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
@@ -208,7 +211,7 @@ func TestAGrantThatALateRetryFoundIsNotTrustedBeyondTheKeysExpiry(t *testing.T) 
 	})
 }
 
-func TestATryThatMayHaveWorkedIsNotForgottenWhenTheNextIsRefused(t *testing.T) {
+func TestOutcomeStaysUnknownAfterRefusedRetry(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		w.Proxy.On(redistest.Cmd("SET"), redistest.DropReply()).Times(1)
@@ -238,12 +241,12 @@ func TestATryThatMayHaveWorkedIsNotForgottenWhenTheNextIsRefused(t *testing.T) {
 	})
 }
 
-func TestCleaningUpLastsAsLongAsAnExtendedKey(t *testing.T) {
-	for _, extended := range []bool{true, false} { // or it may have been: the reply was lost
+func TestCleanupLastsForExtendedTTL(t *testing.T) {
+	for _, extended := range []bool{true, false} { // if false, Extend's reply is lost
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			l := w.Locker(t)
 			lk := testenv.Acquire(t, l, "n")
-			require.NoError(t, lk.Extend(t.Context(), testenv.TTL)) // the server knows the script
+			require.NoError(t, lk.Extend(t.Context(), testenv.TTL)) // loads the script
 			if !extended {
 				w.Proxy.On(redistest.Arg(strconv.FormatInt(lease.WithDrift(time.Hour).Milliseconds(), 10)), redistest.DropReply())
 			}
@@ -260,14 +263,14 @@ func TestCleaningUpLastsAsLongAsAnExtendedKey(t *testing.T) {
 	}
 }
 
-func TestAStrayIsFollowedUpAlsoWhenTheLockWasGone(t *testing.T) {
-	for _, told := range []bool{true, false} { // that it is gone, before the release
+func TestCleanupCoversDelayedAcquireAfterLoss(t *testing.T) {
+	for _, told := range []bool{true, false} { // whether the loss is detected before Release
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			l := w.Locker(t)
 			w.Proxy.On(redistest.Cmd("SET"), redistest.DelayRequest(6*time.Second)).Times(1)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			lk, err := l.Acquire(ctx, "n") // by its second try, after a second
+			lk, err := l.Acquire(ctx, "n") // the retry succeeds after a second
 			require.NoError(t, err)
 			w.Mini.Del("lock:n")
 			if told {
@@ -281,13 +284,14 @@ func TestAStrayIsFollowedUpAlsoWhenTheLockWasGone(t *testing.T) {
 	}
 }
 
-func TestAWrongOrMissingPasswordIsToldAtOnce(t *testing.T) {
+func TestAcquireFailsFastOnBadPassword(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7, "--requirepass", "secret")
 	for password, said := range map[string]string{"wrong": "WRONGPASS", "": "(NOAUTH|unauthenticated)"} {
 		for _, inline := range []bool{false, true} {
 			rdb := server.Client(t, func(o *redis.Options) { o.Password, o.ContextTimeoutEnabled = password, inline })
 			for _, fencing := range []lock.Option{lock.WithFencing(), lock.WithClockFencing(), lock.WithOwner("me")} {
-				_, err := lock.New(rdb, fencing).Acquire(t.Context(), "n") // returns although its context never ends
+				// Acquire must return although its context never ends.
+				_, err := lock.New(rdb, fencing).Acquire(t.Context(), "n")
 				require.Regexp(t, said, err)
 				require.NotErrorIs(t, err, lock.ErrUnknown)
 			}
@@ -295,8 +299,9 @@ func TestAWrongOrMissingPasswordIsToldAtOnce(t *testing.T) {
 	}
 }
 
-// Redis refuses long commands of a client without a password in other words.
-func TestAWaiterHearsThatAPasswordIsNeededNow(t *testing.T) {
+// Redis uses a different error text for long commands from an unauthenticated
+// client.
+func TestAcquireStopsWaitingWhenPasswordRequired(t *testing.T) {
 	for _, inline := range []bool{false, true} {
 		server := redistest.Start(t, redistest.Redis7)
 		admin := server.Client(t)
@@ -316,7 +321,7 @@ func TestAWaiterHearsThatAPasswordIsNeededNow(t *testing.T) {
 	}
 }
 
-func TestARefusedConnectionIsNoLoss(t *testing.T) {
+func TestExtendAuthFailureKeepsLock(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	admin := server.Client(t)
 	for _, inline := range []bool{false, true} {

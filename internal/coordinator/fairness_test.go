@@ -17,7 +17,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-func TestTryIsNotFooledByTheLine(t *testing.T) {
+func TestTryAcquireBargesOnlyWhenLockIsFree(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		lk := testenv.Acquire(t, l, "n")
@@ -32,7 +32,7 @@ func TestTryIsNotFooledByTheLine(t *testing.T) {
 		w.Proxy.On(redistest.Cmd("SUBSCRIBE"), redistest.HoldRequest())
 		_, err = l.TryAcquire(t.Context(), "n")
 		require.ErrorIs(t, err, lock.ErrHeld)
-		w.Mini.Del("lock:n") // and nobody is told
+		w.Mini.Del("lock:n") // publishes nothing
 		got, err := l.TryAcquire(t.Context(), "n")
 		require.NoError(t, err, "the lock is free, though others wait")
 		testenv.Release(t, got)
@@ -41,9 +41,9 @@ func TestTryIsNotFooledByTheLine(t *testing.T) {
 	})
 }
 
-func TestAForeignWaiterGetsInAgainstOneThatRelocksAtOnce(t *testing.T) {
+func TestReacquireDoesNotStarveRemoteWaiter(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		w.Proxy.Latency(200 * time.Microsecond) // the foreign one is slower
+		w.Proxy.Latency(200 * time.Microsecond) // the remote waiter is slower
 		hog, foreign := w.Direct(t), w.Locker(t)
 		var releases []int
 		for range 50 {
@@ -70,16 +70,17 @@ func TestAForeignWaiterGetsInAgainstOneThatRelocksAtOnce(t *testing.T) {
 	})
 }
 
-func TestAContextThatEndsWhileTheProcessStandsBackGivesNoLock(t *testing.T) {
+func TestAcquireCancelledWhileYielding(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing())
-		listener := w.Client.Subscribe(t.Context(), "lock:n") // who is told, and takes nothing
+		listener := w.Client.Subscribe(t.Context(), "lock:n") // subscribes, but never acquires
 		defer listener.Close()
 		_, err := listener.Receive(t.Context())
 		require.NoError(t, err)
 		for range 20 {
 			lk := testenv.Acquire(t, l, "n")
-			inLine := testenv.Wait(t, l.With(lock.WithTTL(time.Minute)), "n") // of another kind: a true release
+			// The different TTL rules out a handoff.
+			inLine := testenv.Wait(t, l.With(lock.WithTTL(time.Minute)), "n")
 			testenv.Release(t, lk)
 			n := w.Commands()
 			time.Sleep(rand.N(2 * time.Millisecond))
@@ -104,7 +105,7 @@ func TestAContextThatEndsWhileTheProcessStandsBackGivesNoLock(t *testing.T) {
 	})
 }
 
-func TestAProcessThatStandsBackTooShortlyToListenListensAfterwards(t *testing.T) {
+func TestAcquireSubscribesAfterShortYield(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		listener := w.Client.Subscribe(t.Context(), "lock:n")
@@ -124,7 +125,7 @@ func TestAProcessThatStandsBackTooShortlyToListenListensAfterwards(t *testing.T)
 	})
 }
 
-func TestATryBesideTheLineLeavesNoTrace(t *testing.T) {
+func TestTryAcquireBargingOutlivesLocalQueue(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		testenv.Release(t, testenv.Acquire(t, l, "warm"))
@@ -139,15 +140,15 @@ func TestATryBesideTheLineLeavesNoTrace(t *testing.T) {
 		}()
 		<-held.Hit(1)
 		head.Cancel()
-		<-head.Result // nobody is left in line
-		w.Proxy.Cut() // and the reply of the try is lost
+		<-head.Result // the local queue is now empty
+		w.Proxy.Cut() // TryAcquire's reply is lost
 		require.Error(t, <-tried)
 		w.Mini.Del("lock:n")
 		testenv.Release(t, testenv.Acquire(t, l, "n"))
 	})
 }
 
-func TestTwoLockersOnOneStoreWakeEachOther(t *testing.T) {
+func TestReleaseWakesOtherLockerOnSameStore(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		s := lock.NewStore(w.Client)
 		a, b := lock.NewWithStore(s), lock.NewWithStore(s)
@@ -163,8 +164,9 @@ func TestTwoLockersOnOneStoreWakeEachOther(t *testing.T) {
 	})
 }
 
-// One waits for its first answer, another stands in line behind it, and a TryAcquire gets in before both.
-func TestTheLossOfALockThatWasTakenPastTheLineServesNobodyOutOfTurn(t *testing.T) {
+// The queue head awaits its first reply, a second waiter is queued behind it,
+// and TryAcquire overtakes both.
+func TestLossOfBargedLockKeepsQueueOrder(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		slow := w.Proxy.On(redistest.Cmd("SET"), redistest.HoldRequest()).Times(1)
@@ -186,12 +188,13 @@ func TestTheLossOfALockThatWasTakenPastTheLineServesNobodyOutOfTurn(t *testing.T
 	})
 }
 
-func TestTheReleaseOfALockThatWasTakenPastTheLineWakesTheLine(t *testing.T) {
+func TestReleaseOfBargedLockWakesQueueHead(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Mini.Set("lock:n", "of a client that does not publish") // and has no TTL
 		l := w.Locker(t)
 		first := testenv.Wait(t, l, "n")
-		time.Sleep(100 * time.Millisecond) // it listens, and asks again after three quarters of a second at the earliest
+		// The waiter subscribes. Its next poll is at 750 ms at the earliest.
+		time.Sleep(100 * time.Millisecond)
 		w.Mini.Del("lock:n")
 		lk, err := l.TryAcquire(t.Context(), "n")
 		require.NoError(t, err)
@@ -203,7 +206,8 @@ func TestTheReleaseOfALockThatWasTakenPastTheLineWakesTheLine(t *testing.T) {
 	})
 }
 
-// lateEars is a Store whose own messages take a while: so who begins to listen hears of what was before.
+// lateEars is a Store that delays its own release messages, so a new subscriber
+// receives those of earlier releases.
 type lateEars struct {
 	lock.Store
 	late time.Duration
@@ -234,9 +238,10 @@ func (s *lateEars) Release(ctx context.Context, r driver.ReleaseRequest) (driver
 	return s.Store.Release(ctx, r)
 }
 
-// After a release that another process hears of, those who wait in this one and those who come next stand back for two
-// milliseconds. The other's try takes one and a half, and the process's own message comes before it.
-func TestAProcessStandsBackAndIsNotWokenByItsOwnRelease(t *testing.T) {
+// After a release that reaches a subscriber in another process, local waiters
+// and new callers yield for 2 ms. The other process needs 1.5 ms to acquire,
+// and this process receives its own release message before that.
+func TestYieldIgnoresOwnReleaseMessage(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Proxy.Latency(time.Millisecond)
 		l := lock.NewWithStore(&lateEars{
@@ -245,10 +250,11 @@ func TestAProcessStandsBackAndIsNotWokenByItsOwnRelease(t *testing.T) {
 		for _, name := range []string{"in line", "newcomer"} {
 			lk := testenv.Acquire(t, l, name)
 			foreign := testenv.Wait(t, testenv.WithoutQueue(t, w.Client), name)
-			time.Sleep(100 * time.Millisecond) // it listens
+			time.Sleep(100 * time.Millisecond) // the remote waiter subscribes
 			var own *testenv.Waiter
 			if name == "in line" {
-				own = testenv.Wait(t, l.With(lock.WithTTL(time.Minute)), name) // of another kind: the release is a true one
+				// The different TTL rules out a handoff.
+				own = testenv.Wait(t, l.With(lock.WithTTL(time.Minute)), name)
 				testenv.Release(t, lk)
 			} else {
 				testenv.Release(t, lk)

@@ -18,7 +18,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-func TestC10AReleaseHasItsOwnTimeWhenItsContextIsDead(t *testing.T) {
+func TestReleaseWithCancelledContextUsesOwnTimeout(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithTTL(30*time.Second))
 		ctx, cancel := context.WithCancel(t.Context())
@@ -54,7 +54,7 @@ func TestC10AReleaseHasItsOwnTimeWhenItsContextIsDead(t *testing.T) {
 	})
 }
 
-func TestC11ALostReplyOnReleaseIsNoLoss(t *testing.T) {
+func TestReleaseSucceedsAfterLostReply(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var log bytes.Buffer
 		l := w.Locker(t, lock.WithTTL(30*time.Second), lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
@@ -72,7 +72,7 @@ func TestC11ALostReplyOnReleaseIsNoLoss(t *testing.T) {
 		}))
 		require.Empty(t, log.String(), "no loss was told")
 
-		// Another takes the lock between the two deletes.
+		// Another process acquires the lock between the two deletes.
 		lk = testenv.Acquire(t, l, "n")
 		first := w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.SwallowReply()).Times(1)
 		other := w.Direct(t)
@@ -86,7 +86,7 @@ func TestC11ALostReplyOnReleaseIsNoLoss(t *testing.T) {
 	})
 }
 
-func TestC12AnExpiredHolderHarmsNobody(t *testing.T) {
+func TestReleaseAfterExpiryKeepsNextHolder(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		a := testenv.Acquire(t, w.Locker(t, lock.WithTTL(300*time.Millisecond), lock.WithMaxHold(time.Millisecond)), "n")
 		time.Sleep(400 * time.Millisecond)
@@ -103,7 +103,7 @@ func TestC12AnExpiredHolderHarmsNobody(t *testing.T) {
 	})
 }
 
-func TestC13ASecondReleaseHarmsNobody(t *testing.T) {
+func TestReleaseTwiceKeepsNextHolder(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		a := testenv.Acquire(t, w.Locker(t), "n")
 		testenv.Release(t, a)
@@ -116,7 +116,7 @@ func TestC13ASecondReleaseHarmsNobody(t *testing.T) {
 	})
 }
 
-func TestC14AFailedReleaseHidesNothing(t *testing.T) {
+func TestDoKeepsResultWhenReleaseFails(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var log bytes.Buffer
 		l := w.Locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
@@ -137,7 +137,7 @@ func TestC14AFailedReleaseHidesNothing(t *testing.T) {
 	})
 }
 
-func TestC15APanicReleasesBeforeItGoesOn(t *testing.T) {
+func TestDoReleasesOnPanicAndGoexit(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		private := new(int)
@@ -162,7 +162,7 @@ func TestC15APanicReleasesBeforeItGoesOn(t *testing.T) {
 	})
 }
 
-func TestC33OppositeOrdersEndWithTheContext(t *testing.T) {
+func TestDoDeadlockEndsWithContext(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var failed atomic.Int32
 		both := make(chan struct{}, 2)
@@ -188,12 +188,12 @@ func TestC33OppositeOrdersEndWithTheContext(t *testing.T) {
 		require.Positive(t, failed.Load())
 		require.Less(t, w.Elapsed(), 1100*time.Millisecond)
 		testenv.Settle(t, l)
-		testenv.Settle(t, other) // the one may have been let in as its context ended
+		testenv.Settle(t, other) // a grant may have raced with the timeout
 		require.Empty(t, w.Mini.Keys(), "both are free again")
 	})
 }
 
-func TestC33OneOfTwoWins(t *testing.T) {
+func TestTryAcquireConcurrentHasOneWinner(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		results := make(chan error, 2)
@@ -217,7 +217,7 @@ func TestC33OneOfTwoWins(t *testing.T) {
 	})
 }
 
-func TestDoTellsALossWhateverElseHasEndedTheContext(t *testing.T) {
+func TestDoReportsLossAfterContextEnded(t *testing.T) {
 	stolen := func(w *testenv.World) { _ = w.Mini.Set("lock:n", "another's") }
 	for name, do := range map[string]func(w *testenv.World, l *lock.Locker) error{
 		"the parent was cancelled before": func(w *testenv.World, l *lock.Locker) error {
@@ -280,9 +280,10 @@ func TestDoTellsALossWhateverElseHasEndedTheContext(t *testing.T) {
 	}
 }
 
-// An early release fails, the lease runs out, and another takes the lock while fn goes on. That is told, whether or not the
-// background learns meanwhile that the key is another's.
-func TestDoTellsOfAnotherHolderAfterAnEarlyReleaseThatNobodyConfirmed(t *testing.T) {
+// An early release fails, the lease expires, and another process acquires the
+// lock while fn runs. Do reports the loss whether or not the background release
+// sees the new holder.
+func TestDoReportsLossAfterUnconfirmedEarlyRelease(t *testing.T) {
 	for _, heals := range []bool{false, true} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			err := w.Locker(t).Do(t.Context(), "n", func(ctx context.Context) error {
@@ -305,7 +306,7 @@ func TestDoTellsOfAnotherHolderAfterAnEarlyReleaseThatNobodyConfirmed(t *testing
 	}
 }
 
-func TestALateDeleteOfOneLeaseLeavesTheNextAlone(t *testing.T) {
+func TestReleaseDelayedDeleteKeepsNextLease(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		testenv.Release(t, testenv.Acquire(t, l, "n"))

@@ -18,7 +18,8 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// proxied has the server run each command that takes or deletes a lock, and answers with an error that Redis does not write.
+// proxied lets the server run each SET or script, then replaces the reply with
+// a proxy's error.
 func proxied(answer string) func(w *testenv.World) {
 	return func(w *testenv.World) {
 		w.Client.AddHook(testenv.Hook(func(_ context.Context, cmd redis.Cmder, send func() error) error {
@@ -32,8 +33,9 @@ func proxied(answer string) func(w *testenv.World) {
 	}
 }
 
-// One fault is one error, whatever the client, its hooks and the load are, and ErrUnknown only where a command was sent.
-func TestOneFaultIsOneErrorOnEveryClient(t *testing.T) {
+// A fault yields the same error for every client, hook and load. The error
+// matches ErrUnknown only if a command was sent.
+func TestTryAcquireOneFaultSameErrorOnEveryClient(t *testing.T) {
 	refusing := func(err error) func(o *redis.Options) {
 		return func(o *redis.Options) {
 			o.Dialer = func(context.Context, string, string) (net.Conn, error) { return nil, err }
@@ -75,7 +77,7 @@ func TestOneFaultIsOneErrorOnEveryClient(t *testing.T) {
 					n = 40
 				}
 				if redistest.Race && hooked != bounded {
-					continue // it takes long with the race detector; CI runs this test without it as well
+					continue // slow with -race; CI also runs this test without it
 				}
 				column := fmt.Sprintf("%s, ContextTimeoutEnabled=%v, hooked=%v, a deadline=%v, %d at a time", c.fault, inline, hooked, bounded, n)
 				synctest.Test(t, func(t *testing.T) {
@@ -111,7 +113,8 @@ func TestOneFaultIsOneErrorOnEveryClient(t *testing.T) {
 						all.Go(func() {
 							ctx := context.Background()
 							if bounded {
-								short, cancel := context.WithTimeout(ctx, time.Duration(300+10*i)*time.Millisecond) // one leaves after the other
+								// The callers time out one after another.
+								short, cancel := context.WithTimeout(ctx, time.Duration(300+10*i)*time.Millisecond)
 								defer cancel()
 								ctx = short
 							}

@@ -15,7 +15,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-func TestC42AnOpenCircuitBreakerCostsNoLease(t *testing.T) {
+func TestRenewSurvivesOpenCircuitBreaker(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		b := new(breaker)
 		rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled, o.Limiter = w.Inline, b })
@@ -38,7 +38,7 @@ func TestC42AnOpenCircuitBreakerCostsNoLease(t *testing.T) {
 	})
 }
 
-func TestC42AWaiterOutlastsCredentialsThatLag(t *testing.T) {
+func TestAcquireRetriesStaleProvidedCredentials(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Mini.RequireAuth("new")
 		defer w.Mini.RequireAuth("")
@@ -61,7 +61,7 @@ func TestC42AWaiterOutlastsCredentialsThatLag(t *testing.T) {
 	})
 }
 
-func TestC43APlainClientAtANodeOfAClusterIsToldSo(t *testing.T) {
+func TestAcquireReportsPlainClientOnClusterNode(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		moved := w.Proxy.On(redistest.Cmd("SET", "EVALSHA", "EVAL"), redistest.ReplyError("MOVED 1234 127.0.0.1:7001"))
 		l := w.Locker(t)

@@ -17,7 +17,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-func TestC04AWaiterLeavesAtOnceWhenItsContextEnds(t *testing.T) {
+func TestAcquireStopsWaitingOnCancel(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		defer testenv.Release(t, lk)
@@ -39,7 +39,7 @@ func TestC04AWaiterLeavesAtOnceWhenItsContextEnds(t *testing.T) {
 	})
 }
 
-func TestWaitersPollNoMoreThanTheyHaveTo(t *testing.T) {
+func TestAcquireLimitsPolling(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -51,7 +51,7 @@ func TestWaitersPollNoMoreThanTheyHaveTo(t *testing.T) {
 	})
 }
 
-func TestTheLockOfACrashedHolderIsTakenWhenItExpires(t *testing.T) {
+func TestAcquireAfterHolderCrash(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		require.NoError(t, w.Mini.Set("lock:n", "someone"))
 		w.Mini.SetTTL("lock:n", 3*time.Second)
@@ -62,7 +62,7 @@ func TestTheLockOfACrashedHolderIsTakenWhenItExpires(t *testing.T) {
 	})
 }
 
-func TestC03ACommandEndsWithItsContextOnASilentNetwork(t *testing.T) {
+func TestCommandObeysContextWithoutReply(t *testing.T) {
 	for _, c := range []struct {
 		inline bool
 		cancel bool
@@ -70,8 +70,8 @@ func TestC03ACommandEndsWithItsContextOnASilentNetwork(t *testing.T) {
 	}{
 		{false, false, 20 * time.Millisecond},
 		{false, true, time.Second},           // as below
-		{true, false, 20 * time.Millisecond}, // exact, but where others are under way they share a pipeline, which has the grace
-		{true, true, time.Second},            // a bare cancellation is obeyed at the limit of a command
+		{true, false, 20 * time.Millisecond}, // a batched command gets a grace period
+		{true, true, time.Second},            // cancellation waits for the command timeout
 	} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { silentNetwork(t, c.inline, c.cancel, c.max, true) })
@@ -80,7 +80,8 @@ func TestC03ACommandEndsWithItsContextOnASilentNetwork(t *testing.T) {
 	}
 }
 
-// silentNetwork answers nothing at all, or with connects set only no command of ours, so that each is certainly sent.
+// silentNetwork checks that calls obey their context when no reply arrives. If
+// connects is set, handshakes succeed, so every command is certainly sent.
 func silentNetwork(t *testing.T, inline, cancelled bool, late time.Duration, connects bool) {
 	w := testenv.NewWorld(t, inline)
 	l := w.Locker(t)
@@ -124,9 +125,9 @@ func silentNetwork(t *testing.T, inline, cancelled bool, late time.Duration, con
 	require.False(t, w.Mini.Exists("lock:held"))
 }
 
-func TestNoLockIsReturnedWithADeadContext(t *testing.T) {
+func TestAcquireRollsBackWhenReplyFollowsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := testenv.NewWorld(t, false) // only this client stays for an answer after the end
+		w := testenv.NewWorld(t, false) // only this client awaits a reply past the deadline
 		w.Proxy.On(redistest.Cmd("SET"), redistest.DelayReply(110*time.Millisecond))
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
@@ -142,7 +143,7 @@ func TestNoLockIsReturnedWithADeadContext(t *testing.T) {
 	})
 }
 
-func TestC01ADelayedSetIsCleanedUpAfterItHasLanded(t *testing.T) {
+func TestCleanupDeletesDelayedSet(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Proxy.On(redistest.Cmd("SET"), redistest.DelayRequest(3*time.Second)).Times(1)
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
@@ -158,9 +159,10 @@ func TestC01ADelayedSetIsCleanedUpAfterItHasLanded(t *testing.T) {
 	})
 }
 
-func TestAReleasedLockIsFollowedUpIfAnAttemptMayLandLate(t *testing.T) {
+func TestCleanupDeletesSetArrivingAfterRelease(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		// The first SET is slow; the attempt is repeated, gets in first, and the lock is released before the SET lands.
+		// The first SET is delayed. A retry acquires the lock, which is
+		// released before that SET arrives.
 		w.Proxy.On(redistest.Cmd("SET"), redistest.DelayRequest(3*time.Second)).Times(1)
 		l := w.Locker(t)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -177,7 +179,7 @@ func TestAReleasedLockIsFollowedUpIfAnAttemptMayLandLate(t *testing.T) {
 	})
 }
 
-func TestCleaningUpEndsWithTheTTL(t *testing.T) {
+func TestCleanupStopsAfterTTL(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Proxy.On(redistest.Any(), redistest.Refuse()).Times(2)
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -194,7 +196,7 @@ func TestCleaningUpEndsWithTheTTL(t *testing.T) {
 	})
 }
 
-func TestNoGrantIsReturnedTooLate(t *testing.T) {
+func TestTryAcquireRenewsNearlyExpiredGrant(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		const short = 1200 * time.Millisecond
 		w.Proxy.On(redistest.Cmd("SET"), redistest.DelayReply(950*time.Millisecond)).Times(1)
@@ -206,9 +208,10 @@ func TestNoGrantIsReturnedTooLate(t *testing.T) {
 	})
 }
 
-func TestC02TheClientsOwnRetriesAreOff(t *testing.T) {
+func TestTryAcquireDisablesClientRetries(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		// A second SET would meet the first one's key, and its nil would read as "held by another".
+		// A second SET would meet the first one's key, and its nil would read
+		// as "held by another".
 		lost := w.Proxy.On(redistest.Any(), redistest.DropReply()).Times(1)
 		lk, err := w.Locker(t).TryAcquire(t.Context(), "n")
 		require.NoError(t, err)
@@ -221,7 +224,7 @@ func TestC02TheClientsOwnRetriesAreOff(t *testing.T) {
 	})
 }
 
-func TestC01ALostReplyOnAcquireLeavesNothingBehind(t *testing.T) {
+func TestAcquireLeavesNoKeyAfterLostReplies(t *testing.T) {
 	for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			l, other := w.Locker(t, opts...), w.Direct(t)
@@ -245,7 +248,7 @@ func TestC01ALostReplyOnAcquireLeavesNothingBehind(t *testing.T) {
 	}
 }
 
-func TestC02ALostReplyIsRecognisedByItsToken(t *testing.T) {
+func TestTryAcquireRecognisesOwnTokenAfterLostReply(t *testing.T) {
 	for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			l := w.Locker(t, opts...)
@@ -265,7 +268,7 @@ func TestC02ALostReplyIsRecognisedByItsToken(t *testing.T) {
 	}
 }
 
-func TestC04NothingIsSentWithADeadContext(t *testing.T) {
+func TestAcquireSendsNothingWithCancelledContext(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -282,7 +285,7 @@ func TestC04NothingIsSentWithADeadContext(t *testing.T) {
 	})
 }
 
-func TestC04ACancelledAcquireLeavesNothingBehind(t *testing.T) {
+func TestAcquireLeavesNoKeyAfterCancel(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Proxy.On(redistest.Any(), redistest.DelayReply(300*time.Millisecond))
 		ctx, cancel := context.WithCancel(t.Context())
@@ -297,7 +300,7 @@ func TestC04ACancelledAcquireLeavesNothingBehind(t *testing.T) {
 	})
 }
 
-func TestC05AnOutageIsNeitherBusyNorGoAhead(t *testing.T) {
+func TestDoDistinguishesOutageFromHeld(t *testing.T) {
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"}) // nothing listens there
 	defer rdb.Close()
 	l := lock.New(rdb, lock.WithTTL(time.Second))

@@ -18,7 +18,7 @@ import (
 
 type callerKey struct{}
 
-// every matches one command in n of those that match does.
+// every matches every nth command that match accepts.
 func every(n int64, match redistest.Match) redistest.Match {
 	var count atomic.Int64
 	return func(args []string) bool { return match(args) && count.Add(1)%n == 0 }
@@ -31,7 +31,8 @@ func (permit) Allow() error { return nil }
 
 func (permit) ReportResult(_ error) {}
 
-// tracing does what hooks of OpenTelemetry do: each command runs under a context of its own, that ends with it.
+// tracing imitates an OpenTelemetry hook: each command runs under its own
+// context, which is cancelled when the command returns.
 type tracing struct{}
 
 func (tracing) DialHook(next redis.DialHook) redis.DialHook {
@@ -58,8 +59,9 @@ func (tracing) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Process
 	}
 }
 
-// What stands around a client in a deployment changes nothing of what the library promises.
-func TestConformanceInTheField(t *testing.T) {
+// The guarantees hold with the hooks, limiters and proxies found in
+// deployments.
+func TestConformanceWithHooksAndProxies(t *testing.T) {
 	t.Parallel()
 	const rewrites = "a hook that rewrites arguments"
 	var renewed atomic.Int64
@@ -93,7 +95,7 @@ func TestConformanceInTheField(t *testing.T) {
 	} {
 		for _, inline := range []bool{false, true} {
 			if inline != (len(name)%2 == 0) && (os.Getenv("CI") == "" || redistest.Race) {
-				continue // one will do while somebody waits for the tests; CI has both without the race detector
+				continue // one client kind keeps local runs short; CI runs both without -race
 			}
 			t.Run(fmt.Sprintf("%s/ContextTimeoutEnabled=%v", name, inline), func(t *testing.T) {
 				t.Parallel()

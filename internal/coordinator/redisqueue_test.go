@@ -18,10 +18,10 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// given is how long a release sets the key for when it gives the lock to another process.
+// given is the initial TTL of a lock granted from the queue in Redis.
 const given = 1600 * time.Millisecond
 
-func TestProcessesAreServedInTheOrderInWhichTheyCame(t *testing.T) {
+func TestQueueServesProcessesInOrder(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}, {lock.WithClockFencing()}} {
 			lk := testenv.Acquire(t, w.Locker(t, opts...), "n")
@@ -29,8 +29,8 @@ func TestProcessesAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 			for range 10 {
 				l := w.Locker(t, opts...)
 				waiters = append(waiters, testenv.Wait(t, l, "n"))
-				if len(opts) == 0 { // else no fence may be reserved for the second yet
-					waiters = append(waiters, testenv.Wait(t, l, "n")) // it comes with the first
+				if len(opts) == 0 { // with fencing, the second waiter may have no fence reserved yet
+					waiters = append(waiters, testenv.Wait(t, l, "n")) // served by handoff
 				}
 				time.Sleep(time.Millisecond)
 			}
@@ -48,13 +48,14 @@ func TestProcessesAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 	})
 }
 
-func TestAGrantCountsFromTheLastCommandThatFoundTheWaiterInLine(t *testing.T) {
+func TestQueueGrantDeadlineCountsFromLastCheck(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, after := range []time.Duration{0, 100 * time.Millisecond, 450 * time.Millisecond, 10 * time.Second, time.Minute} {
 			lk := testenv.Acquire(t, w.Direct(t), "n")
 			waiter := testenv.Wait(t, w.Locker(t), "n")
 			time.Sleep(after)
-			renewals := w.Proxy.On(testenv.Renewals, redistest.HoldRequest()) // the first may come at once
+			// The first renewal may be sent at once.
+			renewals := w.Proxy.On(testenv.Renewals, redistest.HoldRequest())
 			testenv.Release(t, lk)
 			got := waiter.Lock(t)
 			asked := time.Time{}
@@ -74,8 +75,9 @@ func TestAGrantCountsFromTheLastCommandThatFoundTheWaiterInLine(t *testing.T) {
 	})
 }
 
-// Such a lease is short at first, whatever the TTL is: so the next try has to come soon.
-func TestAGrantOutlivesARenewalThatIsRefused(t *testing.T) {
+// A grant from the queue starts with a short TTL, so a failed renewal must be
+// retried soon.
+func TestQueueGrantSurvivesRefusedRenewal(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		waiter := testenv.Wait(t, w.Locker(t, lock.WithTTL(10*time.Minute)), "n")
@@ -88,7 +90,7 @@ func TestAGrantOutlivesARenewalThatIsRefused(t *testing.T) {
 	})
 }
 
-func TestMaxHoldCountsFromTheGrantAndNotFromTheWaiting(t *testing.T) {
+func TestMaxHoldExcludesTimeInQueue(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		waiter := testenv.Wait(t, w.Locker(t, lock.WithMaxHold(5*time.Second)), "n")
@@ -101,8 +103,9 @@ func TestMaxHoldCountsFromTheGrantAndNotFromTheWaiting(t *testing.T) {
 	})
 }
 
-// Half of so short a TTL may be over when the grant comes: then a command confirms it.
-func TestAGrantWithLittleLeftIsConfirmedFirst(t *testing.T) {
+// Half of this short TTL may have passed when the grant arrives. The waiter
+// then confirms the grant with a command.
+func TestQueueGrantConfirmedNearExpiry(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		const ttl = 200 * time.Millisecond
 		lk := testenv.Acquire(t, w.Direct(t), "n")
@@ -115,8 +118,8 @@ func TestAGrantWithLittleLeftIsConfirmedFirst(t *testing.T) {
 	})
 }
 
-// A message that comes late says nothing of how long the key lasts.
-func TestAGrantThatIsHeardOfLateIsNoLongerThanTheKey(t *testing.T) {
+// The arrival time of a grant message does not show when the key expires.
+func TestQueueGrantReceivedLateEndsBeforeKey(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for late := 100 * time.Millisecond; late < 4*time.Second; late += 300 * time.Millisecond {
 			lk := testenv.Acquire(t, w.Direct(t), "n")
@@ -133,25 +136,25 @@ func TestAGrantThatIsHeardOfLateIsNoLongerThanTheKey(t *testing.T) {
 	})
 }
 
-func TestWhoGivesUpInLineHoldsNobodyUp(t *testing.T) {
+func TestQueueSkipsCancelledAndDeadWaiters(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		first, second := testenv.Wait(t, w.Locker(t), "n"), testenv.Wait(t, w.Direct(t), "n")
 		start := testenv.SkipFairnessWindow()
 		first.Cancel()
-		testenv.Release(t, lk) // it may have given the lock to the first
+		testenv.Release(t, lk) // may grant the lock to the cancelled waiter
 		lk = second.Lock(t)
 		require.Zero(t, time.Since(start))
 
 		first, second = testenv.Wait(t, w.Locker(t), "n"), testenv.Wait(t, w.Direct(t), "n")
 		first.Cancel()
-		synctest.Wait() // it has left the line
+		synctest.Wait() // the cancelled waiter has left the queue
 		testenv.Release(t, lk)
 		lk = second.Lock(t)
 		require.Zero(t, time.Since(start))
 
 		dead, second := testenv.Wait(t, w.Locker(t), "n"), testenv.Wait(t, w.Direct(t), "n")
-		w.Proxy.Silence() // for ever: its connections stay open
+		w.Proxy.Silence() // the process hangs with its connections open
 		start = testenv.SkipFairnessWindow()
 		testenv.Release(t, lk)
 		lk = second.Lock(t)
@@ -163,7 +166,7 @@ func TestWhoGivesUpInLineHoldsNobodyUp(t *testing.T) {
 	})
 }
 
-func TestALostQueueCostsTheOrderAndNothingElse(t *testing.T) {
+func TestAcquireSurvivesDeletedQueue(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		waiter := testenv.Wait(t, w.Locker(t), "n")
@@ -180,8 +183,9 @@ func TestALostQueueCostsTheOrderAndNothingElse(t *testing.T) {
 	})
 }
 
-// Two processes whose names are in different databases hear nothing of each other.
-func TestC38TheSameNameInAnotherDatabaseCostsNothing(t *testing.T) {
+// Pub/sub channels span databases, but locks in different databases must not
+// delay each other.
+func TestAcquireIgnoresWaitersInOtherDatabase(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		other := testenv.Wait(t, w.Direct(t), "n")
 		elsewhere := other.Lock(t) // in database 0
@@ -201,7 +205,7 @@ func TestC38TheSameNameInAnotherDatabaseCostsNothing(t *testing.T) {
 	})
 }
 
-func TestC46WhoComesInTheMiddleOfARunGetsInSoon(t *testing.T) {
+func TestHandoffStreakAdmitsNewRemoteWaiter(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -222,10 +226,11 @@ func TestC46WhoComesInTheMiddleOfARunGetsInSoon(t *testing.T) {
 	})
 }
 
-// A lock of another library is released without a word.
-func TestAWaiterBehindAHolderThatTellsNobodyLooksOften(t *testing.T) {
+// Other libraries publish nothing when they release a lock.
+func TestAcquirePollsQueueUnawareHolder(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		require.NoError(t, w.Mini.Set("lock:n", "f47ac10b58cc4372a5670e02b2c3d479")) // as redis-py does it
+		// The token has redis-py's format.
+		require.NoError(t, w.Mini.Set("lock:n", "f47ac10b58cc4372a5670e02b2c3d479"))
 		w.Mini.SetTTL("lock:n", time.Hour)
 		waiter := testenv.Wait(t, w.Locker(t), "n")
 		n := w.Commands()
@@ -238,7 +243,7 @@ func TestAWaiterBehindAHolderThatTellsNobodyLooksOften(t *testing.T) {
 	})
 }
 
-// lateMessages tells of grants later than the server does.
+// lateMessages is a Store that delays grant messages.
 type lateMessages struct {
 	lock.Store
 	late time.Duration
@@ -248,9 +253,10 @@ func (s lateMessages) Attend(ctx context.Context, key driver.Key, ready bool, to
 	return s.Store.(driver.Queuer).Attend(ctx, key, ready, func(g driver.Grant) { time.AfterFunc(s.late, func() { told(g) }) })
 }
 
-// The process is cut off while the lock is given to it, and another gets it. When it is back, it is in line again; and then the
-// message of its first grant comes.
-func TestTheMessageOfAnOlderGrantIsNoGrant(t *testing.T) {
+// A waiter is cut off while it is granted the lock, and another process gets
+// the lock next. The waiter queues again, and then the first grant's message
+// arrives.
+func TestAcquireIgnoresStaleGrantMessage(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := lock.NewWithStore(lateMessages{lock.NewStore(w.Client), 3 * time.Second})
 		lk := testenv.Acquire(t, w.Direct(t), "n")
@@ -271,9 +277,10 @@ func TestTheMessageOfAnOlderGrantIsNoGrant(t *testing.T) {
 	})
 }
 
-// A waiter gives up when a command has just found that the lock was given to it. The next in its process goes on with the token, after
-// the key has ended and another has the lock. Then the message of that grant comes.
-func TestATokenThatWasGrantedGetsNoPlaceAgain(t *testing.T) {
+// A waiter is cancelled just after its check found a grant. The next local
+// waiter inherits the attempt after the key has expired and another process
+// holds the lock. Then the grant's message arrives.
+func TestAcquireNeverRequeuesGrantedToken(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := lock.NewWithStore(lateMessages{lock.NewStore(w.Client), 3 * time.Second})
 		lk := testenv.Acquire(t, w.Direct(t), "n")
@@ -298,11 +305,13 @@ func TestATokenThatWasGrantedGetsNoPlaceAgain(t *testing.T) {
 	})
 }
 
-// Clients of other libraries only ask now and then.
-func TestC45AClientThatPollsGetsInBesideTwoBusyProcesses(t *testing.T) {
-	for _, told := range []bool{false, true} { // that there are such clients
+// Clients of other libraries poll instead of queueing.
+func TestFairnessWindowAdmitsPollingClient(t *testing.T) {
+	for _, told := range []bool{false, true} { // whether WithPollers is set
 		synctest.Test(t, func(t *testing.T) {
-			w, opts, soon := testenv.NewWorld(t, true), []lock.Option(nil), time.Minute // it may take long until chance lets it in
+			// By default the window is short, so a poll may take long to hit
+			// it.
+			w, opts, soon := testenv.NewWorld(t, true), []lock.Option(nil), time.Minute
 			if told {
 				opts, soon = []lock.Option{lock.WithPollers()}, 5250*time.Millisecond
 			}
@@ -327,7 +336,7 @@ func TestC45AClientThatPollsGetsInBesideTwoBusyProcesses(t *testing.T) {
 				require.Less(t, time.Since(start), soon)
 				time.Sleep(3 * time.Millisecond)
 				w.Mini.Del("lock:n")
-				time.Sleep(1300 * time.Millisecond) // so that it comes at all times of a period
+				time.Sleep(1300 * time.Millisecond) // varies the offset from the fairness window
 			}
 			cancel()
 			for _, l := range busy {
@@ -337,9 +346,10 @@ func TestC45AClientThatPollsGetsInBesideTwoBusyProcesses(t *testing.T) {
 	}
 }
 
-// Versions without a queue, and processes that the server refuses it, listen to the key's channel: see Alone.
-func TestProcessesWithAndWithoutTheQueueBothGetTheLock(t *testing.T) {
-	for _, more := range []bool{false, true} { // with a queue
+// Versions without a queue, and processes that are denied access to it,
+// subscribe to the key's channel. See testenv.WithoutQueue.
+func TestQueueSharesLockWithQueueUnawareProcesses(t *testing.T) {
+	for _, more := range []bool{false, true} { // adds a second process that queues
 		synctest.Test(t, func(t *testing.T) {
 			w := testenv.NewWorld(t, true)
 			lockers := map[string]*lock.Locker{"new": w.Locker(t), "old": testenv.WithoutQueue(t, w.Client), "old too": testenv.WithoutQueue(t, redistest.MiniClient(t, w.Mini))}
@@ -349,7 +359,8 @@ func TestProcessesWithAndWithoutTheQueueBothGetTheLock(t *testing.T) {
 			const lasts = 6 * time.Second
 			ctx, cancel := context.WithTimeout(t.Context(), lasts)
 			defer cancel()
-			turns, longest := map[string]int{}, map[string]time.Duration{} // the lock guards them
+			// The lock under test guards both maps.
+			turns, longest := map[string]int{}, map[string]time.Duration{}
 			var all sync.WaitGroup
 			for name, l := range lockers {
 				all.Go(func() {
@@ -374,14 +385,14 @@ func TestProcessesWithAndWithoutTheQueueBothGetTheLock(t *testing.T) {
 	}
 }
 
-func TestANameThatIsKeptIsNoSignOfAnotherLibrary(t *testing.T) {
+func TestMinHoldNotMistakenForOtherLibrary(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		kept := testenv.Acquire(t, w.Direct(t, lock.WithMinHold(3*time.Second)), "n")
 		waiter := testenv.Wait(t, l, "n")
 		testenv.Release(t, kept)
 		testenv.Release(t, waiter.Lock(t))
-		for range 600 { // over several periods in which a lock is left to others
+		for range 600 { // spans several fairness windows
 			start := time.Now()
 			lk := testenv.Acquire(t, l, "n")
 			require.LessOrEqual(t, time.Since(start), 40*time.Millisecond)

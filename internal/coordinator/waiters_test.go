@@ -19,7 +19,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-func TestWaitersAreServedInTheOrderInWhichTheyCame(t *testing.T) {
+func TestAcquireServesLocalWaitersInOrder(t *testing.T) {
 	for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}, {lock.WithMaxHandoffs(0)}, {lock.WithFencing(), lock.WithMaxHandoffs(3)}} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			l := w.Locker(t, opts...)
@@ -42,7 +42,7 @@ func TestWaitersAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 	}
 }
 
-func TestAWaiterLeavesFromAnyPlaceAndTheOthersKeepTheirs(t *testing.T) {
+func TestAcquireKeepsOrderWhenWaitersCancel(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for range 20 {
 			l := w.Locker(t)
@@ -73,8 +73,9 @@ func TestAWaiterLeavesFromAnyPlaceAndTheOthersKeepTheirs(t *testing.T) {
 	})
 }
 
-// A waiter that is cancelled at the moment in which it is served gets the lock or passes it on: it never swallows it.
-func TestACancelledWaiterSwallowsNothing(t *testing.T) {
+// A waiter that is cancelled just as it is served must return the lock to its
+// caller or pass it on.
+func TestHandoffRacesWithCancellation(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		for i := range 200 {
@@ -101,7 +102,7 @@ func TestACancelledWaiterSwallowsNothing(t *testing.T) {
 	})
 }
 
-func TestAWaiterIsWokenByARelease(t *testing.T) {
+func TestReleaseWakesWaiter(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		l := w.Locker(t)
@@ -117,7 +118,7 @@ func TestAWaiterIsWokenByARelease(t *testing.T) {
 	})
 }
 
-func TestAReleaseBetweenTheTryAndTheSubscriptionIsNotMissed(t *testing.T) {
+func TestAcquireDetectsReleaseBeforeSubscription(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		l := w.Locker(t)
@@ -132,7 +133,7 @@ func TestAReleaseBetweenTheTryAndTheSubscriptionIsNotMissed(t *testing.T) {
 	})
 }
 
-func TestAReleaseThatTellsNobodyIsNoticedWithinASecond(t *testing.T) {
+func TestAcquireDetectsUnpublishedRelease(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Mini.Set("lock:n", "of a client that does not publish") // and has no TTL
 		waiter := testenv.Wait(t, w.Locker(t), "n")
@@ -144,7 +145,7 @@ func TestAReleaseThatTellsNobodyIsNoticedWithinASecond(t *testing.T) {
 	})
 }
 
-func TestACrashedHoldersLockIsTakenWhenItExpires(t *testing.T) {
+func TestAcquireWakesWhenKeyExpires(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		require.NoError(t, w.Mini.Set("lock:n", "of a process that has crashed"))
 		w.Mini.SetTTL("lock:n", 7300*time.Millisecond)
@@ -154,9 +155,10 @@ func TestACrashedHoldersLockIsTakenWhenItExpires(t *testing.T) {
 	})
 }
 
-func TestATTLThatGrowsMeanwhileIsWaitedFor(t *testing.T) {
+func TestAcquireLimitsAttemptsWhileHolderRenews(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		holder := testenv.Acquire(t, w.Direct(t, lock.WithTTL(300*time.Millisecond)), "n") // renewed again and again
+		// The short TTL is renewed repeatedly.
+		holder := testenv.Acquire(t, w.Direct(t, lock.WithTTL(300*time.Millisecond)), "n")
 		waiter := testenv.Wait(t, w.Locker(t), "n")
 		n := w.Commands()
 		time.Sleep(time.Minute)
@@ -167,7 +169,7 @@ func TestATTLThatGrowsMeanwhileIsWaitedFor(t *testing.T) {
 	})
 }
 
-func TestWaitersTryAgainAtOnceAfterAReconnect(t *testing.T) {
+func TestAcquireRetriesAfterReconnect(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		waiter := testenv.Wait(t, w.Locker(t), "n")
@@ -182,7 +184,7 @@ func TestWaitersTryAgainAtOnceAfterAReconnect(t *testing.T) {
 	})
 }
 
-func TestASubscriptionIsSharedAndClosedAfterTheLastWaiter(t *testing.T) {
+func TestSubscriptionSharedUntilLastWaiterLeaves(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		for _, name := range []string{"a", "b", "c"} {
@@ -206,7 +208,7 @@ func TestASubscriptionIsSharedAndClosedAfterTheLastWaiter(t *testing.T) {
 	})
 }
 
-func TestWithoutContentionNothingIsSubscribedOrAsked(t *testing.T) {
+func TestAcquireUncontendedDoesNotSubscribe(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		for range 10 {
@@ -217,7 +219,7 @@ func TestWithoutContentionNothingIsSubscribedOrAsked(t *testing.T) {
 	})
 }
 
-func TestManyWaitersOfAProcessCostAsMuchAsOne(t *testing.T) {
+func TestAcquireSharesCommandsAmongLocalWaiters(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		l := w.Locker(t)
@@ -242,7 +244,7 @@ func TestManyWaitersOfAProcessCostAsMuchAsOne(t *testing.T) {
 	})
 }
 
-func TestWaitWaitsForThoseWhoWait(t *testing.T) {
+func TestWaitIncludesWaiters(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithMaxHandoffs(0))
 		lk := testenv.Acquire(t, l, "n")
@@ -259,7 +261,7 @@ func TestWaitWaitsForThoseWhoWait(t *testing.T) {
 	})
 }
 
-func TestAStoreThatPanicsLeavesTheTurnToTheNext(t *testing.T) {
+func TestAcquireUsableAfterStorePanic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &panicking{Store: lock.NewStore(redistest.MiniClient(t, redistest.Mini(t)))}
 		l := lock.NewWithStore(s)
@@ -284,7 +286,7 @@ func (*granting) Release(context.Context, driver.ReleaseRequest) (driver.Release
 
 func (*granting) Wait(context.Context) error { return nil }
 
-func TestNamesUsedOnceLeaveNothingInMemory(t *testing.T) {
+func TestReleaseFreesPerNameMemory(t *testing.T) {
 	l := lock.NewWithStore(&granting{})
 	names := 300_000
 	if redistest.Race {

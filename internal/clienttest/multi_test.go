@@ -33,11 +33,11 @@ func acquireAll(t *testing.T, l *lock.Locker, names ...string) lock.Locks {
 	return all
 }
 
-func TestSeveralFreeLocksTakeARoundTripAndARoundTripToRelease(t *testing.T) {
+func TestAcquireAllAndReleaseTakeOneRoundTripEach(t *testing.T) {
 	for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}, {lock.WithOwner("me")}} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			l := w.Locker(t, opts...)
-			for range 2 { // with connections, and scripts that the server knows
+			for range 2 { // opens connections and loads the scripts
 				require.NoError(t, acquireAll(t, l, several...).Release(t.Context()))
 			}
 			w.Proxy.Latency(time.Second / 4)
@@ -57,7 +57,7 @@ func TestSeveralFreeLocksTakeARoundTripAndARoundTripToRelease(t *testing.T) {
 	}
 }
 
-// faults is what may become of a command.
+// faults lists the ways a command can fail.
 var faults = map[string]redistest.Action{
 	"the request is lost":    redistest.Refuse(),
 	"the reply is lost":      redistest.DropReply(),
@@ -69,7 +69,7 @@ var faults = map[string]redistest.Action{
 	"a script was forgotten": redistest.ReplyError("NOSCRIPT No matching script. Please use EVAL."),
 }
 
-func TestAFaultWhileSeveralLocksAreTakenOrReleasedLeavesNothing(t *testing.T) {
+func TestDoAllLeavesNoKeysAfterFault(t *testing.T) {
 	for name, fault := range faults {
 		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 			t.Run(fmt.Sprint(name, len(opts)), func(t *testing.T) {
@@ -106,7 +106,8 @@ func TestAFaultWhileSeveralLocksAreTakenOrReleasedLeavesNothing(t *testing.T) {
 	}
 }
 
-// spread is a hook that sends each command to one of two servers, by its first key, as proxies do.
+// spread is a hook that sends each command to one of two servers, by its first
+// key, as proxies do.
 type spread struct{ other *redis.Client }
 
 func second(args []any) bool {
@@ -146,8 +147,8 @@ func (s spread) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proces
 	}
 }
 
-// A script runs at one server. It must not be trusted with the keys of all.
-func TestSeveralLocksBehindAProxyThatSpreadsKeys(t *testing.T) {
+// A script runs on one server, which may not have all the keys.
+func TestDoAllThroughShardingProxy(t *testing.T) {
 	for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			another := redistest.Mini(t)
@@ -172,7 +173,7 @@ func TestSeveralLocksBehindAProxyThatSpreadsKeys(t *testing.T) {
 	}
 }
 
-func TestAPanicAmongSeveralLocksLeavesNothing(t *testing.T) {
+func TestDoAllLeavesNoKeysAfterHookPanic(t *testing.T) {
 	for _, script := range []string{"", "pass each"} {
 		match := named("set")
 		if script != "" {
@@ -197,15 +198,15 @@ func TestAPanicAmongSeveralLocksLeavesNothing(t *testing.T) {
 				_ = do()
 			})
 			ended.Wait()
-			testenv.Settle(t, l) // nothing is known of what was sent
+			testenv.Settle(t, l) // the commands are in doubt
 			require.Empty(t, w.Mini.Keys())
 			fu.value = value
 		})
 	}
 }
 
-// What has become of a key says what is told of that lock, and of no other.
-func TestOfSeveralLocksEachTellsItsOwnEnd(t *testing.T) {
+// The state of a key affects only the result for its own lock.
+func TestLocksReleaseReportsLossPerLock(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithLogger(slog.New(slog.DiscardHandler)))
 		all := acquireAll(t, l, several...)
@@ -227,7 +228,7 @@ func TestOfSeveralLocksEachTellsItsOwnEnd(t *testing.T) {
 	})
 }
 
-func TestSeveralLocksMayBeReleasedInAnyWay(t *testing.T) {
+func TestLocksReleaseOverlappingSubsets(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Proxy.Latency(10 * time.Millisecond)
 		l, other := w.Locker(t), w.Locker(t)
@@ -247,7 +248,7 @@ func TestSeveralLocksMayBeReleasedInAnyWay(t *testing.T) {
 	})
 }
 
-func TestTheContextOfSeveralLocksEndsWithTheFirst(t *testing.T) {
+func TestLocksContextEndsOnFirstLoss(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithLogger(slog.New(slog.DiscardHandler)))
 		all := acquireAll(t, l, several...)
@@ -275,7 +276,7 @@ func TestTheContextOfSeveralLocksEndsWithTheFirst(t *testing.T) {
 	})
 }
 
-func TestSeveralForgottenLocksAreNoLongerRenewed(t *testing.T) {
+func TestAcquireAllStopsRenewingLeakedLocks(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithLogger(slog.New(slog.DiscardHandler)))
 		kept := func() context.Context {
@@ -296,8 +297,8 @@ func TestSeveralForgottenLocksAreNoLongerRenewed(t *testing.T) {
 	})
 }
 
-// Those who wait get each of the locks at once: those of the process and those of others.
-func TestSeveralLocksGoToThoseWhoWait(t *testing.T) {
+// Both local waiters and other processes get the locks promptly.
+func TestLocksReleaseGrantsToWaiters(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, other := w.Locker(t, lock.WithFencing()), w.Locker(t, lock.WithFencing())
 		all := acquireAll(t, l, several...)
@@ -314,7 +315,7 @@ func TestSeveralLocksGoToThoseWhoWait(t *testing.T) {
 }
 
 // The release ends the context that it is called with.
-func TestSeveralLocksAreReleasedWithTheirOwnContext(t *testing.T) {
+func TestLocksReleaseWithOwnContext(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		for _, of := range []func(all lock.Locks) context.Context{
@@ -333,7 +334,7 @@ func TestSeveralLocksAreReleasedWithTheirOwnContext(t *testing.T) {
 	})
 }
 
-func TestWhoWantsSeveralLocksWaitsNoLongerThanMaxWait(t *testing.T) {
+func TestAcquireAllObeysMaxWaitWithoutReply(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithMaxWait(100*time.Millisecond))
 		require.NoError(t, acquireAll(t, l, several...).Release(t.Context()))
@@ -347,7 +348,7 @@ func TestWhoWantsSeveralLocksWaitsNoLongerThanMaxWait(t *testing.T) {
 	})
 }
 
-func TestAThousandLocksAtOnce(t *testing.T) {
+func TestAcquireAllThousandNames(t *testing.T) {
 	server := redistest.Shared(t, redistest.Redis7)
 	l := lock.New(server.Client(t), lock.WithFencing())
 	names := make([]string, 1000)
@@ -366,7 +367,7 @@ func TestAThousandLocksAtOnce(t *testing.T) {
 	require.Zero(t, n)
 }
 
-func TestSomeOfSeveralLocksAreReleasedWithTheContextOfAll(t *testing.T) {
+func TestLocksReleaseSubsetWithSharedContext(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		require.NoError(t, l.DoAll(t.Context(), several, func(ctx context.Context) error {
@@ -379,8 +380,9 @@ func TestSomeOfSeveralLocksAreReleasedWithTheContextOfAll(t *testing.T) {
 	})
 }
 
-// The one who waits behind another's AcquireAll goes on with its try, and hears nothing of its panic or its context.
-func TestAWaiterHearsNothingOfTheEndOfAnAcquireAll(t *testing.T) {
+// A waiter queued behind an AcquireAll inherits its attempt, but not its panic
+// or its context's error.
+func TestAcquireAllFailureDoesNotReachNextWaiter(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		fu := &fuse{after: true, match: named("set"), value: &mine{"hook"}}
 		l := w.Hooked(t, fu)
@@ -393,7 +395,8 @@ func TestAWaiterHearsNothingOfTheEndOfAnAcquireAll(t *testing.T) {
 			_, _ = l.AcquireAll(context.Background(), []string{"a", "b"})
 		}()
 		synctest.Wait()
-		ctx := testenv.CancelAfter(t, 3*time.Second/4, nil) // while the command of the one who waits is under way
+		// The context ends while the waiter's command is in flight.
+		ctx := testenv.CancelAfter(t, 3*time.Second/4, nil)
 		go func() {
 			defer func() { next <- recover() }()
 			_, _ = l.Acquire(ctx, "b")
@@ -420,7 +423,7 @@ func TestAWaiterHearsNothingOfTheEndOfAnAcquireAll(t *testing.T) {
 	})
 }
 
-func TestTheContextsOfSeveralLocksHaveTheCallersValues(t *testing.T) {
+func TestAcquireAllKeepsContextValues(t *testing.T) {
 	type key struct{}
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		all, err := w.Locker(t).AcquireAll(context.WithValue(t.Context(), key{}, "trace"), several)
@@ -432,7 +435,7 @@ func TestTheContextsOfSeveralLocksHaveTheCallersValues(t *testing.T) {
 	})
 }
 
-// namespaced is a client of the user's that writes other keys.
+// namespaced is a client wrapper that prefixes lock keys.
 type namespaced struct{ *redis.Client }
 
 func (c *namespaced) Process(ctx context.Context, cmd redis.Cmder) error {
@@ -444,7 +447,7 @@ func (c *namespaced) Process(ctx context.Context, cmd redis.Cmder) error {
 	return c.Client.Process(ctx, cmd)
 }
 
-func TestSeveralLocksGoThroughTheUsersClient(t *testing.T) {
+func TestAcquireAllUsesClientWrapper(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, other := lock.New(&namespaced{w.Client}), lock.New(&namespaced{redistest.MiniClient(t, w.Mini)})
 		lk := testenv.Acquire(t, other, "a")
@@ -457,8 +460,8 @@ func TestSeveralLocksGoThroughTheUsersClient(t *testing.T) {
 	})
 }
 
-// The first is lost while the second is asked for again.
-func TestOfSeveralLocksNoneIsReturnedThatIsLost(t *testing.T) {
+// The first lock is lost while the second is retried.
+func TestAcquireAllReturnsNoLostLock(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithFencing(), lock.WithTTL(300*time.Millisecond), lock.WithLogger(slog.New(slog.DiscardHandler)))
 		require.NoError(t, acquireAll(t, l, "a", "b").Release(t.Context()))
@@ -472,7 +475,7 @@ func TestOfSeveralLocksNoneIsReturnedThatIsLost(t *testing.T) {
 	})
 }
 
-func TestSeveralLocksWhereConnectionsWereForgotten(t *testing.T) {
+func TestAcquireAllWithHalfOpenConnections(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		require.NoError(t, acquireAll(t, l, several...).Release(t.Context()))
@@ -485,7 +488,7 @@ func TestSeveralLocksWhereConnectionsWereForgotten(t *testing.T) {
 	})
 }
 
-func TestWhoWaitsForSeveralLocksSendsLittle(t *testing.T) {
+func TestAcquireAllLimitsCommandsWhileWaiting(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, other := w.Locker(t), w.Direct(t)
 		names := make([]string, 60)
@@ -503,7 +506,7 @@ func TestWhoWaitsForSeveralLocksSendsLittle(t *testing.T) {
 	})
 }
 
-func TestMaxWaitIsNobodysContext(t *testing.T) {
+func TestAcquireAllMaxWaitIsNotContextError(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var refused []error
 		l := w.Locker(t, lock.WithMaxWait(100*time.Millisecond), lock.WithObserver(func(e lock.Event) {
@@ -525,8 +528,8 @@ func TestMaxWaitIsNobodysContext(t *testing.T) {
 	})
 }
 
-// One is given back between two tries, and that is not answered.
-func TestMaxWaitBoundsWhatIsGivenBack(t *testing.T) {
+// The rollback of one lock between two attempts gets no reply.
+func TestAcquireAllMaxWaitBoundsRollback(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, other := w.Locker(t, lock.WithMaxWait(100*time.Millisecond)), w.Direct(t)
 		a := testenv.Acquire(t, other, "a")
@@ -539,7 +542,7 @@ func TestMaxWaitBoundsWhatIsGivenBack(t *testing.T) {
 	})
 }
 
-func TestAnUnknownOutcomeOfSeveralLocksIsTold(t *testing.T) {
+func TestAcquireAllReportsUnknownOutcome(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		require.NoError(t, acquireAll(t, l, "a", "b").Release(t.Context()))
@@ -554,7 +557,7 @@ func TestAnUnknownOutcomeOfSeveralLocksIsTold(t *testing.T) {
 	})
 }
 
-func TestANilAmongLocksLeavesNoGateShut(t *testing.T) {
+func TestLocksReleaseWithNilLeavesOthersUsable(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "a")
 		require.Panics(t, func() { _ = lock.Locks{lk, nil}.Release(context.Background()) })
@@ -564,8 +567,8 @@ func TestANilAmongLocksLeavesNoGateShut(t *testing.T) {
 	})
 }
 
-// AcquireAll has b, and gives it back, as a is held. That is not answered.
-func TestWhoGivesBackHoldsNobodyUp(t *testing.T) {
+// AcquireAll rolls back b because a is held. The rollback gets no reply.
+func TestAcquireAllRollbackDoesNotBlockWaiters(t *testing.T) {
 	passes := func(args []string) bool { return testenv.Runs("pass each")(args) || testenv.Runs("pass")(args) }
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, other := w.Locker(t), w.Direct(t)
@@ -596,7 +599,7 @@ func TestWhoGivesBackHoldsNobodyUp(t *testing.T) {
 	})
 }
 
-func TestAClientThatPollsGetsInBesideDoAll(t *testing.T) {
+func TestDoAllLeavesFairnessWindow(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var busy sync.WaitGroup
 		end := time.Now().Add(30 * time.Second)
@@ -619,8 +622,9 @@ func TestAClientThatPollsGetsInBesideDoAll(t *testing.T) {
 	})
 }
 
-// One lock is given up early, and that is not answered. The function goes on for longer than the lease lasts, so another may have had it.
-func TestDoAllTellsAnEarlyReleaseThatNobodyHasConfirmed(t *testing.T) {
+// The early release of one lock gets no reply. The function then outlasts the
+// lease, so another process may have held that lock.
+func TestDoAllReportsLossAfterUnconfirmedEarlyRelease(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithLogger(slog.New(slog.DiscardHandler)))
 		rule := w.Proxy.On(testenv.Runs("pass"), redistest.SwallowReply())
@@ -637,7 +641,7 @@ func TestDoAllTellsAnEarlyReleaseThatNobodyHasConfirmed(t *testing.T) {
 	})
 }
 
-// trips counts what is sent at a time.
+// trips is a hook that counts round trips.
 type trips struct{ atomic.Int64 }
 
 func (n *trips) DialHook(next redis.DialHook) redis.DialHook { return next }
@@ -656,7 +660,7 @@ func (n *trips) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proces
 	}
 }
 
-func TestSeveralLocksInACluster(t *testing.T) {
+func TestDoAllOnCluster(t *testing.T) {
 	cluster := redistest.SharedCluster(t)
 	for _, inline := range []bool{false, true} {
 		rdb := cluster.Client(t, func(o *redis.ClusterOptions) { o.ContextTimeoutEnabled = inline })
@@ -689,7 +693,7 @@ func TestSeveralLocksInACluster(t *testing.T) {
 	}
 }
 
-func TestSeveralLocksOfASlotThatMoves(t *testing.T) {
+func TestDoAllDuringSlotMigration(t *testing.T) {
 	cluster := redistest.StartCluster(t, redistest.Redis7, 3)
 	names := []string{"{slot}a", "{slot}b", "{slot}c"}
 	var holders, grants atomic.Int32

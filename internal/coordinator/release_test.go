@@ -19,7 +19,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-func TestC13ConcurrentReleasesShareOneDelete(t *testing.T) {
+func TestReleaseConcurrentCallsShareOneDelete(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		w.Proxy.Latency(100 * time.Millisecond)
@@ -33,7 +33,7 @@ func TestC13ConcurrentReleasesShareOneDelete(t *testing.T) {
 	})
 }
 
-func TestAReleaseOfUnknownOutcomeCanBeRepeated(t *testing.T) {
+func TestReleaseRepeatableAfterUnknownOutcome(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		w.Proxy.Silence()
@@ -49,7 +49,7 @@ func TestAReleaseOfUnknownOutcomeCanBeRepeated(t *testing.T) {
 	})
 }
 
-func TestAReleaseThatFailsGoesOnInTheBackground(t *testing.T) {
+func TestReleaseContinuesInBackgroundAfterFailure(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		w.Proxy.RefuseAll()
@@ -71,7 +71,7 @@ func TestAReleaseThatFailsGoesOnInTheBackground(t *testing.T) {
 
 type derived struct{}
 
-func TestAReleaseIsNotStoppedByTheContextThatItEnds(t *testing.T) {
+func TestReleaseWithLockContext(t *testing.T) {
 	for name, of := range map[string]func(lk *lock.Lock) context.Context{
 		"its own": (*lock.Lock).Context,
 		"derived": func(lk *lock.Lock) context.Context {
@@ -96,7 +96,7 @@ func TestAReleaseIsNotStoppedByTheContextThatItEnds(t *testing.T) {
 	}
 }
 
-func TestOnlyAmbiguityMakesSuccessOfAKeyThatIsGone(t *testing.T) {
+func TestReleaseReportsLossAfterRefusedAttempt(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		refuse := func() *redistest.Rule {
@@ -112,7 +112,7 @@ func TestOnlyAmbiguityMakesSuccessOfAKeyThatIsGone(t *testing.T) {
 		require.ErrorIs(t, lk.Extend(t.Context(), testenv.TTL), lock.ErrLost)
 		w.Mini.Del("lock:n")
 
-		lk = testenv.Acquire(t, l, "n") // the same, but the background finds out
+		lk = testenv.Acquire(t, l, "n") // the background release detects the loss
 		require.NoError(t, w.Mini.Set("lock:n", "another's"))
 		refused = refuse()
 		require.Error(t, lk.Release(t.Context()))
@@ -121,7 +121,7 @@ func TestOnlyAmbiguityMakesSuccessOfAKeyThatIsGone(t *testing.T) {
 		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
 		w.Mini.Del("lock:n")
 
-		lk = testenv.Acquire(t, l, "n") // the background has deleted it
+		lk = testenv.Acquire(t, l, "n") // the background release deletes the key
 		refused = refuse()
 		require.Error(t, lk.Release(t.Context()))
 		refused.Off()
@@ -132,7 +132,7 @@ func TestOnlyAmbiguityMakesSuccessOfAKeyThatIsGone(t *testing.T) {
 	})
 }
 
-func TestTheBudgetOfAReleaseIsNotTheCallersContext(t *testing.T) {
+func TestReleaseTimeoutIsNotContextError(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		require.NoError(t, lk.Extend(t.Context(), testenv.TTL))
@@ -140,7 +140,7 @@ func TestTheBudgetOfAReleaseIsNotTheCallersContext(t *testing.T) {
 		cancel()
 		w.Proxy.On(redistest.Cmd("EVAL", "EVALSHA"), redistest.SwallowReply()).Times(1)
 		refused := w.Proxy.On(redistest.Cmd("EVAL", "EVALSHA"), redistest.ReplyError(testenv.OutOfMemory))
-		for range 3 { // not answered, and then refused: it is not known all the while
+		for range 3 { // after a lost reply, refusals leave the outcome unknown
 			err := lk.Release(cancelled)
 			require.ErrorIs(t, err, lock.ErrUnknown)
 			require.ErrorIs(t, err, context.Canceled)
@@ -151,8 +151,8 @@ func TestTheBudgetOfAReleaseIsNotTheCallersContext(t *testing.T) {
 	})
 }
 
-func TestALossIsTheSameForAllWhoAskInWhateverOrder(t *testing.T) {
-	ask := map[string]func(lk *lock.Lock) bool{ // whether it says that the lock is lost
+func TestLossReportedConsistentlyInAnyCallOrder(t *testing.T) {
+	ask := map[string]func(lk *lock.Lock) bool{ // each reports whether it sees the loss
 		"Release": func(lk *lock.Lock) bool { return errors.Is(lk.Release(context.Background()), lock.ErrLost) },
 		"Extend":  func(lk *lock.Lock) bool { return errors.Is(lk.Extend(context.Background(), testenv.TTL), lock.ErrLost) },
 		"cause": func(lk *lock.Lock) bool {
@@ -182,7 +182,7 @@ func TestALossIsTheSameForAllWhoAskInWhateverOrder(t *testing.T) {
 	}
 }
 
-func TestALossThatWithMinHoldCantOutliveIsLogged(t *testing.T) {
+func TestMinHoldLogsEarlyLoss(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var log bytes.Buffer
 		l := w.Locker(t, lock.WithMinHold(time.Hour), lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
@@ -198,14 +198,15 @@ func TestALossThatWithMinHoldCantOutliveIsLogged(t *testing.T) {
 	})
 }
 
-// beside is a context that somebody merges from two: it ends when the lock's does, a moment later.
+// beside returns a context that is cancelled just after the lock's context
+// without being derived from it, as a merged context is.
 func beside(lk *lock.Lock) context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	context.AfterFunc(lk.Context(), cancel)
 	return ctx
 }
 
-func TestAReleaseIsNotStoppedByAContextThatIsLinkedToTheLocks(t *testing.T) {
+func TestReleaseWithLinkedContext(t *testing.T) {
 	for _, latency := range []time.Duration{0, 50 * time.Millisecond} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			l := w.Wrapped(t)
@@ -228,7 +229,7 @@ func TestAReleaseIsNotStoppedByAContextThatIsLinkedToTheLocks(t *testing.T) {
 	}
 }
 
-func TestReleasesAtOnceWithTheLocksOwnContextAllSucceed(t *testing.T) {
+func TestReleaseConcurrentlyWithLockContext(t *testing.T) {
 	l := lock.New(redistest.Shared(t, redistest.Redis7).Client(t))
 	for range 200 {
 		lk := testenv.Acquire(t, l, t.Name())
@@ -244,9 +245,10 @@ func TestReleasesAtOnceWithTheLocksOwnContextAllSucceed(t *testing.T) {
 	}
 }
 
-// Redis is away when the lock is released, for longer than the TTL but not than WithMinHold.
-func TestAReleaseTooLateForWithMinHoldIsLogged(t *testing.T) {
-	for _, gone := range []bool{false, true} { // the background gets through in the end, or never
+// Redis is unreachable at the release, and the key is gone before the minimum
+// hold has passed.
+func TestMinHoldLogsLateRelease(t *testing.T) {
+	for _, gone := range []bool{false, true} { // whether the background release reaches Redis
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			var log testenv.LogBuffer
 			l := w.Locker(t, lock.WithMinHold(time.Minute), lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
@@ -267,7 +269,7 @@ func TestAReleaseTooLateForWithMinHoldIsLogged(t *testing.T) {
 	}
 }
 
-func TestReleaseIsBoundedOnASilentNetwork(t *testing.T) {
+func TestReleaseTimesOutWithoutReply(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -280,7 +282,7 @@ func TestReleaseIsBoundedOnASilentNetwork(t *testing.T) {
 	})
 }
 
-func TestAStoreThatPanicsLeavesReleaseUsable(t *testing.T) {
+func TestReleaseUsableAfterStorePanic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &panicking{Store: lock.NewStore(redistest.MiniClient(t, redistest.Mini(t)))}
 		l := lock.NewWithStore(s)
@@ -313,7 +315,7 @@ func (p *panicking) Release(ctx context.Context, r driver.ReleaseRequest) (drive
 }
 
 // The program may end right after the release.
-func TestAReleaseOfABrokenLockReturnsWhenTheNextCanHaveIt(t *testing.T) {
+func TestReleaseFreesBrokenLockBeforeReturning(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, other := w.Locker(t), w.Direct(t)
 		lk := testenv.Acquire(t, l, "n")

@@ -17,7 +17,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-func TestErrorsOfALineAreThoseOfItsHead(t *testing.T) {
+func TestAcquireReportsErrorOfQueueHead(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithMaxWait(3*time.Second))
 		lk := testenv.Acquire(t, w.Direct(t), "held")
@@ -37,7 +37,7 @@ func TestErrorsOfALineAreThoseOfItsHead(t *testing.T) {
 	})
 }
 
-func TestC32ErrorsArePausedForAndTheLineGoesOnAfterwards(t *testing.T) {
+func TestAcquireBacksOffAndRecoversAfterErrors(t *testing.T) {
 	for _, reply := range []string{"READONLY You can't write against a read only replica.", ""} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			l := w.Locker(t)
@@ -65,7 +65,7 @@ func TestC32ErrorsArePausedForAndTheLineGoesOnAfterwards(t *testing.T) {
 	}
 }
 
-// causes are what a context may have ended with, and what would be an answer if the server had said it.
+// causes are context causes that could be mistaken for the result of a command.
 var causes = []error{
 	redis.Nil, redis.ErrClosed, redis.ErrPoolTimeout, io.EOF, testenv.Reply("WRONGTYPE Operation against a key"), testenv.Reply("NOSCRIPT No"),
 	lock.ErrHeld, lock.ErrLost, lock.ErrReleased, lock.ErrStale, &lock.Error{Op: "hold", Name: "another", Err: lock.ErrLost},
@@ -81,7 +81,7 @@ func says(err error) (said []error) {
 	return said
 }
 
-func TestACauseIsNoAnswer(t *testing.T) {
+func TestContextCauseNotMistakenForReply(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		lk := testenv.Acquire(t, l, "held")
@@ -93,10 +93,10 @@ func TestACauseIsNoAnswer(t *testing.T) {
 				w.Proxy.Cut()
 				w.Proxy.Heal()
 				require.NoError(t, lk.Extend(t.Context(), testenv.TTL))
-				for w.Client.Ping(t.Context()).Err() != nil { // connections that were cut are found out
+				for w.Client.Ping(t.Context()).Err() != nil { // evicts the closed connections
 				}
 				deadline = lk.Deadline()
-				w.Proxy.Silence() // on connections that are there
+				w.Proxy.Silence() // affects the open connections
 				err := do()
 				require.Equal(t, unknown, says(err), "%v", cause)
 				require.ErrorIs(t, err, context.Canceled)
@@ -118,7 +118,7 @@ func TestACauseIsNoAnswer(t *testing.T) {
 			w.Proxy.Heal()
 			require.NoError(t, other.Release(t.Context()), "%v", cause)
 			require.True(t, lk.Valid(), "%v", cause)
-			time.Sleep(testenv.TTL) // for the clean-up
+			time.Sleep(testenv.TTL) // lets the cleanup finish
 			require.False(t, w.Mini.Exists("lock:free"), "%v", cause)
 			require.False(t, w.Mini.Exists("lock:other"), "%v", cause)
 		}
@@ -126,14 +126,16 @@ func TestACauseIsNoAnswer(t *testing.T) {
 	})
 }
 
-func TestTheLossOfOneLockSaysNothingOfAnother(t *testing.T) {
+func TestContextOfLostLockDoesNotMarkOtherLost(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		for range 2 { // the context ends while the command is in flight, or has ended before
 			a, b := testenv.Acquire(t, l, "a"), testenv.Acquire(t, l, "b")
 			require.NoError(t, b.Extend(t.Context(), testenv.TTL))
 			w.Mini.Del("lock:a")
-			silent := w.Proxy.On(redistest.Arg(`3636367`), redistest.SwallowReply()) // that of an hour
+			// The argument is an hour plus the drift allowance, in
+			// milliseconds.
+			silent := w.Proxy.On(redistest.Arg(`3636367`), redistest.SwallowReply())
 			cut := time.AfterFunc(600*time.Millisecond, func() { _ = a.Extend(context.Background(), testenv.TTL) })
 			err := b.Extend(a.Context(), time.Hour) // meanwhile a is found to be lost
 			cut.Stop()
@@ -152,7 +154,7 @@ func TestTheLossOfOneLockSaysNothingOfAnother(t *testing.T) {
 	})
 }
 
-func TestAWaitersErrorCarriesNothingOfAnothersContext(t *testing.T) {
+func TestAcquireHidesContextErrorOfOtherWaiter(t *testing.T) {
 	why := errors.New("why")
 	for _, cause := range []error{why, lock.ErrHeld} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
@@ -177,7 +179,7 @@ func TestAWaitersErrorCarriesNothingOfAnothersContext(t *testing.T) {
 	}
 }
 
-func TestWithMaxWaitBoundsATryBesideTheLine(t *testing.T) {
+func TestTryAcquireBargingObeysMaxWait(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		testenv.Release(t, testenv.Acquire(t, l, "n"))
@@ -196,12 +198,12 @@ func TestWithMaxWaitBoundsATryBesideTheLine(t *testing.T) {
 	})
 }
 
-func TestOneWhoCantStandBackMakesATryAllTheSame(t *testing.T) {
+func TestAcquireAttemptsOnceWhenMaxWaitShorterThanYield(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := testenv.WithoutQueue(t, w.Client)
 		lk := testenv.Acquire(t, l, "n")
 		foreign := testenv.Wait(t, testenv.WithoutQueue(t, redistest.MiniClient(t, w.Mini)), "n")
-		synctest.Wait() // it listens
+		synctest.Wait() // the remote waiter has subscribed
 		w.Proxy.Latency(20 * time.Millisecond)
 		testenv.Release(t, lk)
 		sent := w.Commands()
@@ -212,14 +214,14 @@ func TestOneWhoCantStandBackMakesATryAllTheSame(t *testing.T) {
 	})
 }
 
-// several is an error that can't be compared, as validators return them.
+// several is an uncomparable error type, such as validation libraries return.
 type several []error
 
 func (s several) Error() string { return fmt.Sprint([]error(s)) }
 
 func (s several) Unwrap() []error { return s }
 
-func TestACauseThatCantBeComparedIsNoAnswerEither(t *testing.T) {
+func TestUncomparableContextCauseNotMistakenForReply(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Hooked(t, testenv.Hook(func(ctx context.Context, _ redis.Cmder, send func() error) error {
 			result := make(chan error, 1)

@@ -19,7 +19,8 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// deafAndMute makes the server refuse to listen, and to tell.
+// deafAndMute makes the server deny subscriptions, and returns a hook that
+// simulates a denied PUBLISH.
 func deafAndMute(w *testenv.World) testenv.Hook {
 	w.Proxy.On(redistest.Cmd("SUBSCRIBE", "SSUBSCRIBE"), redistest.ReplyError("NOPERM User u has no permissions to run the 'subscribe' command"))
 	return func(_ context.Context, cmd redis.Cmder, send func() error) error {
@@ -43,14 +44,15 @@ func isTTL(arg any) bool {
 	return err == nil
 }
 
-func TestALogHandlerThatIsToldOfADeafOrMuteProcessMayDoAnything(t *testing.T) {
+func TestLogHandlerMayLockBlockOrPanicOnPubSubDenial(t *testing.T) {
 	type world2 struct {
 		l    *lock.Locker
 		hang chan struct{}
 	}
 	for name, do := range map[string]func(s *world2){
 		"takes the lock": func(s *world2) {
-			ctx, cancel := context.WithTimeout(context.Background(), time.Minute) // else virtual time would go on for ever if it has to wait
+			// Without a timeout, a deadlock would advance virtual time forever.
+			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 			defer cancel()
 			_ = s.l.Do(ctx, "n", func(context.Context) error { return nil })
 		},
@@ -119,8 +121,9 @@ func (stuck) Enabled(context.Context, slog.Level) bool { return true }
 
 func (s stuck) Handle(context.Context, slog.Record) error { <-s.until; return nil }
 
-// Losses are logged that are found out in the background; more of them than there are clean-ups at a time.
-func TestALogHandlerThatHangsHoldsUpNoCleanUp(t *testing.T) {
+// Background releases detect and log more losses than there are cleanup
+// workers.
+func TestCleanupContinuesWhileLogHandlerBlocks(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		handler := stuck{until: make(chan struct{})}
 		l := w.Locker(t, lock.WithLogger(slog.New(handler)))
@@ -145,7 +148,7 @@ func TestALogHandlerThatHangsHoldsUpNoCleanUp(t *testing.T) {
 	})
 }
 
-// meddler is a log handler that uses the lock that it is told of.
+// meddler is a log handler that calls do with each message.
 type meddler struct {
 	slog.Handler
 	do func(message string)
@@ -158,7 +161,7 @@ func (m *meddler) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-func TestALogHandlerThatHangsCostsNoOtherLease(t *testing.T) {
+func TestRenewContinuesWhileLogHandlerBlocks(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		hang := make(chan struct{})
 		l := w.Locker(t, lock.WithLogger(slog.New(handler{slog.DiscardHandler, func() { <-hang }})))
@@ -175,7 +178,7 @@ func TestALogHandlerThatHangsCostsNoOtherLease(t *testing.T) {
 	})
 }
 
-func TestAWaiterWhoseTriesFailSaysSoOnceAMinute(t *testing.T) {
+func TestAcquireLogsFailuresOncePerMinute(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var log testenv.LogBuffer
 		l := w.Locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
@@ -214,7 +217,7 @@ func (h handler) Handle(context.Context, slog.Record) error {
 	return nil
 }
 
-func TestALogHandlerMayAskTheLock(t *testing.T) {
+func TestLogHandlerMayCallValid(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var lk *lock.Lock
 		asked := make(chan bool, 1)
