@@ -287,7 +287,7 @@ func (p *party) checkEnd() {
 	time.Sleep(time.Second) // a local queue is kept while it yields to other processes
 	synctest.Wait()
 	for _, l := range p.lockers {
-		assert.Zero(p.t, size(l, "core", "room", "queue", "places"), "turns are left")
+		assert.Zero(p.t, size(l, "core", "coordinator", "queue", "byKey"), "turns are left")
 	}
 	for _, ctx := range p.from {
 		assert.Zero(p.t, size(ctx, "children"), "contexts are left")

@@ -347,7 +347,7 @@ func SameLease(a, b *lock.Lock) bool { return Lease(a) == Lease(b) }
 // excluding the queue head.
 func Waiting(l *lock.Locker, name string) int {
 	locker := reflect.ValueOf(l).Elem()
-	r := (*coordinator.Coordinator)(locker.FieldByName("core").Elem().FieldByName("room").UnsafePointer())
+	r := (*coordinator.Coordinator)(locker.FieldByName("core").Elem().FieldByName("coordinator").UnsafePointer())
 	return r.Waiting(schema.LockKey(locker.FieldByName("opts").FieldByName("prefix").String(), name))
 }
 
