@@ -48,7 +48,7 @@ var All = []Mutant{
 		Old:  "local publish = subscribed(channel)\n    if publish then",
 		New:  "local publish = subscribed(channel) or 'PUBLISH'\n    if say(channel, token .. ' +' .. lasts .. ' 0') ~= 0 then",
 
-		Package: root, Run: "TestReleasePublishesOnlyTheGrantThatStands",
+		Package: root, Run: "TestReleasePublishesOnlyFinalGrant",
 	},
 	{
 		Name: "grant to a waiter without a subscriber",
@@ -140,7 +140,7 @@ var All = []Mutant{
 		Old:  "if mine or broken() then\n  local first",
 		New:  "if true then\n  local first",
 
-		Package: room, Run: "TestALateDeleteOfOneLeaseLeavesTheNextAlone",
+		Package: room, Run: "TestReleaseDelayedDeleteKeepsNextLease",
 	},
 
 	// Around the caller and the client.
@@ -150,7 +150,7 @@ var All = []Mutant{
 		Old:  "if time.Since(began) < linked {",
 		New:  "if time.Since(began) < 0 {",
 
-		Package: room, Run: "TestAReleaseIsNotStoppedByAContextThatIsLinkedToTheLocks",
+		Package: room, Run: "TestReleaseWithLinkedContext",
 	},
 	{
 		Name: "another's turn after an early release that nobody confirmed, told by nobody",
@@ -158,7 +158,7 @@ var All = []Mutant{
 		Old:  "l.deletes.done && !l.deletes.late {",
 		New:  "l.deletes.done {",
 
-		Package: room, Run: "TestDoTellsOfAnotherHolderAfterAnEarlyReleaseThatNobodyConfirmed",
+		Package: room, Run: "TestDoReportsLossAfterUnconfirmedEarlyRelease",
 	},
 	{
 		Name: "lease that counts the wait for a connection",
@@ -166,7 +166,7 @@ var All = []Mutant{
 		Old:  "\tif !sent.IsZero() {\n\t\tm.Time = sent",
 		New:  "\tif sent.IsZero() {\n\t\tm.Time = sent",
 
-		Package: lease, Run: "TestALeaseCountsFromWhenItsCommandWasWritten",
+		Package: lease, Run: "TestDeadlineCountsFromCommandWrite",
 	},
 	{
 		Name: "new work under a lock that is over",
@@ -174,7 +174,7 @@ var All = []Mutant{
 		Old:  "_ = lk.grant.Check() // ends",
 		New:  "// ends",
 
-		Package: lease, Run: "TestNothingNewBeginsUnderALockThatIsOver",
+		Package: lease, Run: "TestTryDoFailsUnderExpiredLock",
 	},
 	{
 		Name: "caller's context that is called with a mutex locked",
@@ -182,7 +182,7 @@ var All = []Mutant{
 		Old:  "\tl.over = l.holder\n",
 		New:  "\tif l.holder.cancel != nil {\n\t\tl.holder.cancel(l.holder.cause)\n\t}\n",
 
-		Package: lease, Run: "TestACallersContextIsNotCalledWithAMutexLocked",
+		Package: lease, Run: "TestDoCallsParentContextWithoutMutexHeld",
 	},
 	{
 		Name: "fences reserved for waiters of a lock that a retry has found",
@@ -190,7 +190,7 @@ var All = []Mutant{
 		Old:  "if !reply.AlreadyOurs {",
 		New:  "if reply.AlreadyOurs || !reply.AlreadyOurs {",
 
-		Package: root, Run: "TestAFenceThatARetryFindsIsNotLoweredForThoseWhoWait",
+		Package: root, Run: "TestFenceNotLoweredByRetryWithWaiters",
 	},
 	{
 		Name: "name that WithMinHold could not keep, without a word",
@@ -198,7 +198,7 @@ var All = []Mutant{
 		Old:  "LastsUntil()) {\n\t\t\t\tsayNotKept(g)",
 		New:  "LastsUntil()) {\n\t\t\t\t_ = sayNotKept",
 
-		Package: room, Run: "TestAReleaseTooLateForWithMinHoldIsLogged",
+		Package: room, Run: "TestMinHoldLogsLateRelease",
 	},
 	{
 		Name: "log handler that holds up clean-ups",
@@ -206,7 +206,7 @@ var All = []Mutant{
 		Old:  "go logs.Warn(g.Logger, \"lock: lost\"",
 		New:  "logs.Warn(g.Logger, \"lock: lost\"",
 
-		Package: clients, Run: "TestALogHandlerThatHangsHoldsUpNoCleanUp",
+		Package: clients, Run: "TestCleanupContinuesWhileLogHandlerBlocks",
 	},
 	{
 		Name: "command whose arguments a hook has replaced, taken for unsent",
@@ -214,7 +214,7 @@ var All = []Mutant{
 		Old:  "case slices.Contains(args, any(&m.marker)) ||",
 		New:  "case len(args) > 0 || slices.Contains(args, any(&m.marker)) ||",
 
-		Package: clients, Run: "TestLostAnswersBehindAHookThatReplacesArguments",
+		Package: clients, Run: "TestLostReplyWithHookThatReplacesArguments",
 	},
 	{
 		Name: "one who leaves a pipeline and breaks it",
@@ -230,7 +230,7 @@ var All = []Mutant{
 		Old:  "if c.probe(probeCtx, m, mainPool); probeCtx.Err() != nil {",
 		New:  "if probeCtx.Err() != nil {",
 
-		Package: clients, Run: "TestC37ForgottenConnectionsOfClustersAndWrappers",
+		Package: clients, Run: "TestLeaseSurvivesHalfOpenClusterAndWrapperConnections",
 	},
 	{
 		Name: "end of another's dial, told as the caller's",
@@ -238,7 +238,7 @@ var All = []Mutant{
 		Old:  "if !Over(b.ctx) && isContextError",
 		New:  "if Over(b.ctx) && isContextError",
 
-		Package: clients, Run: "TestAnErrorMatchesNoEndOfAnothersContext",
+		Package: clients, Run: "TestTryAcquireHidesContextErrorOfEarlierDial",
 	},
 	{
 		Name: "separate clients, taken for clones",
@@ -256,7 +256,7 @@ var All = []Mutant{
 		Old:  "sent = sent.OrAt(reply.Sent)",
 		New:  "sent = lease.Now()",
 
-		Package: root, Run: "TestTheDeadlineCountsFromTheSendAndNotFromTheReply",
+		Package: root, Run: "TestDeadlineCountsFromAcquireSend",
 	},
 	{
 		Name: "deadline from the reply of a renewal",
@@ -264,7 +264,7 @@ var All = []Mutant{
 		Old:  "l.Renewed(sent.OrAt(reply.Sent), rs[i].TTL, err)",
 		New:  "l.Renewed(lease.Now(), rs[i].TTL, err)",
 
-		Package: root, Run: "TestTheDeadlineCountsFromTheSendOfARenewal",
+		Package: root, Run: "TestDeadlineCountsFromRenewalSend",
 	},
 	{
 		Name: "deadline from the reply of Extend",
@@ -272,7 +272,7 @@ var All = []Mutant{
 		Old:  "return l.Confirm(sent.OrAt(reply.Sent), r.TTL)",
 		New:  "_, sent = reply, lease.Now()\n\t\t\treturn l.Confirm(sent, r.TTL)",
 
-		Package: root, Run: "TestTheDeadlineCountsFromTheSendAndNotFromTheReply",
+		Package: root, Run: "TestDeadlineCountsFromAcquireSend",
 	},
 	{
 		Name: "deadline from a retry that found its own token, without a raised TTL",
@@ -280,7 +280,7 @@ var All = []Mutant{
 		Old:  "if value then\n  if redis.call('PTTL', KEYS[1]) < tonumber(ARGV[2]) then\n    redis.call('PEXPIRE', KEYS[1], ARGV[2])\n  end\nend\n",
 		New:  "",
 
-		Package: contend, Run: "TestAGrantThatALateRetryFoundIsNotTrustedBeyondTheKeysExpiry",
+		Package: contend, Run: "TestDeadlinePrecedesKeyExpiryAfterLateRetry",
 	},
 	{
 		Name: "no drift allowance",
@@ -288,7 +288,7 @@ var All = []Mutant{
 		Old:  "return ttl/100 + 2*time.Millisecond",
 		New:  "return 0 * ttl",
 
-		Package: root, Run: "TestTheDeadlineCountsFromTheSendAndNotFromTheReply",
+		Package: root, Run: "TestDeadlineCountsFromAcquireSend",
 	},
 	{
 		Name: "alarm that waits for the renewal call",
@@ -305,7 +305,7 @@ var All = []Mutant{
 			},
 		},
 
-		Package: root, Run: "TestC18TheHolderHearsBeforeAnyoneElseCanGetIn",
+		Package: root, Run: "TestExpiryCancelsHolderBeforeNextGrant",
 	},
 	{
 		Name: "alarm that only the next renewal raises",
@@ -322,7 +322,7 @@ var All = []Mutant{
 			},
 		},
 
-		Package: root, Run: "TestC18TheHolderHearsBeforeAnyoneElseCanGetIn",
+		Package: root, Run: "TestExpiryCancelsHolderBeforeNextGrant",
 	},
 	{
 		Name: "Valid that waits for the alarm",
@@ -330,7 +330,7 @@ var All = []Mutant{
 		Old:  "\tg.Lease.checkLocked(suspended)\n\treturn g.ended\n",
 		New:  "\t_ = suspended\n\treturn g.ended\n",
 
-		Package: lease, Run: "TestASuspendedMachineHasLostItsLeases",
+		Package: lease, Run: "TestSuspensionExpiresLease",
 	},
 
 	{
@@ -339,7 +339,7 @@ var All = []Mutant{
 		Old:  "\tg.Lease.checkLocked(suspended)\n\tif first = g.ended == nil; first {",
 		New:  "\t_ = suspended\n\tg.Lease.checkAnsweredLocked()\n\tif first = g.ended == nil; first {",
 
-		Package: room, Run: "TestALossIsTheSameForAllWhoAskInWhateverOrder",
+		Package: room, Run: "TestLossReportedConsistentlyInAnyCallOrder",
 	},
 
 	// What is told.
@@ -349,7 +349,7 @@ var All = []Mutant{
 		Old:  "case saysWhy(sendCtx, err) || saysWhy(b.ctx, err):",
 		New:  "case alone != alone:",
 
-		Package: calls, Run: "TestACauseIsNeverClassified",
+		Package: calls, Run: "TestClassifyIgnoresContextCause",
 	},
 	{
 		Name: "loss of another lock, taken for this one's",
@@ -357,7 +357,7 @@ var All = []Mutant{
 		Old:  "\treturn !ours && errors.Is(o.err, target)\n",
 		New:  "\treturn (ours || !ours) && errors.Is(o.err, target)\n",
 
-		Package: contend, Run: "TestTheLossOfOneLockSaysNothingOfAnother",
+		Package: contend, Run: "TestContextOfLostLockDoesNotMarkOtherLost",
 	},
 	{
 		Name: "loss that Do hides behind fn's error",
@@ -365,7 +365,7 @@ var All = []Mutant{
 		Old:  "\treturn cause == error((*ending)(lk.grant)) && errors.Is(err, cause) && errors.Is(err, ErrLost)\n",
 		New:  "\treturn errors.Is(err, cause)\n",
 
-		Package: room, Run: "TestDoTellsALossWhateverElseHasEndedTheContext",
+		Package: room, Run: "TestDoReportsLossAfterContextEnded",
 	},
 	{
 		Name: "early release that nobody has confirmed, and work that goes on",
@@ -373,7 +373,7 @@ var All = []Mutant{
 		Old:  "\tcase wentOn:\n\t\treleased =",
 		New:  "\tcase wentOn && released == ErrLost:\n\t\treleased =",
 
-		Package: room, Run: "TestDoTellsALossWhateverElseHasEndedTheContext",
+		Package: room, Run: "TestDoReportsLossAfterContextEnded",
 	},
 	{
 		Name: "release that is stopped by the context that it ends",
@@ -381,7 +381,7 @@ var All = []Mutant{
 		Old:  "case ctx.Done() != nil && slices.ContainsFunc(all, mayEndIt):",
 		New:  "case ctx.Done() != nil && slices.ContainsFunc(all, mayEndIt) && outlives:",
 
-		Package: room, Run: "TestAReleaseIsNotStoppedByTheContextThatItEnds",
+		Package: room, Run: "TestReleaseWithLockContext",
 	},
 	{
 		Name: "key that is gone, told as released after a delete that was refused",
@@ -389,7 +389,7 @@ var All = []Mutant{
 		Old:  "\tcase errors.Is(answer, driver.ErrUnknown):\n\t\tl.deletes.unknown = true\n",
 		New:  "\tdefault:\n\t\tl.deletes.unknown = true\n",
 
-		Package: room, Run: "TestOnlyAmbiguityMakesSuccessOfAKeyThatIsGone",
+		Package: room, Run: "TestReleaseReportsLossAfterRefusedAttempt",
 	},
 	{
 		Name: "what the background learns of a release, thrown away",
@@ -397,7 +397,7 @@ var All = []Mutant{
 		Old:  "l.deletes.done, l.deletes.confirmed = true, answer == nil",
 		New:  "l.deletes.confirmed = answer == nil",
 
-		Package: room, Run: "TestOnlyAmbiguityMakesSuccessOfAKeyThatIsGone",
+		Package: room, Run: "TestReleaseReportsLossAfterRefusedAttempt",
 	},
 	{
 		Name: "loss that a release has found, and only it tells",
@@ -405,7 +405,7 @@ var All = []Mutant{
 		Old:  "\t\tg.ended, l.ended = errGone, errGone\n",
 		New:  "",
 
-		Package: room, Run: "TestALossIsTheSameForAllWhoAskInWhateverOrder",
+		Package: room, Run: "TestLossReportedConsistentlyInAnyCallOrder",
 	},
 	{
 		Name: "waiter's error with the end of another's context",
@@ -413,7 +413,7 @@ var All = []Mutant{
 		Old:  "\tcase err == nil || !panicked && !errors.Is(err, ctx.Err()):\n",
 		New:  "\tcase err == nil || !panicked:\n",
 
-		Package: contend, Run: "TestAWaitersErrorCarriesNothingOfAnothersContext",
+		Package: contend, Run: "TestAcquireHidesContextErrorOfOtherWaiter",
 	},
 	{
 		Name: "stand-back that is longer than WithMaxWait",
@@ -421,7 +421,7 @@ var All = []Mutant{
 		Old:  "ok && !t.notBefore.Before(d) {",
 		New:  "ok && t.notBefore.Equal(d) {",
 
-		Package: contend, Run: "TestOneWhoCantStandBackMakesATryAllTheSame",
+		Package: contend, Run: "TestAcquireAttemptsOnceWhenMaxWaitShorterThanYield",
 	},
 
 	// What callers' hooks and handlers do.
@@ -444,7 +444,7 @@ var All = []Mutant{
 		m.cmd = *redis.NewCmd(ctx, args...)
 `,
 
-		Package: clients, Run: "TestAHookThatRewritesArgumentsDoesItOnce",
+		Package: clients, Run: "TestHookRewritesArgumentsOnce",
 	},
 	{
 		Name: "hook's context that never ends",
@@ -452,7 +452,7 @@ var All = []Mutant{
 		Old:  "shared := c.deadline.get()",
 		New:  "shared := context.WithoutCancel(ctx)",
 
-		Package: clients, Run: "TestAHooksContextKeepsItsPromises",
+		Package: clients, Run: "TestHookContextFollowsContextContract",
 	},
 	{
 		Name: "command that was not sent, told as unknown",
@@ -460,7 +460,7 @@ var All = []Mutant{
 		Old:  "classify(err, !m.withdraw(), alone)",
 		New:  "classify(err, true, alone)",
 
-		Package: clients, Run: "TestOneFaultIsOneErrorOnEveryClient",
+		Package: clients, Run: "TestTryAcquireOneFaultSameErrorOnEveryClient",
 	},
 	{
 		Name: "proxy's error, taken for Redis's",
@@ -468,7 +468,7 @@ var All = []Mutant{
 		Old:  "return Unknown, \"\"",
 		New:  "return Never, \"\"",
 
-		Package: clients, Run: "TestOneFaultIsOneErrorOnEveryClient",
+		Package: clients, Run: "TestTryAcquireOneFaultSameErrorOnEveryClient",
 	},
 	{
 		Name: "code of Redis's, believed without the text that follows it",
@@ -476,7 +476,7 @@ var All = []Mutant{
 		Old:  "`BUSY (Redis|Valkey) is busy running a (script|module command)`",
 		New:  "`BUSY `",
 
-		Package: calls, Run: "TestOnlyWhatRedisItselfWritesIsCertain",
+		Package: calls, Run: "TestClassifyReplyTrustsOnlyKnownRefusals",
 	},
 	{
 		Name: "text of Redis's, believed behind a proxy's",
@@ -484,7 +484,7 @@ var All = []Mutant{
 		Old:  "regexp.MustCompile(\"^(?:\"+r.text+\")\")",
 		New:  "regexp.MustCompile(r.text)",
 
-		Package: calls, Run: "TestOnlyWhatRedisItselfWritesIsCertain",
+		Package: calls, Run: "TestClassifyReplyTrustsOnlyKnownRefusals",
 	},
 	{
 		Name: "error in a script of Redis 6, not understood",
@@ -492,7 +492,7 @@ var All = []Mutant{
 		Old:  "front.FindString(text)",
 		New:  "front.FindString(text[:min(len(\"ERR \"), len(text))])",
 
-		Package: calls, Run: "TestOnlyWhatRedisItselfWritesIsCertain",
+		Package: calls, Run: "TestClassifyReplyTrustsOnlyKnownRefusals",
 	},
 	{
 		Name: "hook's panic, taken for a command that had no effect",
@@ -500,7 +500,7 @@ var All = []Mutant{
 		Old:  "\treturn &Failure{Class: class,",
 		New:  "\tif res.panicked != nil {\n\t\tclass = NotDone\n\t}\n\treturn &Failure{Class: class,",
 
-		Package: clients, Run: "TestAPanicOnTheFirstTry",
+		Package: clients, Run: "TestHookPanicDuringFirstAttempt",
 	},
 	{
 		Name: "hook that ends the goroutine, taken for a command that had no effect",
@@ -508,7 +508,7 @@ var All = []Mutant{
 		Old:  "if !returned {",
 		New:  "if false && !returned {",
 
-		Package: clients, Run: "TestAHookThatEndsTheGoroutineLeavesNothingBehind",
+		Package: clients, Run: "TestHookGoexitLeavesNoKeys",
 	},
 	{
 		Name: "cached clone that misses later hooks",
@@ -524,7 +524,7 @@ var All = []Mutant{
 		Old:  "told = foreign.WithContext(ctx, foreign.Background(told))",
 		New:  "told = foreign.WithContext(ctx, told)",
 
-		Package: room, Run: "TestTheBudgetOfAReleaseIsNotTheCallersContext",
+		Package: room, Run: "TestReleaseTimeoutIsNotContextError",
 	},
 	{
 		Name: "renewals without an answer, repeated over the pool only",
@@ -532,7 +532,7 @@ var All = []Mutant{
 		Old:  "r.TTL, r.Unanswered = l.ttlLocked(at), l.unanswered",
 		New:  "r.TTL, r.Unanswered = l.ttlLocked(at), 0",
 
-		Package: clients, Run: "TestC37ALeaseOutlivesConnectionsThatWereForgotten",
+		Package: clients, Run: "TestLeaseSurvivesHalfOpenConnections",
 	},
 	{
 		Name: "handshake that outlasts the limit",
@@ -549,7 +549,7 @@ var All = []Mutant{
 			{"scripts.go", "redis.pcall('PUBLISH', ARGV[3], ARGV[2])", "redis.pcall('PUBLISH', KEYS[1], ARGV[2])"},
 		},
 
-		Package: clients, Run: "TestC35WaitersBehindSuchAHookAreWokenWithoutAQueueToo",
+		Package: clients, Run: "TestReleaseWakesUnqueuedWaitersWithPrefixHook",
 	},
 	{
 		Name: "pipeline in the context of one of its callers",
@@ -557,7 +557,7 @@ var All = []Mutant{
 		Old:  "if len(bt.requests) == 1 {",
 		New:  "if len(bt.requests) > 0 {",
 
-		Package: clients, Run: "TestTracesShowEachCommandUnderItsOwnCallerAndAsItIs",
+		Package: clients, Run: "TestHookSeesCorrectCallerAndArguments",
 	},
 	{
 		Name: "credentials that rotate, taken for wrong for good",
@@ -565,7 +565,7 @@ var All = []Mutant{
 		Old:  "if b.retryAuth && hasCode(",
 		New:  "if b.retryAuth && !b.retryAuth && hasCode(",
 
-		Package: clients, Run: "TestC42AWaiterOutlastsCredentialsThatLag",
+		Package: clients, Run: "TestAcquireRetriesStaleProvidedCredentials",
 	},
 	{
 		Name: "plain client at a cluster that asks on and on",
@@ -573,7 +573,7 @@ var All = []Mutant{
 		Old:  "if call.HasCode(err, \"MOVED\") && !client.Follows() {",
 		New:  "if call.HasCode(err, \"MOVED\") && client.Follows() {",
 
-		Package: clients, Run: "TestC43APlainClientAtANodeOfAClusterIsToldSo",
+		Package: clients, Run: "TestAcquireReportsPlainClientOnClusterNode",
 	},
 	{
 		Name: "timer that outlives the last lease",
@@ -581,7 +581,7 @@ var All = []Mutant{
 		Old:  "if len(q.entries) == 0 && q.set {",
 		New:  "if len(q.entries) == 0 && !q.set {",
 
-		Package: root, Run: "TestC49NothingKeepsALockerThatIsDone",
+		Package: root, Run: "TestLockerIsCollectedWhenIdle",
 	},
 	{
 		Name: "wrapper of a client, taken for a client of one server",
@@ -589,7 +589,7 @@ var All = []Mutant{
 		Old:  "pubsub.New(call.Inner(rdb))",
 		New:  "pubsub.New(rdb)",
 
-		Package: clients, Run: "TestC44WaitersBehindAWrapperAreWoken",
+		Package: clients, Run: "TestReleaseWakesWaitersOnWrappedClusterClient",
 	},
 	{
 		Name: "panic in the background that nobody hears of",
@@ -597,7 +597,7 @@ var All = []Mutant{
 		Old:  "\tif !panicked {\n",
 		New:  "\tif panicked || !panicked {\n",
 
-		Package: clients, Run: "TestC41AHooksPanicInTheBackgroundIsLogged",
+		Package: clients, Run: "TestHookPanicInBackgroundIsLogged",
 	},
 	{
 		Name: "waiter that fails without a word",
@@ -605,7 +605,7 @@ var All = []Mutant{
 		Old:  "\ta.complain()\n",
 		New:  "",
 
-		Package: clients, Run: "TestAWaiterWhoseTriesFailSaysSoOnceAMinute",
+		Package: clients, Run: "TestAcquireLogsFailuresOncePerMinute",
 	},
 	{
 		Name: "raise of a fence counter that lowers it",
@@ -613,7 +613,7 @@ var All = []Mutant{
 		Old:  "if #last < #ARGV[1] or (#last == #ARGV[1] and last < ARGV[1]) then",
 		New:  "if last < ARGV[1] then",
 
-		Package: root, Run: "TestC47ARaisedCounterGoesOnAboveWhatResourcesHaveSeen",
+		Package: root, Run: "TestRaiseFenceAfterDataLoss",
 	},
 	{
 		Name: "new connections for every try, over a slow network",
@@ -621,7 +621,7 @@ var All = []Mutant{
 		Old:  "if unanswered%2 == 1 {",
 		New:  "if unanswered > 0 {",
 
-		Package: calls, Run: "TestWayOfOneAlternates",
+		Package: calls, Run: "TestCommandRouteAlternates",
 	},
 	{
 		Name: "log handler that is called before the turn is passed on",
@@ -629,7 +629,7 @@ var All = []Mutant{
 		Old:  "\t\tgo logs.Warn(g.Logger, \"lock: waiters are not told",
 		New:  "\t\tlogs.Warn(g.Logger, \"lock: waiters are not told",
 
-		Package: clients, Run: "TestALogHandlerThatIsToldOfADeafOrMuteProcessMayDoAnything",
+		Package: clients, Run: "TestLogHandlerMayLockBlockOrPanicOnPubSubDenial",
 	},
 
 	// Sending together.
@@ -666,7 +666,7 @@ var All = []Mutant{
 		Old:  "\t\tl.Gone(err)\n",
 		New:  "\t\tl.failed(sent, err)\n",
 
-		Package: root, Run: "TestTheServersWordIsALossAtOnce",
+		Package: root, Run: "TestRenewRejectedIsImmediateLoss",
 	},
 	{
 		Name: "renewal and Extend that shorten",
@@ -675,7 +675,7 @@ var All = []Mutant{
 			"  return 1\n",
 		New: "  redis.call('PEXPIRE', KEYS[1], ARGV[2])\n  return 1\n",
 
-		Package: lease, Run: "TestALateCopyOfACommandShortensNothing",
+		Package: lease, Run: "TestExtendNotShortenedByDelayedRenewal",
 	},
 	{
 		Name: "prolongation that shortens",
@@ -684,7 +684,7 @@ var All = []Mutant{
 			"  local listeners",
 		New: "  redis.call('PEXPIRE', KEYS[1], ARGV[2])\n  local listeners",
 
-		Package: lease, Run: "TestALateCopyOfAProlongationShortensNothing",
+		Package: lease, Run: "TestExtendNotShortenedByDelayedReservation",
 	},
 	{
 		Name: "acquire that shortens",
@@ -692,7 +692,7 @@ var All = []Mutant{
 		Old:  "if value then\n  if redis.call('PTTL', KEYS[1]) < tonumber(ARGV[2]) then",
 		New:  "if value then\n  if true then",
 
-		Package: lease, Run: "TestALateCopyOfAnAcquireShortensNothing",
+		Package: lease, Run: "TestExtendNotShortenedByDelayedAcquire",
 	},
 	{
 		Name: "deadline that moves back",
@@ -726,7 +726,7 @@ var All = []Mutant{
 			},
 		},
 
-		Package: root, Run: "TestACounterThatCantRiseMeansNoLock/miniredis",
+		Package: root, Run: "TestAcquireFailsIfCounterCannotIncrease/miniredis",
 	},
 	{
 		Name: "counter outside the script, before the grant",
@@ -751,7 +751,7 @@ var All = []Mutant{
 			},
 		},
 
-		Package: root, Run: "TestAFenceIsCountedTogetherWithTheGrant",
+		Package: root, Run: "TestFenceIsAtomicWithGrant",
 	},
 	{
 		Name: "SET before the counter",
@@ -764,7 +764,7 @@ var All = []Mutant{
 			{"scripts.go", "redis.call('SET', KEYS[1], ARGV[1] .. ARGV[3], 'PX', ARGV[2])\nreturn fence\n", "return fence\n"},
 		},
 
-		Package: root, Run: "TestACounterThatCantRiseMeansNoLock/miniredis",
+		Package: root, Run: "TestAcquireFailsIfCounterCannotIncrease/miniredis",
 	},
 
 	// Tokens.
@@ -774,7 +774,7 @@ var All = []Mutant{
 		Old:  "\t\tr.Token = a.token(r.Key.Lock)\n",
 		New:  "\t\tr.Token = a.ID\n",
 
-		Package: room, Run: "TestALateDeleteOfOneLeaseLeavesTheNextAlone",
+		Package: room, Run: "TestReleaseDelayedDeleteKeepsNextLease",
 	},
 	{
 		Name: "grant on a token that a delete was sent for",
@@ -782,7 +782,7 @@ var All = []Mutant{
 		Old:  "if !r.queue.Pass(key, t) && t.attempt != nil {\n\t\tt.attempt.Close()\n\t}",
 		New:  "if t.attempt != nil {\n\t\tt.attempt.Close()\n\t}\n\tr.queue.Pass(key, t)",
 
-		Package: contend, Run: "TestAHeadThatIsCancelledLeavesItsAttemptToTheNext",
+		Package: contend, Run: "TestAcquireInheritsAttemptOfCancelledHead",
 	},
 	{
 		Name: "grant on a token that a delete was sent for, as the next is of another kind",
@@ -790,7 +790,7 @@ var All = []Mutant{
 		Old:  "\t\tfresh := a.attempt(w)\n",
 		New:  "\t\tfresh := a.attempt(w)\n\t\tfresh.request.Token = a.request.Token\n",
 
-		Package: contend, Run: "TestAnAttemptOfAnotherKindIsNotGoneOnWith",
+		Package: contend, Run: "TestAcquireDoesNotInheritIncompatibleAttempt",
 	},
 	{
 		Name: "grant that came after its context had ended, told as another's lock",
@@ -798,7 +798,7 @@ var All = []Mutant{
 		Old:  "\t\ta.unsettled.Add()\n\t\ta.lastWord = nil // that another holds the lock is no longer true\n",
 		New:  "\t\ta.unsettled.Add()\n",
 
-		Package: room, Run: "TestAGrantThatComesTooLateIsNotCalledHeld",
+		Package: room, Run: "TestAcquireLateGrantIsNotErrHeld",
 	},
 	{
 		Name: "early release and a suspension, told by nobody",
@@ -806,7 +806,7 @@ var All = []Mutant{
 		Old:  "return time.Until(g.deadline) <= clock.AtMost()-l.suspended\n",
 		New:  "return time.Until(g.deadline) <= 0\n",
 
-		Package: lease, Run: "TestOneWhoGoesOnAfterAnEarlyReleaseIsToldOfASuspension",
+		Package: lease, Run: "TestDoReportsSuspensionAfterEarlyRelease",
 	},
 	{
 		Name: "ticket that is good for two",
@@ -838,7 +838,7 @@ var All = []Mutant{
 		Old:  "\t\tgiveBackFrom(next, end)\n",
 		New:  "",
 
-		Package: "./internal/coordinator", Run: "TestWhoWaitsHoldsNothingLater",
+		Package: "./internal/coordinator", Run: "TestAcquireInOrderWaitsWithoutLaterItems",
 	},
 	{
 		Name: "several locks behind a proxy that spreads keys, told as lost",
@@ -846,7 +846,7 @@ var All = []Mutant{
 		Old:  "(call.Refuses(one) || one == int64(0))",
 		New:  "call.Refuses(one)",
 
-		Package: clients, Run: "TestSeveralLocksBehindAProxyThatSpreadsKeys",
+		Package: clients, Run: "TestDoAllThroughShardingProxy",
 	},
 	{
 		Name: "several locks, of which one that was lost is told as released",
@@ -854,7 +854,7 @@ var All = []Mutant{
 		Old:  "(call.Refuses(one) || one == int64(0))",
 		New:  "one == int64(0)",
 
-		Package: clients, Run: "TestOfSeveralLocksEachTellsItsOwnEnd",
+		Package: clients, Run: "TestLocksReleaseReportsLossPerLock",
 	},
 	{
 		Name: "several locks, of which one is lost, and their context goes on",
@@ -862,7 +862,7 @@ var All = []Mutant{
 		Old:  "\t\t\tcancels[last](cause)\n",
 		New:  "",
 
-		Package: clients, Run: "TestTheContextOfSeveralLocksEndsWithTheFirst",
+		Package: clients, Run: "TestLocksContextEndsOnFirstLoss",
 	},
 	{
 		Name: "several locks whose release ends its own context",
@@ -870,7 +870,7 @@ var All = []Mutant{
 		Old:  "slices.ContainsFunc(all, mayEndIt)",
 		New:  "slices.ContainsFunc(all[:0], mayEndIt)",
 
-		Package: clients, Run: "TestSeveralLocksAreReleasedWithTheirOwnContext",
+		Package: clients, Run: "TestLocksReleaseWithOwnContext",
 	},
 	{
 		Name: "several locks that a hook has interrupted, not given back",
@@ -878,7 +878,7 @@ var All = []Mutant{
 		Old:  "if !told[i] {",
 		New:  "if false {",
 
-		Package: clients, Run: "TestAPanicAmongSeveralLocksLeavesNothing",
+		Package: clients, Run: "TestDoAllLeavesNoKeysAfterHookPanic",
 	},
 	{
 		Name: "several locks, and who gives some back holds up others meanwhile",
@@ -886,7 +886,7 @@ var All = []Mutant{
 		Old:  "if missing >= 0 && slices.Contains(granted[missing:], true) {",
 		New:  "if false {",
 
-		Package: clients, Run: "TestWhoGivesBackHoldsNobodyUp",
+		Package: clients, Run: "TestAcquireAllRollbackDoesNotBlockWaiters",
 	},
 	{
 		Name: "several locks, of which one was released early, and nobody confirmed that",
@@ -894,7 +894,7 @@ var All = []Mutant{
 		Old:  "lk.concluded(wentOn[i],",
 		New:  "lk.concluded(false,",
 
-		Package: clients, Run: "TestDoAllTellsAnEarlyReleaseThatNobodyHasConfirmed",
+		Package: clients, Run: "TestDoAllReportsLossAfterUnconfirmedEarlyRelease",
 	},
 	{
 		Name: "suspension that a release has missed, told by nobody",
@@ -902,7 +902,7 @@ var All = []Mutant{
 		Old:  "if over && g.ended == ErrReleased && suspended",
 		New:  "if false && suspended",
 
-		Package: lease, Run: "TestASuspensionIsALossAlsoIfTheReleaseHasMissedIt",
+		Package: lease, Run: "TestReleaseReportsSuspensionDetectedInFlight",
 	},
 	{
 		Name: "clean-up that a hook ends, and that others wait for",
@@ -910,7 +910,7 @@ var All = []Mutant{
 		Old:  "if j = s.finish(j, !time.Now().Before(j.Until)); j != nil {",
 		New:  "if false {",
 
-		Package: "./internal/sched", Run: "TestATaskThatPanicsOrEndsTheGoroutineIsTriedAgain",
+		Package: "./internal/sched", Run: "TestSweeperRetriesAfterPanicOrGoexit",
 	},
 	{
 		Name: "grant that came after its context had ended, not given back",
@@ -918,7 +918,7 @@ var All = []Mutant{
 		Old:  "\t\ta.unsettled.Add()\n\t\ta.lastWord = nil",
 		New:  "\t\ta.lastWord = nil",
 
-		Package: contend, Run: "TestNoLockIsReturnedWithADeadContext",
+		Package: contend, Run: "TestAcquireRollsBackWhenReplyFollowsDeadline",
 	},
 	{
 		Name: "grant that came too late, not given back",
@@ -934,7 +934,7 @@ var All = []Mutant{
 		Old:  "<= r.TTL/4 {",
 		New:  "<= -r.TTL {",
 
-		Package: contend, Run: "TestNoGrantIsReturnedTooLate",
+		Package: contend, Run: "TestTryAcquireRenewsNearlyExpiredGrant",
 	},
 
 	// Handoff.
@@ -944,7 +944,7 @@ var All = []Mutant{
 		Old:  "\tg.endLocked(ErrReleased)\n",
 		New:  "",
 
-		Package: room, Run: "TestAGrantThatWasPassedOnCanDoNothingMore",
+		Package: room, Run: "TestHandoffInvalidatesPreviousLock",
 	},
 	{
 		Name: "handoff that leaves the old context alive",
@@ -952,7 +952,7 @@ var All = []Mutant{
 		Old:  "\tg.EndContext() // before the next holder can know\n",
 		New:  "",
 
-		Package: room, Run: "TestWaitersAreServedInTheOrderInWhichTheyCame",
+		Package: room, Run: "TestAcquireServesLocalWaitersInOrder",
 	},
 	{
 		Name: "handoff that keeps the old fence",
@@ -960,7 +960,7 @@ var All = []Mutant{
 		Old:  "next.Fence = r.next\n",
 		New:  "next.Fence = g.Fence\n",
 
-		Package: room, Run: "TestAGrantThatWasPassedOnCanDoNothingMore",
+		Package: room, Run: "TestHandoffInvalidatesPreviousLock",
 	},
 	{
 		Name: "handoff near the deadline",
@@ -968,7 +968,7 @@ var All = []Mutant{
 		Old:  "\tcase now.Add(l.lasts / 3).After(l.deadline): // too little is left to begin something\n\t\treturn nil\n",
 		New:  "",
 
-		Package: room, Run: "TestALeaseWithLittleLeftIsNotPassedOn",
+		Package: room, Run: "TestHandoffSkippedNearExpiry",
 	},
 	{
 		Name: "handoff after the deadline",
@@ -985,7 +985,7 @@ var All = []Mutant{
 			},
 		},
 
-		Package: room, Run: "TestALeaseThatIsOverIsNotPassedOn",
+		Package: room, Run: "TestHandoffSkippedAfterSuspension",
 	},
 	{
 		Name: "no stand-back after a run",
@@ -993,7 +993,7 @@ var All = []Mutant{
 		Old:  "turn{notBefore: time.Now().Add(pause), others:",
 		New:  "turn{others:",
 
-		Package: room, Run: "TestAProcessStandsBackAndIsNotWokenByItsOwnRelease",
+		Package: room, Run: "TestYieldIgnoresOwnReleaseMessage",
 	},
 	{
 		Name: "newcomers that do not stand back",
@@ -1001,7 +1001,7 @@ var All = []Mutant{
 		Old:  "if forget := r.queue.Keep(key, turn{notBefore: time.Now().Add(pause), others: o}); forget != nil {\n\t\ttime.AfterFunc(pause, forget)\n\t}",
 		New:  "r.queue.Pass(key, turn{notBefore: time.Now().Add(pause), others: o})",
 
-		Package: room, Run: "TestAProcessStandsBackAndIsNotWokenByItsOwnRelease",
+		Package: room, Run: "TestYieldIgnoresOwnReleaseMessage",
 	},
 	{
 		Name: "waiters woken by their own room's releases",
@@ -1009,7 +1009,7 @@ var All = []Mutant{
 		Old:  "if from != a.ID { // else the turn is passed on within the process",
 		New:  "if true {",
 
-		Package: room, Run: "TestAProcessStandsBackAndIsNotWokenByItsOwnRelease",
+		Package: room, Run: "TestYieldIgnoresOwnReleaseMessage",
 	},
 
 	// Turns between processes.
@@ -1019,7 +1019,7 @@ var All = []Mutant{
 		Old:  "Taken{Sent: a.heard,",
 		New:  "Taken{Sent: lease.Now(),",
 
-		Package: room, Run: "TestAGrantCountsFromTheLastCommandThatFoundTheWaiterInLine",
+		Package: room, Run: "TestQueueGrantDeadlineCountsFromLastCheck",
 	},
 	{
 		Name: "grant by a release that counts for a TTL",
@@ -1027,7 +1027,7 @@ var All = []Mutant{
 		Old:  "Sent: a.heard, Lasts: g.Lasts,",
 		New:  "Sent: a.heard,",
 
-		Package: room, Run: "TestAGrantCountsFromTheLastCommandThatFoundTheWaiterInLine",
+		Package: room, Run: "TestQueueGrantDeadlineCountsFromLastCheck",
 	},
 	{
 		Name: "place in line that is taken twice",
@@ -1035,7 +1035,7 @@ var All = []Mutant{
 		Old:  "local waiting = redis.call('LLEN', KEYS[2])\nif ARGV[4] == 'new' then",
 		New:  "local waiting = redis.call('LLEN', KEYS[2])\nif not known then",
 
-		Package: room, Run: "TestTheMessageOfAnOlderGrantIsNoGrant",
+		Package: room, Run: "TestAcquireIgnoresStaleGrantMessage",
 	},
 	{
 		Name: "place in line that outlives its waiter",
@@ -1043,7 +1043,7 @@ var All = []Mutant{
 		Old:  "Unanswered: r.Unanswered, Place: r.Place}",
 		New:  "Unanswered: r.Unanswered}",
 
-		Package: room, Run: "TestWhoGivesUpInLineHoldsNobodyUp",
+		Package: room, Run: "TestQueueSkipsCancelledAndDeadWaiters",
 	},
 	{
 		Name: "grant by a release to a dead process, for a TTL",
@@ -1051,7 +1051,7 @@ var All = []Mutant{
 		Old:  "min(r.TTL, passedTTL)",
 		New:  "r.TTL",
 
-		Package: room, Run: "TestWhoGivesUpInLineHoldsNobodyUp",
+		Package: room, Run: "TestQueueSkipsCancelledAndDeadWaiters",
 	},
 	{
 		Name: "run of grants that does not end for those who wait elsewhere",
@@ -1059,7 +1059,7 @@ var All = []Mutant{
 		Old:  " || time.Since(r.asked) >= askAfter",
 		New:  "",
 
-		Package: room, Run: "TestC46WhoComesInTheMiddleOfARunGetsInSoon",
+		Package: room, Run: "TestHandoffStreakAdmitsNewRemoteWaiter",
 	},
 	{
 		Name: "lock that is never left to those who only ask",
@@ -1067,7 +1067,7 @@ var All = []Mutant{
 		Old:  "local open = (first or ARGV[5] ~= '') and ajar(ARGV[5]) or 0",
 		New:  "local open = 0",
 
-		Package: room, Run: "TestC45AClientThatPollsGetsInBesideTwoBusyProcesses",
+		Package: room, Run: "TestFairnessWindowAdmitsPollingClient",
 	},
 
 	// Redlock.
@@ -1296,7 +1296,7 @@ if mine then
 		Old:  "\t\t\ta.listenToo(ctx)\n",
 		New:  "",
 
-		Package: room, Run: "TestProcessesWithAndWithoutTheQueueBothGetTheLock",
+		Package: room, Run: "TestQueueSharesLockWithQueueUnawareProcesses",
 	},
 	{
 		Name: "lock that is never left to those who only listen",
@@ -1304,7 +1304,7 @@ if mine then
 		Old:  "if others == 'listen' and left >= open then",
 		New:  "if others == '?' and left >= open then",
 
-		Package: room, Run: "TestProcessesWithAndWithoutTheQueueBothGetTheLock",
+		Package: room, Run: "TestQueueSharesLockWithQueueUnawareProcesses",
 	},
 
 	// Redlock's line of waiters.
@@ -1386,7 +1386,7 @@ if mine then
 		Old:  "if err == nil && reply.Token == \"\" && r.Place != \"\" {",
 		New:  "if err != nil && err == nil {",
 
-		Package: room, Run: "TestATokenThatWasGrantedGetsNoPlaceAgain",
+		Package: room, Run: "TestAcquireNeverRequeuesGrantedToken",
 	},
 
 	// Breaking a lock.
