@@ -246,7 +246,7 @@ func TestRaiseFenceValidatesAndRetries(t *testing.T) {
 func TestRaiseFenceOnServers(t *testing.T) {
 	onServers(t, func(t *testing.T, rdb redis.UniversalClient) {
 		l := lock.New(rdb, lock.WithFencing())
-		const name, seen = "C47", lock.Fence(1 << 53)
+		const name, seen = "raised", lock.Fence(1 << 53)
 		require.NoError(t, l.RaiseFence(t.Context(), name, seen))
 		require.NoError(t, l.RaiseFence(t.Context(), name, seen-1))
 		lk := testenv.Acquire(t, l, name)

@@ -308,7 +308,7 @@ func TestClusterReadOnlyClientUsesPrimary(t *testing.T) {
 	rdb := cluster.Client(t, func(o *redis.ClusterOptions) { o.ReadOnly, o.RouteRandomly = true, true })
 	l := lock.New(rdb, lock.WithFencing())
 	for i := range 20 {
-		lk := testenv.Acquire(t, l, fmt.Sprint("C28-", i))
+		lk := testenv.Acquire(t, l, fmt.Sprint("replica-", i))
 		require.NoError(t, lk.Extend(t.Context(), time.Minute))
 		require.True(t, lk.Valid())
 		testenv.Release(t, lk)

@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -58,7 +59,9 @@ func newWatchdog(s driver.Store) *watchdog {
 // renewAll splits leases into batches and renews each in its own goroutine. A
 // batch has a single TTL, because the TTL sets its timeout.
 func (w *watchdog) renewAll(leases []*lease.Lease) {
-	slices.SortStableFunc(leases, func(a, b *lease.Lease) int { return int(a.Terms.TTL - b.Terms.TTL) })
+	slices.SortStableFunc(leases, func(a, b *lease.Lease) int {
+		return cmp.Compare(a.Terms.TTL, b.Terms.TTL)
+	})
 	for len(leases) > 0 {
 		n := 1
 		for n < len(leases) && n < maxRenewalBatch && leases[n].Terms.TTL == leases[0].Terms.TTL {

@@ -403,7 +403,7 @@ func TestLockerIsCollectedWhenIdle(t *testing.T) {
 			all.Go(func() {
 				for range 100 {
 					l := lock.New(rdb)
-					if err := l.Do(t.Context(), "C49", func(context.Context) error { return nil }); err != nil {
+					if err := l.Do(t.Context(), "collected", func(context.Context) error { return nil }); err != nil {
 						t.Error(err)
 					}
 					mu.Lock()

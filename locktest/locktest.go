@@ -15,7 +15,7 @@
 //
 // It is also the conformance suite for those who write a Store: what a Locker promises, whatever its Store and server are. In the manner of
 // testing/slogtest a Backend says how it is made, and Run does the rest. The suite runs in real time, where it waits for events and has generous
-// bounds, and in bubbles of testing/synctest. It is experimental until v1.
+// bounds, and in bubbles of testing/synctest.
 package locktest
 
 import (

@@ -118,7 +118,7 @@ func TestHeldNoQuorumAndLateAreThreeErrors(t *testing.T) {
 }
 
 // With a TTL of 5 s a node that does not answer is given 250 ms.
-func TestTwoSilentNodesOfThreeFailSoonAndLeaveNothing(t *testing.T) { // C30
+func TestTwoSilentNodesOfThreeFailSoonAndLeaveNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(3)
 		l, links := c.process(t, lock.WithTTL(5*time.Second))
@@ -148,7 +148,7 @@ func timeout(t *testing.T, d time.Duration) context.Context {
 }
 
 // A has the bare majority, as B had the other two nodes. B lets go, and a node of A's forgets.
-func TestABareMajorityIsCompletedByTheNextRenewal(t *testing.T) { // C31
+func TestABareMajorityIsCompletedByTheNextRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(5)
 		a, _ := c.process(t, lock.WithTTL(6*time.Second))

@@ -255,7 +255,7 @@ func TestWithoutAQuorumThereIsNoLock(t *testing.T) {
 	})
 }
 
-func TestASilentLossOfTheQuorumIsALoss(t *testing.T) { // C31
+func TestASilentLossOfTheQuorumIsALoss(t *testing.T) {
 	inVirtualTime(t, 5, func(t *testing.T, w *world) {
 		lk := testenv.Acquire(t, w.locker(t), "n")
 		synctest.Wait() // for all five

@@ -181,7 +181,7 @@ func TestCleanupDeletesSetArrivingAfterRelease(t *testing.T) {
 
 func TestCleanupStopsAfterTTL(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		w.Proxy.On(redistest.Any(), redistest.Refuse()).Times(2)
+		w.Proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), redistest.Refuse()).Times(2)
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		l := w.Locker(t)
