@@ -411,7 +411,7 @@ func (lk *Lock) Do(fn func(ctx context.Context) error) (err error) {
 		return &Error{Op: "do", Name: lk.Name(), Err: errNoFunction}
 	}
 	if err := lk.grant.Check(); err != nil {
-		_ = lk.Release(lk.ctx.outer) // frees a broken lock for the next waiter
+		_ = lk.Release(lk.ctx.outer) // after Break, this frees the key for the next waiter
 		return &Error{Op: "do", Name: lk.Name(), Err: err}
 	}
 	defer func() { err = lk.finishDo(context.WithoutCancel(lk.ctx.outer), err) }()

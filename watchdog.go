@@ -24,8 +24,8 @@ import (
 //  2. renew sends each batch through redisstore.Store.Renew, which runs
 //     lua/renew.lua in pipelines. Batches do not wait for each other.
 //  3. lease.Lease.Renewed applies each reply. Success moves the deadline to
-//     sent + TTL - lease.Drift(TTL), where sent is when the command left the
-//     process. So a late reply is safe to use while the lease is still valid.
+//     sent + TTL - lease.Drift(TTL), where sent is read before the command is
+//     written. So a late reply is safe to use while the lease is still valid.
 //  4. At the deadline, or after a reply that reports a loss, the Alarms timer
 //     calls expire. The timer can be late under CPU starvation, which is why
 //     Lock.Valid reads the clock.

@@ -50,7 +50,7 @@ type attempt struct {
 	reservedFences     int               // fences that the queue entry reserves for handoffs
 	holderIgnoresQueue bool              // the holder's release will grant to no waiter
 	stopExtra          func()            // undoes subscribeExtra; nil unless subscribed
-	holder             string            // see driver.AcquireReply
+	holder             string            // identifies the holder that the last try found
 	holderChanged      bool              // the last two tries found different holders
 	ahead              int               // waiters ahead of this one at the last try
 
@@ -74,7 +74,7 @@ func (a attempt) forWaiting() *attempt {
 	return &a
 }
 
-// delayedAttempt returns an attempt whose first try is due at nextTry. lastErr
+// delayedAttempt returns an attempt whose first try is due at nextTry. lastWord
 // is the error of the key's last try, whichever goroutine made it.
 func (c *Coordinator) delayedAttempt(p *Params, nextTry time.Time, lastWord error) *attempt {
 	a := c.newAttempt(p).forWaiting()

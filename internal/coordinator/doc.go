@@ -43,4 +43,11 @@
 // [driver.ErrUnknown], and the delete continues in the background until it gets
 // one, fails permanently, or the key must have expired. The lease is not
 // renewed meanwhile. A later Release returns the outcome.
+//
+// # Names from package driver
+//
+// A Place is a wait queue entry. Attend subscribes to grants, and Listen to
+// releases. Ajar is a fairness window, Deaf marks a holder that ignores the
+// wait queue, and Mute is the error of a denied publish. From is the token to
+// take over in an acquire, and the releasing Coordinator's ID in a release.
 package coordinator

@@ -72,9 +72,9 @@ func (c *Coordinator) passHeadAfterRelease(
 ) {
 	switch {
 	case l.Barged: // the holder was not the head
-	case reply.Passed:
+	case reply.Passed: // granted to a waiter in the wait queue
 		c.queue.pass(l.Key.Lock, headState{})
-	case reply.Ajar > 0:
+	case reply.Ajar > 0: // a fairness window: the lock is left free for polling clients
 		c.yield(l.Key.Lock, reply.Ajar, contention{})
 	case reply.Listeners == 0 && l.StreakExpired():
 		c.yield(l.Key.Lock, fairnessWindow, contention{streakLimit: l.StreakLimit()})

@@ -7,7 +7,9 @@
 // caller's hold on a lease. A handoff ends a grant and starts another for a
 // goroutine of the same process, without a round trip. With fencing, each grant
 // has its own fence, an increasing number; those for handoffs are reserved in
-// advance. A handover, in contrast, transfers the key by ticket.
+// advance. A streak is a run of consecutive handoffs. A handover, in contrast,
+// moves the key to a new token, usually in another process, which presents the
+// ticket that Lock.Handover returned.
 //
 // # Deadline
 //

@@ -234,8 +234,8 @@ func (l *Lease) expiryErrorLocked() error {
 }
 
 // MarkLost ends the lease because the server reported the key missing, held by
-// another token, or broken (driver.ErrBroken). A broken key remains until the
-// holder releases it.
+// another token, or revoked by Locker.Break (driver.ErrBroken). A broken key
+// remains until the holder releases it or it expires.
 func (l *Lease) MarkLost(err error) {
 	l.mu.Lock()
 	defer l.unlock()
