@@ -34,7 +34,7 @@
 #ifdef NO_DRIFT
 #define D 0
 #else
-#define D 1           /* drift(): what a client's clock may lose on the server's within a TTL */
+#define D 1           /* lease.Drift: what a client's clock may lose on the server's within a TTL */
 #endif
 #define A 0
 #define B 1
@@ -127,7 +127,7 @@ inline over(x) {
 #endif
 }
 
-/* Each command begins with sent = now(); an answer to an earlier one is not waited for any more. */
+/* Each command begins with sent = lease.Now(); an answer to an earlier one is not waited for any more. */
 inline ask(x, what) {
 	c[x].asked = what; c[x].age = 0; c[x].answer = none; c[x].answerFence = 0
 }
@@ -165,7 +165,7 @@ inline arrive(x, n) {
 
 proctype client(byte x; byte last) {
 	do
-	/* once(): a first try, or another with the same token as the outcome of the last is unknown, or it was held */
+	/* attempt.try: a first try, or another with the same token as the outcome of the last is unknown, or it was held */
 	:: d_step { c[x].at != HOLD && c[x].token <= last && c[x].sends < SENDS ->
 #ifdef FENCE_BEFORE_SET
 		if :: c[x].sends == 0 -> counter++; c[x].early = counter :: else fi;
@@ -174,7 +174,7 @@ proctype client(byte x; byte last) {
 		printf("%d  %c: once sends acquire, token %d\n", instant, NAME(x), c[x].token);
 		ask(x, ACQUIRE) }
 
-	/* once(): granted, but only before the deadline (the code wants a quarter of the TTL); else errLate */
+	/* attempt.handleReply: granted, but only before the deadline (the code wants a quarter of the TTL); else errLate */
 	:: d_step { c[x].asked == ACQUIRE && (c[x].answer == granted || c[x].answer == own) ->
 		c[x].left = rest(x); f = c[x].answerFence; i = (c[x].answer == granted && x == A -> f + 1 : 0);
 #ifdef FENCE_BEFORE_SET
@@ -192,7 +192,7 @@ proctype client(byte x; byte last) {
 			printf("%d  %c: granted too late\n", instant, NAME(x))
 		fi; f = 0; i = 0 }
 
-	/* close(), sweepStrays(): give up; a delete is sent, and the token is finished */
+	/* attempt.close, attempt.rollBack: give up; a delete is sent, and the token is finished */
 	:: d_step { c[x].at == TRY ->
 		printf("%d  %c: gives up, sweepStrays sends delete, token %d\n", instant, NAME(x), c[x].token);
 		over(x) }
@@ -202,22 +202,22 @@ proctype client(byte x; byte last) {
 		printf("%d  %c: renew sends, token %d\n", instant, NAME(x), c[x].token);
 		renews[c[x].token] = true; ask(x, RENEW) }
 
-	/* Extend() with less than the TTL, or renewal() near WithMaxHold: ttlLocked(). It can't move the deadline. */
+	/* Extend() with less than the TTL, or Lease.Renewal near WithMaxHold: ttlLocked(). It can't move the deadline. */
 	:: d_step { EXTENDS && valid(x) && late != x + 1 && !shorts[c[x].token] ->
 		printf("%d  %c: Extend sends, for %d, token %d\n", instant, NAME(x), SHORT, c[x].token);
 		shorts[c[x].token] = true }
 
-	/* alarm(), checkLocked(): the deadline; then Release() or drop() sweeps */
+	/* expire(), checkLocked(): the deadline; then Release() or discard() deletes */
 	:: d_step { c[x].at == HOLD && c[x].left == 0 ->
 		printf("%d  %c: lost at the deadline, a delete is sent, token %d\n", instant, NAME(x), c[x].token);
 		over(x) }
 
-	/* Release(): finish(), then the delete */
+	/* Release(): Grant.End, then the delete */
 	:: d_step { valid(x) ->
 		printf("%d  %c: Release sends delete, token %d\n", instant, NAME(x), c[x].token);
 		over(x) }
 
-	/* passOn(), pass(): the next grant of the process, under the same lease; nothing is sent */
+	/* Coordinator.handOff, Grant.HandOff: the next grant of the process, under the same lease; nothing is sent */
 #ifdef HANDOFF_AFTER_DEADLINE
 	:: d_step { c[x].at == HOLD && c[x].next != 0 ->
 #else
@@ -249,7 +249,7 @@ proctype client(byte x; byte last) {
 
 #define waits(x, t, what) (c[x].asked == what && c[x].token == t && c[x].answer == none)
 
-/* raise in acquireScript: f is the first fence. A reserves one more, for who waits in its process: Count. */
+/* reserve_fences in lua/acquire.lua: f is the first fence. A reserves one more, for who waits in its process: Reserve. */
 inline raise(x) {
 #if defined(FENCE_BEFORE_SET) || defined(FENCE_AFTER_SET)
 	f = 0
@@ -258,7 +258,7 @@ inline raise(x) {
 #endif
 }
 
-/* acquireScript; r is the answer */
+/* lua/acquire.lua; r is the answer */
 inline acquire(x, t) {
 	if
 	:: key == 0 ->
@@ -279,7 +279,7 @@ inline acquire(x, t) {
 	r = none; f = 0
 }
 
-/* renewScript, and what the client does with the answer: at once, or never. An answer that is late gives less. */
+/* lua/renew.lua, and what the client does with the answer: at once, or never. An answer that is late gives less. */
 inline renew(x, t, ttl1, heard) {
 	if
 #ifdef SHORTENS
@@ -291,11 +291,11 @@ inline renew(x, t, ttl1, heard) {
 	fi;
 	printf("%d      server: renewScript, token %d, for %d: %d\n", instant, t, ttl1, key == t && !broken);
 	if
-	:: heard && key == t && !broken -> /* renewed(), confirm(): the deadline moves, never back, unless it is over */
+	:: heard && key == t && !broken -> /* Lease.Renewed, Lease.Confirm: the deadline moves, never back, unless it is over */
 		f = rest(x); c[x].left = max(c[x].left, f); f = 0;
 		printf("%d  %c: confirm, valid for %d\n", instant, NAME(x), c[x].left);
 		used(x)
-	:: heard && (key != t || broken) -> /* Lease.Gone */
+	:: heard && (key != t || broken) -> /* Lease.MarkLost */
 		printf("%d  %c: lost, the key is gone or the lock broken\n", instant, NAME(x));
 		over(x)
 	:: else
@@ -310,7 +310,7 @@ proctype server(byte x; byte t) {
 	:: d_step { renews[t] -> renew(x, t, TTL, false) }
 	:: d_step { waits(x, t, RENEW) && valid(x) -> renew(x, t, TTL, true) }
 	:: d_step { shorts[t] -> renew(x, t, SHORT, false) }
-	/* releaseScript; its answer changes nothing */
+	/* lua/release.lua; its answer changes nothing */
 #ifdef PLAIN_DEL
 	:: d_step { deletes[t] && key != 0 ->
 #else
@@ -323,7 +323,7 @@ proctype server(byte x; byte t) {
 }
 
 #ifdef BREAKS
-/* breakScript: the key lasts as long as it would, so that the holder has stopped before another gets in */
+/* lua/break.lua: the key lasts as long as it would, so that the holder has stopped before another gets in */
 proctype operator() {
 	do
 	:: d_step { key != 0 && !broken ->

@@ -29,7 +29,7 @@
 #ifdef NO_DRIFT
 #define D 0
 #else
-#define D 1           /* drift(): what a client's clock may lose on those of the nodes within a TTL */
+#define D 1           /* lease.Drift: what a client's clock may lose on those of the nodes within a TTL */
 #endif
 #ifdef BACK_WITHOUT_BOTH
 #define BACK_WITHOUT_TOKEN
@@ -182,7 +182,7 @@ inline appears(t, k) {
 	assert(!m[t].finished || m[t].deletes & bit(k)) /* nothing is left behind */
 }
 
-/* acquireScript at node k, and answer() */
+/* lua/acquire.lua at node k, and answer() */
 inline acquire(x, t, k) {
 	m[t].acquires = m[t].acquires & ~bit(k);
 	if
@@ -204,7 +204,7 @@ inline acquire(x, t, k) {
 	fi
 }
 
-/* prolongScript without a Count at node k, for agree() */
+/* lua/prolong.lua without Grants at node k, for agree() */
 inline back(x, t, k) {
 	m[t].backs = m[t].backs & ~bit(k);
 	if
@@ -225,7 +225,7 @@ inline back(x, t, k) {
 	fi
 }
 
-/* renewScript at node k; batch.answer(), restore(), install(), confirm() */
+/* lua/renew.lua at node k; batch.answer(), restore(), install(), Lease.Confirm */
 inline renew(x, t, k, heard) {
 	if :: n[k].key == t -> n[k].ttl = TTL :: else fi;
 #ifdef COUNTS_WHEN_INSTALLED
@@ -256,7 +256,7 @@ inline renew(x, t, k, heard) {
 	fi
 }
 
-/* install(): acquireScript at node k, for a node that had lost the token */
+/* install(): lua/acquire.lua at node k, for a node that had lost the token */
 inline install(x, t, k) {
 	m[t].installs = m[t].installs & ~bit(k);
 	if
@@ -290,7 +290,7 @@ proctype node(byte k; byte x; byte t) {
 	:: d_step { RENEWS && x == A && c[x].at == HOLD && c[x].token == t && n[k].key == t && n[k].ttl < TTL -> renew(x, t, k, false) }
 	:: d_step { c[x].round && c[x].token == t && valid(x) && !((c[x].yes | c[x].lost) & bit(k)) -> renew(x, t, k, true) }
 	:: d_step { m[t].installs & bit(k) -> install(x, t, k) }
-	/* releaseScript */
+	/* lua/release.lua */
 	:: d_step { m[t].deletes & ~COMES(t) & bit(k) && (LEFT || n[k].key == t) ->
 		printf("%d      node %d: releaseScript, token %d: %d\n", instant, k, t, n[k].key == t);
 		if :: LEFT -> m[t].deletes = m[t].deletes & ~bit(k) :: else fi;
