@@ -87,9 +87,19 @@ func TestWaitIncludesProbes(t *testing.T) {
 
 // Real time, because go-redis shares its pool timers between synctest bubbles.
 func TestRenewWithMainPoolExhausted(t *testing.T) {
+	renewWithoutMainPool(t, time.Minute)
+}
+
+func TestRenewAfterPoolTimeout(t *testing.T) {
+	renewWithoutMainPool(t, 100*time.Millisecond)
+}
+
+func renewWithoutMainPool(t *testing.T, poolTimeout time.Duration) {
 	t.Parallel()
 	const ttl = 3 * time.Second
-	rdb := redistest.MiniClient(t, redistest.Mini(t), func(o *redis.Options) { o.PoolSize = 1 })
+	rdb := redistest.MiniClient(t, redistest.Mini(t), func(o *redis.Options) {
+		o.PoolSize, o.PoolTimeout = 1, poolTimeout
+	})
 	lk := testenv.Acquire(t, lock.New(rdb, lock.WithTTL(ttl)), "n")
 	conn := rdb.Conn()
 	require.NoError(t, conn.Ping(t.Context()).Err())

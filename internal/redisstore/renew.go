@@ -2,6 +2,7 @@ package redisstore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 
@@ -26,8 +27,8 @@ func (s *Store) Renew(
 		groups[p] = append(groups[p], i)
 	}
 	var wg sync.WaitGroup
-	for _, group := range groups {
-		wg.Go(func() { s.renewGroup(ctx, rs, group, false, done) })
+	for p, group := range groups {
+		wg.Go(func() { s.renewGroup(ctx, rs, group, p.route, false, done) })
 	}
 	wg.Wait()
 }
@@ -35,21 +36,28 @@ func (s *Store) Renew(
 // renewGroup renews rs[i] for each i in group. It uses EVALSHA, and repeats
 // with EVAL the requests that fail with NOSCRIPT. It starts with EVAL where a
 // second round trip might come too late: until a Store's first renewal has run,
-// and after an unanswered one.
+// and after an unanswered one. Requests that find the main pool exhausted are
+// repeated on the pipeline pool.
 func (s *Store) renewGroup(
-	ctx context.Context, rs []driver.RenewRequest, group []int, forceEval bool,
-	done func(int, driver.RenewReply, error),
+	ctx context.Context, rs []driver.RenewRequest, group []int, route transport.Route,
+	forceEval bool, done func(int, driver.RenewReply, error),
 ) {
 	ms := make([]*transport.Message, len(group))
 	for k, i := range group {
 		byText := forceEval || rs[i].Unanswered > 0 || !s.renewLoaded.Load() && !needsProlong(&rs[i])
 		ms[k] = new(transport.Message)
 		ms[k].Cmder = redis.NewCmd(ctx, s.renewArgs(&rs[i], ms[k], byText)...)
-		ms[k].Route = transport.RenewalRoute(rs[i].Unanswered)
+		ms[k].Route = route
 	}
 	var retry []int
+	retryRoute := route
 	for k, err := range s.client.Pipeline(ctx, ms) {
 		r := &rs[group[k]]
+		exhausted := errors.Is(err, redis.ErrPoolTimeout) || errors.Is(err, redis.ErrPoolExhausted)
+		if exhausted && route != transport.Piped {
+			retry, retryRoute = append(retry, group[k]), transport.Piped
+			continue
+		}
 		if !forceEval && transport.HasCode(err, "NOSCRIPT") {
 			retry = append(retry, group[k])
 			continue
@@ -67,7 +75,7 @@ func (s *Store) renewGroup(
 		done(group[k], reply, err)
 	}
 	if len(retry) > 0 {
-		s.renewGroup(ctx, rs, retry, true, done)
+		s.renewGroup(ctx, rs, retry, retryRoute, true, done)
 	}
 }
 

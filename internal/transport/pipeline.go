@@ -110,11 +110,15 @@ func (c Client) route(ctx context.Context, ms []*Message) result {
 	if route == Probed {
 		c.probe(ctx, ms[0], pool)
 	}
+	limit := noLimit
+	if c.cloneable != nil && c.cloneable.Options().ReadTimeout == 0 {
+		limit = connectLimit // or a half-open connection would never be closed
+	}
 	switch {
 	case pool == pipelinePool:
-		return c.sendPipeline(ctx, ms, noLimit)
+		return c.sendPipeline(ctx, ms, limit)
 	case len(ms) == 1:
-		return c.send(ctx, ms[0], noLimit)
+		return c.send(ctx, ms[0], limit)
 	case c.cloneable == nil:
 		return c.sendParallel(ctx, ms)
 	}

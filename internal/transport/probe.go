@@ -35,6 +35,7 @@ const (
 
 // idleConns returns the number of idle connections in a pool.
 func (c Client) idleConns(pool poolKind) int {
+	defer func() { _ = recover() }() // a cluster client may run hooks to load its slot map
 	stats := c.rdb.PoolStats()
 	if pool == pipelinePool && stats.PipelineStats != nil {
 		return int(stats.PipelineStats.IdleConns)
