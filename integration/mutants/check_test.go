@@ -11,15 +11,17 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
-// packages are those of the library and all that they import.
+// packages describes the library's packages and their dependencies.
 type packages struct {
-	exports map[string]string   // by import path: the file that says what a package exports
-	files   map[string][]string // by folder: the names of its Go files
+	exports map[string]string   // export data file, by import path
+	files   map[string][]string // Go file names, by directory
+	imports types.Importer      // shared, so that export data is read once
 }
 
 func list(t *testing.T) *packages {
@@ -29,7 +31,7 @@ func list(t *testing.T) *packages {
 	out, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
-	p := &packages{map[string]string{}, map[string][]string{}}
+	p := &packages{exports: map[string]string{}, files: map[string][]string{}}
 	for d := json.NewDecoder(out); ; {
 		var one struct {
 			Dir, ImportPath, Export string
@@ -42,16 +44,18 @@ func list(t *testing.T) *packages {
 		p.exports[one.ImportPath], p.files[one.Dir] = one.Export, one.GoFiles
 	}
 	require.NoError(t, cmd.Wait())
+	open := func(path string) (io.ReadCloser, error) { return os.Open(p.exports[path]) }
+	p.imports = importer.ForCompiler(token.NewFileSet(), "gc", open)
 	return p
 }
 
-// check compiles the package in dir as far as its types, with the texts of changed in place of its own.
+// check type-checks the package in dir, with changed overriding its files.
 func (p *packages) check(dir string, changed map[string]string) error {
 	var files []*ast.File
 	set := token.NewFileSet()
 	for _, name := range p.files[dir] {
 		path := filepath.Join(dir, name)
-		var text any // nil: as it is
+		var text any // nil: read from disk
 		if s, ok := changed[path]; ok {
 			text = s
 		}
@@ -61,7 +65,22 @@ func (p *packages) check(dir string, changed map[string]string) error {
 		}
 		files = append(files, file)
 	}
-	open := func(path string) (io.ReadCloser, error) { return os.Open(p.exports[path]) }
-	_, err := (&types.Config{Importer: importer.ForCompiler(set, "gc", open)}).Check(dir, set, files, nil)
+	_, err := (&types.Config{Importer: p.imports}).Check(dir, set, files, nil)
 	return err
+}
+
+// checkLua fails on syntax errors and undefined names in text, the mutated
+// contents of path. Either would make a test fail for the wrong reason.
+func checkLua(t *testing.T, path, text string) {
+	t.Helper()
+	if _, err := exec.LookPath("luacheck"); err != nil {
+		t.Skip("luacheck is not installed")
+	}
+	// Codes 0xx are syntax errors and 1xx concern globals. KEYS is defined in
+	// library files too, although .luacheckrc forbids it there.
+	cmd := exec.Command("luacheck", "-", "--no-color", "--filename", path,
+		"--only", "0", "1", "--read-globals", "KEYS")
+	cmd.Dir, cmd.Stdin = library(t), strings.NewReader(text)
+	out, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s", out)
 }

@@ -29,13 +29,16 @@ func library(t *testing.T) string {
 	return dir
 }
 
-// goTest runs go test in the library's module, and kills it with all its children when that takes too long. To build quickly
-// counts for more than to run quickly.
+// goTest runs go test in the library's module, and kills its process group on
+// timeout. Building dominates, so the library's packages are compiled without
+// optimization or debug information.
 func goTest(t *testing.T, args ...string) (output string, passed bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute) // to build takes longer than the test's own minute
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute) // includes the build
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "go", append([]string{"test", "-vet=off", "-gcflags=-N -l", "-ldflags=-s -w", "-count=1", "-timeout=60s"}, args...)...)
+	cmd := exec.CommandContext(ctx, "go", "test", "-vet=off", "-count=1", "-timeout=60s",
+		"-gcflags=./...=-N -l -dwarf=false", "-ldflags=-s -w")
+	cmd.Args = append(cmd.Args, args...)
 	cmd.Dir = library(t)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
@@ -49,7 +52,7 @@ func goTest(t *testing.T, args ...string) (output string, passed bool) {
 	return string(out), err == nil
 }
 
-// pattern is what -run needs to find the test, or the subtest, and no other.
+// pattern returns the -run pattern that matches only m.Run.
 func (m *Mutant) pattern() string {
 	var parts []string
 	for part := range strings.SplitSeq(m.Run, "/") {
@@ -58,7 +61,7 @@ func (m *Mutant) pattern() string {
 	return strings.Join(parts, "/")
 }
 
-// files are the mutated files, by their path.
+// files returns the contents of the mutated files, by path.
 func (m *Mutant) files(t *testing.T) map[string]string {
 	t.Helper()
 	dir, files := library(t), map[string]string{}
@@ -77,11 +80,12 @@ func (m *Mutant) files(t *testing.T) map[string]string {
 	return files
 }
 
-// overlay writes the mutated files, and the list that go test takes them by.
-func (m *Mutant) overlay(t *testing.T) string {
+// overlay writes files to a temporary directory and returns the argument for
+// -overlay. An overlay also applies to files that go:embed reads.
+func overlay(t *testing.T, files map[string]string) string {
 	t.Helper()
 	tmp, replace := t.TempDir(), map[string]string{}
-	for path, text := range m.files(t) {
+	for path, text := range files {
 		replace[path] = filepath.Join(tmp, strconv.Itoa(len(replace))+"_"+filepath.Base(path))
 		require.NoError(t, os.WriteFile(replace[path], []byte(text), 0o600))
 	}
@@ -97,7 +101,7 @@ var (
 	noise      = regexp.MustCompile(`(?m)^(\s*(---|===|Error|panic)|FAIL|ok|.*\.go:\d+:).*$`)
 )
 
-// brief is what matters of an output, which may hold the stacks of thousands of goroutines.
+// brief extracts the failures from output, which may hold thousands of stacks.
 func brief(output string) string {
 	lines := noise.FindAllString(output, 20)
 	if len(lines) == 0 {
@@ -106,37 +110,41 @@ func brief(output string) string {
 	return strings.Join(lines, "\n")
 }
 
-// What has moved or changed shows here within seconds: each edit has its place, and what it leaves is Go.
+// TestEveryEditFits checks that each mutant is valid Go or Lua.
 func TestEveryEditFits(t *testing.T) {
 	packages := list(t)
 	for _, m := range All {
 		t.Run(m.Name, func(t *testing.T) {
 			files := m.files(t)
-			for path := range files {
+			for path, text := range files {
+				if filepath.Ext(path) == ".lua" {
+					checkLua(t, path, text)
+					continue
+				}
 				require.NoError(t, packages.check(filepath.Dir(path), files))
 			}
 		})
 	}
 }
 
-// part lets CI try some of the mutants: all take more than ten minutes.
+// part lets CI run a subset of the mutants.
 var part = flag.String("part", "0/1", "the part of the mutants to try: the first is 0/N")
 
 func TestEveryMutantIsCaught(t *testing.T) {
 	var this, parts int
 	_, err := fmt.Sscanf(*part, "%d/%d", &this, &parts)
 	require.NoError(t, err, "-part")
-	names := map[string]bool{}
 	for i, m := range All {
-		require.False(t, names[m.Name], "%s is there twice", m.Name)
-		names[m.Name] = true
 		if i%parts != this {
 			continue
 		}
 		t.Run(m.Name, func(t *testing.T) {
-			t.Parallel() // two at a time: building takes one core each, now and then
+			t.Parallel()
 			start := time.Now()
-			output, passed := goTest(t, "-failfast", "-overlay", m.overlay(t), "-run", m.pattern(), m.Package)
+			files := pruneTests(t, m.Package, m.testFunc())
+			maps.Copy(files, m.files(t))
+			output, passed := goTest(t,
+				"-failfast", "-overlay", overlay(t, files), "-run", m.pattern(), m.Package)
 			require.NotContains(t, output, "[build failed]", brief(output))
 			require.NotContains(t, output, "[setup failed]", brief(output))
 			require.NotContains(t, output, "no tests to run")
@@ -144,23 +152,26 @@ func TestEveryMutantIsCaught(t *testing.T) {
 			require.NotContains(t, output, "test timed out", brief(output))
 			failed := failedTest.FindStringSubmatch(output)
 			require.NotNil(t, failed, "no test has failed: %s", brief(output))
-			require.Equal(t, strings.Split(m.Run, "/")[0], strings.Split(failed[1], "/")[0])
-			t.Logf("caught by %s of %s, which took %s; with building %.1fs", m.Run, m.Package, failed[2], time.Since(start).Seconds())
+			require.Equal(t, m.testFunc(), strings.Split(failed[1], "/")[0])
+			t.Logf("caught by %s of %s, which took %s; with building %.1fs",
+				m.Run, m.Package, failed[2], time.Since(start).Seconds())
 		})
 	}
 }
 
-// The same tests pass on the library as it is: else that they fail on a mutant says nothing.
+// A failure on a mutant counts only if the test passes on the original source.
 func TestWhatCatchesTheMutantsPassesWithoutThem(t *testing.T) {
-	patterns := map[string]map[string]string{}
+	patterns, keep := map[string]map[string]string{}, map[string][]string{}
 	for _, m := range All {
 		if patterns[m.Package] == nil {
 			patterns[m.Package] = map[string]string{}
 		}
 		patterns[m.Package][m.pattern()] = m.Run
+		keep[m.Package] = append(keep[m.Package], m.testFunc())
 	}
 	for pkg, tests := range patterns {
-		output, passed := goTest(t, "-v", "-run", strings.Join(slices.Sorted(maps.Keys(tests)), "|"), pkg)
+		output, passed := goTest(t, "-v", "-overlay", overlay(t, pruneTests(t, pkg, keep[pkg]...)),
+			"-run", strings.Join(slices.Sorted(maps.Keys(tests)), "|"), pkg)
 		require.True(t, passed, brief(output))
 		for _, name := range tests {
 			require.Contains(t, output, "--- PASS: "+name+" (", "it has not run")

@@ -1,0 +1,39 @@
+package mutants
+
+// breakMutants cover the handling of locks revoked by Break.
+var breakMutants = []Mutant{
+	{
+		Name: "Break frees the key immediately",
+		File: "lua/break.lua",
+		Old:  "reason, 'PX', ttl_ms)",
+		New:  "reason, 'PX', 1)",
+
+		Package: clienttest, Run: conformance + "a_broken_lock_goes_on_when_its_holder_is_out",
+	},
+	{
+		Name: "release does not recognize a broken lock",
+		Edits: []Edit{
+			{
+				File: "lua/pass.lua",
+				Old:  "is_held_by(value, token) or has_mark(value, token, MARK_BROKEN)",
+				New:  "is_held_by(value, token)",
+			},
+			{
+				File: "lua/pass_each.lua",
+				Old:  "is_held_by(value, token) or has_mark(value, token, MARK_BROKEN)",
+				New:  "is_held_by(value, token)",
+			},
+		},
+
+		Package: clienttest,
+		Run:     conformance + "a_lock_that_is_released_before_its_holder_hears_of_the_break_was_not_lost",
+	},
+	{
+		Name: "ticket of a broken lock leaves its key",
+		File: "handover.go",
+		Old:  "_, err := l.core.store.Release(ctx, r)\n\t\treturn err",
+		New:  "return nil",
+
+		Package: clienttest, Run: "TestTicketOfBrokenLock",
+	},
+}

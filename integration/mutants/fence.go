@@ -1,0 +1,97 @@
+package mutants
+
+// fenceMutants cover fencing.
+var fenceMutants = []Mutant{
+	{
+		Name: "retry that finds its own token assumes reserved fences",
+		File: "internal/coordinator/attempt.go",
+		Old:  "if !reply.AlreadyOurs {",
+		New:  "if reply.AlreadyOurs || !reply.AlreadyOurs {",
+
+		Package: root, Run: "TestFenceNotLoweredByRetryWithWaiters",
+	},
+	{
+		Name: "RaiseFence lowers the counter",
+		File: "lua/raise.lua",
+		Old:  "fence_less(redis.call('GET', counter_key) or '0', minimum)",
+		New:  "(redis.call('GET', counter_key) or '0') < minimum",
+
+		Package: root, Run: "TestRaiseFenceAfterDataLoss",
+	},
+	{
+		Name: "counter incremented after the acquire script",
+		Edits: []Edit{
+			{
+				File: "internal/redisstore/acquire.go",
+				Old:  "if r.Fence != driver.FenceOff {\n\t\targs = append(args, 2,",
+				New:  "if r.Reserve < 0 {\n\t\targs = append(args, 2,",
+			},
+			{
+				File: "internal/redisstore/acquire.go",
+				Old:  "\treturn s.readAcquireResult(reply, sent, err, &r)\n",
+				New: "\tfenced := r.Fence != driver.FenceOff\n" +
+					"\tr.Fence = driver.FenceOff\n" +
+					"\tgot, err := s.readAcquireResult(reply, sent, err, &r)\n" +
+					"\tif err == nil && fenced {\n" +
+					"\t\traised := redis.NewIntCmd(ctx, \"incrby\", r.Key.Fence, r.Reserve+1)\n" +
+					"\t\tif err := s.outcome(s.client.Process(ctx, &transport.Message{Cmder: raised}, r.Limit)); err != nil {\n" +
+					"\t\t\treturn driver.AcquireReply{}, err\n" +
+					"\t\t}\n" +
+					"\t\tgot.Fence = raised.Val()\n" +
+					"\t}\n" +
+					"\treturn got, err\n",
+			},
+		},
+
+		Package: root, Run: "TestAcquireFailsIfCounterCannotIncrease/miniredis",
+	},
+	{
+		Name: "counter incremented before the acquire script",
+		Edits: []Edit{
+			{
+				File: "internal/redisstore/acquire.go",
+				Old:  "if r.Fence != driver.FenceOff {\n\t\targs = append(args, 2,",
+				New:  "if r.Reserve < 0 {\n\t\targs = append(args, 2,",
+			},
+			{
+				File: "internal/redisstore/acquire.go",
+				Old:  "\treply, sent, err := s.client.Run(ctx, s.scripts.Acquire,",
+				New: "\traised := redis.NewIntCmd(ctx, \"incrby\", r.Key.Fence, r.Reserve+1)\n" +
+					"\tif r.Fence != driver.FenceOff {\n" +
+					"\t\tif err := s.outcome(s.client.Process(ctx, &transport.Message{Cmder: raised}, r.Limit)); err != nil {\n" +
+					"\t\t\treturn driver.AcquireReply{}, err\n" +
+					"\t\t}\n" +
+					"\t\tr.Fence = driver.FenceOff\n" +
+					"\t}\n" +
+					"\treply, sent, err := s.client.Run(ctx, s.scripts.Acquire,",
+			},
+			{
+				File: "internal/redisstore/acquire.go",
+				Old:  "\treturn s.readAcquireResult(reply, sent, err, &r)\n",
+				New: "\tgot, err := s.readAcquireResult(reply, sent, err, &r)\n" +
+					"\tgot.Fence = raised.Val()\n" +
+					"\treturn got, err\n",
+			},
+		},
+
+		Package: root, Run: "TestFenceIsAtomicWithGrant",
+	},
+	{
+		Name: "key set before the counter is incremented",
+		Edits: []Edit{
+			{
+				File: "lua/acquire.lua",
+				Old:  "  redis.call('SET', lock_key, token .. owner_suffix, 'PX', ttl_ms)\n",
+				New:  "",
+			},
+			{
+				File: "lua/acquire.lua",
+				Old:  "if available then\n",
+				New: "if available then\n" +
+					"  redis.call('SET', lock_key, token .. owner_suffix, 'PX', ttl_ms)\n",
+			},
+		},
+
+		Package: root, Run: "TestAcquireFailsIfCounterCannotIncrease/miniredis",
+	},
+}

@@ -1,0 +1,186 @@
+package mutants
+
+// leaseMutants cover deadlines, expiry and renewal.
+var leaseMutants = []Mutant{
+	{
+		Name: "deadline includes the wait for a connection",
+		File: "internal/lease/instant.go",
+		Old:  "\tif !sent.IsZero() {\n\t\tm.Time = sent",
+		New:  "\tif sent.IsZero() {\n\t\tm.Time = sent",
+
+		Package: lease, Run: "TestDeadlineCountsFromCommandWrite",
+	},
+	{
+		Name: "nested work starts under an expired lock",
+		File: "context.go",
+		Old:  "_ = lk.grant.Check()",
+		New:  "",
+
+		Package: lease, Run: "TestTryDoFailsUnderExpiredLock",
+	},
+	{
+		Name: "context canceled with the mutex held",
+		File: "internal/lease/lease.go",
+		Old:  "\tl.toCancel = l.holder\n",
+		New:  "\tif l.holder.cancel != nil {\n\t\tl.holder.cancel(l.holder.cause)\n\t}\n",
+
+		Package: lease, Run: "TestDoCallsParentContextWithoutMutexHeld",
+	},
+	{
+		Name: "deadline counted from the acquire reply",
+		File: "internal/coordinator/attempt.go",
+		Old:  "sent = sent.OrAt(reply.Sent)",
+		New:  "sent = lease.Now()",
+
+		Package: root, Run: "TestDeadlineCountsFromAcquireSend",
+	},
+	{
+		Name: "deadline counted from the renewal reply",
+		File: "watchdog.go",
+		Old:  "l.Renewed(sent.OrAt(reply.Sent), reqs[i].TTL, err)",
+		New:  "l.Renewed(lease.Now(), reqs[i].TTL, err)",
+
+		Package: root, Run: "TestDeadlineCountsFromRenewalSend",
+	},
+	{
+		Name: "deadline counted from the Extend reply",
+		File: "watchdog.go",
+		Old:  "return l.Confirm(sent.OrAt(reply.Sent), r.TTL)",
+		New:  "_, sent = reply, lease.Now()\n\t\t\treturn l.Confirm(sent, r.TTL)",
+
+		Package: root, Run: "TestDeadlineCountsFromAcquireSend",
+	},
+	{
+		Name: "retry that finds its own token does not raise the TTL",
+		File: "lua/acquire.lua",
+		Old:  "raise_ttl(lock_key, ttl_ms)",
+		New:  "",
+
+		Package: coordinator, Run: "TestDeadlinePrecedesKeyExpiryAfterLateRetry",
+	},
+	{
+		Name: "no drift allowance",
+		File: "internal/lease/instant.go",
+		Old:  "return ttl/100 + 2*time.Millisecond",
+		New:  "return 0 * ttl",
+
+		Package: root, Run: "TestDeadlineCountsFromAcquireSend",
+	},
+	{
+		Name: "expiry timer waits for the renewal to return",
+		Edits: []Edit{
+			{
+				File: "internal/lease/renewal.go",
+				Old:  "l.scheduleRenewalLocked(at.Add(l.currentTTL / resendDivisor))\n",
+				New: "l.scheduleRenewalLocked(at.Add(l.currentTTL / resendDivisor))\n" +
+					"\tl.schedule.Alarms.Remove(&l.alarm)\n",
+			},
+			{
+				File: "internal/lease/renewal.go",
+				Old:  "\tl.failure = errwrap.Background(err)\n",
+				New: "\tl.failure = errwrap.Background(err)\n" +
+					"\tl.schedule.Alarms.Put(&l.alarm, l.deadline)\n",
+			},
+		},
+
+		Package: root, Run: "TestExpiryCancelsHolderBeforeNextGrant",
+	},
+	{
+		Name: "expiry detected only by the next renewal",
+		Edits: []Edit{
+			{
+				File: "internal/lease/lease.go",
+				Old:  "l.schedule.Alarms.Put(&l.alarm, l.deadline)\n\t\tl.scheduleRenewalLocked(",
+				New:  "l.scheduleRenewalLocked(",
+			},
+			{
+				File: "internal/lease/renewal.go",
+				Old:  "\t\tl.schedule.Alarms.Put(&l.alarm, d)\n",
+				New:  "",
+			},
+		},
+
+		Package: root, Run: "TestExpiryCancelsHolderBeforeNextGrant",
+	},
+	{
+		Name: "Valid relies on the expiry timer",
+		File: "internal/lease/grant.go",
+		Old:  "\tg.Lease.checkLocked(suspended)\n\treturn g.ended\n",
+		New:  "\t_ = suspended\n\treturn g.ended\n",
+
+		Package: lease, Run: "TestSuspensionExpiresLease",
+	},
+	{
+		Name: "unanswered renewals never change route",
+		File: "internal/lease/renewal.go",
+		Old:  "r.Unanswered = l.unanswered",
+		New:  "r.Unanswered = 0",
+
+		Package: clienttest, Run: "TestLeaseSurvivesHalfOpenConnections",
+	},
+	{
+		Name: "timer outlives the last lease",
+		File: "internal/sched/timer.go",
+		Old:  "if len(q.entries) == 0 && q.armed {",
+		New:  "if len(q.entries) == 0 && !q.armed {",
+
+		Package: root, Run: "TestLockerIsCollectedWhenIdle",
+	},
+	{
+		Name: "rejected renewal not treated as a loss",
+		File: "internal/lease/renewal.go",
+		Old:  "\t\tl.MarkLost(err)\n",
+		New:  "\t\tl.renewalFailed(sent, err)\n",
+
+		Package: root, Run: "TestRenewRejectedIsImmediateLoss",
+	},
+	{
+		Name: "renewal and Extend shorten the TTL",
+		File: "lua/renew.lua",
+		Old:  "raise_ttl(lock_key, ttl_ms)",
+		New:  "redis.call('PEXPIRE', lock_key, ttl_ms)",
+
+		Package: lease, Run: "TestExtendNotShortenedByDelayedRenewal",
+	},
+	{
+		Name: "reservation shortens the TTL",
+		File: "lua/prolong.lua",
+		Old:  "raise_ttl(lock_key, ttl_ms)",
+		New:  "redis.call('PEXPIRE', lock_key, ttl_ms)",
+
+		Package: lease, Run: "TestExtendNotShortenedByDelayedReservation",
+	},
+	{
+		Name: "duplicate acquire shortens the TTL",
+		File: "lua/acquire.lua",
+		Old:  "raise_ttl(lock_key, ttl_ms)",
+		New:  "redis.call('PEXPIRE', lock_key, ttl_ms)",
+
+		Package: lease, Run: "TestExtendNotShortenedByDelayedAcquire",
+	},
+	{
+		Name: "deadline moves backward",
+		File: "internal/lease/renewal.go",
+		Old:  "d.After(l.deadline) {",
+		New:  "!d.Equal(l.deadline) {",
+
+		Package: lease, Run: "TestExtendNeverShortens",
+	},
+	{
+		Name: "MaxHold ends a queue grant before its TTL",
+		File: "internal/lease/grant.go",
+		Old:  "max(h.Max, g.Lease.Terms.TTL)",
+		New:  "h.Max",
+
+		Package: clienttest,
+		Run:     "TestAcquireBehavesTheSameOnEveryRoute/single/queue/MaxHoldBelowTTL",
+	},
+	{
+		Name: "short queue grant not renewed promptly",
+		File: "internal/lease/renewal.go",
+		Old:  "time.Now().Add(raiseAfter)",
+		New:  "sent.Add(l.currentTTL / renewDivisor)",
+
+		Package: coordinator, Run: "TestQueueGrantSurvivesStall",
+	},
+}

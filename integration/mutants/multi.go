@@ -1,0 +1,69 @@
+package mutants
+
+// multiMutants cover AcquireAll and DoAll.
+var multiMutants = []Mutant{
+	{
+		Name: "later locks held while waiting for an earlier one",
+		File: "internal/coordinator/ordered.go",
+		Old:  "\t\trollBackRange(next, end)\n",
+		New:  "",
+
+		Package: coordinator, Run: "TestAcquireInOrderWaitsWithoutLaterItems",
+	},
+	{
+		Name: "group release through a sharding proxy reported as lost",
+		File: "internal/redisstore/multi.go",
+		Old:  "(transport.IsRefusal(raw) || raw == int64(0))",
+		New:  "transport.IsRefusal(raw)",
+
+		Package: clienttest, Run: "TestDoAllThroughShardingProxy",
+	},
+	{
+		Name: "group release reports a lost lock as released",
+		File: "internal/redisstore/multi.go",
+		Old:  "(transport.IsRefusal(raw) || raw == int64(0))",
+		New:  "raw == int64(0)",
+
+		Package: clienttest, Run: "TestLocksReleaseReportsLossPerLock",
+	},
+	{
+		Name: "group context survives the loss of one lock",
+		File: "multi.go",
+		Old:  "\t\t\tcancels[last](cause)\n",
+		New:  "",
+
+		Package: clienttest, Run: "TestLocksContextEndsOnFirstLoss",
+	},
+	{
+		Name: "group release canceled by its own context",
+		File: "lock.go",
+		Old:  "slices.ContainsFunc(all, mayCancelCtx)",
+		New:  "slices.ContainsFunc(all[:0], mayCancelCtx)",
+
+		Package: clienttest, Run: "TestLocksReleaseWithOwnContext",
+	},
+	{
+		Name: "group not rolled back after a hook panic",
+		File: "internal/coordinator/multi.go",
+		Old:  "if !replied[i] {",
+		New:  "if false {",
+
+		Package: clienttest, Run: "TestDoAllLeavesNoKeysAfterHookPanic",
+	},
+	{
+		Name: "group rollback blocks other waiters",
+		File: "internal/coordinator/multi.go",
+		Old:  "if missing >= 0 && slices.Contains(granted[missing:], true) {",
+		New:  "if false {",
+
+		Package: clienttest, Run: "TestAcquireAllRollbackDoesNotBlockWaiters",
+	},
+	{
+		Name: "DoAll ignores an overrun after an unconfirmed early release",
+		File: "multi.go",
+		Old:  "lk.doResult(overran[i],",
+		New:  "lk.doResult(false,",
+
+		Package: clienttest, Run: "TestDoAllReportsLossAfterUnconfirmedEarlyRelease",
+	},
+}

@@ -1,0 +1,37 @@
+package mutants
+
+// onceMutants cover Once and its done marks.
+var onceMutants = []Mutant{
+	{
+		Name: "Once keeps waiting at a done mark",
+		File: "internal/coordinator/wait.go",
+		Old:  "a.params.Once && errors.Is(err, driver.ErrDone)",
+		New:  "false",
+
+		Package: clienttest, Run: conformanceWithTimeouts + "once,_and_everybody_hears_of_it",
+	},
+	{
+		Name: "Once succeeds without a confirmed mark",
+		File: "internal/lease/grant.go",
+		Old:  "g.doneFor > 0 && g.Lease.deletes.confirmed",
+		New:  "g.doneFor > 0",
+
+		Package: clienttest, Run: "TestOnceUnconfirmedMark",
+	},
+	{
+		Name: "MinHold stores a done mark",
+		File: "internal/redisstore/release.go",
+		Old:  `return ":kept"`,
+		New:  `return ":done"`,
+
+		Package: clienttest, Run: "TestOnceAfterMinHold",
+	},
+	{
+		Name: "local waiters of Once not dismissed by a done mark",
+		File: "internal/coordinator/head.go",
+		Old:  "return !w.onceSince.IsZero() && !w.onceSince.After(marked)",
+		New:  "return false",
+
+		Package: clienttest, Run: "TestOnceWakesAllWaiters",
+	},
+}

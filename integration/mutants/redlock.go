@@ -1,0 +1,294 @@
+package mutants
+
+// redlockMutants cover locking on a quorum of nodes.
+var redlockMutants = []Mutant{
+	{
+		Name: "Redlock has no drift allowance",
+		File: "internal/lease/instant.go",
+		Old:  "return ttl/100 + 2*time.Millisecond",
+		New:  "return 0 * ttl",
+
+		Package: redlock, Run: "TestAHolderIsToldBeforeClocksThatGainAPercentLetAnotherIn",
+	},
+	{
+		Name: "Redlock reservation rolls back a lease that is already released",
+		File: "redlock/renew.go",
+		Old:  " && (r.held == nil || r.held())",
+		New:  "",
+
+		Package: redlock, Run: "TestAProlongationThatTheReleaseOvertakesGivesNothingUp",
+	},
+	{
+		Name: "Redlock renewal counts nodes where it restored the token",
+		File: "redlock/renew.go",
+		Old:  "n.Renew(limited, rs, func(k int, _ driver.RenewReply, err error) { b.answer(ctx, k, i, err) })",
+		New: "n.Renew(limited, rs, func(k int, _ driver.RenewReply, err error) {\n" +
+			"\t\tif errors.Is(err, driver.ErrLost) {\n" +
+			"\t\t\tr := b.rs[k]\n" +
+			"\t\t\tr.wantHolder, r.fence, r.limit = true, driver.FenceOff, patience(r.ttl)\n" +
+			"\t\t\tif _, e := acquire(n.Store, limited, r); e == nil {\n" +
+			"\t\t\t\terr = nil\n" +
+			"\t\t\t}\n" +
+			"\t\t}\n" +
+			"\t\tb.answer(ctx, k, i, err)\n" +
+			"\t})",
+
+		Package: redlock, Run: "TestNodesThatGetTheTokenAgainDoNotCountBefore",
+	},
+	{
+		Name: "Redlock writes a fence back without checking the token",
+		File: "lua/prolong.lua",
+		Old:  "if not is_held_by(value, token) then",
+		New: "if counter_key and fence_count == '0' then\n" +
+			"  redis.call('SET', counter_key, highest_fence)\n" +
+			"  return {0, highest_fence}\n" +
+			"end\n" +
+			"if not is_held_by(value, token) then",
+
+		Package: redlock, Run: "TestASlowWriteBackOverMiniredisDoesNotMakeAFenceComeTwice",
+	},
+	{
+		Name: "Redlock restores the token during a release",
+		Edits: []Edit{
+			{
+				File: "redlock/token.go",
+				Old:  "if r.held != nil && !r.held() {",
+				New:  "if r.held != nil && q == nil {",
+			},
+			{
+				File: "redlock/token.go",
+				Old:  "if t.ended != nil || t.underWay[i] > 0 {",
+				New:  "if t.underWay[i] > 0 {",
+			},
+		},
+
+		Package: redlock, Run: "TestNothingIsReinstalledAfterARelease",
+	},
+	{
+		Name: "Redlock restores the token after a release",
+		File: "redlock/token.go",
+		Old:  "if r.held != nil && !r.held() {",
+		New:  "if r.held != nil && q == nil {",
+
+		Package: redlock, Run: "TestRenewAfterReleaseInstalls",
+	},
+	{
+		Name: "Redlock restores the token over another holder's",
+		Edits: []Edit{
+			{
+				File: "redlock/token.go",
+				Old:  "r.wantHolder, r.fence, r.fences, r.limit = true, driver.FenceOff, 0, patience(r.ttl)",
+				New:  "r.wantHolder, r.fence, r.fences, r.limit, r.unanswered = true, driver.FenceOff, 0, patience(r.ttl), -1",
+			},
+			{
+				File: "internal/redisstore/acquire.go",
+				Old:  `return r.From != "" || r.Resent || r.WantHolder || r.Fence != driver.FenceOff || s.permits != nil`,
+				New:  "return r.Unanswered >= 0 && (r.Resent || r.WantHolder || r.Fence != driver.FenceOff)",
+			},
+			{
+				File: "internal/redisstore/acquire.go",
+				Old:  "\"nx\")...)\n",
+				New: "\"nx\")...)\n" +
+					"\tif r.Unanswered < 0 {\n" +
+					"\t\tm.cmd = *redis.NewStatusCmd(ctx, m.args[:5]...)\n" +
+					"\t}\n",
+			},
+		},
+
+		Package: redlock, Run: "TestANodeThatHasForgottenGetsItsTokenAgain",
+	},
+	{
+		Name: "Redlock does not roll back a failed vote",
+		File: "redlock/acquire.go",
+		Old:  "\tif maybe == 0 {\n",
+		New:  "\tif maybe <= q.all {\n",
+
+		Package: redlock, Run: "TestTwoSilentNodesOfThreeFailSoonAndLeaveNothing",
+	},
+	{
+		Name: "Redlock rolls back without waiting for votes in flight",
+		File: "redlock/token.go",
+		Old:  "\t\t\t\twaits.add(i)\n",
+		New:  "",
+
+		Package: redlock, Run: "TestALateGrantIsGivenBack",
+	},
+	{
+		Name: "Redlock rollback ignores votes in doubt",
+		File: "redlock/token.go",
+		Old:  "\tif unknown {\n\t\tended.doubt(i, until)\n\t}\n",
+		New:  "",
+
+		Package: redlock, Run: "TestALateGrantIsGivenBack",
+	},
+	{
+		Name: "Redlock reuses a rolled-back token in the next attempt",
+		File: "internal/coordinator/token.go",
+		Old:  "r.Token, r.Resent, a.inDoubt = a.tokenFor(r.Key.Lock), false, lease.InDoubt{}",
+		New:  "r.Resent, a.inDoubt = false, lease.InDoubt{}",
+
+		Package: redlock, Run: "TestNoVoteHasATokenThatWasGivenBack",
+	},
+	{
+		Name: "Redlock reuses a rolled-back token in the next vote",
+		File: "redlock/acquire.go",
+		Old:  "= coordinator.NewToken(), true, false",
+		New:  "= r.token+coordinator.NewToken()[:0], true, false",
+
+		Package: redlock, Run: "TestNoVoteHasATokenThatWasGivenBack",
+	},
+	{
+		Name: "Redlock reports an in-doubt release as a loss",
+		File: "redlock/release.go",
+		Old:  "v.undecided(ctx)",
+		New:  "v.noQuorum()",
+
+		Package: redlock, Run: "TestAReleaseThatOneNodeMayHaveDoneIsUnknown",
+	},
+	{
+		Name: "Redlock reports a refused release as in doubt",
+		File: "redlock/release.go",
+		Old:  "v.noQuorum()",
+		New:  "v.undecided(ctx)",
+
+		Package: redlock, Run: "TestARefusedReleaseMakesNoSuccessOfALoss",
+	},
+	{
+		Name: "Redlock decides a refused release before all nodes reply",
+		File: "redlock/vote.go",
+		Old:  "case v.op == releasing && v.refusedForNow() && v.open != 0:",
+		New:  "case v.op == releasing && v.refusedForNow() && v.open > v.q.all:",
+
+		Package: redlock, Run: "TestARefusedReleaseMakesNoSuccessOfALoss",
+	},
+	{
+		Name: "Redlock finishes a refused release in the background",
+		File: "redlock/release.go",
+		Old:  "q.reopen(v)",
+		New:  "for i := range q.nodes {\n\t\t\tv.gave(i, v.noQuorum())\n\t\t}",
+
+		Package: redlock, Run: "TestAReleaseThatNodesRefuseIsLeftToTheCaller",
+	},
+	{
+		Name: "Redlock ignores late votes after a refused release",
+		File: "redlock/release.go",
+		Old:  "\t\tq.reopen(v)\n",
+		New:  "",
+
+		Package: redlock, Run: "TestAReleaseAfterARefusedOneKnowsOfTakesWithoutAnAnswer",
+	},
+	{
+		Name: "Redlock matches ErrNoQuorum in a context cause",
+		File: "redlock/redlock.go",
+		Old:  "ErrNoQuorum = errwrap.Sentinel(",
+		New:  "ErrNoQuorum = errors.New(",
+
+		Package: redlock, Run: "TestACauseOfAContextSaysNothingOfTheQuorum",
+	},
+	{
+		Name: "Redlock does not log a hook panic on one node",
+		File: "watchdog.go",
+		Old:  "} else if reply.Partial != nil {",
+		New:  "} else if err != nil {",
+
+		Package: redlock, Run: "TestAHookThatPanicsAtOneNodeIsLogged",
+	},
+	{
+		Name: "Redlock treats its own votes as another holder's",
+		File: "redlock/vote.go",
+		Old:  `if reply.holder != "" && slices.Contains(v.given, reply.holder) {`,
+		New:  `if reply.holder == "?" && slices.Contains(v.given, reply.holder) {`,
+
+		Package: redlock, Run: "TestOwnVotesThatAreBeingGivenBackAreNotHeldByAnother",
+	},
+	{
+		Name: "Redlock rolls back before a slow free node replies",
+		File: "redlock/vote.go",
+		Old:  "lately, known := v.q.slowest(v.open)",
+		New:  "lately, known := time.Duration(0), true",
+
+		Package: redlock, Run: "TestAFreeNodeThatIsFarAwayIsWaitedFor",
+	},
+	{
+		Name: "Redlock does not roll back a vote after a proxy error",
+		File: "internal/transport/class.go",
+		Old:  `return Unknown, ""`,
+		New:  `return Permanent, ""`,
+
+		Package: redlock, Run: "TestVotesWithAnErrorOfAProxyAreGivenBack",
+	},
+	{
+		Name: "Redlock counts a node twice",
+		File: "redlock/identity.go",
+		Old:  "if others := q.ids.suspects(i, v.yes); others != 0 {",
+		New:  "if others := q.ids.suspects(i, v.yes); others == q.all {",
+
+		Package: redlock, Run: "TestANodeNamedTwiceIsRefused",
+	},
+	{
+		Name: "Redlock treats a queue grant on one node as a quorum",
+		File: "redlock/turns.go",
+		Old:  "g.Lasts = 0\n",
+		New:  "g.Lasts += 0\n",
+
+		Package: redlock, Run: "TestTheNextInLineCostsOneCommandMoreThanAFreeLock",
+	},
+	{
+		Name: "Redlock queue stalls behind a stale key on one node",
+		File: "redlock/turns.go",
+		Old:  "same := l.holder == holder && holder != \"\"\n",
+		New:  "same := l.holder == \"?\"\n",
+
+		Package: redlock, Run: "TestALeftoverAtTheLinesNodeDoesNotStopTheLine",
+	},
+	{
+		Name: "Redlock waiter stays in a queue that the holder does not serve",
+		File: "redlock/turns.go",
+		Old:  "TokenSpent: true, Deaf: held,",
+		New:  "TokenSpent: true, Deaf: held && false,",
+
+		Package: redlock, Run: "TestAProcessThatStandsInAnotherLineIsNotStarved",
+	},
+	{
+		Name: "Redlock queue head gives up while a release is in flight",
+		File: "redlock/turns.go",
+		Old:  "errors.Is(err, driver.ErrHeld) || errors.Is(err, ErrSplit)",
+		New:  "errors.Is(err, driver.ErrHeld)",
+
+		Package: redlock, Run: "TestTheNextInLineIsServedAlsoIfAReleaseReachesANodeLate",
+	},
+	{
+		Name: "Redlock treats a node that refuses one key as unresponsive",
+		File: "redlock/quorum.go",
+		Old:  "case !errors.Is(err, driver.ErrUnknown) && errors.As(err, new(redis.Error)):",
+		New:  "case false && errors.As(err, new(redis.Error)):",
+
+		Package: redlock, Run: "TestANameWhoseKeyIsOfAnotherTypeCostsNobodyThePlaceInLine",
+	},
+	{
+		Name: "Redlock frees a broken lock before its holder releases",
+		File: "redlock/renew.go",
+		Old:  "errors.Is(err, driver.ErrLost) && !errors.Is(err, driver.ErrBroken) &&",
+		New:  "errors.Is(err, driver.ErrLost) &&",
+
+		Package: redlock,
+		Run:     "TestConformanceOverFiveMiniredisInVirtualTime/a_broken_lock_goes_on_when_its_holder_is_out",
+	},
+	{
+		Name: "Redlock applies a refused enqueue to every key",
+		Edits: []Edit{
+			{
+				File: "redlock/turns.go",
+				Old:  "noQueue.Add(r.key.Lock,",
+				New:  `noQueue.Add("",`,
+			},
+			{
+				File: "redlock/quorum.go",
+				Old:  "noQueue.Has(key.Lock)",
+				New:  `noQueue.Has("")`,
+			},
+		},
+
+		Package: redlock, Run: "TestRefusedEnqueueAffectsOnlyItsKey",
+	},
+}

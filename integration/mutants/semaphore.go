@@ -1,0 +1,61 @@
+package mutants
+
+// semaphoreMutants cover permits and Resize.
+var semaphoreMutants = []Mutant{
+	{
+		Name: "grant to a token that holds a permit",
+		File: "semaphore/lua/lib/adapter.lua",
+		Old:  "if not entry or not find_permit(sem, entry) then",
+		New:  "if true then",
+
+		Package: coordinator, Run: "TestSemaphoreGrantsDuplicateEntryOnce",
+	},
+	{
+		Name: "permit with an earlier expiry freed late",
+		File: "semaphore/lua/lib/permits.lua",
+		Old:  " or permit.expires < sem.next_expiry",
+		New:  "",
+
+		Package: semaphore, Run: "TestOneWhoHasDiedInLineHoldsNobodyUpForATTL",
+	},
+	{
+		Name: "permit removed by Resize granted again",
+		File: "semaphore/lua/lib/adapter.lua",
+		Old:  " and (sem.current.index < sem.size or sem.free == '')",
+		New:  "",
+
+		Package: semaphore, Run: "TestAllHaveToSayTheSameNumber",
+	},
+	{
+		Name: "permit granted while there are too many holders",
+		File: "semaphore/lua/lib/adapter.lua",
+		Old:  "if sem.current and count_permits(sem) > sem.size then",
+		New:  "if false then",
+
+		Package: semaphore, Run: "TestAllHaveToSayTheSameNumber",
+	},
+	{
+		Name: "retry after a lost reply returns another permit's fence",
+		File: "semaphore/lua/lib/adapter.lua",
+		Old:  "if sem.current and not sem.new_fence then",
+		New:  "if false then",
+
+		Package: semaphore, Run: "TestAGrantWhoseReplyWasLostKeepsItsFence",
+	},
+	{
+		Name: "handover after Resize takes another holder's permit",
+		File: "semaphore/lua/lib/adapter.lua",
+		Old:  "(sem.current.index < sem.size or sem.free == '')",
+		New:  "sem.current.index < sem.size",
+
+		Package: semaphore, Run: "TestAPlaceThatIsHandedOverAfterResizeStaysWhatItWas",
+	},
+	{
+		Name: "process limited to one permit",
+		File: "internal/coordinator/acquire.go",
+		Old:  "if l.Barged = q.semaphore; l.Barged {",
+		New:  "if l.Barged {",
+
+		Package: semaphore, Run: "TestAPlaceComesFreeWhenItsProcessHasDied",
+	},
+}

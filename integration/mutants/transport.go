@@ -1,0 +1,262 @@
+package mutants
+
+// transportMutants cover error classification, hooks, routing and batching.
+var transportMutants = []Mutant{
+	{
+		Name: "command treated as unsent after a hook replaces its arguments",
+		File: "internal/transport/message.go",
+		Old:  "case slices.Contains(args, any(&m.marker)) ||",
+		New:  "case len(args) > 0 || slices.Contains(args, any(&m.marker)) ||",
+
+		Package: clienttest, Run: "TestLostReplyWithHookThatReplacesArguments",
+	},
+	{
+		Name: "withdrawn command breaks its pipeline",
+		File: "internal/transport/message.go",
+		Old: "\tcase m.marker.state.Load() == withdrawn:\n" +
+			"\t\treturn withdrawnArgs\n" +
+			"\tcase slices",
+		New: "\tcase slices",
+
+		Package: transport, Run: "TestBatchPartlyWithdrawn",
+	},
+	{
+		Name: "retry does not probe the pool",
+		File: "internal/transport/client.go",
+		Old:  "if c.probe(probeCtx, m, mainPool); probeCtx.Err() != nil {",
+		New:  "if probeCtx.Err() != nil {",
+
+		Package: clienttest, Run: "TestLeaseSurvivesHalfOpenClusterAndWrapperConnections",
+	},
+	{
+		Name: "context error of another caller's dial exposed",
+		File: "internal/transport/result.go",
+		Old:  "if !Expired(b.ctx) && isContextError",
+		New:  "if Expired(b.ctx) && isContextError",
+
+		Package: clienttest, Run: "TestTryAcquireHidesContextErrorOfEarlierDial",
+	},
+	{
+		Name: "separate clients treated as clones",
+		File: "internal/transport/options.go",
+		Old:  "\t\tidentical(x.Dialer, y.Dialer) &&\n",
+		New:  "",
+
+		Package: transport, Run: "TestSharesPoolOnlyWithClones",
+	},
+	{
+		Name: "context cause classified as a client error",
+		File: "internal/transport/result.go",
+		Old:  "case isContextCause(sendCtx, err) || isContextCause(b.ctx, err):",
+		New:  "case alone != alone:",
+
+		Package: transport, Run: "TestClassifyIgnoresContextCause",
+	},
+	{
+		Name: "resend reuses arguments that a hook has rewritten",
+		File: "internal/transport/script.go",
+		Old: "\tfor byText := unanswered > 0; ; byText = true {\n" +
+			"\t\tm := new(scriptCall)\n" +
+			"\t\tname, script := s.Command(byText)\n" +
+			"\t\tm.cmd = *redis.NewCmd(ctx, fill(&m.Message, append(m.args[:0], name, script))...)\n",
+		New: "\tvar args []any\n" +
+			"\tfor byText := unanswered > 0; ; byText = true {\n" +
+			"\t\tm := new(scriptCall)\n" +
+			"\t\tname, script := s.Command(byText)\n" +
+			"\t\tif args == nil {\n" +
+			"\t\t\targs = fill(&m.Message, append(m.args[:0], name, script))\n" +
+			"\t\t}\n" +
+			"\t\targs[0], args[1] = name, script\n" +
+			"\t\tm.cmd = *redis.NewCmd(ctx, args...)\n",
+
+		Package: clienttest, Run: "TestHookRewritesArgumentsOnce",
+	},
+	{
+		Name: "hook context never expires",
+		File: "internal/transport/context.go",
+		Old:  "shared := c.deadline.get()",
+		New:  "shared := context.WithoutCancel(ctx)",
+
+		Package: clienttest, Run: "TestHookContextFollowsContextContract",
+	},
+	{
+		Name: "unsent command treated as in doubt",
+		File: "internal/transport/result.go",
+		Old:  "classify(err, !m.withdraw(), alone)",
+		New:  "classify(err, true, alone)",
+
+		Package: clienttest, Run: "TestTryAcquireOneFaultSameErrorOnEveryClient",
+	},
+	{
+		Name: "proxy error treated as a Redis refusal",
+		File: "internal/transport/class.go",
+		Old:  `return Unknown, ""`,
+		New:  `return Permanent, ""`,
+
+		Package: clienttest, Run: "TestTryAcquireOneFaultSameErrorOnEveryClient",
+	},
+	{
+		Name: "error code trusted without its message",
+		File: "internal/transport/class.go",
+		Old:  "`BUSY (Redis|Valkey) is busy running a (script|module command)`",
+		New:  "`BUSY `",
+
+		Package: transport, Run: "TestClassifyReplyTrustsOnlyKnownRefusals",
+	},
+	{
+		Name: "Redis error text trusted inside a proxy error",
+		File: "internal/transport/class.go",
+		Old:  `regexp.MustCompile("^(?:"+r.text+")")`,
+		New:  "regexp.MustCompile(r.text)",
+
+		Package: transport, Run: "TestClassifyReplyTrustsOnlyKnownRefusals",
+	},
+	{
+		Name: "Redis 6 script error not recognized",
+		File: "internal/transport/class.go",
+		Old:  "prefix.FindString(text)",
+		New:  `prefix.FindString(text[:min(len("ERR "), len(text))])`,
+
+		Package: transport, Run: "TestClassifyReplyTrustsOnlyKnownRefusals",
+	},
+	{
+		Name: "hook panic classified as retryable",
+		File: "internal/transport/result.go",
+		Old:  "\treturn &Failure{Class: class,",
+		New: "\tif res.panicked != nil {\n" +
+			"\t\tclass = Retryable\n" +
+			"\t}\n" +
+			"\treturn &Failure{Class: class,",
+
+		Package: clienttest, Run: "TestHookPanicDuringFirstAttempt",
+	},
+	{
+		Name: "cached clone misses later hooks",
+		File: "internal/transport/options.go",
+		Old:  "\treturn client\n",
+		New:  "\treturn client.WithTimeout(Timeout)\n",
+
+		Package: transport, Run: "TestProcessRunsAllHooks",
+	},
+	{
+		Name: "handshake outlasts the timeout",
+		File: "internal/transport/client.go",
+		Old:  "c.idleConns(pool) > 0",
+		New:  "c.idleConns(pool) >= 0",
+
+		Package: transport, Run: "TestProcessLimitCoversHandshake",
+	},
+	{
+		Name: "batch runs in the context of one caller",
+		File: "internal/transport/batch.go",
+		Old:  "if len(bt.requests) == 1 {",
+		New:  "if len(bt.requests) > 0 {",
+
+		Package: clienttest, Run: "TestHookSeesCorrectCallerAndArguments",
+	},
+	{
+		Name: "stale credentials treated as a permanent failure",
+		File: "internal/transport/result.go",
+		Old:  "if b.retryAuth && hasCode(",
+		New:  "if b.retryAuth && !b.retryAuth && hasCode(",
+
+		Package: clienttest, Run: "TestAcquireRetriesStaleProvidedCredentials",
+	},
+	{
+		Name: "plain client retries MOVED forever",
+		File: "internal/redisstore/store.go",
+		Old:  `if transport.HasCode(err, "MOVED") && !client.IsCluster() {`,
+		New:  `if transport.HasCode(err, "MOVED") && client.IsCluster() {`,
+
+		Package: clienttest, Run: "TestAcquireReportsPlainClientOnClusterNode",
+	},
+	{
+		Name: "wrapped cluster client treated as a single server",
+		File: "internal/redisstore/store.go",
+		Old:  "pubsub.New(transport.Unwrap(rdb))",
+		New:  "pubsub.New(rdb)",
+
+		Package: clienttest, Run: "TestReleaseWakesWaitersOnWrappedClusterClient",
+	},
+	{
+		Name: "background panic not logged",
+		File: "internal/observe/logs.go",
+		Old:  "\tif !panicked {\n",
+		New:  "\tif panicked || !panicked {\n",
+
+		Package: clienttest, Run: "TestHookPanicInBackgroundIsLogged",
+	},
+	{
+		Name: "every retry probes the pool",
+		File: "internal/transport/script.go",
+		Old:  "if unanswered%2 == 1 {",
+		New:  "if unanswered > 0 {",
+
+		Package: transport, Run: "TestCommandRouteAlternates",
+	},
+	{
+		Name: "batched command in flight reported as unsent",
+		File: "internal/transport/batch.go",
+		Old:  "\tif r.element == nil {\n\t\treturn false\n\t}\n",
+		New:  "\tif r.element == nil {\n\t\treturn true\n\t}\n",
+
+		Package: transport, Run: "TestBatchLostReplyIsUnknown",
+	},
+	{
+		Name: "batch sent after all callers have withdrawn",
+		Edits: []Edit{
+			{
+				File: "internal/transport/batch.go",
+				Old:  "r.abandon(r.m)",
+				New:  "&Failure{Class: Unknown, err: r.reason()}",
+			},
+			{
+				File: "internal/transport/batch.go",
+				Old:  "\t\tbt.cancel()\n\t\tb.clearSlowLocked(bt)\n",
+				New:  "\t\tb.clearSlowLocked(bt)\n",
+			},
+		},
+
+		Package: transport, Run: "TestBatchAbandonedDuringDial",
+	},
+	{
+		Name: "unanswered batch blocks later ones",
+		File: "internal/transport/batch.go",
+		Old:  "time.AfterFunc(slowAfter, func",
+		New:  "time.AfterFunc(time.Hour, func",
+
+		Package: transport, Run: "TestBatchUnansweredDoesNotBlockQueue",
+	},
+	{
+		Name: "deadlines set on connections that do not support them",
+		File: "internal/transport/options.go",
+		Old:  "o.ReadTimeout < 0 || o.WriteTimeout < 0",
+		New:  "o == nil",
+
+		Package: transport, Run: "TestProcessOnConnWithoutDeadlines",
+	},
+	{
+		Name: "caller blocked by a credentials provider",
+		File: "internal/transport/client.go",
+		Old:  " || c.blockingCredentials && b.ctx.Done() != nil",
+		New:  "",
+
+		Package: transport, Run: "TestProcessWithSlowCredentialsProvider",
+	},
+	{
+		Name: "caller blocked while the slot map loads",
+		File: "internal/transport/batch.go",
+		Old:  " || !b.primaries.routable.Load()",
+		New:  "",
+
+		Package: transport, Run: "TestBatchDeadlineBeforeSlotMapLoads",
+	},
+	{
+		Name: "batches routed by keys that a hook rewrites",
+		File: "internal/transport/batch.go",
+		Old:  "if ClassOf(err) == Done && firstKey(m.Cmder.Args()) == key {",
+		New:  "if key != nil && ClassOf(err) == Done {",
+
+		Package: transport, Run: "TestBatchDisabledByKeyHookInCluster",
+	},
+}
