@@ -1,0 +1,266 @@
+package compat
+
+import (
+	"os"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+)
+
+// In each scenario, version a stores data and version b acts on it.
+var scenarios = []struct {
+	name     string
+	run      func(t *testing.T, a, b version)
+	extended bool // both versions must be extended
+	permits  int  // positive selects a semaphore
+	redlock  bool
+}{
+	{name: "AcquireHeld", run: acquireHeld},
+	{name: "AcquireHeldRedlock", run: acquireHeld, redlock: true},
+	{name: "AcquireWaiting", run: acquireWaiting},
+	{name: "AcquireQueued", run: acquireQueued, extended: true},
+	{name: "AcquireQueuedSemaphore", run: acquireQueued, extended: true, permits: 1},
+	{name: "AcquireKept", run: acquireKept},
+	{name: "AcquireKeptSemaphore", run: acquireKept, extended: true, permits: 1},
+	{name: "AcquireFullSemaphore", run: acquireFull, extended: true, permits: 2},
+	{name: "FenceCounter", run: fenceCounter},
+	{name: "FenceCounterRedlock", run: fenceCounter, redlock: true},
+	{name: "FenceCounterSemaphore", run: fenceCounter, extended: true, permits: 2},
+	{name: "FenceClock", run: fenceClock},
+	{name: "FenceRaised", run: fenceRaised, extended: true},
+	{name: "SetStale", run: setStale},
+	{name: "BreakHeld", run: breakHeld, extended: true},
+	{name: "BreakHeldSemaphore", run: breakHeld, extended: true, permits: 1},
+	{name: "BreakNowHeld", run: breakNowHeld, extended: true},
+	{name: "BreakNowHeldSemaphore", run: breakNowHeld, extended: true, permits: 1},
+	{name: "OnceDone", run: onceDone, extended: true},
+	{name: "OnceDoneSemaphore", run: onceDone, extended: true, permits: 1},
+	{name: "ResizeInUse", run: resizeInUse, extended: true, permits: 1},
+	{name: "ResumeTicket", run: resumeTicket, extended: true},
+	{name: "ResumeTicketSemaphore", run: resumeTicket, extended: true, permits: 1},
+}
+
+func TestStoredDataSharedWithReleases(t *testing.T) {
+	self, err := os.Executable()
+	require.NoError(t, err)
+	for _, commit := range []string{basicRelease, extendedRelease} {
+		t.Run(commit, func(t *testing.T) {
+			this := version{name: current, program: self}
+			old := version{name: commit, program: buildPeer(t, commit)}
+			t.Run("OldToNew", func(t *testing.T) { runScenarios(t, old, this) })
+			t.Run("NewToOld", func(t *testing.T) { runScenarios(t, this, old) })
+		})
+	}
+}
+
+func runScenarios(t *testing.T, a, b version) {
+	for _, s := range scenarios {
+		if s.extended && (!a.extended() || !b.extended()) {
+			continue
+		}
+		t.Run(s.name, func(t *testing.T) {
+			nodes := 1
+			if s.redlock {
+				nodes = 3
+			}
+			var servers []*redistest.Server
+			for range nodes {
+				servers = append(servers, redistest.Start(t, redistest.Redis7))
+			}
+			a.servers, a.permits = servers, s.permits
+			b.servers, b.permits = servers, s.permits
+			s.run(t, a, b)
+		})
+	}
+}
+
+func acquireHeld(t *testing.T, a, b version) {
+	for _, owner := range []string{"", "host 1"} {
+		holder, other := a.start(t, config{Owner: owner}), b.start(t, config{})
+		holder.do("Acquire")
+		other.do("TryAcquire", "ErrHeld")
+		holder.do("Extend")
+		other.do("TryAcquire", "ErrHeld")
+		holder.do("Release")
+		other.do("Acquire")
+		other.do("Release")
+	}
+}
+
+func acquireWaiting(t *testing.T, a, b version) {
+	holder, waiter := a.start(t, config{Fencing: true}), b.start(t, config{Fencing: true})
+	fence := holder.do("Acquire").Fence
+	waiter.send(request{Op: "Acquire"})
+	rdb := a.servers[0].Client(t)
+	await(t, "the waiter's subscription", func() bool {
+		return len(rdb.PubSubChannels(t.Context(), "*").Val()) > 0 ||
+			len(rdb.PubSubShardChannels(t.Context(), "*").Val()) > 0
+	})
+	holder.do("Release")
+	require.Greater(t, waiter.receive().Fence, fence)
+	holder.do("TryAcquire", "ErrHeld")
+}
+
+// Waiters of alternating versions share one queue, and are granted in order.
+func acquireQueued(t *testing.T, a, b version) {
+	holder := b.start(t, config{Fencing: true})
+	fence := holder.do("Acquire").Fence
+	owners := []string{"waiter 1", "waiter 2", "waiter 3"}
+	var waiters []*process
+	for i, v := range []version{a, b, a} {
+		waiter := v.start(t, config{Owner: owners[i], Fencing: true})
+		waiter.send(request{Op: "Acquire"})
+		waiters = append(waiters, waiter)
+		await(t, "the queue entry of "+owners[i], func() bool {
+			return slices.Equal(owners[:i+1], holder.do("Inspect").Info.Waiters)
+		})
+	}
+	for i, waiter := range waiters {
+		holder.do("Release")
+		next := waiter.receive().Fence
+		require.Greater(t, next, fence)
+		waiter.do("Extend")
+		require.Equal(t, owners[i], holder.do("Inspect").Info.Owner)
+		holder, fence = waiter, next
+	}
+	holder.do("Release")
+	require.Zero(t, holder.do("Inspect").Info)
+}
+
+func acquireKept(t *testing.T, a, b version) {
+	// With an owner, a refused TryAcquire always reads the key's value.
+	holder, other := a.start(t, config{MinHold: ttl}), b.start(t, config{Owner: "host 2"})
+	holder.do("Acquire")
+	holder.do("Release")
+	if !b.extended() {
+		other.do("TryAcquire", "ErrHeld")
+		return
+	}
+	if a.name == current {
+		// The release does not know ":kept", and takes it for another library's.
+		other.do("TryAcquire", "ErrHeld")
+		require.False(t, other.do("TryOnce", "ErrHeld").Ran)
+		require.Equal(t, info{Held: true, Foreign: true}, other.do("Inspect").Info)
+	} else {
+		// The releases write ":done", which is also the done mark of Once.
+		other.do("TryAcquire", "ErrHeld", "ErrDone")
+		require.False(t, other.do("TryOnce", "ErrHeld", "ErrDone").Ran)
+		require.Equal(t, info{Kept: true}, other.do("Inspect").Info)
+	}
+	other.do("BreakNow")
+	other.do("TryAcquire")
+}
+
+func acquireFull(t *testing.T, a, b version) {
+	cfg := config{Fencing: true}
+	first, second, third := a.start(t, cfg), b.start(t, cfg), b.start(t, cfg)
+	// A fence's last three digits are the number of the permit.
+	permit := func(p *process) lock.Fence { return p.do("TryAcquire").Fence % 1000 }
+	firstPermit := permit(first)
+	b.start(t, config{Permits: 3}).do("TryAcquire", "ErrPlaces")
+	require.ElementsMatch(t, []lock.Fence{0, 1}, []lock.Fence{firstPermit, permit(second)})
+	third.do("TryAcquire", "ErrHeld")
+	first.do("Extend")
+	first.do("Release")
+	require.Equal(t, firstPermit, permit(third))
+	second.do("Extend")
+}
+
+func fenceCounter(t *testing.T, a, b version) {
+	requireRisingFences(t, a.start(t, config{Fencing: true}), b.start(t, config{Fencing: true}))
+}
+
+// Only one side uses the clock, so the other depends on the stored counter.
+func fenceClock(t *testing.T, a, b version) {
+	clock, counter := a.start(t, config{ClockFencing: true}), b.start(t, config{Fencing: true})
+	requireRisingFences(t, clock, counter)
+}
+
+func requireRisingFences(t *testing.T, first, second *process) {
+	t.Helper()
+	var last lock.Fence
+	for _, p := range []*process{first, second, first, second} {
+		fence := p.do("Acquire").Fence
+		require.Greater(t, fence, last)
+		last = fence
+		p.do("Release")
+	}
+}
+
+func fenceRaised(t *testing.T, a, b version) {
+	a.start(t, config{Fencing: true}).call(request{Op: "RaiseFence", Fence: 500})
+	require.Equal(t, lock.Fence(501), b.start(t, config{Fencing: true}).do("Acquire").Fence)
+}
+
+func setStale(t *testing.T, a, b version) {
+	a.start(t, config{}).call(request{Op: "Set", Fence: 10})
+	other := b.start(t, config{})
+	other.call(request{Op: "Set", Fence: 9}, "ErrStale")
+	other.call(request{Op: "Set", Fence: 10})
+}
+
+func breakHeld(t *testing.T, a, b version) {
+	admin, holder := a.start(t, config{}), b.start(t, config{Owner: "host 1"})
+	holder.do("Acquire")
+	require.Equal(t, info{Held: true, Owner: "host 1"}, admin.do("Inspect").Info)
+	admin.call(request{Op: "Break", Reason: "it hangs"})
+	want := info{Held: true, Owner: "host 1", Broken: true, Reason: "it hangs"}
+	require.Equal(t, want, holder.do("Inspect").Info)
+	b.start(t, config{}).do("TryAcquire", "ErrHeld")
+	require.Contains(t, holder.do("Extend", "ErrLost", "ErrBroken").Err, "it hangs")
+	holder.do("Release", "ErrLost", "ErrBroken")
+	admin.do("Acquire")
+}
+
+func breakNowHeld(t *testing.T, a, b version) {
+	holder, admin := a.start(t, config{Owner: "host 1"}), b.start(t, config{})
+	holder.do("Acquire")
+	admin.do("BreakNow")
+	admin.do("TryAcquire")
+	holder.do("Extend", "ErrLost")
+	holder.do("Release", "ErrLost")
+	admin.do("Extend")
+}
+
+func onceDone(t *testing.T, a, b version) {
+	require.True(t, a.start(t, config{}).do("TryOnce").Ran)
+	other := b.start(t, config{})
+	require.False(t, other.do("TryOnce", "ErrHeld", "ErrDone").Ran)
+	require.Equal(t, info{Kept: true}, other.do("Inspect").Info)
+	other.do("Break")
+	require.True(t, other.do("TryOnce").Ran)
+}
+
+func resizeInUse(t *testing.T, a, b version) {
+	admin, first, second := a.start(t, config{}), b.start(t, config{}), b.start(t, config{})
+	first.do("TryAcquire")
+	second.do("TryAcquire", "ErrHeld")
+	admin.call(request{Op: "Resize", Permits: 2})
+	second.do("TryAcquire")
+	admin.do("TryAcquire", "ErrHeld")
+
+	admin.call(request{Op: "Resize", Permits: 1})
+	second.do("Extend")
+	first.do("Release")
+	first.do("TryAcquire", "ErrHeld")
+	second.do("Release")
+	first.do("TryAcquire")
+}
+
+func resumeTicket(t *testing.T, a, b version) {
+	sender := a.start(t, config{Owner: "sender", Fencing: true})
+	receiver := b.start(t, config{Owner: "receiver", Fencing: true})
+	fence := sender.do("Acquire").Fence
+	resume := request{Op: "Resume", Ticket: sender.do("Handover").Ticket}
+	receiver.do("TryAcquire", "ErrHeld")
+	require.Greater(t, receiver.call(resume).Fence, fence)
+	sender.call(resume, "ErrLost")
+	require.Equal(t, info{Held: true, Owner: "receiver"}, sender.do("Inspect").Info)
+
+	sender.call(request{Op: "ReleaseTicket", Ticket: receiver.do("Handover").Ticket})
+	sender.do("TryAcquire")
+}
