@@ -74,11 +74,11 @@ func (a attempt) forWaiting() *attempt {
 	return &a
 }
 
-// delayedAttempt returns an attempt whose first try is due at nextTry. lastWord
+// delayedAttempt returns an attempt whose first try is due at nextTry. lastErr
 // is the error of the key's last try, whichever goroutine made it.
-func (c *Coordinator) delayedAttempt(p *Params, nextTry time.Time, lastWord error) *attempt {
+func (c *Coordinator) delayedAttempt(p *Params, nextTry time.Time, lastErr error) *attempt {
 	a := c.newAttempt(p).forWaiting()
-	a.nextTry, a.lastErr = nextTry, lastWord
+	a.nextTry, a.lastErr = nextTry, lastErr
 	return a
 }
 
