@@ -43,9 +43,12 @@ func (s *Store) Inspect(ctx context.Context, key driver.Key) (driver.Info, error
 }
 
 // inspect runs Scripts.Inspect, and returns its raw outcome.
-func (s *Store) inspect(ctx context.Context, keysAndArguments ...any) (any, error) {
-	reply, _, err := s.run(ctx, s.scripts.Inspect, 0, 0, func(_ *call.Message, args []any) []any {
-		return append(args, keysAndArguments...)
+func (s *Store) inspect(ctx context.Context, keysAndArguments ...any) (reply any, err error) {
+	_ = resendOnce(ctx, func(unanswered int) error {
+		reply, _, err = s.run(ctx, s.scripts.Inspect, unanswered, 0, func(_ *call.Message, args []any) []any {
+			return append(args, keysAndArguments...)
+		})
+		return s.outcome(err)
 	})
 	return reply, err
 }
@@ -129,7 +132,10 @@ func (s *Store) BreakIf(ctx context.Context, r driver.BreakRequest, match func(d
 	case token == "":
 		return driver.Permanent(errOtherType)
 	case r.Now || i.Kept:
-		_, err = s.Release(ctx, driver.ReleaseRequest{Key: r.Key, Token: token})
+		err = resendOnce(ctx, func(unanswered int) error {
+			_, err := s.Release(ctx, driver.ReleaseRequest{Key: r.Key, Token: token, Unanswered: unanswered})
+			return err
+		})
 		if errors.Is(err, driver.ErrLost) {
 			return nil
 		}
@@ -139,13 +145,29 @@ func (s *Store) BreakIf(ctx context.Context, r driver.BreakRequest, match func(d
 	case i.Remaining < 0:
 		return driver.Permanent(errEndless)
 	}
-	reply, _, err := s.run(ctx, s.scripts.Break, 0, 0, func(m *call.Message, args []any) []any {
-		return append(args, 1, r.Key.Lock, m.Proof(token), r.Reason)
+	return resendOnce(ctx, func(unanswered int) error {
+		reply, _, err := s.run(ctx, s.scripts.Break, unanswered, 0, func(m *call.Message, args []any) []any {
+			return append(args, 1, r.Key.Lock, m.Proof(token), r.Reason)
+		})
+		if err = s.outcome(err); err == nil && reply != int64(0) && reply != int64(1) {
+			err = Unexpected(reply)
+		}
+		return err
 	})
-	if err = s.outcome(err); err == nil && reply != int64(0) && reply != int64(1) {
-		err = Unexpected(reply)
+}
+
+// resendOnce repeats an idempotent command that got no reply, as after a load
+// balancer has closed an idle connection. send returns a driver error.
+func resendOnce(ctx context.Context, send func(unanswered int) error) error {
+	err := send(0)
+	if _, panicked := call.Panicked(err); panicked || !errors.Is(err, driver.ErrUnknown) || ctx.Err() != nil {
+		return err
 	}
-	return err
+	again := send(1)
+	if again == nil || errors.Is(again, driver.ErrLost) {
+		return again
+	}
+	return fmt.Errorf("%w; before: %w", again, err)
 }
 
 // pageSize is how many keys a server looks at for one command.
@@ -161,11 +183,15 @@ func (s *Store) Keys(ctx context.Context, pattern string) iter.Seq2[string, erro
 		}
 		for _, c := range clients {
 			for cursor := uint64(0); ; {
-				m := new(call.Message)
-				cmd := redis.NewScanCmd(ctx, nil, "scan", cursor, "match", m.Proof(pattern), "count", pageSize)
-				m.Cmder = cmd
-				if err := c.Process(ctx, m, 0); err != nil {
-					yield("", s.outcome(err))
+				var cmd *redis.ScanCmd
+				err := resendOnce(ctx, func(int) error {
+					m := new(call.Message)
+					cmd = redis.NewScanCmd(ctx, nil, "scan", cursor, "match", m.Proof(pattern), "count", pageSize)
+					m.Cmder = cmd
+					return s.outcome(c.Process(ctx, m, 0))
+				})
+				if err != nil {
+					yield("", err)
 					return
 				}
 				var page []string
