@@ -126,7 +126,10 @@ func (s *Store) BreakIf(
 	case token == "":
 		return driver.Permanent(errOtherType)
 	case r.Now || info.Kept:
-		_, err = s.Release(ctx, driver.ReleaseRequest{Key: r.Key, Token: token})
+		err = resendOnce(ctx, func(unanswered int) error {
+			_, err := s.Release(ctx, driver.ReleaseRequest{Key: r.Key, Token: token, Unanswered: unanswered})
+			return err
+		})
 		if errors.Is(err, driver.ErrLost) {
 			return nil
 		}
@@ -139,11 +142,27 @@ func (s *Store) BreakIf(
 	fill := func(m *transport.Message, args []any) []any {
 		return s.appendPermits(append(args, 1, r.Key.Lock, m.Marker(token), r.Reason))
 	}
-	reply, _, err := s.client.Run(ctx, s.scripts.Break, 0, 0, fill)
-	if err = s.outcome(err); err == nil && reply != int64(0) && reply != int64(1) {
-		err = Unexpected(reply)
+	return resendOnce(ctx, func(unanswered int) error {
+		reply, _, err := s.client.Run(ctx, s.scripts.Break, unanswered, 0, fill)
+		if err = s.outcome(err); err == nil && reply != int64(0) && reply != int64(1) {
+			err = Unexpected(reply)
+		}
+		return err
+	})
+}
+
+// resendOnce repeats an idempotent command that got no reply, as after a load
+// balancer has closed an idle connection. send returns a driver error.
+func resendOnce(ctx context.Context, send func(unanswered int) error) error {
+	err := send(0)
+	if _, panicked := transport.Panicked(err); panicked || !errors.Is(err, driver.ErrUnknown) || ctx.Err() != nil {
+		return err
 	}
-	return err
+	again := send(1)
+	if again == nil || errors.Is(again, driver.ErrLost) {
+		return again
+	}
+	return fmt.Errorf("%w; before: %w", again, err)
 }
 
 // pageSize is the COUNT of each SCAN.
@@ -159,12 +178,16 @@ func (s *Store) Keys(ctx context.Context, pattern string) iter.Seq2[string, erro
 		}
 		for _, c := range clients {
 			for cursor := uint64(0); ; {
-				m := new(transport.Message)
-				cmd := redis.NewScanCmd(ctx, nil,
-					"scan", cursor, "match", m.Marker(pattern), "count", pageSize)
-				m.Cmder = cmd
-				if err := c.Process(ctx, m, 0); err != nil {
-					yield("", s.outcome(err))
+				var cmd *redis.ScanCmd
+				err := resendOnce(ctx, func(int) error {
+					m := new(transport.Message)
+					cmd = redis.NewScanCmd(ctx, nil,
+						"scan", cursor, "match", m.Marker(pattern), "count", pageSize)
+					m.Cmder = cmd
+					return s.outcome(c.Process(ctx, m, 0))
+				})
+				if err != nil {
+					yield("", err)
 					return
 				}
 				var page []string

@@ -35,9 +35,12 @@ func (s *Store) Run(ctx context.Context, script *transport.Script, args ...any) 
 }
 
 // runRaw is like Run, but returns the transport's error untranslated.
-func (s *Store) runRaw(ctx context.Context, script *transport.Script, args ...any) (any, error) {
-	reply, _, err := s.client.Run(ctx, script, 0, 0, func(_ *transport.Message, cmd []any) []any {
-		return s.appendPermits(append(cmd, args...))
+func (s *Store) runRaw(ctx context.Context, script *transport.Script, args ...any) (reply any, err error) {
+	_ = resendOnce(ctx, func(unanswered int) error {
+		reply, _, err = s.client.Run(ctx, script, unanswered, 0, func(_ *transport.Message, cmd []any) []any {
+			return s.appendPermits(append(cmd, args...))
+		})
+		return s.outcome(err)
 	})
 	return reply, err
 }
