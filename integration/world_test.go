@@ -127,7 +127,15 @@ func keysOf(ctx context.Context, rdb redis.UniversalClient) (all []string, err e
 		return append(all, places...), err
 	}
 	var mu sync.Mutex // guards all
+	slots, err := cluster.ClusterSlots(ctx).Result()
+	if err != nil {
+		return nil, err
+	}
 	err = cluster.ForEachMaster(ctx, func(ctx context.Context, node *redis.Client) error {
+		owns := func(s redis.ClusterSlot) bool { return s.Nodes[0].Addr == node.Options().Addr }
+		if !slices.ContainsFunc(slots, owns) { // a dead primary that was replaced
+			return nil
+		}
 		keys, err := keysOf(ctx, node)
 		mu.Lock()
 		defer mu.Unlock()

@@ -388,3 +388,11 @@ func (c Client) Node(ctx context.Context, key string) (address string) {
 }
 
 const forever = time.Duration(math.MaxInt64)
+
+// Addr returns the server's address, or "" for a cluster.
+func (c Client) Addr() string {
+	if single, ok := c.inner.(interface{ Options() *redis.Options }); ok {
+		return single.Options().Addr
+	}
+	return ""
+}

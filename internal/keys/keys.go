@@ -169,3 +169,6 @@ var numbers = sync.OnceValue(func() *[Slots]int {
 	}
 	return &table
 })
+
+// InSlot returns a key that hashes to slot.
+func InSlot(slot int) string { return strconv.Itoa(numbers()[slot]) }

@@ -14,6 +14,7 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/call"
 	"github.com/lock/lock/internal/holder"
+	"github.com/lock/lock/internal/keys"
 )
 
 // broken is the loss of a lease that somebody has broken.
@@ -190,6 +191,9 @@ func (s *Store) Keys(ctx context.Context, pattern string) iter.Seq2[string, erro
 					m.Cmder = cmd
 					return s.outcome(c.Process(ctx, m, 0))
 				})
+				if err != nil && !s.ownsSlot(ctx, c) {
+					break
+				}
 				if err != nil {
 					yield("", err)
 					return
@@ -207,4 +211,15 @@ func (s *Store) Keys(ctx context.Context, pattern string) iter.Seq2[string, erro
 			}
 		}
 	}
+}
+
+// ownsSlot reports whether a primary may own a slot. A cluster can go on listing a
+// dead primary after its replica has taken over.
+func (s *Store) ownsSlot(ctx context.Context, primary call.Client) bool {
+	for slot := range keys.Slots {
+		if owner := s.client.Node(ctx, keys.InSlot(slot)); owner == "" || owner == primary.Addr() {
+			return true
+		}
+	}
+	return false
 }
