@@ -186,6 +186,9 @@ func (s *Store) Keys(ctx context.Context, pattern string) iter.Seq2[string, erro
 					m.Cmder = cmd
 					return s.outcome(c.Process(ctx, m, 0))
 				})
+				if err != nil && !s.ownsSlot(ctx, c) {
+					break
+				}
 				if err != nil {
 					yield("", err)
 					return
@@ -203,4 +206,15 @@ func (s *Store) Keys(ctx context.Context, pattern string) iter.Seq2[string, erro
 			}
 		}
 	}
+}
+
+// ownsSlot reports whether a primary may own a slot. A cluster can go on listing a
+// dead primary after its replica has taken over.
+func (s *Store) ownsSlot(ctx context.Context, primary transport.Client) bool {
+	for slot := range schema.Slots {
+		if owner := s.client.Node(ctx, schema.InSlot(slot)); owner == "" || owner == primary.Addr() {
+			return true
+		}
+	}
+	return false
 }

@@ -183,3 +183,6 @@ var slotTags = sync.OnceValue(func() *[Slots]int {
 	}
 	return &table
 })
+
+// InSlot returns a key that hashes to slot.
+func InSlot(slot int) string { return strconv.Itoa(slotTags()[slot]) }

@@ -223,3 +223,11 @@ func (c Client) Node(ctx context.Context, key string) (address string) {
 	}
 	return address
 }
+
+// Addr returns the server's address, or "" for a cluster.
+func (c Client) Addr() string {
+	if single, ok := c.inner.(singleClient); ok {
+		return single.Options().Addr
+	}
+	return ""
+}
