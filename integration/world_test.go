@@ -127,6 +127,7 @@ func keysOf(ctx context.Context, rdb redis.UniversalClient) (all []string, err e
 		return append(all, places...), err
 	}
 	var mu sync.Mutex // guards all
+	//lint:ignore SA1019 CLUSTER SLOTS names exactly the primaries that own slots.
 	slots, err := cluster.ClusterSlots(ctx).Result()
 	if err != nil {
 		return nil, err

@@ -111,7 +111,9 @@ func lockKeys(t *testing.T, rdb *redis.Client) []string {
 	var left []string
 	ctx := within(t, time.Minute)
 	all := rdb.Scan(ctx, 0, "lock:*", 1000).Iterator()
+	//lint:ignore SA1019 Err is checked after the loop.
 	for all.Next(ctx) {
+		//lint:ignore SA1019 It pairs with Next.
 		left = append(left, all.Val())
 	}
 	require.NoError(t, all.Err())
