@@ -52,7 +52,7 @@ func (l *Locker) List(ctx context.Context, pattern string) iter.Seq2[Info, error
 		}
 		if l.opts.key != nil {
 			yield(Info{}, opError("list", pattern, fmt.Errorf(
-				"%w: nothing tells the names of keys that WithKey has chosen", errors.ErrUnsupported)))
+				"%w: cannot derive lock names from keys chosen by WithKey", errors.ErrUnsupported)))
 			return
 		}
 		prefix := schema.LockKey(l.prefix(), "")
@@ -109,7 +109,7 @@ func (l *Locker) inspector() (driver.Inspector, error) {
 	if in, ok := l.core.store.(driver.Inspector); ok {
 		return in, nil
 	}
-	return nil, fmt.Errorf("%w by this Store", errors.ErrUnsupported)
+	return nil, fmt.Errorf("%w: the Store does not implement driver.Inspector", errors.ErrUnsupported)
 }
 
 // inspectBatchSize is how many locks List inspects concurrently.

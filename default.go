@@ -27,7 +27,7 @@ func init() { defaultLocker.Store(NewWithStore(noDefault{})) }
 // SetDefault sets the Locker that [Do] and [TryDo] use. It panics if l is nil.
 func SetDefault(l *Locker) {
 	if l == nil {
-		panic("lock: SetDefault of a nil Locker")
+		panic("lock: SetDefault called with a nil Locker")
 	}
 	defaultLocker.Store(l)
 }

@@ -88,10 +88,10 @@ type Holder = driver.Holder
 var (
 	errEmptyName    = errors.New("empty name")
 	errNoFunction   = errors.New("nil function")
-	errNoMover      = fmt.Errorf("%w by this Store: a quorum hands over no lock", errors.ErrUnsupported)
+	errNoMover      = fmt.Errorf("%w: this Store cannot hand over locks", errors.ErrUnsupported)
 	errNotExclusive = errwrap.Narrower("a semaphore with several permits is not exclusive",
 		driver.ErrPlaces)
-	errNoTicket = errors.New("not a ticket of Lock.Handover")
+	errNoTicket = errors.New("invalid handover ticket")
 )
 
 // opError wraps a non-nil err in an *Error. If err carries a client hook's
@@ -157,7 +157,7 @@ func (e *endCause) Unwrap() error {
 // errUnconfirmed reports that a function released its own lock, got no
 // confirmation, and kept running past the deadline.
 var errUnconfirmed = fmt.Errorf(
-	"%w: %w: the early release was not confirmed, and the lease ran out", ErrLost, ErrUnknown)
+	"%w: %w: the lease expired before the early release was confirmed", ErrLost, ErrUnknown)
 
 // wrapLoss reports a loss detected during release as an error from Do.
 func (lk *Lock) wrapLoss(loss error) error {
@@ -178,7 +178,7 @@ func withLoss(loss, err error) error {
 	if loss == nil || err == nil {
 		return cmp.Or(loss, err)
 	}
-	return fmt.Errorf("%w; the function: %w", loss, err)
+	return fmt.Errorf("%w; the function returned: %w", loss, err)
 }
 
 // hideStepTimeout replaces a context.DeadlineExceeded that comes from step, the
@@ -190,7 +190,7 @@ func hideStepTimeout(ctx, step context.Context, err error) error {
 		!errors.Is(err, context.DeadlineExceeded):
 		return err
 	case errors.Is(err, ErrUnknown):
-		return fmt.Errorf("%w: no answer within %v", ErrUnknown, transport.Timeout)
+		return fmt.Errorf("%w: no reply within %v", ErrUnknown, transport.Timeout)
 	default:
 		return fmt.Errorf("nothing was sent within %v", transport.Timeout)
 	}

@@ -97,9 +97,9 @@ func (l *Locker) discard(ctx context.Context, name, token string) error {
 	case err == nil:
 		return ErrBroken
 	case errors.Is(err, ErrLost):
-		return fmt.Errorf("%w: the ticket was used, or has run out", ErrLost)
+		return fmt.Errorf("%w: the ticket was already used or has expired", ErrLost)
 	default:
-		return fmt.Errorf("%w: the ticket is void, and its key may remain: %w", ErrLost, err)
+		return fmt.Errorf("%w: the ticket is no longer valid, but its key may remain: %w", ErrLost, err)
 	}
 }
 

@@ -24,9 +24,9 @@ func (l *Locker) checkedKey(name string) (k driver.Key, err error) {
 	}
 	switch k = l.key(name); {
 	case k.Lock == "":
-		return k, errors.New("WithKey has no key for it")
+		return k, errors.New("WithKey returned an empty key")
 	case l.opts.key != nil && len(k.Lock) <= maxKey && schema.Reserved(k.Lock):
-		return k, errors.New("WithKey maps it to the fence counter or queue of another lock")
+		return k, errors.New("WithKey maps the name to the fence counter or queue of another lock")
 	}
 	return k, checkLength("key", k.Lock, maxKey)
 }

@@ -433,7 +433,7 @@ func (lk *Lock) doResult(overran bool, releaseErr, err error) error {
 	case overran:
 		releaseErr = errUnconfirmed
 	case releaseErr != nil:
-		observe.Warn(lk.grant.Logger, "lock: release failed; the lease ends by itself",
+		observe.Warn(lk.grant.Logger, "lock: release failed; the lease will expire",
 			"name", lk.Name(), "error", releaseErr)
 		return err
 	default:

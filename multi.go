@@ -116,7 +116,7 @@ func (l *Locker) acquireAll(
 		givingUp = l.opts.maxWait > 0 && time.Since(start) >= l.opts.maxWait
 		rollback(grants)
 		if givingUp {
-			err = fmt.Errorf("%w: WithMaxWait is over; %v", ErrHeld, lost.Ended())
+			err = fmt.Errorf("%w: WithMaxWait limit reached; %v", ErrHeld, lost.Ended())
 			return nil, &Error{Op: "acquire", Name: lost.Lease.Terms.Name, Err: err}
 		}
 		for i := range reqs {

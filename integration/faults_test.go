@@ -441,7 +441,7 @@ func kindOf(text string) string {
 	text = strings.Replace(text, "unauthenticated", "NOAUTH", 1) // as Redis says it of a long command
 	for _, kind := range []string{"lock lost", "no route to host", "network is unreachable", "outcome unknown", "held by another", "NOAUTH", "NOPERM",
 		"OOM", "NOREPLICAS", "READONLY", "LOADING", "BUSY", "WRONGTYPE", "max number of clients", "refused", "deadline exceeded", "EOF", "reset",
-		"broken pipe", "i/o timeout", "TRYAGAIN", "CLUSTERDOWN", "context canceled", "connection pool timeout", "no answer", "breaker", "panic"} {
+		"broken pipe", "i/o timeout", "TRYAGAIN", "CLUSTERDOWN", "context canceled", "connection pool timeout", "no reply", "breaker", "panic"} {
 		if strings.Contains(text, kind) {
 			return kind
 		}

@@ -51,7 +51,7 @@ func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context
 		if ctx.Err() == nil && !led.IsZero() {
 			failures.Add()
 			if n, due := failures.Due(); due {
-				observe.Warn(nil, "lock: the leader has failed, and waits for its turn again", "name", name, "error", err, "times", n)
+				observe.Warn(nil, "lock: leader failed; rejoining the election", "name", name, "error", err, "times", n)
 			}
 		}
 		if !sched.Sleep(ctx, pause.Next(0)) {

@@ -106,7 +106,7 @@ var familyTests = []test{
 		})
 		require.ErrorIs(t, err, lock.ErrLost)
 		require.ErrorContains(t, err, first.Name)
-		if !strings.Contains(first.Error(), "ran out") { // as the others may, where renewals fail
+		if !strings.Contains(first.Error(), "lease expired") { // as the others may, where renewals fail
 			require.Equal(t, names[1], first.Name)
 		}
 

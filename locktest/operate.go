@@ -130,7 +130,7 @@ var operateTests = []test{
 			require.ErrorAs(t, err, new(*lock.Error))
 		}
 		require.Error(t, l.Break(within(t), "", ""))
-		require.ErrorContains(t, l.Break(within(t), b.name(), "two\nlines"), "printed")
+		require.ErrorContains(t, l.Break(within(t), b.name(), "two\nlines"), "unprintable")
 		n := b.name()
 		b.Overwrite(t, n)
 		require.True(t, inspect(t, l, n).Foreign)

@@ -125,7 +125,7 @@ func (c *count) noQuorum() error {
 // undecided is the error of a vote that ctx has ended. The cause is only told: it is the caller's and may be any error, also
 // one that says something of a lock.
 func (c *count) undecided(ctx context.Context) error {
-	err := fmt.Errorf("%w: no quorum of answers: %w", driver.ErrUnknown, cmp.Or(ctx.Err(), errTooSlow))
+	err := fmt.Errorf("%w: no quorum of replies: %w", driver.ErrUnknown, cmp.Or(ctx.Err(), errTooSlow))
 	if cause := context.Cause(ctx); cause != ctx.Err() {
 		err = fmt.Errorf("%w (%v)", err, cause)
 	}
@@ -133,7 +133,7 @@ func (c *count) undecided(ctx context.Context) error {
 }
 
 // errMine is what a node says that has an earlier token of ours. That is no answer to the question who holds the lock.
-var errMine = fmt.Errorf("%w: an earlier vote of this process is still being given back", driver.ErrUnknown)
+var errMine = fmt.Errorf("%w: an earlier vote of this process is still being rolled back", driver.ErrUnknown)
 
 var errTooSlow = errors.New("nodes are too slow")
 

@@ -111,7 +111,7 @@ func (q *quorum) confirm(ctx context.Context, r request, i int, others set) erro
 			q.ids.learn(1<<i|1<<j, q.all)
 		}
 	}
-	return fmt.Errorf("%w: %s had the token before it was asked", driver.ErrUnknown, q.ids.nameOf(i))
+	return fmt.Errorf("%w: %s already had the token before the vote", driver.ErrUnknown, q.ids.nameOf(i))
 }
 
 // PipelinePoolDisabled reports whether any node's client lacks a pipeline pool.

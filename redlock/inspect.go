@@ -121,7 +121,7 @@ func (q *quorum) Break(ctx context.Context, r driver.BreakRequest) error {
 	case free >= q.need:
 		return driver.ErrNotHeld
 	}
-	return fmt.Errorf("broken at %d nodes of %d only: %w", c.yes.len(), len(q.nodes), c.noQuorum())
+	return fmt.Errorf("broken on only %d of %d nodes: %w", c.yes.len(), len(q.nodes), c.noQuorum())
 }
 
 // Keys returns those of all nodes, one after the other: a lock may be missing at some. It takes a quorum of nodes.

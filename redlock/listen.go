@@ -94,7 +94,7 @@ func (e *ears) deaf() error {
 	all := errors.Join(e.errs...)
 	for _, err := range e.errs {
 		if !errors.Is(err, errors.ErrUnsupported) {
-			return fmt.Errorf("no node listens: %w", all)
+			return fmt.Errorf("cannot subscribe on any node: %w", all)
 		}
 	}
 	return all

@@ -124,7 +124,7 @@ const maxNodes = 15
 
 func check(nodes []redis.UniversalClient) error {
 	if len(nodes) < 3 || len(nodes)%2 == 0 || len(nodes) > maxNodes {
-		return fmt.Errorf("%d nodes; it takes an odd number, from 3 to %d", len(nodes), maxNodes)
+		return fmt.Errorf("got %d nodes; need an odd number from 3 to %d", len(nodes), maxNodes)
 	}
 	seen := map[any]int{}
 	for i, n := range nodes {

@@ -214,7 +214,7 @@ func TestAHookThatPanicsAtOneNodeIsLogged(t *testing.T) {
 				testenv.Release(t, lk)
 				hook.on.Store(false)
 				synctest.Wait()
-				require.Contains(t, log.String(), "a hook of the Redis client has panicked")
+				require.Contains(t, log.String(), "Redis client hook panicked")
 			})
 		})
 	}

@@ -52,7 +52,7 @@ func (q *quorum) Attend(ctx context.Context, key driver.Key, ready bool, told fu
 			break
 		}
 	}
-	return nil, fmt.Errorf("no node has a line of waiters: %w", errors.Join(errs...))
+	return nil, fmt.Errorf("no node has a usable wait queue: %w", errors.Join(errs...))
 }
 
 // attendAt attends at node i. What is told of there is no grant of the lock yet: it lasts for no time at all, so that a command has to

@@ -68,7 +68,7 @@ func (q *quorum) ask(ctx context.Context, o *op, r request, nodes set) *vote {
 	return v
 }
 
-var errBusy = errors.New("too many commands under way")
+var errBusy = errors.New("too many commands in flight")
 
 // call asks one node.
 func (v *vote) call(i int) {

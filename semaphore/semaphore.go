@@ -94,7 +94,7 @@ func NewStore(rdb redis.UniversalClient, n int) lock.Store {
 
 func checkPermits(n int) error {
 	if n < 1 || n > Max {
-		return fmt.Errorf("%d places; there may be 1 to %d", n, Max)
+		return fmt.Errorf("got %d permits; need 1 to %d", n, Max)
 	}
 	return nil
 }
@@ -142,7 +142,7 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 	return nil
 }
 
-var errNoSemaphore = errors.New("the key is a plain lock's, not a semaphore's")
+var errNoSemaphore = errors.New("the key belongs to a plain lock, not a semaphore")
 
 // store is a semaphore on one Redis server or Redis Cluster.
 type store struct {

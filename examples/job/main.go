@@ -29,11 +29,11 @@ func main() {
 		})
 		switch {
 		case errors.Is(err, lock.ErrDone):
-			fmt.Println("machine", machine, "has nothing to do:", err)
+			fmt.Println("machine", machine, "skipped the job:", err)
 		case err != nil:
-			fmt.Println("machine", machine, "has failed:", err)
+			fmt.Println("machine", machine, "failed:", err)
 		default:
-			fmt.Println("machine", machine, "has done it")
+			fmt.Println("machine", machine, "ran the job")
 		}
 	}
 }

@@ -28,7 +28,7 @@ func main() {
 				return lead(ctx, rdb, name)
 			})
 			if err != nil {
-				fmt.Println(name, "has ended:", err)
+				fmt.Println(name, "stopped:", err)
 			}
 		})
 	}

@@ -24,7 +24,7 @@ const (
 // cutOff is the third part. A holder, A, is cut off from Redis: it must hear of it before B gets the lock. Then A
 // writes nevertheless, as a process might that has been paused: it must be refused, as B has a newer fence.
 func (d *demo) cutOff(ctx context.Context) error {
-	d.say("\n3. A holder is cut off from Redis: locks of %v, unless renewed", leaseTTL)
+	d.say("\n3. A holder is cut off from Redis: locks expire after %v unless renewed", leaseTTL)
 	for attempt := 1; ; attempt++ {
 		s := &scene{demo: d, begin: time.Now(), key: d.prefix + ledgerKey}
 		if err := s.play(ctx); err != nil {
@@ -32,15 +32,15 @@ func (d *demo) cutOff(ctx context.Context) error {
 		}
 		margin := s.entered.Sub(s.told)
 		if margin > 0 {
-			d.say("   A was told %.1f ms before B got in.", ms(margin))
+			d.say("   A was notified %.1f ms before B acquired the lock.", ms(margin))
 			return nil
 		}
 		// Goroutines of this process took the times. If the machine lets it stand still, they are late.
 		late := s.told.Sub(s.deadline)
 		if attempt == maxAttempts {
-			return fmt.Errorf("A was told %.1f ms after its deadline and %.1f ms after B got in", ms(late), ms(-margin))
+			return fmt.Errorf("A was notified %.1f ms after its deadline and %.1f ms after B acquired the lock", ms(late), ms(-margin))
 		}
-		d.say("   This machine is too busy to tell: A ran %.1f ms after it should have. Once more.", ms(late))
+		d.say("   Inconclusive: the machine is busy, and A ran %.1f ms late. Retrying.", ms(late))
 	}
 }
 
@@ -120,7 +120,7 @@ func (s *scene) loseA(ctx context.Context, held *lock.Lock, line *cable) error {
 		return ctx.Err()
 	}
 	line.Cut()
-	s.say("A's line to Redis goes dead: no answers, no errors.")
+	s.say("A's connection to Redis hangs: no replies, no errors.")
 
 	select {
 	case <-held.Context().Done(): // what A does under the lock takes this context, and so ends now
@@ -130,7 +130,7 @@ func (s *scene) loseA(ctx context.Context, held *lock.Lock, line *cable) error {
 	}
 	s.deadline = held.Deadline()
 	cause := context.Cause(held.Context())
-	s.say("A is told. The cause of its context is: %v", cause)
+	s.say("A's context is cancelled: %v", cause)
 	if !errors.Is(cause, lock.ErrLost) || held.Valid() {
 		return fmt.Errorf("A should have lost the lock; its context ended with: %w", cause)
 	}
@@ -157,10 +157,10 @@ func (s *scene) writeLate(ctx context.Context, fence lock.Fence, rdb *redis.Clie
 	if !errors.Is(err, lock.ErrStale) {
 		return fmt.Errorf("the late write of A should have been refused; its error is: %v", err)
 	}
-	s.say("A's line is back, and A writes, too late: refused, %v", err)
+	s.say("A reconnects and writes with its old fence: refused, %v", err)
 	value, err := s.rdb.Get(ctx, s.key).Result()
 	if err == nil && value != "from B" {
-		err = fmt.Errorf("what B wrote has become %q", value)
+		err = fmt.Errorf("B's value was overwritten with %q", value)
 	}
 	return err
 }

@@ -58,7 +58,7 @@ func run(ctx context.Context, args []string, url string, stdout, stderr io.Write
 		fmt.Fprintln(stderr, "quickstart:", err)
 		return 1
 	}
-	fmt.Fprintf(stdout, "\nAll of this held, in %.1f s. Nothing is left in Redis.\n", time.Since(begin).Seconds())
+	fmt.Fprintf(stdout, "\nAll checks passed in %.1f s. Nothing is left in Redis.\n", time.Since(begin).Seconds())
 	return 0
 }
 
@@ -72,9 +72,9 @@ func parse(args []string, stderr io.Writer) (config, error) {
 	var c config
 	fs := flag.NewFlagSet("quickstart", flag.ContinueOnError)
 	fs.SetOutput(stderr)
-	fs.IntVar(&c.workers, "workers", 4, "how many move money at the same time, 2 to 32")
-	fs.IntVar(&c.transfers, "transfers", 50, "how many transfers each of them makes, 1 to 1000")
-	fs.Uint64Var(&c.seed, "seed", 0, "what the amounts are drawn from; 0 is another one each time")
+	fs.IntVar(&c.workers, "workers", 4, "number of concurrent workers, 2 to 32")
+	fs.IntVar(&c.transfers, "transfers", 50, "transfers per worker, 1 to 1000")
+	fs.Uint64Var(&c.seed, "seed", 0, "random seed for the amounts; 0 picks a new one")
 	fs.Usage = func() {
 		fmt.Fprintln(stderr, `quickstart shows what a distributed lock is for: money that is moved without it is lost or made, with it every
 cent is there; a holder that is cut off from Redis hears of it before the next gets in, and can't do harm later.
@@ -90,7 +90,7 @@ Usage: quickstart [flags]`)
 		return c, err
 	}
 	if fs.NArg() > 0 || c.workers < 2 || c.workers > maxWorkers || c.transfers < 1 || c.transfers > 1000 {
-		fmt.Fprintf(stderr, "quickstart: %q does not make sense; -h explains the flags\n", args)
+		fmt.Fprintf(stderr, "quickstart: invalid arguments %q; use -h for help\n", args)
 		return c, errors.New("bad arguments")
 	}
 	if c.seed == 0 {

@@ -42,10 +42,10 @@ func quickstart(ctx context.Context, url string, args ...string) (code int, stdo
 func requireShown(t *testing.T, stdout string) {
 	t.Helper()
 	for _, pattern := range []string{
-		`\d+ transfers in .* (\d|-).* (is missing|has come from nowhere)\.\n`,
+		`\d+ transfers in .* (\d|-).* (is missing|appeared from nowhere)\.\n`,
 		`\d+ transfers in [^\n]* 2000\.00 in all\.\n   Not a cent is missing`,
-		`A is told\..*: lock: hold "ledger": .*B has the lock, with fence 2.*refused, lock: write [^\n]*stale`,
-		`A was told \d+\.\d ms before B got in\.\n\nAll of this held`,
+		`A's context is cancelled: lock: hold "ledger": .*B has the lock, with fence 2.*refused, lock: write [^\n]*stale`,
+		`A was notified \d+\.\d ms before B acquired the lock\.\n\nAll checks passed`,
 	} {
 		require.Regexp(t, regexp.MustCompile("(?s)"+pattern), stdout)
 	}
@@ -105,7 +105,7 @@ func onMini(t *testing.T) (m *miniredis.Miniredis, url string) {
 func TestInterruptedRunFailsAndLeavesNothing(t *testing.T) {
 	t.Parallel()
 	for when, text := range map[string]string{
-		"while money is moved": "1. Without", "under the lock": "2. With", "while A is cut off": "goes dead",
+		"while money is moved": "1. Without", "under the lock": "2. With", "while A is cut off": "Redis hangs",
 	} {
 		t.Run(when, func(t *testing.T) {
 			m, url := onMini(t)

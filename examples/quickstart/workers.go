@@ -68,7 +68,7 @@ const maxWorkers = 32
 
 // withoutLock is the first part: it succeeds if the result is wrong.
 func (d *demo) withoutLock(ctx context.Context) error {
-	d.say("\n1. Without the lock: read a balance, think, write it")
+	d.say("\n1. Without the lock: read a balance, pause, write it back")
 	for workers := d.workers; ; workers = min(2*workers, maxWorkers) {
 		balances, err := d.moveMoney(ctx, workers, false)
 		if err != nil {
@@ -82,18 +82,18 @@ func (d *demo) withoutLock(ctx context.Context) error {
 			d.say("   %s is missing.", -wrong)
 			return nil
 		case wrong > 0:
-			d.say("   %s has come from nowhere.", wrong)
+			d.say("   %s appeared from nowhere.", wrong)
 			return nil
 		case workers == maxWorkers:
 			return errors.New("no money was lost or made without the lock, so this run proves nothing about the lock")
 		}
-		d.say("   By luck no money was lost or made. Once more, with more workers.")
+		d.say("   By luck no money was lost or made. Retrying with more workers.")
 	}
 }
 
 // withLock is the second part: it succeeds if both accounts have what they must have.
 func (d *demo) withLock(ctx context.Context) error {
-	d.say("\n2. With the lock: the same inside Do")
+	d.say("\n2. With the lock: the same transfers inside Do")
 	balances, err := d.moveMoney(ctx, d.workers, true)
 	if err != nil {
 		return err

@@ -39,10 +39,10 @@ func handler(locker *lock.Locker) http.Handler {
 		case err == nil:
 			fmt.Fprint(w, "done")
 		case errors.Is(err, lock.ErrLost): // it may have been done in part, and another may be at it
-			http.Error(w, "look at the account before you try again", http.StatusInternalServerError)
+			http.Error(w, "check the account before retrying", http.StatusInternalServerError)
 		case errors.Is(err, lock.ErrHeld):
 			w.Header().Set("Retry-After", "1")
-			http.Error(w, "another request works on this account", http.StatusConflict)
+			http.Error(w, "another request is using this account", http.StatusConflict)
 		default: // nothing was done
 			http.Error(w, "try again later", http.StatusServiceUnavailable)
 		}

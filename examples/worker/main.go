@@ -36,7 +36,7 @@ func main() {
 			continue
 		}
 		if n == 3 {
-			fmt.Println("told to stop, in the middle of a task")
+			fmt.Println("shutdown requested during a task")
 			stop()
 		}
 		if err := lk.Do(work); err != nil { // it releases the lock, too
@@ -50,9 +50,9 @@ func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	if err := locker.Wait(ctx); err != nil {
-		fmt.Println("some locks are free only when their TTL is over:", err)
+		fmt.Println("some locks stay held until their TTL expires:", err)
 	}
-	fmt.Println("ended in good order")
+	fmt.Println("shut down cleanly")
 }
 
 // work stands for a task. It stops when the lock is lost.

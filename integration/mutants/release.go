@@ -128,8 +128,8 @@ var releaseMutants = []Mutant{
 	{
 		Name: "log handler blocks a release whose publish is denied",
 		File: "internal/coordinator/release.go",
-		Old:  "\t\tgo observe.Warn(g.Logger, \"lock: waiters are not told",
-		New:  "\t\tobserve.Warn(g.Logger, \"lock: waiters are not told",
+		Old:  "\t\tgo observe.Warn(g.Logger, \"lock: cannot publish releases",
+		New:  "\t\tobserve.Warn(g.Logger, \"lock: cannot publish releases",
 
 		Package: clienttest, Run: "TestLogHandlerMayLockBlockOrPanicOnPubSubDenial",
 	},

@@ -390,7 +390,7 @@ func TestHookPanicInBackgroundIsLogged(t *testing.T) {
 				}()
 			}
 			time.Sleep(testenv.TTL)
-			require.Equal(t, 1, strings.Count(log.String(), "a hook of the Redis client has panicked"), log.String())
+			require.Equal(t, 1, strings.Count(log.String(), "Redis client hook panicked"), log.String())
 			if what == "renewal" {
 				testenv.Release(t, lk)
 			}

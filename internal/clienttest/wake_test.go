@@ -165,7 +165,7 @@ func TestAcquirePollsWhenPubSubDenied(t *testing.T) {
 	}
 	testenv.Settle(t, l)
 	testenv.Settle(t, listening)
-	for _, words := range []string{"waiters are not woken", "waiters are not told"} {
+	for _, words := range []string{"cannot subscribe to releases", "cannot publish releases"} {
 		require.Eventually(t, func() bool { return strings.Contains(log.String(), words) }, 10*time.Second, time.Millisecond)
 		require.Equal(t, 1, strings.Count(log.String(), words), log.String())
 	}
@@ -187,7 +187,7 @@ func TestReleaseWakesWaitersWhenQueueDenied(t *testing.T) {
 	rounds(t, 10, "n", a, b, server)
 	testenv.Settle(t, a)
 	testenv.Settle(t, b)
-	const words = "take no turns"
+	const words = "cannot use the wait queue"
 	require.Eventually(t, func() bool { return strings.Contains(log.String(), words) }, 10*time.Second, time.Millisecond)
 	require.LessOrEqual(t, strings.Count(log.String(), words), 2, "once a process")
 }

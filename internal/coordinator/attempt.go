@@ -121,7 +121,7 @@ func (c *Coordinator) queuedAttempt(p *Params, others contention) *attempt {
 
 // errLate means that too little of the TTL was left when the reply arrived. The
 // next try finds its own token in the key and resets the TTL.
-var errLate = fmt.Errorf("%w: granted too late to be of use", driver.ErrUnknown)
+var errLate = fmt.Errorf("%w: granted too late to use the lease", driver.ErrUnknown)
 
 // try accepts a pending grant message or sends one acquire command.
 func (a *attempt) try(ctx context.Context) (*lease.Lease, error) {

@@ -24,7 +24,7 @@ func isFinal(ctx context.Context, err error) bool {
 }
 
 // errAbandoned is what other waiters see of a command whose caller has left.
-var errAbandoned = fmt.Errorf("%w: an earlier command was not waited for", driver.ErrUnknown)
+var errAbandoned = fmt.Errorf("%w: an earlier command was abandoned before its reply", driver.ErrUnknown)
 
 // shareableError returns the error that other waiters may see for a try that
 // failed with err. They see errors from Redis, but neither the caller's context
@@ -66,7 +66,7 @@ func (a *attempt) explain(caller, waiting context.Context, err error) error {
 	}
 	if a.inDoubt.Sends > 0 && a.lastUnknown != nil &&
 		!errors.Is(err, driver.ErrHeld) && !errors.Is(err, driver.ErrUnknown) {
-		err = fmt.Errorf("%w; before: %w", err, a.lastUnknown) // that try may have taken the lock
+		err = fmt.Errorf("%w; earlier error: %w", err, a.lastUnknown) // that try may have taken the lock
 	}
 	if waiting.Err() == nil {
 		return err
@@ -79,12 +79,12 @@ func (a *attempt) explain(caller, waiting context.Context, err error) error {
 	case caller.Err() != nil:
 		err = errwrap.WithContext(caller, err)
 	case interrupted && errors.Is(err, driver.ErrUnknown):
-		err = fmt.Errorf("%w: no answer within the time of WithMaxWait", driver.ErrUnknown)
+		err = fmt.Errorf("%w: no reply within the WithMaxWait limit", driver.ErrUnknown)
 	case interrupted:
-		err = errors.New("no attempt got through within the time of WithMaxWait")
+		err = errors.New("no attempt completed within the WithMaxWait limit")
 	}
 	if interrupted && a.prevErr != nil && !errors.Is(a.prevErr, driver.ErrHeld) {
-		err = fmt.Errorf("%w; before: %w", err, a.prevErr)
+		err = fmt.Errorf("%w; earlier error: %w", err, a.prevErr)
 	}
 	return err
 }

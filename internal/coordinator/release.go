@@ -154,7 +154,7 @@ func (c *Coordinator) reportPublishDenied(g *lease.Grant, cause error) {
 		g.Observer.FellBack(cause)
 	}
 	if !c.loggedPublishDenied.Swap(true) {
-		go observe.Warn(g.Logger, "lock: waiters are not told of releases, and find out by asking",
+		go observe.Warn(g.Logger, "lock: cannot publish releases; waiters fall back to polling",
 			"error", cause)
 	}
 }
@@ -203,7 +203,7 @@ func (c *Coordinator) delete(
 // logMinHoldMissed logs that a release came too late for WithMinHold.
 func logMinHoldMissed(g *lease.Grant) {
 	go observe.Warn(g.Logger,
-		"lock: not released in time to be kept for as long as WithMinHold says", "name", g.Lease.Terms.Name)
+		"lock: not released in time for WithMinHold to take effect", "name", g.Lease.Terms.Name)
 }
 
 // continueInBackground starts the background delete, at most once.

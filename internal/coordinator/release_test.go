@@ -194,7 +194,7 @@ func TestMinHoldLogsEarlyLoss(t *testing.T) {
 		})
 		w.Proxy.Heal()
 		synctest.Wait()
-		require.Contains(t, log.String(), "not kept for as long as WithMinHold says")
+		require.Contains(t, log.String(), "lost before the WithMinHold period ended")
 	})
 }
 

@@ -89,7 +89,7 @@ func Retry(ctx context.Context, step func(unanswered int) error) error {
 		if errors.Is(err, driver.ErrUnknown) {
 			unknown = err
 		} else if unknown != nil { // this call had no effect, but an earlier one may have
-			err = fmt.Errorf("%w; before: %w", err, unknown)
+			err = fmt.Errorf("%w; earlier error: %w", err, unknown)
 		}
 		_, panicked := transport.Panicked(err)
 		late := again && !time.Now().Before(end)

@@ -55,14 +55,14 @@ func (a *attempt) subscribe(ctx context.Context) bool {
 		a.stopSubscription = stop
 		if queueErr != nil {
 			a.reportFallback(&a.loggedNoQueue, queueErr,
-				"lock: processes take no turns, and chance decides who is next")
+				"lock: cannot use the wait queue; processes acquire in arbitrary order")
 		}
 		return true
 	}
 	a.backOffSubscribe(ctx)
 	if errors.Is(err, errors.ErrUnsupported) {
 		a.reportFallback(&a.loggedPolling, err,
-			"lock: waiters are not woken, but ask again a few times a second")
+			"lock: cannot subscribe to releases; polling a few times a second")
 	}
 	return false
 }

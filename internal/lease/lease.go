@@ -20,10 +20,10 @@ var (
 	ErrReleased = errwrap.Sentinel("lock released")
 
 	// errGone means that the server no longer has the token in the key.
-	errGone = fmt.Errorf("%w: the key is gone or another's", driver.ErrLost)
+	errGone = fmt.Errorf("%w: the key is gone or has another holder", driver.ErrLost)
 
 	// errLeaked means that the Lock was garbage collected while held.
-	errLeaked = fmt.Errorf("%w: the Lock was dropped without Release", driver.ErrLost)
+	errLeaked = fmt.Errorf("%w: the Lock was garbage collected without Release", driver.ErrLost)
 )
 
 // errExpired matches driver.ErrUnknown, because the key may still exist.
@@ -31,7 +31,7 @@ var errExpired error = expiredError{}
 
 type expiredError struct{}
 
-func (expiredError) Error() string { return "the lease ran out before a renewal was confirmed" }
+func (expiredError) Error() string { return "the lease expired before a renewal was confirmed" }
 
 func (expiredError) Unwrap() error { return driver.ErrUnknown }
 
@@ -223,11 +223,11 @@ func (l *Lease) checkMonotonicLocked() { l.checkLocked(l.suspended) }
 func (l *Lease) expiryErrorLocked() error {
 	switch {
 	case l.atMaxHoldLocked():
-		return fmt.Errorf("%w: held for as long as WithMaxHold allows", driver.ErrLost)
+		return fmt.Errorf("%w: WithMaxHold limit reached", driver.ErrLost)
 	case l.failure == nil:
 		return fmt.Errorf("%w: %w", driver.ErrLost, errExpired)
 	case errors.Is(l.failure, driver.ErrUnknown):
-		return fmt.Errorf("%w: the lease ran out: %w", driver.ErrLost, l.failure)
+		return fmt.Errorf("%w: the lease expired: %w", driver.ErrLost, l.failure)
 	default:
 		return fmt.Errorf("%w: %w: %w", driver.ErrLost, errExpired, l.failure)
 	}
@@ -310,7 +310,7 @@ func (l *Lease) TakeLoss() (loss Loss, ok bool) {
 	case l.ended == errLeaked:
 		message = "lock: no longer renewed"
 	case time.Now().Before(l.holder.minHoldEnd):
-		message = "lock: lost, and not kept for as long as WithMinHold says"
+		message = "lock: lost before the WithMinHold period ended"
 	}
 	return Loss{l.holder.Logger, l.holder.Observer, message, l.Terms.Name, l.ended}, true
 }

@@ -115,7 +115,7 @@ func (g *Grant) recordDelete(err error) (result error, final bool) {
 		l.deletes.inDoubt = true
 	case l.deletes.inDoubt && g.ended == ErrReleased:
 		// This delete was refused, but an earlier one may have succeeded.
-		result = fmt.Errorf("%w: an earlier delete was not answered; now: %w",
+		result = fmt.Errorf("%w: an earlier delete got no reply; latest error: %w",
 			driver.ErrUnknown, result)
 	}
 	return result, final

@@ -22,7 +22,7 @@ func Warn(logger *slog.Logger, msg string, args ...any) {
 	defer func() {
 		if r := recover(); r != nil {
 			handlerPanicked.Do(func() {
-				fmt.Fprintf(os.Stderr, "lock: a log handler has panicked on %q: %v\n", msg, r)
+				fmt.Fprintf(os.Stderr, "lock: log handler panicked on %q: %v\n", msg, r)
 			})
 		}
 	}()
@@ -69,7 +69,7 @@ func (p *PanicLog) Record(logger *slog.Logger, name string, err error) {
 	}
 	p.throttle.Add()
 	if n, due := p.throttle.Due(); due {
-		go Warn(logger, "lock: a hook of the Redis client has panicked",
+		go Warn(logger, "lock: Redis client hook panicked",
 			"name", name, "panic", value, "panics", n)
 	}
 }

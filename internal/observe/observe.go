@@ -52,7 +52,7 @@ func (d *Dispatcher[E]) Emit(e E, pending *sched.Counter) {
 	d.mu.Unlock()
 	switch {
 	case full:
-		warnThrottled(&d.dropped, "lock: the observer is too slow, and misses events")
+		warnThrottled(&d.dropped, "lock: observer is too slow; dropping events")
 	case first:
 		time.AfterFunc(dispatchDelay, func() { d.run(nil) })
 	}
@@ -91,7 +91,7 @@ func (d *Dispatcher[E]) deliver(q queued[E]) {
 	defer q.pending.Add(-1)
 	defer func() {
 		if recover() != nil {
-			warnThrottled(&d.panics, "lock: the observer has panicked")
+			warnThrottled(&d.panics, "lock: observer panicked")
 		}
 	}()
 	d.f(q.event)

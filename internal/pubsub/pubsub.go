@@ -187,7 +187,7 @@ func (h *Hub) primaryFor(ctx context.Context, name string) (n node, err error) {
 	}
 	defer func() {
 		if r := recover(); r != nil {
-			n, err = nil, fmt.Errorf("a hook has panicked: %v", r)
+			n, err = nil, fmt.Errorf("hook panicked: %v", r)
 		}
 	}()
 	return cluster.MasterForKey(ctx, name)

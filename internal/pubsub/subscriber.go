@@ -64,7 +64,7 @@ var noDial = func() context.Context {
 
 // errResubscribe ends a connection that should be replaced immediately, without
 // failing its listeners.
-var errResubscribe = errors.New("to be subscribed again")
+var errResubscribe = errors.New("resubscribe required")
 
 // run connects, and reconnects with backoff, until the subscriber is closed.
 func (s *subscriber) run() {
@@ -148,7 +148,7 @@ func (s *subscriber) dial(c *conn) error {
 	return nil
 }
 
-var errClosed = errors.New("no longer wanted")
+var errClosed = errors.New("subscriber closed")
 
 // disconnect cleans up after c has failed with err, and reports whether to
 // reconnect.
@@ -274,7 +274,7 @@ func (s *subscriber) write(ctx context.Context, c *conn) error {
 func (c *conn) send(ctx context.Context, cmd command) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			err = fmt.Errorf("a hook has panicked: %v", r)
+			err = fmt.Errorf("hook panicked: %v", r)
 		}
 	}()
 	switch {

@@ -98,8 +98,8 @@ func parseQueueEntry(entry string) (w driver.Waiter) {
 // Errors for keys that Break cannot handle.
 var (
 	errNoExpiry = errors.New(
-		"its key never ends by itself, so only its holder can open it, or a break at once")
-	errOtherType = errors.New("its key is another library's, and no string")
+		"the key never expires, so only its holder or an immediate break can free it")
+	errOtherType = errors.New("the key belongs to another library and is not a string")
 )
 
 // Break looks up the current holder and breaks only that holder's lease. With
@@ -162,7 +162,7 @@ func resendOnce(ctx context.Context, send func(unanswered int) error) error {
 	if again == nil || errors.Is(again, driver.ErrLost) {
 		return again
 	}
-	return fmt.Errorf("%w; before: %w", again, err)
+	return fmt.Errorf("%w; earlier error: %w", again, err)
 }
 
 // pageSize is the COUNT of each SCAN.

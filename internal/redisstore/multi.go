@@ -15,7 +15,7 @@ import (
 // Errors for requests that a group operation did not carry out.
 var (
 	errSendSeparately = errors.ErrUnsupported // the caller must use Acquire or Release
-	errSkipped        = errors.New("not sent, as the command before had no answer")
+	errSkipped        = errors.New("not sent because the previous command got no reply")
 )
 
 // AcquireEach sends the commands of several Acquire calls in one pipeline. A

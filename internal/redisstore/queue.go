@@ -99,7 +99,7 @@ var (
 )
 
 // errQueueFull means that the wait queue has reached its maximum length.
-var errQueueFull = errors.New("ten thousand processes wait already")
+var errQueueFull = errors.New("10000 processes are already waiting")
 
 // Reasons why a holder ignores the wait queue.
 var (

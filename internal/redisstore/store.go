@@ -123,7 +123,7 @@ func (s *Store) outcome(err error) error { return Outcome(s.client, err) }
 func Outcome(client *transport.Batcher, err error) error {
 	if transport.HasCode(err, "MOVED") && !client.IsCluster() {
 		return driver.Permanent(fmt.Errorf(
-			"the server is a node of a cluster, which takes a redis.ClusterClient: %w",
+			"the server is a cluster node; use a redis.ClusterClient: %w",
 			errwrap.Wrap(err)))
 	}
 	if transport.HasCode(err, "PLACES") {

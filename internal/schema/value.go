@@ -23,10 +23,10 @@ const maxTextLen = 200
 func CheckText(text string) error {
 	switch {
 	case len(text) > maxTextLen:
-		return errors.New("text of more than 200 bytes")
+		return errors.New("text is longer than 200 bytes")
 	case !utf8.ValidString(text) ||
 		strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }):
-		return errors.New("text that can't be printed")
+		return errors.New("text contains unprintable characters")
 	}
 	return nil
 }

@@ -100,7 +100,7 @@ const (
 	withdrawn // must never be written
 )
 
-var errWithdrawn = errors.New("the caller has left")
+var errWithdrawn = errors.New("request withdrawn by the caller")
 
 // MarshalBinary is called by go-redis when it writes the command.
 func (p *WriteMarker) MarshalBinary() ([]byte, error) {

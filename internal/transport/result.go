@@ -23,14 +23,14 @@ type result struct {
 // state before the panic reaches the application. It must be deferred directly.
 func (res *result) capturePanic() {
 	if r := recover(); r != nil {
-		res.err, res.panicked = fmt.Errorf("a hook has panicked: %v", r), r
+		res.err, res.panicked = fmt.Errorf("hook panicked: %v", r), r
 	}
 }
 
 // aborted reports whether a hook panicked or called runtime.Goexit.
 func (res *result) aborted() bool { return res.panicked != nil || res.err == errGoexit }
 
-var errGoexit = errors.New("a hook has ended the goroutine")
+var errGoexit = errors.New("hook called runtime.Goexit")
 
 // startWorker runs send in a new goroutine. The channel receives one result,
 // even if a hook panics or calls runtime.Goexit.
@@ -100,7 +100,7 @@ func (b budget) reason() error {
 	case Expired(b.ctx):
 		return context.DeadlineExceeded
 	}
-	return fmt.Errorf("no answer within %v", b.limit)
+	return fmt.Errorf("no reply within %v", b.limit)
 }
 
 // Expired reports whether ctx has ended or passed its deadline. It reads the

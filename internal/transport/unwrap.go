@@ -43,7 +43,7 @@ func rejectUnsupported(rdb redis.UniversalClient) {
 		switch v.Type() {
 		case reflect.TypeFor[*redis.Ring]():
 			panic("lock: redis.Ring moves a name to another server when one is slow or down, " +
-				"so two holders could meet")
+				"so a lock could have two holders")
 		case reflect.TypeFor[*redis.AutoPipeliner]():
 			panic("lock: redis.AutoPipeliner delays and regroups commands; " +
 				"pass the client it was made from")
