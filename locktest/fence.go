@@ -9,9 +9,9 @@ import (
 	"github.com/lock/lock"
 )
 
-// fenceTests are about fencing tokens.
+// fenceTests cover fencing tokens.
 var fenceTests = []test{
-	{"fences rise over release, expiry and deletion", func(t *testing.T, b *bench) {
+	{"fences rise over release, expiry and deletion", func(t *testing.T, b *harness) {
 		for _, mode := range []lock.Option{lock.WithFencing(), lock.WithClockFencing()} {
 			x, y, n := b.locker(t, mode), b.locker(t, mode, lock.WithMaxHold(time.Millisecond)), b.name()
 			last := lock.Fence(0)
@@ -26,7 +26,7 @@ var fenceTests = []test{
 			lk = acquire(t, y, n) // is not renewed
 			rise(lk.Fence())
 			requireEnd(t, lk.Context())
-			require.ErrorIs(t, lk.Release(within(t)), lock.ErrLost)
+			require.ErrorIs(t, lk.Release(testContext(t)), lock.ErrLost)
 			lk = acquire(t, x, n)
 			rise(lk.Fence())
 			b.Delete(t, n)
@@ -34,29 +34,29 @@ var fenceTests = []test{
 			lk = acquire(t, y, n)
 			rise(lk.Fence())
 			release(t, lk)
-			_, err := x.TryAcquire(within(t), n)
+			_, err := x.TryAcquire(testContext(t), n)
 			require.NoError(t, err)
 			b.Delete(t, n)
 		}
 	}},
-	{"a plain counter counts from one", func(t *testing.T, b *bench) {
+	{"a plain counter counts from one", func(t *testing.T, b *harness) {
 		l, n := b.locker(t, lock.WithFencing()), b.name()
 		last := lock.Fence(0)
 		for range 5 {
 			lk := acquire(t, l, n)
 			require.Greater(t, lk.Fence(), last)
-			require.Less(t, lk.Fence(), last+10*b.step(), "a vote that has to be repeated costs a number")
+			require.Less(t, lk.Fence(), last+10*b.step(), "only retries may skip fences")
 			last = lk.Fence()
 			release(t, lk)
 		}
 	}},
-	{"a clock fence is about the time in microseconds", func(t *testing.T, b *bench) {
+	{"a clock fence is about the time in microseconds", func(t *testing.T, b *harness) {
 		l, n := b.locker(t, lock.WithClockFencing()), b.name()
 		lk := acquire(t, l, n)
 		require.InDelta(t, time.Now().UnixMicro(), int64(lk.Fence()), float64(time.Hour.Microseconds()))
 		release(t, lk)
 	}},
-	{"fences are exact beyond 2^53", func(t *testing.T, b *bench) {
+	{"fences are exact beyond 2^53", func(t *testing.T, b *harness) {
 		if b.SetFence == nil {
 			return
 		}

@@ -1,7 +1,8 @@
-// Package locktest is for tests. Code that uses locks needs no Redis in its tests:
+// Package locktest provides an in-memory Store, so that code that uses locks
+// can be tested without Redis:
 //
-//	func TestTheJobStopsWhenTheLockIsLost(t *testing.T) {
-//		synctest.Test(t, func(t *testing.T) { // time in here is not real: the test takes a millisecond
+//	func TestJobStopsWhenLockIsLost(t *testing.T) {
+//		synctest.Test(t, func(t *testing.T) { // virtual time: no real waiting
 //			locks := locktest.New(t)
 //			locker := lock.NewWithStore(locks)
 //			time.AfterFunc(time.Minute, func() { locks.Lose("job") })
@@ -13,9 +14,10 @@
 //		})
 //	}
 //
-// It is also the conformance suite for those who write a Store: what a Locker promises, whatever its Store and server are. In the manner of
-// testing/slogtest a Backend says how it is made, and Run does the rest. The suite runs in real time, where it waits for events and has generous
-// bounds, and in bubbles of testing/synctest.
+// It also provides a conformance suite for Store implementations, in the manner
+// of testing/slogtest. Describe the Store with a [Backend], and the suite
+// checks a Locker's guarantees on it. [Run] uses real time with generous
+// timeouts, and [RunInBubbles] the virtual time of testing/synctest.
 package locktest
 
 import (
@@ -31,31 +33,34 @@ import (
 	"github.com/lock/lock"
 )
 
-// Backend is one way of keeping leases. Names that it is called with are whole, with their prefix.
+// Backend describes the Store under test. Its functions receive full names,
+// including any prefix.
 type Backend struct {
-	// New makes a Locker on its own client, as another process would.
+	// New returns a Locker with its own client, to simulate a process.
 	New func(t *testing.T, opts ...lock.Option) *lock.Locker
-	// Delete removes the lock of a name behind its holder's back.
+	// Delete removes the named lock without notifying its holder.
 	Delete func(t *testing.T, name string)
-	// Overwrite gives the lock of a name to nobody known, for a minute.
+	// Overwrite assigns the named lock to an unknown holder for a minute.
 	Overwrite func(t *testing.T, name string)
-	// SetFence sets the counter of a name. Nil if the back end can't.
+	// SetFence sets the name's fence counter. It is nil if unsupported.
 	SetFence func(t *testing.T, name string, n lock.Fence)
-	// Waiting returns how many processes are in line for a name. Nil if they take no turns.
+	// Waiting returns the number of processes queued for the name. It is nil if
+	// the Store has no wait queue.
 	Waiting func(t *testing.T, name string) int
-	// FenceStep is how far apart the fences of grants are that follow one another. Zero: 1.
+	// FenceStep is the difference between consecutive fences. Zero means 1.
 	FenceStep lock.Fence
-	// Unlisted says that a hook writes other keys, so that List finds none.
+	// Unlisted skips the test of List, for a client hook that rewrites keys.
 	Unlisted bool
 }
 
-// Run runs the suite, its tests in parallel: they wait more than they work. open makes the back end, once for each test.
+// Run runs the conformance suite and calls open once per test. The tests run in
+// parallel, because they mostly wait.
 func Run(t *testing.T, open func(t *testing.T) Backend) {
 	t.Helper()
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			test.run(t, &bench{Backend: open(t)})
+			test.run(t, &harness{Backend: open(t)})
 		})
 	}
 }
@@ -65,76 +70,78 @@ func RunInBubbles(t *testing.T, open func(t *testing.T) Backend) {
 	t.Helper()
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { test.run(t, &bench{Backend: open(t)}) })
+			synctest.Test(t, func(t *testing.T) { test.run(t, &harness{Backend: open(t)}) })
 		})
 	}
 }
 
 type test struct {
 	name string
-	run  func(t *testing.T, b *bench)
+	run  func(t *testing.T, b *harness)
 }
 
-var tests = slices.Concat(lifeTests, lineTests, lossTests, fenceTests, operateTests, familyTests)
+var tests = slices.Concat(lifecycleTests, queueTests, lossTests, fenceTests, adminTests, featureTests)
 
-// bench is what a test works with.
-type bench struct{ Backend }
+// harness adds test helpers to a Backend.
+type harness struct{ Backend }
 
 const (
-	// ttl is short, for tests that wait for several of them, but not so short that a busy machine loses a lease.
-	ttl    = 1500 * time.Millisecond
-	patrol = 30 * time.Second // bounds what should come soon
+	// ttl is short enough for tests to wait several times as long, and long
+	// enough that a busy machine does not lose a lease.
+	ttl     = 1500 * time.Millisecond
+	timeout = 30 * time.Second // for events that should happen promptly
 )
 
-// locker makes a Locker and, at the test's end, sees that nothing of it is left.
-func (b *bench) locker(t *testing.T, opts ...lock.Option) *lock.Locker {
+// locker returns a Locker and checks that it is idle when the test ends.
+func (b *harness) locker(t *testing.T, opts ...lock.Option) *lock.Locker {
 	t.Helper()
 	l := b.New(t, append([]lock.Option{lock.WithTTL(ttl)}, opts...)...)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patrol)
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
-		require.NoError(t, l.Wait(ctx), "a lease or a clean-up is left")
+		require.NoError(t, l.Wait(ctx), "a lease or cleanup is still pending")
 	})
 	return l
 }
 
 // step returns FenceStep, or 1.
-func (b *bench) step() lock.Fence { return max(b.FenceStep, 1) }
+func (b *harness) step() lock.Fence { return max(b.FenceStep, 1) }
 
-// name returns one that no other test has.
-func (b *bench) name() string { return rand.Text() }
+// name returns a unique lock name.
+func (b *harness) name() string { return rand.Text() }
 
-// Caller is the key of a value, the test's name, in the contexts that the suite gives to the library.
+// Caller is the context key under which the suite stores the test's name in the
+// contexts that it passes to the library.
 type Caller struct{}
 
-func within(t *testing.T) context.Context {
+func testContext(t *testing.T) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), Caller{}, t.Name()), patrol)
+	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), Caller{}, t.Name()), timeout)
 	t.Cleanup(cancel)
 	return ctx
 }
 
 func acquire(t *testing.T, l *lock.Locker, name string) *lock.Lock {
 	t.Helper()
-	lk, err := l.Acquire(within(t), name)
+	lk, err := l.Acquire(testContext(t), name)
 	require.NoError(t, err)
 	return lk
 }
 
 func release(t *testing.T, lk *lock.Lock) {
 	t.Helper()
-	require.NoError(t, lk.Release(within(t)))
+	require.NoError(t, lk.Release(testContext(t)))
 }
 
 func requireHeld(t *testing.T, l *lock.Locker, name string) {
 	t.Helper()
-	lk, err := l.TryAcquire(within(t), name)
+	lk, err := l.TryAcquire(testContext(t), name)
 	require.ErrorIs(t, err, lock.ErrHeld)
 	require.NotErrorIs(t, err, lock.ErrUnknown)
 	require.Nil(t, lk)
 }
 
-// requireFree takes the lock, which has to be free by now or soon.
+// requireFree waits for the lock, acquires it and releases it.
 func requireFree(t *testing.T, l *lock.Locker, name string) {
 	t.Helper()
 	release(t, acquire(t, l, name))
@@ -145,8 +152,8 @@ func requireEnd(t *testing.T, ctx context.Context) error {
 	t.Helper()
 	select {
 	case <-ctx.Done():
-	case <-time.After(patrol):
-		t.Fatal("the context does not end")
+	case <-time.After(timeout):
+		t.Fatal("the context was not cancelled")
 	}
 	return context.Cause(ctx)
 }

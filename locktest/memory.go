@@ -16,11 +16,13 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
-// Memory keeps locks in the process, for tests of code that uses them: no Redis is needed. Give it to lock.NewWithStore; several Lockers on it
-// stand for several processes. It counts time as the test does, so in a bubble of testing/synctest hours pass at once. It has
-// no queue between processes: chance decides who of them is next. It is safe for concurrent use.
+// Memory is an in-memory Store for tests. Create it with [New] and pass it to
+// lock.NewWithStore. Several Lockers on one Memory simulate several processes.
+// It has no wait queue, so they acquire in arbitrary order. It follows the
+// virtual time of testing/synctest, and is safe for concurrent use.
 //
-// Its methods take the names that are locked. Where lock.WithPrefix or lock.WithKey choose the keys they take the key: see Locker.Key.
+// Lose and Take accept a lock's name. With lock.WithPrefix or lock.WithKey,
+// pass the result of Locker.Key instead.
 type Memory struct {
 	listeners sched.Counter
 
@@ -28,11 +30,11 @@ type Memory struct {
 	leases   map[string]*lease
 	fences   map[string]int64
 	wakes    map[string]map[*func(string)]bool
-	healed   chan struct{} // closed when answers come again; nil while they do
-	failures []error       // of the next calls
+	healed   chan struct{} // closed by Heal; nil unless silenced
+	failures []error       // returned by the next calls
 }
 
-// lease is what a key has.
+// lease is the value of a key.
 type lease struct {
 	token, owner, reason string
 	since, ends          time.Time
@@ -40,8 +42,8 @@ type lease struct {
 	minHold              bool // with done: the key is only blocked
 }
 
-// stranger is the token of those who use no Locker.
-const stranger = "another"
+// foreignToken is the token of a holder that does not use a Locker.
+const foreignToken = "another"
 
 var (
 	_ driver.Store       = (*Memory)(nil)
@@ -50,7 +52,7 @@ var (
 	_ driver.Mover       = (*Memory)(nil)
 )
 
-// New returns a Memory. When the test ends, it fails if a lock is still held.
+// New returns a Memory. The test fails if a lock is still held when it ends.
 func New(tb testing.TB) *Memory {
 	tb.Helper()
 	m := &Memory{leases: map[string]*lease{}, fences: map[string]int64{}, wakes: map[string]map[*func(string)]bool{}}
@@ -63,12 +65,12 @@ func New(tb testing.TB) *Memory {
 	return m
 }
 
-// Held returns the names that are locked by Lockers, and not by Take.
+// Held returns the sorted names that Lockers hold. It omits those set by Take.
 func (m *Memory) Held() (names []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for key := range m.leases {
-		if l := m.liveLocked(key); l != nil && !l.done && l.token != stranger {
+		if l := m.liveLocked(key); l != nil && !l.done && l.token != foreignToken {
 			names = append(names, strings.TrimPrefix(key, "lock:"))
 		}
 	}
@@ -76,7 +78,8 @@ func (m *Memory) Held() (names []string) {
 	return names
 }
 
-// Lose deletes a lock behind its holder's back, as a flush or a failover does. The holder finds out at its next renewal.
+// Lose deletes a lock without notifying its holder, as a flush or a failover
+// does. The holder finds out at its next renewal.
 func (m *Memory) Lose(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -85,16 +88,17 @@ func (m *Memory) Lose(name string) {
 	}
 }
 
-// Take gives a lock to somebody else for d, whoever has it.
+// Take assigns a lock to an external holder for d, replacing any current one.
 func (m *Memory) Take(name string, d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, key := range keysOf(name) {
-		m.leases[key] = &lease{token: stranger, since: time.Now(), ends: time.Now().Add(d)}
+		m.leases[key] = &lease{token: foreignToken, since: time.Now(), ends: time.Now().Add(d)}
 	}
 }
 
-// Silence has no command answered, nor done, until Heal is called.
+// Silence makes commands block until Heal is called. A command that times out
+// first has no effect.
 func (m *Memory) Silence() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -103,7 +107,7 @@ func (m *Memory) Silence() {
 	}
 }
 
-// Heal ends what Silence and Fail have begun.
+// Heal undoes Silence and Fail.
 func (m *Memory) Heal() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -114,18 +118,19 @@ func (m *Memory) Heal() {
 	m.failures = nil
 }
 
-// Fail has the next n commands fail with err, and do nothing. An err that no waiting can heal is one of driver.Permanent.
+// Fail makes the next n commands return err and have no effect. Wrap err with
+// [driver.Permanent] to prevent retries.
 func (m *Memory) Fail(n int, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.failures = slices.Repeat([]error{err}, n)
 }
 
-// keysOf returns where the lock may be that a test has named by its name or by its key.
+// keysOf returns the candidate keys for a string that is a name or a key.
 func keysOf(name string) [2]string { return [2]string{name, schema.LockKey("", name)} }
 
-// answer waits until commands are answered, and returns how this one fails, if it does.
-func (m *Memory) answer(ctx context.Context, limit time.Duration) error {
+// injectFault applies Silence and Fail to one command.
+func (m *Memory) injectFault(ctx context.Context, limit time.Duration) error {
 	if err := m.awaitHeal(ctx, limit); err != nil {
 		return fmt.Errorf("%w: %w", driver.ErrUnknown, err)
 	}
@@ -142,7 +147,7 @@ func (m *Memory) answer(ctx context.Context, limit time.Duration) error {
 	return err
 }
 
-// awaitHeal waits for the end of a silence, but no longer than limit, or a second if that is zero.
+// awaitHeal blocks while m is silenced, for at most limit (zero: one second).
 func (m *Memory) awaitHeal(ctx context.Context, limit time.Duration) error {
 	m.mu.Lock()
 	healed := m.healed
@@ -163,7 +168,7 @@ func (m *Memory) awaitHeal(ctx context.Context, limit time.Duration) error {
 	}
 }
 
-// liveLocked returns the lease of a key, unless it has run out.
+// liveLocked returns the key's unexpired lease, or nil.
 func (m *Memory) liveLocked(key string) *lease {
 	l := m.leases[key]
 	if l != nil && !time.Now().Before(l.ends) {
@@ -187,7 +192,7 @@ func (m *Memory) countLocked(key string, mode driver.FenceMode, n int, floor int
 
 // Acquire implements driver.Store.
 func (m *Memory) Acquire(ctx context.Context, r driver.AcquireRequest) (reply driver.AcquireReply, err error) {
-	if err := m.answer(ctx, r.Limit); err != nil {
+	if err := m.injectFault(ctx, r.Limit); err != nil {
 		return reply, err
 	}
 	m.mu.Lock()
@@ -223,7 +228,7 @@ func (l *lease) raise(ends time.Time) {
 
 // Renew implements driver.Store.
 func (m *Memory) Renew(ctx context.Context, rs []driver.RenewRequest, done func(int, driver.RenewReply, error)) {
-	err := m.answer(ctx, time.Minute)
+	err := m.injectFault(ctx, time.Minute)
 	for i, r := range rs {
 		reply, err := driver.RenewReply{}, err
 		if err == nil {
@@ -256,7 +261,7 @@ func (m *Memory) renew(r *driver.RenewRequest) (reply driver.RenewReply, err err
 
 // Release implements driver.Store.
 func (m *Memory) Release(ctx context.Context, r driver.ReleaseRequest) (reply driver.ReleaseReply, err error) {
-	if err := m.answer(ctx, r.Limit); err != nil {
+	if err := m.injectFault(ctx, r.Limit); err != nil {
 		return reply, err
 	}
 	m.mu.Lock()
@@ -271,7 +276,7 @@ func (m *Memory) Release(ctx context.Context, r driver.ReleaseRequest) (reply dr
 		delete(m.leases, r.Key.Lock)
 	}
 	if !r.Quiet {
-		reply.Listeners = m.tellLocked(r.Key.Lock, r.From)
+		reply.Listeners = m.notifyLocked(r.Key.Lock, r.From)
 	}
 	if l.broken && r.Keep > 0 && !r.MinHold {
 		return reply, driver.ErrLost // no done mark was stored
@@ -279,8 +284,8 @@ func (m *Memory) Release(ctx context.Context, r driver.ReleaseRequest) (reply dr
 	return reply, nil
 }
 
-// tellLocked wakes those who listen to a key, and returns how many they are.
-func (m *Memory) tellLocked(key, from string) int {
+// notifyLocked wakes the key's subscribers and returns their number.
+func (m *Memory) notifyLocked(key, from string) int {
 	for wake := range m.wakes[key] {
 		(*wake)(from)
 	}
@@ -289,7 +294,7 @@ func (m *Memory) tellLocked(key, from string) int {
 
 // Listen implements driver.Store.
 func (m *Memory) Listen(ctx context.Context, key driver.Key, wake func(from string)) (stop func(), err error) {
-	if err := m.answer(ctx, 0); err != nil {
+	if err := m.injectFault(ctx, 0); err != nil {
 		return nil, err
 	}
 	m.mu.Lock()
@@ -317,7 +322,7 @@ func (m *Memory) Moves() {}
 
 // RaiseFence implements driver.FenceRaiser.
 func (m *Memory) RaiseFence(ctx context.Context, r driver.RaiseRequest) error {
-	if err := m.answer(ctx, 0); err != nil {
+	if err := m.injectFault(ctx, 0); err != nil {
 		return err
 	}
 	m.mu.Lock()
@@ -328,7 +333,7 @@ func (m *Memory) RaiseFence(ctx context.Context, r driver.RaiseRequest) error {
 
 // Inspect implements driver.Inspector.
 func (m *Memory) Inspect(ctx context.Context, key driver.Key) (i driver.Info, err error) {
-	if err := m.answer(ctx, 0); err != nil {
+	if err := m.injectFault(ctx, 0); err != nil {
 		return i, err
 	}
 	m.mu.Lock()
@@ -336,7 +341,7 @@ func (m *Memory) Inspect(ctx context.Context, key driver.Key) (i driver.Info, er
 	i.Fence = m.fences[key.Fence]
 	if l := m.liveLocked(key.Lock); l != nil {
 		i.Held, i.Kept, i.Broken, i.Reason = !l.done, l.done, l.broken, l.reason
-		i.Foreign = l.token == stranger
+		i.Foreign = l.token == foreignToken
 		i.Remaining, i.Token = time.Until(l.ends), schema.TokenHash(l.token)
 		if l.owner != "" {
 			i.Owner, i.Since = l.owner, l.since
@@ -347,7 +352,7 @@ func (m *Memory) Inspect(ctx context.Context, key driver.Key) (i driver.Info, er
 
 // Break implements driver.Inspector.
 func (m *Memory) Break(ctx context.Context, r driver.BreakRequest) error {
-	if err := m.answer(ctx, 0); err != nil {
+	if err := m.injectFault(ctx, 0); err != nil {
 		return err
 	}
 	m.mu.Lock()
@@ -357,7 +362,7 @@ func (m *Memory) Break(ctx context.Context, r driver.BreakRequest) error {
 		return driver.ErrNotHeld
 	case r.Now || l.done:
 		delete(m.leases, r.Key.Lock)
-		m.tellLocked(r.Key.Lock, "")
+		m.notifyLocked(r.Key.Lock, "")
 	case !l.broken:
 		l.broken, l.reason = true, r.Reason
 	}
@@ -367,14 +372,14 @@ func (m *Memory) Break(ctx context.Context, r driver.BreakRequest) error {
 // Keys implements driver.Inspector.
 func (m *Memory) Keys(ctx context.Context, pattern string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		if err := m.answer(ctx, 0); err != nil {
+		if err := m.injectFault(ctx, 0); err != nil {
 			yield("", err)
 			return
 		}
 		m.mu.Lock()
 		var found []string
 		for key := range m.leases {
-			// A slash is nothing special in Redis.
+			// Unlike path.Match, Redis treats a slash as an ordinary byte.
 			if ok, _ := path.Match(strings.ReplaceAll(pattern, "/", "\x00"), strings.ReplaceAll(key, "/", "\x00")); ok {
 				found = append(found, key)
 			}

@@ -12,8 +12,8 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
-// OnRedis is what client connects to, with a client for each Locker. direct goes behind the
-// library's back.
+// OnRedis returns a Backend for a Redis deployment. It calls client once per
+// Locker, and uses direct to read and modify keys without the library.
 func OnRedis(direct redis.UniversalClient, client func(t *testing.T) redis.UniversalClient) Backend {
 	ctx := context.Background()
 	return Backend{

@@ -47,7 +47,7 @@
 
 /* where a client is */
 #define IDLE 0
-#define VOTE 1        /* take() waits */
+#define VOTE 1        /* acquireOnce() waits */
 #define BACK 2        /* agree() waits for the fence to be written back */
 #define HOLD 3
 
@@ -115,7 +115,7 @@ inline begin(x) {
 
 inline quiet(x) { c[x].yes = 0; c[x].lost = 0; c[x].round = false; c[x].top = 0; c[x].agree = 0; c[x].age = 0 }
 
-/* giveBack(), Release(), verdict(): the token is given up at all nodes. */
+/* rollBack(), Release(), renewalError(): the token is given up at all nodes. */
 inline over(x) {
 	m[c[x].token].deletes = ALL; m[c[x].token].finished = true;
 	leave(x); c[x].token++;
@@ -140,7 +140,7 @@ inline leave(x) { quiet(x); c[x].at = IDLE; c[x].left = 0; c[x].steady = 0 }
 
 proctype client(byte x; byte last) {
 	do
-	/* take(): all nodes are asked at the same time */
+	/* acquireOnce(): all nodes are asked at the same time */
 	:: d_step { c[x].at == IDLE && c[x].token <= last ->
 		printf("%d  %c: take asks all nodes, token %d\n", instant, NAME(x), c[x].token);
 		c[x].at = VOTE; m[c[x].token].acquires = ALL }
@@ -155,7 +155,7 @@ proctype client(byte x; byte last) {
 		c[x].at = BACK; c[x].yes = 0; c[x].agree = 0 }
 	:: d_step { c[x].at == BACK && enough(c[x].yes) -> begin(x) }
 
-	/* giveBack(): the vote is lost, or takes too long */
+	/* rollBack(): the vote is lost, or takes too long */
 	:: d_step { c[x].at == VOTE || c[x].at == BACK ->
 		printf("%d  %c: gives back, token %d\n", instant, NAME(x), c[x].token);
 		over(x) }
@@ -177,12 +177,12 @@ proctype client(byte x; byte last) {
 	od
 }
 
-/* took(): when a key appears after the token was given up, a delete is still to come. */
+/* endAcquire(): when a key appears after the token was given up, a delete is still to come. */
 inline appears(t, k) {
 	assert(!m[t].finished || m[t].deletes & bit(k)) /* nothing is left behind */
 }
 
-/* lua/acquire.lua at node k, and answer() */
+/* lua/acquire.lua at node k, and record() */
 inline acquire(x, t, k) {
 	m[t].acquires = m[t].acquires & ~bit(k);
 	if
@@ -225,7 +225,7 @@ inline back(x, t, k) {
 	fi
 }
 
-/* lua/renew.lua at node k; batch.answer(), restore(), install(), Lease.Confirm */
+/* lua/renew.lua at node k; batch.record(), restore(), install(), Lease.Confirm */
 inline renew(x, t, k, heard) {
 	if :: n[k].key == t -> n[k].ttl = TTL :: else fi;
 #ifdef COUNTS_WHEN_INSTALLED

@@ -13,38 +13,41 @@ import (
 )
 
 const (
-	// A split vote is repeated after a random pause, whose upper bound doubles from minSpread to maxSpread.
-	minSpread = time.Millisecond
-	maxSpread = 32 * time.Millisecond
-	maxSplit  = time.Second // how long, at most
+	// A split vote is retried after a random delay, whose upper bound doubles
+	// from minJitter to maxJitter.
+	minJitter = time.Millisecond
+	maxJitter = 32 * time.Millisecond
+	maxSplit  = time.Second // limit on the total time of these retries
 
-	// A token seen for longer than this is a holder's, not a rival vote's, even if fewer than a quorum show it.
-	steady = 2 * grace
+	// A token seen for longer than this belongs to a holder rather than a
+	// competing vote, even if less than a quorum reports it.
+	holderThreshold = 2 * grace
 )
 
-// Acquire holds a vote. If it is split, as several hold one at the same time, all give back what they have and vote
-// again after a random while, so that one of them gets the lock even if each makes one attempt. Each vote has a token of
-// its own, which is used for no other: so those who have votes again and again under one token hold the lock.
+// Acquire runs a vote. If concurrent votes split the nodes, each contender
+// rolls back and retries after a random delay, so one wins even if each calls
+// Acquire only once. Every vote uses a new token, so a token that is seen
+// repeatedly belongs to a holder.
 func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.AcquireReply, error) {
-	if err := q.ids.refusal(); err != nil {
+	if err := q.ids.err(); err != nil {
 		return driver.AcquireReply{}, err
 	}
 	r := request{
-		key: a.Key, token: a.Token, owner: a.Owner, ttl: a.TTL, limit: patience(a.TTL), unanswered: a.Unanswered,
-		fence: a.Fence, fences: a.Reserve, wantHolder: a.WantHolder, resent: a.Resent, place: a.Place,
+		key: a.Key, token: a.Token, owner: a.Owner, ttl: a.TTL, limit: nodeTimeout(a.TTL), unanswered: a.Unanswered,
+		fence: a.Fence, fences: a.Reserve, wantHolder: a.WantHolder, resent: a.Resent, entry: a.Place,
 	}
 	if a.Wait {
-		reply, further, err := q.acquireInTurn(ctx, r, a.Granted)
+		reply, further, err := q.acquireQueued(ctx, r, a.Granted)
 		if !further {
 			return reply, err
 		}
-		r.token, r.resent, r.place = coordinator.NewToken(), false, ""
+		r.token, r.resent, r.entry = coordinator.NewToken(), false, ""
 	}
 	end := time.Now().Add(min(r.ttl/4, maxSplit))
 	var since time.Time // when the holder was first seen
 	holder := ""
-	for spread := minSpread; ; spread = min(2*spread, maxSpread) {
-		got, again, err := q.take(ctx, r)
+	for jitter := minJitter; ; jitter = min(2*jitter, maxJitter) {
+		got, again, err := q.acquireOnce(ctx, r)
 		if err == nil {
 			reply := driver.AcquireReply{Fence: got.fence, AlreadyOurs: got.alreadyOurs, Partial: got.partial}
 			if r.token != a.Token {
@@ -52,32 +55,36 @@ func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.A
 			}
 			return reply, nil
 		}
-		refused := driver.AcquireReply{TokenSpent: true, Remaining: got.remaining, Holder: got.holder, Owner: got.owner, Since: got.since}
+		refused := driver.AcquireReply{
+			TokenSpent: true, Remaining: got.remaining, Holder: got.holder, Owner: got.owner,
+			Since: got.since,
+		}
 		if now := time.Now(); got.holder != holder {
 			holder, since = got.holder, now
-		} else if holder != "" && again && now.Sub(since) > steady {
+		} else if holder != "" && again && now.Sub(since) > holderThreshold {
 			return refused, fmt.Errorf("%w: %w", driver.ErrHeld, nodeErrors(NodeErrors(err)))
 		}
-		if !again || r.wantHolder && !time.Now().Before(end) || !sched.Sleep(ctx, rand.N(spread)) {
+		if !again || r.wantHolder && !time.Now().Before(end) || !sched.Sleep(ctx, rand.N(jitter)) {
 			return refused, err
 		}
 		r.token, r.wantHolder, r.resent = coordinator.NewToken(), true, false
 	}
 }
 
-// take is one vote. If it fails, it tells whether another is of use: who has the lock is known only after a vote that
-// asks for it.
-func (q *quorum) take(ctx context.Context, r request) (reply report, again bool, err error) {
-	check, given := !r.resent && !q.ids.known.Load(), q.givenBack(r.key)
-	r.wantHolder = r.wantHolder || check || given != nil // only a vote that asks for it tells who has the key
-	q.expect(r.token, q.all)
-	v := q.open(ctx, taking, r, q.all)
+// acquireOnce runs one vote. On failure, again reports whether another is
+// worthwhile, for example because only a vote with wantHolder identifies the
+// holder.
+func (q *quorum) acquireOnce(ctx context.Context, r request) (reply result, again bool, err error) {
+	check, rollbacks := !r.resent && !q.ids.known.Load(), q.pendingRollbacks(r.key)
+	r.wantHolder = r.wantHolder || check || rollbacks != nil // both need the holder's ID
+	q.beginAcquire(r.token, q.all)
+	v := q.prepare(ctx, opAcquire, r, q.all)
 	defer v.free()
-	v.check, v.given = check, given
+	v.check, v.rollbacks = check, rollbacks
 	v.start(q.all)
 	v.wait(ctx)
 	if check {
-		err = q.tellApart(ctx, v)
+		err = q.checkDistinct(ctx, v)
 	}
 	if err != nil {
 		again = !driver.IsPermanent(err)
@@ -86,24 +93,25 @@ func (q *quorum) take(ctx context.Context, r request) (reply report, again bool,
 			return reply, false, nil
 		}
 	} else {
-		err, again = v.refusal(ctx), v.split() || !r.wantHolder && v.taken()
+		err, again = v.acquireError(ctx), v.split() || !r.wantHolder && v.quorumReplied()
 		reply = v.heldBy()
 	}
-	if r.line != 0 && othersHave(err) {
-		return reply, again, err // it is the next, and keeps what it has
+	if r.queueNode != 0 && heldOrSplit(err) {
+		return reply, again, err // the queue head keeps its votes
 	}
-	maybe := v.yes | v.unknown | v.open
+	maybe := v.yes | v.unknown | v.pending
 	if r.resent {
 		maybe = q.all
 	}
-	q.giveBack(ctx, r, v, maybe, again)
+	q.rollBack(ctx, r, v, maybe, again)
 	return reply, again, err
 }
 
-// grant makes the counters of a quorum agree on the fence, on nodes that hold the token: without that condition a slow
-// command of an older grant could come after a newer one, and one number be given twice. Often they agree already.
-func (q *quorum) grant(ctx context.Context, v *vote) (report, error) {
-	reply := report{alreadyOurs: v.own() != 0, partial: v.errs()}
+// grant makes a quorum agree on the fence, if it does not already. Only nodes
+// that hold the token count. Otherwise a delayed command of an older grant
+// could follow a newer one, and a fence could be issued twice.
+func (q *quorum) grant(ctx context.Context, v *vote) (result, error) {
+	reply := result{alreadyOurs: v.own() != 0, partial: v.errs()}
 	if v.req.fence == driver.FenceOff {
 		return reply, nil
 	}
@@ -119,8 +127,8 @@ func (q *quorum) grant(ctx context.Context, v *vote) (report, error) {
 	}
 }
 
-// agree returns the highest fence of a vote that is won, when a quorum that holds the token has it; else the count of those
-// that were to.
+// agree returns the highest fence of a won vote, once a quorum that holds the
+// token has stored it. If the write-back fails, it returns that vote's count.
 func (q *quorum) agree(ctx context.Context, v *vote) (f int64, failed *count) {
 	f, same := v.highest()
 	if same >= q.need {
@@ -128,29 +136,32 @@ func (q *quorum) agree(ctx context.Context, v *vote) (f int64, failed *count) {
 	}
 	r := v.req
 	r.fences, r.floor = 0, f
-	back := q.ask(ctx, renewing, r, v.yes|v.open)
+	back := q.startVote(ctx, opRenew, r, v.yes|v.pending)
 	defer back.free()
 	back.wait(ctx)
 	if !back.won() {
 		c := back.count
-		c.answers = slices.Clone(c.answers)
+		c.responses = slices.Clone(c.responses)
 		return 0, &c
 	}
 	return f, nil
 }
 
-// giveBack releases, in the background, what a failed vote has taken or may have taken. Who is to vote again waits for
-// that, so as not to be in its own way.
-func (q *quorum) giveBack(ctx context.Context, r request, v *vote, maybe set, await bool) {
+// rollBack releases, in the background, the nodes that a failed vote may have
+// acquired. A caller about to retry sets await, so that its old token does not
+// block the next vote.
+func (q *quorum) rollBack(ctx context.Context, r request, v *vote, maybe set, await bool) {
 	if maybe == 0 {
 		return
 	}
-	q.give(r.key, r.token, maybe)
-	back := q.release(ctx, giving, request{key: r.key, token: r.token, ttl: r.ttl, limit: r.limit, quiet: ctx.Err() == nil}, maybe, v.yes.len())
+	q.beginRollback(r.key, r.token, maybe)
+	back := q.release(ctx, opRollback, request{
+		key: r.key, token: r.token, ttl: r.ttl, limit: r.limit, quiet: ctx.Err() == nil,
+	}, maybe, v.yes.len())
 	defer back.free()
 	if await && v.yes != 0 {
 		back.wait(ctx)
 	} else {
-		back.leave()
+		back.detach()
 	}
 }

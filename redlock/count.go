@@ -11,32 +11,32 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// count is the state of a vote.
+// count groups the nodes of a vote by their responses.
 type count struct {
-	need    int
-	open    set      // nodes that have not answered
-	answers []answer // of the others
-	yes     set
-	held    set
-	lost    set
-	unknown set
-	refused set // nodes that have certainly not done it, for a reason of their own
-	mine    set // nodes that have an earlier token of ours, which is being given back
+	need      int
+	pending   set        // nodes that have not replied
+	responses []response // indexed by node
+	yes       set
+	held      set
+	lost      set
+	unknown   set
+	refused   set // nodes that failed and certainly changed nothing
+	mine      set // nodes that hold an earlier token of ours, pending rollback
 }
 
-// answer is what one node said.
-type answer struct {
-	reply report
+// response is one node's reply or error.
+type response struct {
+	reply result
 	err   error
 }
 
-func (c *count) add(i int, reply report, err error) {
-	c.answers[i] = answer{reply, err}
-	c.open.remove(i)
+func (c *count) add(i int, reply result, err error) {
+	c.responses[i] = response{reply, err}
+	c.pending.remove(i)
 	switch {
 	case err == nil:
 		c.yes.add(i)
-	case err == errMine:
+	case err == errOwnToken:
 		c.mine.add(i)
 	case errors.Is(err, driver.ErrHeld):
 		c.held.add(i)
@@ -49,31 +49,32 @@ func (c *count) add(i int, reply report, err error) {
 	}
 }
 
-// done tells whether the answers to come can change nothing.
+// done reports whether pending replies can no longer change the outcome.
 func (c *count) done() bool {
-	no, open := (c.held | c.lost).len(), c.open.len()
-	return c.yes.len() >= c.need || c.hopeless() && (no >= c.need || no+open < c.need)
+	no, open := (c.held | c.lost).len(), c.pending.len()
+	return c.yes.len() >= c.need || c.unwinnable() && (no >= c.need || no+open < c.need)
 }
 
-// hopeless tells whether the answers to come can bring no quorum.
-func (c *count) hopeless() bool { return c.yes.len()+c.open.len() < c.need }
+// unwinnable reports whether a quorum is out of reach.
+func (c *count) unwinnable() bool { return c.yes.len()+c.pending.len() < c.need }
 
-// contested tells whether others have votes as well, so that it may help them to give the own ones back soon.
+// contested reports whether both this token and others have votes, so that an
+// early rollback may let another contender win.
 func (c *count) contested() bool { return (c.held|c.mine) != 0 && c.yes != 0 }
 
-// refusedForNow tells whether a release has failed because nodes refuse it, though not for good, and no node has deleted anything,
-// as far as they have answered.
+// refusedForNow reports whether a release failed with retryable errors, and no
+// node that has replied can have deleted the key.
 func (c *count) refusedForNow() bool {
-	return c.hopeless() && c.lost.len() < c.need && c.yes|c.unknown == 0 && !c.permanent()
+	return c.unwinnable() && c.lost.len() < c.need && c.yes|c.unknown == 0 && !c.permanent()
 }
 
-// won tells whether a quorum has said yes.
+// won reports whether a quorum succeeded.
 func (c *count) won() bool { return c.yes.len() >= c.need }
 
-// errs is what the nodes said that did not say yes; nil if there are none.
+// errs returns the errors of the nodes, or nil.
 func (c *count) errs() error {
 	var errs nodeErrors
-	for i, a := range c.answers {
+	for i, a := range c.responses {
 		if a.err != nil {
 			errs = append(errs, &NodeError{i, unmarked(a.err)})
 		}
@@ -84,7 +85,8 @@ func (c *count) errs() error {
 	return errs
 }
 
-// unmarked is err without the mark of Permanent, which is true of the node but maybe not of the quorum.
+// unmarked strips driver.Permanent, which applies to the node but not
+// necessarily to the quorum.
 func unmarked(err error) error {
 	if driver.IsPermanent(err) {
 		if inner := errors.Unwrap(err); inner != nil {
@@ -94,7 +96,7 @@ func unmarked(err error) error {
 	return err
 }
 
-// wrap adds what the nodes said to err.
+// wrap appends the errors of the nodes to err.
 func (c *count) wrap(err error) error {
 	if errs := c.errs(); errs != nil {
 		return fmt.Errorf("%w: %w", err, errs)
@@ -102,18 +104,18 @@ func (c *count) wrap(err error) error {
 	return err
 }
 
-// permanent tells whether waiting can't bring a quorum, as too many nodes refuse for good.
+// permanent reports whether permanent errors rule out a quorum.
 func (c *count) permanent() bool {
 	n := 0
-	for _, a := range c.answers {
+	for _, a := range c.responses {
 		if driver.IsPermanent(a.err) {
 			n++
 		}
 	}
-	return n > len(c.answers)-c.need
+	return n > len(c.responses)-c.need
 }
 
-// noQuorum is the error of a vote that too few nodes took part in.
+// noQuorum returns the error for a vote in which too few nodes took part.
 func (c *count) noQuorum() error {
 	if err := c.wrap(ErrNoQuorum); !c.permanent() {
 		return err
@@ -122,8 +124,9 @@ func (c *count) noQuorum() error {
 	}
 }
 
-// undecided is the error of a vote that ctx has ended. The cause is only told: it is the caller's and may be any error, also
-// one that says something of a lock.
+// undecided returns the error for a vote that was cut short. The cause of ctx
+// is printed but not wrapped: the caller chooses it, and it may match a lock
+// sentinel.
 func (c *count) undecided(ctx context.Context) error {
 	err := fmt.Errorf("%w: no quorum of replies: %w", driver.ErrUnknown, cmp.Or(ctx.Err(), errTooSlow))
 	if cause := context.Cause(ctx); cause != ctx.Err() {
@@ -132,35 +135,36 @@ func (c *count) undecided(ctx context.Context) error {
 	return c.wrap(err)
 }
 
-// errMine is what a node says that has an earlier token of ours. That is no answer to the question who holds the lock.
-var errMine = fmt.Errorf("%w: an earlier vote of this process is still being rolled back", driver.ErrUnknown)
+// errOwnToken replaces the error of a node that holds an earlier token of ours,
+// which says nothing about who holds the lock.
+var errOwnToken = fmt.Errorf("%w: an earlier vote of this process is still being rolled back", driver.ErrUnknown)
 
 var errTooSlow = errors.New("nodes are too slow")
 
-// refusal is the error of a failed vote on a lock.
-func (c *count) refusal(ctx context.Context) error {
+// acquireError returns the error for a failed acquire vote.
+func (c *count) acquireError(ctx context.Context) error {
 	switch {
-	case c.kept() >= c.need:
+	case c.doneMarks() >= c.need:
 		return c.wrap(driver.ErrDone)
-	case c.oneHolder() >= c.need:
+	case c.maxHolderVotes() >= c.need:
 		return c.wrap(driver.ErrHeld)
 	case !c.done() && ctx.Err() != nil:
 		return c.undecided(ctx)
-	case c.mine != 0 && c.taken():
-		return c.wrap(driver.ErrUnknown) // the nodes that say "held" may mean us
+	case c.mine != 0 && c.quorumReplied():
+		return c.wrap(driver.ErrUnknown) // the holder may be our earlier token
 	case c.split():
 		return c.wrap(ErrSplit)
-	case c.unknown != 0 && (c.yes|c.unknown).len() >= c.need: // a quorum may have our token until it is given back
+	case c.unknown != 0 && (c.yes|c.unknown).len() >= c.need: // we may hold a quorum until the rollback
 		return fmt.Errorf("%w: %w", driver.ErrUnknown, c.noQuorum())
 	default:
 		return c.noQuorum()
 	}
 }
 
-// kept returns how many nodes have a done mark. The tokens may differ: each mark
-// stands for a run that succeeded.
-func (c *count) kept() (n int) {
-	for _, a := range c.answers {
+// doneMarks returns how many nodes have a done mark. The tokens may differ:
+// each mark stands for a run that succeeded.
+func (c *count) doneMarks() (n int) {
+	for _, a := range c.responses {
 		if errors.Is(a.err, driver.ErrDone) {
 			n++
 		}
@@ -171,19 +175,22 @@ func (c *count) kept() (n int) {
 // mayBeDone reports whether some nodes have a done mark, and the pending replies
 // decide whether a quorum has.
 func (c *count) mayBeDone() bool {
-	marks := c.kept()
-	return marks > 0 && marks < c.need && marks+c.open.len() >= c.need
+	marks := c.doneMarks()
+	return marks > 0 && marks < c.need && marks+c.pending.len() >= c.need
 }
 
-// split tells whether enough nodes answered, but not for one and the same.
-func (c *count) split() bool { return c.taken() && c.oneHolder() < c.need && c.kept() < c.need }
+// split reports whether a quorum replied without agreeing on a holder.
+func (c *count) split() bool {
+	return c.quorumReplied() && c.maxHolderVotes() < c.need && c.doneMarks() < c.need
+}
 
-// taken tells whether enough nodes answered, but said no.
-func (c *count) taken() bool { return (c.yes | c.held | c.mine).len() >= c.need }
+// quorumReplied reports whether a quorum either granted the key or found it
+// held.
+func (c *count) quorumReplied() bool { return (c.yes | c.held | c.mine).len() >= c.need }
 
-// own returns the nodes that had the token before.
+// own returns the nodes that already had the token.
 func (c *count) own() (nodes set) {
-	for i, a := range c.answers {
+	for i, a := range c.responses {
 		if c.yes.has(i) && a.reply.alreadyOurs {
 			nodes.add(i)
 		}
@@ -191,11 +198,11 @@ func (c *count) own() (nodes set) {
 	return nodes
 }
 
-// oneHolder returns at how many nodes the most successful other holds the lock, as far as they tell.
-func (c *count) oneHolder() (most int) {
+// maxHolderVotes returns the most nodes that any other token holds.
+func (c *count) maxHolderVotes() (most int) {
 	holders := map[string]int{}
-	for i, a := range c.answers {
-		if c.held.has(i) { // those that nobody has named count as one
+	for i, a := range c.responses {
+		if c.held.has(i) { // unidentified holders count as one
 			holders[a.reply.holder]++
 			most = max(most, holders[a.reply.holder])
 		}
@@ -203,22 +210,22 @@ func (c *count) oneHolder() (most int) {
 	return most
 }
 
-// loss is the error of a failed vote about a lease: lost if a quorum can't hold the token, else unknown or what the nodes
-// say.
-func (c *count) loss(ctx context.Context) error {
+// leaseError returns the error for a failed vote on an existing lease: ErrLost
+// if a quorum lacks the token, otherwise ErrUnknown or ErrNoQuorum.
+func (c *count) leaseError(ctx context.Context) error {
 	switch {
 	case c.lost.len() >= c.need:
 		return c.wrap(c.brokenOr(driver.ErrLost))
-	case !c.done() || c.unknown != 0 || c.yes != 0: // some nodes have done it, or may have
+	case !c.done() || c.unknown != 0 || c.yes != 0: // it may have taken effect on some nodes
 		return c.undecided(ctx)
 	default:
 		return c.noQuorum()
 	}
 }
 
-// brokenOr returns what a node says that has found the lock broken, or else err.
+// brokenOr returns the first node error that matches ErrBroken, or else err.
 func (c *count) brokenOr(err error) error {
-	for _, a := range c.answers {
+	for _, a := range c.responses {
 		if errors.Is(a.err, driver.ErrBroken) {
 			return a.err
 		}
@@ -226,17 +233,18 @@ func (c *count) brokenOr(err error) error {
 	return err
 }
 
-// heldBy tells who holds the lock at all nodes that refused it, unless they are several or not known, and for how long.
-func (c *count) heldBy() (r report) {
+// heldBy returns the remaining time and, if all nodes that found the key held
+// name the same holder, that holder.
+func (c *count) heldBy() (r result) {
 	r.remaining = c.remaining()
 	if c.mine != 0 {
 		return r
 	}
-	for i, a := range c.answers {
+	for i, a := range c.responses {
 		switch {
 		case !c.held.has(i):
 		case a.reply.holder == "" || r.holder != "" && r.holder != a.reply.holder:
-			return report{remaining: r.remaining}
+			return result{remaining: r.remaining}
 		default:
 			r.holder, r.owner, r.since = a.reply.holder, a.reply.owner, a.reply.since
 		}
@@ -244,10 +252,11 @@ func (c *count) heldBy() (r report) {
 	return r
 }
 
-// remaining is when the vote may be won: when as many leases have ended as the quorum lacks. Zero if it is not known.
+// remaining returns the time until enough keys expire to make a quorum
+// possible, or zero if unknown.
 func (c *count) remaining() time.Duration {
 	var ends []time.Duration
-	for i, a := range c.answers {
+	for i, a := range c.responses {
 		if c.held.has(i) && a.reply.remaining > 0 {
 			ends = append(ends, a.reply.remaining)
 		}
@@ -260,9 +269,9 @@ func (c *count) remaining() time.Duration {
 	return ends[lacking-1]
 }
 
-// highest returns the highest fence, and how many nodes have given just that.
+// highest returns the highest fence and the number of nodes that returned it.
 func (c *count) highest() (f int64, agree int) {
-	for i, a := range c.answers {
+	for i, a := range c.responses {
 		switch {
 		case !c.yes.has(i) || a.reply.fence < f:
 		case a.reply.fence > f:
@@ -274,10 +283,10 @@ func (c *count) highest() (f int64, agree int) {
 	return f, agree
 }
 
-// listeners returns the most that a node has counted, or -1 if one does not tell.
+// listeners returns the highest listener count, or -1 if any is unknown.
 func (c *count) listeners() int {
 	most := 0
-	for i, a := range c.answers {
+	for i, a := range c.responses {
 		if c.yes.has(i) {
 			if a.reply.listeners < 0 {
 				return -1

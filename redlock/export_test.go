@@ -21,7 +21,7 @@ func Given(s driver.Store) int {
 	q := s.(*quorum)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.given)
+	return len(q.rollbacks)
 }
 
 // Tokens returns how many tokens are remembered.
@@ -34,6 +34,6 @@ func Tokens(s driver.Store) int {
 
 // The bounds on commands under way.
 const (
-	InFlight = inFlight
-	ManyMore = manyMore
+	InFlight = maxUnresponsive
+	ManyMore = maxInFlight
 )

@@ -6,14 +6,14 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// RaiseFence raises the counters of all nodes. A quorum is enough: every later grant has a node of it in its own quorum, and
-// takes the highest number of all.
+// RaiseFence raises the counter on all nodes. A quorum suffices, because it
+// overlaps the quorum of every later grant, which uses the highest fence.
 func (q *quorum) RaiseFence(ctx context.Context, a driver.RaiseRequest) error {
-	v := q.ask(ctx, raising, request{key: a.Key, ttl: a.TTL, limit: patience(a.TTL), floor: a.AtLeast}, q.all)
+	v := q.startVote(ctx, opRaise, request{key: a.Key, ttl: a.TTL, limit: nodeTimeout(a.TTL), floor: a.AtLeast}, q.all)
 	defer v.free()
 	v.wait(ctx)
 	if !v.won() {
-		return v.loss(ctx)
+		return v.leaseError(ctx)
 	}
 	return nil
 }

@@ -12,25 +12,27 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// identities is what is known of which nodes are different servers. A server that is named twice, by two addresses, would
-// have two votes. Votes find that out at no cost, as long as it is not known: they ask by the script, which tells
-// whether a node had the token already.
+// identities tracks which nodes are known to be distinct servers. A server
+// listed under two addresses would vote twice. Until all are known, votes use
+// the acquire script, which reports at no extra round trip whether a node
+// already had the token.
 type identities struct {
-	names [maxNodes]string // addresses, as far as they are known
-	known atomic.Bool      // all nodes are different servers: nothing is left to find out
-	looks atomic.Int32     // how many votes that were won have waited for the other nodes, to find it out soon
+	names [maxNodes]string // addresses, where known
+	known atomic.Bool      // all nodes are known to be distinct
+	waits atomic.Int32     // won votes that waited for the remaining nodes
 
 	mu     sync.Mutex    // guards all below
-	differ [maxNodes]set // for each node, those that are other servers
-	same   error         // two nodes are one server: no vote is of use
+	differ [maxNodes]set // per node, the nodes known to be other servers
+	same   error         // set once two nodes turn out to be one server
 }
 
-// maxLooks is how many votes wait. Later ones look only at the answers that they need anyway: that two votes of one server
-// count as two is always noticed.
-const maxLooks = 3
+// maxIdentityWaits limits the votes that wait for extra replies. Later votes
+// check only the replies that they count, which is enough to detect a server
+// counted twice.
+const maxIdentityWaits = 3
 
-// refusal is the error of each acquire once two nodes are known to be one server.
-func (d *identities) refusal() error {
+// err returns an error once two nodes are known to be one server.
+func (d *identities) err() error {
 	if d.known.Load() {
 		return nil
 	}
@@ -39,8 +41,9 @@ func (d *identities) refusal() error {
 	return d.same
 }
 
-// learn remembers that nodes are different servers, each from each. It takes all there are to know of all.
-func (d *identities) learn(nodes, all set) {
+// markDistinct records that nodes are pairwise distinct servers. all is the set
+// of all nodes.
+func (d *identities) markDistinct(nodes, all set) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	known := true
@@ -53,19 +56,20 @@ func (d *identities) learn(nodes, all set) {
 	d.known.Store(known)
 }
 
-// suspects returns those of nodes that may be the same server as node i.
+// suspects returns the members of nodes that may be the same server as node i.
 func (d *identities) suspects(i int, nodes set) set {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return nodes &^ d.differ[i] &^ (1 << i)
 }
 
-// condemn remembers that two nodes are one server, and returns the error that says so.
-func (d *identities) condemn(i, j int) error {
+// markDuplicate records that two nodes are one server and returns the error.
+func (d *identities) markDuplicate(i, j int) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.same == nil {
-		d.same = driver.Permanent(fmt.Errorf("redlock: %s and %s are the same server", d.nameOf(min(i, j)), d.nameOf(max(i, j))))
+		d.same = driver.Permanent(fmt.Errorf("redlock: %s and %s are the same server",
+			d.nameOf(min(i, j)), d.nameOf(max(i, j))))
 	}
 	return d.same
 }
@@ -77,12 +81,14 @@ func (d *identities) nameOf(i int) string {
 	return fmt.Sprintf("node %d (%s)", i, d.names[i])
 }
 
-// tellApart looks at a vote with a token that no node had before it, but for one where it stood in line. Nodes that all took it are different servers. One
-// that had it already may have got it by another name; then the vote does not count. An error says that.
-func (q *quorum) tellApart(ctx context.Context, v *vote) error {
-	own := v.own() &^ v.req.line
-	if time.Since(v.began) < v.req.ttl { // else a key may have ended, and have been taken again by another name
-		q.ids.learn(v.yes&^own, q.all)
+// checkDistinct examines a vote whose token was new to all nodes except the
+// queue node. Nodes that each set the key are distinct servers. A node that
+// already had the token may have received it under another address. An error
+// means that the vote is therefore invalid.
+func (q *quorum) checkDistinct(ctx context.Context, v *vote) error {
+	own := v.own() &^ v.req.queueNode
+	if time.Since(v.began) < v.req.ttl { // otherwise one server may have set the key twice
+		q.ids.markDistinct(v.yes&^own, q.all)
 	}
 	for i := range q.nodes {
 		if !own.has(i) {
@@ -95,8 +101,10 @@ func (q *quorum) tellApart(ctx context.Context, v *vote) error {
 	return nil
 }
 
-// confirm finds out whether node i is one of others, which all have the token: it takes the token from node i, and looks
-// whether others have it still. It need not be so: a proxy that sends commands twice looks the same.
+// confirm tests whether node i is the same server as one of others, which all
+// hold the token. It deletes the token on node i and checks whether they still
+// have it. The test is needed because a proxy that duplicates commands causes
+// the same symptom.
 func (q *quorum) confirm(ctx context.Context, r request, i int, others set) error {
 	r.quiet, r.fence, r.fences = true, driver.FenceOff, 0
 	_, err := release(q.nodes[i].Store, ctx, r)
@@ -106,9 +114,9 @@ func (q *quorum) confirm(ctx context.Context, r request, i int, others set) erro
 		}
 		switch _, lost := renew(q.nodes[j].Store, ctx, r); {
 		case errors.Is(lost, driver.ErrLost):
-			return q.ids.condemn(i, j)
+			return q.ids.markDuplicate(i, j)
 		case lost == nil:
-			q.ids.learn(1<<i|1<<j, q.all)
+			q.ids.markDistinct(1<<i|1<<j, q.all)
 		}
 	}
 	return fmt.Errorf("%w: %s already had the token before the vote", driver.ErrUnknown, q.ids.nameOf(i))
@@ -122,8 +130,8 @@ func (q *quorum) PipelinePoolDisabled() bool {
 	})
 }
 
-// SharesKeys tells whether other is a quorum of the same nodes, in any order. Nodes are the same if they say so, by a method
-// like this, or are the same value.
+// SharesKeys reports whether other is a quorum of the same nodes, in any order,
+// as compared by driver.SharesKeys.
 func (q *quorum) SharesKeys(other driver.Store) bool {
 	o, ok := other.(*quorum)
 	if !ok || len(q.nodes) != len(o.nodes) {

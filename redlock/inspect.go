@@ -13,9 +13,10 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// each asks all nodes side by side, and waits for all answers: these questions are rare, and nothing hangs on them.
+// each calls ask concurrently for all nodes and waits for every reply.
+// Administrative calls are rare, so their latency does not matter.
 func (q *quorum) each(ctx context.Context, ask func(ctx context.Context, i int, in driver.Inspector) error) []error {
-	ctx, cancel := context.WithTimeout(ctx, maxPatience)
+	ctx, cancel := context.WithTimeout(ctx, maxNodeTimeout)
 	defer cancel()
 	errs := make([]error, len(q.nodes))
 	var wg sync.WaitGroup
@@ -33,7 +34,7 @@ func (q *quorum) each(ctx context.Context, ask func(ctx context.Context, i int, 
 	return errs
 }
 
-// Inspect tells what each node says, and who holds the lock: whose token a quorum has.
+// Inspect returns each node's state. The holder is the token on a quorum.
 func (q *quorum) Inspect(ctx context.Context, key driver.Key) (whole driver.Info, err error) {
 	nodes := make([]driver.Info, len(q.nodes))
 	c := q.newCount()
@@ -42,21 +43,23 @@ func (q *quorum) Inspect(ctx context.Context, key driver.Key) (whole driver.Info
 		return err
 	}) {
 		nodes[i].Err = err
-		c.add(i, report{}, err)
+		c.add(i, result{}, err)
 	}
 	if !c.won() {
 		return driver.Info{Nodes: nodes}, c.noQuorum()
 	}
 	for _, i := range nodes {
-		same := slices.DeleteFunc(slices.Clone(nodes), func(o driver.Info) bool { return o.Token != i.Token || o.Token == "" })
+		same := slices.DeleteFunc(slices.Clone(nodes), func(o driver.Info) bool {
+			return o.Token != i.Token || o.Token == ""
+		})
 		if len(same) >= q.need {
 			slices.SortFunc(same, func(a, b driver.Info) int { return cmp.Compare(b.Remaining, a.Remaining) })
 			whole = same[0]
-			whole.Remaining = same[q.need-1].Remaining // then no quorum is left
+			whole.Remaining = same[q.need-1].Remaining // until the quorum expires
 			kept := slices.DeleteFunc(slices.Clone(same), func(i driver.Info) bool { return !i.Kept })
 			whole.Held, whole.Kept = len(kept) < q.need, len(kept) >= q.need
 			broken := slices.DeleteFunc(slices.Clone(same), func(i driver.Info) bool { return !i.Broken })
-			whole.Broken, whole.Reason = len(same)-len(broken) < q.need, "" // then it can't be renewed
+			whole.Broken, whole.Reason = len(same)-len(broken) < q.need, "" // too few nodes can renew
 			if whole.Broken {
 				whole.Reason = broken[0].Reason
 			}
@@ -64,7 +67,7 @@ func (q *quorum) Inspect(ctx context.Context, key driver.Key) (whole driver.Info
 		}
 	}
 	whole.Fence, whole.Waiting, whole.Waiters, whole.Err = 0, 0, nil, nil
-	for _, i := range nodes { // a process stands in line at one node
+	for _, i := range nodes { // each process queues on only one node
 		whole.Fence = max(whole.Fence, i.Fence)
 		whole.Waiting += i.Waiting
 		whole.Waiters = append(whole.Waiters, i.Waiters...)
@@ -86,8 +89,8 @@ type conditionalBreaker interface {
 // evict the successor that the fast nodes have let in. Kept keys are removed too.
 // If no token has a quorum, each node breaks the token that it reported.
 func (q *quorum) Break(ctx context.Context, r driver.BreakRequest) error {
-	limit := maxPatience
-	if deadline, ok := ctx.Deadline(); ok { // a silent node must leave time for the break
+	limit := maxNodeTimeout
+	if deadline, ok := ctx.Deadline(); ok { // an unresponsive node must leave time for the break
 		limit = time.Until(deadline) / 2
 	}
 	inspecting, cancel := context.WithTimeout(ctx, limit)
@@ -110,7 +113,7 @@ func (q *quorum) Break(ctx context.Context, r driver.BreakRequest) error {
 	c := q.newCount()
 	free := 0
 	for i, err := range q.each(ctx, breakAt) {
-		c.add(i, report{}, err)
+		c.add(i, result{}, err)
 		if errors.Is(err, driver.ErrNotHeld) {
 			free++
 		}
@@ -124,7 +127,8 @@ func (q *quorum) Break(ctx context.Context, r driver.BreakRequest) error {
 	return fmt.Errorf("broken on only %d of %d nodes: %w", c.yes.len(), len(q.nodes), c.noQuorum())
 }
 
-// Keys returns those of all nodes, one after the other: a lock may be missing at some. It takes a quorum of nodes.
+// Keys yields the keys of each node in turn, because a lock may be missing on
+// some. It fails unless a quorum can be scanned.
 func (q *quorum) Keys(ctx context.Context, pattern string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		c := q.newCount()
@@ -142,7 +146,7 @@ func (q *quorum) Keys(ctx context.Context, pattern string) iter.Seq2[string, err
 					return
 				}
 			}
-			c.add(i, report{}, failed)
+			c.add(i, result{}, failed)
 		}
 		if !c.won() {
 			yield("", c.noQuorum())
@@ -150,7 +154,7 @@ func (q *quorum) Keys(ctx context.Context, pattern string) iter.Seq2[string, err
 	}
 }
 
-// newCount returns the count of a question to all nodes.
+// newCount returns a count with all nodes pending.
 func (q *quorum) newCount() *count {
-	return &count{need: q.need, open: q.all, answers: make([]answer, len(q.nodes))}
+	return &count{need: q.need, pending: q.all, responses: make([]response, len(q.nodes))}
 }

@@ -15,63 +15,66 @@ import (
 )
 
 const (
-	inFlight  = 512  // commands under way at a node that does not answer: beyond that it counts as failed at once
-	manyMore  = 4096 // the same at a node that answers
-	sweeps    = 8    // clean-ups of a node at a time
-	maxSweeps = 1024 // unfinished clean-ups of a failing node: beyond that a key is left to its TTL
+	maxUnresponsive = 512  // in-flight limit for an unresponsive node; more fail at once
+	maxInFlight     = 4096 // the same for a responsive node
+	sweeps          = 8    // concurrent cleanups per node
+	maxSweeps       = 1024 // pending cleanups on a failing node; further keys just expire
 
-	noAnswerFor = 100 * time.Millisecond // a node that has answered nothing for so long does not answer
-	maxPatience = time.Second
-	maxRenewal  = 3 * time.Second // for the answer to a pipeline of renewals
+	unresponsiveAfter = 100 * time.Millisecond // time without any reply
+	maxNodeTimeout    = time.Second
+	maxRenewal        = 3 * time.Second // timeout for a pipeline of renewals
 )
 
-// patience is how long one node is given for a command: well under the TTL, so that a silent one costs no lease.
-func patience(ttl time.Duration) time.Duration {
-	return min(max(ttl/20, 250*time.Millisecond), ttl/2, maxPatience)
+// nodeTimeout returns the timeout of one command. It is well below the TTL, so
+// that an unresponsive node cannot cost the lease.
+func nodeTimeout(ttl time.Duration) time.Duration {
+	return min(max(ttl/20, 250*time.Millisecond), ttl/2, maxNodeTimeout)
 }
 
-// node is one of the nodes, and what is under way there.
+// node is one member of the quorum, with its load and health.
 type node struct {
 	driver.Store
-	busy    atomic.Int32 // commands
-	began   time.Time
-	heard   atomic.Int64 // when it last answered, in nanoseconds since began
-	lately  atomic.Int64 // how long its answers took lately, in nanoseconds: a maximum that decays; zero if there were none
-	failed  atomic.Int32 // commands in a row without an answer, whether they were sent or not
-	missed  atomic.Int64 // commands in a row that were sent, and not answered
-	sweeper *sched.Sweeper
+	busy      atomic.Int32 // commands in flight
+	began     time.Time
+	lastReply atomic.Int64 // in nanoseconds since began
+	latency   atomic.Int64 // decaying maximum in nanoseconds; zero if unknown
+	failed    atomic.Int32 // consecutive commands without a reply, sent or not
+	missed    atomic.Int64 // consecutive commands sent without a reply
+	sweeper   *sched.Sweeper
 
 	noQueue transport.RefusalCache[string] // lock keys for which it has refused an enqueue
 }
 
-// took remembers how long a command took.
-func (n *node) took(d time.Duration, err error) {
+// recordLatency updates the node's latency and failure count.
+func (n *node) recordLatency(d time.Duration, err error) {
 	switch {
 	case err == nil, errors.Is(err, driver.ErrHeld), errors.Is(err, driver.ErrLost):
-		before := n.lately.Load()
-		n.lately.Store(max(int64(d), before-before/8, 1))
+		before := n.latency.Load()
+		n.latency.Store(max(int64(d), before-before/8, 1))
 		n.failed.Store(0)
-	case !errors.Is(err, driver.ErrUnknown) && errors.As(err, new(redis.Error)): // it answers, and refuses this command, maybe for its key
+	case !errors.Is(err, driver.ErrUnknown) && errors.As(err, new(redis.Error)):
+		// Responsive; the error may be specific to the key.
 	default:
 		n.failed.Add(1)
 	}
 }
 
-// slowest returns how long the slowest of nodes took lately, of those that answer. It is not known if one of them was never asked.
+// slowest returns the highest recent latency among the responsive members of
+// nodes. known is false if one of them has not been measured.
 func (q *quorum) slowest(nodes set) (d time.Duration, known bool) {
 	known = true
 	for i, n := range q.nodes {
 		if nodes.has(i) && n.failed.Load() == 0 {
-			lately := n.lately.Load()
-			d = max(d, time.Duration(lately))
-			known = known && lately != 0
+			latency := n.latency.Load()
+			d = max(d, time.Duration(latency))
+			known = known && latency != 0
 		}
 	}
 	return d, known
 }
 
-// silent returns the nodes whose last command had no answer.
-func (q *quorum) silent() (nodes set) {
+// unresponsive returns the nodes whose last command got no reply.
+func (q *quorum) unresponsive() (nodes set) {
 	for i, n := range q.nodes {
 		if n.failed.Load() > 0 {
 			nodes.add(i)
@@ -80,10 +83,10 @@ func (q *quorum) silent() (nodes set) {
 	return nodes
 }
 
-// lineless returns the nodes that have refused an enqueue for key, or do not
-// answer. One failure is not enough, because a waiter that queues on another node
-// than the rest is served late.
-func (q *quorum) lineless(key driver.Key) (nodes set) {
+// withoutQueue returns the nodes that have refused an enqueue for key, or are
+// unresponsive. One failure is not enough, because a waiter that queues on a
+// different node from the rest is served late.
+func (q *quorum) withoutQueue(key driver.Key) (nodes set) {
 	for i, n := range q.nodes {
 		if n.failed.Load() > 1 || n.noQueue.Has(key.Lock) {
 			nodes.add(i)
@@ -92,11 +95,11 @@ func (q *quorum) lineless(key driver.Key) (nodes set) {
 	return nodes
 }
 
-// unanswered returns how many commands in a row the node has not answered: what a request is to say.
+// unanswered returns the value for a request's Unanswered field.
 func (n *node) unanswered() int { return int(n.missed.Load()) }
 
-// answered counts those.
-func (n *node) answered(yes bool) {
+// recordReply resets or increments the count of unanswered commands.
+func (n *node) recordReply(yes bool) {
 	if yes {
 		n.missed.Store(0)
 	} else {
@@ -104,54 +107,57 @@ func (n *node) answered(yes bool) {
 	}
 }
 
-// enter tells whether a command may be sent; then leave must follow.
-func (n *node) enter() bool {
+// admit reports whether a command may be sent. If so, finish must follow.
+func (n *node) admit() bool {
 	switch busy := n.busy.Add(1); {
-	case busy <= inFlight:
+	case busy <= maxUnresponsive:
 		return true
-	case busy <= manyMore && time.Since(n.began)-time.Duration(n.heard.Load()) < noAnswerFor:
+	case busy <= maxInFlight && time.Since(n.began)-time.Duration(n.lastReply.Load()) < unresponsiveAfter:
 		return true
 	}
 	n.busy.Add(-1)
 	return false
 }
 
-func (n *node) leave(err error) {
+func (n *node) finish(err error) {
 	n.busy.Add(-1)
 	if !errors.Is(err, driver.ErrUnknown) && !errors.Is(err, context.DeadlineExceeded) {
-		n.heard.Store(int64(time.Since(n.began)))
+		n.lastReply.Store(int64(time.Since(n.began)))
 	}
 }
 
-// over tells whether there is nothing more to release at a node that has answered a release with err, or no way to.
-func over(err error) bool {
+// releaseIsFinal reports whether a release that returned err needs no retry or
+// cannot benefit from one.
+func releaseIsFinal(err error) bool {
 	return err == nil || errors.Is(err, driver.ErrLost) || driver.IsPermanent(err)
 }
 
-// clear releases at a node, in the background, until that has worked. If the key may come yet, it goes on until then.
-func (q *quorum) clear(i int, r request, until time.Time, mayCome bool) {
+// cleanUp retries a release on node i in the background until it succeeds or
+// the deadline passes. With inDoubt a delayed command may still set the key, so
+// it continues until the deadline.
+func (q *quorum) cleanUp(i int, r request, until time.Time, inDoubt bool) {
 	n := q.nodes[i]
 	if n.sweeper.Pending() >= maxSweeps && n.failed.Load() > 0 {
-		q.gone(r.key, r.token, i)
+		q.endRollback(r.key, r.token, i)
 		return
 	}
-	time.AfterFunc(time.Until(until), func() { q.gone(r.key, r.token, i) })
+	time.AfterFunc(time.Until(until), func() { q.endRollback(r.key, r.token, i) })
 	keep := time.Now().Add(r.keep)
 	n.sweeper.Add(sched.Task{Until: until, Do: func(ctx context.Context) bool {
 		if r.keep > 0 {
 			r.keep = max(time.Until(keep), time.Millisecond)
 		}
 		_, err := release(n.Store, ctx, r)
-		if mayCome || !over(err) {
+		if inDoubt || !releaseIsFinal(err) {
 			return false
 		}
-		q.gone(r.key, r.token, i)
+		q.endRollback(r.key, r.token, i)
 		return true
 	}})
 }
 
-// quorum is the Store over all nodes. Whatever it asks it asks them at the same time, and answers as soon as that is
-// decided.
+// quorum is a Store over all nodes. It sends each request to them concurrently
+// and returns as soon as the outcome is decided.
 type quorum struct {
 	nodes []*node
 	need  int
@@ -159,32 +165,38 @@ type quorum struct {
 	votes sync.Pool
 	ids   identities
 
-	mu     sync.Mutex                // guards all below
-	tokens map[string]*token         // of which some node may have more to say
-	given  map[string]map[string]set // nodes that may still have a token that a vote has given back, by key and hash
-	lines  map[string]*line          // where this process stands in line, by key
-	busy   int                       // calls of nodes that have not returned
-	idle   chan struct{}             // closed when busy becomes 0; nil while nobody waits for that
+	mu        sync.Mutex                // guards all below
+	tokens    map[string]*tokenState    // tokens with acquires in flight or in doubt
+	rollbacks map[string]map[string]set // nodes with a rollback pending, by key and token hash
+	queues    map[string]*waitQueue     // the queues that this process uses, by key
+	busy      int                       // node calls in flight
+	idle      chan struct{}             // closed when busy reaches 0; nil without waiters
 }
 
 var _ driver.Queuer = (*quorum)(nil)
 
 func newQuorum(stores []driver.Store) *quorum {
-	q := &quorum{need: len(stores)/2 + 1, all: 1<<len(stores) - 1, tokens: map[string]*token{}, given: map[string]map[string]set{}, lines: map[string]*line{}}
+	q := &quorum{
+		need: len(stores)/2 + 1, all: 1<<len(stores) - 1, tokens: map[string]*tokenState{},
+		rollbacks: map[string]map[string]set{}, queues: map[string]*waitQueue{},
+	}
 	for _, s := range stores {
-		q.nodes = append(q.nodes, &node{Store: s, began: time.Now(), sweeper: sched.NewSweeper(transport.CleanupContext, sweeps, maxPatience)})
+		q.nodes = append(q.nodes, &node{
+			Store: s, began: time.Now(),
+			sweeper: sched.NewSweeper(transport.CleanupContext, sweeps, maxNodeTimeout),
+		})
 	}
 	q.votes.New = func() any { return newVote(q) }
 	return q
 }
 
-func (q *quorum) count(n int) {
+func (q *quorum) addBusy(n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.countLocked(n)
+	q.addBusyLocked(n)
 }
 
-func (q *quorum) countLocked(n int) {
+func (q *quorum) addBusyLocked(n int) {
 	q.busy += n
 	if q.busy == 0 && q.idle != nil {
 		close(q.idle)
@@ -192,7 +204,7 @@ func (q *quorum) countLocked(n int) {
 	}
 }
 
-// Wait waits for all that goes on in the background, at each node.
+// Wait blocks until no node has background work.
 func (q *quorum) Wait(ctx context.Context) error {
 	for {
 		if err := q.wait(ctx); err != nil {
@@ -206,7 +218,7 @@ func (q *quorum) Wait(ctx context.Context) error {
 				return err
 			}
 		}
-		if q.still() {
+		if q.isIdle() {
 			return nil
 		}
 	}
@@ -231,7 +243,7 @@ func (q *quorum) wait(ctx context.Context) error {
 	}
 }
 
-func (q *quorum) still() bool {
+func (q *quorum) isIdle() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, n := range q.nodes {
@@ -242,7 +254,7 @@ func (q *quorum) still() bool {
 	return q.busy == 0
 }
 
-// set is a set of nodes, a bit for each.
+// set is a bit set of node indexes.
 type set uint16
 
 func (s set) has(i int) bool { return s>>i&1 == 1 }

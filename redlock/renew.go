@@ -8,36 +8,43 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// Renew counts the nodes that hold the token now. While they are a quorum, nodes that have lost it get it again.
+// Renew counts the nodes that currently hold the token. If they form a quorum,
+// it restores the token on nodes that lost it.
 func (q *quorum) Renew(ctx context.Context, as []driver.RenewRequest, done func(int, driver.RenewReply, error)) {
 	var wg sync.WaitGroup
 	var plain []request
-	var which []int // their places in as
+	var which []int // their indexes in as
 	for i, a := range as {
-		r := request{key: a.Key, token: a.Token, owner: a.Owner, ttl: a.TTL, limit: patience(a.TTL), held: a.Held, unanswered: a.Unanswered}
+		r := request{
+			key: a.Key, token: a.Token, owner: a.Owner, ttl: a.TTL, limit: nodeTimeout(a.TTL),
+			held: a.Held, unanswered: a.Unanswered,
+		}
 		if a.Grants == 0 {
 			plain, which = append(plain, r), append(which, i)
 			continue
 		}
 		r.fences, r.fence, r.floor = a.Grants, a.Fence, a.Floor
 		wg.Go(func() {
-			reply, err := q.prolong(ctx, r)
+			reply, err := q.reserve(ctx, r)
 			done(i, reply, err)
 		})
 	}
 	if len(plain) > 0 {
-		q.renewAll(ctx, plain, func(k int, partial, err error) { done(which[k], driver.RenewReply{Partial: partial}, err) })
+		q.renewAll(ctx, plain, func(k int, partial, err error) {
+			done(which[k], driver.RenewReply{Partial: partial}, err)
+		})
 	}
 	wg.Wait()
 }
 
-// prolong reserves fences. The block that ends with the highest answer lies above all that was granted before, as each
-// quorum has a node of the one that agreed last.
-func (q *quorum) prolong(ctx context.Context, r request) (reply driver.RenewReply, err error) {
-	v := q.ask(ctx, renewing, r, q.all)
+// reserve renews a lease and reserves fences. The block that ends at the
+// highest reply exceeds all earlier fences, because every quorum overlaps the
+// one that last agreed.
+func (q *quorum) reserve(ctx context.Context, r request) (reply driver.RenewReply, err error) {
+	v := q.startVote(ctx, opRenew, r, q.all)
 	defer v.free()
 	v.wait(ctx)
-	if err := q.verdict(ctx, r, &v.count); err != nil {
+	if err := q.renewalError(ctx, r, &v.count); err != nil {
 		return reply, err
 	}
 	reply.Listeners = v.listeners()
@@ -46,31 +53,32 @@ func (q *quorum) prolong(ctx context.Context, r request) (reply driver.RenewRepl
 	}
 	f, failed := q.agree(ctx, v)
 	if failed != nil {
-		return driver.RenewReply{}, q.verdict(ctx, r, failed)
+		return driver.RenewReply{}, q.renewalError(ctx, r, failed)
 	}
 	reply.Fence = f
 	return reply, nil
 }
 
-// verdict is what a vote means for a lease. A lease that is lost is given up everywhere: else nodes that still have it, or
-// get it yet, would keep it from others. But not if its holder has ended it: nodes may lack it as its release is under way,
-// which would find it gone at those that are told twice. Nor if somebody has broken the lock: that keeps it from others until the holder has
-// released it.
-func (q *quorum) verdict(ctx context.Context, r request, c *count) error {
+// renewalError returns the outcome of a renewal vote. It releases a lost lease
+// on all nodes, so that remaining or delayed keys do not block others. There
+// are two exceptions. If the holder has ended the lease, its own release may be
+// why keys are missing, and a second one would make it report a loss. And a
+// broken lock must block others until its holder releases it.
+func (q *quorum) renewalError(ctx context.Context, r request, c *count) error {
 	if c.won() {
 		return nil
 	}
-	err := c.loss(ctx)
+	err := c.leaseError(ctx)
 	if errors.Is(err, driver.ErrLost) && !errors.Is(err, driver.ErrBroken) && (r.held == nil || r.held()) {
-		left := request{key: r.key, token: r.token, ttl: r.ttl, limit: patience(r.ttl)}
-		v := q.release(ctx, giving, left, q.all, 0)
-		v.leave()
+		left := request{key: r.key, token: r.token, ttl: r.ttl, limit: nodeTimeout(r.ttl)}
+		v := q.release(ctx, opRollback, left, q.all, 0)
+		v.detach()
 		v.free()
 	}
 	return err
 }
 
-// batch is a renewal of many leases at once: one pipeline a node.
+// batch renews many leases with one pipeline per node.
 type batch struct {
 	q    *quorum
 	rs   []request
@@ -88,17 +96,18 @@ type tally struct {
 	settled bool
 }
 
-// renewAll renews leases, and tells of each how that has ended, and what nodes failed at beside a success.
+// renewAll renews leases and calls done with each outcome. partial holds node
+// failures despite overall success.
 func (q *quorum) renewAll(ctx context.Context, rs []request, done func(k int, partial, err error)) {
 	b := &batch{q: q, rs: rs, tallies: make([]tally, len(rs)), done: done, open: len(rs), settled: make(chan struct{})}
-	answers := make([]answer, len(rs)*len(q.nodes))
+	responses := make([]response, len(rs)*len(q.nodes))
 	for k := range rs {
-		own := answers[k*len(q.nodes):][:len(q.nodes)]
-		b.tallies[k] = tally{count: count{need: q.need, open: q.all, answers: own}}
+		own := responses[k*len(q.nodes):][:len(q.nodes)]
+		b.tallies[k] = tally{count: count{need: q.need, pending: q.all, responses: own}}
 	}
-	q.count(len(q.nodes))
+	q.addBusy(len(q.nodes))
 	for i := range q.nodes {
-		go b.ask(ctx, i)
+		go b.send(ctx, i)
 	}
 	select {
 	case <-b.settled:
@@ -107,7 +116,7 @@ func (q *quorum) renewAll(ctx context.Context, rs []request, done func(k int, pa
 	}
 }
 
-// giveUp settles what is open when ctx ends.
+// giveUp settles the remaining leases when ctx ends.
 func (b *batch) giveUp(ctx context.Context) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -116,48 +125,49 @@ func (b *batch) giveUp(ctx context.Context) {
 	}
 }
 
-// settleLocked tells the outcome of a renewal, once.
+// settleLocked reports the outcome of lease k, at most once.
 func (b *batch) settleLocked(ctx context.Context, k int) {
 	t := &b.tallies[k]
 	if t.settled {
 		return
 	}
 	t.settled = true
-	b.done(k, t.errs(), b.q.verdict(ctx, b.rs[k], &t.count))
+	b.done(k, t.errs(), b.q.renewalError(ctx, b.rs[k], &t.count))
 	if b.open--; b.open == 0 {
 		close(b.settled)
 	}
 }
 
-// ask renews at one node. What is under way when ctx ends goes on for a while: it says whether the node has the token.
-func (b *batch) ask(ctx context.Context, i int) {
-	defer b.q.count(-1)
+// send renews the batch on node i. It outlives ctx, up to a timeout, because
+// late replies still show whether the node has the token.
+func (b *batch) send(ctx context.Context, i int) {
+	defer b.q.addBusy(-1)
 	n := b.q.nodes[i]
-	if !n.enter() {
+	if !n.admit() {
 		for k := range b.rs {
-			b.answer(ctx, k, i, errBusy)
+			b.record(ctx, k, i, errBusy)
 		}
 		return
 	}
 	ttl := b.rs[0].ttl
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(max(patience(ttl), ttl/3), maxRenewal))
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(max(nodeTimeout(ttl), ttl/3), maxRenewal))
 	defer cancel()
 	rs := make([]driver.RenewRequest, len(b.rs))
 	for k := range rs {
 		rs[k] = b.rs[k].renewal()
-		rs[k].Unanswered = n.unanswered() // a lease may wait for a quorum, and this node have answered
+		rs[k].Unanswered = n.unanswered() // the node's count, not the lease's
 	}
-	n.Renew(limited, rs, func(k int, _ driver.RenewReply, err error) { b.answer(ctx, k, i, err) })
-	n.leave(limited.Err())
-	n.answered(limited.Err() == nil)
+	n.Renew(limited, rs, func(k int, _ driver.RenewReply, err error) { b.record(ctx, k, i, err) })
+	n.finish(limited.Err())
+	n.recordReply(limited.Err() == nil)
 }
 
-// answer counts what node i said of lease k.
-func (b *batch) answer(ctx context.Context, k, i int, err error) {
+// record counts node i's reply for lease k.
+func (b *batch) record(ctx context.Context, k, i int, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t := &b.tallies[k]
-	t.add(i, report{}, err)
+	t.add(i, result{}, err)
 	if t.won() {
 		b.restore(k, t)
 	}
@@ -166,7 +176,7 @@ func (b *batch) answer(ctx context.Context, k, i int, err error) {
 	}
 }
 
-// restore gives the token back to the nodes that have lost it.
+// restore sets the token again on the nodes that lost it.
 func (b *batch) restore(k int, t *tally) {
 	for i := range b.q.nodes {
 		if t.lost.has(i) {

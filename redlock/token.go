@@ -12,55 +12,56 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// token is what is under way for a token at nodes where it may appear yet. As long as that is so, a release there is not
-// the end: what comes after it has to be released again.
-type token struct {
-	underWay [maxNodes]uint8   // calls that may set the key
-	doubts   map[int]time.Time // when what comes of such a call without an answer ends, by node
+// tokenState tracks acquires that may still set a token on some nodes. While
+// there are any, a release is not final and may have to be repeated.
+type tokenState struct {
+	inFlight [maxNodes]uint8   // calls that may set the key
+	inDoubt  map[int]time.Time // by node: when a key set by an in-doubt call expires
 	ended    *vote             // the release; nil before that
-	waits    set               // nodes where it has to wait for such calls
+	waits    set               // nodes where the release waits for calls in flight
 }
 
-func (q *quorum) tokenLocked(name string) *token {
+func (q *quorum) tokenLocked(name string) *tokenState {
 	t := q.tokens[name]
 	if t == nil {
-		t = &token{}
+		t = &tokenState{}
 		q.tokens[name] = t
 	}
 	return t
 }
 
-// dropLocked forgets the token if nothing more can come of it.
-func (q *quorum) dropLocked(name string, t *token) {
-	if t.underWay == [maxNodes]uint8{} && (len(t.doubts) == 0 || t.ended != nil) && q.tokens[name] == t {
+// dropLocked forgets the token once there is nothing left to track.
+func (q *quorum) dropLocked(name string, t *tokenState) {
+	if t.inFlight == [maxNodes]uint8{} && (len(t.inDoubt) == 0 || t.ended != nil) && q.tokens[name] == t {
 		delete(q.tokens, name)
 	}
 }
 
-// expect accounts for calls to come that may set the key.
-func (q *quorum) expect(name string, nodes set) {
+// beginAcquire registers calls that may set the key on nodes.
+func (q *quorum) beginAcquire(name string, nodes set) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	t := q.tokenLocked(name)
 	for i := range q.nodes {
 		if nodes.has(i) {
-			t.underWay[i]++
+			t.inFlight[i]++
 		}
 	}
 }
 
-// took accounts for the end of such a call. If the release waits for it, it goes on there.
-func (q *quorum) took(r *request, i int, err error) {
+// endAcquire records the end of such a call, and runs the release on that node
+// if it was waiting for the call.
+func (q *quorum) endAcquire(r *request, i int, err error) {
 	unknown := errors.Is(err, driver.ErrUnknown)
 	until := time.Now().Add(r.ttl)
 	q.mu.Lock()
 	t := q.tokens[r.token]
-	t.underWay[i]--
+	t.inFlight[i]--
 	if unknown {
-		q.doubtLocked(r.token, t, i, until)
+		q.markInDoubtLocked(r.token, t, i, until)
 	}
 	var ended *vote
-	if t.waits.has(i) && t.underWay[i] == 0 {
+	if t.waits.has(i) && t.inFlight[i] == 0 {
 		t.waits.remove(i)
 		ended = t.ended
 	}
@@ -70,30 +71,30 @@ func (q *quorum) took(r *request, i int, err error) {
 		return
 	}
 	if unknown {
-		ended.doubt(i, until)
+		ended.markInDoubt(i, until)
 	}
 	ended.call(i)
 }
 
-// doubtLocked remembers a call without an answer, for as long as something may come of it.
-func (q *quorum) doubtLocked(name string, t *token, i int, until time.Time) {
-	if t.doubts == nil {
-		t.doubts = map[int]time.Time{}
+// markInDoubtLocked remembers a call without a reply while it may have effect.
+func (q *quorum) markInDoubtLocked(name string, t *tokenState, i int, until time.Time) {
+	if t.inDoubt == nil {
+		t.inDoubt = map[int]time.Time{}
 	}
-	t.doubts[i] = until
+	t.inDoubt[i] = until
 	time.AfterFunc(time.Until(until), func() {
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		if t.doubts[i] == until {
-			delete(t.doubts, i)
+		if t.inDoubt[i] == until {
+			delete(t.inDoubt, i)
 			q.dropLocked(name, t)
 		}
 	})
 }
 
-// install gives the token back to a node that has lost it, in the background: unless another has the key there by now,
-// or the lease is given up. It checks that with q.mu locked, as release does, so a release
-// can't miss the call that begins here.
+// install restores the token on node i in the background, unless another token
+// holds the key there or the lease has ended. It checks the latter under q.mu,
+// which release also takes, so a release cannot miss the call that starts here.
 func (q *quorum) install(r request, i int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -101,40 +102,41 @@ func (q *quorum) install(r request, i int) {
 		return
 	}
 	t := q.tokenLocked(r.token)
-	if t.ended != nil || t.underWay[i] > 0 {
+	if t.ended != nil || t.inFlight[i] > 0 {
 		q.dropLocked(r.token, t)
 		return
 	}
-	t.underWay[i]++
-	q.countLocked(1)
+	t.inFlight[i]++
+	q.addBusyLocked(1)
 	go func() {
-		defer q.count(-1)
-		r.wantHolder, r.fence, r.fences, r.limit = true, driver.FenceOff, 0, patience(r.ttl)
+		defer q.addBusy(-1)
+		r.wantHolder, r.fence, r.fences, r.limit = true, driver.FenceOff, 0, nodeTimeout(r.ttl)
 		n, err := q.nodes[i], errBusy
-		defer func() { q.took(&r, i, err) }() // also if a hook ends the goroutine
-		if n.enter() {
+		defer func() { q.endAcquire(&r, i, err) }() // also if a hook ends the goroutine
+		if n.admit() {
 			err = driver.ErrUnknown
-			defer func() { n.leave(err) }()
+			defer func() { n.finish(err) }()
 			_, err = acquire(n.Store, transport.RenewalContext, r)
 		}
 	}()
 }
 
-// release ends the token at nodes. Where it may be about to appear this waits for that; where it may appear later, the
-// node is released again and again. It takes need of them to agree. The op o is giving or releasing.
+// release starts a vote that deletes the token on nodes and succeeds with need
+// of them. On each node it waits for acquires in flight, and repeats if one is
+// in doubt. o is opRollback or opRelease.
 func (q *quorum) release(ctx context.Context, o *op, r request, nodes set, need int) *vote {
-	v := q.open(ctx, o, r, nodes)
+	v := q.prepare(ctx, o, r, nodes)
 	v.need = need
 	q.mu.Lock()
 	var waits set
 	if t := q.tokens[r.token]; t != nil && t.ended == nil {
 		for i := range q.nodes {
-			if nodes.has(i) && t.underWay[i] > 0 {
+			if nodes.has(i) && t.inFlight[i] > 0 {
 				waits.add(i)
 			}
 		}
-		t.ended, t.waits, v.doubts = v, waits, t.doubts
-		t.doubts = nil
+		t.ended, t.waits, v.inDoubt = v, waits, t.inDoubt
+		t.inDoubt = nil
 		q.dropLocked(r.token, t)
 	}
 	q.mu.Unlock()
@@ -142,69 +144,72 @@ func (q *quorum) release(ctx context.Context, o *op, r request, nodes set, need 
 	return v
 }
 
-// doubt tells a release that the key may yet come to a node.
-func (v *vote) doubt(i int, until time.Time) {
+// markInDoubt tells a release that a delayed command may set the key on node i.
+func (v *vote) markInDoubt(i int, until time.Time) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.doubts == nil {
-		v.doubts = map[int]time.Time{}
+	if v.inDoubt == nil {
+		v.inDoubt = map[int]time.Time{}
 	}
-	v.doubts[i] = until
+	v.inDoubt[i] = until
 }
 
-// reopen prepares for the next release of a token, after one that no node has done: the next has to know, too, where the key
-// may come yet.
+// reopen preserves the in-doubt nodes of a release that every node refused, for
+// the next release of the token.
 func (q *quorum) reopen(v *vote) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for i, until := range v.doubts {
-		q.doubtLocked(v.req.token, q.tokenLocked(v.req.token), i, until)
+	for i, until := range v.inDoubt {
+		q.markInDoubtLocked(v.req.token, q.tokenLocked(v.req.token), i, until)
 	}
 }
 
-// released is gave, but it leaves a node whose refusal was counted to Release, which knows the outcome.
-func (v *vote) released(i int, err error) {
+// afterRelease is like ensureReleased, but leaves a node whose refusal was
+// counted to Release, which knows the overall outcome.
+func (v *vote) afterRelease(i int, err error) {
 	v.mu.Lock()
 	counted := v.refused.has(i)
 	v.mu.Unlock()
 	if !counted {
-		v.gave(i, err)
+		v.ensureReleased(i, err)
 	}
 }
 
-// gave sees to it that a node is released again if it has failed, or if the key may come yet.
-func (v *vote) gave(i int, err error) {
+// ensureReleased schedules a cleanup on node i if its release failed or a
+// delayed command may still set the key.
+func (v *vote) ensureReleased(i int, err error) {
 	v.mu.Lock()
-	doubt, mayCome := v.doubts[i]
+	expiry, inDoubt := v.inDoubt[i]
 	v.mu.Unlock()
-	if !mayCome && over(err) {
-		v.q.gone(v.req.key, v.req.token, i)
+	if !inDoubt && releaseIsFinal(err) {
+		v.q.endRollback(v.req.key, v.req.token, i)
 		return
 	}
 	until := time.Now().Add(v.req.ttl)
-	if doubt.After(until) {
-		until = doubt
+	if expiry.After(until) {
+		until = expiry
 	}
-	v.q.clear(i, v.req, until, mayCome)
+	v.q.cleanUp(i, v.req, until, inDoubt)
 }
 
-// give remembers that nodes may have a token until it is seen to be gone there: to later votes that is not another's.
-func (q *quorum) give(key driver.Key, token string, nodes set) {
+// beginRollback records that nodes may still hold the token, so that later
+// votes do not mistake it for another holder's.
+func (q *quorum) beginRollback(key driver.Key, token string, nodes set) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	hashes := q.given[key.Lock]
+	hashes := q.rollbacks[key.Lock]
 	if hashes == nil {
 		hashes = map[string]set{}
-		q.given[key.Lock] = hashes
+		q.rollbacks[key.Lock] = hashes
 	}
 	hashes[schema.TokenHash(token)] = nodes
 }
 
-// gone accounts for a node that has a token no more.
-func (q *quorum) gone(key driver.Key, token string, i int) {
+// endRollback records that node i no longer holds the token.
+func (q *quorum) endRollback(key driver.Key, token string, i int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	hashes := q.given[key.Lock]
+	hashes := q.rollbacks[key.Lock]
 	if hashes == nil {
 		return
 	}
@@ -214,17 +219,17 @@ func (q *quorum) gone(key driver.Key, token string, i int) {
 		return
 	}
 	if delete(hashes, h); len(hashes) == 0 {
-		delete(q.given, key.Lock)
+		delete(q.rollbacks, key.Lock)
 	}
 }
 
-// givenBack returns the hashes of tokens that nodes may still have.
-func (q *quorum) givenBack(key driver.Key) []string {
+// pendingRollbacks returns the hashes of our tokens that nodes may still hold.
+func (q *quorum) pendingRollbacks(key driver.Key) []string {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	hashes := q.given[key.Lock]
+	hashes := q.rollbacks[key.Lock]
 	if hashes == nil {
-		return nil // as it almost always is
+		return nil // the common case
 	}
 	return slices.Collect(maps.Keys(hashes))
 }

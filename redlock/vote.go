@@ -11,43 +11,44 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// vote is one question to several nodes, and the count of their answers. Votes are used again, as all that they are made
-// of would cost more than the rest of an acquire.
+// vote runs one operation on several nodes and counts the replies. Votes are
+// pooled, because allocating one would cost more than the rest of an acquire.
 type vote struct {
-	q     *quorum
-	calls []func()        // one for each node, to be run in a goroutine
-	news  chan struct{}   // gets a value when the vote has come to another stage
-	ctx   context.Context // the asker's values only; not a part of the vote, as go-redis may keep it for longer
-	op    *op
-	req   request
-	began time.Time
-	check bool     // the nodes are to be told apart: it is worth while to wait for all of them
-	given []string // hashes of earlier tokens of ours that nodes may still have
+	q         *quorum
+	calls     []func()        // one per node, each run in a goroutine
+	changed   chan struct{}   // signalled when the stage changes
+	ctx       context.Context // values only; allocated separately, as go-redis may retain it
+	op        *op
+	req       request
+	began     time.Time
+	check     bool     // wait for all nodes, to check that they are distinct
+	rollbacks []string // hashes of our earlier tokens that nodes may still hold
 
-	mu   sync.Mutex // guards all below; the count is the asker's alone after wait
-	uses int        // the asker, and the calls that have not returned
-	left bool       // nothing is counted any more
+	mu       sync.Mutex // guards all below; after wait, the caller owns count
+	refs     int        // the caller plus the calls in flight
+	detached bool       // replies are no longer counted
 	count
-	doubts map[int]time.Time // of a release: nodes where the key may come yet, and until when
+	inDoubt map[int]time.Time // for a release: until when each node may still get the key
 }
 
 func newVote(q *quorum) *vote {
-	v := &vote{q: q, news: make(chan struct{}, 1), count: count{answers: make([]answer, len(q.nodes))}}
+	v := &vote{q: q, changed: make(chan struct{}, 1), count: count{responses: make([]response, len(q.nodes))}}
 	for i := range q.nodes {
 		v.calls = append(v.calls, func() { v.call(i) })
 	}
 	return v
 }
 
-// open prepares a vote of the nodes that nobody has been asked in yet. The asker has to free it. A call goes on when the
-// asker has left or ctx has ended, for as long as the request's Limit, as what it finds out spares a clean-up.
-func (q *quorum) open(ctx context.Context, o *op, r request, nodes set) *vote {
+// prepare returns an unstarted vote, which the caller must free. Node calls
+// outlive the caller and ctx, up to r.limit, because a reply can save a
+// cleanup.
+func (q *quorum) prepare(ctx context.Context, o *op, r request, nodes set) *vote {
 	v := q.votes.Get().(*vote)
 	v.ctx, v.op, v.req = context.WithoutCancel(ctx), o, r
-	v.began, v.check, v.given = time.Now(), false, nil
-	v.uses, v.left, v.doubts = 1+nodes.len(), false, nil
-	v.count = count{need: q.need, open: nodes, answers: v.answers}
-	q.count(nodes.len())
+	v.began, v.check, v.rollbacks = time.Now(), false, nil
+	v.refs, v.detached, v.inDoubt = 1+nodes.len(), false, nil
+	v.count = count{need: q.need, pending: nodes, responses: v.responses}
+	q.addBusy(nodes.len())
 	return v
 }
 
@@ -61,51 +62,51 @@ func (v *vote) start(nodes set) {
 	}
 }
 
-// ask opens a vote and starts it.
-func (q *quorum) ask(ctx context.Context, o *op, r request, nodes set) *vote {
-	v := q.open(ctx, o, r, nodes)
+// startVote prepares a vote and starts it.
+func (q *quorum) startVote(ctx context.Context, o *op, r request, nodes set) *vote {
+	v := q.prepare(ctx, o, r, nodes)
 	v.start(nodes)
 	return v
 }
 
 var errBusy = errors.New("too many commands in flight")
 
-// call asks one node.
+// call runs the operation on node i.
 func (v *vote) call(i int) {
 	n := v.q.nodes[i]
-	if !n.enter() {
-		v.answer(i, report{}, errBusy)
+	if !n.admit() {
+		v.record(i, result{}, errBusy)
 		return
 	}
 	sent, r := time.Now(), v.req
 	r.unanswered = n.unanswered()
-	if r.line.has(i) {
+	if r.queueNode.has(i) {
 		r.resent = true
 	}
-	reply, err := report{}, driver.ErrUnknown
-	defer func() { // also if a hook ends the goroutine
-		n.leave(err)
-		n.answered(!errors.Is(err, driver.ErrUnknown))
-		n.took(time.Since(sent), err)
-		v.answer(i, reply, err)
+	reply, err := result{}, driver.ErrUnknown
+	defer func() { // runs even if a hook calls runtime.Goexit
+		n.finish(err)
+		n.recordReply(!errors.Is(err, driver.ErrUnknown))
+		n.recordLatency(time.Since(sent), err)
+		v.record(i, reply, err)
 	}()
 	reply, err = v.op.call(n.Store, v.ctx, r)
 }
 
-// answer counts what a node said.
-func (v *vote) answer(i int, reply report, err error) {
+// record counts node i's reply.
+func (v *vote) record(i int, reply result, err error) {
 	v.mu.Lock()
-	if !v.left {
+	if !v.detached {
 		before := v.stageLocked()
-		if reply.holder != "" && slices.Contains(v.given, reply.holder) {
-			v.add(i, reply, errMine)
+		if reply.holder != "" && slices.Contains(v.rollbacks, reply.holder) {
+			v.add(i, reply, errOwnToken)
 		} else {
 			v.add(i, reply, err)
 		}
 		if before != v.stageLocked() {
 			select {
-			case v.news <- struct{}{}:
-			default: // it has news already, and looks for itself what they are
+			case v.changed <- struct{}{}:
+			default: // already signalled; wait rereads the stage
 			}
 		}
 	}
@@ -113,33 +114,33 @@ func (v *vote) answer(i int, reply report, err error) {
 	if v.op.after != nil {
 		v.op.after(v, i, reply, err)
 	}
-	v.q.count(-1)
+	v.q.addBusy(-1)
 	v.free()
 }
 
-// stage is how far a vote has come.
+// stage is the progress of a vote.
 type stage uint8
 
 const (
-	undecided stage = iota
-	contested       // others have votes, too, and the nodes that have not answered may still decide it
-	hopeless        // the vote is lost: they can only tell why
-	unsure          // the vote is won, but the nodes are to be told apart
+	undecided  stage = iota
+	contested        // others have votes too, and pending nodes may decide
+	unwinnable       // lost; pending replies only determine the error
+	verifying        // won, but an identity check or reservation wants all replies
 	decided
 )
 
 func (v *vote) stageLocked() stage {
 	switch {
-	case (v.check || v.op == renewing && v.req.fences > 0) && v.won() && v.open&^v.q.silent() != 0:
-		return unsure
-	case v.op == releasing && v.refusedForNow() && v.open != 0: // the other nodes may do it
-		return hopeless
-	case v.hopeless() && v.mayBeDone():
-		return hopeless
+	case (v.check || v.op == opRenew && v.req.fences > 0) && v.won() && v.pending&^v.q.unresponsive() != 0:
+		return verifying
+	case v.op == opRelease && v.refusedForNow() && v.pending != 0: // pending nodes may still delete the key
+		return unwinnable
+	case v.unwinnable() && v.mayBeDone():
+		return unwinnable
 	case v.done():
 		return decided
-	case v.hopeless():
-		return hopeless
+	case v.unwinnable():
+		return unwinnable
 	case v.contested():
 		return contested
 	default:
@@ -147,79 +148,80 @@ func (v *vote) stageLocked() stage {
 	}
 }
 
-// grace is how long slow nodes are waited for at least, once a vote can't be won easily.
+// grace is the minimum wait for slow nodes in a contested or lost vote.
 const grace = 50 * time.Millisecond
 
-// worthLocked returns how long it is worth while to wait for slow nodes: twice what they took lately. Votes that were given
-// back because of a node that is always slow would be given back again and again. A node of which nothing is known may take
-// as long as any, but only a vote that may be won is worth that.
-func (v *vote) worthLocked(s stage) time.Duration {
-	lately, known := v.q.slowest(v.open)
+// maxWaitLocked returns how long to wait for slow nodes: twice their recent
+// latency, or else a consistently slow node would cause endless rollbacks. A
+// node of unknown latency gets the full timeout, but only if the vote can still
+// be won.
+func (v *vote) maxWaitLocked(s stage) time.Duration {
+	latency, known := v.q.slowest(v.pending)
 	least := grace
 	switch {
 	case s == contested && !known:
 		return v.req.limit
-	case s == unsure:
-		least = max(time.Since(v.began), time.Millisecond) // as long again
+	case s == verifying:
+		least = max(time.Since(v.began), time.Millisecond) // double the time spent so far
 	}
-	return min(max(least, 2*lately), v.req.limit)
+	return min(max(least, 2*latency), v.req.limit)
 }
 
-// wait returns when the vote is decided, or ctx ends, or there is no use in waiting for longer. From then on answers are
-// not counted.
+// wait blocks until the vote is decided, ctx ends or slow nodes run out of
+// time. Later replies are not counted.
 func (v *vote) wait(ctx context.Context) {
-	defer v.leave()
-	var over <-chan time.Time
+	defer v.detach()
+	var timeout <-chan time.Time
 	before := undecided
 	for ctx.Err() == nil {
-		now, worth := v.state()
+		now, maxWait := v.state()
 		if now == decided {
 			return
 		}
-		if now == unsure && v.check && before != unsure && v.q.ids.looks.Add(1) > maxLooks {
+		if now == verifying && v.check && before != verifying && v.q.ids.waits.Add(1) > maxIdentityWaits {
 			return
 		}
 		if now != before {
-			timer := time.NewTimer(worth)
+			timer := time.NewTimer(maxWait)
 			defer timer.Stop()
-			over, before = timer.C, now
+			timeout, before = timer.C, now
 		}
 		select {
-		case <-v.news:
-		case <-over:
+		case <-v.changed:
+		case <-timeout:
 			return
 		case <-ctx.Done():
 		}
 	}
 }
 
-func (v *vote) state() (now stage, worth time.Duration) {
+func (v *vote) state() (now stage, maxWait time.Duration) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	now = v.stageLocked()
-	return now, v.worthLocked(now)
+	return now, v.maxWaitLocked(now)
 }
 
-// leave ends the counting.
-func (v *vote) leave() {
+// detach stops counting replies.
+func (v *vote) detach() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.left = true
+	v.detached = true
 	select {
-	case <-v.news: // they are not for the next who uses the vote
+	case <-v.changed: // drain before the vote is reused
 	default:
 	}
 }
 
-// free ends one use of the vote.
+// free drops one reference. The last returns the vote to the pool.
 func (v *vote) free() {
 	v.mu.Lock()
-	v.uses--
-	last := v.uses == 0
+	v.refs--
+	last := v.refs == 0
 	v.mu.Unlock()
 	if last {
-		clear(v.answers)
-		v.ctx, v.req, v.given = nil, request{}, nil
+		clear(v.responses)
+		v.ctx, v.req, v.rollbacks = nil, request{}, nil
 		v.q.votes.Put(v)
 	}
 }

@@ -8,7 +8,7 @@ var breakMutants = []Mutant{
 		Old:  "reason, 'PX', ttl_ms)",
 		New:  "reason, 'PX', 1)",
 
-		Package: clienttest, Run: conformance + "a_broken_lock_goes_on_when_its_holder_is_out",
+		Package: clienttest, Run: conformance + "Break_frees_the_lock_when_its_holder_releases",
 	},
 	{
 		Name: "release does not recognize a broken lock",
@@ -26,7 +26,7 @@ var breakMutants = []Mutant{
 		},
 
 		Package: clienttest,
-		Run:     conformance + "a_lock_that_is_released_before_its_holder_hears_of_the_break_was_not_lost",
+		Run:     conformance + "Release_succeeds_before_a_break_is_noticed",
 	},
 	{
 		Name: "ticket of a broken lock leaves its key",

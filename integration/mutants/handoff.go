@@ -17,7 +17,7 @@ var handoffMutants = []Mutant{
 		New:  "available = value",
 
 		Package: clienttest,
-		Run:     conformanceWithTimeouts + "a_lock_goes_from_one_process_to_another",
+		Run:     conformanceWithTimeouts + "Handover_transfers_a_lock_between_processes",
 	},
 	{
 		Name: "expired ticket acquires a free lock",
@@ -26,7 +26,7 @@ var handoffMutants = []Mutant{
 		New:  "available = is_held_by(value, handover_token) or not value",
 
 		Package: clienttest,
-		Run:     conformanceWithTimeouts + "a_lock_goes_from_one_process_to_another",
+		Run:     conformanceWithTimeouts + "Handover_transfers_a_lock_between_processes",
 	},
 	{
 		Name: "handoff leaves the previous grant valid",

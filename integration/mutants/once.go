@@ -8,7 +8,7 @@ var onceMutants = []Mutant{
 		Old:  "a.params.Once && errors.Is(err, driver.ErrDone)",
 		New:  "false",
 
-		Package: clienttest, Run: conformanceWithTimeouts + "once,_and_everybody_hears_of_it",
+		Package: clienttest, Run: conformanceWithTimeouts + "Once_succeeds_once_and_notifies_all_waiters",
 	},
 	{
 		Name: "Once succeeds without a confirmed mark",

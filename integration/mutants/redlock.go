@@ -21,16 +21,16 @@ var redlockMutants = []Mutant{
 	{
 		Name: "Redlock renewal counts nodes where it restored the token",
 		File: "redlock/renew.go",
-		Old:  "n.Renew(limited, rs, func(k int, _ driver.RenewReply, err error) { b.answer(ctx, k, i, err) })",
+		Old:  "n.Renew(limited, rs, func(k int, _ driver.RenewReply, err error) { b.record(ctx, k, i, err) })",
 		New: "n.Renew(limited, rs, func(k int, _ driver.RenewReply, err error) {\n" +
 			"\t\tif errors.Is(err, driver.ErrLost) {\n" +
 			"\t\t\tr := b.rs[k]\n" +
-			"\t\t\tr.wantHolder, r.fence, r.limit = true, driver.FenceOff, patience(r.ttl)\n" +
+			"\t\t\tr.wantHolder, r.fence, r.limit = true, driver.FenceOff, nodeTimeout(r.ttl)\n" +
 			"\t\t\tif _, e := acquire(n.Store, limited, r); e == nil {\n" +
 			"\t\t\t\terr = nil\n" +
 			"\t\t\t}\n" +
 			"\t\t}\n" +
-			"\t\tb.answer(ctx, k, i, err)\n" +
+			"\t\tb.record(ctx, k, i, err)\n" +
 			"\t})",
 
 		Package: redlock, Run: "TestNodesThatGetTheTokenAgainDoNotCountBefore",
@@ -57,8 +57,8 @@ var redlockMutants = []Mutant{
 			},
 			{
 				File: "redlock/token.go",
-				Old:  "if t.ended != nil || t.underWay[i] > 0 {",
-				New:  "if t.underWay[i] > 0 {",
+				Old:  "if t.ended != nil || t.inFlight[i] > 0 {",
+				New:  "if t.inFlight[i] > 0 {",
 			},
 		},
 
@@ -77,8 +77,8 @@ var redlockMutants = []Mutant{
 		Edits: []Edit{
 			{
 				File: "redlock/token.go",
-				Old:  "r.wantHolder, r.fence, r.fences, r.limit = true, driver.FenceOff, 0, patience(r.ttl)",
-				New:  "r.wantHolder, r.fence, r.fences, r.limit, r.unanswered = true, driver.FenceOff, 0, patience(r.ttl), -1",
+				Old:  "r.wantHolder, r.fence, r.fences, r.limit = true, driver.FenceOff, 0, nodeTimeout(r.ttl)",
+				New:  "r.wantHolder, r.fence, r.fences, r.limit, r.unanswered = true, driver.FenceOff, 0, nodeTimeout(r.ttl), -1",
 			},
 			{
 				File: "internal/redisstore/acquire.go",
@@ -116,7 +116,7 @@ var redlockMutants = []Mutant{
 	{
 		Name: "Redlock rollback ignores votes in doubt",
 		File: "redlock/token.go",
-		Old:  "\tif unknown {\n\t\tended.doubt(i, until)\n\t}\n",
+		Old:  "\tif unknown {\n\t\tended.markInDoubt(i, until)\n\t}\n",
 		New:  "",
 
 		Package: redlock, Run: "TestALateGrantIsGivenBack",
@@ -156,8 +156,8 @@ var redlockMutants = []Mutant{
 	{
 		Name: "Redlock decides a refused release before all nodes reply",
 		File: "redlock/vote.go",
-		Old:  "case v.op == releasing && v.refusedForNow() && v.open != 0:",
-		New:  "case v.op == releasing && v.refusedForNow() && v.open > v.q.all:",
+		Old:  "case v.op == opRelease && v.refusedForNow() && v.pending != 0:",
+		New:  "case v.op == opRelease && v.refusedForNow() && v.pending > v.q.all:",
 
 		Package: redlock, Run: "TestARefusedReleaseMakesNoSuccessOfALoss",
 	},
@@ -165,7 +165,7 @@ var redlockMutants = []Mutant{
 		Name: "Redlock finishes a refused release in the background",
 		File: "redlock/release.go",
 		Old:  "q.reopen(v)",
-		New:  "for i := range q.nodes {\n\t\t\tv.gave(i, v.noQuorum())\n\t\t}",
+		New:  "for i := range q.nodes {\n\t\t\tv.ensureReleased(i, v.noQuorum())\n\t\t}",
 
 		Package: redlock, Run: "TestAReleaseThatNodesRefuseIsLeftToTheCaller",
 	},
@@ -196,16 +196,16 @@ var redlockMutants = []Mutant{
 	{
 		Name: "Redlock treats its own votes as another holder's",
 		File: "redlock/vote.go",
-		Old:  `if reply.holder != "" && slices.Contains(v.given, reply.holder) {`,
-		New:  `if reply.holder == "?" && slices.Contains(v.given, reply.holder) {`,
+		Old:  `if reply.holder != "" && slices.Contains(v.rollbacks, reply.holder) {`,
+		New:  `if reply.holder == "?" && slices.Contains(v.rollbacks, reply.holder) {`,
 
 		Package: redlock, Run: "TestOwnVotesThatAreBeingGivenBackAreNotHeldByAnother",
 	},
 	{
 		Name: "Redlock rolls back before a slow free node replies",
 		File: "redlock/vote.go",
-		Old:  "lately, known := v.q.slowest(v.open)",
-		New:  "lately, known := time.Duration(0), true",
+		Old:  "latency, known := v.q.slowest(v.pending)",
+		New:  "latency, known := time.Duration(0), true",
 
 		Package: redlock, Run: "TestAFreeNodeThatIsFarAwayIsWaitedFor",
 	},
@@ -227,7 +227,7 @@ var redlockMutants = []Mutant{
 	},
 	{
 		Name: "Redlock treats a queue grant on one node as a quorum",
-		File: "redlock/turns.go",
+		File: "redlock/queue.go",
 		Old:  "g.Lasts = 0\n",
 		New:  "g.Lasts += 0\n",
 
@@ -235,7 +235,7 @@ var redlockMutants = []Mutant{
 	},
 	{
 		Name: "Redlock queue stalls behind a stale key on one node",
-		File: "redlock/turns.go",
+		File: "redlock/queue.go",
 		Old:  "same := l.holder == holder && holder != \"\"\n",
 		New:  "same := l.holder == \"?\"\n",
 
@@ -243,7 +243,7 @@ var redlockMutants = []Mutant{
 	},
 	{
 		Name: "Redlock waiter stays in a queue that the holder does not serve",
-		File: "redlock/turns.go",
+		File: "redlock/queue.go",
 		Old:  "TokenSpent: true, Deaf: held,",
 		New:  "TokenSpent: true, Deaf: held && false,",
 
@@ -251,7 +251,7 @@ var redlockMutants = []Mutant{
 	},
 	{
 		Name: "Redlock queue head gives up while a release is in flight",
-		File: "redlock/turns.go",
+		File: "redlock/queue.go",
 		Old:  "errors.Is(err, driver.ErrHeld) || errors.Is(err, ErrSplit)",
 		New:  "errors.Is(err, driver.ErrHeld)",
 
@@ -272,13 +272,13 @@ var redlockMutants = []Mutant{
 		New:  "errors.Is(err, driver.ErrLost) &&",
 
 		Package: redlock,
-		Run:     "TestConformanceOverFiveMiniredisInVirtualTime/a_broken_lock_goes_on_when_its_holder_is_out",
+		Run:     "TestConformanceOverFiveMiniredisInVirtualTime/Break_frees_the_lock_when_its_holder_releases",
 	},
 	{
 		Name: "Redlock applies a refused enqueue to every key",
 		Edits: []Edit{
 			{
-				File: "redlock/turns.go",
+				File: "redlock/queue.go",
 				Old:  "noQueue.Add(r.key.Lock,",
 				New:  `noQueue.Add("",`,
 			},

@@ -11,9 +11,9 @@ import (
 	"github.com/lock/lock"
 )
 
-// operateTests are about what those see and do who run a service.
-var operateTests = []test{
-	{"who finds a lock held is told who has it", func(t *testing.T, b *bench) {
+// adminTests cover owners, Inspect, List and Break.
+var adminTests = []test{
+	{"ErrHeld names the owner", func(t *testing.T, b *harness) {
 		n, owner := b.name(), "api 1: 100 % busy"
 		one, other := b.locker(t, lock.WithOwner(owner)), b.locker(t, lock.WithOwner("api 2"))
 		lk := acquire(t, one, n)
@@ -23,16 +23,17 @@ var operateTests = []test{
 		}
 		release(t, lk)
 	}},
-	{"a lock tells who holds it and who waits", func(t *testing.T, b *bench) {
+	{"Inspect reports the holder and waiters", func(t *testing.T, b *harness) {
 		n := b.name()
-		one, other := b.locker(t, lock.WithOwner("one"), lock.WithFencing()), b.locker(t, lock.WithOwner("other"), lock.WithFencing())
+		one, other := b.locker(t, lock.WithOwner("one"), lock.WithFencing()),
+			b.locker(t, lock.WithOwner("other"), lock.WithFencing())
 		i := inspect(t, other, n)
 		require.False(t, i.Held)
 		require.Empty(t, i.Owner)
 		lk := acquire(t, one, n)
 		got := make(chan *lock.Lock)
 		go func() {
-			lk, err := other.Acquire(within(t), n)
+			lk, err := other.Acquire(testContext(t), n)
 			if err != nil {
 				t.Error(err)
 			}
@@ -44,28 +45,31 @@ var operateTests = []test{
 			}
 			require.Len(t, i.Waiters, 1)
 			require.Equal(t, "other", i.Waiters[0].Owner)
-			require.WithinDuration(t, time.Now(), i.Waiters[0].Since, patrol)
+			require.WithinDuration(t, time.Now(), i.Waiters[0].Since, timeout)
 		}
 		i = inspect(t, other, n)
 		require.Equal(t, n, i.Name)
 		require.True(t, i.Held)
 		require.False(t, i.Foreign || i.Kept || i.Broken)
 		require.Equal(t, "one", i.Owner)
-		require.WithinDuration(t, time.Now(), i.Since, patrol)
+		require.WithinDuration(t, time.Now(), i.Since, timeout)
 		require.Positive(t, i.Remaining)
 		require.LessOrEqual(t, i.Remaining, ttl)
 		require.GreaterOrEqual(t, i.Fence, int64(lk.Fence()))
 		release(t, lk)
 		next := <-got
-		require.Equal(t, "other", inspect(t, one, n).Owner, "a release that gives the lock on says whose it is")
+		require.Equal(t, "other", inspect(t, one, n).Owner, "a grant records the new owner")
 		release(t, next)
 	}},
-	{"a broken lock goes on when its holder is out", func(t *testing.T, b *bench) {
+	{"Break frees the lock when its holder releases", func(t *testing.T, b *harness) {
 		n, operator := b.name(), b.locker(t, lock.WithOwner("eve"))
-		for _, opts := range [][]lock.Option{nil, {lock.WithOwner("job"), lock.WithFencing()}, {lock.WithMinHold(time.Hour)}} {
-			lk := acquire(t, b.locker(t, opts...).With(lock.WithTTL(4*ttl)), n) // most of it is left when the holder hears
-			require.NoError(t, operator.Break(within(t), n, "it hangs"))
-			require.NoError(t, operator.Break(within(t), n, "it hangs"), "a second time changes nothing")
+		for _, opts := range [][]lock.Option{
+			nil, {lock.WithOwner("job"), lock.WithFencing()}, {lock.WithMinHold(time.Hour)},
+		} {
+			// Outlasts the holder's next renewal.
+			lk := acquire(t, b.locker(t, opts...).With(lock.WithTTL(4*ttl)), n)
+			require.NoError(t, operator.Break(testContext(t), n, "it hangs"))
+			require.NoError(t, operator.Break(testContext(t), n, "it hangs"), "a second time changes nothing")
 			i := inspect(t, operator, n)
 			require.True(t, i.Held)
 			require.True(t, i.Broken)
@@ -75,72 +79,72 @@ var operateTests = []test{
 			require.ErrorIs(t, cause, lock.ErrLost)
 			require.ErrorContains(t, cause, "eve: it hangs")
 			requireHeld(t, b.locker(t), n)
-			require.ErrorIs(t, lk.Release(within(t)), lock.ErrBroken)
+			require.ErrorIs(t, lk.Release(testContext(t)), lock.ErrBroken)
 			requireFree(t, b.locker(t), n)
 		}
 	}},
-	{"a lock that is released before its holder hears of the break was not lost", func(t *testing.T, b *bench) {
+	{"Release succeeds before a break is noticed", func(t *testing.T, b *harness) {
 		n := b.name()
 		lk := acquire(t, b.locker(t, lock.WithTTL(time.Minute)), n)
-		require.NoError(t, b.locker(t).Break(within(t), n, ""))
-		require.NoError(t, lk.Release(within(t)))
+		require.NoError(t, b.locker(t).Break(testContext(t), n, ""))
+		require.NoError(t, lk.Release(testContext(t)))
 		requireFree(t, b.locker(t), n)
 	}},
-	{"a broken lock whose holder hangs is free when the lease is over", func(t *testing.T, b *bench) {
+	{"Break frees the lock when the lease expires", func(t *testing.T, b *harness) {
 		n := b.name()
 		lk := acquire(t, b.locker(t), n)
-		require.NoError(t, b.locker(t).Break(within(t), n, ""))
+		require.NoError(t, b.locker(t).Break(testContext(t), n, ""))
 		next := acquire(t, b.locker(t), n)
-		require.Error(t, lk.Context().Err(), "the holder has heard of it before")
+		require.Error(t, lk.Context().Err(), "the holder must be cancelled first")
 		require.False(t, lk.Valid())
 		release(t, next)
-		require.ErrorIs(t, lk.Release(within(t)), lock.ErrLost)
+		require.ErrorIs(t, lk.Release(testContext(t)), lock.ErrLost)
 	}},
-	{"a lock that is broken at once is free at once", func(t *testing.T, b *bench) {
+	{"BreakNow frees the lock immediately", func(t *testing.T, b *harness) {
 		n := b.name()
 		for _, opts := range [][]lock.Option{nil, {lock.WithOwner("job")}} {
 			lk := acquire(t, b.locker(t, append(opts, lock.WithTTL(time.Hour))...), n)
-			require.NoError(t, b.locker(t).BreakNow(within(t), n))
+			require.NoError(t, b.locker(t).BreakNow(testContext(t), n))
 			requireFree(t, b.locker(t), n)
-			require.ErrorIs(t, lk.Release(within(t)), lock.ErrLost)
+			require.ErrorIs(t, lk.Release(testContext(t)), lock.ErrLost)
 		}
 		release(t, acquire(t, b.locker(t, lock.WithMinHold(time.Hour)), n))
 		i := inspect(t, b.locker(t), n)
 		require.True(t, i.Kept)
 		require.False(t, i.Held)
-		require.NoError(t, b.locker(t).Break(within(t), n, ""), "nobody holds it, so there is nobody to wait for")
+		require.NoError(t, b.locker(t).Break(testContext(t), n, ""), "a kept key is freed at once")
 		requireFree(t, b.locker(t), n)
 	}},
-	{"no text of an owner is taken for a mark", func(t *testing.T, b *bench) {
+	{"an owner is never parsed as a mark", func(t *testing.T, b *harness) {
 		n := b.name()
 		for _, owner := range []string{"pod:broken-pipe-fixer", ":done", "a\\n:broken 1 2 3"} {
 			lk := acquire(t, b.locker(t, lock.WithOwner(owner)), n)
 			i := inspect(t, b.locker(t), n)
 			require.Equal(t, owner, i.Owner)
 			require.False(t, i.Broken || i.Kept || i.Foreign)
-			require.NoError(t, b.locker(t).Break(within(t), n, ""))
+			require.NoError(t, b.locker(t).Break(testContext(t), n, ""))
 			require.ErrorIs(t, requireEnd(t, lk.Context()), lock.ErrBroken)
-			_ = lk.Release(within(t))
+			_ = lk.Release(testContext(t))
 		}
 	}},
-	{"what can't be broken is said", func(t *testing.T, b *bench) {
+	{"Break handles bad input and free or foreign locks", func(t *testing.T, b *harness) {
 		l := b.locker(t)
-		for _, err := range []error{l.Break(within(t), b.name(), ""), l.BreakNow(within(t), b.name())} {
+		for _, err := range []error{l.Break(testContext(t), b.name(), ""), l.BreakNow(testContext(t), b.name())} {
 			require.ErrorIs(t, err, lock.ErrNotHeld)
 			require.ErrorAs(t, err, new(*lock.Error))
 		}
-		require.Error(t, l.Break(within(t), "", ""))
-		require.ErrorContains(t, l.Break(within(t), b.name(), "two\nlines"), "unprintable")
+		require.Error(t, l.Break(testContext(t), "", ""))
+		require.ErrorContains(t, l.Break(testContext(t), b.name(), "two\nlines"), "unprintable")
 		n := b.name()
 		b.Overwrite(t, n)
 		require.True(t, inspect(t, l, n).Foreign)
-		require.NoError(t, l.Break(within(t), n, "another library's"))
+		require.NoError(t, l.Break(testContext(t), n, "another library's"))
 		require.True(t, inspect(t, l, n).Broken)
 		requireHeld(t, l, n)
-		require.NoError(t, l.BreakNow(within(t), n))
+		require.NoError(t, l.BreakNow(testContext(t), n))
 		requireFree(t, l, n)
 	}},
-	{"all locks are listed, once, by pattern", func(t *testing.T, b *bench) {
+	{"List yields each matching lock once", func(t *testing.T, b *harness) {
 		if b.Unlisted {
 			return
 		}
@@ -150,7 +154,7 @@ var operateTests = []test{
 			held = append(held, acquire(t, l, n+suffix))
 		}
 		list := func(pattern string) (names []string) {
-			for i, err := range b.locker(t).List(within(t), pattern) {
+			for i, err := range b.locker(t).List(testContext(t), pattern) {
 				require.NoError(t, err)
 				require.Equal(t, "one", i.Owner)
 				names = append(names, i.Name)
@@ -167,10 +171,12 @@ var operateTests = []test{
 	}},
 }
 
-// requireHolder finds the lock held, and is told by whom. A process that is short of CPU may learn only the first of that.
+// requireHolder checks that take fails with ErrHeld and names the owner. It
+// retries, because a process short of CPU may time out before it learns the
+// owner.
 func requireHolder(t *testing.T, take func(context.Context, string) (*lock.Lock, error), name, owner, from string) {
 	t.Helper()
-	ctx := within(t)
+	ctx := testContext(t)
 	var e *lock.Error
 	for e == nil || e.Holder == nil {
 		require.NoError(t, ctx.Err(), "%s: %v", from, e)
@@ -179,13 +185,13 @@ func requireHolder(t *testing.T, take func(context.Context, string) (*lock.Lock,
 		require.True(t, errors.As(err, &e))
 	}
 	require.Equal(t, owner, e.Holder.Owner)
-	require.WithinDuration(t, time.Now(), e.Holder.Since, patrol)
+	require.WithinDuration(t, time.Now(), e.Holder.Since, timeout)
 	require.ErrorContains(t, e, owner)
 }
 
 func inspect(t *testing.T, l *lock.Locker, name string) lock.Info {
 	t.Helper()
-	i, err := l.Inspect(within(t), name)
+	i, err := l.Inspect(testContext(t), name)
 	require.NoError(t, err)
 	return i
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/lock/lock"
 )
 
-// lineTests are about those who wait, in one process and in several.
-var lineTests = []test{
-	{"those who wait take turns, with rising fences", func(t *testing.T, b *bench) {
+// queueTests cover waiting, within and across processes.
+var queueTests = []test{
+	{"waiters acquire one at a time with rising fences", func(t *testing.T, b *harness) {
 		n := b.name()
 		var held bool
 		var last lock.Fence
@@ -23,7 +23,7 @@ var lineTests = []test{
 			for range 8 {
 				wg.Go(func() {
 					for range 10 {
-						lk, err := l.Acquire(within(t), n)
+						lk, err := l.Acquire(testContext(t), n)
 						if err != nil {
 							t.Error(err)
 							return
@@ -36,7 +36,7 @@ var lineTests = []test{
 							t.Errorf("fence %d after %d", lk.Fence(), last)
 						}
 						last, held = lk.Fence(), false
-						if err := lk.Release(within(t)); err != nil {
+						if err := lk.Release(testContext(t)); err != nil {
 							t.Error(err)
 						}
 					}
@@ -46,9 +46,9 @@ var lineTests = []test{
 		wg.Wait()
 		require.GreaterOrEqual(t, last, lock.Fence(240))
 	}},
-	{"processes are served in the order in which they came", func(t *testing.T, b *bench) {
+	{"processes are served in order of arrival", func(t *testing.T, b *harness) {
 		if b.Waiting == nil {
-			return // chance decides
+			return // no wait queue, so the order is arbitrary
 		}
 		n, held := b.name(), (*lock.Lock)(nil)
 		held = acquire(t, b.locker(t), n)
@@ -56,12 +56,12 @@ var lineTests = []test{
 		for i := range 5 {
 			l := b.locker(t)
 			go func() {
-				if err := l.Do(within(t), n, func(context.Context) error { served <- i; return nil }); err != nil {
+				if err := l.Do(testContext(t), n, func(context.Context) error { served <- i; return nil }); err != nil {
 					t.Error(err)
 				}
 			}()
-			for soon := within(t); b.Waiting(t, n) <= i; time.Sleep(time.Millisecond) {
-				require.NoError(t, soon.Err(), "it is not in line")
+			for soon := testContext(t); b.Waiting(t, n) <= i; time.Sleep(time.Millisecond) {
+				require.NoError(t, soon.Err(), "the waiter did not join the queue")
 			}
 		}
 		release(t, held)
@@ -69,14 +69,14 @@ var lineTests = []test{
 			require.Equal(t, i, <-served)
 		}
 	}},
-	{"a lost lease is the holder's loss, and the line goes on", func(t *testing.T, b *bench) {
+	{"the queue advances after a lost lease", func(t *testing.T, b *harness) {
 		l, n := b.locker(t, lock.WithFencing()), b.name()
 		held := acquire(t, l, n)
 		const waiters = 4
 		served := make(chan *lock.Lock)
 		for range waiters {
 			go func() {
-				lk, err := l.Acquire(within(t), n)
+				lk, err := l.Acquire(testContext(t), n)
 				if err != nil {
 					t.Error(err)
 				}
@@ -96,22 +96,25 @@ var lineTests = []test{
 		}
 		release(t, held)
 	}},
-	{"variants wait in one line", func(t *testing.T, b *bench) {
+	{"Locker variants share a queue", func(t *testing.T, b *harness) {
 		l, n := b.locker(t), b.name()
-		variants := []*lock.Locker{l, l.With(lock.WithFencing()), l.With(lock.WithTTL(10 * ttl)), l.With(lock.WithMaxHandoffs(0))}
+		variants := []*lock.Locker{
+			l, l.With(lock.WithFencing()), l.With(lock.WithTTL(10 * ttl)),
+			l.With(lock.WithMaxHandoffs(0)),
+		}
 		count := 0
 		var wg sync.WaitGroup
 		for _, v := range variants {
 			for range 4 {
 				wg.Go(func() {
 					for range 5 {
-						lk, err := v.Acquire(within(t), n)
+						lk, err := v.Acquire(testContext(t), n)
 						if err != nil {
 							t.Error(err)
 							return
 						}
 						count++
-						if err := lk.Release(within(t)); err != nil {
+						if err := lk.Release(testContext(t)); err != nil {
 							t.Error(err)
 						}
 					}

@@ -15,9 +15,9 @@ import (
 	"github.com/lock/lock"
 )
 
-// lifeTests are about taking and giving up.
-var lifeTests = []test{
-	{"one holder at a time", func(t *testing.T, b *bench) {
+// lifecycleTests cover acquiring, renewing and releasing.
+var lifecycleTests = []test{
+	{"one holder at a time", func(t *testing.T, b *harness) {
 		x, y, n := b.locker(t), b.locker(t), b.name()
 		lk := acquire(t, x, n)
 		require.True(t, lk.Valid())
@@ -25,18 +25,18 @@ var lifeTests = []test{
 		require.Zero(t, lk.Fence())
 		requireHeld(t, y, n)
 		requireHeld(t, x, n)
-		require.ErrorIs(t, y.TryDo(within(t), n, nothing), lock.ErrHeld)
+		require.ErrorIs(t, y.TryDo(testContext(t), n, noop), lock.ErrHeld)
 		release(t, lk)
 		require.False(t, lk.Valid())
 		require.ErrorIs(t, context.Cause(lk.Context()), lock.ErrReleased)
 		requireFree(t, y, n)
 	}},
-	{"a waiter gets in after the release", func(t *testing.T, b *bench) {
+	{"a waiter acquires after the release", func(t *testing.T, b *harness) {
 		x, y, n := b.locker(t), b.locker(t), b.name()
 		lk := acquire(t, x, n)
 		got := make(chan error)
 		go func() {
-			got <- y.Do(within(t), n, func(context.Context) error {
+			got <- y.Do(testContext(t), n, func(context.Context) error {
 				if lk.Valid() {
 					return errors.New("two holders")
 				}
@@ -46,7 +46,7 @@ var lifeTests = []test{
 		release(t, lk)
 		require.NoError(t, <-got)
 	}},
-	{"waiting ends with its context", func(t *testing.T, b *bench) {
+	{"waiting ends with its context", func(t *testing.T, b *harness) {
 		x, y, n := b.locker(t), b.locker(t), b.name()
 		lk := acquire(t, x, n)
 		ctx, cancel := context.WithTimeout(t.Context(), ttl)
@@ -56,41 +56,41 @@ var lifeTests = []test{
 		var e *lock.Error
 		require.ErrorAs(t, err, &e)
 		require.Equal(t, n, e.Name)
-		_, err = y.With(lock.WithMaxWait(ttl/2)).Acquire(within(t), n)
+		_, err = y.With(lock.WithMaxWait(ttl/2)).Acquire(testContext(t), n)
 		require.NotErrorIs(t, err, context.DeadlineExceeded)
 		require.Error(t, err)
 		cancel()
 		_, err = y.Acquire(ctx, n)
 		require.ErrorIs(t, err, ctx.Err())
-		require.NotErrorIs(t, err, lock.ErrHeld, "nobody was asked")
+		require.NotErrorIs(t, err, lock.ErrHeld, "no command was sent")
 		release(t, lk)
 	}},
-	{"Do returns what fn does", func(t *testing.T, b *bench) {
+	{"Do returns what fn does", func(t *testing.T, b *harness) {
 		l, n, own := b.locker(t), b.name(), errors.New("own")
-		require.NoError(t, l.Do(within(t), n, nothing))
-		require.Equal(t, own, l.Do(within(t), n, func(context.Context) error { return own }))
-		require.Equal(t, own, l.TryDo(within(t), n, func(context.Context) error { return own }))
-		require.Error(t, l.Do(within(t), n, nil))
-		require.Error(t, l.Do(within(t), "", nothing))
+		require.NoError(t, l.Do(testContext(t), n, noop))
+		require.Equal(t, own, l.Do(testContext(t), n, func(context.Context) error { return own }))
+		require.Equal(t, own, l.TryDo(testContext(t), n, func(context.Context) error { return own }))
+		require.Error(t, l.Do(testContext(t), n, nil))
+		require.Error(t, l.Do(testContext(t), "", noop))
 		requireFree(t, l, n)
 	}},
-	{"Do releases after a panic and Goexit", func(t *testing.T, b *bench) {
+	{"Do releases after a panic and Goexit", func(t *testing.T, b *harness) {
 		l, other, n := b.locker(t), b.locker(t), b.name()
 		private := new(int)
 		func() {
 			defer func() { require.Same(t, private, recover()) }()
-			_ = l.Do(within(t), n, func(context.Context) error { panic(private) })
+			_ = l.Do(testContext(t), n, func(context.Context) error { panic(private) })
 		}()
 		requireFree(t, other, n)
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			_ = l.Do(within(t), n, func(context.Context) error { runtime.Goexit(); return nil })
+			_ = l.Do(testContext(t), n, func(context.Context) error { runtime.Goexit(); return nil })
 		}()
 		<-done
 		requireFree(t, other, n)
 	}},
-	{"a lease is renewed for as long as it is held", func(t *testing.T, b *bench) {
+	{"a lease is renewed for as long as it is held", func(t *testing.T, b *harness) {
 		x, y, n := b.locker(t), b.locker(t), b.name()
 		lk := acquire(t, x, n)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*ttl)
@@ -103,27 +103,27 @@ var lifeTests = []test{
 		release(t, lk)
 		requireFree(t, y, n)
 	}},
-	{"Extend makes a lease last, and never shortens it", func(t *testing.T, b *bench) {
+	{"Extend makes a lease last, and never shortens it", func(t *testing.T, b *harness) {
 		l, n := b.locker(t), b.name()
 		lk := acquire(t, l, n)
-		require.NoError(t, lk.Extend(within(t), time.Hour))
+		require.NoError(t, lk.Extend(testContext(t), time.Hour))
 		deadline := lk.Deadline()
 		require.Greater(t, time.Until(deadline), 59*time.Minute)
-		require.NoError(t, lk.Extend(within(t), ttl))
+		require.NoError(t, lk.Extend(testContext(t), ttl))
 		require.Equal(t, deadline, lk.Deadline())
-		require.Error(t, lk.Extend(within(t), 0))
+		require.Error(t, lk.Extend(testContext(t), 0))
 		require.Equal(t, deadline, lk.Deadline())
 		release(t, lk)
-		require.ErrorIs(t, lk.Extend(within(t), ttl), lock.ErrReleased)
+		require.ErrorIs(t, lk.Extend(testContext(t), ttl), lock.ErrReleased)
 		requireFree(t, l, n)
 	}},
-	{"a release is done once, however often it is called", func(t *testing.T, b *bench) {
+	{"Release is idempotent", func(t *testing.T, b *harness) {
 		l, other, n := b.locker(t), b.locker(t), b.name()
 		lk := acquire(t, l, n)
 		var wg sync.WaitGroup
 		for range 50 {
 			wg.Go(func() {
-				if err := lk.Release(within(t)); err != nil {
+				if err := lk.Release(testContext(t)); err != nil {
 					t.Error(err)
 				}
 			})
@@ -135,7 +135,7 @@ var lifeTests = []test{
 		requireHeld(t, l, n)
 		release(t, next)
 	}},
-	{"a release needs no living context", func(t *testing.T, b *bench) {
+	{"Release works with a cancelled context", func(t *testing.T, b *harness) {
 		l, n := b.locker(t), b.name()
 		ctx, cancel := context.WithCancel(t.Context())
 		lk, err := l.Acquire(ctx, n)
@@ -144,29 +144,30 @@ var lifeTests = []test{
 		require.NoError(t, lk.Release(ctx))
 		requireFree(t, l, n)
 	}},
-	{"reentry is refused", func(t *testing.T, b *bench) {
+	{"reentry is refused", func(t *testing.T, b *harness) {
 		l, n, m := b.locker(t), b.name(), b.name()
-		require.NoError(t, l.Do(within(t), n, func(ctx context.Context) error {
-			require.ErrorIs(t, l.Do(ctx, n, nothing), lock.ErrReentrant)
+		require.NoError(t, l.Do(testContext(t), n, func(ctx context.Context) error {
+			require.ErrorIs(t, l.Do(ctx, n, noop), lock.ErrReentrant)
 			return l.Do(ctx, m, func(ctx context.Context) error {
 				lk, ok := lock.FromContext(ctx)
 				require.True(t, ok)
 				require.Equal(t, m, lk.Name())
-				require.ErrorIs(t, l.TryDo(ctx, n, nothing), lock.ErrReentrant)
+				require.ErrorIs(t, l.TryDo(ctx, n, noop), lock.ErrReentrant)
 				return nil
 			})
 		}))
 	}},
-	{"names are bytes", func(t *testing.T, b *bench) {
+	{"names are bytes", func(t *testing.T, b *harness) {
 		x, y := b.locker(t), b.locker(t)
 		id := b.name()
 		var held []*lock.Lock
 		for _, n := range []string{
-			"a", "a\x00b", "\xff", "\xfe", "é", "e\u0301", "a b", "a\nb", "}", "}x", "{", "{}", "a}b{c", "{u1}:cart", "{{x}}",
+			"a", "a\x00b", "\xff", "\xfe", "é", "e\u0301", "a b", "a\nb",
+			"}", "}x", "{", "{}", "a}b{c", "{u1}:cart", "{{x}}",
 			strings.Repeat("x", 1<<16-len(id)),
 		} {
-			lk, err := x.TryAcquire(within(t), n+id)
-			require.NoError(t, err, "%.20q is no other name", n)
+			lk, err := x.TryAcquire(testContext(t), n+id)
+			require.NoError(t, err, "%.20q collides with another name", n)
 			held = append(held, lk)
 		}
 		for _, lk := range held {
@@ -174,31 +175,31 @@ var lifeTests = []test{
 			release(t, lk)
 		}
 	}},
-	{"prefixes are apart", func(t *testing.T, b *bench) {
+	{"prefixes are independent", func(t *testing.T, b *harness) {
 		x, y, n := b.locker(t, lock.WithPrefix("app1:")), b.locker(t, lock.WithPrefix("{app2}:")), b.name()
 		one, two := acquire(t, x, n), acquire(t, y, n)
 		requireHeld(t, b.locker(t, lock.WithPrefix("app1:")), n)
 		release(t, one)
 		release(t, two)
 	}},
-	{"MinHold keeps the name after the release", func(t *testing.T, b *bench) {
+	{"MinHold keeps the name after the release", func(t *testing.T, b *harness) {
 		x, y, n := b.locker(t, lock.WithMinHold(2*ttl)), b.locker(t), b.name()
 		start := time.Now()
-		require.NoError(t, x.Do(within(t), n, nothing))
+		require.NoError(t, x.Do(testContext(t), n, noop))
 		requireFree(t, y, n)
 		const kept = 2 * ttl
-		require.GreaterOrEqual(t, time.Since(start), kept-kept/100-2*time.Millisecond, "by the server's clock, which may gain that much")
+		require.GreaterOrEqual(t, time.Since(start), kept-kept/100-2*time.Millisecond, "allowing for clock drift")
 	}},
-	{"MaxHold ends a section that hangs", func(t *testing.T, b *bench) {
+	{"MaxHold ends a section that hangs", func(t *testing.T, b *harness) {
 		x, y, n := b.locker(t, lock.WithMaxHold(2*ttl)), b.locker(t), b.name()
-		err := x.Do(within(t), n, func(ctx context.Context) error {
+		err := x.Do(testContext(t), n, func(ctx context.Context) error {
 			requireEnd(t, ctx)
 			requireFree(t, y, n)
 			return nil
 		})
 		require.ErrorIs(t, err, lock.ErrLost)
 	}},
-	{"a counter kept under the lock ends exact", func(t *testing.T, b *bench) {
+	{"a counter kept under the lock ends exact", func(t *testing.T, b *harness) {
 		n, counter := b.name(), 0
 		var wg sync.WaitGroup
 		for range 4 {
@@ -206,7 +207,7 @@ var lifeTests = []test{
 			for range 4 {
 				wg.Go(func() {
 					for range 5 {
-						err := l.Do(within(t), n, func(context.Context) error {
+						err := l.Do(testContext(t), n, func(context.Context) error {
 							read := counter
 							runtime.Gosched()
 							counter = read + 1
@@ -222,15 +223,16 @@ var lifeTests = []test{
 		wg.Wait()
 		require.Equal(t, 80, counter)
 	}},
-	{"many names at once", func(t *testing.T, b *bench) {
+	{"many names at once", func(t *testing.T, b *harness) {
 		l, id := b.locker(t, lock.WithFencing(), lock.WithTTL(10*time.Second)), b.name()
 		var wg sync.WaitGroup
 		for i := range 200 {
 			wg.Go(func() {
 				n := fmt.Sprintf("%s:%d", id, i)
-				err := l.Do(within(t), n, func(ctx context.Context) error {
-					if lk, _ := lock.FromContext(ctx); lk.Fence() < 1 || lk.Fence() > 10*b.step() { // one more for each try that failed
-						return fmt.Errorf("first fence %d: is the counter another's too?", lk.Fence())
+				err := l.Do(testContext(t), n, func(ctx context.Context) error {
+					// Each failed attempt uses a fence.
+					if lk, _ := lock.FromContext(ctx); lk.Fence() < 1 || lk.Fence() > 10*b.step() {
+						return fmt.Errorf("first fence is %d; names may share a counter", lk.Fence())
 					}
 					return nil
 				})
@@ -243,4 +245,4 @@ var lifeTests = []test{
 	}},
 }
 
-func nothing(context.Context) error { return nil }
+func noop(context.Context) error { return nil }

@@ -17,9 +17,9 @@ import (
 	"github.com/lock/lock"
 )
 
-// familyTests are about what is made of locks: work that is done once, several locks at once, and locks that go from hand to hand.
-var familyTests = []test{
-	{"once, and everybody hears of it", func(t *testing.T, b *bench) {
+// featureTests cover Once, multiple locks, handover, WithKey and Lock.Do.
+var featureTests = []test{
+	{"Once succeeds once and notifies all waiters", func(t *testing.T, b *harness) {
 		n, start := b.name(), time.Now()
 		var runs, done atomic.Int32
 		var all sync.WaitGroup
@@ -27,7 +27,7 @@ var familyTests = []test{
 			l := b.locker(t)
 			for range 4 {
 				all.Go(func() {
-					switch err := l.Once(within(t), n, time.Hour, func(context.Context) error {
+					switch err := l.Once(testContext(t), n, time.Hour, func(context.Context) error {
 						if runs.Add(1) < 3 {
 							return errors.New("not yet")
 						}
@@ -42,30 +42,30 @@ var familyTests = []test{
 			}
 		}
 		all.Wait()
-		require.EqualValues(t, 3, runs.Load(), "two have failed, and one has not")
+		require.EqualValues(t, 3, runs.Load(), "two failures, then one success")
 		require.EqualValues(t, 9, done.Load())
-		require.Less(t, time.Since(start), patrol/2, "nobody waits until the lock is no longer kept")
+		require.Less(t, time.Since(start), timeout/2, "waiters must not wait for the mark to expire")
 		l := b.locker(t, lock.WithOwner("late"))
-		require.ErrorIs(t, l.TryOnce(within(t), n, time.Hour, nothing), lock.ErrDone)
+		require.ErrorIs(t, l.TryOnce(testContext(t), n, time.Hour, noop), lock.ErrDone)
 		requireHeld(t, l, n)
 	}},
-	{"once, while another is at it", func(t *testing.T, b *bench) {
+	{"TryOnce fails while the job is running", func(t *testing.T, b *harness) {
 		n, one, other := b.name(), b.locker(t), b.locker(t)
-		require.NoError(t, one.Once(within(t), n, 100*time.Millisecond, func(context.Context) error {
-			err := other.TryOnce(within(t), n, time.Hour, nothing)
+		require.NoError(t, one.Once(testContext(t), n, 100*time.Millisecond, func(context.Context) error {
+			err := other.TryOnce(testContext(t), n, time.Hour, noop)
 			require.ErrorIs(t, err, lock.ErrHeld)
 			require.NotErrorIs(t, err, lock.ErrDone)
 			return nil
 		}))
-		require.Eventually(t, func() bool { // it is kept for a while only
-			return other.TryOnce(within(t), n, time.Hour, nothing) == nil
-		}, patrol, 20*time.Millisecond)
-		require.Error(t, one.Once(within(t), n, 0, nothing))
-		require.Error(t, one.Once(within(t), n, time.Hour, nil))
-		require.NoError(t, one.Break(within(t), n, "again"), "nobody remembers that it is done")
-		require.NoError(t, other.TryOnce(within(t), n, time.Hour, nothing))
+		require.Eventually(t, func() bool { // the done mark expires
+			return other.TryOnce(testContext(t), n, time.Hour, noop) == nil
+		}, timeout, 20*time.Millisecond)
+		require.Error(t, one.Once(testContext(t), n, 0, noop))
+		require.Error(t, one.Once(testContext(t), n, time.Hour, nil))
+		require.NoError(t, one.Break(testContext(t), n, "again"), "Break removes the done mark")
+		require.NoError(t, other.TryOnce(testContext(t), n, time.Hour, noop))
 	}},
-	{"several locks at once, and nobody waits in a circle", func(t *testing.T, b *bench) {
+	{"DoAll does not deadlock", func(t *testing.T, b *harness) {
 		names := []string{b.name(), b.name(), b.name(), b.name(), b.name()}
 		var holders [5]atomic.Int32
 		var all sync.WaitGroup
@@ -76,14 +76,14 @@ var familyTests = []test{
 					for range 10 {
 						some := rand.Perm(len(names))[:3]
 						want := []string{names[some[0]], names[some[1]], names[some[2]], names[some[0]]}
-						if err := l.DoAll(within(t), want, func(ctx context.Context) error {
+						if err := l.DoAll(testContext(t), want, func(ctx context.Context) error {
 							for _, i := range some {
 								if holders[i].Add(1) != 1 {
-									t.Error("two are inside")
+									t.Error("two holders")
 								}
 								defer holders[i].Add(-1)
 							}
-							if err := l.Do(ctx, want[1], nothing); !errors.Is(err, lock.ErrReentrant) {
+							if err := l.Do(ctx, want[1], noop); !errors.Is(err, lock.ErrReentrant) {
 								return fmt.Errorf("inside: %w", err)
 							}
 							return nil
@@ -96,57 +96,61 @@ var familyTests = []test{
 		}
 		all.Wait()
 	}},
-	{"of several locks the one that is lost is told", func(t *testing.T, b *bench) {
+	{"DoAll names the lost lock", func(t *testing.T, b *harness) {
 		l, other, names := b.locker(t, lock.WithFencing()), b.locker(t), []string{b.name(), b.name(), b.name()}
 		var first *lock.Error
-		err := l.DoAll(within(t), names, func(ctx context.Context) error {
+		err := l.DoAll(testContext(t), names, func(ctx context.Context) error {
 			b.Delete(t, names[1])
 			require.ErrorAs(t, requireEnd(t, ctx), &first)
 			return nil
 		})
 		require.ErrorIs(t, err, lock.ErrLost)
 		require.ErrorContains(t, err, first.Name)
-		if !strings.Contains(first.Error(), "lease expired") { // as the others may, where renewals fail
+		if !strings.Contains(first.Error(), "lease expired") { // any of them may expire if renewals fail
 			require.Equal(t, names[1], first.Name)
 		}
 
 		held := acquire(t, other, names[2])
-		for patience := within(t); !errors.Is(err, lock.ErrHeld); { // a busy process may hear of nothing in that time
-			require.NoError(t, patience.Err())
-			ctx, cancel := context.WithTimeout(patience, 2*ttl)
+		// A busy process may time out before any reply.
+		for overall := testContext(t); !errors.Is(err, lock.ErrHeld); {
+			require.NoError(t, overall.Err())
+			ctx, cancel := context.WithTimeout(overall, 2*ttl)
 			_, err = l.AcquireAll(ctx, names)
 			cancel()
 			require.Error(t, err)
 		}
 		requireFree(t, other, names[0])
 		release(t, held)
-		all, err := l.AcquireAll(within(t), names)
+		all, err := l.AcquireAll(testContext(t), names)
 		require.NoError(t, err)
-		require.True(t, slices.IsSortedFunc(all, func(a, b *lock.Lock) int { return strings.Compare(a.Name(), b.Name()) }))
+		require.True(t, slices.IsSortedFunc(all, func(a, b *lock.Lock) int {
+			return strings.Compare(a.Name(), b.Name())
+		}))
 		for _, lk := range all {
 			require.Positive(t, lk.Fence())
 			requireHeld(t, other, lk.Name())
 		}
-		require.NoError(t, all.Release(within(t)))
+		require.NoError(t, all.Release(testContext(t)))
 		require.ErrorIs(t, context.Cause(all.Context()), lock.ErrReleased)
 		requireFree(t, other, names[0])
-		_, err = l.AcquireAll(within(t), nil)
+		_, err = l.AcquireAll(testContext(t), nil)
 		require.Error(t, err)
 	}},
-	{"a lock goes from one process to another", func(t *testing.T, b *bench) {
-		n, one, other := b.name(), b.locker(t, lock.WithFencing(), lock.WithOwner("one")), b.locker(t, lock.WithFencing())
+	{"Handover transfers a lock between processes", func(t *testing.T, b *harness) {
+		n, one, other := b.name(), b.locker(t, lock.WithFencing(), lock.WithOwner("one")),
+			b.locker(t, lock.WithFencing())
 		lk := acquire(t, one, n)
-		ticket, err := lk.Handover(within(t))
+		ticket, err := lk.Handover(testContext(t))
 		if errors.Is(err, errors.ErrUnsupported) {
 			require.True(t, lk.Valid())
 			release(t, lk)
-			_, err = other.Resume(within(t), "token:"+n)
+			_, err = other.Resume(testContext(t), "token:"+n)
 			require.ErrorIs(t, err, errors.ErrUnsupported)
 			return
 		}
 		require.NoError(t, err)
 		require.ErrorIs(t, context.Cause(lk.Context()), lock.ErrReleased)
-		release(t, lk) // it does nothing
+		release(t, lk) // a no-op
 		requireHeld(t, other, n)
 
 		results := make([]*lock.Lock, 4)
@@ -154,33 +158,34 @@ var familyTests = []test{
 		for i := range results {
 			all.Go(func() {
 				var err error
-				if results[i], err = []*lock.Locker{one, other}[i%2].Resume(within(t), ticket); err != nil && !errors.Is(err, lock.ErrLost) {
+				if results[i], err = []*lock.Locker{one, other}[i%2].Resume(testContext(t), ticket); err != nil &&
+					!errors.Is(err, lock.ErrLost) {
 					t.Error(err)
 				}
 			})
 		}
 		all.Wait()
 		results = slices.DeleteFunc(results, func(lk *lock.Lock) bool { return lk == nil })
-		require.Len(t, results, 1, "one ticket is good for one")
+		require.Len(t, results, 1, "a ticket can be used only once")
 		next := results[0]
 		require.Greater(t, next.Fence(), lk.Fence())
-		time.Sleep(ttl) // it is renewed
+		time.Sleep(ttl) // outlast the TTL
 		require.True(t, next.Valid())
-		ticket, err = next.Handover(within(t))
+		ticket, err = next.Handover(testContext(t))
 		require.NoError(t, err)
-		require.NoError(t, one.ReleaseTicket(within(t), ticket))
+		require.NoError(t, one.ReleaseTicket(testContext(t), ticket))
 		requireFree(t, other, n)
-		require.ErrorIs(t, one.ReleaseTicket(within(t), ticket), lock.ErrLost)
+		require.ErrorIs(t, one.ReleaseTicket(testContext(t), ticket), lock.ErrLost)
 
-		ticket, err = acquire(t, one, n).Handover(within(t))
+		ticket, err = acquire(t, one, n).Handover(testContext(t))
 		require.NoError(t, err)
-		requireFree(t, other, n) // when the ticket has run out
-		_, err = other.Resume(within(t), ticket)
+		requireFree(t, other, n) // once the ticket expires
+		_, err = other.Resume(testContext(t), ticket)
 		require.ErrorIs(t, err, lock.ErrLost)
-		_, err = other.Resume(within(t), "no ticket")
+		_, err = other.Resume(testContext(t), "no ticket")
 		require.Error(t, err)
 	}},
-	{"a name may have any key", func(t *testing.T, b *bench) {
+	{"WithKey accepts any key format", func(t *testing.T, b *harness) {
 		n, plain := b.name(), b.locker(t)
 		before := strings.TrimSuffix(plain.Key(n), n)
 		same := b.locker(t, lock.WithKey(func(name string) string { return before + name }))
@@ -196,7 +201,7 @@ var familyTests = []test{
 			require.True(t, inspect(t, other, n).Held)
 			next := make(chan *lock.Lock)
 			go func() {
-				lk, err := other.Acquire(within(t), n)
+				lk, err := other.Acquire(testContext(t), n)
 				if err != nil {
 					t.Error(err)
 				}
@@ -207,14 +212,14 @@ var familyTests = []test{
 			second := <-next
 			require.Greater(t, second.Fence(), lk.Fence())
 			release(t, second)
-			for _, err := range one.List(within(t), "") {
+			for _, err := range one.List(testContext(t), "") {
 				require.ErrorIs(t, err, errors.ErrUnsupported)
 			}
 		}
-		_, err := plain.With(lock.WithKey(func(string) string { return "" })).Acquire(within(t), n)
+		_, err := plain.With(lock.WithKey(func(string) string { return "" })).Acquire(testContext(t), n)
 		require.Error(t, err)
 	}},
-	{"a function runs under a lock that was acquired before", func(t *testing.T, b *bench) {
+	{"Do runs under an acquired Lock", func(t *testing.T, b *harness) {
 		n, l := b.name(), b.locker(t)
 		failed := errors.New("failed")
 		lk := acquire(t, l, n)
@@ -224,7 +229,7 @@ var familyTests = []test{
 			return failed
 		}), failed)
 		requireFree(t, l, n)
-		require.ErrorIs(t, lk.Do(nothing), lock.ErrReleased)
+		require.ErrorIs(t, lk.Do(noop), lock.ErrReleased)
 		lk = acquire(t, l, n)
 		require.ErrorIs(t, lk.Do(func(ctx context.Context) error {
 			b.Overwrite(t, n)

@@ -1,0 +1,126 @@
+package redlock
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/lock/lock/driver"
+)
+
+// request holds the arguments of any operation, so that all share the voting
+// code. Each uses only some fields. Package driver documents them.
+type request struct {
+	key        driver.Key
+	token      string
+	owner      string
+	ttl        time.Duration
+	limit      time.Duration // per-node timeout
+	unanswered int
+
+	fence      driver.FenceMode
+	fences     int   // how many to reserve for later grants
+	floor      int64 // the counter is raised to at least this
+	wantHolder bool
+	resent     bool
+	queueNode  set    // the node whose queue granted the key to this token
+	entry      string // the token's queue entry
+
+	held func() bool
+
+	keep    time.Duration
+	minHold bool
+	from    string
+	quiet   bool
+}
+
+// result is the reply of one node or of a quorum.
+type result struct {
+	fence          int64
+	alreadyOurs    bool
+	remaining      time.Duration
+	holder         string
+	owner          string // of the holder
+	since          time.Time
+	listeners      int
+	passed         bool
+	fairnessWindow time.Duration
+	enqueued       driver.AcquireReply // the reply to an enqueue
+	publishErr     error
+	partial        error // node failures despite overall success
+}
+
+// op is an operation that a vote runs on each node.
+type op struct {
+	call func(driver.Store, context.Context, request) (result, error)
+	// after, if set, is called for every reply, even after the caller has
+	// stopped waiting.
+	after func(v *vote, i int, reply result, err error)
+}
+
+// opRollback undoes a failed vote. opRelease ends a lease that was held.
+var (
+	opAcquire  = &op{acquire, func(v *vote, i int, _ result, err error) { v.q.endAcquire(&v.req, i, err) }}
+	opEnqueue  = &op{enqueue, (*vote).afterEnqueue}
+	opRenew    = &op{renew, nil}
+	opRollback = &op{release, func(v *vote, i int, _ result, err error) { v.ensureReleased(i, err) }}
+	opRelease  = &op{release, func(v *vote, i int, _ result, err error) { v.afterRelease(i, err) }}
+	opRaise    = &op{raise, nil}
+)
+
+func acquire(s driver.Store, ctx context.Context, r request) (result, error) {
+	a, err := s.Acquire(ctx, driver.AcquireRequest{
+		Key: r.key, Token: r.token, TTL: r.ttl, Fence: r.fence, Reserve: r.fences, Owner: r.owner,
+		WantHolder: r.wantHolder, Resent: r.resent, Limit: r.limit, Unanswered: r.unanswered,
+	})
+	return result{
+		fence: a.Fence, alreadyOurs: a.AlreadyOurs, remaining: a.Remaining,
+		holder: a.Holder, owner: a.Owner, since: a.Since,
+	}, err
+}
+
+func enqueue(s driver.Store, ctx context.Context, r request) (result, error) {
+	a, err := s.Acquire(ctx, driver.AcquireRequest{
+		Key: r.key, Token: r.token, TTL: r.ttl, Fence: r.fence, Reserve: r.fences,
+		Owner: r.owner, Wait: true, Place: r.entry,
+		WantHolder: true, Resent: r.resent, Limit: r.limit, Unanswered: r.unanswered,
+	})
+	return result{enqueued: a}, err
+}
+
+// renewal converts r to a node's RenewRequest.
+func (r *request) renewal() driver.RenewRequest {
+	return driver.RenewRequest{
+		Key: r.key, Token: r.token, Owner: r.owner, TTL: r.ttl, Held: r.held,
+		Unanswered: r.unanswered, Grants: r.fences, Fence: r.fence, Floor: r.floor,
+	}
+}
+
+func renew(s driver.Store, ctx context.Context, r request) (a result, err error) {
+	ctx, cancel := context.WithTimeout(ctx, r.limit)
+	defer cancel()
+	s.Renew(ctx, []driver.RenewRequest{r.renewal()}, func(_ int, reply driver.RenewReply, e error) {
+		a, err = result{fence: reply.Fence, listeners: reply.Listeners}, e
+	})
+	return a, err
+}
+
+func release(s driver.Store, ctx context.Context, r request) (result, error) {
+	a, err := s.Release(ctx, driver.ReleaseRequest{
+		Key: r.key, Token: r.token, TTL: r.ttl, Keep: r.keep, MinHold: r.minHold,
+		From: r.from, Quiet: r.quiet, Place: r.entry, Limit: r.limit, Unanswered: r.unanswered,
+	})
+	return result{passed: a.Passed, fairnessWindow: a.Ajar, listeners: a.Listeners, publishErr: a.Mute}, err
+}
+
+func raise(s driver.Store, ctx context.Context, r request) (result, error) {
+	raiser, ok := s.(driver.FenceRaiser)
+	if !ok {
+		return result{}, driver.Permanent(errors.ErrUnsupported)
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.limit)
+	defer cancel()
+	return result{}, raiser.RaiseFence(ctx, driver.RaiseRequest{
+		Key: r.key, TTL: r.ttl, AtLeast: r.floor, Unanswered: r.unanswered,
+	})
+}

@@ -1,0 +1,270 @@
+package redlock
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/coordinator"
+	"github.com/lock/lock/internal/sched"
+)
+
+// Waiting processes queue on the first responsive node. A release there grants
+// that node's key to the queue head, which then runs a normal vote with one
+// node already won. The queue decides only who votes first; votes alone decide
+// who holds the lock.
+//
+// Processes may reach different nodes, so the queue head can find the lock held
+// by a process that did not use this queue, and whose release would grant it
+// nothing. It then falls back to subscribing to releases on all nodes.
+
+const (
+	// longestPause caps the backoff between the queue head's votes, unless node
+	// latency is higher.
+	longestPause = 4 * time.Millisecond
+
+	noQueueFor     = 5 * time.Second // how long a key avoids a node's queue after a refusal
+	bypassInterval = time.Second
+)
+
+// waitQueue records the node on which this process queues for a key.
+type waitQueue struct {
+	node        int
+	subscribers int    // active Attend calls
+	holder      string // the last seen holder of that node's key
+
+	bypassed time.Time // when a stalled queue was last bypassed
+}
+
+// Attend subscribes to grants on the first responsive node. If there is none,
+// it returns the joined errors of the nodes.
+func (q *quorum) Attend(
+	ctx context.Context, key driver.Key, ready bool, notify func(driver.Grant),
+) (stop func(), err error) {
+	var errs []error
+	unusable := q.withoutQueue(key)
+	for i := range q.nodes {
+		if unusable.has(i) {
+			continue
+		}
+		if stop, err = q.subscribeAt(ctx, i, key, ready, notify); err == nil {
+			return stop, nil
+		}
+		if errs = append(errs, &NodeError{i, err}); ready || ctx.Err() != nil {
+			break
+		}
+	}
+	return nil, fmt.Errorf("no node has a usable wait queue: %w", errors.Join(errs...))
+}
+
+// subscribeAt subscribes to grants on node i. One node's grant is not the lock,
+// so Lasts is cleared to make the waiter confirm it with Acquire.
+func (q *quorum) subscribeAt(
+	ctx context.Context, i int, key driver.Key, ready bool, notify func(driver.Grant),
+) (func(), error) {
+	n := q.nodes[i]
+	queuer, ok := n.Store.(driver.Queuer)
+	switch {
+	case !ok:
+		return nil, errors.ErrUnsupported
+	case !n.admit():
+		return nil, errBusy
+	}
+	stop, err := queuer.Attend(ctx, key, ready, func(g driver.Grant) {
+		if g.Token != "" {
+			g.Lasts = 0
+		}
+		notify(g)
+	})
+	n.finish(err)
+	if err != nil {
+		return nil, err
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := q.queues[key.Lock]
+	if l == nil || l.node != i {
+		l = &waitQueue{node: i}
+		q.queues[key.Lock] = l
+	}
+	l.subscribers++
+	return func() {
+		stop()
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		if l.subscribers--; l.subscribers == 0 && q.queues[key.Lock] == l {
+			delete(q.queues, key.Lock)
+		}
+	}, nil
+}
+
+// queueNode returns the node on which this process queues for key, if usable.
+func (q *quorum) queueNode(key driver.Key) (node int, ok bool) {
+	unusable := q.withoutQueue(key)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := q.queues[key.Lock]
+	if l == nil || unusable.has(l.node) {
+		return 0, false
+	}
+	return l.node, true
+}
+
+// acquireQueued joins the queue or, as its head, votes. fallBack means that the
+// queue is unusable: the token is rolled back, and a normal vote must follow.
+func (q *quorum) acquireQueued(
+	ctx context.Context, r request, granted bool,
+) (reply driver.AcquireReply, fallBack bool, err error) {
+	i, ok := q.queueNode(r.key)
+	switch {
+	case !ok && r.resent:
+		q.leaveQueue(ctx, r)
+		return reply, true, nil
+	case !ok:
+		return reply, true, nil
+	case granted:
+		return q.voteAsHead(ctx, r, i)
+	}
+	reply, err = q.enqueue(ctx, r, i)
+	switch {
+	case err == nil:
+		wasFree := !reply.AlreadyOurs
+		reply, fallBack, err = q.voteAsHead(ctx, r, i)
+		reply.WasFree = wasFree
+		return reply, fallBack, err
+	case !errors.Is(err, driver.ErrHeld):
+		r.entry = cmp.Or(r.entry, reply.Place)
+		q.leaveQueue(ctx, r)
+		if ctx.Err() != nil {
+			return driver.AcquireReply{TokenSpent: true}, false, err
+		}
+		if !errors.Is(err, driver.ErrUnknown) { // a missing reply is not a refusal
+			q.nodes[i].noQueue.Add(r.key.Lock, err, noQueueFor)
+		}
+		return reply, true, err
+	case errors.Is(err, driver.ErrDone):
+		// One node's mark proves nothing, so vote. While it lasts this queue gets no
+		// grant, and the waiter has to subscribe to releases on the other nodes.
+		r.entry, reply.Deaf = reply.Place, true
+		return q.bypassQueue(ctx, r, reply, driver.ErrHeld)
+	case r.entry != "" && q.stalled(r.key, reply.Holder):
+		return q.bypassQueue(ctx, r, reply, err)
+	default:
+		return reply, false, err
+	}
+}
+
+// enqueue acquires node i's key or joins its queue.
+func (q *quorum) enqueue(ctx context.Context, r request, i int) (driver.AcquireReply, error) {
+	q.beginAcquire(r.token, 1<<i)
+	v := q.prepare(ctx, opEnqueue, r, 1<<i)
+	v.need = 1
+	defer v.free()
+	v.start(1 << i)
+	v.wait(ctx)
+	if v.pending != 0 {
+		return driver.AcquireReply{}, v.undecided(ctx)
+	}
+	return v.responses[i].reply.enqueued, v.responses[i].err
+}
+
+// voteAsHead votes for a token that holds node i's key. It retries briefly,
+// because the previous holder's release may still be in flight. If the lock
+// stays held, it rolls the token back.
+func (q *quorum) voteAsHead(
+	ctx context.Context, r request, i int,
+) (reply driver.AcquireReply, fallBack bool, err error) {
+	r.queueNode.add(i)
+	longest, _ := q.slowest(q.all)
+	longest = max(longest, longestPause)
+	r.resent, r.wantHolder = false, false // the other nodes have not seen the token
+	for pause := minJitter; ; pause *= 2 {
+		got, again, err := q.acquireOnce(ctx, r)
+		switch {
+		case err == nil:
+			return driver.AcquireReply{Fence: got.fence, AlreadyOurs: true, Partial: got.partial}, false, nil
+		case !heldOrSplit(err): // acquireOnce rolled the token back
+			return driver.AcquireReply{TokenSpent: true}, again, err
+		case pause > longest || !sched.Sleep(ctx, pause/2+rand.N(pause/2)):
+			q.leaveQueue(ctx, r)
+			held := errors.Is(err, driver.ErrHeld)
+			return driver.AcquireReply{
+				TokenSpent: true, Deaf: held, Remaining: got.remaining, Holder: got.holder,
+			}, !held, err
+		}
+		r.resent, r.wantHolder = true, true
+	}
+}
+
+// heldOrSplit reports whether a failed vote may succeed once a release in
+// flight completes.
+func heldOrSplit(err error) bool { return errors.Is(err, driver.ErrHeld) || errors.Is(err, ErrSplit) }
+
+// stalled records the holder of the queue node's key and reports whether it is
+// unchanged. It returns true at most once per bypassInterval.
+func (q *quorum) stalled(key driver.Key, holder string) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := q.queues[key.Lock]
+	if l == nil {
+		return false
+	}
+	same := l.holder == holder && holder != ""
+	l.holder = holder
+	if !same || time.Since(l.bypassed) < bypassInterval {
+		return false
+	}
+	l.bypassed = time.Now()
+	return true
+}
+
+// bypassQueue votes with a new token, because a stale key on the queue node
+// alone would stall the queue while the lock is free. If the vote fails, the
+// waiter stays queued and gets reply and held, or ErrDone if a quorum has a
+// done mark.
+func (q *quorum) bypassQueue(
+	ctx context.Context, r request, reply driver.AcquireReply, held error,
+) (driver.AcquireReply, bool, error) {
+	fresh := r
+	fresh.token, fresh.entry, fresh.resent, fresh.wantHolder = coordinator.NewToken(), "", false, true
+	got, _, err := q.acquireOnce(ctx, fresh)
+	if errors.Is(err, driver.ErrDone) {
+		reply.Deaf, held = false, err
+	}
+	if err != nil {
+		return reply, false, held
+	}
+	q.leaveQueue(ctx, r)
+	return driver.AcquireReply{
+		Fence: got.fence, AlreadyOurs: got.alreadyOurs, Token: fresh.token,
+		Partial: got.partial,
+	}, false, nil
+}
+
+// leaveQueue removes the token from all nodes in the background.
+func (q *quorum) leaveQueue(ctx context.Context, r request) {
+	v := q.release(ctx, opRollback, request{
+		key: r.key, token: r.token, ttl: r.ttl, limit: r.limit, entry: r.entry,
+	}, q.all, 0)
+	v.detach()
+	v.free()
+}
+
+// afterEnqueue removes the queue entry if the caller left before the reply.
+func (v *vote) afterEnqueue(i int, reply result, err error) {
+	v.q.endAcquire(&v.req, i, err)
+	v.mu.Lock()
+	late := v.pending.has(i) // it was not counted
+	v.mu.Unlock()
+	if late && v.req.entry == "" && reply.enqueued.Place != "" {
+		r := request{
+			key: v.req.key, token: v.req.token, ttl: v.req.ttl, limit: v.req.limit,
+			entry: reply.enqueued.Place,
+		}
+		v.q.cleanUp(i, r, time.Now().Add(r.ttl), errors.Is(err, driver.ErrUnknown))
+	}
+}

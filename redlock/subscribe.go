@@ -1,0 +1,150 @@
+package redlock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/lock/lock/driver"
+)
+
+// maxWakeDelay bounds the random delay before a release published by less than
+// a quorum wakes the waiter. The delay coalesces the nodes' messages.
+const maxWakeDelay = 4 * time.Millisecond
+
+// subscription is one waiter's subscription to releases on all nodes.
+type subscription struct {
+	q       *quorum
+	wake    func(from string)
+	cancel  context.CancelFunc
+	changed chan struct{} // signalled when a node's Listen returns
+
+	mu    sync.Mutex // guards all below
+	stops []func()
+	errs  []error
+	ended bool
+
+	pending bool   // a release was received
+	woken   bool   // wake was called for it
+	nodes   set    // the nodes that published it
+	from    string // the releaser; empty if the nodes disagree
+}
+
+// Listen subscribes on all nodes. It returns once a quorum has succeeded or
+// every attempt has ended, and the rest continue in the background. It fails
+// only if no node succeeds or ctx ends.
+func (q *quorum) Listen(ctx context.Context, key driver.Key, wake func(from string)) (stop func(), err error) {
+	inner, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxNodeTimeout)
+	e := &subscription{q: q, wake: wake, cancel: cancel, changed: make(chan struct{}, len(q.nodes))}
+	q.addBusy(len(q.nodes))
+	for i := range q.nodes {
+		go e.listen(inner, key, i)
+	}
+	for !e.enough() {
+		select {
+		case <-e.changed:
+		case <-ctx.Done():
+			e.end()
+			return nil, ctx.Err()
+		}
+	}
+	if err := e.err(); err != nil {
+		e.end()
+		return nil, err
+	}
+	return e.end, nil
+}
+
+func (e *subscription) listen(ctx context.Context, key driver.Key, i int) {
+	defer e.q.addBusy(-1)
+	n := e.q.nodes[i]
+	stop, err := func() {}, errBusy
+	if n.admit() {
+		stop, err = n.Listen(ctx, key, func(from string) { e.receive(i, from) })
+		n.finish(err)
+	}
+	e.mu.Lock()
+	switch {
+	case err != nil:
+		e.errs = append(e.errs, &NodeError{i, err})
+	case e.ended:
+		defer stop()
+	default:
+		e.stops = append(e.stops, stop)
+	}
+	e.mu.Unlock()
+	e.changed <- struct{}{}
+}
+
+// enough reports whether a quorum is subscribed or all attempts have ended.
+func (e *subscription) enough() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return len(e.stops) >= e.q.need || len(e.stops)+len(e.errs) == len(e.q.nodes)
+}
+
+// err returns an error if no node is subscribed.
+func (e *subscription) err() error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if len(e.stops) > 0 {
+		return nil
+	}
+	all := errors.Join(e.errs...)
+	for _, err := range e.errs {
+		if !errors.Is(err, errors.ErrUnsupported) {
+			return fmt.Errorf("cannot subscribe on any node: %w", all)
+		}
+	}
+	return all
+}
+
+func (e *subscription) end() {
+	e.mu.Lock()
+	stops := e.stops
+	e.stops, e.ended = nil, true
+	e.mu.Unlock()
+	e.cancel()
+	for _, stop := range stops {
+		stop()
+	}
+}
+
+// receive records a release published by node i. The waiter is woken as soon as
+// a quorum has published it, or else after a short delay, since some
+// subscriptions may be down. Further messages about that release are redundant.
+func (e *subscription) receive(i int, from string) {
+	e.mu.Lock()
+	if e.woken && (e.nodes.has(i) || from != e.from) {
+		e.pending = false // the next release
+	}
+	if !e.pending {
+		e.pending, e.woken, e.nodes, e.from = true, false, 0, from
+		time.AfterFunc(rand.N(maxWakeDelay), e.flush)
+	}
+	if from != e.from {
+		e.from = ""
+	}
+	e.nodes.add(i)
+	now := !e.woken && !e.ended && e.nodes.len() >= e.q.need
+	e.woken = e.woken || now
+	from = e.from
+	e.mu.Unlock()
+	if now {
+		e.wake(from)
+	}
+}
+
+// flush wakes the waiter for a release that less than a quorum published.
+func (e *subscription) flush() {
+	e.mu.Lock()
+	now, from := e.pending && !e.woken && !e.ended, e.from
+	e.pending = false
+	e.mu.Unlock()
+	if now {
+		e.wake(from)
+	}
+}
