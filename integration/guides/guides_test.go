@@ -1,4 +1,5 @@
-// Package guides compiles and runs the Go code in README.md and docs, as it stands there.
+// Package guides tests the documentation: its Go code runs, its links resolve,
+// and the names that it mentions exist.
 package guides
 
 import (

@@ -16,18 +16,10 @@ import (
 )
 
 var (
-	rdb      = redis.NewClient(&redis.Options{Addr: os.Getenv("GUIDES_REDIS")})
-	a, b, c  = node(), node(), node()
-	locker   = lock.New(rdb)
-	held, _  = locker.Acquire(context.Background(), "held")
-	db       = accounts()
-	value    = "value"
-	balance  = 100
-	id       = 1
-	lowest   = lock.Fence(1)
-	nightly  = "nightly"
-	elapsed  time.Duration
-	hostname = "host"
+	rdb     = redis.NewClient(&redis.Options{Addr: os.Getenv("GUIDES_REDIS")})
+	a, b, c = node(), node(), node()
+	locker  = lock.New(rdb)
+	db      = accounts()
 )
 
 // accounts is a table as in the guide on fencing.
@@ -60,8 +52,6 @@ func job(ctx context.Context) error {
 }
 
 func transfer(ctx context.Context) error { return job(ctx) }
-func send(ctx context.Context) error     { return job(ctx) }
-func move(ctx context.Context) error     { return job(ctx) }
 func render(ctx context.Context) error   { return job(ctx) }
 func schedule(ctx context.Context) error { return job(ctx) }
 
