@@ -10,7 +10,6 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/fstest"
@@ -57,54 +56,6 @@ func TestLockSurvivesRestartWithData(t *testing.T) {
 	next := testenv.Acquire(t, l, "n")
 	require.Greater(t, next.Fence(), lk.Fence())
 	testenv.Release(t, next)
-}
-
-func TestACLNeedsOnlyPrefix(t *testing.T) {
-	server := redistest.Shared(t, redistest.Redis7)
-	require.NoError(t, server.Client(t).Do(t.Context(), "ACL", "LOG", "RESET").Err())
-	// Exactly what docs/clients.md says, and what go-redis needs to connect.
-	commands := []string{
-		"resetchannels", "-@all", "+hello", "+client", "+set", "+get", "+pttl", "+pexpire", "+del", "+evalsha", "+eval", "+incrby",
-		"+time", "+llen", "+lpos", "+lpop", "+lrem", "+rpush", "+spublish", "+ssubscribe", "+sunsubscribe", "+pubsub|shardnumsub", "+ping",
-	}
-	mine := testenv.User(t, server, "app1", append(commands, "~app1:*", "&app1:lock:*")...)
-	l := lock.New(mine, lock.WithPrefix("app1:"), lock.WithClockFencing(), lock.WithTTL(time.Second))
-	for _, name := range []string{"n", "un}paired", "{tag}:n"} {
-		lk := testenv.Acquire(t, l, name)
-		other := testenv.Acquire(t, lock.New(server.Client(t), lock.WithPrefix("app2:")), name)
-		require.NoError(t, lk.Extend(t.Context(), time.Minute))
-		require.NoError(t, lk.Fence().Set(t.Context(), mine, "app1:value"+name, "v"))
-		testenv.Release(t, lk)
-		testenv.Release(t, other)
-		testenv.Release(t, testenv.Acquire(t, l.With(lock.WithMinHold(time.Millisecond)), name))
-		waitInQueue(t, l, lock.New(server.Client(t), lock.WithPrefix("app1:")), name)
-	}
-	acl := server.Client(t).Do(t.Context(), "ACL", "LOG").Val()
-	require.NotContains(t, fmt.Sprint(acl), "app1", "nothing was denied")
-
-	stray := lock.New(mine, lock.WithPrefix("app3:"))
-	for _, l := range []*lock.Locker{stray, stray.With(lock.WithFencing())} {
-		start := time.Now()
-		_, err := l.Acquire(t.Context(), "n")
-		require.ErrorContains(t, err, "NOPERM")
-		require.NotErrorIs(t, err, lock.ErrHeld)
-		require.Less(t, time.Since(start), 10*time.Second, "waiting does not heal it")
-	}
-	require.Zero(t, server.Client(t).Exists(t.Context(), "app3:lock:n").Val())
-}
-
-// waitInQueue makes two callers of l wait for a lock that another process
-// releases, and acquire it in turn.
-func waitInQueue(t *testing.T, l, another *lock.Locker, name string) {
-	t.Helper()
-	lk := testenv.Acquire(t, another, name)
-	var wg sync.WaitGroup
-	for range 30 {
-		wg.Go(func() { testenv.Release(t, testenv.Acquire(t, l, name)) })
-	}
-	require.Eventually(t, func() bool { return testenv.Waiting(l, name) == 29 }, 30*time.Second, time.Millisecond)
-	testenv.Release(t, lk)
-	wg.Wait()
 }
 
 func TestACLDenialInScriptLeavesNoLock(t *testing.T) {

@@ -1,0 +1,187 @@
+package clienttest_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/locktest"
+	"github.com/lock/lock/semaphore"
+)
+
+// documentedACL returns the rules in the named rows of the permissions table in
+// docs/clients.md, repeated for each of the prefixes and custom keys.
+func documentedACL(t *testing.T, prefixes, keys []string, rows ...string) (rules []string) {
+	t.Helper()
+	page := string(testenv.Must(os.ReadFile("../../docs/clients.md")))
+	for _, row := range rows {
+		match := regexp.MustCompile(regexp.QuoteMeta("\n| "+row+" | ") + "`(.+)`").FindStringSubmatch(page)
+		require.NotNil(t, match, "docs/clients.md has no row %q", row)
+		for _, prefix := range prefixes {
+			for _, key := range keys {
+				expand := strings.NewReplacer(`\|`, "|", "PREFIX", prefix, "KEY", key)
+				rules = append(rules, strings.Fields(expand.Replace(match[1]))...)
+			}
+		}
+	}
+	return rules
+}
+
+// conformanceACL is documentedACL for the features, prefixes and custom keys
+// that the conformance suite uses. namespace follows each prefix.
+func conformanceACL(t *testing.T, namespace string, rows ...string) []string {
+	t.Helper()
+	return documentedACL(t,
+		[]string{namespace, "app1:" + namespace, "{app2}:" + namespace},
+		[]string{"mutex/", "{tenant}", "*}odd{", "{}"},
+		append(rows, "Locks", "Wait queue", "Fencing", "Inspection", "Custom keys", "Stray braces")...)
+}
+
+// restrictedUser creates a user with only the given rules. The test fails if
+// the server denies it anything, because a fallback could hide a missing rule.
+func restrictedUser(t *testing.T, server *redistest.Server, rules []string) (name, password string) {
+	t.Helper()
+	user := testenv.User(t, server, "app", append([]string{"resetchannels"}, rules...)...).Options()
+	admin := server.Client(t)
+	t.Cleanup(func() {
+		denials, err := admin.ACLLog(context.Background(), 100).Result()
+		require.NoError(t, err)
+		for _, d := range denials {
+			t.Errorf("the documented ACL lacks the %s %q", d.Reason, d.Object)
+		}
+	})
+	return user.Username, user.Password
+}
+
+// restrictedServer starts a server, and returns an unrestricted client and a
+// source of clients with only the given rules.
+func restrictedServer(
+	t *testing.T, kind redistest.Kind, rules []string,
+) (admin *redis.Client, client func(*testing.T) redis.UniversalClient) {
+	t.Helper()
+	server := redistest.Start(t, kind)
+	name, password := restrictedUser(t, server, rules)
+	return server.Client(t), func(t *testing.T) redis.UniversalClient {
+		return server.Client(t, func(o *redis.Options) {
+			o.Username, o.Password = name, password
+			// Keep go-redis's optional CLIENT commands out of the ACL log.
+			o.DisableIdentity = true
+			o.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
+		})
+	}
+}
+
+func TestDocumentedACLOnSingleServer(t *testing.T) {
+	t.Parallel()
+	admin, client := restrictedServer(t, redistest.Redis7, conformanceACL(t, "", "Notifications"))
+	locktest.Run(t, func(*testing.T) locktest.Backend { return locktest.OnRedis(admin, client) })
+}
+
+func TestDocumentedACLOnRedis6(t *testing.T) {
+	t.Parallel()
+	rules := conformanceACL(t, "", "Notifications without sharded pub/sub (Redis 6.2)")
+	admin, client := restrictedServer(t, redistest.Redis6, rules)
+	locktest.Run(t, func(*testing.T) locktest.Backend { return locktest.OnRedis(admin, client) })
+}
+
+func TestDocumentedACLOnCluster(t *testing.T) {
+	t.Parallel()
+	cluster := redistest.StartCluster(t, redistest.Redis7, 3)
+	var name, password string
+	for _, server := range cluster.Servers {
+		name, password = restrictedUser(t, server, conformanceACL(t, "", "Notifications", "Cluster"))
+	}
+	client := func(t *testing.T) redis.UniversalClient {
+		return cluster.Client(t, func(o *redis.ClusterOptions) { o.Username, o.Password = name, password })
+	}
+	admin := cluster.Client(t)
+	locktest.Run(t, func(*testing.T) locktest.Backend { return locktest.OnRedis(admin, client) })
+}
+
+func TestDocumentedACLOnSemaphore(t *testing.T) {
+	t.Parallel()
+	const namespace = "semaphore:"
+	rules := conformanceACL(t, namespace, "Notifications", "Semaphores")
+	admin, client := restrictedServer(t, redistest.Redis7, rules)
+	require.NoError(t, semaphore.Resize(t.Context(), client(t), schema.LockKey(namespace, "resized"), 2))
+
+	remove := func(t *testing.T, name string) {
+		require.NoError(t, admin.Del(t.Context(), schema.LockKey(namespace, name)).Err())
+	}
+	backend := locktest.Backend{
+		New: func(t *testing.T, opts ...lock.Option) *lock.Locker {
+			return semaphore.New(client(t), 1, opts...)
+		},
+		Delete: remove,
+		Overwrite: func(t *testing.T, name string) {
+			remove(t, name)
+			key, expires := schema.LockKey(namespace, name), time.Now().Add(time.Minute).UnixMilli()
+			require.NoError(t, admin.HSet(t.Context(), key,
+				"places", fmt.Sprintf("1 0 %d 1 ", expires),
+				"another", fmt.Sprintf("%d 0 0", expires)).Err())
+			require.NoError(t, admin.PExpire(t.Context(), key, time.Minute).Err())
+		},
+		SetFence: func(t *testing.T, name string, n lock.Fence) {
+			require.NoError(t, admin.Set(t.Context(), schema.FenceKey(namespace, name), int64(n), 0).Err())
+		},
+		Waiting: func(t *testing.T, name string) int {
+			_, queue := schema.LockAndQueueKeys(namespace, name)
+			return int(testenv.Must(admin.LLen(t.Context(), queue).Result()))
+		},
+		FenceStep: 1000,
+	}
+	locktest.Run(t, func(*testing.T) locktest.Backend { return backend })
+}
+
+func TestDocumentedACLNeedsOnlyPrefix(t *testing.T) {
+	t.Parallel()
+	admin, client := restrictedServer(t, redistest.Redis7, documentedACL(t,
+		[]string{"app1:"}, []string{"app1:value"},
+		"Locks", "Wait queue", "Notifications", "Fencing", "Custom keys"))
+	rdb, prefix := client(t), lock.WithPrefix("app1:")
+	holder, waiter := lock.New(rdb, prefix), lock.New(rdb, prefix, lock.WithClockFencing())
+	for _, name := range []string{"n", "un}paired", "{tag}:n"} {
+		held := testenv.Acquire(t, holder, name)
+		done := make(chan error, 1)
+		go func() {
+			done <- waiter.Do(t.Context(), name, func(ctx context.Context) error {
+				lk, _ := lock.FromContext(ctx)
+				return lk.Fence().Set(ctx, rdb, "app1:value"+name, "v")
+			})
+		}()
+		_, queue := schema.LockAndQueueKeys("app1:", name)
+		assert.Eventually(t, func() bool { return admin.LLen(t.Context(), queue).Val() == 1 },
+			30*time.Second, time.Millisecond)
+		testenv.Release(t, held)
+		require.NoError(t, <-done)
+	}
+}
+
+func TestDocumentedACLRefusesOtherPrefix(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Redis7)
+	rules := documentedACL(t, []string{"app1:"}, []string{""}, "Locks", "Wait queue", "Fencing")
+	plain := lock.New(testenv.User(t, server, "app", rules...), lock.WithPrefix("app2:"))
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	for _, l := range []*lock.Locker{plain, plain.With(lock.WithFencing())} {
+		_, err := l.Acquire(ctx, "n")
+		require.ErrorContains(t, err, "NOPERM")
+		require.NotErrorIs(t, err, lock.ErrHeld)
+		require.NoError(t, ctx.Err(), "a denial is not retried")
+	}
+	require.Zero(t, testenv.Must(server.Client(t).DBSize(ctx).Result()))
+}
