@@ -21,7 +21,7 @@
 --     ms            the lock's PTTL, or what remains of a fairness window
 --     holder        see lib/holder.lua; "" in a fairness window
 --     position      in the queue, from 1; 0 if the caller is not queued
---     kind          a HOLDER_ constant
+--     kind          a HOLDER_ constant of lib/holder.lua
 --     subscription  a SUBSCRIPTION_ constant; only checked with "again"
 -- Retry:
 --   A token that holds the lock only has its TTL raised, and "again" never
@@ -33,29 +33,46 @@ local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
 local token, ttl_ms, entry, attempt = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local fence_mode, fence_count, unaware, owner_suffix = ARGV[5], ARGV[6], ARGV[7], ARGV[8]
 
---@include lib/counter.lua
---@include lib/fairness.lua
---@include lib/grant.lua
 --@include lib/holder.lua
 --@include lib/queue.lua
---@include lib/ttl.lua
 --@include lib/value.lua
 
 local MAX_WAITERS = 10000
 local NOT_QUEUED = 0
-local QUEUE_AWARE_UUID_VERSION = '8'
-
-local HOLDER_FOREIGN = 0 -- another library
-local HOLDER_QUEUE_AWARE = 1 -- its release grants the lock to the next waiter
-local HOLDER_QUEUE_UNAWARE = 2 -- it only publishes its release
 
 local SUBSCRIPTION_OK = 0
 local SUBSCRIPTION_MISSING = 1 -- this node has none on the caller's channel
 local SUBSCRIPTION_NEEDS_CLASSIC = 2 -- the entry was lost; use SUBSCRIBE
 
-local fenced = fence_mode ~= ''
+-- Appends a queue entry. Returns its position, or NOT_QUEUED if the queue is full.
+local function enqueue(key, new_entry)
+  local position = redis.call('RPUSH', key, new_entry)
+  if position > MAX_WAITERS then
+    redis.call('LREM', key, -1, new_entry)
+    return NOT_QUEUED
+  end
+  return position
+end
+
 local value = redis.call('GET', lock_key)
-if is_held_by(value, token) then
+local already_held = is_held_by(value, token)
+if attempt == 'new' and value and not already_held and fence_mode ~= 'clock' then
+  local position = enqueue(queue_key, entry)
+  redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
+  local holder, kind = describe_holder(value)
+  return {redis.call('PTTL', lock_key), holder, position, kind, SUBSCRIPTION_OK}
+end
+
+-- Lua creates a script's functions on every run. These are included here so
+-- that the common case above, a new waiter for a held lock, does not pay for them.
+--@include lib/counter.lua
+--@include lib/fairness.lua
+--@include lib/grant.lua
+--@include lib/ttl.lua
+--@include lib/waiter.lua
+
+local fenced = fence_mode ~= ''
+if already_held then
   raise_ttl(lock_key, ttl_ms)
   if not fenced then
     return {NO_FENCE}
@@ -89,8 +106,8 @@ if attempt == 'new' then
   if fence_mode == 'clock' then
     require_time() -- fail now, not after the wait
   end
-  if waiters < MAX_WAITERS and (value or waiters > 0) then
-    position = redis.call('RPUSH', queue_key, entry)
+  if value or waiters > 0 then
+    position = enqueue(queue_key, entry)
   end
 end
 redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
@@ -116,11 +133,8 @@ if not value then
   value = granted_token -- nil if the grant failed
 end
 
-local holder, uuid_version = describe_holder(value or '')
-local kind = HOLDER_FOREIGN
-if not value or uuid_version == QUEUE_AWARE_UUID_VERSION then
+local holder, kind = describe_holder(value or '')
+if not value then
   kind = HOLDER_QUEUE_AWARE
-elseif uuid_version then
-  kind = HOLDER_QUEUE_UNAWARE
 end
 return {redis.call('PTTL', lock_key), holder, position, kind, subscription}

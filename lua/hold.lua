@@ -24,6 +24,7 @@ local token, message, channel, keep_ms, mark = ARGV[1], ARGV[2], ARGV[3], ARGV[4
 --@include lib/queue.lua
 --@include lib/replica.lua
 --@include lib/value.lua
+--@include lib/waiter.lua
 
 local MARK_DONE = ':done'
 

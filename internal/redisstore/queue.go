@@ -108,7 +108,7 @@ var (
 )
 
 // unawareCause decodes the kind of a queue-unaware holder, a HOLDER_ constant
-// of lua/enter.lua.
+// of lua/lib/holder.lua.
 func unawareCause(holder any) error {
 	if holder == int64(2) {
 		return errOlderVersion

@@ -10,6 +10,7 @@
 --@include counter.lua
 --@include publish.lua
 --@include queue.lua
+--@include waiter.lua
 
 -- Outcomes of grant_next.
 local GRANTED = 'granted'

@@ -1,11 +1,15 @@
+local HOLDER_FOREIGN = 0 -- another library
+local HOLDER_QUEUE_AWARE = 1 -- its release grants the lock to the next waiter
+local HOLDER_QUEUE_UNAWARE = 2 -- it only publishes its release
+
 -- Describes the holder of a lock without revealing its token. For the format of
 -- value, see value.lua. Returns:
 --
 --   1. the start of the token's SHA-1, followed by " done" for a done mark, by
 --      nothing for a kept mark, and otherwise by the rest of the value
---   2. the token's UUID version, "4" or "8"; nil if it is not this library's
+--   2. a HOLDER_ constant, which follows from the token's UUID version
 local function describe_holder(value)
-  local HASH_DIGITS = 16
+  local HASH_DIGITS, QUEUE_AWARE_VERSION = 16, '8'
   local token, version, mark, rest =
     string.match(value .. ' ', '^(%x+%-%x+%-([48])%x+%-%x+%-%x+):?(%l*) (.*)$')
   local detail = ''
@@ -14,5 +18,9 @@ local function describe_holder(value)
   elseif mark ~= 'kept' and rest and rest ~= '' then
     detail = ' ' .. string.sub(rest, 1, -2) -- without the space added above
   end
-  return string.sub(redis.sha1hex(token or value), 1, HASH_DIGITS) .. detail, version
+  local kind = HOLDER_FOREIGN
+  if version then
+    kind = version == QUEUE_AWARE_VERSION and HOLDER_QUEUE_AWARE or HOLDER_QUEUE_UNAWARE
+  end
+  return string.sub(redis.sha1hex(token or value), 1, HASH_DIGITS) .. detail, kind
 end

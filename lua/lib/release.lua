@@ -2,6 +2,7 @@
 --@include grant.lua
 --@include publish.lua
 --@include queue.lua
+--@include waiter.lua
 
 -- Releases a lock whose token the caller has checked, and grants it to the next
 -- waiter unless a fairness window is open.
