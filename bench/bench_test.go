@@ -22,12 +22,17 @@ func TestMain(m *testing.M) {
 	os.Exit(redistest.Main(m))
 }
 
-func TestEachScenarioRunsThrough(t *testing.T) {
-	c := config{
-		url:   "redis://" + redistest.Start(t, redistest.Redis7).Addr(),
+// tiny returns the smallest configuration that exercises every measurement.
+func tiny() config {
+	return config{
 		pairs: 8, ops: 6, rounds: 3, each: 30 * time.Millisecond, hold: 200 * time.Millisecond, holdTTL: 500 * time.Millisecond,
 		goroutines: []int{2, 64}, processes: []int{2}, locks: []int{1, 200}, waiters: []int{1, 50}, names: []int{1, 50}, held: []int{1, 50}, burst: []int{200}, busy: []int{2},
 	}
+}
+
+func TestEachScenarioRunsThrough(t *testing.T) {
+	c := tiny()
+	c.url = "redis://" + redistest.Start(t, redistest.Redis7).Addr()
 	for _, scenario := range scenarios {
 		t.Run(scenario.name, func(t *testing.T) {
 			s := &scene{ctx: t.Context(), config: c, name: scenario.name}
@@ -40,10 +45,6 @@ func TestEachScenarioRunsThrough(t *testing.T) {
 				for _, row := range table.Rows {
 					require.Len(t, row, len(table.Head))
 				}
-			}
-			for _, c := range s.Charts {
-				_, err := c.SVG()
-				require.NoError(t, err, c.Name)
 			}
 		})
 	}

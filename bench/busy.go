@@ -18,12 +18,19 @@ const (
 
 // busy compares how many locks outlive a shortage of CPU with how many keys plain loops keep.
 func busy(s *scene) {
+	s.Title = "CPU starvation"
+	s.Text = "A plain loop sleeps for a third of the TTL, then renews its key with one script."
+	s.leasesKept(s.busy)
+}
+
+// leasesKept adds a table with a row for each number of CPU-bound goroutines.
+func (s *scene) leasesKept(goroutines []int) {
 	lasts := min(s.hold, 5*busyTTL)
-	s.Title = "Short of CPU: who keeps its leases"
-	s.Text = fmt.Sprintf("A process on one core holds %d locks on each kind of client and keeps as many keys by plain loops, which sleep for a third of the TTL of %v and run one script. "+
-		"Beside them goroutines compute and allocate without end. *Kept* are those that were never without a confirmed renewal for longer than the TTL, in %v.", busyHeld, busyTTL, lasts)
-	t := s.Table("", "goroutines that compute", "kept by plain loops", "locks, default client", "locks, ContextTimeoutEnabled")
-	for _, n := range s.config.busy {
+	caption := fmt.Sprintf("Leases kept out of %d, after %v on one core with a TTL of %v:",
+		busyHeld, lasts, busyTTL)
+	t := s.Table(caption, "CPU-bound goroutines", "Plain renewal loop",
+		"lock, default client", "lock, `ContextTimeoutEnabled`")
+	for _, n := range goroutines {
 		s.progress("%d goroutines that compute", n)
 		kept := must(resultOf[busyResult](job{URL: s.url, Busy: &busyJob{n, lasts}}.command(s.ctx, "taskset", "-c", "0")))
 		t.Add(n, kept.Plain, kept.Default, kept.Inline)

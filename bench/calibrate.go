@@ -28,8 +28,8 @@ func (s *scene) calibrate() (f fleet.Fleet, connect float64) {
 
 // costs measures how long the server is busy with each command.
 func (s *scene) costs() (c [fleet.Commands]time.Duration) {
-	t := s.Table("What was measured here. Server time is its processor's, so it includes reading a command and writing the answer. The server is kept busy, as one that sleeps in between needs longer:",
-		"", "server time", "CPU time of the process", "bytes to the server", "bytes back")
+	t := s.Table("Cost per operation on a busy server:",
+		"Operation", "Redis CPU", "Client CPU", "Bytes sent", "Bytes received")
 	section := func(what string, names int) time.Duration {
 		before := s.spent()
 		sections := s.crowdOn(names)
@@ -40,14 +40,14 @@ func (s *scene) costs() (c [fleet.Commands]time.Duration) {
 		t.Add(what, brief(time.Duration(each[0])), brief(time.Duration(each[1])), fmt.Sprintf("%.0f", each[2]), fmt.Sprintf("%.0f", each[3]))
 		return time.Duration(each[0])
 	}
-	free := section("a section under a free lock: two commands", clients) / 2
+	free := section("Uncontended cycle", clients) / 2
 	c[fleet.Take], c[fleet.Subscribe], c[fleet.Release] = free, free, free
-	wanted := section("a section under a lock that others wait for: two commands", clients/4) / 2
+	wanted := section("Contended cycle", clients/4) / 2
 	c[fleet.Enter], c[fleet.Look], c[fleet.Give] = wanted, wanted, wanted
 	const hold = 2 * time.Second
 	h := must(resultOf[held](job{URL: s.url, Hold: &holdJob{Locks: 100 * s.ops, TTL: hold, Hold: hold}}.command(s.ctx)))
 	c[fleet.Renew] = time.Duration(1e9 * h.ServerCPU / h.Renewals)
-	t.Add("a renewal, with many others in a pipeline", brief(c[fleet.Renew]), brief(time.Duration(1e9*h.CPU/h.Renewals)), "", "")
+	t.Add("Batched renewal", brief(c[fleet.Renew]), brief(time.Duration(1e9*h.CPU/h.Renewals)), "", "")
 	return c
 }
 

@@ -6,7 +6,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/bench/internal/report"
 	"github.com/lock/lock/internal/redistest"
 )
 
@@ -20,8 +19,7 @@ func onCluster(s *scene) {
 	rawOne, rawThree := runner{"raw, one server", rawOn(one)}, runner{"raw, three primaries", rawOn(three)}
 	lockOne, lockThree := runner{"lock, one server", oursOn(lock.New(one)).once}, runner{"lock, three primaries", oursOn(lock.New(three)).once}
 	fenced := runner{"lock, fencing, three primaries", oursOn(lock.New(three, lock.WithFencing())).once}
-	chart := report.Chart{Name: "cluster", Title: "Acquire and release, 64 goroutines: one server, three primaries"}
-	s.throughput([]runner{rawOne, rawThree, lockOne, lockThree, fenced}, chart, func([][]float64) int { return 1 })
+	s.throughput([]runner{rawOne, rawThree, lockOne, lockThree, fenced}, func([][]float64) int { return 1 })
 	t := s.Table("One goroutine:", "", "time", "CPU time", "time")
 	for _, pair := range [][2]runner{{rawThree, rawOne}, {lockThree, lockOne}, {lockThree, rawThree}} {
 		name := pair[0].name + " / " + pair[1].name

@@ -47,8 +47,8 @@ func settings(args []string) (config, []string, error) {
 
 func parse(c config, args []string) (config, []string, error) {
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
-	f.StringVar(&c.doc, "doc", "", "Markdown `file` whose generated part is replaced, with pictures in a folder beside it")
-	f.BoolVar(&c.quick, "quick", c.quick, "a look at everything within two minutes; the figures are too rough to be quoted")
+	f.StringVar(&c.doc, "doc", "", "regenerate the tables and chart in this Markdown `file`")
+	f.BoolVar(&c.quick, "quick", c.quick, "run briefly; the results are too noisy to quote")
 	f.BoolVar(&c.instructions, "instructions", c.instructions, "count instructions, where there is valgrind; it takes a minute")
 	f.IntVar(&c.pairs, "pairs", c.pairs, "pairs of rounds a comparison")
 	f.IntVar(&c.ops, "ops", c.ops, "operations in a round")
@@ -58,12 +58,16 @@ func parse(c config, args []string) (config, []string, error) {
 	f.DurationVar(&c.holdTTL, "hold-ttl", c.holdTTL, "TTL of locks that are held")
 	f.Usage = func() {
 		fmt.Fprint(f.Output(), "Usage: go run . [flags] [scenario ...]\n\n"+
-			"It starts redis-servers of its own, unless REDIS_URL names one to measure with (some scenarios start theirs always).\n"+
-			"The tables go to stdout as Markdown; with pictures they are in a file that is named in the end, or that -doc names.\n\n"+
-			"Scenarios, all by default:\n")
-		for _, s := range scenarios {
-			fmt.Fprintf(f.Output(), "  %-12s %s\n", s.name, s.question)
+			"Prints Markdown tables. Starts its own Redis unless REDIS_URL is set;\n"+
+			"some scenarios always start their own.\n")
+		list := func(title string, scenarios []scenario) {
+			fmt.Fprintf(f.Output(), "\n%s (default: all):\n", title)
+			for _, s := range scenarios {
+				fmt.Fprintf(f.Output(), "  %-12s %s\n", s.name, s.about)
+			}
 		}
+		list("Scenarios", scenarios)
+		list("With -doc", pageBlocks)
 		fmt.Fprint(f.Output(), "\nFlags:\n")
 		f.PrintDefaults()
 	}
@@ -71,7 +75,7 @@ func parse(c config, args []string) (config, []string, error) {
 		return c, nil, err
 	}
 	var all []string
-	for _, s := range scenarios {
+	for _, s := range c.scenarios() {
 		all = append(all, s.name)
 	}
 	for _, name := range f.Args() {
@@ -83,6 +87,14 @@ func parse(c config, args []string) (config, []string, error) {
 		all = f.Args()
 	}
 	return c, all, nil
+}
+
+// scenarios returns the measurements that the command line selects from.
+func (c config) scenarios() []scenario {
+	if c.doc != "" {
+		return pageBlocks
+	}
+	return scenarios
 }
 
 // crowdOps is how many operations each goroutine of a crowd does in a round.

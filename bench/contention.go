@@ -33,6 +33,7 @@ type tally struct {
 	Longest  time.Duration   // wait, also one that was in vain
 	Commands int64
 	Took     time.Duration
+	Starved  bool // one wait lasted for practically the whole run
 	Stalled  bool // goroutines did not come back when the time was over
 }
 
@@ -86,6 +87,8 @@ func (k contention) run(ctx context.Context, s *session) (tally, error) {
 	case <-time.After(k.Each + patience):
 		t.Stalled, t.Longest = true, k.Each+patience
 	}
+	// Not 100 %: a starved waiter often gets the lock as the others stop.
+	t.Starved = t.Longest >= k.Each*95/100
 	t.Took = min(time.Since(begin), k.Each+time.Second)
 	for i := range takers {
 		t.Sections = append(t.Sections, int(takers[i].sections.Load()))
@@ -133,7 +136,9 @@ func (j contendJob) run(s *scene) any {
 
 // inProcesses has n processes contend at the same time.
 func (s *scene) inProcesses(n int, urls string, j contendJob) (all tally) {
-	j.Contention.Start = time.Now().Add(300 * time.Millisecond) // until then all processes are there
+	if j.Contention.Start.IsZero() {
+		j.Contention.Start = time.Now().Add(300 * time.Millisecond) // time for the processes to start
+	}
 	tallies, errs := make([]tally, n), make([]error, n)
 	var wg sync.WaitGroup
 	for i := range n {
@@ -146,6 +151,7 @@ func (s *scene) inProcesses(n int, urls string, j contendJob) (all tally) {
 		all.Sections, all.Waits = append(all.Sections, t.Sections...), append(all.Waits, t.Waits...)
 		all.Longest, all.Took = max(all.Longest, t.Longest), max(all.Took, t.Took)
 		all.Commands += t.Commands
+		all.Starved = all.Starved || t.Starved
 		all.Stalled = all.Stalled || t.Stalled
 	}
 	return all
@@ -171,6 +177,18 @@ func (t *tally) rate() float64 { return t.sum() / t.Took.Seconds() }
 // commands is what a section costs the server.
 func (t *tally) commands() float64 { return float64(t.Commands) / max(t.sum(), 1) }
 
+// longestWait formats the longest wait. A wait that spans the run measures only
+// the run's length, so it is not shown as a duration.
+func (t *tally) longestWait() string {
+	switch {
+	case t.Stalled:
+		return "stalled"
+	case t.Starved:
+		return "starved"
+	}
+	return brief(t.Longest)
+}
+
 // jain is Jain's index of fairness: 1 if all had the same, 1/n if one of n had all.
 func (t *tally) jain() float64 {
 	squares := 0.0
@@ -180,23 +198,20 @@ func (t *tally) jain() float64 {
 	return t.sum() * t.sum() / (float64(len(t.Sections)) * max(squares, 1))
 }
 
-// tallies adds a table with what n of something did, for each n and each of the peers, which take turns in random order. It
-// returns the tallies in that order.
-func (s *scene) tallies(text, what string, counts []int, peers []peer, measure func(n int, p peer) tally) [][]tally {
+// tallies adds a table with what n of something did, for each n and each of the peers, which take turns in random order.
+func (s *scene) tallies(text, what string, counts []int, peers []peer, measure func(n int, p peer) tally) {
 	t := s.Table(text, what, "", "sections a second", "commands a section", "wait p50, p99, max", "least, most of a goroutine", "Jain's index")
-	all := make([][]tally, len(counts))
-	for row, n := range counts {
-		all[row] = make([]tally, len(peers))
+	for _, n := range counts {
+		all := make([]tally, len(peers))
 		for _, i := range rand.Perm(len(peers)) {
 			s.progress("%d %s: %s", n, what, peers[i].name)
-			all[row][i] = measure(n, peers[i])
+			all[i] = measure(n, peers[i])
 			check(s.ctx.Err())
 		}
 		for i := range peers {
-			all[row][i].addTo(t, n, peers[i].name)
+			all[i].addTo(t, n, peers[i].name)
 		}
 	}
-	return all
 }
 
 func (t *tally) addTo(table *report.Table, n int, name string) {
@@ -204,6 +219,6 @@ func (t *tally) addTo(table *report.Table, n int, name string) {
 		name += " (stalled)"
 	}
 	table.Add(n, name, fmt.Sprintf("%.0f", t.rate()), fmt.Sprintf("%.3f", t.commands()),
-		fmt.Sprintf("%s, %s, %s", brief(at(t.Waits, 0.5)), brief(at(t.Waits, 0.99)), brief(t.Longest)),
+		fmt.Sprintf("%s, %s, %s", brief(at(t.Waits, 0.5)), brief(at(t.Waits, 0.99)), t.longestWait()),
 		fmt.Sprintf("%d, %d", slices.Min(t.Sections), slices.Max(t.Sections)), fmt.Sprintf("%.2f", t.jain()))
 }

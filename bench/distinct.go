@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"sync"
 	"time"
-
-	"github.com/lock/lock/bench/internal/report"
 )
 
 const crowd = 64 // goroutines
@@ -42,29 +40,29 @@ func distinct(s *scene) {
 		}
 		return best
 	}
-	chart := report.Chart{Name: "distinct", Title: fmt.Sprintf("Acquire and release, %d goroutines on distinct names", crowd)}
-	rates, best := s.throughput(runners, chart, fastestOther)
-	r := ratios(rates[1], rates[best])
-	s.AtLeast(fmt.Sprintf("uncontended, %d goroutines: throughput of the fastest other (%s)", crowd, runners[best].name), 1.2, r.Center, interval(r, 2))
+	s.throughput(runners, fastestOther)
 }
 
 // throughput measures the runners in rounds, and compares them with the first and with the one that beside picks.
-func (s *scene) throughput(runners []runner, c report.Chart, beside func(rates [][]float64) int) (rates [][]float64, best int) {
+func (s *scene) throughput(runners []runner, beside func(rates [][]float64) int) {
+	rates, stalls := s.rates(s.rounds, runners)
+	best := beside(rates)
+	t := s.Table("", "", "operations a second", "of "+runners[0].name, "of "+runners[best].name, "stalls")
+	for i, r := range runners {
+		rate := median(rates[i]).Center
+		t.Add(r.name, fmt.Sprintf("%.0f", rate), interval(ratios(rates[i], rates[0]), 2), interval(ratios(rates[i], rates[best]), 2), stalls[i])
+	}
+}
+
+// rates returns each runner's throughput per round, and its number of stalls.
+func (s *scene) rates(rounds int, runners []runner) (rates [][]float64, stalls []int) {
 	prefix := newName()
 	for _, r := range runners { // warm-up
 		s.together(r, prefix)
 	}
-	rates, stalls := withoutStalls(s.inRounds(s.rounds, len(runners), func(i int) float64 { return s.together(runners[i], prefix) }))
-	best = beside(rates)
-	t := s.Table("", "", "operations a second", "of "+runners[0].name, "of "+runners[best].name, "stalls")
-	c.Y = "operations a second"
-	chart := s.Chart(c)
-	for i, r := range runners {
-		rate := median(rates[i]).Center
-		t.Add(r.name, fmt.Sprintf("%.0f", rate), interval(ratios(rates[i], rates[0]), 2), interval(ratios(rates[i], rates[best]), 2), stalls[i])
-		chart.Bar(r.name, rate)
-	}
-	return rates, best
+	return withoutStalls(s.inRounds(rounds, len(runners), func(i int) float64 {
+		return s.together(runners[i], prefix)
+	}))
 }
 
 // together returns how many operations a second the crowd does: none if it stalls.

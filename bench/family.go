@@ -47,13 +47,6 @@ func family(s *scene) {
 	semaphoreOf := func(n int) func() error {
 		return on(ctx, oursOn(semaphore.New(rdb, n)).once)
 	}
-	several := func(n int) func() error {
-		names := make([]string, n)
-		for i := range names {
-			names[i] = newName()
-		}
-		return func() error { return l.DoAll(ctx, names, nothing) }
-	}
 	bare := func(n int) func() error { // what two round trips cost without the library
 		names := make([]string, n)
 		for i := range names {
@@ -76,22 +69,21 @@ func family(s *scene) {
 	check(l.Once(ctx, done, time.Hour, nothing))
 	t := s.Table("", "", "time, of `Do`", "CPU time, of `Do`", "time")
 	for _, row := range []struct {
-		name   string
-		target float64
-		op     func() error
+		name string
+		op   func() error
 	}{
-		{"a free semaphore, n = 10", 1.15, semaphoreOf(10)},
-		{"a free semaphore, n = 1000", 1.25, semaphoreOf(1000)},
-		{"`DoAll` of 3 free names", 1.3, several(3)},
-		{"`DoAll` of 100 free names", 3, several(100)},
-		{"a pipeline of 100 `SET NX`, and a script that compares and deletes 100 keys", 0, bare(100)},
-		{"`Once`, already done", 0, func() error {
+		{"a free semaphore, n = 10", semaphoreOf(10)},
+		{"a free semaphore, n = 1000", semaphoreOf(1000)},
+		{"`DoAll` of 3 free names", s.doAll(l, 3)},
+		{"`DoAll` of 100 free names", s.doAll(l, 100)},
+		{"a pipeline of 100 `SET NX`, and a script that compares and deletes 100 keys", bare(100)},
+		{"`Once`, already done", func() error {
 			if err := l.Once(ctx, done, time.Hour, nothing); !errors.Is(err, lock.ErrDone) {
 				return fmt.Errorf("not done: %w", err)
 			}
 			return nil
 		}},
-		{"`Handover`, `Resume` and `Release`", 0, on(ctx, func(ctx context.Context, name string) error {
+		{"`Handover`, `Resume` and `Release`", on(ctx, func(ctx context.Context, name string) error {
 			lk, err := l.Acquire(ctx, name)
 			if err != nil {
 				return err
@@ -108,22 +100,25 @@ func family(s *scene) {
 	} {
 		c := s.compare(row.name, s.fewerPairs(), row.op, one)
 		t.Add(row.name, interval(c.time, 2), interval(c.cpu, 2), brief(c.each))
-		if row.target > 0 {
-			s.AtMost(row.name+", time of `Do`", row.target, c.time.Center, interval(c.time, 2))
-		}
 	}
 	s.crowd()
+}
+
+// doAll returns an operation that acquires and releases n free locks together.
+func (s *scene) doAll(l *lock.Locker, n int) func() error {
+	names := make([]string, n)
+	for i := range names {
+		names[i] = newName()
+	}
+	return func() error { return l.DoAll(s.ctx, names, nothing) }
 }
 
 // crowd has 16 processes want a lock, and a semaphore with four places.
 func (s *scene) crowd() {
 	const n = 16
-	var rates []float64
 	t := s.Table(fmt.Sprintf("%d processes, 1 ms of work, %v:", n, s.each), "", "sections a second", "commands a section", "longest wait")
 	for _, p := range []peer{peerOf(us), four} {
 		all := s.inProcesses(n, s.url, contendJob{p.name, contention{Name: newName(), Goroutines: 1, Each: s.each, Work: time.Millisecond}})
-		rates = append(rates, all.rate())
-		t.Add(p.name, fmt.Sprintf("%.0f", all.rate()), fmt.Sprintf("%.1f", all.commands()), brief(all.Longest))
+		t.Add(p.name, fmt.Sprintf("%.0f", all.rate()), fmt.Sprintf("%.1f", all.commands()), all.longestWait())
 	}
-	s.AtLeast("16 processes, 1 ms of work: a semaphore of 4, sections of the lock's", 3.5, rates[1]/rates[0], fmt.Sprintf("%.1f", rates[1]/rates[0]))
 }

@@ -2,12 +2,10 @@ package main
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
 	"github.com/lock/lock/bench/internal/fleet"
-	"github.com/lock/lock/bench/internal/report"
 )
 
 // fleets asks how much Redis a fleet of processes needs. A simulation predicts what real processes do, and then goes where this machine
@@ -28,7 +26,6 @@ func (s *scene) compareWithProcesses(f fleet.Fleet, connect float64) {
 	beside := func(shown string, real, simulated float64) string {
 		return fmt.Sprintf("%s (%.2f)", shown, simulated/real)
 	}
-	furthest := 0.0
 	for _, n := range upTo(2*slices.Max(s.processes), []int{4, 8, 16, 32, 64}) {
 		for _, f.Work = range []time.Duration{time.Millisecond, 20 * time.Millisecond} {
 			s.progress("%d processes", n)
@@ -39,10 +36,8 @@ func (s *scene) compareWithProcesses(f fleet.Fleet, connect float64) {
 			commands := (float64(r.Total) + connect*float64(n)) / sections
 			t.Add(n, f.Work, beside(fmt.Sprintf("%.0f", real.rate()), real.sum(), sections), beside(fmt.Sprintf("%.2f", real.commands()), real.commands(), commands),
 				beside(brief(wait), wait.Seconds(), at(r.Waits, 0.5).Seconds()), beside(brief(real.Longest), real.Longest.Seconds(), r.Longest.Seconds()))
-			furthest = max(furthest, math.Abs(sections/real.sum()-1), math.Abs(commands/real.commands()-1))
 		}
 	}
-	s.AtMost("simulated sections a second, and commands a section: furthest from the real ones, %", 20, 100*furthest, fmt.Sprintf("%.0f", 100*furthest))
 }
 
 // growFleet simulates larger and larger fleets, which use locks in different ways.
@@ -51,7 +46,6 @@ func (s *scene) growFleet(f fleet.Fleet) {
 	f.Work, f.Pause = 10*time.Millisecond, time.Second
 	t := s.Table(fmt.Sprintf("Simulated, for %d s. Each process wants a lock %v after the last, on average, and works for %v under it. The TTL is %v:", seconds, f.Pause, f.Work, f.TTL),
 		"", "processes", "sections a second", "commands a second", "server busy", "longest queue there", "wait p50", "longest", "leases lost", "full")
-	chart := s.Chart(report.Chart{Name: "fleet", Title: "How busy one Redis is", X: "processes", Y: "% of its thread", LogX: true})
 	for _, use := range []struct {
 		name        string
 		names, held int     // for each process
@@ -67,7 +61,6 @@ func (s *scene) growFleet(f fleet.Fleet) {
 			} else if float64(r.Sections)*f.Work.Seconds() > 0.8*seconds*float64(f.Names) {
 				full = "the lock"
 			}
-			chart.Add(use.name, float64(n), 100*busy)
 			t.Add(use.name, n, r.Sections/seconds, r.Total/seconds, fmt.Sprintf("%.1f %%", 100*busy), brief(r.Queued), brief(at(r.Waits, 0.5)), brief(r.Longest), r.Lost, full)
 		}
 	}

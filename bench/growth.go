@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/bench/internal/report"
 )
 
 // growth measures what a section costs as there is more of everything.
@@ -31,7 +30,6 @@ const all = 1 << 30
 func (s *scene) growWaiters() {
 	t := s.Table(fmt.Sprintf("**Waiters** of one process, for %v each, with nothing to do in a section. Without passing on each section is a release in Redis and an acquire:", s.each),
 		"waiters", "", "time a section", "of the first", "commands a section", "longest wait")
-	chart := s.Chart(report.Chart{Name: "growth-waiters", Title: "Time of a section, as waiters grow in number", X: "waiters", Y: "microseconds", LogX: true, LogY: true})
 	never := peer{"lock, never passed on", ours(lock.WithMaxHandoffs(0))}
 	for _, side := range []struct {
 		peer
@@ -42,15 +40,14 @@ func (s *scene) growWaiters() {
 			s.progress("%d waiters: %s", n, side.name)
 			tally := contend(s.ctx, side.peer, s.url, contention{Name: newName(), Goroutines: n + 1, Each: s.each})
 			if tally.sum() == 0 {
-				t.Add(n, side.name, "no section", "", "", brief(tally.Longest))
+				t.Add(n, side.name, "no section", "", "", tally.longestWait())
 				continue
 			}
 			micros := 1e6 / tally.rate()
 			if first == 0 {
 				first = micros
 			}
-			chart.Add(side.name, float64(n), micros)
-			t.Add(n, side.name, fmt.Sprintf("%.3g µs", micros), fmt.Sprintf("%.2f", micros/first), fmt.Sprintf("%.3f", tally.commands()), brief(tally.Longest))
+			t.Add(n, side.name, fmt.Sprintf("%.3g µs", micros), fmt.Sprintf("%.2f", micros/first), fmt.Sprintf("%.3f", tally.commands()), tally.longestWait())
 		}
 	}
 }
@@ -60,7 +57,6 @@ func (s *scene) growNames() {
 	t := s.Table(fmt.Sprintf("**Names**: acquire and release by one goroutine that goes around so many names, after each has been used, in %d pairs of rounds of %d with raw commands "+
 		"that do the same. What stays behind is beside the first row. With fencing Redis keeps a counter for each name, which is what fencing is:", s.fewerPairs(), s.ops),
 		"names", "", "time, of raw", "time", "of raw, of the first point", "heap left", "Redis memory left")
-	chart := s.Chart(report.Chart{Name: "growth-names", Title: "Acquire and release, as names grow in number", X: "names", Y: "time of raw, of the first point", LogX: true})
 	rdb := s.client(true)
 	for i, p := range []peer{peerOf(us), peerOf(usFenced), peerOf(byRueidis)} {
 		session, prefix := s.open(p), newName()
@@ -82,7 +78,6 @@ func (s *scene) growNames() {
 			if first == 0 {
 				first, bytes, memory = c.time.Center, heap(), s.infoNumber(rdb, "memory", "used_memory")
 			}
-			chart.Add(p.name, float64(n), c.time.Center/first)
 			t.Add(n, p.name, interval(c.time, 3), brief(c.each), fmt.Sprintf("%.2f", c.time.Center/first),
 				fmt.Sprintf("%.0f KiB", (heap()-bytes)/1024), fmt.Sprintf("%.0f KiB", (s.infoNumber(rdb, "memory", "used_memory")-memory)/1024))
 		}
@@ -110,7 +105,6 @@ func (s *scene) useNames(session *session, prefix string, from, to int) {
 func (s *scene) growHeld() {
 	t := s.Table(fmt.Sprintf("**Locks held** by the same Locker, TTL %v, while one goroutine acquires and releases one more, in %d pairs of rounds of %d with raw commands:",
 		s.holdTTL, s.fewerPairs(), s.ops), "held", "", "time, of raw", "time", "of the first", "raw at the same time")
-	chart := s.Chart(report.Chart{Name: "growth-held", Title: "Acquire and release, as locks held grow in number", X: "locks held", Y: "time, of the first point", LogX: true})
 	for i, p := range []peer{{us, ours(lock.WithTTL(s.holdTTL))}, {byRueidis, rueidislocks(s.holdTTL)}} {
 		session, prefix := p.open(s.url, nil), newName()
 		var held []releaser
@@ -124,8 +118,6 @@ func (s *scene) growHeld() {
 			if first.each == 0 {
 				first = c
 			}
-			chart.Add(p.name, float64(n), float64(c.each)/float64(first.each))
-			chart.Add("raw, beside "+p.name, float64(n), float64(c.other)/float64(first.other))
 			t.Add(n, p.name, interval(c.time, 3), brief(c.each), fmt.Sprintf("%.2f", float64(c.each)/float64(first.each)), brief(c.other))
 		}
 		for _, taken := range held {

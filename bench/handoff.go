@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
-
-	"github.com/lock/lock/bench/internal/report"
 )
 
 const (
@@ -50,17 +48,13 @@ func handoff(s *scene) {
 	})
 	ping, theirs := medians[len(relays)-1], medians[len(relays)-2]
 	t := s.Table("", "", "p50", "p99", "round's p50 of PING's", "of rueidislock's, two processes")
-	chart := s.Chart(report.Chart{Name: "handoff", Title: "From the call of release to the next holder, p50", Y: "ms"})
 	for i, r := range relays {
 		name := r.name
 		if stalls[i] > 0 {
 			name += fmt.Sprintf(" (stalled %d times)", stalls[i])
 		}
 		t.Add(name, brief(at(times[i], 0.5)), brief(at(times[i], 0.99)), interval(ratios(medians[i], ping), 2), interval(ratios(medians[i], theirs), 2))
-		chart.Bar(r.name, at(times[i], 0.5).Seconds()*1000)
 	}
-	r := ratios(medians[1], theirs)
-	s.AtMost("handoff between processes, p50 of rueidislock's", 0.8, r.Center, interval(r, 2))
 	s.handoffSteps()
 }
 

@@ -10,7 +10,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/bench/internal/report"
 	"github.com/lock/lock/driver"
 )
 
@@ -22,9 +21,7 @@ func holding(s *scene) {
 		"CPU is of one core, the server's by its own account. Lateness is measured in a second run of half the time, by a Store in between: "+
 		"when a renewal is sent, against a third of the TTL after the last confirmed send; most are sent early.", s.holdTTL, s.hold)
 	t := s.Table("", "locks", "lost", "goroutines before, median, most", "client CPU", "server CPU", "renewals a second", "late p50, p99, max", "bytes a lock", "over key and token")
-	cpu := s.Chart(report.Chart{Name: "holding-cpu", Title: fmt.Sprintf("CPU while locks are held, TTL %v", s.holdTTL), X: "locks", Y: "% of a core", LogX: true})
-	bytes := s.Chart(report.Chart{Name: "holding-bytes", Title: "Heap for each lock held", X: "locks", Y: "bytes over key and token", LogX: true})
-	for i, n := range s.locks {
+	for _, n := range s.locks {
 		h, late := s.inChild(n, s.hold, false), s.inChild(n, max(s.hold/2, s.holdTTL), true)
 		row := []any{n, h.Lost + late.Lost, fmt.Sprintf("%d, %d, %d", h.Before, h.Usual, h.Most), fmt.Sprintf("%.2f %%", 100*h.CPU), fmt.Sprintf("%.2f %%", 100*h.ServerCPU),
 			fmt.Sprintf("%.1f", h.Renewals), fmt.Sprintf("%s, %s, %s", brief(at(late.Late, 0.5)), brief(at(late.Late, 0.99)), brief(at(late.Late, 1)))}
@@ -32,15 +29,6 @@ func holding(s *scene) {
 			t.Add(append(row, "", "")...)
 		} else {
 			t.Add(append(row, fmt.Sprintf("%.0f", h.Bytes), fmt.Sprintf("%.0f", over))...)
-			bytes.Add("bytes", float64(n), over)
-		}
-		cpu.Add("client", float64(n), 100*h.CPU)
-		cpu.Add("server", float64(n), 100*h.ServerCPU)
-		if i == len(s.locks)-1 {
-			what := fmt.Sprintf("%d locks held: ", n)
-			s.AtMost(what+"bytes a lock over key and token", 1024, h.Bytes-h.Bare, fmt.Sprintf("%.0f", h.Bytes-h.Bare))
-			s.AtMost(what+"goroutines more than before, median", 0, float64(h.Usual-h.Before), fmt.Sprintf("%d (at most %d)", h.Usual-h.Before, h.Most-h.Before))
-			s.AtMost(what+"client CPU, % of a core", 10, 100*h.CPU, fmt.Sprintf("%.1f", 100*h.CPU))
 		}
 	}
 }

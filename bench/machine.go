@@ -17,10 +17,13 @@ import (
 func (s *scene) introduction() string {
 	var b strings.Builder
 	if s.quick {
-		b.WriteString("**Measured with `-quick`: not for quoting.** ")
+		b.WriteString("**A `-quick` run: too noisy to quote.** ")
 	}
-	command := strings.Join(append([]string{"go run ."}, os.Args[1:]...), " ")
-	fmt.Fprintf(&b, "*%s, `%s`; ", time.Now().Format("2 January 2006"), command)
+	fmt.Fprintf(&b, "Measured on %s", time.Now().Format("2 January 2006"))
+	if commit, err := exec.Command("git", "rev-parse", "--short", "HEAD").Output(); err == nil {
+		fmt.Fprintf(&b, " at commit %s", strings.TrimSpace(string(commit)))
+	}
+	b.WriteString(" with ")
 	fmt.Fprintf(&b, "%s, %s, ", strings.Replace(runtime.Version(), "go", "Go ", 1), strings.Join(versions(), ", "))
 	info := must(s.client(true).Info(s.ctx, "server").Result())
 	server := "Redis " + field(info, "redis_version")
@@ -28,8 +31,8 @@ func (s *scene) introduction() string {
 		server = "Valkey " + v
 	}
 	processors := must(os.ReadFile("/proc/cpuinfo"))
-	kernel := must(exec.Command("uname", "-sr").Output())
-	fmt.Fprintf(&b, "%s; %s, %d cores, GOMAXPROCS %d, %s.*", server,
+	kernel := must(exec.Command("uname", "-sm").Output())
+	fmt.Fprintf(&b, "%s; %s, %d cores, GOMAXPROCS %d, %s.", server,
 		field(string(processors), "model name"), runtime.NumCPU(), runtime.GOMAXPROCS(0), strings.TrimSpace(string(kernel)))
 	return b.String()
 }
@@ -41,6 +44,7 @@ func versions() (list []string) {
 		"github.com/bsm/redislock":         "bsm/redislock",
 		"github.com/go-redsync/redsync/v4": "redsync",
 		"github.com/redis/rueidis":         "rueidislock",
+		"github.com/zeromicro/go-zero":     "go-zero",
 	}
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, m := range info.Deps {

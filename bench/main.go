@@ -1,9 +1,9 @@
-// Command bench measures the lock against the raw commands that it is made of, and against other libraries.
+// Command bench compares the lock with raw Redis commands and other libraries.
 //
-// What makes it honest: whatever is compared runs in one process, on one server and with the same settings, in small
-// rounds that take turns in random order (a fixed order favours one side by up to 20 % on a small machine); the figure is
-// the median of the ratios of neighbouring rounds, with its 95 % interval; the raw commands are compared with themselves
-// as well, which shows what the machine's noise alone looks like; and whoever stalls does so within a time limit.
+// Compared operations use the same server and settings, and alternate in short
+// rounds in random order, because a fixed order biases the result. A ratio is
+// the median over paired rounds, with its 95 % confidence interval. Comparing
+// the raw commands with themselves shows the machine's noise.
 package main
 
 import (
@@ -13,7 +13,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -24,26 +23,29 @@ import (
 	"github.com/lock/lock/internal/redistest"
 )
 
+// scenario is a measurement that can be selected on the command line.
+type scenario struct {
+	name, about string
+	run         func(*scene)
+}
+
 // scenarios are run in this order.
-var scenarios = []struct {
-	name, question string
-	run            func(*scene)
-}{
-	{"uncontended", "What does a free lock cost, beside raw commands and other libraries?", uncontended},
-	{"distinct", "How many locks a second do 64 goroutines take, each on a name of its own?", distinct},
-	{"contended", "What happens if many goroutines of one process want one lock?", contended},
-	{"processes", "What happens if several processes want one lock?", processes},
-	{"handoff", "How long does it take from a release to the next holder?", handoff},
-	{"burst", "What happens if more goroutines come at once than there is time for?", burst},
-	{"busy", "Which leases are kept when the CPU is short?", busy},
-	{"holding", "What do locks cost while they are held?", holding},
-	{"slow", "How many round trips does each operation take?", slow},
-	{"growth", "What becomes slower with more waiters, names and locks held?", growth},
-	{"cluster", "What does a cluster cost, beside one server?", onCluster},
-	{"redlock", "What does a quorum cost, beside redsync?", quorum},
-	{"family", "What do several locks, semaphores and the like cost, beside one lock?", family},
-	{"poller", "Does a client get in that only asks now and then?", poller},
-	{"fleet", "How much Redis does a fleet of processes need, and what breaks first?", fleets},
+var scenarios = []scenario{
+	{"uncontended", "cost of a free lock, by client and option", uncontended},
+	{"distinct", "throughput of 64 goroutines on separate names", distinct},
+	{"contended", "goroutines of one process competing for one lock", contended},
+	{"processes", "processes competing for one lock", processes},
+	{"handoff", "latency from a release to the next holder", handoff},
+	{"burst", "overload by simultaneous acquisitions", burst},
+	{"busy", "leases kept under CPU starvation", busy},
+	{"holding", "CPU and memory cost of held locks", holding},
+	{"slow", "round trips per operation, on a slow network", slow},
+	{"growth", "scaling with waiters, names and held locks", growth},
+	{"cluster", "Redis Cluster compared with one server", onCluster},
+	{"redlock", "Redlock compared with redsync", quorum},
+	{"family", "cost of DoAll, semaphores, Once and Handover", family},
+	{"poller", "wait of a polling client for a busy lock", poller},
+	{"fleet", "simulated Redis load of up to 100,000 processes", fleets},
 }
 
 func main() {
@@ -76,17 +78,17 @@ func exit(err error) {
 func run(ctx context.Context, c config, names []string) (failed error) {
 	home := &scene{ctx: ctx, config: c}
 	defer home.close()
-	var doc *report.Document
-	var intro string
 	if err := try(func() {
-		doc = must(report.NewDocument(c.document()))
 		home.url = home.server()
-		intro = home.introduction()
+		if c.doc == "" {
+			fmt.Printf("%s\n\n", home.introduction())
+		} else {
+			check(report.CheckBlocks(c.doc, names))
+		}
 	}); err != nil {
 		return err
 	}
-	var sections []report.Section
-	for _, scenario := range scenarios {
+	for _, scenario := range c.scenarios() {
 		if !slices.Contains(names, scenario.name) {
 			continue
 		}
@@ -97,25 +99,14 @@ func run(ctx context.Context, c config, names []string) (failed error) {
 		}
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("%s: %w", s.name, err))
-			s.Section = report.Section{Title: s.name, Text: "This scenario failed: " + err.Error()}
+			s.Section = report.Section{Text: s.name + " failed: " + err.Error()}
 		}
-		s.When = intro
-		sections = append(sections, s.Section)
-		fmt.Print(s.Markdown(""))
+		fmt.Print(s.Markdown())
+		if c.doc != "" {
+			failed = errors.Join(failed, report.ReplaceBlock(c.doc, s.name, s.Markdown()))
+		}
 	}
-	if err := doc.Write(sections); err != nil {
-		return err
-	}
-	fmt.Fprintln(os.Stderr, "bench: all of this, with pictures, is in", doc.Path)
 	return failed
-}
-
-// document is where the report goes: a new folder, unless the user has said where.
-func (c config) document() string {
-	if c.doc != "" {
-		return c.doc
-	}
-	return filepath.Join(must(os.MkdirTemp("", "lock-bench-")), "performance.md")
 }
 
 // server returns the URL of the Redis to measure with: the user's, or one that is started here.

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"math"
 	"net/url"
 	"time"
 
@@ -40,7 +39,6 @@ func slow(s *scene) {
 	t := s.Table("", "", "operation", fmt.Sprintf("time at %v", delays[0]), fmt.Sprintf("at %v", delays[1]), "round trips")
 	t.Add("PING", "", brief(ping[0]), brief(ping[1]), 1)
 	ops := []string{"acquire", "release", "handoff in a process", "handoff between processes"}
-	targets := []float64{1, 1, 0}
 	for _, p := range append([]peer{{byHand, openRaw}}, waiting...) {
 		if p.name == bySlowPolls {
 			continue
@@ -55,10 +53,6 @@ func slow(s *scene) {
 		for i, took := range times {
 			trips := max(took.difference()/ping.difference(), 0)
 			t.Add(p.name, ops[i], brief(took[0]), brief(took[1]), fmt.Sprintf("%.2f", trips))
-			if p.name == us && i < len(targets) {
-				trips = math.Round(10*trips) / 10
-				s.AtMost("round trips on a slow network: "+ops[i], targets[i], trips, fmt.Sprintf("%.1f", trips))
-			}
 		}
 	}
 	s.tallies(fmt.Sprintf("Goroutines of one process want one lock, with %v added, for %v each:", delays[0], s.each), "goroutines", []int{8, 64}, waiting,

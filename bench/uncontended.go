@@ -11,7 +11,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/bench/internal/report"
 	"github.com/lock/lock/driver"
 )
 
@@ -35,8 +34,6 @@ func uncontended(s *scene) {
 		"interval; the first row of each client is raw beside itself, which is the noise. Allocations are counted in the whole process. %s",
 		s.pairs, s.ops, s.instructionsText())
 	t := s.Table("", "", "client", "time, of raw", "CPU time, of raw", "time", "CPU time", "allocations", "bytes", "instructions")
-	chart := s.Chart(report.Chart{Name: "uncontended", Title: "Acquire and release of a free lock", Y: "time, of raw commands"})
-	var raw allocated
 	for _, row := range s.pairings() {
 		var c comparison
 		err := try(func() { c = s.compare(row.name, s.pairs, row.op, row.raw) })
@@ -48,16 +45,6 @@ func uncontended(s *scene) {
 		heap := s.allocs(row.op)
 		t.Add(row.name, row.client, interval(c.time, 3), interval(c.cpu, 2), brief(c.each), brief(c.eachCPU),
 			fmt.Sprintf("%.1f", heap.count), fmt.Sprintf("%.0f", heap.bytes), s.instructionsOf(row))
-		if row.client != plain {
-			chart.Bar(row.name, c.time.Center)
-		}
-		switch {
-		case row.client == obeying && row.name == byHand:
-			raw = heap
-		case row.client == obeying && row.name == cancellable:
-			s.AtMost("uncontended time of raw, `ContextTimeoutEnabled`, cancellable context: upper end", 1.04, c.time.Hi, interval(c.time, 3))
-			s.AtMost("allocations, raw's at most", raw.count, heap.count, fmt.Sprintf("%.1f", heap.count))
-		}
 	}
 }
 

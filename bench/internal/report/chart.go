@@ -3,116 +3,121 @@ package report
 import (
 	"bytes"
 	"image/color"
-	"math"
-	"strings"
+	"strconv"
+	"time"
 
 	"gonum.org/v1/plot"
 	"gonum.org/v1/plot/plotter"
-	"gonum.org/v1/plot/text"
 	"gonum.org/v1/plot/vg"
 	"gonum.org/v1/plot/vg/draw"
 	"gonum.org/v1/plot/vg/vgsvg"
 )
 
-// Chart is a picture of bars, or of curves.
+// Chart plots throughput and longest wait against the number of processes.
 type Chart struct {
-	Name       string // of the file
-	Title      string
-	X, Y       string // what the axes show
-	LogX, LogY bool   // of curves
-
-	names  []string // of the bars or curves
-	bars   plotter.Values
-	curves map[string]plotter.XYs
+	Run    time.Duration // length of each measurement
+	Series []Series      // at least one, all with the same process counts
 }
 
-// Bar adds a bar.
-func (c *Chart) Bar(name string, height float64) {
-	c.names, c.bars = append(c.names, strings.ReplaceAll(name, "`", "")), append(c.bars, height)
+// Series holds the results of one library.
+type Series struct {
+	Name   string
+	Points []Point
 }
 
-// Add adds a point to a curve.
-func (c *Chart) Add(curve string, x, y float64) {
-	if c.curves == nil {
-		c.curves = map[string]plotter.XYs{}
-	}
-	if c.curves[curve] == nil {
-		c.names = append(c.names, curve)
-	}
-	c.curves[curve] = append(c.curves[curve], plotter.XY{X: x, Y: y})
+// Point is the result of one measurement.
+type Point struct {
+	Processes int
+	Rate      float64 // cycles per second
+	Longest   time.Duration
+	Starved   bool // the longest wait spanned the run
 }
 
-func (c *Chart) empty() bool { return len(c.names) == 0 }
-
-// The colours can be told apart by those who don't see red and green, too (Okabe and Ito).
-var colours = []color.Color{
-	color.RGBA{0, 114, 178, 255}, color.RGBA{230, 159, 0, 255}, color.RGBA{0, 158, 115, 255}, color.RGBA{213, 94, 0, 255},
-	color.RGBA{204, 121, 167, 255}, color.RGBA{86, 180, 233, 255}, color.RGBA{90, 90, 90, 255},
+// The colours are from Okabe and Ito's colour-blind-safe palette.
+var styles = []draw.GlyphStyle{
+	{Color: color.RGBA{0, 114, 178, 255}, Radius: 3.5, Shape: draw.CircleGlyph{}},
+	{Color: color.RGBA{230, 159, 0, 255}, Radius: 3.5, Shape: draw.BoxGlyph{}},
+	{Color: color.RGBA{213, 94, 0, 255}, Radius: 5, Shape: draw.SquareGlyph{}},
+	{Color: color.RGBA{0, 158, 115, 255}, Radius: 4, Shape: draw.PyramidGlyph{}},
+	{Color: color.RGBA{204, 121, 167, 255}, Radius: 5, Shape: draw.RingGlyph{}},
 }
 
-// SVG draws the chart on white, with the legend beside the plot: the curves of a good lock are where a legend would be,
-// whichever corner it is.
+// SVG draws the two panels side by side, with the legend below them.
 func (c *Chart) SVG() ([]byte, error) {
-	p := plot.New()
-	p.Title.Text, p.X.Label.Text, p.Y.Label.Text = c.Title, c.X, c.Y
-	p.Title.Padding = 8
-	p.Add(plotter.NewGrid())
-	legend := plot.NewLegend()
-	legend.Top, legend.Padding = true, 3
-	fill := c.addCurves
-	if c.bars != nil {
-		fill = c.addBars
-	}
-	if err := fill(p, &legend); err != nil {
-		return nil, err
-	}
-	canvas := vgsvg.New(20*vg.Centimeter, 10*vg.Centimeter)
+	const width, height, legendHeight vg.Length = 680, 290, 30
+	canvas := vgsvg.New(width, height)
 	dc := draw.New(canvas)
 	dc.SetColor(color.White)
 	dc.Fill(dc.Rectangle.Path())
-	aside := vg.Length(0)
-	if len(c.curves) > 1 {
-		aside = legend.Rectangle(dc).Size().X + 10
-		legend.Draw(draw.Crop(dc, 0, -5, 0, -30))
+
+	rate := c.panel("Cycles per second (higher is better)")
+	wait := c.panel("Longest wait (log scale, lower is better)")
+	legendX := vg.Length(40)
+	for i, series := range c.Series {
+		legend := plot.NewLegend()
+		for panel, y := range map[*plot.Plot]func(Point) float64{
+			rate: func(p Point) float64 { return p.Rate },
+			wait: c.waitSeconds,
+		} {
+			var xys plotter.XYs
+			for _, p := range series.Points {
+				xys = append(xys, plotter.XY{X: float64(p.Processes), Y: y(p)})
+			}
+			line, points, err := plotter.NewLinePoints(xys)
+			if err != nil {
+				return nil, err
+			}
+			points.GlyphStyle = styles[i%len(styles)]
+			line.Color, line.Width = points.Color, 1.5
+			panel.Add(line, points)
+			if panel == rate {
+				legend.Add(series.Name, line, points)
+			}
+		}
+		legend.Left, legend.XOffs, legend.YOffs = true, legendX, 8
+		legend.Draw(dc)
+		legendX += legend.Rectangle(dc).Size().X + 18
 	}
-	p.Draw(draw.Crop(dc, 5, -aside-10, 5, -5))
+	rate.Y.Min, rate.Y.Max = 0, 1.1*rate.Y.Max
+	wait.Y.Min, wait.Y.Max = wait.Y.Min/2, c.Run.Seconds()
+	wait.Y.Scale, wait.Y.Tick.Marker = plot.LogScale{}, c.waitTicks()
+	rate.Draw(draw.Crop(dc, 10, -width/2-25, legendHeight, -8))
+	wait.Draw(draw.Crop(dc, width/2-10, -10, legendHeight, -8))
+
 	var b bytes.Buffer
 	_, err := canvas.WriteTo(&b)
 	return b.Bytes(), err
 }
 
-func (c *Chart) addBars(p *plot.Plot, _ *plot.Legend) error {
-	bars, err := plotter.NewBarChart(c.bars, 14)
-	if err != nil {
-		return err
+func (c *Chart) panel(title string) *plot.Plot {
+	var ticks plot.ConstantTicks
+	for _, p := range c.Series[0].Points {
+		ticks = append(ticks, plot.Tick{Value: float64(p.Processes), Label: strconv.Itoa(p.Processes)})
 	}
-	bars.Color, bars.LineStyle.Width = colours[0], 0
-	p.Add(bars)
-	p.NominalX(c.names...)
-	p.X.Min, p.X.Max, p.Y.Min, p.Y.Max = -0.5, float64(len(c.names))-0.5, 0, 1.05*p.Y.Max
-	p.X.Tick.Label.Rotation = math.Pi / 9 // so that long names don't run into each other
-	p.X.Tick.Label.XAlign, p.X.Tick.Label.YAlign = text.XRight, text.YCenter
-	return nil
+	p := plot.New()
+	p.Title.Text, p.Title.Padding, p.X.Label.Text = title, 8, "Processes"
+	p.X.Scale, p.X.Tick.Marker = plot.LogScale{}, ticks
+	grid := plotter.NewGrid()
+	grid.Vertical.Color, grid.Horizontal.Color = nil, color.Gray{Y: 190}
+	p.Add(grid)
+	return p
 }
 
-func (c *Chart) addCurves(p *plot.Plot, legend *plot.Legend) error {
-	if c.LogX {
-		p.X.Scale, p.X.Tick.Marker = plot.LogScale{}, plot.LogTicks{Prec: -1}
+func (c *Chart) waitSeconds(p Point) float64 {
+	if p.Starved {
+		return c.Run.Seconds()
 	}
-	if c.LogY {
-		p.Y.Scale, p.Y.Tick.Marker = plot.LogScale{}, plot.LogTicks{Prec: -1}
-	} else {
-		p.Y.Min = 0
-	}
-	for i, name := range c.names {
-		line, points, err := plotter.NewLinePoints(c.curves[name])
-		if err != nil {
-			return err
+	return max(p.Longest, time.Microsecond).Seconds() // a log scale has no zero
+}
+
+func (c *Chart) waitTicks() plot.ConstantTicks {
+	ticks := plot.ConstantTicks{{Value: c.Run.Seconds(), Label: "starved for\nthe whole run"}}
+	for decade := time.Millisecond; decade < c.Run; decade *= 10 {
+		for _, d := range []time.Duration{decade, 3 * decade} {
+			if d < c.Run/2 { // leave room for the top label
+				ticks = append(ticks, plot.Tick{Value: d.Seconds(), Label: d.String()})
+			}
 		}
-		line.Color, line.Width = colours[i%len(colours)], 1.5
-		points.Color, points.Shape = colours[i%len(colours)], draw.CircleGlyph{}
-		p.Add(line, points)
-		legend.Add(name, line, points)
 	}
-	return nil
+	return ticks
 }

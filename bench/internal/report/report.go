@@ -1,5 +1,5 @@
-// Package report holds what the scenarios of a benchmark found, and writes it: [Section.Markdown] for one scenario,
-// [Document] for a file with pictures beside it, below what was written there by hand.
+// Package report formats benchmark results as Markdown tables and an SVG chart,
+// and inserts them into a document.
 package report
 
 import (
@@ -10,10 +10,7 @@ import (
 // Section is what one scenario found.
 type Section struct {
 	Title, Text string // Text says what was measured, and how
-	When        string // and when, by which command, and on what machine
 	Tables      []*Table
-	Charts      []*Chart
-	targets     []target
 }
 
 // Table is a part of a Section. Rows are as long as the head.
@@ -30,22 +27,17 @@ func (s *Section) Table(text string, head ...string) *Table {
 	return t
 }
 
-// Chart appends a chart.
-func (s *Section) Chart(c Chart) *Chart {
-	s.Charts = append(s.Charts, &c)
-	return &c
-}
-
 // Add appends a row.
 func (t *Table) Add(cells ...any) { t.Rows = append(t.Rows, cells) }
 
-// Markdown returns the section with links to its charts in folder; without a folder they are left out.
-func (s *Section) Markdown(folder string) string {
+// Markdown formats the section, omitting an empty title or text.
+func (s *Section) Markdown() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "## %s\n\n", s.Title)
-	paragraph(&b, s.When)
+	if s.Title != "" {
+		paragraph(&b, "## "+s.Title)
+	}
 	paragraph(&b, s.Text)
-	for _, t := range append(s.Tables, s.goals()...) {
+	for _, t := range s.Tables {
 		paragraph(&b, t.Text)
 		fmt.Fprintf(&b, "| %s |\n|%s\n", strings.Join(t.Head, " | "), strings.Repeat("---|", len(t.Head)))
 		for _, row := range t.Rows {
@@ -56,11 +48,6 @@ func (s *Section) Markdown(folder string) string {
 		}
 		b.WriteString("\n")
 	}
-	for _, c := range s.Charts {
-		if folder != "" && !c.empty() {
-			fmt.Fprintf(&b, "![%s](%s/%s.svg)\n\n", c.Title, folder, c.Name)
-		}
-	}
 	return b.String()
 }
 
@@ -68,36 +55,4 @@ func paragraph(b *strings.Builder, text string) {
 	if text != "" {
 		fmt.Fprintf(b, "%s\n\n", text)
 	}
-}
-
-// target is something that was to be reached, and what was measured.
-type target struct {
-	what, limit, measured string
-	met                   bool
-}
-
-// AtMost adds a target that is met by values up to limit. It shows the value as measured, which may say more.
-func (s *Section) AtMost(what string, limit, value float64, measured string) {
-	s.targets = append(s.targets, target{what, fmt.Sprintf("at most %.4g", limit), measured, value <= limit})
-}
-
-// AtLeast adds a target that is met by values from limit on.
-func (s *Section) AtLeast(what string, limit, value float64, measured string) {
-	s.targets = append(s.targets, target{what, fmt.Sprintf("at least %.4g", limit), measured, value >= limit})
-}
-
-// goals returns a table with the targets, if there are any.
-func (s *Section) goals() []*Table {
-	if len(s.targets) == 0 {
-		return nil
-	}
-	t := &Table{Head: []string{"", "target", "measured", "met"}}
-	for _, target := range s.targets {
-		met := "yes"
-		if !target.met {
-			met = "**no**"
-		}
-		t.Add(target.what, target.limit, target.measured, met)
-	}
-	return []*Table{t}
 }
