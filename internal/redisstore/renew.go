@@ -54,7 +54,8 @@ func (s *Store) renewGroup(
 	for k, err := range s.client.Pipeline(ctx, ms) {
 		r := &rs[group[k]]
 		exhausted := errors.Is(err, redis.ErrPoolTimeout) || errors.Is(err, redis.ErrPoolExhausted)
-		if exhausted && route != transport.Piped {
+		// err may wrap the cause of ctx, so only its class proves it unsent.
+		if exhausted && transport.ClassOf(err) == transport.Retryable && route != transport.Piped {
 			retry, retryRoute = append(retry, group[k]), transport.Piped
 			continue
 		}
