@@ -2,7 +2,6 @@ package locktest
 
 import (
 	"context"
-	"errors"
 	"testing"
 	"time"
 
@@ -40,7 +39,9 @@ var adminTests = []test{
 			got <- lk
 		}()
 		if b.Waiting != nil {
+			ctx := testContext(t)
 			for i = inspect(t, other, n); i.Waiting == 0; i = inspect(t, other, n) {
+				require.NoError(t, ctx.Err(), "the waiter was never reported")
 				time.Sleep(time.Millisecond)
 			}
 			require.Len(t, i.Waiters, 1)
@@ -181,9 +182,9 @@ func requireHolder(t *testing.T, take func(context.Context, string) (*lock.Lock,
 	for e == nil || e.Holder == nil {
 		require.NoError(t, ctx.Err(), "%s: %v", from, e)
 		_, err := take(ctx, name)
-		require.ErrorIs(t, err, lock.ErrHeld, from)
-		require.True(t, errors.As(err, &e))
+		require.ErrorAs(t, err, &e, from)
 	}
+	require.ErrorIs(t, e, lock.ErrHeld, from)
 	require.Equal(t, owner, e.Holder.Owner)
 	require.WithinDuration(t, time.Now(), e.Holder.Since, timeout)
 	require.ErrorContains(t, e, owner)
