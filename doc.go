@@ -31,8 +31,9 @@
 // that:
 //
 //   - Redis keeps the key for the whole lease. Deletion, eviction, and a
-//     restart or failover that loses data all break this. The holder then finds
-//     out at its next renewal, possibly after the next holder has started.
+//     restart or failover that loses data all break this. The holder finds out
+//     at its next renewal, possibly after the next holder has started. It does
+//     not find out while it can still renew on a replaced primary.
 //   - The server's clock gains no more than drift on the client's during a
 //     lease. A forward jump breaks this.
 //
@@ -63,6 +64,12 @@
 // # Limits
 //
 // A name has at most 64 KiB, a key 128 KiB, and a call 100,000 names.
-// docs/clients.md lists the keys, the commands that Redis must allow, and how
-// soon calls obey their context.
+// docs/protocol.md lists the keys, docs/clients.md the commands that Redis must
+// allow, and docs/guarantees.md how soon calls obey their context.
+//
+// # Compatibility
+//
+// Code written against a release keeps working. Data that a release stored in
+// Redis stays readable, so old and new processes can share locks. CHANGELOG.md
+// lists the exceptions and upgrade steps.
 package lock

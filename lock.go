@@ -368,8 +368,8 @@ func releaseBudget(
 // The context passed to fn is derived from ctx. It is also cancelled when the
 // lock is lost, with a cause that matches [ErrLost], and fn should then stop at
 // once. If renewals fail, the cancellation is due before the key can expire. If
-// the key is deleted or Redis loses it, the cancellation comes within a third
-// of the TTL, and another holder may already be running.
+// the key is deleted or Redis loses it, another holder may start before the
+// next renewal detects that: see the package's Guarantee section.
 //
 // Do returns fn's error. If the lock may have been lost before fn returned, the
 // error also matches ErrLost; test for that first. A failed release is only

@@ -111,7 +111,7 @@ func TestBehindTwemproxyGoRedisItselfDoesNotWork(t *testing.T) {
 	addr := frontend(t, server, "nutcracker", nutcracker, "-s", statsPort, "-c")
 	rdb := redis.NewClient(&redis.Options{Addr: addr, Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true})
 	defer rdb.Close()
-	require.Error(t, rdb.Set(t.Context(), "key", "value", 0).Err(), "if it works, the table in docs/reliability.md is to be changed")
+	require.Error(t, rdb.Set(t.Context(), "key", "value", 0).Err(), "if it works, the table in docs/clients.md is to be changed")
 	_, err = lock.New(rdb).TryAcquire(t.Context(), "n")
 	require.Error(t, err)
 	require.NotErrorIs(t, err, lock.ErrHeld)

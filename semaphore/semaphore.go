@@ -32,7 +32,7 @@
 //   - A semaphore shares no keys with a lock of the same name: its keys start
 //     with the prefix and "semaphore:". In addition to the commands of a lock,
 //     the server must allow HGET, HSET, HSETNX, HDEL, HLEN, HKEYS, HRANDFIELD,
-//     EXISTS, DEL, PTTL, PEXPIRE and TIME.
+//     DEL, PTTL, PEXPIRE and TIME.
 //
 // All processes must use the same n. [Resize] changes it.
 //
