@@ -2,12 +2,14 @@ module github.com/lock/lock/lockotel
 
 go 1.26.0
 
+// Applies only in this checkout. Users get the required version, so it must be
+// a commit on the main branch; integration/install checks it.
 replace github.com/lock/lock => ..
 
 require (
 	github.com/alicebob/miniredis/v2 v2.41.0
 	github.com/redis/go-redis/v9 v9.24.1
-	github.com/lock/lock v0.0.0-00010101000000-000000000000
+	github.com/lock/lock v0.0.0-20261225082234-d9920f9cc34e
 	github.com/stretchr/testify v1.12.1
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/metric v1.48.0
