@@ -1,0 +1,115 @@
+package lockcron
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/driver"
+	"github.com/lock/lock/leader"
+)
+
+const (
+	retryDelay = time.Second
+
+	// startupTimeout limits how long IsLeader waits for the first election.
+	startupTimeout = 5 * time.Second
+)
+
+var errNotLeader = errors.New("another process leads")
+
+// electionKey is the context key that marks the named lock as a leader election,
+// so that lockprom and lockotel do not report it as stuck. The type is unnamed
+// so that modules can share it without an import.
+type electionKey = struct{ LockElection string }
+
+// Elector reports whether this process is the leader. Create it with
+// [Campaign]; the zero value never leads. It is safe for concurrent use.
+type Elector struct {
+	startup    <-chan struct{} // closed once IsLeader need not wait
+	endStartup func()
+
+	held   atomic.Pointer[lock.Lock] // nil unless this process leads
+	failed atomic.Pointer[error]     // the latest failure, if any
+}
+
+// Campaign returns an Elector for gocron.WithDistributedElector. It competes
+// for the named lock in the background until ctx ends, and retries on errors.
+//
+// Canceling ctx lets another process lead at once, even if a job is still
+// running here. So do not pass a context that a signal cancels, and shut down
+// in this order, as the example does:
+//
+//  1. Call the scheduler's Shutdown, which waits for running jobs. Set
+//     gocron.WithStopTimeout to more than the longest job takes.
+//  2. Cancel ctx.
+//  3. Call l.Wait, so that the lock is released before the process exits.
+func Campaign(ctx context.Context, l *lock.Locker, name string) *Elector {
+	ctx = context.WithValue(ctx, electionKey{name}, true)
+	startup, endStartup := context.WithTimeout(ctx, startupTimeout)
+	e := &Elector{startup: startup.Done(), endStartup: endStartup}
+	go func() {
+		for ctx.Err() == nil {
+			err := e.campaign(ctx, l, name)
+			e.failed.Store(&err)
+			if driver.IsPermanent(err) {
+				endStartup()
+			}
+			select {
+			case <-time.After(retryDelay):
+			case <-ctx.Done():
+			}
+		}
+	}()
+	return e
+}
+
+// campaign competes for the lock until it fails or ctx ends. It never returns nil.
+func (e *Elector) campaign(ctx context.Context, l *lock.Locker, name string) (err error) {
+	defer func() {
+		if p := recover(); p != nil { // from a client hook; no caller could recover it
+			err = driver.Permanent(fmt.Errorf("panic: %v", p))
+		}
+	}()
+	// leader.Run does not report that the lock is held, so try once first.
+	err = l.With(lock.WithExclusive()).TryDo(ctx, name, e.lead)
+	if !errors.Is(err, lock.ErrHeld) && !errors.Is(err, lock.ErrLost) {
+		return err
+	}
+	e.failed.Store(nil)
+	e.endStartup()
+	return leader.Run(ctx, l, name, e.lead)
+}
+
+func (e *Elector) lead(ctx context.Context) error {
+	lk, _ := lock.FromContext(ctx)
+	e.failed.Store(nil)
+	e.held.Store(lk)
+	defer e.held.Store(nil)
+	e.endStartup()
+	<-ctx.Done()
+	return context.Cause(ctx)
+}
+
+// IsLeader returns nil if this process is the leader, and otherwise the reason
+// why not. It sends no command. During the campaign's first five seconds it
+// waits for the result of the first election, or for ctx to end, so that a job
+// due at startup is not skipped.
+func (e *Elector) IsLeader(ctx context.Context) error {
+	if e.startup != nil {
+		select {
+		case <-e.startup:
+		case <-ctx.Done():
+		}
+	}
+	if lk := e.held.Load(); lk != nil && lk.Valid() && lk.Context().Err() == nil {
+		return nil
+	}
+	if err := e.failed.Load(); err != nil {
+		return *err
+	}
+	return errNotLeader
+}

@@ -1,0 +1,52 @@
+package lockcron_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/go-co-op/gocron/v2"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/lockcron"
+)
+
+func ExampleCampaign() {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	locker := lock.New(redis.NewClient(&redis.Options{Addr: "localhost:6379"}))
+	if err := schedule(ctx, locker, time.Hour, func() { fmt.Println("report sent") }); err != nil {
+		log.Print(err)
+	}
+}
+
+// schedule runs job on the leader, now and once per period, until ctx ends.
+func schedule(ctx context.Context, locker *lock.Locker, period time.Duration, job func()) error {
+	// The campaign must outlive ctx, to hold the lock until jobs have finished.
+	campaign, resign := context.WithCancel(context.WithoutCancel(ctx))
+	defer resign()
+	scheduler, err := gocron.NewScheduler(
+		gocron.WithDistributedElector(lockcron.Campaign(campaign, locker, "cron")),
+		gocron.WithStopTimeout(time.Minute), // longer than any job
+	)
+	if err != nil {
+		return err
+	}
+	_, err = scheduler.NewJob(gocron.DurationJob(period), gocron.NewTask(job),
+		gocron.WithStartAt(gocron.WithStartImmediately()))
+	if err == nil {
+		scheduler.Start()
+		<-ctx.Done()
+	}
+
+	err = errors.Join(err, scheduler.Shutdown()) // 1. Wait for running jobs.
+	resign()                                     // 2. Let another process lead.
+	release, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	return errors.Join(err, locker.Wait(release)) // 3. Wait for the release.
+}
