@@ -2,7 +2,6 @@ package lockotel
 
 import (
 	"context"
-	"net"
 
 	"github.com/redis/go-redis/v9"
 	"go.opentelemetry.io/otel/trace"
@@ -10,14 +9,14 @@ import (
 	"github.com/lock/lock"
 )
 
-// Hook returns a hook for the Redis client, to be added before that of redisotel. Commands that the library sends for no caller, such as
-// renewals, then have a span around them that says what they are for: "lock renewal". Without it they are traces of their own, of nothing but
-// an EVALSHA.
+// Hook returns a Redis client hook that wraps the library's background commands
+// in a span named after their purpose, such as "lock renewal". Add it before
+// redisotel's hook, which would otherwise trace each as a bare EVALSHA.
 func (t *Telemetry) Hook() redis.Hook { return hook{t.tracer} }
 
 type hook struct{ tracer trace.Tracer }
 
-// begin returns a context with a span for a command that has a purpose, and what ends it.
+// begin starts a span for a background command, and returns a function to end it.
 func (h hook) begin(ctx context.Context) (context.Context, func()) {
 	purpose := lock.Purpose(ctx)
 	if purpose == "" {
@@ -28,9 +27,7 @@ func (h hook) begin(ctx context.Context) (context.Context, func()) {
 }
 
 // DialHook changes nothing.
-func (hook) DialHook(next redis.DialHook) redis.DialHook {
-	return func(ctx context.Context, network, addr string) (net.Conn, error) { return next(ctx, network, addr) }
-}
+func (hook) DialHook(next redis.DialHook) redis.DialHook { return next }
 
 // ProcessHook puts a span around a command.
 func (h hook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {

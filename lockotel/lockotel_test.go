@@ -69,7 +69,9 @@ func TestSpansAndMetricsSayWhatHasHappened(t *testing.T) {
 	for _, m := range all.ScopeMetrics[0].Metrics {
 		switch data := m.Data.(type) {
 		case metricdata.Sum[int64]:
-			counts[m.Name] = data.DataPoints[0].Value
+			for _, point := range data.DataPoints {
+				counts[m.Name] += point.Value
+			}
 		case metricdata.Histogram[float64]:
 			counts[m.Name] = int64(data.DataPoints[0].Count)
 		}
@@ -77,7 +79,9 @@ func TestSpansAndMetricsSayWhatHasHappened(t *testing.T) {
 	require.Positive(t, counts["lock.renewal.slack"])
 	delete(counts, "lock.renewal.slack")
 	require.Equal(t, map[string]int64{
-		"lock.wait.duration": 3, "lock.hold.duration": 3, "lock.refusals": 1, "lock.losses": 1, "lock.cleanups": 1, "lock.held": 0,
+		"lock.wait.duration": 3, "lock.hold.duration": 3, "lock.refusals": 1, "lock.losses": 1,
+		"lock.cleanups": 1, "lock.held": 0, "lock.waiting": 0, "lock.fallbacks": 0,
+		"lock.renewal.failures": 0, "lock.release.failures": 0,
 	}, counts)
 }
 

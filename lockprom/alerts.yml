@@ -1,50 +1,71 @@
-# Rules for Prometheus. docs/operations.md says what to do about each.
+# Prometheus alerting rules. The runbooks are in docs/operations.md.
 groups:
   - name: lock
     rules:
       - alert: LockLost
-        expr: sum by (job, group, cause) (increase(lock_losses_total{cause!="broken"}[5m])) > 0
+        # The second term catches a loss before the series was first scraped.
+        expr: |
+          sum by (job, group, cause) (
+            increase(lock_losses_total{cause!="broken"}[5m]) > 0
+            or (lock_losses_total{cause!="broken"} > 0
+                unless last_over_time(lock_losses_total[1d] offset 5m))
+          )
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }} has lost locks that it held ({{ $labels.cause }})"
-          description: Work may not have been exclusive to its end. Look at what the holder did about then.
+          summary: "{{ $labels.job }} lost a lock while holding it ({{ $labels.cause }})"
+          description: Its work may have overlapped with the next holder's. Check what it wrote.
           runbook: docs/operations.md#locklost
       - alert: LockRenewalsLate
-        expr: histogram_quantile(0.01, sum by (job, le) (rate(lock_renewal_slack_ratio_bucket[5m]))) < 0.33
+        # Per instance, so that a large fleet does not hide one starved process.
+        expr: |
+          min by (job) (histogram_quantile(0.01,
+            sum by (job, instance, le) (rate(lock_renewal_slack_ratio_bucket[5m])))) < 0.33
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} renews its locks late"
-          description: Less than a third of a lease is left when the latest renewals are answered. Locks are lost when nothing is.
+          description: The slowest renewals leave under a third of the TTL. Check Redis latency and CPU throttling.
           runbook: docs/operations.md#lockrenewalslate
       - alert: LockWaitsLong
-        expr: histogram_quantile(0.99, sum by (job, group, le) (rate(lock_wait_seconds_bucket[10m]))) > 30
+        # The second term ignores groups in which only standby leaders waited.
+        expr: |
+          histogram_quantile(0.99, sum by (job, group, le) (rate(lock_wait_seconds_bucket[10m]))) > 30
+          unless max by (job, group) (max_over_time(lock_oldest_wait_seconds[10m])) == 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} waits for locks for more than 30 s"
-          description: A holder hangs, or there is more work than one at a time can do.
+          summary: "{{ $labels.job }} waits more than 30 s for locks"
+          description: A lock is overloaded or its holder is slow. Split the lock, or do less work under it.
           runbook: docs/operations.md#lockwaitslong
       - alert: LockStuck
-        expr: sum by (job, group) (lock_waiting) > 0 unless sum by (job, group) (increase(lock_wait_seconds_count[10m])) > 0
-        for: 10m
+        # Waits count too, because the holder may not export metrics.
+        expr: |
+          max by (job, group) (lock_oldest_hold_seconds) > 600
+          or max by (job, group) (lock_oldest_wait_seconds) > 600
+        for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }} waits for a lock that nobody gives up"
-          description: Callers wait, and no lock of the group was granted for ten minutes.
+          summary: "{{ $labels.job }} has held or waited for a lock for {{ $value | humanizeDuration }}"
+          description: Find the holder with "lock ls". If this is expected, exclude the lock with WithLongLived.
           runbook: docs/operations.md#lockstuck
       - alert: LockOutcomesUnknown
-        expr: sum by (job) (rate(lock_refusals_total{reason=~"unknown|error"}[5m])) > 0
+        # A few failures are normal: callers that cancel are counted too.
+        expr: |
+          sum by (job) (
+            sum by (job, instance, group) (rate(lock_refusals_total{reason=~"unknown|error"}[5m])) > 0
+            unless sum by (job, instance, group) (rate(lock_refusals_total{reason=~"unknown|error"}[5m]))
+              < 0.01 * sum by (job, instance, group) (rate(lock_wait_seconds_count[5m]))
+          )
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} asks for locks and gets no answer, or an error"
-          description: Redis, or the way there, is in trouble.
+          summary: "{{ $labels.job }} gets errors or no reply when acquiring locks"
+          description: Check Redis, the network and the errors in the service's log.
           runbook: docs/operations.md#lockoutcomesunknown
       - alert: LockFallback
         expr: sum by (job) (increase(lock_fallbacks_total[10m])) > 0
@@ -52,6 +73,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} waits for locks without what Redis refuses"
-          description: Locks are safe, but waiters take no turns, or are not woken. The log says what is refused.
+          summary: "Redis refuses queueing or pub/sub for {{ $labels.job }}"
+          description: Locks are safe, but waiting is slower or less fair. Run "lock doctor" to check permissions.
           runbook: docs/operations.md#lockfallback

@@ -1,45 +1,168 @@
-# For promtool test rules: each alert is raised by what it is for, and by nothing that is usual.
+# Run with: promtool test rules alerts_test.yml
+# Each scenario lists all alerts that fire during its 30 minutes.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
-  - name: all is well
+  - name: LockLost, healthy, an operator breaks a lock
     interval: 1m
     input_series:
-      - {series: 'lock_losses_total{job="pay",group="",cause="gone"}', values: 0x60}
-      - {series: 'lock_losses_total{job="pay",group="",cause="broken"}', values: 0x10 1x50} # somebody has done that on purpose
-      - {series: 'lock_waiting{job="pay",group=""}', values: 3x60}
-      - {series: 'lock_wait_seconds_count{job="pay",group=""}', values: 0+60x60}
-      - {series: 'lock_wait_seconds_bucket{job="pay",group="",le="1"}', values: 0+60x60}
-      - {series: 'lock_wait_seconds_bucket{job="pay",group="",le="+Inf"}', values: 0+60x60}
-      - {series: 'lock_renewal_slack_ratio_bucket{job="pay",group="",le="0.6"}', values: 0x60}
-      - {series: 'lock_renewal_slack_ratio_bucket{job="pay",group="",le="0.7"}', values: 0+9x60}
-      - {series: 'lock_renewal_slack_ratio_bucket{job="pay",group="",le="+Inf"}', values: 0+9x60}
-      - {series: 'lock_refusals_total{job="pay",group="",reason="held"}', values: 0+9x60}
-      - {series: 'lock_refusals_total{job="pay",group="",reason="unknown"}', values: 0x60}
-      - {series: 'lock_fallbacks_total{job="pay",group=""}', values: 0x60}
+      - {series: 'lock_losses_total{job="app",cause="gone"}', values: 0x30}
+      - {series: 'lock_losses_total{job="app",cause="broken"}', values: 0x27 1x2}
     promql_expr_test:
-      - {expr: ALERTS, eval_time: 30m}
-  - name: all goes wrong
-    interval: 1m
-    input_series:
-      - {series: 'lock_losses_total{job="pay",group="",cause="gone"}', values: 0x28 1x30}
-      - {series: 'lock_waiting{job="pay",group=""}', values: 3x60}
-      - {series: 'lock_wait_seconds_count{job="pay",group=""}', values: 5x60}
-      - {series: 'lock_wait_seconds_bucket{job="etl",group="",le="30"}', values: 0+1x60}
-      - {series: 'lock_wait_seconds_bucket{job="etl",group="",le="60"}', values: 0+9x60}
-      - {series: 'lock_wait_seconds_bucket{job="etl",group="",le="+Inf"}', values: 0+9x60}
-      - {series: 'lock_renewal_slack_ratio_bucket{job="pay",group="",le="0.3"}', values: 0+2x60}
-      - {series: 'lock_renewal_slack_ratio_bucket{job="pay",group="",le="0.7"}', values: 0+9x60}
-      - {series: 'lock_renewal_slack_ratio_bucket{job="pay",group="",le="+Inf"}', values: 0+9x60}
-      - {series: 'lock_refusals_total{job="pay",group="",reason="unknown"}', values: 0+1x60}
-      - {series: 'lock_fallbacks_total{job="pay",group=""}', values: 0+1x60}
-    promql_expr_test:
-      - expr: ALERTS{alertstate="firing"}
+      - expr: &fired count by (alertname) (max_over_time(ALERTS{alertstate="firing",job="app"}[30m]))
         eval_time: 30m
-        exp_samples:
-          - {labels: 'ALERTS{alertname="LockLost", alertstate="firing", cause="gone", job="pay", severity="critical"}', value: 1}
-          - {labels: 'ALERTS{alertname="LockRenewalsLate", alertstate="firing", job="pay", severity="warning"}', value: 1}
-          - {labels: 'ALERTS{alertname="LockWaitsLong", alertstate="firing", job="etl", severity="warning"}', value: 1}
-          - {labels: 'ALERTS{alertname="LockStuck", alertstate="firing", job="pay", severity="critical"}', value: 1}
-          - {labels: 'ALERTS{alertname="LockOutcomesUnknown", alertstate="firing", job="pay", severity="warning"}', value: 1}
-          - {labels: 'ALERTS{alertname="LockFallback", alertstate="firing", job="pay", severity="warning"}', value: 1}
+        exp_samples: []
+
+  - name: LockLost, broken, a lease expires
+    interval: 1m
+    input_series:
+      - {series: 'lock_losses_total{job="app",cause="deadline"}', values: 0x27 1x2}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockLost"}', value: 1}]}
+
+  - name: LockLost, broken, a loss before the first scrape
+    interval: 1m
+    input_series:
+      - {series: 'lock_losses_total{job="app",cause="gone"}', values: _x28 1x2}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockLost"}', value: 1}]}
+
+  - name: LockRenewalsLate, healthy, timely renewals
+    interval: 1m
+    input_series:
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",instance="a",le="0.3"}', values: 0x30}
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",instance="a",le="0.6"}', values: 0x30}
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",instance="a",le="0.7"}', values: 0+900x30}
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",instance="a",le="+Inf"}', values: 0+900x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockRenewalsLate, broken, one starved process
+    interval: 1m
+    input_series:
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",instance="a",le="0.3"}', values: 0x30}
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",instance="a",le="0.6"}', values: 0x30}
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",instance="a",le="0.7"}', values: 0+900x30}
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",instance="a",le="+Inf"}', values: 0+900x30}
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",instance="b",le="0.3"}', values: 0+2x30}
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",instance="b",le="0.6"}', values: 0+2x30}
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",instance="b",le="0.7"}', values: 0+2x30}
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",instance="b",le="+Inf"}', values: 0+2x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockRenewalsLate"}', value: 1}]}
+
+  - name: LockWaitsLong, healthy, short waits
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_bucket{job="app",le="1"}', values: 0+60x30}
+      - {series: 'lock_wait_seconds_bucket{job="app",le="+Inf"}', values: 0+60x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 1x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockWaitsLong, healthy, leaders change during a rollout
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_bucket{job="app",le="30"}', values: 0x30}
+      - {series: 'lock_wait_seconds_bucket{job="app",le="60"}', values: 0+1x30}
+      - {series: 'lock_wait_seconds_bucket{job="app",le="+Inf"}', values: 0+1x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockWaitsLong, broken, an overloaded lock
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_bucket{job="app",le="30"}', values: 0x30}
+      - {series: 'lock_wait_seconds_bucket{job="app",le="60"}', values: 0+1x30}
+      - {series: 'lock_wait_seconds_bucket{job="app",le="+Inf"}', values: 0+1x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 40x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
+
+  - name: LockStuck, healthy, a leader and its standby
+    interval: 1m
+    input_series:
+      - {series: 'lock_held{job="app"}', values: 1x30}
+      - {series: 'lock_waiting{job="app"}', values: 1x30}
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 1x30}
+      - {series: 'lock_oldest_hold_seconds{job="app"}', values: 0x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockStuck, healthy, steady contention
+    interval: 1m
+    input_series:
+      - {series: 'lock_waiting{job="app"}', values: 3x30}
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+600x30}
+      - {series: 'lock_oldest_hold_seconds{job="app"}', values: 2x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 5x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockStuck, broken, one stuck lock among healthy ones
+    interval: 1m
+    input_series:
+      - {series: 'lock_waiting{job="app"}', values: 3x30}
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+600x30}
+      - {series: 'lock_oldest_hold_seconds{job="app",instance="a"}', values: 0+60x30}
+      - {series: 'lock_oldest_hold_seconds{job="app",instance="b"}', values: 1x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0+60x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockStuck"}', value: 1}]}
+
+  - name: LockStuck, broken, only TryDo callers
+    interval: 1m
+    input_series:
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+1x30}
+      - {series: 'lock_oldest_hold_seconds{job="app"}', values: 0+60x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockStuck"}', value: 1}]}
+
+  - name: LockStuck, broken, a holder without metrics
+    interval: 1m
+    input_series:
+      - {series: 'lock_oldest_hold_seconds{job="app"}', values: 0x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0+60x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockStuck"}', value: 1}]}
+
+  - name: LockOutcomesUnknown, healthy, contention and a few cancellations
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+600x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+90x30}
+      - {series: 'lock_refusals_total{job="app",reason="error"}', values: 0+1x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockOutcomesUnknown, broken, lost replies
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+600x30}
+      - {series: 'lock_refusals_total{job="app",reason="unknown"}', values: 0+60x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockOutcomesUnknown"}', value: 1}]}
+
+  - name: LockOutcomesUnknown, broken, no acquisition ever succeeds
+    interval: 1m
+    input_series:
+      - {series: 'lock_refusals_total{job="app",reason="error"}', values: 0+1x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockOutcomesUnknown"}', value: 1}]}
+
+  - name: LockFallback, healthy, a single refusal
+    interval: 1m
+    input_series:
+      - {series: 'lock_fallbacks_total{job="app"}', values: 0x5 1x25}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockFallback, broken, a missing permission
+    interval: 1m
+    input_series:
+      - {series: 'lock_fallbacks_total{job="app"}', values: 0+1x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockFallback"}', value: 1}]}

@@ -1,53 +1,67 @@
-// Package lockprom has Prometheus metrics of locks:
+// Package lockprom exports lock metrics to Prometheus:
 //
 //	metrics := lockprom.New()
 //	prometheus.MustRegister(metrics)
 //	locker := lock.New(rdb, lock.WithObserver(metrics.Observe))
 //
-// dashboard.json is a dashboard for Grafana, and alerts.yml has rules for alerts; docs/operations.md says what to do about each.
+// The module includes a Grafana dashboard, dashboard.json, and alerting rules,
+// alerts.yml. The library's docs/monitoring.md describes both.
 package lockprom
 
 import (
 	"errors"
-	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/lock/lock"
 )
 
-// Metrics are what has happened to the locks of one Locker or of several. It is a prometheus.Collector, and safe for concurrent use.
+// Metrics is a [prometheus.Collector] for the events of one or more Lockers.
+// Create it with [New]. It is safe for concurrent use.
 type Metrics struct {
-	group func(name string) string
-	known sync.Map // groups whose counters are there
+	tracker *tracker
 
-	waits    *prometheus.HistogramVec
-	holds    *prometheus.HistogramVec
-	slack    *prometheus.HistogramVec
-	refusals *prometheus.CounterVec
-	losses   *prometheus.CounterVec
-	failed   *prometheus.CounterVec
-	unsure   *prometheus.CounterVec
-	cleaned  *prometheus.CounterVec
-	without  *prometheus.CounterVec
-	held     *prometheus.GaugeVec
-	waiting  *prometheus.GaugeVec
+	waits, holds, slack                   *prometheus.HistogramVec
+	refusals, losses, cleanups, fallbacks *prometheus.CounterVec
+	renewalFailures, releaseFailures      *prometheus.CounterVec
+	held, waiting                         *prometheus.GaugeVec
+	oldestHold, oldestWait                *prometheus.Desc
 }
 
-// An Option is a setting of New.
+// An Option configures [New].
 type Option func(*Metrics)
 
-// WithGroup sets the label "group" of each metric by the name of the lock. It has to have few values, as each has time series of its own:
-// the names themselves would be too many in most services. By default the label is empty.
-func WithGroup(f func(name string) string) Option { return func(m *Metrics) { m.group = f } }
+// WithGroup derives the "group" label of every metric from the lock's
+// name. Each group has its own time series, so f should return few distinct
+// values; see [WithMaxGroups]. By default the label is empty.
+func WithGroup(f func(name string) string) Option {
+	return func(m *Metrics) { m.tracker.groupOf = f }
+}
 
-// New returns Metrics, to be registered and to be given to lock.WithObserver.
+// WithMaxGroups limits the number of groups, 100 by default. The first n keep
+// their names, and later ones are reported together as "_overflow". It panics
+// if n is not positive.
+func WithMaxGroups(n int) Option {
+	if n < 1 {
+		panic("lockprom: WithMaxGroups needs a positive limit")
+	}
+	return func(m *Metrics) { m.tracker.maxGroups = n }
+}
+
+// WithLongLived identifies locks that are meant to be held for a long time.
+// They do not count towards the age of the oldest hold and wait, so they do not
+// look stuck. The elections of lockcron.Campaign are excluded automatically.
+func WithLongLived(f func(name string) bool) Option {
+	return func(m *Metrics) { m.tracker.longLived = f }
+}
+
+// New returns Metrics with every metric at zero. Register it, and pass its
+// Observe method to [lock.WithObserver].
 func New(opts ...Option) *Metrics {
-	// From a millisecond to an hour. Servers that know native histograms get these.
-	seconds := []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300, 1800, 3600}
 	histogram := func(name, help string, buckets []float64, labels ...string) *prometheus.HistogramVec {
 		return prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: name, Help: help, Buckets: buckets, NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100,
+			Name: name, Help: help, Buckets: buckets,
+			NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100,
 		}, append(labels, "group"))
 	}
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
@@ -57,45 +71,72 @@ func New(opts ...Option) *Metrics {
 		return prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: name, Help: help}, []string{"group"})
 	}
 	m := &Metrics{
-		group: func(string) string { return "" },
-		waits: histogram("lock_wait_seconds", "How long it took until a lock was granted, by where it came from: "+
-			"it was free, another process has passed it on, or another goroutine of the process.", seconds, "from"),
-		holds: histogram("lock_hold_seconds", "How long a lock was held.", seconds),
-		slack: histogram("lock_renewal_slack_ratio", "How much of a lease was left when a renewal was answered. Two thirds are usual.",
-			[]float64{.05, .1, .2, .3, .4, .5, .6, .7, .8, .9, 1}),
-		refusals: counter("lock_refusals_total", "Locks that were asked for and not granted, by reason: held, unknown or error.", "reason"),
-		losses: counter("lock_losses_total", "Locks that were lost while they were held, by cause: gone (the key was gone or another's, or WithMaxHold was over), "+
-			"deadline (no renewal was confirmed in time) or broken.", "cause"),
-		failed:  counter("lock_renewal_failures_total", "Renewals that failed. The lock is held until its deadline, and renewed again before."),
-		unsure:  counter("lock_release_failures_total", "Locks that were given up, but Redis has not confirmed that. They end by themselves."),
-		cleaned: counter("lock_cleanups_total", "Callers that left something in Redis, which is gone now, by result: deleted, or expired as Redis did not confirm that.", "result"),
-		without: counter("lock_fallbacks_total", "Callers that went without what makes waiting fair or quick, as Redis refuses it."),
-		held:    gauge("lock_held", "Locks that are held now."),
-		waiting: gauge("lock_waiting", "Callers that wait for a lock now."),
+		tracker: newTracker(),
+		waits: histogram("lock_wait_seconds",
+			"Time to acquire a lock, by origin: free, passed (Redis queue) or handoff (same process).",
+			durationBuckets, "from"),
+		holds: histogram("lock_hold_seconds", "Time a lock was held.", durationBuckets),
+		slack: histogram("lock_renewal_slack_ratio",
+			"Fraction of the TTL left when a renewal was confirmed, normally two thirds.", slackBuckets),
+		refusals: counter("lock_refusals_total",
+			"Failed acquisitions, by reason: held, unknown (no reply) or error.", "reason"),
+		losses: counter("lock_losses_total",
+			"Locks lost while held, by cause: gone (key deleted or replaced, or WithMaxHold reached), "+
+				"deadline (no renewal confirmed in time) or broken.", "cause"),
+		renewalFailures: counter("lock_renewal_failures_total", "Failed renewal attempts."),
+		releaseFailures: counter("lock_release_failures_total", "Releases that Redis did not confirm."),
+		cleanups: counter("lock_cleanups_total",
+			"Background cleanups, by result: deleted, or expired (delete not confirmed).", "result"),
+		fallbacks: counter("lock_fallbacks_total",
+			"Acquisitions for which Redis refused queueing or pub/sub."),
+		held:    gauge("lock_held", "Locks currently held."),
+		waiting: gauge("lock_waiting", "Callers currently waiting for a lock."),
+		oldestHold: prometheus.NewDesc("lock_oldest_hold_seconds",
+			"Age of the oldest current hold, excluding long-lived locks.", []string{"group"}, nil),
+		oldestWait: prometheus.NewDesc("lock_oldest_wait_seconds",
+			"Age of the oldest current wait, excluding long-lived locks.", []string{"group"}, nil),
 	}
 	for _, opt := range opts {
 		opt(m)
 	}
+	group := m.tracker.defaultGroup()
+	m.initGroup(group)
+	// Histograms have many series, so other groups create theirs on first use.
+	for _, from := range []lock.Origin{lock.Free, lock.Passed, lock.Handoff} {
+		m.waits.WithLabelValues(string(from), group)
+	}
+	m.holds.WithLabelValues(group)
+	m.slack.WithLabelValues(group)
 	return m
 }
 
-// Observe counts an event. It is for lock.WithObserver.
-func (m *Metrics) Observe(e lock.Event) {
-	group := m.group(e.Name)
-	if _, known := m.known.LoadOrStore(group, true); !known { // a counter that begins at 1 has no increase, so the first loss would raise no alert
-		for _, c := range []string{"gone", "deadline", "broken"} {
-			m.losses.WithLabelValues(c, group)
-		}
-		for _, r := range []string{"held", "unknown", "error"} {
-			m.refusals.WithLabelValues(r, group)
-		}
-		for _, r := range []string{"deleted", "expired"} {
-			m.cleaned.WithLabelValues(r, group)
-		}
-		for _, c := range []*prometheus.CounterVec{m.failed, m.unsure, m.without} {
-			c.WithLabelValues(group)
-		}
+// initGroup creates a group's counters and gauges, because Prometheus sees no
+// increase in a counter that starts at 1.
+func (m *Metrics) initGroup(group string) {
+	for _, c := range []string{"gone", "deadline", "broken"} {
+		m.losses.WithLabelValues(c, group)
 	}
+	for _, r := range []string{"held", "unknown", "error"} {
+		m.refusals.WithLabelValues(r, group)
+	}
+	for _, r := range []string{"deleted", "expired"} {
+		m.cleanups.WithLabelValues(r, group)
+	}
+	for _, c := range []*prometheus.CounterVec{m.renewalFailures, m.releaseFailures, m.fallbacks} {
+		c.WithLabelValues(group)
+	}
+	m.held.WithLabelValues(group)
+	m.waiting.WithLabelValues(group)
+}
+
+// Observe records an event. Pass it to [lock.WithObserver]. A Locker has only
+// one observer, so to use several, call them all from one function.
+func (m *Metrics) Observe(e lock.Event) {
+	group, first := m.tracker.group(e.Name)
+	if first {
+		m.initGroup(group)
+	}
+	m.tracker.track(e, group)
 	if e.Waited {
 		m.waiting.WithLabelValues(group).Dec()
 	}
@@ -110,23 +151,23 @@ func (m *Metrics) Observe(e lock.Event) {
 	case lock.Renewed:
 		m.slack.WithLabelValues(group).Observe(e.Left.Seconds() / e.TTL.Seconds())
 	case lock.NotRenewed:
-		m.failed.WithLabelValues(group).Inc()
+		m.renewalFailures.WithLabelValues(group).Inc()
 	case lock.Released, lock.Lost:
 		m.held.WithLabelValues(group).Dec()
 		m.holds.WithLabelValues(group).Observe(e.Took.Seconds())
 		if e.Kind == lock.Lost {
 			m.losses.WithLabelValues(cause(e.Err), group).Inc()
 		} else if e.Err != nil {
-			m.unsure.WithLabelValues(group).Inc()
+			m.releaseFailures.WithLabelValues(group).Inc()
 		}
 	case lock.CleanedUp:
 		result := "deleted"
 		if e.Err != nil {
 			result = "expired"
 		}
-		m.cleaned.WithLabelValues(result, group).Inc()
+		m.cleanups.WithLabelValues(result, group).Inc()
 	case lock.FellBack:
-		m.without.WithLabelValues(group).Inc()
+		m.fallbacks.WithLabelValues(group).Inc()
 	}
 }
 
@@ -153,7 +194,10 @@ func cause(err error) string {
 }
 
 func (m *Metrics) all() []prometheus.Collector {
-	return []prometheus.Collector{m.waits, m.holds, m.slack, m.refusals, m.losses, m.failed, m.unsure, m.cleaned, m.without, m.held, m.waiting}
+	return []prometheus.Collector{
+		m.waits, m.holds, m.slack, m.refusals, m.losses, m.renewalFailures, m.releaseFailures,
+		m.cleanups, m.fallbacks, m.held, m.waiting,
+	}
 }
 
 // Describe implements prometheus.Collector.
@@ -161,11 +205,17 @@ func (m *Metrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, c := range m.all() {
 		c.Describe(ch)
 	}
+	ch <- m.oldestHold
+	ch <- m.oldestWait
 }
 
 // Collect implements prometheus.Collector.
 func (m *Metrics) Collect(ch chan<- prometheus.Metric) {
 	for _, c := range m.all() {
 		c.Collect(ch)
+	}
+	for group, age := range m.tracker.oldest() {
+		ch <- prometheus.MustNewConstMetric(m.oldestHold, prometheus.GaugeValue, age.hold.Seconds(), group)
+		ch <- prometheus.MustNewConstMetric(m.oldestWait, prometheus.GaugeValue, age.wait.Seconds(), group)
 	}
 }

@@ -1,0 +1,156 @@
+package lockotel
+
+import (
+	"context"
+	"errors"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/metric"
+
+	"github.com/lock/lock"
+)
+
+const (
+	errorKey attribute.Key = "error.type"
+	fromKey  attribute.Key = "lock.from"
+)
+
+type instruments struct {
+	wait, hold, slack                     metric.Float64Histogram
+	refusals, losses, cleanups, fallbacks metric.Int64Counter
+	renewalFailures, releaseFailures      metric.Int64Counter
+	held, waiting                         metric.Int64UpDownCounter
+	oldestHold, oldestWait                metric.Float64ObservableGauge
+}
+
+func (t *Telemetry) createInstruments() error {
+	var errs []error
+	histogram := func(name, unit, help string, bounds []float64) metric.Float64Histogram {
+		h, err := t.meter.Float64Histogram(name, metric.WithUnit(unit), metric.WithDescription(help),
+			metric.WithExplicitBucketBoundaries(bounds...))
+		errs = append(errs, err)
+		return h
+	}
+	counter := func(name, unit, help string) metric.Int64Counter {
+		c, err := t.meter.Int64Counter(name, metric.WithUnit(unit), metric.WithDescription(help))
+		errs = append(errs, err)
+		return c
+	}
+	gauge := func(name, unit, help string) metric.Int64UpDownCounter {
+		c, err := t.meter.Int64UpDownCounter(name, metric.WithUnit(unit), metric.WithDescription(help))
+		errs = append(errs, err)
+		return c
+	}
+	age := func(name, help string) metric.Float64ObservableGauge {
+		g, err := t.meter.Float64ObservableGauge(name, metric.WithUnit("s"), metric.WithDescription(help))
+		errs = append(errs, err)
+		return g
+	}
+	t.instruments = instruments{
+		wait: histogram("lock.wait.duration", "s", "Time to acquire a lock.", durationBuckets),
+		hold: histogram("lock.hold.duration", "s", "Time a lock was held.", durationBuckets),
+		slack: histogram("lock.renewal.slack", "1",
+			"Fraction of the TTL left when a renewal was confirmed.", slackBuckets),
+		refusals: counter("lock.refusals", "{lock}", "Failed acquisitions."),
+		losses:   counter("lock.losses", "{lock}", "Locks lost while held."),
+		cleanups: counter("lock.cleanups", "{caller}", "Background cleanups."),
+		fallbacks: counter("lock.fallbacks", "{caller}",
+			"Acquisitions for which Redis refused queueing or pub/sub."),
+		renewalFailures: counter("lock.renewal.failures", "{renewal}", "Failed renewal attempts."),
+		releaseFailures: counter("lock.release.failures", "{lock}", "Releases that Redis did not confirm."),
+
+		held:       gauge("lock.held", "{lock}", "Locks currently held."),
+		waiting:    gauge("lock.waiting", "{caller}", "Callers currently waiting for a lock."),
+		oldestHold: age("lock.oldest_hold", "Age of the oldest current hold, excluding long-lived locks."),
+		oldestWait: age("lock.oldest_wait", "Age of the oldest current wait, excluding long-lived locks."),
+	}
+	_, err := t.meter.RegisterCallback(t.observeAges, t.oldestHold, t.oldestWait)
+	return errors.Join(append(errs, err)...)
+}
+
+func (t *Telemetry) observeAges(_ context.Context, o metric.Observer) error {
+	for group, age := range t.tracker.oldest() {
+		o.ObserveFloat64(t.oldestHold, age.hold.Seconds(), t.attributes(group))
+		o.ObserveFloat64(t.oldestWait, age.wait.Seconds(), t.attributes(group))
+	}
+	return nil
+}
+
+func (t *Telemetry) attributes(group string, attrs ...attribute.KeyValue) metric.MeasurementOption {
+	if t.tracker.groupOf != nil {
+		attrs = append(attrs, attribute.String("lock.group", group))
+	}
+	return metric.WithAttributes(attrs...)
+}
+
+// initGroup creates a group's counters, because some back ends see no increase
+// in a counter that starts at 1. OpenTelemetry has no empty histograms.
+func (t *Telemetry) initGroup(group string) {
+	ctx, attrs := context.Background(), t.attributes(group)
+	for _, reason := range []string{"held", "unknown", "error"} {
+		t.refusals.Add(ctx, 0, t.attributes(group, errorKey.String(reason)))
+	}
+	for _, cause := range []string{"gone", "deadline", "broken"} {
+		t.losses.Add(ctx, 0, t.attributes(group, errorKey.String(cause)))
+	}
+	for _, c := range []metric.Int64Counter{t.cleanups, t.fallbacks, t.renewalFailures, t.releaseFailures} {
+		c.Add(ctx, 0, attrs)
+	}
+	t.held.Add(ctx, 0, attrs)
+	t.waiting.Add(ctx, 0, attrs)
+}
+
+func (t *Telemetry) recordMetrics(e lock.Event) {
+	group, first := t.tracker.group(e.Name)
+	if first {
+		t.initGroup(group)
+	}
+	t.tracker.track(e, group)
+	ctx, attrs := e.Context, t.attributes(group)
+	if e.Waited {
+		t.waiting.Add(ctx, -1, attrs)
+	}
+	switch e.Kind {
+	case lock.Waiting:
+		t.waiting.Add(ctx, 1, attrs)
+	case lock.Granted:
+		t.wait.Record(ctx, e.Took.Seconds(), t.attributes(group, fromKey.String(string(e.From))))
+		t.held.Add(ctx, 1, attrs)
+	case lock.Refused:
+		t.refusals.Add(ctx, 1, t.attributes(group, errorKey.String(errorType(e.Err))))
+	case lock.Renewed:
+		t.slack.Record(ctx, e.Left.Seconds()/e.TTL.Seconds(), attrs)
+	case lock.NotRenewed:
+		t.renewalFailures.Add(ctx, 1, attrs)
+	case lock.Released, lock.Lost:
+		t.held.Add(ctx, -1, attrs)
+		t.hold.Record(ctx, e.Took.Seconds(), attrs)
+		if e.Kind == lock.Lost {
+			t.losses.Add(ctx, 1, t.attributes(group, errorKey.String(errorType(e.Err))))
+		} else if e.Err != nil {
+			t.releaseFailures.Add(ctx, 1, attrs)
+		}
+	case lock.CleanedUp:
+		t.cleanups.Add(ctx, 1, attrs)
+	case lock.FellBack:
+		t.fallbacks.Add(ctx, 1, attrs)
+	}
+}
+
+// errorType returns the value of the error.type attribute.
+func errorType(err error) string {
+	switch {
+	case errors.Is(err, lock.ErrBroken):
+		return "broken"
+	case errors.Is(err, lock.ErrLost) && errors.Is(err, lock.ErrUnknown):
+		return "deadline"
+	case errors.Is(err, lock.ErrLost):
+		return "gone"
+	case errors.Is(err, lock.ErrHeld):
+		return "held"
+	case errors.Is(err, lock.ErrUnknown):
+		return "unknown"
+	default:
+		return "error"
+	}
+}

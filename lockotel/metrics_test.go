@@ -1,0 +1,102 @@
+package lockotel_test
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
+	"go.opentelemetry.io/otel/sdk/metric/metricdata"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/lockotel"
+	"github.com/lock/lock/locktest"
+)
+
+type metricsByName map[string]metricdata.Aggregation
+
+// newTelemetry returns a Telemetry and a function that collects its metrics.
+func newTelemetry(t *testing.T, opts ...lockotel.Option) (*lockotel.Telemetry, func() metricsByName) {
+	t.Helper()
+	reader := sdkmetric.NewManualReader()
+	provider := sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))
+	telemetry, err := lockotel.New(append(opts, lockotel.WithMeterProvider(provider))...)
+	require.NoError(t, err)
+	return telemetry, func() metricsByName {
+		var all metricdata.ResourceMetrics
+		require.NoError(t, reader.Collect(t.Context(), &all))
+		metrics := metricsByName{}
+		for _, m := range all.ScopeMetrics[0].Metrics {
+			metrics[m.Name] = m.Data
+		}
+		return metrics
+	}
+}
+
+func TestNewExportsZeros(t *testing.T) {
+	_, collect := newTelemetry(t)
+	require.Len(t, collect(), 10, "all but the histograms")
+	require.Len(t, collect()["lock.losses"].(metricdata.Sum[int64]).DataPoints, 3)
+}
+
+func TestHistogramBoundsFitUnit(t *testing.T) {
+	telemetry, collect := newTelemetry(t)
+	for _, d := range []time.Duration{time.Millisecond, 200 * time.Millisecond, 2 * time.Second} {
+		for _, kind := range []lock.EventKind{lock.Granted, lock.Renewed, lock.Released} {
+			telemetry.Observe(lock.Event{
+				Kind: kind, Context: t.Context(), Took: d, Left: d, TTL: 3 * time.Second,
+			})
+		}
+	}
+	for _, name := range []string{"lock.wait.duration", "lock.hold.duration", "lock.renewal.slack"} {
+		point := collect()[name].(metricdata.Histogram[float64]).DataPoints[0]
+		require.EqualValues(t, 1, slices.Max(point.BucketCounts), name)
+	}
+}
+
+func TestGroupOverflowConcurrent(t *testing.T) {
+	telemetry, collect := newTelemetry(t,
+		lockotel.WithGroup(func(name string) string { return name }), lockotel.WithMaxGroups(3))
+	ctx := trace.ContextWithSpanContext(t.Context(), trace.NewSpanContext(
+		trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{1}}))
+	var wg sync.WaitGroup
+	for i := range 900 {
+		e := lock.Event{Kind: lock.Granted, ID: uint64(i), Name: strconv.Itoa(i), Context: ctx}
+		wg.Go(func() { telemetry.Observe(e) })
+	}
+	wg.Wait()
+	held := map[string]int64{}
+	for _, point := range collect()["lock.held"].(metricdata.Sum[int64]).DataPoints {
+		group, _ := point.Attributes.Value("lock.group")
+		held[group.AsString()] = point.Value
+	}
+	require.Len(t, held, 4)
+	require.EqualValues(t, 897, held["_overflow"])
+}
+
+func TestAgesWithTwoExporters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, collectFirst := newTelemetry(t)
+		second, collectSecond := newTelemetry(t, lockotel.WithLongLived(func(string) bool { return true }))
+		l := lock.NewWithStore(locktest.New(t), lock.WithObserver(func(e lock.Event) {
+			first.Observe(e)
+			second.Observe(e)
+		}))
+		t.Cleanup(func() { require.NoError(t, l.Wait(context.Background())) })
+		for range 2 {
+			go l.Do(t.Context(), "n", func(ctx context.Context) error { <-ctx.Done(); return nil })
+			time.Sleep(time.Minute)
+		}
+		for name, age := range map[string]float64{"lock.oldest_hold": 120, "lock.oldest_wait": 60} {
+			require.Equal(t, age, collectFirst()[name].(metricdata.Gauge[float64]).DataPoints[0].Value)
+			require.Zero(t, collectSecond()[name].(metricdata.Gauge[float64]).DataPoints[0].Value)
+		}
+		require.Contains(t, collectSecond(), "lock.wait.duration")
+	})
+}

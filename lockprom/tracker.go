@@ -1,0 +1,160 @@
+package lockprom
+
+// This file is the same in lockprom and lockotel, so that neither module
+// depends on the other or on the library's internals. A test compares the two.
+
+import (
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/lock/lock"
+)
+
+const (
+	defaultMaxGroups = 100
+	overflowGroup    = "_overflow"
+
+	// forgetAfter is how long a hold is remembered once its renewals have stopped.
+	forgetAfter = time.Hour
+)
+
+// durationBuckets are in seconds, and slackBuckets in fractions of the TTL.
+var (
+	durationBuckets = []float64{
+		.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300, 1800, 3600,
+	}
+	slackBuckets = []float64{.05, .1, .2, .3, .4, .5, .6, .7, .8, .9, 1}
+)
+
+// electionKey is the context key that marks the named lock as a leader election.
+// The type is unnamed so that modules can share it without an import.
+type electionKey = struct{ LockElection string }
+
+// tracker assigns locks to groups, and tracks the current waits and holds. It is
+// safe for concurrent use once configured.
+type tracker struct {
+	groupOf   func(name string) string // optional
+	longLived func(name string) bool   // optional
+	maxGroups int
+
+	mu     sync.Mutex      // guards the fields below
+	groups map[string]bool // all but the default group
+	waits  map[uint64]wait // by Event.ID
+	holds  map[uint64]hold // by Event.ID
+}
+
+// The library drops events if the observer falls behind, so waits and holds
+// each have a second way to end. Otherwise their age would grow forever.
+type (
+	wait struct {
+		group string
+		since time.Time
+		done  <-chan struct{} // of the caller's context
+	}
+	hold struct {
+		group   string
+		since   time.Time
+		renewBy time.Time
+	}
+)
+
+// ages are those of a group's oldest wait and hold, or 0 if it has none.
+type ages struct{ wait, hold time.Duration }
+
+func newTracker() *tracker {
+	return &tracker{
+		maxGroups: defaultMaxGroups,
+		groups:    map[string]bool{},
+		waits:     map[uint64]wait{},
+		holds:     map[uint64]hold{},
+	}
+}
+
+// defaultGroup returns the group that exists before the first event.
+func (t *tracker) defaultGroup() string {
+	if t.groupOf == nil {
+		return ""
+	}
+	return overflowGroup
+}
+
+// group returns the group of a lock, and whether this is the group's first use.
+func (t *tracker) group(name string) (group string, first bool) {
+	if t.groupOf == nil {
+		return "", false
+	}
+	group = strings.ToValidUTF8(t.groupOf(name), "\uFFFD") // names may be binary, labels not
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.groups[group] {
+		return group, false
+	}
+	if len(t.groups) >= t.maxGroups {
+		return overflowGroup, false
+	}
+	t.groups[group] = true
+	return group, true
+}
+
+// track records the start or end of a wait or hold.
+func (t *tracker) track(e lock.Event, group string) {
+	if (e.Kind == lock.Waiting || e.Kind == lock.Granted) && t.isLongLived(e) {
+		return
+	}
+	renewBy := e.At.Add(2 * e.TTL)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if e.Kind != lock.FellBack && e.Kind != lock.CleanedUp { // these do not end a wait
+		delete(t.waits, e.ID)
+	}
+	switch e.Kind {
+	case lock.Waiting:
+		w := wait{group: group, since: e.At}
+		if e.Context != nil {
+			w.done = e.Context.Done()
+		}
+		t.waits[e.ID] = w
+	case lock.Granted:
+		t.holds[e.ID] = hold{group, e.At, renewBy}
+	case lock.Renewed, lock.NotRenewed:
+		if h, ok := t.holds[e.ID]; ok {
+			t.holds[e.ID] = hold{h.group, h.since, renewBy}
+		}
+	case lock.Released, lock.Lost:
+		delete(t.holds, e.ID)
+	}
+}
+
+func (t *tracker) isLongLived(e lock.Event) bool {
+	return e.Context != nil && e.Context.Value(electionKey{e.Name}) != nil ||
+		t.longLived != nil && t.longLived(e.Name)
+}
+
+// oldest returns the ages of every group.
+func (t *tracker) oldest() map[string]ages {
+	now := time.Now()
+	all := map[string]ages{t.defaultGroup(): {}}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for group := range t.groups {
+		all[group] = ages{}
+	}
+	for id, w := range t.waits {
+		select {
+		case <-w.done:
+			delete(t.waits, id)
+		default:
+			all[w.group] = ages{wait: max(all[w.group].wait, now.Sub(w.since))}
+		}
+	}
+	for id, h := range t.holds {
+		// An overdue hold is kept for a while, in case its renewals resume.
+		if overdue := now.Sub(h.renewBy); overdue > forgetAfter {
+			delete(t.holds, id)
+		} else if a := all[h.group]; overdue <= 0 {
+			all[h.group] = ages{a.wait, max(a.hold, now.Sub(h.since))}
+		}
+	}
+	return all
+}
