@@ -11,9 +11,10 @@ import (
 
 var contextAnalyzer = &analysis.Analyzer{
 	Name: "lockcontext",
-	Doc: `find functions under a lock that work with another context than their own
+	Doc: `report critical sections that ignore the lock's context
 
-The context that Do gives to its function ends when the lock is lost. Work with another context goes on, beside the next holder.`,
+The context that Do passes to its function is canceled when the lock is lost.
+Work that uses another context can overlap with the next holder.`,
 	Requires: []*analysis.Analyzer{inspect.Analyzer},
 	Run:      checkContexts,
 }
@@ -25,7 +26,8 @@ func checkContexts(pass *analysis.Pass) (any, error) {
 			continue
 		}
 		if ctx := contextFromOutside(pass.TypesInfo, fn); ctx != nil {
-			pass.ReportRangef(ctx, "this work goes on after the lock is lost: pass the context that %s gives to the function, not %s",
+			pass.ReportRangef(ctx, "this call continues after the lock is lost: "+
+				"pass the context that %s provides, not %s",
 				called(pass.TypesInfo, call), types.ExprString(ctx))
 		}
 	}

@@ -14,9 +14,10 @@ import (
 
 var fenceAnalyzer = &analysis.Analyzer{
 	Name: "lockfence",
-	Doc: `find fences that are compared in Go before a write
+	Doc: `report fences that are compared in Go before a write
 
-Between a comparison in Go and the write that follows, a newer holder can write. The resource has to compare and write in one step.`,
+A newer holder can write between the comparison and the write. The resource
+must compare and write atomically.`,
 	Requires: []*analysis.Analyzer{inspect.Analyzer},
 	Run:      checkFences,
 }
@@ -27,8 +28,9 @@ func checkFences(pass *analysis.Pass) (any, error) {
 			continue
 		}
 		if write := writeAfter(pass.TypesInfo, c); write != nil {
-			pass.ReportRangef(e, "a newer holder can write between this comparison and line %d: let the resource do both in one step, "+
-				"as Fence.Set does, or UPDATE ... WHERE fence <= ?", pass.Fset.Position(write.Pos()).Line)
+			pass.ReportRangef(e, "a newer holder can write between this comparison and line %d: "+
+				"compare and write atomically, with Fence.Set or UPDATE ... WHERE fence <= ?",
+				pass.Fset.Position(write.Pos()).Line)
 		}
 	}
 	return nil, nil

@@ -1,21 +1,24 @@
-// Package lockcheck finds misuse of the distributed lock github.com/lock/lock in Go programs. The command is cmd/lockcheck:
+// Package lockcheck reports misuse of github.com/lock/lock:
 //
-//	cd lockcheck && go install ./cmd/lockcheck
+//	go install github.com/lock/lock/lockcheck/cmd/lockcheck@latest
 //	lockcheck ./...
 //
-// Each rule is an analyzer of its own in [Analyzers]. In doubt a rule says nothing. Code for tests is left out, as it misuses
-// locks on purpose: files whose names end with _test.go, and files that import testing.
+// Each rule is a separate analyzer in [Analyzers], and reports only clear
+// mistakes. Tests often misuse locks on purpose, so _test.go files and files
+// that import testing are skipped.
 //
 // # lockcontext
 //
-// The context that Do gives to its function ends when the lock is lost. Work with another context goes on, beside the next holder.
+// The context that Do passes to its function is canceled when the lock is lost.
+// Work that uses another context can overlap with the next holder.
 //
 //	locker.Do(ctx, "n", func(context.Context) error { return work(ctx) })     // wrong
 //	locker.Do(ctx, "n", func(ctx context.Context) error { return work(ctx) }) // right
 //
 // # lockloss
 //
-// A lock from Acquire has a context too. A function that never looks at it, nor at the fence, does not stop when the lock is lost.
+// A Lock's context is canceled when the lock is lost. A function that does not
+// use that context, the fence or Valid can overlap with the next holder.
 //
 //	lk, err := locker.Acquire(ctx, "n")
 //	...
@@ -24,7 +27,8 @@
 //
 // # lockrelease
 //
-// A lock that is dropped keeps others waiting until the garbage collector has found it and its TTL is over.
+// A leaked lock blocks other callers until it has been garbage-collected and
+// its lease has expired.
 //
 //	lk, err := locker.Acquire(ctx, "n")
 //	if err != nil {
@@ -36,8 +40,8 @@
 //
 // # lockfence
 //
-// Between a comparison of fences in Go and the write that follows, a newer holder can write. The resource has to compare and write in
-// one step.
+// A newer holder can write between the comparison and the write. The resource
+// must compare and write atomically.
 //
 //	if stored <= fence {
 //		_, err = db.ExecContext(ctx, "UPDATE t SET v = ?, fence = ?", v, fence) // wrong
@@ -46,7 +50,8 @@
 //
 // # lockreentry
 //
-// A function that takes the lock it runs under would wait for itself, so the library returns ErrReentrant at once.
+// Locks are not reentrant. The inner call would deadlock, so it returns
+// ErrReentrant.
 //
 //	locker.Do(ctx, "n", func(ctx context.Context) error {
 //		return locker.Do(ctx, "n", work) // wrong
@@ -54,8 +59,9 @@
 //
 // # lockttl
 //
-// A busy process can't renew a lease of less than a second in time. After a crash others wait for the TTL, so more than ten minutes are too
-// long; work may take longer than the TTL, as a held lock is renewed.
+// A busy process may not renew a short lease in time, and a long lease delays
+// recovery from a crash. The TTL need not cover the work, because a held lock
+// is renewed.
 //
 //	lock.WithTTL(100*time.Millisecond) // wrong
 //	lock.WithTTL(time.Hour)            // wrong

@@ -12,10 +12,10 @@ import (
 
 var lossAnalyzer = &analysis.Analyzer{
 	Name: "lockloss",
-	Doc: `find work under an acquired lock that nothing stops when the lock is lost
+	Doc: `report work that does not stop when an acquired lock is lost
 
-The context of a Lock ends when the lock is lost. A function that neither uses it, nor the fence, nor asks the Lock whether it is valid,
-works on beside the next holder.`,
+A Lock's context is canceled when the lock is lost. A function that does not
+use that context, the fence or Valid can overlap with the next holder.`,
 	Requires: []*analysis.Analyzer{inspect.Analyzer, ctrlflow.Analyzer},
 	Run:      checkLosses,
 }
@@ -30,7 +30,8 @@ func checkLosses(pass *analysis.Pass) (any, error) {
 			continue
 		}
 		if ctx := a.workUnderLock(); ctx != nil {
-			pass.ReportRangef(ctx, "this work goes on after the lock is lost: pass %s.Context(), not %s, or use Do", a.lock.Name(), types.ExprString(ctx))
+			pass.ReportRangef(ctx, "this call continues after the lock is lost: "+
+				"pass %s.Context(), not %s, or use Do", a.lock.Name(), types.ExprString(ctx))
 		}
 	}
 	return nil, nil

@@ -13,9 +13,10 @@ import (
 
 var reentryAnalyzer = &analysis.Analyzer{
 	Name: "lockreentry",
-	Doc: `find functions under a lock that take the same lock again
+	Doc: `report critical sections that acquire their own lock again
 
-They would wait for themselves, so the library returns ErrReentrant at once.`,
+Locks are not reentrant. The inner call would deadlock, so it returns
+ErrReentrant.`,
 	Requires: []*analysis.Analyzer{inspect.Analyzer},
 	Run:      checkReentry,
 }
@@ -38,7 +39,8 @@ func checkReentry(pass *analysis.Pass) (any, error) {
 			inner := c.Node().(*ast.CallExpr)
 			if inner != outer && takesName[called(pass.TypesInfo, inner)] && isSameLock(pass.TypesInfo, outer, inner) &&
 				mentions(pass.TypesInfo, inner.Args[0], holders...) {
-				pass.ReportRangef(inner, "this fails with ErrReentrant, as line %d holds %s already: lock once, outside, and pass the context on",
+				pass.ReportRangef(inner, "this call returns ErrReentrant because line %d holds %s already: "+
+					"acquire the lock once and pass its context down",
 					pass.Fset.Position(outer.Pos()).Line, types.ExprString(outer.Args[1]))
 			}
 		}

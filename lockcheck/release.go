@@ -11,9 +11,10 @@ import (
 
 var releaseAnalyzer = &analysis.Analyzer{
 	Name: "lockrelease",
-	Doc: `find locks that are not released on every path
+	Doc: `report locks that are not released on every path
 
-A lock that is dropped keeps others waiting until the garbage collector has found it and its TTL is over.`,
+A leaked lock blocks other callers until it has been garbage-collected and
+its lease has expired.`,
 	Requires: []*analysis.Analyzer{inspect.Analyzer, ctrlflow.Analyzer},
 	Run:      checkReleases,
 }
@@ -29,7 +30,8 @@ func checkReleases(pass *analysis.Pass) (any, error) {
 			continue
 		}
 		if isDropped(c.Parent().Node()) {
-			pass.ReportRangef(call, "nobody can release the lock that %s returns: keep it and release it, use Do, or ask Inspect who holds it", name)
+			pass.ReportRangef(call, "the lock that %s returns is discarded: "+
+				"release it, use Do, or call Inspect to see the holder", name)
 		} else if a := newAcquisition(pass, c); a != nil && !a.isReleasedBefore() {
 			a.reportLeak()
 		}
@@ -62,7 +64,8 @@ func (a *acquisition) reportLeak() {
 		return true
 	})
 	if leak != nil {
-		a.pass.ReportRangef(a.stmt, "%s is not released before the return in line %d: write defer %[1]s.Release(ctx) after the check of the error, or use Do",
+		a.pass.ReportRangef(a.stmt, "%s is not released before the return on line %d: "+
+			"add defer %[1]s.Release(ctx) after the error check, or use Do",
 			a.lock.Name(), a.pass.Fset.Position(leak.Pos()).Line)
 	}
 }

@@ -11,10 +11,11 @@ import (
 
 var ttlAnalyzer = &analysis.Analyzer{
 	Name: "lockttl",
-	Doc: `find TTLs below a second or above ten minutes
+	Doc: `report TTLs below one second or above ten minutes
 
-A busy process can't renew a short lease in time, and loses it. A long lease keeps others waiting after a crash; work may take longer than
-the TTL, as a held lock is renewed.`,
+A busy process may not renew a short lease in time, and a long lease delays
+recovery from a crash. The TTL need not cover the work, because a held lock
+is renewed.`,
 	Requires: []*analysis.Analyzer{inspect.Analyzer},
 	Run:      checkTTLs,
 }
@@ -31,9 +32,11 @@ func checkTTLs(pass *analysis.Pass) (any, error) {
 		ns, _ := constant.Int64Val(constant.ToInt(value))
 		switch ttl := time.Duration(ns); {
 		case ttl < time.Second:
-			pass.ReportRangef(call.Args[0], "a busy process loses locks with a TTL of %v: use a second or more", ttl)
+			pass.ReportRangef(call.Args[0], "a busy process can lose locks with a TTL of %v: "+
+				"use at least one second", ttl)
 		case ttl > 10*time.Minute:
-			pass.ReportRangef(call.Args[0], "after a crash others wait for %v: use a shorter TTL, as a held lock is renewed for as long as the work takes", ttl)
+			pass.ReportRangef(call.Args[0], "a crash blocks other callers for up to %v: "+
+				"use a shorter TTL; held locks are renewed automatically", ttl)
 		}
 	}
 	return nil, nil

@@ -1,9 +1,11 @@
-// Command lockcheck finds misuse of the distributed lock github.com/lock/lock in Go programs:
+// Command lockcheck reports misuse of github.com/lock/lock:
 //
 //	lockcheck ./...
 //	go vet -vettool=$(which lockcheck) ./...
 //
-// "lockcheck help" lists the rules. Each has a flag with its name: -lockttl=false leaves one out, -lockttl checks it alone.
+// "lockcheck help" lists the rules. Each has a flag: -lockttl=false disables
+// that rule, and -lockttl runs it alone.
+//
 // The exit code is 0 if nothing was found.
 package main
 

@@ -20,7 +20,7 @@ func TestTheCommandFindsAMistakeAndNoneInTheExamples(t *testing.T) {
 	}
 	for _, command := range [][]string{{tool, "./ttl"}, {"go", "vet", "-vettool=" + tool, "./ttl"}} {
 		said, err := run(t, "../../testdata", command...)
-		if err == nil || !strings.Contains(said, "ttl.go:14:16: a busy process loses locks") {
+		if err == nil || !strings.Contains(said, "ttl.go:14:16: a busy process can lose locks") {
 			t.Errorf("%v does not report the short TTL: %v\n%s", command, err, said)
 		}
 	}

@@ -24,24 +24,24 @@ type service struct {
 
 func (s *service) wrong(ctx context.Context, lk *lock.Lock) {
 	_ = s.locker.Do(ctx, "n", func(context.Context) error {
-		return work(ctx) // want `this work goes on after the lock is lost: pass the context that Locker.Do gives to the function, not ctx`
+		return work(ctx) // want `this call continues after the lock is lost: pass the context that Locker.Do provides, not ctx`
 	})
 	_ = lock.TryDo(ctx, "n", func(_ context.Context) error {
-		return work(context.Background()) // want `the context that lock.TryDo gives to the function, not context.Background\(\)`
+		return work(context.Background()) // want `the context that lock.TryDo provides, not context.Background\(\)`
 	})
 	_ = s.locker.Once(ctx, "n", time.Hour, func(lockCtx context.Context) error {
 		return s.rdb.Set(s.ctx, "k", 1, 0).Err() // want `not s.ctx`
 	})
 	_ = s.locker.DoAll(ctx, []string{"n", "m"}, func(context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, time.Second) // want `Locker.DoAll gives to the function, not ctx`
+		ctx, cancel := context.WithTimeout(ctx, time.Second) // want `Locker.DoAll provides, not ctx`
 		defer cancel()
 		return work(ctx)
 	})
 	_ = lk.Do(func(context.Context) error {
-		return s.locker.TryDo(ctx, "inner", work) // want `Lock.Do gives to the function, not ctx`
+		return s.locker.TryDo(ctx, "inner", work) // want `Lock.Do provides, not ctx`
 	})
 	_ = leader.Run(ctx, s.locker, "n", func(context.Context) error {
-		go work(ctx) // want `leader.Run gives to the function, not ctx`
+		go work(ctx) // want `leader.Run provides, not ctx`
 		return nil
 	})
 }

@@ -13,7 +13,7 @@ import (
 var errStale = errors.New("stale")
 
 func comparesFirst(ctx context.Context, db *sql.DB, lk *lock.Lock, stored int64) error {
-	if int64(lk.Fence()) < stored { // want `a newer holder can write between this comparison and line 19: let the resource do both in one step, as Fence.Set does, or UPDATE ... WHERE fence <= \?`
+	if int64(lk.Fence()) < stored { // want `a newer holder can write between this comparison and line 19: compare and write atomically, with Fence.Set or UPDATE ... WHERE fence <= \?`
 		return errStale
 	}
 	_, err := db.ExecContext(ctx, "UPDATE t SET fence = ?", lk.Fence())

@@ -17,7 +17,7 @@ func deaf(ctx context.Context, l *lock.Locker) error {
 		return err
 	}
 	defer lk.Release(ctx)
-	return work(ctx) // want `this work goes on after the lock is lost: pass lk.Context\(\), not ctx, or use Do`
+	return work(ctx) // want `this call continues after the lock is lost: pass lk.Context\(\), not ctx, or use Do`
 }
 
 func deafWithTimeout(ctx context.Context, l *lock.Locker) error {

@@ -17,13 +17,13 @@ func work(context.Context) error { return nil }
 
 func (s *service) wrong(ctx context.Context) {
 	_ = s.locker.Do(ctx, "n", func(ctx context.Context) error {
-		return s.locker.Do(ctx, name, work) // want `this fails with ErrReentrant, as line 19 holds "n" already: lock once, outside, and pass the context on`
+		return s.locker.Do(ctx, name, work) // want `this call returns ErrReentrant because line 19 holds "n" already: acquire the lock once and pass its context down`
 	})
 	_ = lock.Do(ctx, name, func(held context.Context) error {
 		ctx, cancel := context.WithTimeout(held, time.Second)
 		defer cancel()
 		return lock.Do(ctx, "m", func(ctx context.Context) error {
-			return lock.TryDo(ctx, "n", work) // want `as line 22 holds name already`
+			return lock.TryDo(ctx, "n", work) // want `because line 22 holds name already`
 		})
 	})
 	_ = s.locker.TryDo(ctx, "n", func(ctx context.Context) error {

@@ -13,7 +13,7 @@ func work(context.Context) error { return nil }
 func done() bool                 { return false }
 
 func dropped(ctx context.Context, l *lock.Locker) error {
-	l.Acquire(ctx, "n")                 // want `nobody can release the lock that Locker.Acquire returns: keep it and release it, use Do, or ask Inspect who holds it`
+	l.Acquire(ctx, "n")                 // want `the lock that Locker.Acquire returns is discarded: release it, use Do, or call Inspect to see the holder`
 	go l.AcquireAll(ctx, []string{"n"}) // want `Locker.AcquireAll returns`
 	_, _ = l.Resume(ctx, "ticket")      // want `Locker.Resume returns`
 	var _, failed = l.Acquire(ctx, "n") // want `Locker.Acquire returns`
@@ -22,7 +22,7 @@ func dropped(ctx context.Context, l *lock.Locker) error {
 }
 
 func never(ctx context.Context, l *lock.Locker) error {
-	lk, err := l.Acquire(ctx, "n") // want `lk is not released before the return in line 29: write defer lk.Release\(ctx\) after the check of the error, or use Do`
+	lk, err := l.Acquire(ctx, "n") // want `lk is not released before the return on line 29: add defer lk.Release\(ctx\) after the error check, or use Do`
 	if err != nil {
 		return err
 	}
@@ -30,7 +30,7 @@ func never(ctx context.Context, l *lock.Locker) error {
 }
 
 func notOnOnePath(ctx context.Context, l *lock.Locker) error {
-	lk, err := l.Acquire(ctx, "n") // want `before the return in line 38`
+	lk, err := l.Acquire(ctx, "n") // want `before the return on line 38`
 	if err != nil {
 		return err
 	}
@@ -42,7 +42,7 @@ func notOnOnePath(ctx context.Context, l *lock.Locker) error {
 }
 
 func afterAnotherError(ctx context.Context, l *lock.Locker) error {
-	lk, err := l.Acquire(ctx, "n") // want `before the return in line 51`
+	lk, err := l.Acquire(ctx, "n") // want `before the return on line 51`
 	if err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func afterAnotherError(ctx context.Context, l *lock.Locker) error {
 }
 
 func unlessHeld(ctx context.Context, l *lock.Locker) error {
-	lk, err := l.TryAcquire(ctx, "n") // want `before the return in line 61`
+	lk, err := l.TryAcquire(ctx, "n") // want `before the return on line 61`
 	if errors.Is(err, lock.ErrHeld) {
 		return nil
 	}
@@ -63,7 +63,7 @@ func unlessHeld(ctx context.Context, l *lock.Locker) error {
 
 func inALoop(ctx context.Context, l *lock.Locker) {
 	for _, name := range []string{"a", "b"} {
-		lk, err := l.Acquire(ctx, name) // want `before the return in line 72`
+		lk, err := l.Acquire(ctx, name) // want `before the return on line 72`
 		if err != nil {
 			continue
 		}

@@ -11,8 +11,8 @@ const short = 999 * time.Millisecond
 
 func options(configured time.Duration) []lock.Option {
 	return []lock.Option{
-		lock.WithTTL(short),                        // want `a busy process loses locks with a TTL of 999ms: use a second or more`
-		lock.WithTTL(10*time.Minute + time.Second), // want `after a crash others wait for 10m1s: use a shorter TTL`
+		lock.WithTTL(short),                        // want `a busy process can lose locks with a TTL of 999ms: use at least one second`
+		lock.WithTTL(10*time.Minute + time.Second), // want `a crash blocks other callers for up to 10m1s: use a shorter TTL`
 		lock.WithTTL(time.Second),
 		lock.WithTTL(10 * time.Minute),
 		lock.WithTTL(configured),
