@@ -1,0 +1,70 @@
+package install
+
+import (
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock/internal/redistest"
+)
+
+const (
+	library  = "github.com/lock/lock"
+	repoRoot = "../.."
+)
+
+// addons are the directories of the modules that require the library.
+var addons = []string{"lockcron", "lockotel", "lockprom", "examples/sqlfence"}
+
+// run runs a command in dir, requires it to succeed, and returns its output.
+func run(t *testing.T, dir, name string, args ...string) string {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := exec.CommandContext(t.Context(), name, args...)
+	cmd.Dir, cmd.Stderr = dir, &stderr
+	cmd.Env = append(cmd.Environ(), "GOWORK=off", "TZ=UTC")
+	out, err := cmd.Output()
+	require.NoError(t, err, "%s\n%s%s", cmd, out, &stderr)
+	return strings.TrimSpace(string(out))
+}
+
+func requireHistory(t *testing.T) {
+	t.Helper()
+	out, err := exec.Command("git", "rev-parse", "--is-shallow-repository").Output()
+	if err != nil || string(out) != "false\n" {
+		redistest.Missing(t, "this checkout lacks history; run: git fetch --unshallow")
+	}
+}
+
+// libraryVersion returns the version of the library that the module in dir uses.
+func libraryVersion(t *testing.T, dir string) string {
+	t.Helper()
+	return run(t, dir, "go", "list", "-m", "-f", "{{.Version}}", library)
+}
+
+// Unlike TestInstall, this test checks the working tree, and reuses the
+// dependencies that other tests have compiled.
+func TestAddonsBuildAgainstPin(t *testing.T) {
+	requireHistory(t)
+	sources := cacheDir(t, "lock-pins")
+	for _, addon := range addons {
+		t.Run(addon, func(t *testing.T) {
+			dir, temp := filepath.Join(repoRoot, addon), t.TempDir()
+			pin := libraryVersion(t, dir)
+			commit := pin[strings.LastIndex(pin, "-")+1:]
+			run(t, dir, "git", "merge-base", "--is-ancestor", commit, "HEAD")
+			require.Equal(t, run(t, dir, "git", "show", "-s", "--abbrev=12",
+				"--date=format-local:%Y%m%d%H%M%S", "--format=v0.0.0-%cd-%h", commit), pin)
+
+			archive := filepath.Join(temp, "source.tar")
+			run(t, repoRoot, "git", "archive", "--prefix="+commit+"/", "-o", archive, commit)
+			run(t, sources, "tar", "-xf", archive)
+			run(t, dir, "cp", "go.mod", "go.sum", temp)
+			run(t, temp, "go", "mod", "edit", "-replace", library+"="+filepath.Join(sources, commit))
+			run(t, dir, "go", "build", "-modfile="+filepath.Join(temp, "go.mod"), "./...")
+		})
+	}
+}
