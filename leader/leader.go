@@ -40,6 +40,9 @@ import (
 // several permits is refused.
 func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context.Context) error) error {
 	l = l.With(lock.WithMaxWait(0), lock.WithExclusive())
+	// This marker keeps lockprom and lockotel from reporting the lock as stuck.
+	// The key's type is unnamed so that modules can share it without an import.
+	ctx = context.WithValue(ctx, struct{ LockElection string }{name}, true)
 	var pause sched.Backoff
 	var failures observe.Throttle
 	for {

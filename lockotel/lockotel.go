@@ -55,7 +55,7 @@ func WithMaxGroups(n int) Option {
 
 // WithLongLived identifies locks that are meant to be held for a long time.
 // They do not count towards the age of the oldest hold and wait, so they do not
-// look stuck. The elections of lockcron.Campaign are excluded automatically.
+// look stuck. leader.Run and lockcron.Campaign are excluded automatically.
 func WithLongLived(f func(name string) bool) Option {
 	return func(t *Telemetry) { t.tracker.longLived = f }
 }

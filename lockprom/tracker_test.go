@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/leader"
 	"github.com/lock/lock/lockprom"
 	"github.com/lock/lock/locktest"
 )
@@ -124,10 +125,11 @@ func TestAgesExcludeLongLived(t *testing.T) {
 		for range 2 {
 			go l.Do(t.Context(), "batch", hang)
 			go l.Do(election, "cron", hang)
+			go leader.Run(t.Context(), l, "controller", hang)
 		}
 		time.Sleep(time.Minute)
 		requireAges(t, m, 0, 0)
-		require.EqualValues(t, 2, scrape(t, m)["lock_waiting/"])
+		require.EqualValues(t, 3, scrape(t, m)["lock_waiting/"])
 
 		go l.Do(election, "taken by the leader", hang)
 		time.Sleep(time.Minute)
