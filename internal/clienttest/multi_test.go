@@ -607,7 +607,7 @@ func TestDoAllLeavesFairnessWindow(t *testing.T) {
 			l := w.Direct(t, lock.WithPollers())
 			busy.Go(func() {
 				for time.Now().Before(end) {
-					_ = l.DoAll(context.Background(), []string{"a", "b"}, func(context.Context) error { time.Sleep(5 * time.Millisecond); return nil })
+					_ = l.DoAll(context.Background(), []string{"a", "b"}, func(context.Context) error { time.Sleep(23 * time.Millisecond); return nil })
 				}
 			})
 		}
