@@ -28,9 +28,9 @@ func brokenError(reason string) error {
 // during a slot migration or under an ACL, it reads them one by one, and leaves
 // out a fence counter or queue that cannot be read.
 func (s *Store) Inspect(ctx context.Context, key driver.Key) (driver.Info, error) {
-	reply, err := s.runRaw(ctx, s.scripts.Inspect, 3, key.Lock, key.Fence, key.Queue)
+	reply, err := s.runInspect(ctx, 3, key.Lock, key.Fence, key.Queue)
 	if transport.AllowsFallback(err) {
-		reply, err = s.runRaw(ctx, s.scripts.Inspect, 1, key.Lock)
+		reply, err = s.runInspect(ctx, 1, key.Lock)
 		if list, ok := reply.([]any); ok && len(list) == 5 {
 			list[2], list[3] = s.tryRead(ctx, "get", key.Fence), s.tryRead(ctx, "llen", key.Queue)
 			if waiting, _ := list[3].(int64); waiting > 0 {
@@ -40,6 +40,16 @@ func (s *Store) Inspect(ctx context.Context, key driver.Key) (driver.Info, error
 	}
 	info, _, err := s.readInspected(reply, err)
 	return info, err
+}
+
+// runInspect runs Scripts.Inspect and returns the transport's last error. The
+// script takes no lock, so the outcome of an earlier send does not matter.
+func (s *Store) runInspect(ctx context.Context, args ...any) (reply any, err error) {
+	_ = resendOnce(ctx, func(unanswered int) error {
+		reply, err = s.runRaw(ctx, s.scripts.Inspect, unanswered, args)
+		return s.outcome(err)
+	})
+	return reply, err
 }
 
 // tryRead returns the reply to a command, or nil if it fails.
@@ -117,7 +127,7 @@ func (s *Store) BreakIf(
 	if r.Now && s.permits != nil {
 		args = append(args, "break:now") // selects the permit: see package semaphore
 	}
-	info, token, err := s.readInspected(s.runRaw(ctx, s.scripts.Inspect, args...))
+	info, token, err := s.readInspected(s.runInspect(ctx, args...))
 	switch {
 	case err != nil:
 		return err

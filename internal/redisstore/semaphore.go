@@ -30,18 +30,16 @@ func (s *Store) WithPermits(n int, prelude, acquirePrelude string) *Store {
 // the keys and the arguments. A semaphore's Store appends its number of
 // permits.
 func (s *Store) Run(ctx context.Context, script *transport.Script, args ...any) (any, error) {
-	reply, err := s.runRaw(ctx, script, args...)
+	reply, err := s.runRaw(ctx, script, 0, args)
 	return reply, s.outcome(err)
 }
 
 // runRaw is like Run, but returns the transport's error untranslated.
-func (s *Store) runRaw(ctx context.Context, script *transport.Script, args ...any) (reply any, err error) {
-	_ = resendOnce(ctx, func(unanswered int) error {
-		reply, _, err = s.client.Run(ctx, script, unanswered, 0, func(_ *transport.Message, cmd []any) []any {
-			return s.appendPermits(append(cmd, args...))
-		})
-		return s.outcome(err)
-	})
+func (s *Store) runRaw(
+	ctx context.Context, script *transport.Script, unanswered int, args []any,
+) (any, error) {
+	fill := func(_ *transport.Message, cmd []any) []any { return s.appendPermits(append(cmd, args...)) }
+	reply, _, err := s.client.Run(ctx, script, unanswered, 0, fill)
 	return reply, err
 }
 
