@@ -46,12 +46,10 @@ local SUBSCRIPTION_NEEDS_CLASSIC = 2 -- the entry was lost; use SUBSCRIBE
 
 -- Appends a queue entry. Returns its position, or NOT_QUEUED if the queue is full.
 local function enqueue(key, new_entry)
-  local position = redis.call('RPUSH', key, new_entry)
-  if position > MAX_WAITERS then
-    redis.call('LREM', key, -1, new_entry)
+  if redis.call('LLEN', key) >= MAX_WAITERS then
     return NOT_QUEUED
   end
-  return position
+  return redis.call('RPUSH', key, new_entry)
 end
 
 local value = redis.call('GET', lock_key)
