@@ -32,9 +32,9 @@ import (
 //
 // A renewal without a reply is resent after a ninth of the TTL, which allows
 // six attempts per lease. Earlier attempts stay in flight, so each uses a
-// different connection. The first two use the client's main pool, the third its
-// pipeline pool, and the fourth probes for a working connection: see
-// transport.RenewalRoute.
+// different connection. The first two use the client's main pool where go-redis
+// allows that, the third its pipeline pool, and the fourth probes for a working
+// connection: see transport.RenewalRoute.
 type watchdog struct {
 	lease.Schedule
 	store  driver.Store

@@ -30,7 +30,7 @@ func (c *Coordinator) tokenFor(key string) string {
 	if c.queuer == nil || c.noQueue.Has(key) {
 		return newToken(0x40)
 	}
-	return newToken(0x80)
+	return NewToken()
 }
 
 // trackToken updates the token, its wait queue entry (Place) and its count of

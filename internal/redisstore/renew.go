@@ -63,7 +63,7 @@ func (s *Store) renewGroup(
 			retry = append(retry, group[k])
 			continue
 		}
-		if err == nil && !needsProlong(r) && !s.renewLoaded.Load() {
+		if err == nil && !needsProlong(r) {
 			s.renewLoaded.Store(true)
 		}
 		reply, err := s.readRenewed(ms[k].Cmder.(*redis.Cmd), err, needsProlong(r))
