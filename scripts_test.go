@@ -448,3 +448,27 @@ func TestReleasePublishesOnlyFinalGrant(t *testing.T) {
 		})
 	}
 }
+
+// A holder that passes for another library's makes its waiters poll.
+func TestEnterClassifiesHolder(t *testing.T) {
+	const token = "0b9d3c52-7a41-8e06-9f2d-5c8e1a7b4d30"
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		for suffix, want := range map[string]driver.AcquireReply{
+			"":                       {},
+			" 1 api":                 {Owner: "api"},
+			":kept 1 api":            {},
+			":broken":                {},
+			":broken\n1 hung job":    {},
+			":broken 1 api\nit hung": {Owner: "api"},
+			":17":                    {Deaf: true},
+		} {
+			require.NoError(t, w.Mini.Set("lock:n", token+suffix))
+			got, err := lock.NewStore(w.Client).Acquire(t.Context(), driver.AcquireRequest{
+				Key: driver.Key{Lock: "lock:n", Queue: "queue"}, Token: "waiter", TTL: time.Second, Wait: true,
+			})
+			require.ErrorIs(t, err, driver.ErrHeld)
+			require.Equal(t, want.Deaf, got.Deaf, "%q", suffix)
+			require.Equal(t, want.Owner, got.Owner, "%q", suffix)
+		}
+	})
+}

@@ -11,16 +11,15 @@ local HOLDER_QUEUE_UNAWARE = 2 -- it only publishes its release
 local function describe_holder(value)
   local HASH_DIGITS, QUEUE_AWARE_VERSION = 16, '8'
   local token, version, mark, rest =
-    string.match(value .. ' ', '^(%x+%-%x+%-([48])%x+%-%x+%-%x+):?(%l*) (.*)$')
-  local detail = ''
+    string.match(value, '^(%x+%-%x+%-([48])%x+%-%x+%-%x+):?(%l*)(.*)$')
+  if not token or (rest ~= '' and not string.find(rest, '^[ \n]')) then
+    return string.sub(redis.sha1hex(value), 1, HASH_DIGITS), HOLDER_FOREIGN
+  end
   if mark == 'done' then
-    detail = ' done'
-  elseif mark ~= 'kept' and rest and rest ~= '' then
-    detail = ' ' .. string.sub(rest, 1, -2) -- without the space added above
+    rest = ' done'
+  elseif mark == 'kept' then
+    rest = ''
   end
-  local kind = HOLDER_FOREIGN
-  if version then
-    kind = version == QUEUE_AWARE_VERSION and HOLDER_QUEUE_AWARE or HOLDER_QUEUE_UNAWARE
-  end
-  return string.sub(redis.sha1hex(token or value), 1, HASH_DIGITS) .. detail, kind
+  local kind = version == QUEUE_AWARE_VERSION and HOLDER_QUEUE_AWARE or HOLDER_QUEUE_UNAWARE
+  return string.sub(redis.sha1hex(token), 1, HASH_DIGITS) .. rest, kind
 end
