@@ -13,13 +13,13 @@ import (
 
 func breakCommand() *cli.Command {
 	return &cli.Command{
-		Name: "break", Usage: "open a lock whose holder hangs", ArgsUsage: "NAME",
-		Description: "The holder is told at its next renewal, and the next gets the lock when the holder releases it, or at the latest when its lease ends. Code that hangs and\n" +
-			"does not look at its context goes on after that: stop its process first if this must not be.",
+		Name: "break", Usage: "revoke a lock whose holder is stuck", ArgsUsage: "NAME",
+		Description: "The holder finds out at its next renewal. The next waiter gets the lock when the holder releases it or the lease expires. Code that\n" +
+			"ignores its context keeps running after that; if that is unsafe, stop its process first.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "reason", Usage: "is told to the holder, and stands in its log"},
-			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "don't ask"},
-			&cli.BoolFlag{Name: "now", Usage: "free the lock at once: only if its holder is known to be dead"},
+			&cli.StringFlag{Name: "reason", Usage: "explanation for the holder's error and log"},
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
+			&cli.BoolFlag{Name: "now", Usage: "free the lock immediately; safe only if the holder is dead"},
 		},
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			i, l, err := inspect(ctx, cmd)
@@ -32,16 +32,16 @@ func breakCommand() *cli.Command {
 			}
 			if !cmd.Bool("yes") {
 				if !term.IsTerminal(int(os.Stdin.Fd())) {
-					return cli.Exit("this is no terminal: pass --yes to confirm", exitUsage)
+					return cli.Exit("standard input is not a terminal: pass --yes to confirm", exitUsage)
 				}
 				question := "Break it? [y/N] "
 				if cmd.Bool("now") {
-					question = fmt.Sprintf("Is %s certainly dead? If it lives, two will run at once. Free the lock? [y/N] ", holder(i))
+					question = fmt.Sprintf("If %s is still running, there will be two holders. Free the lock? [y/N] ", holder(i))
 				}
 				fmt.Fprint(cmd.Root().Writer, question)
 				answer, _ := bufio.NewReader(cmd.Root().Reader).ReadString('\n')
 				if a := strings.ToLower(strings.TrimSpace(answer)); a != "y" && a != "yes" {
-					return cli.Exit("it is as it was", 1)
+					return cli.Exit("nothing was broken", 1)
 				}
 			}
 			now, err := l.Inspect(ctx, i.Name)
@@ -49,7 +49,7 @@ func breakCommand() *cli.Command {
 				return err
 			}
 			if now.Token != i.Token {
-				return cli.Exit("another has it by now: look again", exitHeld)
+				return cli.Exit("the holder has changed; nothing was broken", exitHeld)
 			}
 			if cmd.Bool("now") {
 				err = l.BreakNow(ctx, i.Name)

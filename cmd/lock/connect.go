@@ -44,7 +44,7 @@ func connect(cmd *cli.Command, opts ...lock.Option) (l *lock.Locker, clients []r
 	case 1:
 		return lock.New(clients[0], opts...), clients, nil
 	case 2:
-		return nil, nil, errors.New("two nodes are no more than one: a Redlock takes three or five")
+		return nil, nil, errors.New("a Redlock needs at least three nodes")
 	default:
 		return redlock.New(clients, opts...), clients, nil
 	}
@@ -56,14 +56,14 @@ func owner(cmd *cli.Command) string {
 		return lock.ProcessOwner()
 	}
 	host, _ := os.Hostname()
-	return cmp.Or(os.Getenv("SUDO_USER"), os.Getenv("USER"), "somebody") + "@" + host
+	return cmp.Or(os.Getenv("SUDO_USER"), os.Getenv("USER"), "unknown") + "@" + host
 }
 
 // client makes a client of a URL. No error has the password in it.
 func client(text string, cluster bool) (redis.UniversalClient, error) {
 	u, err := url.Parse(text)
 	if err != nil {
-		return nil, errors.New("the URL of Redis must look like redis://host:6379") // err has all of it
+		return nil, errors.New("the URL must look like redis://host:6379") // err has all of it
 	}
 	fail := func(err error) error { return fmt.Errorf("%s: %w", u.Redacted(), err) }
 	switch {

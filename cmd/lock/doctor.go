@@ -25,12 +25,12 @@ type finding struct {
 
 func doctorCommand() *cli.Command {
 	return &cli.Command{
-		Name: "doctor", Usage: "check whether a Redis is fit for locks",
-		Description: "It changes nothing, unless --probe is given. The exit status is 1 if something is bad.",
+		Name: "doctor", Usage: "check that a Redis server is suitable for locks",
+		Description: "Writes nothing unless --probe is given. Exits with 1 if any finding is bad.",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "probe", Usage: "also take, pass on and release a lock with a random name"},
-			&cli.DurationFlag{Name: "ttl", Value: 10 * time.Second, Usage: "the TTL that your locks have"},
-			&cli.StringFlag{Name: "as", Usage: "check the rights of this user of Redis, as an administrator; by default those of the connection"},
+			&cli.BoolFlag{Name: "probe", Usage: "also acquire and release a lock with a random name"},
+			&cli.DurationFlag{Name: "ttl", Value: 10 * time.Second, Usage: "the TTL of your locks"},
+			&cli.StringFlag{Name: "as", Usage: "check this Redis user's permissions instead of your own"},
 		},
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			_, clients, err := connect(cmd)
@@ -76,18 +76,18 @@ func doctorCommand() *cli.Command {
 func examine(ctx context.Context, c redis.UniversalClient, ttl time.Duration, cluster bool, tell func(finding)) bool {
 	trip, err := roundTrip(ctx, c)
 	if err != nil {
-		tell(finding{"bad", "no answer: " + err.Error(), "", "Look at the address, the password and the network."})
+		tell(finding{"bad", "cannot use the server: " + err.Error(), "", "Check the address, the password and the network."})
 		return false
 	}
 	f := finding{Level: "ok", What: fmt.Sprintf("a round trip takes %v", trip.Round(10*time.Microsecond))}
 	if trip > ttl/50 {
-		f = finding{"warn", f.What, fmt.Sprintf("That is much for a TTL of %v: few slow answers in a row cost a lock.", ttl), "Use a longer TTL, or a Redis that is nearer."}
+		f = finding{"warn", f.What, fmt.Sprintf("With a TTL of %v, a few slow replies in a row can lose a lock.", ttl), "Use a longer TTL or a closer server."}
 	}
 	tell(f)
 	if now, err := c.Time(ctx).Result(); err == nil {
 		if ahead := time.Until(now).Round(time.Millisecond); ahead.Abs() > time.Second {
-			tell(finding{"warn", fmt.Sprintf("its clock is %v before ours", ahead), "Leases don't mind. WithClockFencing counts on a new server's clock that is not behind the old one's.",
-				"Set the clocks by NTP."})
+			tell(finding{"warn", fmt.Sprintf("the server's clock differs from this machine's by %v", ahead), "Leases are unaffected, but WithClockFencing needs servers whose clocks agree.",
+				"Synchronise the clocks with NTP."})
 		}
 	}
 	if cluster {
@@ -97,7 +97,7 @@ func examine(ctx context.Context, c redis.UniversalClient, ttl time.Duration, cl
 	}
 	text, err := c.Info(ctx).Result()
 	if err != nil {
-		tell(finding{"warn", "INFO is refused, so nothing is known of eviction, replicas and persistence: " + err.Error(), "", "Run it as an administrator."})
+		tell(finding{"warn", "cannot check eviction, replicas or persistence: " + err.Error(), "", "Run it as an administrator."})
 		return true
 	}
 	info := map[string]string{}
@@ -133,25 +133,25 @@ func judge(info map[string]string, cluster bool) (all []finding) {
 	}
 	add("ok", "version "+version, "", "")
 	if info["role"] == "slave" {
-		add("bad", "it is a replica", "A replica refuses locks, and may be behind.", "Connect to the primary, or through Sentinel (?master_name=...).")
+		add("bad", "the server is a replica", "A replica refuses writes and may be out of date.", "Connect to the primary, or through Sentinel (?master_name=...).")
 	}
 	if info["cluster_enabled"] == "1" && !cluster {
-		add("bad", "it is a node of a cluster", "A plain client reaches the locks of one node only.", "Say --cluster, and use a redis.ClusterClient.")
+		add("bad", "the server is a cluster node", "A plain client reaches the locks of one node only.", "Pass --cluster, and use a redis.ClusterClient.")
 	}
 	if n := info["connected_slaves"]; n != "" && n != "0" {
-		add("warn", "Redis has replicas: "+n, "After a failover a lock may be gone that the replica had not heard of: then two may hold it.", "Check a fence where that matters.")
+		add("warn", "Redis has replicas: "+n, "A failover can lose a lock that has not been replicated, allowing two holders.", "Use fencing where that matters.")
 	}
 	switch policy := info["maxmemory_policy"]; {
 	case info["maxmemory"] == "0" || policy == "noeviction":
 		add("ok", "Redis evicts nothing", "", "")
 	case strings.HasPrefix(policy, "allkeys"):
-		add("bad", "Redis evicts any key when memory is short: "+policy, "A lock that is evicted is lost, and a fence counter begins again.", "Give locks a Redis with noeviction.")
+		add("bad", "Redis evicts any key when memory is short: "+policy, "Eviction loses locks and resets fence counters.", "Set maxmemory-policy to noeviction.")
 	default:
-		add("warn", "Redis evicts keys with a TTL when memory is short: "+policy, "Locks have one.", "Give locks a Redis with noeviction, or watch evicted_keys.")
+		add("warn", "Redis evicts keys with a TTL when memory is short: "+policy, "Lock keys have a TTL, so they can be evicted.", "Set maxmemory-policy to noeviction, or monitor evicted_keys.")
 	}
 	if info["aof_enabled"] == "0" {
-		add("warn", "Redis keeps no append-only file", "A restart loses locks that are held, and fence counters.",
-			"Use appendonly yes and appendfsync always, or WithClockFencing, whose numbers go on after a loss.")
+		add("warn", "Redis keeps no append-only file", "A restart loses held locks and fence counters.",
+			"Set appendonly yes and appendfsync always. WithClockFencing survives data loss.")
 	} else if info["aof_enabled"] == "1" {
 		add("ok", "Redis keeps an append-only file", "With appendfsync everysec a crash still loses the last second.", "")
 	}
@@ -161,7 +161,7 @@ func judge(info map[string]string, cluster bool) (all []finding) {
 // probe does what a service does with a lock: one holds it, and another waits until it is passed on.
 func probe(ctx context.Context, cmd *cli.Command) finding {
 	bad := func(err error) finding {
-		return finding{"bad", "a lock can't be used: " + err.Error(), "", "The text of Redis says what is in the way."}
+		return finding{"bad", "the test lock failed: " + err.Error(), "", "Fix this error and try again."}
 	}
 	waits, fell := make(chan struct{}), error(nil)
 	watch := func(e lock.Event) {
@@ -184,7 +184,7 @@ func probe(ctx context.Context, cmd *cli.Command) finding {
 	name, next := "doctor:"+rand.Text(), make(chan error, 1)
 	err = first.Do(ctx, name, func(held context.Context) error {
 		if err := second.TryDo(ctx, name, nothing); !errors.Is(err, lock.ErrHeld) {
-			return fmt.Errorf("a second caller was not kept out: %w", err)
+			return fmt.Errorf("a second caller was not refused: %w", err)
 		}
 		go func() { next <- second.Do(ctx, name, nothing) }()
 		select {
@@ -201,9 +201,9 @@ func probe(ctx context.Context, cmd *cli.Command) finding {
 	}
 	_ = second.Wait(ctx) // for its observer
 	if fell != nil {
-		return finding{"warn", "a lock was passed on, but slowly: " + fell.Error(), "Waiters ask for it instead of being told.", "Allow what is refused."}
+		return finding{"warn", "the test lock worked, but needed a fallback: " + fell.Error(), "Waiters may be slower to get a lock.", "Allow the refused command."}
 	}
-	return finding{Level: "ok", What: "a lock was taken, a second caller was kept out, and got it after that"}
+	return finding{Level: "ok", What: "the test lock excluded a second caller until it was released"}
 }
 
 func nothing(context.Context) error { return nil }

@@ -19,7 +19,7 @@ import (
 func listCommand() *cli.Command {
 	return &cli.Command{
 		Name: "ls", Usage: "list the locks that are held", ArgsUsage: "[PATTERN]",
-		Description: "The pattern is one of Redis' SCAN, such as 'job:*'.",
+		Description: "PATTERN is a Redis glob, such as 'job:*'.",
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			l, _, err := connect(cmd)
 			if err != nil {
@@ -61,7 +61,7 @@ func each(ctx context.Context, l *lock.Locker, pattern string, f func(lock.Info)
 
 func showCommand() *cli.Command {
 	return &cli.Command{
-		Name: "show", Usage: "say who holds a lock, and who waits for it", ArgsUsage: "NAME",
+		Name: "show", Usage: "show a lock's holder and waiters", ArgsUsage: "NAME",
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			i, _, err := inspect(ctx, cmd)
 			if err != nil {
@@ -90,27 +90,27 @@ func inspect(ctx context.Context, cmd *cli.Command) (i lock.Info, l *lock.Locker
 func describe(w io.Writer, i lock.Info) {
 	switch {
 	case i.Kept:
-		fmt.Fprintf(w, "%s is held by nobody, but kept by WithMinHold for another %s.\n", i.Name, left(i))
+		fmt.Fprintf(w, "%s has no holder, but stays locked for another %s.\n", i.Name, left(i))
 	case !i.Held:
-		fmt.Fprintf(w, "%s is free: nobody holds it, at this key of this Redis. (See --prefix and --keys.)\n", i.Name)
+		fmt.Fprintf(w, "%s is free. If you expected a holder, check --url, --prefix and --keys.\n", i.Name)
 	default:
 		fmt.Fprintf(w, "%s is held by %s", i.Name, holder(i))
 		if !i.Since.IsZero() {
 			fmt.Fprintf(w, " for %s, since %s", since(i.Since), i.Since.Format(time.DateTime))
 		}
-		fmt.Fprintf(w, ".\nThe lease ends in %s, unless it is renewed.\n", left(i))
+		fmt.Fprintf(w, ".\nThe lease expires in %s unless it is renewed.\n", left(i))
 	}
 	if i.Broken {
-		fmt.Fprintf(w, "It was broken %s. The next can have it when the holder releases it, or when the lease ends.\n", i.Reason)
+		fmt.Fprintf(w, "It was broken %s. It becomes free on release or expiry.\n", i.Reason)
 	}
 	if i.Fence != 0 {
 		fmt.Fprintf(w, "The last fence is %d.\n", i.Fence)
 	}
 	if i.Waiting > 0 {
-		fmt.Fprintf(w, "%d wait:\n", i.Waiting)
+		fmt.Fprintf(w, "%d waiting:\n", i.Waiting)
 	}
 	for _, o := range i.Waiters {
-		fmt.Fprintf(w, "  %s for %s\n", cmp.Or(o.Owner, "somebody"), since(o.Since))
+		fmt.Fprintf(w, "  %s for %s\n", cmp.Or(o.Owner, "unknown"), since(o.Since))
 	}
 	for n, node := range i.Nodes {
 		switch {
@@ -126,15 +126,15 @@ func describe(w io.Writer, i lock.Info) {
 
 func watchCommand() *cli.Command {
 	return &cli.Command{
-		Name: "watch", Usage: "print a line for each change of a lock, or of all that are held", ArgsUsage: "[PATTERN]",
-		Flags: []cli.Flag{&cli.DurationFlag{Name: "every", Value: time.Second, Usage: "how often to look"}},
+		Name: "watch", Usage: "print a line whenever a lock changes", ArgsUsage: "[PATTERN]",
+		Flags: []cli.Flag{&cli.DurationFlag{Name: "every", Value: time.Second, Usage: "polling interval"}},
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			l, _, err := connect(cmd)
 			if err != nil {
 				return err
 			}
 			if cmd.Duration("every") <= 0 {
-				return cli.Exit("--every has to be more than nothing", exitUsage)
+				return cli.Exit("--every must be positive", exitUsage)
 			}
 			before := map[string]lock.Info{}
 			tick := time.NewTicker(cmd.Duration("every"))
@@ -188,7 +188,7 @@ func changes(cmd *cli.Command, before, now map[string]lock.Info) {
 			what += ", broken " + is.Reason
 		}
 		if is.Waiting > 0 {
-			what += fmt.Sprintf(", %d wait", is.Waiting)
+			what += fmt.Sprintf(", %d waiting", is.Waiting)
 		}
 		fmt.Fprintf(cmd.Root().Writer, "%s  %s  %s\n", time.Now().Format(time.TimeOnly), name, what)
 	}
@@ -216,7 +216,7 @@ func holder(i lock.Info) string {
 	case i.Foreign:
 		return "another library"
 	default:
-		return "one without WithOwner"
+		return "an unnamed owner"
 	}
 }
 

@@ -89,17 +89,17 @@ func exitOf(err error) int {
 func newApp() *cli.Command {
 	return &cli.Command{
 		DisableSliceFlagSeparator: true, // a password may have a comma
-		Name:                      "lock", Usage: "distributed locks on Redis, for shells, cron and those on call", EnableShellCompletion: true,
-		Description: "The Redis is that of REDIS_URL, or of --url, or else at localhost: redis://user:password@host:6379/0, rediss:// for TLS. A ?master_name=... makes it a Sentinel's.\n" +
-			"Several --url are the independent nodes of a Redlock.\n\n" +
-			"Exit status: 64 wrong usage, 69 Redis can't be reached or refuses, 70 the lock was lost or broken, or --max-hold was over, 75 another holds it,\n" +
-			"1 nothing was broken, or doctor has found something bad; for run else that of the command.",
+		Name:                      "lock", Usage: "run commands under Redis locks, and inspect or break locks", EnableShellCompletion: true,
+		Description: "Connects to --url, REDIS_URL or localhost. A URL looks like redis://user:password@host:6379/0. Use rediss:// for TLS and ?master_name=NAME for Sentinel.\n" +
+			"Repeat --url for the independent nodes of a Redlock.\n\n" +
+			"Exit status: 64 usage error, 69 Redis is unreachable or refused a command, 70 lock lost or --max-hold exceeded, 75 lock held,\n" +
+			"1 nothing was broken, or doctor found a problem. Otherwise run exits with the command's status.",
 		Flags: []cli.Flag{
-			&cli.StringSliceFlag{Name: "url", Usage: "where Redis is; passwords are better off in REDIS_URL, as others see command lines", Sources: cli.EnvVars("REDIS_URL")},
-			&cli.BoolFlag{Name: "cluster", Usage: "the URL is that of a node of a Redis Cluster"},
-			&cli.StringFlag{Name: "prefix", Usage: "what all keys begin with: see WithPrefix", Sources: cli.EnvVars("LOCK_PREFIX")},
-			&cli.BoolFlag{Name: "keys", Usage: "names are whole keys: for locks of a service that uses WithKey"},
-			&cli.BoolFlag{Name: "json", Usage: "print JSON, one value a line"},
+			&cli.StringSliceFlag{Name: "url", Usage: "Redis URL; put passwords in REDIS_URL, because other users can see command lines", Sources: cli.EnvVars("REDIS_URL")},
+			&cli.BoolFlag{Name: "cluster", Usage: "connect to a Redis Cluster"},
+			&cli.StringFlag{Name: "prefix", Usage: "key prefix, as in WithPrefix", Sources: cli.EnvVars("LOCK_PREFIX")},
+			&cli.BoolFlag{Name: "keys", Usage: "treat names as complete keys, as in WithKey"},
+			&cli.BoolFlag{Name: "json", Usage: "print one JSON object per line"},
 		},
 		Commands: []*cli.Command{runCommand(), listCommand(), showCommand(), watchCommand(), breakCommand(), doctorCommand(), manCommand()},
 	}

@@ -109,13 +109,13 @@ func TestWhoHoldsALockIsSaid(t *testing.T) {
 
 	_, complaints, status = output(t, addr, "run", "twice", os.Args[0], "run", "twice", "true")
 	require.Equal(t, exitHeld, status)
-	require.Contains(t, complaints, "would wait for itself")
+	require.Contains(t, complaints, "would deadlock")
 }
 
 func TestDoctorKnowsWhatMatters(t *testing.T) {
 	out, _, status := output(t, redistest.Shared(t, redistest.Redis7).Addr(), "doctor", "--probe")
 	require.Zero(t, status, out)
-	require.Contains(t, out, "a second caller was kept out")
+	require.Contains(t, out, "excluded a second caller")
 	for what, info := range map[string]map[string]string{
 		"replica":        {"role": "slave"},
 		"cluster":        {"cluster_enabled": "1"},

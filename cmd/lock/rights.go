@@ -22,19 +22,19 @@ func needs(prefix string) []need {
 	lock, queue := schema.LockAndQueueKeys(prefix, "doctor")
 	fence, channel := schema.FenceKey(prefix, "doctor"), schema.GrantChannel(lock, "doctor")
 	return []need{
-		{"bad", "take, renew and release locks", "No lock can be held.", "~" + prefix + "lock:*", [][]string{
+		{"bad", "acquire, renew and release locks", "No lock can be held.", "~" + prefix + "lock:*", [][]string{
 			{"set", lock, "-"}, {"get", lock}, {"pttl", lock}, {"pexpire", lock, "1"}, {"del", lock}, {"eval", "return 1", "1", lock}, {"evalsha", "-", "1", lock},
 		}},
-		{"warn", "count fences", "WithFencing and WithClockFencing fail.", "~" + prefix + "fence:*", [][]string{
+		{"warn", "issue fences", "WithFencing and WithClockFencing fail.", "~" + prefix + "fence:*", [][]string{
 			{"incrby", fence, "1"}, {"get", fence}, {"set", fence, "1"}, {"time"},
 		}},
-		{"warn", "keep a queue", "Chance decides which process is next.", "~" + prefix + "queue:*", [][]string{
+		{"warn", "queue waiters", "Waiters are not served in order.", "~" + prefix + "queue:*", [][]string{
 			{"rpush", queue, "-"}, {"lpush", queue, "-"}, {"lpop", queue}, {"lpos", queue, "-"}, {"lrem", queue, "0", "-"}, {"llen", queue}, {"pexpire", queue, "1"}, {"time"},
 		}},
-		{"warn", "wake waiters", "They ask a few times a second instead.", "&" + prefix + "lock:*", [][]string{
+		{"warn", "wake waiters", "Waiters poll a few times a second instead.", "&" + prefix + "lock:*", [][]string{
 			{"spublish", channel, "-"}, {"ssubscribe", channel}, {"sunsubscribe", channel}, {"pubsub", "shardnumsub", channel}, {"ping"},
 		}},
-		{"warn", "say who holds a lock, and who waits", "Inspect and List fail, and so do lock ls and lock show.", "~" + prefix + "lock:*", [][]string{
+		{"warn", "inspect and list locks", "Inspect and List fail, and so do lock ls and lock show.", "~" + prefix + "lock:*", [][]string{
 			{"type", lock}, {"lrange", queue, "0", "1"}, {"scan", "0"},
 		}},
 	}
@@ -57,7 +57,7 @@ func rights(ctx context.Context, c redis.UniversalClient, user, prefix string) (
 			answer, err := c.Do(ctx, args...).Text()
 			switch {
 			case err != nil:
-				return append(all, finding{"warn", "nobody says what " + user + " may do: " + err.Error(), "It takes Redis 7, and the right to ask.",
+				return append(all, finding{"warn", "cannot check the permissions of " + user + ": " + err.Error(), "This needs Redis 7 and permission to run ACL DRYRUN.",
 					"Run it as an administrator with --as " + user + ", or with --probe."})
 			case answer == "OK":
 			case strings.Contains(answer, "to run"):

@@ -29,19 +29,19 @@ func runCommand() *cli.Command {
 	one := 1
 	return &cli.Command{
 		Name: "run", Usage: "run a command while holding a lock", ArgsUsage: "NAME [--] COMMAND [ARGUMENT...]", StopOnNthArg: &one,
-		Description: "Options stand before the name. The command gets LOCK_NAME, LOCK_OWNER and, with --fence, LOCK_FENCE. Signals go to its process group. If the lock is about to be lost it gets a\n" +
-			"TERM, and a KILL after the grace time: before anybody else can have the lock. What it leaves running in its process group is killed at its end, and it can't be\n" +
-			"suspended. If lock run itself is killed, so is the command, but on Linux only, and not what it has started.",
+		Description: "Options go before the name. The command gets LOCK_NAME, LOCK_OWNER and, with --fence, LOCK_FENCE. Signals are forwarded to its process group. Before the lease expires it gets\n" +
+			"SIGTERM, then SIGKILL after the grace time. Its process group is killed when it exits, and it cannot be\n" +
+			"suspended. If lock run itself is killed, Linux kills the command but not its children.",
 		Flags: []cli.Flag{
-			&cli.DurationFlag{Name: "wait", Usage: "how long to wait for the lock, or for a Redis that can't be reached", DefaultText: "as long as it takes"},
-			&cli.BoolFlag{Name: "no-wait", Aliases: []string{"n"}, Usage: "give up at once if another holds it"},
-			&cli.DurationFlag{Name: "ttl", Value: 10 * time.Second, Usage: "how long others wait after a crash of this machine"},
-			&cli.DurationFlag{Name: "max-hold", Usage: "end the command after this time", DefaultText: "never"},
-			&cli.DurationFlag{Name: "min-hold", Usage: "keep the name locked for this time, also if the command is done before", DefaultText: "not at all"},
-			&cli.DurationFlag{Name: "grace", Usage: "between TERM and KILL; half of the TTL at most", DefaultText: "a quarter of the TTL"},
-			&cli.BoolFlag{Name: "fence", Usage: "count a fence, which rises with each run: see WithClockFencing"},
-			&cli.IntFlag{Name: "conflict-exit-code", Aliases: []string{"E"}, Value: exitHeld, Usage: "the status if another holds the lock; with 0 nothing is printed then"},
-			&cli.StringFlag{Name: "shell", Aliases: []string{"c"}, Usage: "a command line for sh, instead of a command"},
+			&cli.DurationFlag{Name: "wait", Usage: "how long to wait for the lock or for an unreachable Redis", DefaultText: "no limit"},
+			&cli.BoolFlag{Name: "no-wait", Aliases: []string{"n"}, Usage: "fail immediately if the lock is held"},
+			&cli.DurationFlag{Name: "ttl", Value: 10 * time.Second, Usage: "how long the lock outlives a crash"},
+			&cli.DurationFlag{Name: "max-hold", Usage: "stop the command after this time", DefaultText: "never"},
+			&cli.DurationFlag{Name: "min-hold", Usage: "keep the lock this long even if the command exits sooner", DefaultText: "none"},
+			&cli.DurationFlag{Name: "grace", Usage: "time from SIGTERM to SIGKILL, at most half the TTL", DefaultText: "a quarter of the TTL"},
+			&cli.BoolFlag{Name: "fence", Usage: "set LOCK_FENCE to a number that increases with each run"},
+			&cli.IntFlag{Name: "conflict-exit-code", Aliases: []string{"E"}, Value: exitHeld, Usage: "exit status if the lock is held; 0 also suppresses the message"},
+			&cli.StringFlag{Name: "shell", Aliases: []string{"c"}, Usage: "run this command line with /bin/sh"},
 		},
 		Action: runAction,
 	}
@@ -66,7 +66,7 @@ func runAction(ctx context.Context, cmd *cli.Command) error {
 	case name == "" || len(args) == 0:
 		return cli.Exit("run takes a name and a command: lock run nightly -- ./billing", exitUsage)
 	case grace < 0 || grace > ttl/2:
-		return cli.Exit("the grace time is more than half of the TTL", exitUsage)
+		return cli.Exit("--grace must be at most half of --ttl", exitUsage)
 	}
 	outer := slices.Contains(strings.Split(os.Getenv(outerVariable), "\n"), cmd.String("prefix")+name)
 	opts := []lock.Option{lock.WithTTL(ttl), lock.WithMaxWait(cmd.Duration("wait")), lock.WithMinHold(cmd.Duration("min-hold"))}
@@ -90,11 +90,11 @@ func runAction(ctx context.Context, cmd *cli.Command) error {
 	switch {
 	case err == nil:
 	case ctx.Err() != nil:
-		return cli.Exit("stopped while it waited", exitStopped)
+		return cli.Exit("interrupted while waiting for the lock", exitStopped)
 	case errors.Is(err, lock.ErrHeld) && cmd.Int("conflict-exit-code") == 0:
 		return nil
 	case errors.Is(err, lock.ErrHeld) && outer:
-		return cli.Exit(fmt.Sprintf("%v: it seems to be the lock run around this one, which would wait for itself", err), cmd.Int("conflict-exit-code"))
+		return cli.Exit(fmt.Sprintf("%v: an enclosing lock run appears to hold it, so waiting would deadlock", err), cmd.Int("conflict-exit-code"))
 	case errors.Is(err, lock.ErrHeld):
 		return cli.Exit(err.Error(), cmd.Int("conflict-exit-code"))
 	default:
@@ -140,7 +140,7 @@ func hold(ctx context.Context, lk *lock.Lock, prefix string, args []string, grac
 	}
 	defer signal.Stop(signals)
 	if ctx.Err() != nil { // one came before that
-		return exitStopped, errors.New("stopped before the command began")
+		return exitStopped, errors.New("interrupted before the command started")
 	}
 	group, giveBack, err := start(c)
 	defer giveBack()
@@ -160,12 +160,12 @@ func hold(ctx context.Context, lk *lock.Lock, prefix string, args []string, grac
 	}
 	if told {
 		if cause := context.Cause(lk.Context()); cause != nil {
-			return exitLost, fmt.Errorf("the command was ended: %w", cause)
+			return exitLost, fmt.Errorf("command stopped: %w", cause)
 		}
 		if most > 0 && time.Since(began) >= most {
-			return exitLost, errors.New("the command was ended, as the time of --max-hold was over")
+			return exitLost, errors.New("command stopped: --max-hold exceeded")
 		}
-		return exitLost, errors.New("the command was ended, as the lock was about to be lost: Redis has not answered for too long")
+		return exitLost, errors.New("command stopped: the lock could not be renewed in time")
 	}
 	if w, ok := c.ProcessState.Sys().(syscall.WaitStatus); ok && w.Signaled() {
 		return 128 + int(w.Signal()), nil
