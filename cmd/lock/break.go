@@ -2,68 +2,117 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
 
-	"github.com/urfave/cli/v3"
-	"golang.org/x/term"
+	"github.com/lock/lock"
 )
 
-func breakCommand() *cli.Command {
-	return &cli.Command{
-		Name: "break", Usage: "revoke a lock whose holder is stuck", ArgsUsage: "NAME",
-		Description: "The holder finds out at its next renewal. The next waiter gets the lock when the holder releases it or the lease expires. Code that\n" +
-			"ignores its context keeps running after that; if that is unsafe, stop its process first.",
-		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "reason", Usage: "explanation for the holder's error and log"},
-			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
-			&cli.BoolFlag{Name: "now", Usage: "free the lock immediately; safe only if the holder is dead"},
-		},
-		Action: func(ctx context.Context, cmd *cli.Command) error {
-			i, l, err := inspect(ctx, cmd)
-			if err != nil {
-				return err
-			}
-			describe(cmd.Root().Writer, i)
-			if !i.Held && !i.Kept {
-				return cli.Exit("nothing was broken", 1)
-			}
-			if !cmd.Bool("yes") {
-				if !term.IsTerminal(int(os.Stdin.Fd())) {
-					return cli.Exit("standard input is not a terminal: pass --yes to confirm", exitUsage)
-				}
-				question := "Break it? [y/N] "
-				if cmd.Bool("now") {
-					question = fmt.Sprintf("If %s is still running, there will be two holders. Free the lock? [y/N] ", holder(i))
-				}
-				fmt.Fprint(cmd.Root().Writer, question)
-				answer, _ := bufio.NewReader(cmd.Root().Reader).ReadString('\n')
-				if a := strings.ToLower(strings.TrimSpace(answer)); a != "y" && a != "yes" {
-					return cli.Exit("nothing was broken", 1)
-				}
-			}
-			now, err := l.Inspect(ctx, i.Name)
-			if err != nil {
-				return err
-			}
-			if now.Token != i.Token {
-				return cli.Exit("the holder has changed; nothing was broken", exitHeld)
-			}
-			if cmd.Bool("now") {
-				err = l.BreakNow(ctx, i.Name)
-			} else {
-				err = l.Break(ctx, i.Name, cmd.String("reason"))
-			}
-			if err != nil {
-				return err
-			}
-			if i, err = l.Inspect(ctx, i.Name); err != nil {
-				return err
-			}
-			describe(cmd.Root().Writer, i)
-			return nil
-		},
+var errNotBroken = exitf(exitFailure, "nothing was broken")
+
+func breakLock(ctx context.Context, o *options) error {
+	in, err := newInspector(ctx, o, lock.WithOwner(operator()))
+	if err != nil {
+		return err
 	}
+	e, err := in.resolve(ctx, o.args[0])
+	if err != nil {
+		return err
+	}
+	fmt.Print(describe(e))
+	target, err := breakTarget(e, o.now)
+	if err != nil {
+		return err
+	}
+	if !o.yes {
+		if err := confirmBreak(ctx, in, e, target); err != nil {
+			return err
+		}
+	}
+	l := in.locks
+	if e.permits > 0 {
+		l = in.semaphores
+	}
+	if o.now {
+		err = l.BreakNow(ctx, e.Name)
+	} else {
+		err = l.Break(ctx, e.Name, o.reason)
+	}
+	if errors.Is(err, lock.ErrNotHeld) {
+		return errNotBroken
+	} else if err != nil {
+		return err
+	}
+	after, err := in.lookup(ctx, e.Name)
+	if err == nil {
+		fmt.Print(describe(after[0]))
+	}
+	return err
+}
+
+// operator names the person who breaks a lock.
+func operator() string {
+	host, _ := os.Hostname()
+	return cmp.Or(os.Getenv("SUDO_USER"), os.Getenv("USER"), os.Getenv("USERNAME"), "unknown") + "@" + host
+}
+
+// breakTarget returns the lease that Break or BreakNow would end.
+func breakTarget(e entry, now bool) (lock.Info, error) {
+	switch {
+	case !e.inUse():
+		return e.Info, errNotBroken
+	case !now && e.Held && e.Remaining < 0:
+		return e.Info, exitf(exitUnreachable, "the key never expires: stop its holder, then use --now")
+	case !now || len(e.holders) <= 1:
+		return e.Info, nil
+	}
+	for _, wanted := range []string{"broken", "kept"} {
+		for _, h := range e.holders {
+			if state(h) == wanted {
+				return h, nil
+			}
+		}
+	}
+	return e.Info, usagef("--now could evict a live holder: break a permit without --now first")
+}
+
+// confirmBreak asks the user, then checks that target is still the lease that
+// would be broken.
+func confirmBreak(ctx context.Context, in *inspector, e entry, target lock.Info) error {
+	switch {
+	case !isTerminal(os.Stdin):
+		return usagef("standard input is not a terminal: pass --yes to confirm")
+	case in.opts.now && target.Held:
+		fmt.Printf("If %s is still running, it will overlap with the next holder. Free it? [y/N] ",
+			holder(target))
+	case e.permits > 0:
+		fmt.Printf("Break the permit %s? [y/N] ", headline(target))
+	default:
+		fmt.Print("Break it? [y/N] ")
+	}
+	answers := make(chan string, 1)
+	go func() {
+		line, _ := bufio.NewReader(os.Stdin).ReadString('\n')
+		answers <- strings.ToLower(strings.TrimSpace(line))
+	}()
+	select {
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case answer := <-answers:
+		if answer != "y" && answer != "yes" {
+			return errNotBroken
+		}
+	}
+	entries, err := in.lookup(ctx, e.Name)
+	if err != nil {
+		return err
+	}
+	if current, err := breakTarget(entries[0], in.opts.now); err != nil || current.Token != target.Token {
+		return exitf(exitHeld, "the holder has changed; nothing was broken")
+	}
+	return nil
 }

@@ -1,90 +1,70 @@
 package main
 
 import (
-	"cmp"
-	"errors"
-	"fmt"
+	"context"
 	"log/slog"
-	"net/url"
-	"os"
 
 	"github.com/redis/go-redis/v9"
-	"github.com/urfave/cli/v3"
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/redlock"
+	"github.com/lock/lock/semaphore"
 )
 
-// connect returns a Locker on the Redis of the flags, and its clients.
-func connect(cmd *cli.Command, opts ...lock.Option) (l *lock.Locker, clients []redis.UniversalClient, err error) {
-	defer func() { // the library panics on options that make no sense, as they are constants in most programs
+// connect returns a client for each URL. A single URL that turns out to be a
+// cluster node gets a cluster client. A retry may help unless the error is an
+// exitError.
+func (o *options) connect(ctx context.Context) ([]redis.UniversalClient, error) {
+	endpoints, err := o.endpoints()
+	if err != nil {
+		return nil, err
+	}
+	if len(endpoints) > 1 && (o.permits > 0 || o.semaphore) {
+		return nil, usagef("a Redlock has no semaphores: pass one --url")
+	}
+	clusterNode, err := handshakeQuorum(ctx, endpoints)
+	if err != nil {
+		return nil, err
+	}
+	if clusterNode && len(endpoints) == 1 {
+		o.cluster = true
+		if endpoints, err = o.endpoints(); err != nil {
+			return nil, usagef("the server is a cluster node: %v", err)
+		}
+	}
+	var clients []redis.UniversalClient
+	for _, e := range endpoints {
+		clients = append(clients, e.client())
+	}
+	return clients, nil
+}
+
+// newLocker returns a Locker for the global flags, or a semaphore if permits is
+// positive.
+func (o *options) newLocker(
+	clients []redis.UniversalClient, permits int, extra ...lock.Option,
+) (l *lock.Locker, err error) {
+	defer func() { // the constructors panic on invalid options
 		if p := recover(); p != nil {
-			err = cli.Exit(fmt.Sprint(p), exitUsage)
+			err = usagef("%v", p)
 		}
 	}()
-	urls := cmd.StringSlice("url")
-	if len(urls) == 0 {
-		urls = []string{"redis://localhost:6379"}
+	opts := []lock.Option{
+		lock.WithOwner(lock.ProcessOwner()), lock.WithPrefix(o.prefix), lock.WithTTL(o.ttl),
+		lock.WithLogger(slog.New(slog.NewTextHandler(logWriter{}, nil))),
 	}
-	for _, u := range urls {
-		c, err := client(u, cmd.Bool("cluster"))
-		if err != nil {
-			return nil, nil, err
-		}
-		clients = append(clients, c)
+	if o.keys {
+		opts = append(opts, namesAreKeys)
 	}
-	opts = append([]lock.Option{
-		lock.WithOwner(owner(cmd)), lock.WithPrefix(cmd.String("prefix")),
-		lock.WithLogger(slog.New(slog.NewTextHandler(cmd.Root().ErrWriter, nil))),
-	}, opts...)
-	if cmd.Bool("keys") {
-		opts = append(opts, lock.WithKey(func(name string) string { return name }))
-	}
-	switch len(clients) {
-	case 1:
-		return lock.New(clients[0], opts...), clients, nil
-	case 2:
-		return nil, nil, errors.New("a Redlock needs at least three nodes")
-	default:
-		return redlock.New(clients, opts...), clients, nil
-	}
-}
-
-// owner says which process this is; but it is a person who breaks a lock.
-func owner(cmd *cli.Command) string {
-	if cmd.Name != "break" {
-		return lock.ProcessOwner()
-	}
-	host, _ := os.Hostname()
-	return cmp.Or(os.Getenv("SUDO_USER"), os.Getenv("USER"), "unknown") + "@" + host
-}
-
-// client makes a client of a URL. No error has the password in it.
-func client(text string, cluster bool) (redis.UniversalClient, error) {
-	u, err := url.Parse(text)
-	if err != nil {
-		return nil, errors.New("the URL must look like redis://host:6379") // err has all of it
-	}
-	fail := func(err error) error { return fmt.Errorf("%s: %w", u.Redacted(), err) }
+	opts = append(opts, extra...)
 	switch {
-	case cluster:
-		o, err := redis.ParseClusterURL(text)
-		if err != nil {
-			return nil, fail(err)
-		}
-		o.ContextTimeoutEnabled = true
-		return redis.NewClusterClient(o), nil
-	case u.Query().Get("master_name") != "":
-		o, err := redis.ParseFailoverURL(text)
-		if err != nil {
-			return nil, fail(err)
-		}
-		return redis.NewFailoverClient(o), nil
+	case len(clients) > 1:
+		return redlock.New(clients, opts...), nil
+	case permits > 0:
+		return semaphore.New(clients[0], permits, opts...), nil
 	default:
-		o, err := redis.ParseURL(text)
-		if err != nil {
-			return nil, fail(err)
-		}
-		return redis.NewClient(o), nil
+		return lock.New(clients[0], opts...), nil
 	}
 }
+
+var namesAreKeys = lock.WithKey(func(name string) string { return name })

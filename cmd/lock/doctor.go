@@ -3,19 +3,18 @@ package main
 import (
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
-	"github.com/urfave/cli/v3"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/schema"
 )
 
-// finding is what doctor has to say about one thing.
+// finding is the result of one check.
 type finding struct {
 	Level string `json:"level"` // ok, warn or bad
 	What  string `json:"what"`
@@ -23,81 +22,127 @@ type finding struct {
 	Do    string `json:"do,omitempty"`
 }
 
-func doctorCommand() *cli.Command {
-	return &cli.Command{
-		Name: "doctor", Usage: "check that a Redis server is suitable for locks",
-		Description: "Writes nothing unless --probe is given. Exits with 1 if any finding is bad.",
-		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "probe", Usage: "also acquire and release a lock with a random name"},
-			&cli.DurationFlag{Name: "ttl", Value: 10 * time.Second, Usage: "the TTL of your locks"},
-			&cli.StringFlag{Name: "as", Usage: "check this Redis user's permissions instead of your own"},
-		},
-		Action: func(ctx context.Context, cmd *cli.Command) error {
-			_, clients, err := connect(cmd)
-			if err != nil {
-				return err
-			}
-			bad := false
-			tell := func(f finding) {
-				bad = bad || f.Level == "bad"
-				if cmd.Bool("json") {
-					_ = json.NewEncoder(cmd.Root().Writer).Encode(f)
-					return
-				}
-				fmt.Fprintf(cmd.Root().Writer, "%-4s  %s\n", f.Level, f.What)
-				for _, more := range []string{f.Why, f.Do} {
-					if more != "" {
-						fmt.Fprintf(cmd.Root().Writer, "      %s\n", more)
-					}
-				}
-			}
-			for i, c := range clients {
-				if len(clients) > 1 {
-					tell(finding{Level: "ok", What: fmt.Sprintf("node %d:", i)})
-				}
-				if examine(ctx, c, cmd.Duration("ttl"), cmd.Bool("cluster"), tell) {
-					for _, f := range rights(ctx, c, cmd.String("as"), cmd.String("prefix")) {
-						tell(f)
-					}
-				}
-			}
-			if cmd.Bool("probe") && !bad {
-				tell(probe(ctx, cmd))
-			}
-			if bad {
-				return cli.Exit("", 1)
-			}
-			return nil
-		},
+func (f finding) print(asJSON bool) {
+	if f.What = redact(f.What); asJSON {
+		_ = printJSON(f) // the exit status carries the result
+		return
+	}
+	fmt.Printf("%-4s  %s\n", f.Level, escape(f.What))
+	for _, more := range []string{f.Why, f.Do} {
+		if more != "" {
+			fmt.Printf("      %s\n", escape(more))
+		}
 	}
 }
 
-// examine asks one server what matters to locks, and tells whether it answers.
-func examine(ctx context.Context, c redis.UniversalClient, ttl time.Duration, cluster bool, tell func(finding)) bool {
+func unusable(err error) finding {
+	return finding{"bad", "cannot use the server: " + err.Error(), "",
+		"Check the address, the password and the network."}
+}
+
+func doctor(ctx context.Context, o *options) error {
+	endpoints, err := o.endpoints()
+	if err != nil {
+		return err
+	}
+	var clients []redis.UniversalClient
+	for _, e := range endpoints {
+		clients = append(clients, e.client())
+	}
+	if _, err := o.newLocker(clients, 0); err != nil { // validates the flags
+		return err
+	}
+	bad := false
+	report := func(f finding) {
+		bad = bad || f.Level == "bad"
+		f.print(o.json)
+	}
+	for i, e := range endpoints {
+		if len(endpoints) > 1 {
+			report(finding{Level: "ok", What: fmt.Sprintf("node %d:", i)})
+		}
+		_, err := e.handshake(ctx)
+		if err == nil {
+			err = examinePrimaries(ctx, clients[i], o, report)
+		}
+		if err != nil {
+			report(unusable(err))
+		}
+	}
+	if o.probe && !bad {
+		report(probe(ctx, o, clients))
+	}
+	if bad {
+		return exitf(exitFailure, "")
+	}
+	return nil
+}
+
+// examinePrimaries checks a server, or each primary of a cluster, because each
+// has its own configuration and ACL.
+func examinePrimaries(ctx context.Context, c redis.UniversalClient, o *options, report func(finding)) error {
+	check := func(c redis.UniversalClient) {
+		if examine(ctx, c, o.ttl, o.cluster, report) {
+			for _, f := range checkPermissions(ctx, c, o) {
+				report(f)
+			}
+		}
+	}
+	cluster, ok := c.(*redis.ClusterClient)
+	if !ok {
+		check(c)
+		return nil
+	}
+	// ForEachMaster would include dead primaries that have been replaced.
+	seen := map[*redis.Client]bool{}
+	for slot := range schema.Slots {
+		primary, err := cluster.MasterForKey(ctx, schema.InSlot(slot))
+		if err != nil {
+			return err
+		}
+		if !seen[primary] {
+			seen[primary] = true
+			report(finding{Level: "ok", What: "primary " + primary.Options().Addr + ":"})
+			check(primary)
+		}
+	}
+	return nil
+}
+
+// examine checks one server, and reports whether it replied.
+func examine(
+	ctx context.Context, c redis.UniversalClient, ttl time.Duration, cluster bool, report func(finding),
+) bool {
 	trip, err := roundTrip(ctx, c)
 	if err != nil {
-		tell(finding{"bad", "cannot use the server: " + err.Error(), "", "Check the address, the password and the network."})
+		report(unusable(err))
 		return false
 	}
 	f := finding{Level: "ok", What: fmt.Sprintf("a round trip takes %v", trip.Round(10*time.Microsecond))}
 	if trip > ttl/50 {
-		f = finding{"warn", f.What, fmt.Sprintf("With a TTL of %v, a few slow replies in a row can lose a lock.", ttl), "Use a longer TTL or a closer server."}
+		f = finding{"warn", f.What,
+			fmt.Sprintf("With a TTL of %v, a few slow replies in a row can lose a lock.", ttl),
+			"Use a longer TTL or a closer server."}
 	}
-	tell(f)
+	report(f)
 	if now, err := c.Time(ctx).Result(); err == nil {
 		if ahead := time.Until(now).Round(time.Millisecond); ahead.Abs() > time.Second {
-			tell(finding{"warn", fmt.Sprintf("the server's clock differs from this machine's by %v", ahead), "Leases are unaffected, but WithClockFencing needs servers whose clocks agree.",
+			report(finding{"warn", fmt.Sprintf("the server's clock differs from this machine's by %v", ahead),
+				"Leases are unaffected, but WithClockFencing needs servers whose clocks agree.",
 				"Synchronise the clocks with NTP."})
 		}
 	}
 	if cluster {
 		if state, err := c.ClusterInfo(ctx).Result(); err == nil && !strings.Contains(state, "cluster_state:ok") {
-			tell(finding{"bad", "the cluster does not serve all slots", "Some names can't be locked.", "See CLUSTER INFO and CLUSTER SHARDS."})
+			report(finding{"bad", "the cluster does not serve all slots",
+				"Some names can't be locked.",
+				"See CLUSTER INFO and CLUSTER SHARDS."})
 		}
 	}
 	text, err := c.Info(ctx).Result()
 	if err != nil {
-		tell(finding{"warn", "cannot check eviction, replicas or persistence: " + err.Error(), "", "Run it as an administrator."})
+		report(finding{"warn", "cannot check eviction, replicas or persistence: " + err.Error(), "",
+			"Run it as an administrator."})
 		return true
 	}
 	info := map[string]string{}
@@ -106,7 +151,7 @@ func examine(ctx context.Context, c redis.UniversalClient, ttl time.Duration, cl
 		info[key] = value
 	}
 	for _, f := range judge(info, cluster) {
-		tell(f)
+		report(f)
 	}
 	return true
 }
@@ -124,7 +169,7 @@ func roundTrip(ctx context.Context, c redis.UniversalClient) (least time.Duratio
 	return least, nil
 }
 
-// judge says what a server's INFO means for locks.
+// judge returns the findings for a server's INFO.
 func judge(info map[string]string, cluster bool) (all []finding) {
 	add := func(level, what, why, do string) { all = append(all, finding{level, what, why, do}) }
 	version := info["redis_version"]
@@ -133,35 +178,51 @@ func judge(info map[string]string, cluster bool) (all []finding) {
 	}
 	add("ok", "version "+version, "", "")
 	if info["role"] == "slave" {
-		add("bad", "the server is a replica", "A replica refuses writes and may be out of date.", "Connect to the primary, or through Sentinel (?master_name=...).")
+		add("bad", "the server is a replica",
+			"A replica refuses writes and may be out of date.",
+			"Connect to the primary, or through Sentinel (?master_name=...).")
 	}
 	if info["cluster_enabled"] == "1" && !cluster {
-		add("bad", "the server is a cluster node", "A plain client reaches the locks of one node only.", "Pass --cluster, and use a redis.ClusterClient.")
+		add("bad", "the server is a cluster node",
+			"A plain client reaches the locks of one node only.",
+			"Pass --cluster, and use a redis.ClusterClient.")
 	}
 	if n := info["connected_slaves"]; n != "" && n != "0" {
-		add("warn", "Redis has replicas: "+n, "A failover can lose a lock that has not been replicated, allowing two holders.", "Use fencing where that matters.")
+		add("warn",
+			"Redis has replicas: "+n,
+			"A failover can lose a lock that has not been replicated, allowing two holders.",
+			"Use fencing where that matters.")
 	}
 	switch policy := info["maxmemory_policy"]; {
 	case info["maxmemory"] == "0" || policy == "noeviction":
 		add("ok", "Redis evicts nothing", "", "")
 	case strings.HasPrefix(policy, "allkeys"):
-		add("bad", "Redis evicts any key when memory is short: "+policy, "Eviction loses locks and resets fence counters.", "Set maxmemory-policy to noeviction.")
+		add("bad",
+			"Redis evicts any key when memory is short: "+policy,
+			"Eviction loses locks and resets fence counters.",
+			"Set maxmemory-policy to noeviction.")
 	default:
-		add("warn", "Redis evicts keys with a TTL when memory is short: "+policy, "Lock keys have a TTL, so they can be evicted.", "Set maxmemory-policy to noeviction, or monitor evicted_keys.")
+		add("warn",
+			"Redis evicts keys with a TTL when memory is short: "+policy,
+			"Lock keys have a TTL, so they can be evicted.",
+			"Set maxmemory-policy to noeviction, or monitor evicted_keys.")
 	}
 	if info["aof_enabled"] == "0" {
 		add("warn", "Redis keeps no append-only file", "A restart loses held locks and fence counters.",
 			"Set appendonly yes and appendfsync always. WithClockFencing survives data loss.")
 	} else if info["aof_enabled"] == "1" {
-		add("ok", "Redis keeps an append-only file", "With appendfsync everysec a crash still loses the last second.", "")
+		add("ok",
+			"Redis keeps an append-only file",
+			"With appendfsync everysec a crash still loses the last second.", "")
 	}
 	return all
 }
 
-// probe does what a service does with a lock: one holds it, and another waits until it is passed on.
-func probe(ctx context.Context, cmd *cli.Command) finding {
+// probe acquires a test lock and releases it to a waiting Locker.
+func probe(ctx context.Context, o *options, clients []redis.UniversalClient) finding {
 	bad := func(err error) finding {
-		return finding{"bad", "the test lock failed: " + err.Error(), "", "Fix this error and try again."}
+		return finding{"bad", "the test lock failed: " + err.Error(), "",
+			"Fix this error and try again."}
 	}
 	waits, fell := make(chan struct{}), error(nil)
 	watch := func(e lock.Event) {
@@ -172,12 +233,11 @@ func probe(ctx context.Context, cmd *cli.Command) finding {
 			fell = e.Err
 		}
 	}
-	ttl := lock.WithTTL(cmd.Duration("ttl"))
-	first, _, err := connect(cmd, ttl, lock.WithMaxWait(5*time.Second))
+	first, err := o.newLocker(clients, 0, lock.WithMaxWait(5*time.Second))
 	if err != nil {
 		return bad(err)
 	}
-	second, _, err := connect(cmd, ttl, lock.WithMaxWait(5*time.Second), lock.WithObserver(watch))
+	second, err := o.newLocker(clients, 0, lock.WithMaxWait(5*time.Second), lock.WithObserver(watch))
 	if err != nil {
 		return bad(err)
 	}
@@ -201,7 +261,9 @@ func probe(ctx context.Context, cmd *cli.Command) finding {
 	}
 	_ = second.Wait(ctx) // for its observer
 	if fell != nil {
-		return finding{"warn", "the test lock worked, but needed a fallback: " + fell.Error(), "Waiters may be slower to get a lock.", "Allow the refused command."}
+		return finding{"warn", "the test lock worked, but needed a fallback: " + fell.Error(),
+			"Waiters may be slower to get a lock.",
+			"Allow the refused command."}
 	}
 	return finding{Level: "ok", What: "the test lock excluded a second caller until it was released"}
 }

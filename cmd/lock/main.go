@@ -1,119 +1,139 @@
-// Command lock takes distributed locks for shells and cron, and shows, watches and breaks them.
+// Command lock runs commands under Redis locks, and inspects or breaks locks.
 //
-//	lock run nightly -- ./billing    runs a command on one machine at a time
-//	lock ls 'job:*'                  lists locks that are held
-//	lock show nightly                says who holds one, and who waits
-//	lock break nightly --reason …    opens one whose holder hangs
+//	lock run nightly -- ./billing   run a command on one machine at a time
+//	lock ls 'job:*'                 list held locks
+//	lock show nightly               show a lock's holder and waiters
+//	lock break nightly              revoke a lock whose holder is stuck
 //
-// It talks to the Redis of REDIS_URL, or of --url.
+// It connects to --url or REDIS_URL. Run "lock help" for details.
 package main
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/signal"
-	"runtime"
 	"strings"
 	"syscall"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/logging"
-	docs "github.com/urfave/cli-docs/v3"
-	"github.com/urfave/cli/v3"
 
 	"github.com/lock/lock"
 )
 
-// What lock exits with if not with the status of a command.
+// Exit statuses, other than those passed on from a command.
 const (
-	exitUsage       = 64
-	exitUnreachable = 69
-	exitLost        = 70
-	exitHeld        = 75
-	exitStopped     = 130
+	exitFailure       = 1
+	exitUsage         = 64
+	exitUnreachable   = 69
+	exitLost          = 70
+	exitHeld          = 75
+	exitNotExecutable = 126
+	exitNotFound      = 127
+	exitStopped       = 130
 )
 
+// exitError is an error with an exit status. Its message may be empty.
+type exitError struct {
+	status  int
+	message string
+}
+
+func (e *exitError) Error() string { return e.message }
+
+func exitf(status int, format string, args ...any) error {
+	return &exitError{status, fmt.Sprintf(format, args...)}
+}
+
+func isExit(err error) bool {
+	_, ok := errors.AsType[*exitError](err)
+	return ok
+}
+
+func usagef(format string, args ...any) error { return exitf(exitUsage, format, args...) }
+
+// errInterrupt makes the process die of SIGINT. After Ctrl-C, bash abandons a
+// script only if the current command did so; exit status 130 is not enough.
+var errInterrupt = exitf(exitStopped, "")
+
 func main() {
-	runtime.LockOSThread() // see start
 	redis.SetLogger(&logging.VoidLogger{})
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	defer stop()
-	os.Exit(run(ctx, os.Args, os.Stdin, os.Stdout, os.Stderr))
-}
-
-// run is main without the process around it, and returns the exit status.
-func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	app := newApp()
-	app.Reader, app.Writer, app.ErrWriter = stdin, stdout, stderr
-	app.ExitErrHandler = func(context.Context, *cli.Command, error) {} // the status is returned below
-	err := app.Run(ctx, args)
+	ctx := signalContext()
+	err := execute(ctx, os.Args[1:])
 	if err == nil {
-		return 0
+		return
 	}
-	var status cli.ExitCoder
-	if errors.As(err, &status) {
-		complain(stderr, status)
-		return status.ExitCode()
+	if !isExit(err) && ctx.Err() != nil {
+		err = context.Cause(ctx)
 	}
-	complain(stderr, err)
-	return exitOf(err)
+	if err == errInterrupt {
+		raiseInterrupt()
+	}
+	if err.Error() != "" {
+		warnf("%v", err)
+	}
+	os.Exit(exitStatus(err))
 }
 
-// complain prints an error that has a text, and says "lock:" once.
-func complain(w io.Writer, err error) {
-	if text := err.Error(); text != "" {
-		fmt.Fprintln(w, "lock:", strings.TrimPrefix(text, "lock: "))
+func execute(ctx context.Context, args []string) error {
+	if len(args) == 0 {
+		args = []string{"help"}
 	}
-}
-
-// exitOf returns the status for an error of the library, or of a wrong argument.
-func exitOf(err error) int {
-	var e *lock.Error
+	if words, ok := completions(args); ok {
+		_, err := fmt.Println(strings.Join(words, "\n"))
+		return err
+	}
+	cmd, o, err := parseArgs(args)
 	switch {
-	case errors.Is(err, context.Canceled): // by a signal
-		return exitStopped
+	case err != nil:
+		return err
+	case o.version:
+		return printVersion(ctx, o)
+	case o.help:
+		_, err := fmt.Print(helpText(cmd))
+		return err
+	}
+	return cmd.action(ctx, o)
+}
+
+func exitStatus(err error) int {
+	var exit *exitError
+	switch {
+	case errors.As(err, &exit):
+		return exit.status
 	case errors.Is(err, lock.ErrHeld):
 		return exitHeld
 	case errors.Is(err, lock.ErrLost):
 		return exitLost
-	case errors.As(err, &e):
-		return exitUnreachable
 	default:
-		return exitUsage
+		return exitUnreachable
 	}
 }
 
-func newApp() *cli.Command {
-	return &cli.Command{
-		DisableSliceFlagSeparator: true, // a password may have a comma
-		Name:                      "lock", Usage: "run commands under Redis locks, and inspect or break locks", EnableShellCompletion: true,
-		Description: "Connects to --url, REDIS_URL or localhost. A URL looks like redis://user:password@host:6379/0. Use rediss:// for TLS and ?master_name=NAME for Sentinel.\n" +
-			"Repeat --url for the independent nodes of a Redlock.\n\n" +
-			"Exit status: 64 usage error, 69 Redis is unreachable or refused a command, 70 lock lost or --max-hold exceeded, 75 lock held,\n" +
-			"1 nothing was broken, or doctor found a problem. Otherwise run exits with the command's status.",
-		Flags: []cli.Flag{
-			&cli.StringSliceFlag{Name: "url", Usage: "Redis URL; put passwords in REDIS_URL, because other users can see command lines", Sources: cli.EnvVars("REDIS_URL")},
-			&cli.BoolFlag{Name: "cluster", Usage: "connect to a Redis Cluster"},
-			&cli.StringFlag{Name: "prefix", Usage: "key prefix, as in WithPrefix", Sources: cli.EnvVars("LOCK_PREFIX")},
-			&cli.BoolFlag{Name: "keys", Usage: "treat names as complete keys, as in WithKey"},
-			&cli.BoolFlag{Name: "json", Usage: "print one JSON object per line"},
-		},
-		Commands: []*cli.Command{runCommand(), listCommand(), showCommand(), watchCommand(), breakCommand(), doctorCommand(), manCommand()},
-	}
+// signalContext returns a context that the first termination signal cancels,
+// with an exitError as the cause.
+func signalContext() context.Context {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	signals := make(chan os.Signal, 1)
+	notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	go func() {
+		if s := <-signals; s == os.Interrupt {
+			cancel(errInterrupt)
+		} else {
+			cancel(exitf(exitStopped, "stopped by a signal: %v", s))
+		}
+	}()
+	return ctx
 }
 
-func manCommand() *cli.Command {
-	return &cli.Command{
-		Name: "man", Usage: "print the manual page: lock man | man -l -", Hidden: true,
-		Action: func(_ context.Context, cmd *cli.Command) error {
-			page, err := docs.ToMan(cmd.Root())
-			if err == nil {
-				_, err = io.WriteString(cmd.Root().Writer, page)
-			}
-			return err
-		},
+// notify is like signal.Notify, but ignored signals stay ignored, which nohup
+// relies on.
+func notify(c chan<- os.Signal, signals ...os.Signal) {
+	for _, s := range signals {
+		if !signal.Ignored(s) {
+			signal.Notify(c, s)
+		}
 	}
 }

@@ -3,7 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
-	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/redis/go-redis/v9"
@@ -11,75 +11,132 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
-// need is what the library sends for one purpose, as docs/clients.md lists it.
-type need struct {
-	level, what, without string     // how bad it is to go without, and what that means
-	access               string     // to keys or channels, as an ACL has it
-	commands             [][]string // with arguments
+// feature is a part of the library and the Redis permissions that it needs.
+type feature struct {
+	level, what, impact string     // the finding if a permission is missing
+	patterns            string     // ACL patterns of its keys and channels
+	commands            [][]string // with sample arguments
+	fallback            [][]string // used instead if commands are refused
 }
 
-func needs(prefix string) []need {
-	lock, queue := schema.LockAndQueueKeys(prefix, "doctor")
-	fence, channel := schema.FenceKey(prefix, "doctor"), schema.GrantChannel(lock, "doctor")
-	return []need{
-		{"bad", "acquire, renew and release locks", "No lock can be held.", "~" + prefix + "lock:*", [][]string{
-			{"set", lock, "-"}, {"get", lock}, {"pttl", lock}, {"pexpire", lock, "1"}, {"del", lock}, {"eval", "return 1", "1", lock}, {"evalsha", "-", "1", lock},
-		}},
-		{"warn", "issue fences", "WithFencing and WithClockFencing fail.", "~" + prefix + "fence:*", [][]string{
-			{"incrby", fence, "1"}, {"get", fence}, {"set", fence, "1"}, {"time"},
-		}},
-		{"warn", "queue waiters", "Waiters are not served in order.", "~" + prefix + "queue:*", [][]string{
-			{"rpush", queue, "-"}, {"lpush", queue, "-"}, {"lpop", queue}, {"lpos", queue, "-"}, {"lrem", queue, "0", "-"}, {"llen", queue}, {"pexpire", queue, "1"}, {"time"},
-		}},
-		{"warn", "wake waiters", "Waiters poll a few times a second instead.", "&" + prefix + "lock:*", [][]string{
-			{"spublish", channel, "-"}, {"ssubscribe", channel}, {"sunsubscribe", channel}, {"pubsub", "shardnumsub", channel}, {"ping"},
-		}},
-		{"warn", "inspect and list locks", "Inspect and List fail, and so do lock ls and lock show.", "~" + prefix + "lock:*", [][]string{
-			{"type", lock}, {"lrange", queue, "0", "1"}, {"scan", "0"},
-		}},
+func features(prefix string, cluster bool) []feature {
+	key, queue := schema.LockAndQueueKeys(prefix, "doctor")
+	fence, channel := schema.FenceKey(prefix, "doctor"), schema.GrantChannel(key, "doctor")
+	semPrefix := prefix + semaphoreNamespace
+	sem, semQueue := schema.LockAndQueueKeys(semPrefix, "doctor")
+	semChannel := schema.GrantChannel(sem, "doctor")
+	semCommands := [][]string{
+		{"hget", sem, "-"}, {"hset", sem, "-", "-"}, {"hsetnx", sem, "-", "-"}, {"hdel", sem, "-"},
+		{"hlen", sem}, {"hkeys", sem}, {"hrandfield", sem}, {"time"},
+		{"rpush", semQueue, "-"}, {"incrby", schema.FenceKey(semPrefix, "doctor"), "1"},
 	}
-}
-
-// rights asks whether a user of Redis may do what the library does; an empty user is the one of this connection.
-func rights(ctx context.Context, c redis.UniversalClient, user, prefix string) (all []finding) {
-	if user == "" {
-		name, _ := c.Do(ctx, "acl", "whoami").Text()
-		user = cmp.Or(name, "default")
-	}
-	for _, n := range needs(prefix) {
-		var missing []string
-		refused := false
-		for _, command := range n.commands {
-			args := []any{"acl", "dryrun", user}
-			for _, a := range command {
-				args = append(args, a)
-			}
-			answer, err := c.Do(ctx, args...).Text()
-			switch {
-			case err != nil:
-				return append(all, finding{"warn", "cannot check the permissions of " + user + ": " + err.Error(), "This needs Redis 7 and permission to run ACL DRYRUN.",
-					"Run it as an administrator with --as " + user + ", or with --probe."})
-			case answer == "OK":
-			case strings.Contains(answer, "to run"):
-				missing = append(missing, "+"+name(command))
-				fallthrough
-			default:
-				refused = true
-			}
-		}
-		if !refused {
-			all = append(all, finding{Level: "ok", What: user + " may " + n.what})
-			continue
-		}
-		line := strings.Join(append([]string{"ACL SETUSER", user, n.access}, missing...), " ")
-		all = append(all, finding{n.level, fmt.Sprintf("%s may not %s", user, n.what), n.without, line})
+	all := []feature{{
+		level: "bad", what: "acquire, renew and release locks", impact: "No lock can be held.",
+		patterns: "~" + prefix + "lock:*",
+		commands: [][]string{
+			{"set", key, "-"}, {"get", key}, {"pttl", key}, {"pexpire", key, "1"}, {"del", key},
+			{"eval", "return 1", "1", key}, {"evalsha", "-", "1", key},
+		},
+	}, {
+		level: "warn", what: "issue fences", impact: "WithFencing and WithClockFencing fail.",
+		patterns: "~" + prefix + "fence:*",
+		commands: [][]string{{"incrby", fence, "1"}, {"get", fence}, {"set", fence, "1"}, {"time"}},
+	}, {
+		level: "warn", what: "queue waiters", impact: "Waiters are not served in order.",
+		patterns: "~" + prefix + "queue:*",
+		commands: [][]string{
+			{"rpush", queue, "-"}, {"lpush", queue, "-"}, {"lpop", queue}, {"lpos", queue, "-"},
+			{"lrem", queue, "0", "-"}, {"llen", queue}, {"pexpire", queue, "1"}, {"time"},
+		},
+	}, {
+		level: "warn", what: "wake waiters", impact: "Waiters poll a few times a second instead.",
+		patterns: "&" + prefix + "lock:*",
+		commands: [][]string{
+			{"spublish", channel, "-"}, {"ssubscribe", channel}, {"sunsubscribe", channel}, {"ping"},
+		},
+		fallback: [][]string{
+			{"publish", channel, "-"}, {"subscribe", channel}, {"unsubscribe", channel}, {"ping"},
+		},
+	}, {
+		level: "warn", what: "count subscribers",
+		impact:   "Finding live waiters takes extra messages, and some waiters are noticed late.",
+		commands: [][]string{{"pubsub", "shardnumsub", channel}, {"pubsub", "numsub", channel}},
+	}, {
+		level: "warn", what: "inspect and list locks",
+		impact:   "Inspect, List, lock show and lock ls fail or omit waiters.",
+		patterns: "~" + prefix + "lock:* ~" + prefix + "queue:*",
+		commands: [][]string{{"type", key}, {"lrange", queue, "0", "1"}, {"scan", "0"}},
+	}, {
+		level: "warn", what: "use semaphores", impact: "Plain locks are unaffected.",
+		patterns: "~" + semPrefix + "* &" + semPrefix + "lock:*",
+		commands: append([][]string{{"ssubscribe", semChannel}}, semCommands...),
+		fallback: append([][]string{{"subscribe", semChannel}}, semCommands...),
+	}}
+	if cluster {
+		all = append(all, feature{
+			level: "warn", what: "route commands in a cluster",
+			impact:   "The client may not find a lock's node, or follow a slot that is being moved.",
+			commands: [][]string{{"cluster", "slots"}, {"command"}, {"asking"}},
+		})
 	}
 	return all
 }
 
-// name is what an ACL calls a command.
-func name(command []string) string {
-	if command[0] == "pubsub" {
+// checkPermissions returns a finding for each feature.
+func checkPermissions(ctx context.Context, c redis.UniversalClient, o *options) (all []finding) {
+	user := o.user
+	if user == "" {
+		name, _ := c.Do(ctx, "acl", "whoami").Text()
+		if client, ok := c.(*redis.Client); ok && name == "" {
+			name = client.Options().Username
+		}
+		user = cmp.Or(name, "default")
+	}
+	for _, f := range features(o.prefix, o.cluster) {
+		missing, err := dryRun(ctx, c, user, f.commands)
+		if err != nil {
+			return append(all, finding{"warn", "cannot check the permissions of " + user + ": " + err.Error(),
+				"This needs Redis 7 and permission to run ACL DRYRUN.",
+				"Run it as an administrator with --as " + user + ", or with --probe."})
+		}
+		allowed := len(missing) == 0
+		if !allowed && f.fallback != nil {
+			missing, err := dryRun(ctx, c, user, f.fallback)
+			allowed = err == nil && len(missing) == 0
+		}
+		if allowed {
+			all = append(all, finding{Level: "ok", What: user + " may " + f.what})
+			continue
+		}
+		fix := slices.Concat([]string{"ACL SETUSER", user}, strings.Fields(f.patterns), missing)
+		all = append(all, finding{f.level, user + " may not " + f.what, f.impact, strings.Join(fix, " ")})
+	}
+	return all
+}
+
+// dryRun returns an ACL rule for each of commands that user may not run.
+func dryRun(
+	ctx context.Context, c redis.UniversalClient, user string, commands [][]string,
+) (missing []string, err error) {
+	for _, command := range commands {
+		args := []any{"acl", "dryrun", user}
+		for _, arg := range command {
+			args = append(args, arg)
+		}
+		reply, err := c.Do(ctx, args...).Text()
+		if err != nil {
+			return nil, err
+		}
+		if reply != "OK" {
+			missing = append(missing, "+"+aclName(command))
+		}
+	}
+	return missing, nil
+}
+
+// aclName returns a command's name in ACL rules.
+func aclName(command []string) string {
+	if command[0] == "pubsub" || command[0] == "cluster" {
 		return command[0] + "|" + command[1]
 	}
 	return command[0]

@@ -1,0 +1,177 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// flagSpec describes a flag. Package flag is not used because it stops at the
+// first positional argument, and its errors repeat values, including passwords.
+type flagSpec struct {
+	name, short string
+	value       string // the value's name in help; empty for a boolean
+	usage       string
+	set         func(string) error
+}
+
+var (
+	flagPattern = regexp.MustCompile(`^-(-.|\pL)`)
+	urlPattern  = regexp.MustCompile(`(?i)^rediss?://`)
+)
+
+// parseArgs parses a command line. Flags take one dash or two, and may appear
+// anywhere before "--" or the command that run executes.
+func parseArgs(args []string) (cmd subcommand, o *options, err error) {
+	o = &options{
+		given: map[string]bool{}, prefix: os.Getenv("LOCK_PREFIX"),
+		ttl: 10 * time.Second, every: time.Second, conflictStatus: exitHeld,
+	}
+	for len(args) > 0 && err == nil {
+		arg := args[0]
+		args = args[1:]
+		switch word := strings.TrimSpace(arg); {
+		case word == "--":
+			if cmd.name != "" {
+				o.args, args = append(o.args, args...), nil
+			}
+		case word == "-h" && !o.isHelpTopic(args):
+			err = o.unknownFlag("h")
+		case flagPattern.MatchString(arg):
+			args, err = o.parseFlag(cmd, arg, args)
+		case urlPattern.MatchString(word):
+			err = usagef("pass the server as --url URL; if this is a lock's name, put -- before it")
+		case cmd.name == "":
+			cmd, err = o.findSubcommand(word)
+		case strings.IndexAny(word, "–—−") == 0:
+			err = usagef("an argument starts with a typographic dash: type - or -- instead")
+		case cmd.name == "run" && len(o.args) == 1:
+			o.args, args = append(append(o.args, arg), args...), nil
+		default:
+			o.args = append(o.args, arg)
+		}
+	}
+	switch {
+	case err != nil || o.help || o.version:
+	case cmd.name == "":
+		_, err = o.findSubcommand("")
+	case len(o.args) < cmd.minArgs || len(o.args) > cmd.maxArgs || cmd.minArgs > 0 && o.args[0] == "":
+		err = usagef("usage: %s", cmd.synopsis())
+	}
+	return cmd, o, err
+}
+
+// isHelpTopic reports whether -h followed by args asks for help. Otherwise it
+// is redis-cli's -h HOST, and exiting with 0 would hide that nothing ran.
+func (o *options) isHelpTopic(args []string) bool {
+	if len(args) != 1 {
+		return len(args) == 0
+	}
+	_, err := o.findSubcommand(args[0])
+	return err == nil
+}
+
+// parseFlag sets the flag arg, and returns rest without the flag's value.
+func (o *options) parseFlag(cmd subcommand, arg string, rest []string) ([]string, error) {
+	name, value, hasValue := strings.Cut(strings.TrimPrefix(arg[1:], "-"), "=")
+	f, ok := findFlag(append(o.globalFlags(), cmd.flags...), strings.TrimSpace(name))
+	if !ok {
+		if !strings.HasPrefix(arg, "--") && len(name) > 1 {
+			name = string([]rune(name)[0]) + "..." // it may be -aPASSWORD
+		}
+		return nil, o.unknownFlag(name)
+	}
+	if f.value != "" && !hasValue {
+		if len(rest) == 0 {
+			return nil, usagef("missing value: use --%s %s", f.name, f.value)
+		}
+		value, rest = rest[0], rest[1:]
+	}
+	if err := f.set(value); err != nil {
+		return nil, usagef("--%s %v", f.name, err)
+	}
+	o.given[f.name] = true
+	return rest, nil
+}
+
+func findFlag(flags []flagSpec, name string) (flagSpec, bool) {
+	i := slices.IndexFunc(flags, func(f flagSpec) bool { return name == f.name || name == f.short })
+	if i < 0 || name == "" {
+		return flagSpec{}, false
+	}
+	return flags[i], true
+}
+
+// unknownFlag returns a usage error, with the equivalent if the flag is one of
+// redis-cli or flock.
+func (o *options) unknownFlag(name string) error {
+	name, _, _ = strings.Cut(name, " ")
+	hint := "see lock help"
+	switch name {
+	case "h", "p", "host", "port", "db":
+		hint = "use --url redis://HOST:PORT/DB"
+	case "a", "pass", "password", "user":
+		hint = "put the user and password in REDIS_URL; see lock help"
+	case "w", "timeout", "nb", "nonblock", "nowait":
+		hint = "use --wait TIME, or -n not to wait"
+	}
+	for _, cmd := range o.subcommands() {
+		if _, ok := findFlag(cmd.flags, name); ok {
+			hint = "it belongs after lock " + cmd.name
+			break
+		}
+	}
+	if strings.HasSuffix(name, "...") {
+		hint = "separate options and values with spaces, as in -n -E 0"
+	} else if len(name) > 1 {
+		name = "-" + name
+	}
+	return usagef("unexpected option -%s: %s", name, hint)
+}
+
+func setString(p *string) func(string) error {
+	return func(s string) error {
+		*p = s
+		return nil
+	}
+}
+
+func setBool(p *bool) func(string) error {
+	return func(s string) (err error) {
+		if s == "" {
+			*p = true
+		} else if *p, err = strconv.ParseBool(s); err != nil {
+			return errors.New("must be true or false")
+		}
+		return nil
+	}
+}
+
+func setInt(p *int, low, high int64) func(string) error {
+	return func(s string) error {
+		n, err := strconv.ParseInt(strings.TrimSpace(s), 0, 64)
+		if err != nil || n < low || n > high {
+			return fmt.Errorf("must be a number from %d to %d", low, high)
+		}
+		*p = int(n)
+		return nil
+	}
+}
+
+// setDuration accepts a Go duration, or a number of seconds as flock does.
+func setDuration(p *time.Duration) func(string) error {
+	return func(s string) (err error) {
+		if s = strings.TrimSpace(s); strings.Trim(s, "0123456789.") == "" {
+			s += "s"
+		}
+		if *p, err = time.ParseDuration(s); err != nil || *p < 0 {
+			return errors.New("must be a time such as 30s, 1.5s, 5m or 24h")
+		}
+		return nil
+	}
+}

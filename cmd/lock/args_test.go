@@ -1,0 +1,85 @@
+//go:build linux
+
+package main
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock/internal/redistest"
+)
+
+func TestArgsAccepted(t *testing.T) {
+	s := newShell(t)
+	for line, want := range map[string]string{
+		`run h echo ran`:                                  "ran\n",
+		`run help echo ran`:                               "ran\n",
+		`run j -n --ttl 30 -- echo ran`:                   "ran\n",
+		`run -ttl=1m --no-wait=false j echo -h -- --help`: "-h -- --help\n",
+		`run -c 'echo ran' j`:                             "ran\n",
+		`run -- -j -- printenv LOCK_NAME`:                 "-j\n",
+		`run -1 printenv LOCK_NAME`:                       "-1\n",
+		`list`:                                            "NAME",
+		`inspect h --json`:                                `{"name":"h","state":"free","remaining_seconds":0,"waiting":0}`,
+		`--url $ADDR show j`:                              "j is free",
+		`-u " REDIS://$ADDR/0"$'\r' show j`:               "j is free",
+		`--version`:                                       "lock version",
+		``:                                                "Subcommands:",
+		`-h`:                                              "--cacert",
+		`-h run`:                                          "--grace",
+		`run --help`:                                      "--grace",
+		`help break`:                                      "--now",
+		`man`:                                             ".SH DOCTOR",
+		`completion bash >c; . ./c; COMP_WORDS=(lock run); _lock lock --gr; echo $COMPREPLY`: "--grace",
+	} {
+		s.expect("lock "+line, 0, want)
+	}
+}
+
+func TestArgsRefusedBeforeLocking(t *testing.T) {
+	s := newShell(t)
+	proxy := s.proxy()
+	for line, want := range map[string]string{
+		`-h ${ADDR%:*} -p ${ADDR#*:} run j -- true`: "--url",
+		`run -h ${ADDR%:*} j true`:                  "--url",
+		`ls $REDIS_URL`:                             "--url",
+		`--url '' ls`:                               "HOST:PORT",
+		`-u $ADDR -u $ADDR ls`:                      "three",
+		`-n run j true`:                             "after lock run",
+		`run -w 0 j true`:                           "--wait",
+		`run -E 256 j true`:                         "0 to 255",
+		`run -E -1 j true`:                          "0 to 255",
+		`run -nE0 j true`:                           "-n -E 0",
+		`run –n j true`:                             "dash",
+		`run --ttl 1,5 j true`:                      "1.5s",
+		`run --max-hold -1s j true`:                 "--max-hold",
+		`run --ttl 0 --grace 0 j true`:              "",
+		`run --grace 6 j true`:                      "--ttl 12s",
+		`run j --ttl`:                               "missing value",
+		`run j -c echo hello`:                       "quotes",
+		`run j -- -n true`:                          "NAME -- COMMAND",
+		`run j`:                                     "COMMAND",
+		`run '' true`:                               "NAME",
+		`j true`:                                    "subcommand",
+		`--json`:                                    "subcommand",
+		`ls a b`:                                    "[PATTERN]",
+		`show --key k j`:                            "--keys",
+		`watch --every 0`:                           "positive",
+	} {
+		s.expect("lock "+line, exitUsage, want)
+	}
+	require.Zero(t, proxy.Count(redistest.Any()))
+}
+
+func TestSetDuration(t *testing.T) {
+	for text, seconds := range map[string]float64{"30": 30, ".5": 0.5, " 2m\r\n": 120, "1m30s": 90} {
+		var d time.Duration
+		require.NoError(t, setDuration(&d)(text))
+		require.Equal(t, seconds, d.Seconds(), text)
+	}
+	for _, text := range []string{"", "1m30", "1d", "1,000", "-1"} {
+		require.Error(t, setDuration(new(time.Duration))(text), text)
+	}
+}

@@ -1,0 +1,165 @@
+package main
+
+import (
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/lock/lock/semaphore"
+)
+
+// options is a parsed command line.
+type options struct {
+	args  []string        // positional arguments after the subcommand
+	given map[string]bool // the long names of the flags that were given
+
+	urls                               []string
+	tls                                tlsOptions
+	prefix                             string
+	cluster, keys, json, help, version bool
+
+	ttl, wait, grace, minHold, maxHold, every time.Duration
+	conflictStatus, permits                   int
+	shell, reason, user                       string
+	noWait, fence, semaphore, yes, now, probe bool
+}
+
+// subcommand describes a subcommand for parsing, help and completion. The zero
+// value stands for lock without a subcommand.
+type subcommand struct {
+	name, alias, args string
+	minArgs, maxArgs  int
+	summary, details  string
+	flags             []flagSpec
+	action            func(context.Context, *options) error
+}
+
+const overview = `Connects to --url, REDIS_URL or localhost:6379. A URL is HOST:PORT or
+redis://user:password@host:6379/0. Use rediss:// for TLS, and add
+?master_name=NAME for Sentinel. Put passwords in REDIS_URL, because other
+users can see command lines. A TIME is 30 (seconds), 500ms, 5m or 1h30m.
+
+Exit status (otherwise 0, or that of the command under run):
+  1    nothing was broken, or doctor found a problem
+  64   usage error
+  69   Redis is unreachable or refused a command
+  70   the lock was lost or broken, or --max-hold was exceeded
+  75   the lock is held
+  130  interrupted`
+
+const runDetails = `The command gets LOCK_NAME, LOCK_OWNER and, with --fence, LOCK_FENCE.
+When it exits, or the lock is broken or cannot be renewed, its remaining
+processes get SIGTERM, then SIGKILL after the grace time and before the lease
+expires. That covers all descendants on Linux, and the command's process group
+elsewhere. Signals are forwarded. The command cannot be suspended. If lock run
+itself gets SIGKILL, the command's processes can outlive the lock.`
+
+const breakDetails = `The holder finds out at its next renewal. The next waiter gets the lock when
+the holder releases it or the lease expires. Code that ignores its context
+keeps running after that; if that is unsafe, stop its process first.
+On a semaphore, each call breaks the held permit that expires first.`
+
+const patternDetails = `PATTERN is a Redis glob, such as 'job:*'. All keys are scanned unless it is
+a single name.`
+
+func (o *options) globalFlags() []flagSpec {
+	addURL := func(s string) error {
+		o.urls = append(o.urls, s)
+		return nil
+	}
+	return []flagSpec{
+		{"url", "u", "URL", "Redis server; repeat for the nodes of a Redlock", addURL},
+		{"cluster", "", "", "require a Redis Cluster", setBool(&o.cluster)},
+		{"prefix", "", "TEXT", "key prefix (default $LOCK_PREFIX)", setString(&o.prefix)},
+		{"keys", "", "", "treat names as complete keys, as in WithKey", setBool(&o.keys)},
+		{"json", "", "", "print JSON lines from ls, show, watch and doctor", setBool(&o.json)},
+		{"tls", "", "", "use TLS; implied by the next six options", setBool(&o.tls.enabled)},
+		{"cacert", "", "FILE", "trusted CA certificates", setString(&o.tls.caFile)},
+		{"cacertdir", "", "DIR", "directory of trusted CA certificates", setString(&o.tls.caDir)},
+		{"cert", "", "FILE", "client certificate", setString(&o.tls.certFile)},
+		{"key", "", "FILE", "private key of the client certificate", setString(&o.tls.keyFile)},
+		{"sni", "", "HOST", "server name to send and verify", setString(&o.tls.serverName)},
+		{"insecure", "", "", "do not verify the server's certificate", setBool(&o.tls.insecure)},
+		{"help", "h", "", "show help", setBool(&o.help)},
+		{"version", "V", "", "print the version", setBool(&o.version)},
+	}
+}
+
+func (o *options) runFlags() []flagSpec {
+	return []flagSpec{
+		{"wait", "", "TIME", "limit on waiting for the lock or Redis (0: none)", setDuration(&o.wait)},
+		{"no-wait", "n", "", "fail immediately if the lock is held", setBool(&o.noWait)},
+		{"ttl", "", "TIME", "how long the lock outlives a crash (default 10s)", setDuration(&o.ttl)},
+		{"max-hold", "", "TIME", "stop the command after this time", setDuration(&o.maxHold)},
+		{"min-hold", "", "TIME", "keep the name locked at least this long", setDuration(&o.minHold)},
+		{"grace", "", "TIME", "SIGTERM to SIGKILL (default TTL/4, at most TTL/2)", setDuration(&o.grace)},
+		{"fence", "", "", "set LOCK_FENCE, which increases with each run", setBool(&o.fence)},
+		{"permits", "", "N", "use a semaphore with N permits", setInt(&o.permits, 1, semaphore.Max)},
+		{"conflict-exit-code", "E", "N", "status if held (default 75); 0 prints nothing",
+			setInt(&o.conflictStatus, 0, 255)},
+		{"shell", "c", "LINE", "run LINE with /bin/sh instead of COMMAND", setString(&o.shell)},
+	}
+}
+
+// subcommands returns all subcommands, with flags that store their values in o.
+func (o *options) subcommands() []subcommand {
+	onlySemaphore := flagSpec{
+		"semaphore", "", "", "ignore a plain lock of the same name", setBool(&o.semaphore),
+	}
+	return []subcommand{{
+		name: "run", args: "NAME [--] COMMAND [ARGUMENT...]", minArgs: 1, maxArgs: math.MaxInt,
+		summary: "run a command while holding a lock", details: runDetails,
+		action: run, flags: o.runFlags(),
+	}, {
+		name: "ls", alias: "list", args: "[PATTERN]", maxArgs: 1,
+		summary: "list held locks and semaphores", details: patternDetails, action: list,
+	}, {
+		name: "show", alias: "inspect", args: "NAME", minArgs: 1, maxArgs: 1,
+		summary: "show the holders and waiters of a lock or semaphore",
+		action:  show, flags: []flagSpec{onlySemaphore},
+	}, {
+		name: "watch", args: "[PATTERN]", maxArgs: 1,
+		summary: "poll locks and print their changes", details: patternDetails,
+		action: watch, flags: []flagSpec{
+			{"every", "", "TIME", "interval (default 1s, longer if scans are slow)", setDuration(&o.every)},
+		},
+	}, {
+		name: "break", args: "NAME", minArgs: 1, maxArgs: 1,
+		summary: "revoke a lock whose holder is stuck", details: breakDetails,
+		action: breakLock, flags: []flagSpec{
+			{"reason", "", "TEXT", "explanation for the holder's error and log", setString(&o.reason)},
+			{"yes", "y", "", "do not ask for confirmation", setBool(&o.yes)},
+			{"now", "", "", "free it immediately; safe only if the holder is dead", setBool(&o.now)},
+			onlySemaphore,
+		},
+	}, {
+		name: "doctor", summary: "check that a Redis server is suitable for locks",
+		details: "Writes nothing unless --probe is given. Exits with 1 if any finding is bad.",
+		action:  doctor, flags: []flagSpec{
+			{"probe", "", "", "also acquire and release a lock with a random name", setBool(&o.probe)},
+			{"ttl", "", "TIME", "the TTL of your locks (default 10s)", setDuration(&o.ttl)},
+			{"as", "", "USER", "check this Redis user's permissions, not your own", setString(&o.user)},
+		},
+	}, {
+		name: "completion", args: "bash|zsh|fish|pwsh", minArgs: 1, maxArgs: 1,
+		summary: "print a shell completion script", action: printCompletion,
+	}, {
+		name: "man", summary: "print the manual page: lock man | man -l -", action: printManual,
+	}, {
+		name: "version", summary: "print the version", action: printVersion,
+	}, {
+		name: "help", alias: "h", args: "[SUBCOMMAND]", maxArgs: 1,
+		summary: "show help", action: printHelp,
+	}}
+}
+
+func (o *options) findSubcommand(name string) (subcommand, error) {
+	all := o.subcommands()
+	i := slices.IndexFunc(all, func(c subcommand) bool { return name == c.name || name == c.alias })
+	if i < 0 || name == "" {
+		// The word is not repeated, as it could be a misplaced password.
+		return subcommand{}, usagef("expected a subcommand: run, ls, show, watch, break, doctor or help")
+	}
+	return all[i], nil
+}

@@ -1,0 +1,132 @@
+//go:build linux
+
+package main
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/semaphore"
+)
+
+func TestEndpointsHidePassword(t *testing.T) {
+	for _, url := range []string{
+		"redis://h:1?master_name=m&password=secret&timeout=3",
+		"redis://h:1?master_name=m&password=a&secret=b",
+		"redis://h:1?master_name=m&password=a#secret",
+		"redis://h:1?master_name=m&password=%secret",
+		"redis://h:1/0&password=secret", "redis://h,password=secret",
+		"redis://u:secret/x@h", "redis://:12/secret@h", "redis://:12#secret@h", "redis://:12?secret=@h",
+		"redis://u:secret", "redis://u:secret@h:x", "http://u:secret@h", "secret",
+	} {
+		_, err := (&options{urls: []string{url}}).endpoints()
+		require.ErrorContains(t, err, "percent-encode", url)
+		_, clusterErr := (&options{urls: []string{url}, cluster: true}).endpoints()
+		require.NotContains(t, fmt.Sprint(err, clusterErr), "secret")
+	}
+	_, err := (&options{urls: []string{"redis://:secret@h?timeout=3"}}).endpoints()
+	require.ErrorContains(t, err, `"timeout"`)
+}
+
+func TestOutputHidesPassword(t *testing.T) {
+	s := newShell(t)
+	s.use(redistest.Start(t, redistest.Redis7, "--rename-command", "HELLO", ""))
+	s.expect(`lock run j true`, 0)
+	for line, status := range map[string]int{
+		`run j true`: exitUnreachable, `doctor`: exitFailure, `--help`: 0, `man`: 0,
+		`-asecret ls`: exitUsage, `--password=secret ls`: exitUsage, `$REDIS_URL ls`: exitUsage,
+		`"--url $REDIS_URL" ls`: exitUsage, `--cacert $REDIS_URL ls`: exitUsage,
+	} {
+		require.NotContains(t, s.expect("REDIS_URL=redis://u:secret@$ADDR; lock "+line, status), "secret")
+	}
+	s.proxy().On(redistest.Cmd("AUTH"),
+		redistest.ReplyError("ERR unknown command 'auth', with args beginning with: 'secret'"))
+	out := s.expect(`lock -u :secret@${REDIS_URL#*//} run j true`, exitUnreachable, "unknown command")
+	require.NotContains(t, out, "secret")
+}
+
+func TestConnectTLS(t *testing.T) {
+	s := newShell(t)
+	public, private, err := ed25519.GenerateKey(nil)
+	require.NoError(t, err)
+	cert := &x509.Certificate{
+		IsCA: true, BasicConstraintsValid: true, NotAfter: time.Now().Add(time.Hour),
+		NotBefore: time.Now().Add(-time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+	}
+	cert.Subject.CommonName = "test"
+	require.NoError(t, os.Mkdir(s.path("ca"), 0o700))
+	for name, block := range map[string]*pem.Block{
+		"ca/crt": {Type: "CERTIFICATE",
+			Bytes: testenv.Must(x509.CreateCertificate(rand.Reader, cert, cert, public, private))},
+		"key": {Type: "PRIVATE KEY", Bytes: testenv.Must(x509.MarshalPKCS8PrivateKey(private))},
+	} {
+		s.write(name, string(pem.EncodeToMemory(block)))
+	}
+	s.use(redistest.Start(t, redistest.Redis7, "--tls-cert-file", s.path("ca/crt"),
+		"--tls-key-file", s.path("key"), "--tls-ca-cert-file", s.path("ca/crt")))
+	admin, port := s.server.Client(t), ""
+	require.EventuallyWithT(t, func(c *assert.CollectT) { // another test may take the port first
+		listener := testenv.Must(net.Listen("tcp", "127.0.0.1:0"))
+		_, port, _ = net.SplitHostPort(listener.Addr().String())
+		listener.Close()
+		assert.NoError(c, admin.ConfigSet(t.Context(), "tls-port", port).Err())
+	}, patience, 10*time.Millisecond)
+	s.env = append(s.env, "REDIS_URL=127.0.0.1:"+port)
+
+	for _, trust := range []string{"--cacert ca/crt", "--cacertdir ca", "--insecure"} {
+		s.expect("lock "+trust+" --cert ca/crt --key key run j true", 0)
+	}
+	s.expect(`lock -u rediss://$REDIS_URL run j true`, exitUnreachable, "--cacert")
+	s.expect(`lock --cacert ca/crt run j true`, exitUnreachable, "--cert and --key")
+	s.expect(`lock --cacert ca/crt --sni other run j true`, exitUnreachable, "--sni")
+	s.expect(`lock --cacert key ls`, exitUsage, "no PEM certificate")
+	s.expect(`lock ls`, exitUnreachable, "--tls")
+}
+
+func TestConnectSentinel(t *testing.T) {
+	s := newShell(t)
+	s.expect(`lock -u $ADDR?master_name=m run j true`, exitUnreachable, "not a Sentinel")
+	s.use(redistest.StartSentinel(t).Sentinel)
+	s.expect(`lock -u $ADDR?master_name=`+redistest.SentinelName+` run j true`, 0)
+	s.expect(`lock -u $ADDR?master_name=m run j true`, exitUnreachable, `not know master_name "m"`)
+	s.expect(`lock run j true`, exitUnreachable, "?master_name=")
+	s.expect(`lock doctor`, exitFailure, "?master_name=")
+}
+
+func TestConnectCluster(t *testing.T) {
+	s := newShell(t)
+	s.expect(`lock --cluster run j true`, exitUnreachable, "omit --cluster")
+	cluster := redistest.StartCluster(t, redistest.Redis7, 3)
+	s.use(cluster.Servers[0])
+	l := lock.New(cluster.Client(t), lock.WithPrefix(s.prefix))
+	sem := semaphore.New(cluster.Client(t), 2, lock.WithPrefix(s.prefix))
+	for _, name := range []string{"{a}", "{b}", "{c}"} { // one on each node
+		s.hold(l, name)
+		s.hold(sem, name)
+		s.expect("lock run -n "+name+" true", exitHeld)
+	}
+	require.Equal(t, 6, strings.Count(s.expect(`lock ls`, 0), "held"))
+	s.expect(`lock doctor`, exitFailure, "--cluster")
+	s.expect(`lock doctor --cluster`, 0, append(cluster.Addrs(), "may route")...)
+}
+
+func TestConnectRedlockWithSilentNode(t *testing.T) {
+	s := newShell(t)
+	s.proxy().Silence()
+	cmd := "lock -u $REDIS_URL -u $ADDR -u " + redistest.Start(t, redistest.Redis7).Addr()
+	s.expect(cmd+" run j "+cmd+" show j", 0, "j is held", "node 2: held")
+}

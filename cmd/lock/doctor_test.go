@@ -1,0 +1,91 @@
+//go:build linux
+
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/semaphore"
+)
+
+func TestDoctorProbe(t *testing.T) {
+	out := newShell(t).expect(`lock doctor --probe`, 0, "excluded a second caller", "may use semaphores")
+	require.NotContains(t, out, "may not")
+}
+
+func TestJudgeUnsafeServer(t *testing.T) {
+	for what, info := range map[string]map[string]string{
+		"replica":        {"role": "slave"},
+		"cluster":        {"cluster_enabled": "1"},
+		"evicts any key": {"maxmemory": "1", "maxmemory_policy": "allkeys-lru"},
+	} {
+		require.Regexp(t, `{bad [^}]*`+what, fmt.Sprint(judge(info, false)))
+	}
+}
+
+func TestFeaturesCoverScripts(t *testing.T) {
+	var checked []string
+	for _, f := range features("", false) {
+		for _, command := range append(f.commands, f.fallback...) {
+			checked = append(checked, strings.ToUpper(aclName(command)))
+		}
+	}
+	call := regexp.MustCompile(`(?:call|try_read|probe)\(\s*'([A-Z]+)'(?:, '([A-Z]+)')?`)
+	for _, dir := range []string{"lua", "lua/lib", "semaphore/lua", "semaphore/lua/lib"} {
+		files := testenv.Must(filepath.Glob("../../" + dir + "/*.lua"))
+		require.NotEmpty(t, files)
+		for _, file := range files {
+			for _, m := range call.FindAllStringSubmatch(string(testenv.Must(os.ReadFile(file))), -1) {
+				assert.Contains(t, checked, strings.TrimSuffix(m[1]+"|"+m[2], "|"), file)
+			}
+		}
+	}
+}
+
+func TestDoctorSuggestsSufficientACL(t *testing.T) {
+	s := newShell(t)
+	s.use(redistest.Start(t, redistest.Redis7))
+	admin, service := s.server.Client(t), testenv.User(t, s.server, "service")
+	for line := range strings.Lines(s.expect(`lock --json doctor --as service`, exitFailure)) {
+		var f finding
+		require.NoError(t, json.Unmarshal([]byte(line), &f))
+		if strings.HasPrefix(f.What, "service may") {
+			var args []any
+			for word := range strings.FieldsSeq(f.Do) {
+				args = append(args, word)
+			}
+			require.NoError(t, admin.Do(t.Context(), args...).Err(), f)
+		}
+	}
+	require.NotContains(t, s.expect(`lock doctor --as service`, 0), "may not")
+
+	var wg sync.WaitGroup
+	for _, fencing := range []lock.Option{lock.WithFencing(), lock.WithClockFencing()} {
+		for _, l := range []*lock.Locker{lock.New(service, fencing), semaphore.New(service, 1, fencing)} {
+			wg.Go(func() {
+				for range 50 {
+					assert.NoError(t, l.With(lock.WithPrefix(s.prefix)).Do(t.Context(), "j", nothing))
+				}
+				assert.NoError(t, l.Wait(t.Context()))
+			})
+		}
+	}
+	wg.Wait()
+	s.expect(`REDIS_URL=service:secret@$ADDR lock run j lock run --permits 2 k lock ls`, 0, "held(1/2)")
+	for _, entry := range testenv.Must(admin.ACLLog(t.Context(), 10).Result()) {
+		t.Errorf("refused: %+v", entry)
+	}
+}

@@ -1,0 +1,144 @@
+//go:build linux
+
+package main
+
+import (
+	"encoding/json"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/semaphore"
+)
+
+func TestShowHeldLock(t *testing.T) {
+	s := newShell(t)
+	s.hold(s.locker(), "job")
+	s.expect(`lock show job`, 0, "job is held by api 7")
+	require.Regexp(t, `job +held +api 7 +\d+s +\S+ +0\n`, s.expect(`lock ls 'j*'`, 0))
+	require.Regexp(t,
+		`^{"name":"job","state":"held","owner":"api 7","since":".+","remaining_seconds":.+,"waiting":0}\n$`,
+		s.expect(`lock --json ls`, 0))
+}
+
+func TestShowSuggestsName(t *testing.T) {
+	s := newShell(t)
+	s.use(redistest.Start(t, redistest.Redis7))
+	s.hold(s.locker(), "job")
+	s.hold(s.locker().With(namesAreKeys), "mutex")
+	s.hold(s.locker().With(lock.WithPrefix("")), "nightly")
+	s.expect(`lock --prefix= show lock:nightly`, 0, "did you mean nightly?")
+	s.expect(`lock --prefix= ls 'lock:n*'`, 0, "did you mean n*?")
+	s.expect(`lock --prefix= break -y ${LOCK_PREFIX}lock:job`, exitFailure, `--prefix "`+s.prefix+`" job?`)
+	s.expect(`lock show 'job '`, 0, "did you mean job,")
+	s.expect(`lock show mutex`, 0, "pass --keys")
+	s.expect(`lock show 'j*'`, 0, "lock ls")
+}
+
+func TestShowKeyWithoutTTL(t *testing.T) {
+	s := newShell(t)
+	require.NoError(t, s.server.Client(t).Set(t.Context(), s.prefix+"lock:j", "x", 0).Err())
+	s.expect(`lock show j; lock ls`, 0, "never expires", "forever")
+	s.expect(`lock break -y j`, exitUnreachable, "--now")
+	s.expect(`lock break -y --now j`, 0, "j is free")
+}
+
+func TestShowAndBreakSemaphore(t *testing.T) {
+	s := newShell(t)
+	sem := semaphore.New(s.server.Client(t), 2, lock.WithPrefix(s.prefix))
+	s.hold(sem.With(lock.WithOwner("first")), "j")
+	s.hold(sem.With(lock.WithOwner("second")), "j")
+	s.expect(`lock show j`, 0, "2 of 2", "first", "second")
+	s.expect(`lock show --keys `+sem.Key("j"), 0, "2 of 2")
+	s.expect(`lock ls`, 0, "held(2/2)  first", "held(2/2)  second")
+	s.expect(`lock show --json j`, 0, `"permits":2,"holders":[{"state":"held"`)
+	s.expect(`lock break -y --now j`, exitUsage, "live holder")
+	s.expect(`lock break -y j --reason stuck`, 0, "stuck")
+	s.hold(s.locker(), "j")
+	s.expect(`lock show j`, 0, "api 7", "--semaphore")
+	s.expect(`lock break -y --now --semaphore j`, 0, "1 of 2")
+	require.NotContains(t, s.expect(`lock ls j`, 0, "api 7", "held(1/2)"), "broken")
+	s.hold(sem, "j")
+}
+
+func TestListWithoutSemaphorePermissions(t *testing.T) {
+	s := newShell(t)
+	s.use(redistest.Start(t, redistest.Redis7))
+	testenv.User(t, s.server, "u", "+@all", "~"+s.prefix+"lock:*")
+	s.hold(s.locker(), "j")
+	s.hold(semaphore.New(s.server.Client(t), 2, lock.WithPrefix(s.prefix)), "k")
+	s.expect(`lock -u u:secret@$ADDR ls`, 0, "api 7", "skipping semaphores")
+	s.expect(`lock -u u:secret@$ADDR show j`, 0, "api 7")
+}
+
+func TestOutputQuotesText(t *testing.T) {
+	s := newShell(t)
+	const text = "a\x1b[2J\u009b\u202e\tb"
+	value := "00000000-0000-8000-8000-000000000000:broken 1 " + text + "\n" + text
+	name := text + "\nforged"
+	require.NoError(t, s.server.Client(t).Set(t.Context(), s.prefix+"lock:"+name, value, time.Hour).Err())
+	s.env = append(s.env, "N="+name)
+	s.start(`lock watch`)
+	s.await("output", strconv.Quote(name))
+	out := s.read("output") + s.expect(
+		`lock ls; lock ls --json; lock show "$N"; lock break -y "$N"; lock run -n "$N" true`, exitHeld)
+	require.NotRegexp(t, "[^ -~\r\n]|\nforged", out)
+	var row jsonEntry
+	require.NoError(t, json.Unmarshal([]byte(s.expect(`lock ls --json`, 0)), &row))
+	require.Equal(t, name, row.Name)
+}
+
+func TestWatchNameWithoutScan(t *testing.T) {
+	s := newShell(t)
+	proxy, lk := s.proxy(), s.hold(s.locker(), "j*")
+	p := s.start(`exec lock watch --every 50ms 'j\*'`)
+	s.await("output", "j*  held by api 7")
+	require.NoError(t, lk.Release(t.Context()))
+	s.await("output", "j*  free")
+	p.press("\x03")
+	p.exits(0)
+	require.Equal(t, 1, strings.Count(s.read("output"), "held"))
+	require.Zero(t, proxy.Count(redistest.Cmd("SCAN")))
+}
+
+func TestListShowsProgress(t *testing.T) {
+	s := newShell(t)
+	scan := s.proxy().On(redistest.Cmd("SCAN"), redistest.HoldReply())
+	p := s.start(`lock ls >list`)
+	s.await("output", "scanning: 0 found")
+	scan.Release()
+	_ = p.cmd.Wait() // on a slow machine the scan may have timed out
+	require.Regexp(t, `^NAME.*\n$`, s.read("list"))
+}
+
+func TestBreakConfirmation(t *testing.T) {
+	s := newShell(t)
+	lk := s.hold(s.locker(), "j")
+	s.expect(`lock break j`, exitUsage, "--yes")
+	ask := func(flags string) *session {
+		p := s.start(`lock break j ` + flags)
+		s.await("output", "[y/N]")
+		return p
+	}
+	for keys, status := range map[string]int{"n\n": exitFailure, "\x03": exitStopped} {
+		p := ask("")
+		p.press(keys)
+		p.exits(status)
+	}
+	p := ask("--now")
+	require.NoError(t, lk.Release(t.Context()))
+	lk = s.hold(s.locker(), "j")
+	p.press("y\n")
+	p.exits(exitHeld)
+
+	p = ask("--reason stuck")
+	p.press("Yes\n")
+	p.exits(0)
+	require.ErrorIs(t, lk.Extend(t.Context(), 2*time.Hour), lock.ErrBroken)
+}

@@ -1,0 +1,169 @@
+//go:build unix
+
+package main
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"runtime"
+	"syscall"
+)
+
+// job is a running command and the processes that it has started.
+//
+// Where descendants can be tracked, the job stays in this process's group, as
+// under flock, so terminals and pipelines need no special care. Otherwise it
+// gets a process group of its own, and borrows the terminal.
+type job struct {
+	pid  int
+	tree processTree // nil if the job is a process group
+
+	exited        bool // the command itself has exited, with status
+	status        syscall.WaitStatus
+	childless     bool // this process has no children left
+	stopped       bool
+	needsTerminal bool // it was stopped for using the terminal in the background
+}
+
+// processTree tracks the descendants of this process, except for children that
+// it inherited through exec, such as the tee of "lock run ... > >(tee log)".
+type processTree interface {
+	// members returns their IDs, parents first, including zombies.
+	members() []int
+	// onlyInherited reports whether inherited children remain, and no others.
+	onlyInherited() bool
+	// forget records that a child was reaped, so its ID may be reused.
+	forget(pid int)
+}
+
+// trackDescendants is false only in tests of the process group fallback.
+var trackDescendants = true
+
+// startJob starts a command the way a shell does.
+func startJob(argv, env []string) (*job, error) {
+	j, attr := new(job), new(syscall.SysProcAttr)
+	runtime.LockOSThread() // the parent-death signal is tied to the thread
+	killWithParent(attr)
+	if trackDescendants {
+		j.tree = newProcessTree()
+	}
+	if j.tree == nil {
+		attr.Setpgid = true
+		// In a pipeline, another command may need the terminal.
+		attr.Foreground = inForeground() && isTerminal(os.Stdin) && isTerminal(os.Stdout)
+	}
+	start := func(name string, args []string) (*exec.Cmd, error) {
+		c := exec.Command(name, args...)
+		if errors.Is(c.Err, exec.ErrDot) { // the user's PATH asks for it
+			c.Err = nil
+		}
+		c.Stdin, c.Stdout, c.Stderr, c.Env, c.SysProcAttr = os.Stdin, os.Stdout, os.Stderr, env, attr
+		return c, c.Start()
+	}
+	c, err := start(argv[0], argv[1:])
+	if errors.Is(err, syscall.ENOEXEC) { // a script without #!
+		c, err = start("/bin/sh", append([]string{c.Path}, argv[1:]...))
+	}
+	if err == nil {
+		j.pid = c.Process.Pid
+		return j, nil
+	}
+	if attr.Foreground {
+		setForegroundGroup(syscall.Getpgrp())
+	}
+	if errors.Is(err, os.ErrPermission) {
+		return nil, exitf(exitNotExecutable, "%v", err)
+	}
+	return nil, exitf(exitNotFound, "%v", err)
+}
+
+// signal sends signals to all processes of the job. Errors are ignored: a
+// process that may not be signalled is waited for instead.
+func (j *job) signal(signals ...syscall.Signal) {
+	targets := []int{-j.pid}
+	if j.tree != nil {
+		targets = j.tree.members()
+	}
+	for _, s := range signals {
+		for _, pid := range targets {
+			_ = syscall.Kill(pid, s)
+		}
+	}
+}
+
+// reap collects the state changes of all children, including adopted orphans.
+func (j *job) reap() {
+	for {
+		var status syscall.WaitStatus
+		pid, err := syscall.Wait4(-1, &status, syscall.WNOHANG|syscall.WUNTRACED, nil)
+		switch {
+		case err == syscall.EINTR:
+		case pid <= 0:
+			j.childless = err == syscall.ECHILD
+			return
+		case !status.Exited() && !status.Signaled():
+			j.noteStop(status.StopSignal())
+		case pid == j.pid && !j.exited:
+			j.exited, j.status = true, status
+		case j.tree != nil:
+			j.tree.forget(pid)
+		}
+	}
+}
+
+// done reports whether all processes of the job are gone. Call reap first.
+func (j *job) done() bool {
+	switch {
+	case !j.exited:
+		return false
+	case j.tree == nil:
+		return syscall.Kill(-j.pid, 0) == syscall.ESRCH
+	default:
+		return j.childless || j.tree.onlyInherited()
+	}
+}
+
+func (j *job) noteStop(s syscall.Signal) {
+	j.stopped = true
+	j.needsTerminal = j.needsTerminal || s == syscall.SIGTTIN || s == syscall.SIGTTOU
+}
+
+// resume continues a stopped job, which would otherwise block all waiters. One
+// that needs the terminal stays stopped until it can have it.
+func (j *job) resume() {
+	if j.needsTerminal {
+		if !inForeground() && foregroundGroup() != -1 {
+			return
+		}
+		if j.tree == nil {
+			setForegroundGroup(j.pid)
+		}
+	}
+	j.stopped, j.needsTerminal = false, false
+	j.signal(syscall.SIGCONT)
+	if inForeground() {
+		// The terminal has stopped the rest of the pipeline too.
+		_ = syscall.Kill(0, syscall.SIGCONT)
+	}
+}
+
+// returnTerminal takes back a borrowed terminal, and passes on a Ctrl-C that
+// the calling script has missed meanwhile.
+func (j *job) returnTerminal() {
+	if foregroundGroup() != j.pid {
+		return
+	}
+	setForegroundGroup(syscall.Getpgrp())
+	if j.status.Signaled() && j.status.Signal() == syscall.SIGINT {
+		_ = syscall.Kill(0, syscall.SIGINT)
+	}
+}
+
+// exitStatus returns the command's status as a shell reports it.
+func (j *job) exitStatus() int {
+	if j.status.Signaled() {
+		return 128 + int(j.status.Signal())
+	}
+	return j.status.ExitStatus()
+}

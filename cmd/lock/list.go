@@ -1,0 +1,108 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"text/tabwriter"
+	"time"
+)
+
+// tablePage is how many locks are buffered in order to align their columns.
+const tablePage = 1000
+
+// pattern returns the optional argument of ls and watch.
+func (o *options) pattern() string {
+	if len(o.args) == 0 {
+		return ""
+	}
+	return o.args[0]
+}
+
+func list(ctx context.Context, o *options) error {
+	in, err := newInspector(ctx, o)
+	if err != nil {
+		return err
+	}
+	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
+	if !o.json {
+		fmt.Fprintln(table, "NAME\tSTATE\tHOLDER\tFOR\tLEFT\tWAITING")
+	}
+	var p progress
+	stop := p.start()
+	err = in.each(ctx, o.pattern(), func(e entry) error {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if p.found++; o.json {
+			p.clearLocked()
+			return printJSON(e.json())
+		}
+		addRows(table, e)
+		if p.found%tablePage != 0 {
+			return nil
+		}
+		p.clearLocked()
+		return table.Flush()
+	})
+	stop()
+	if err == nil && p.found == 0 && o.pattern() != "" {
+		in.suggest(ctx, o.pattern())
+	}
+	return cmp.Or(err, table.Flush())
+}
+
+func addRows(table *tabwriter.Writer, e entry) {
+	permits := ""
+	if e.permits > 0 {
+		permits = fmt.Sprintf("(%d/%d)", len(e.holders), e.permits)
+	}
+	for _, i := range e.leases() {
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%d\n",
+			quote(e.Name), state(i)+permits, holder(i), age(i.Since), remaining(i), e.Waiting)
+	}
+}
+
+// progress is a status line on standard error, if that is a terminal.
+type progress struct {
+	mu    sync.Mutex // guards the fields and the terminal
+	found int
+	width int // of the line on display
+}
+
+// start updates the line twice a second until stop is called.
+func (p *progress) start() (stop func()) {
+	var ticks <-chan time.Time
+	if isTerminal(os.Stderr) {
+		ticks = time.Tick(500 * time.Millisecond)
+	}
+	began, done := time.Now(), make(chan struct{})
+	go func() {
+		for {
+			select {
+			case <-done:
+				return
+			case <-ticks:
+				p.mu.Lock()
+				p.clearLocked()
+				p.width, _ = fmt.Fprintf(os.Stderr, "scanning: %d found in %s\r", p.found, age(began))
+				p.mu.Unlock()
+			}
+		}
+	}()
+	return func() {
+		done <- struct{}{}
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.clearLocked()
+	}
+}
+
+func (p *progress) clearLocked() {
+	if p.width > 0 {
+		fmt.Fprint(os.Stderr, strings.Repeat(" ", p.width), "\r")
+		p.width = 0
+	}
+}

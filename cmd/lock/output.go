@@ -1,0 +1,69 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// quote returns text from Redis as it is, or as a Go string literal if it could
+// control a terminal or be mistaken for other text or several table columns.
+func quote(s string) string {
+	if !utf8.ValidString(s) || s != escape(s) || s != strings.TrimSpace(s) ||
+		strings.HasPrefix(s, `"`) || strings.Contains(s, "  ") {
+		return strconv.Quote(s)
+	}
+	return s
+}
+
+// escape replaces unprintable characters with JSON escape sequences.
+func escape(s string) string {
+	var b strings.Builder
+	for _, r := range s {
+		if unicode.IsPrint(r) {
+			b.WriteRune(r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			fmt.Fprintf(&b, `\u%04x`, unit)
+		}
+	}
+	return b.String()
+}
+
+// credentials matches what can carry a password into an error: a URL given as
+// some other argument, or a server's reply to an AUTH that it does not know.
+var credentials = regexp.MustCompile(`(?i)(://)\S*(@)|(password=)\S+|(args beginning with: ).*`)
+
+// redact removes passwords from a diagnostic.
+func redact(s string) string { return credentials.ReplaceAllString(s, "${1}${3}${4}xxxxx${2}") }
+
+// warnf prints one line on standard error.
+func warnf(format string, args ...any) {
+	text := strings.TrimPrefix(fmt.Sprintf(format, args...), "lock: ")
+	fmt.Fprintln(os.Stderr, "lock:", redact(escape(strings.ReplaceAll(text, "\n", "; "))))
+}
+
+// logWriter writes the library's log lines to standard error.
+type logWriter struct{}
+
+func (logWriter) Write(line []byte) (int, error) {
+	_, err := os.Stderr.WriteString(redact(string(line)))
+	return len(line), err
+}
+
+// printJSON prints v as one line. Package json alone would leave DEL and the C1
+// control characters unescaped.
+func printJSON[T jsonEntry | finding](v T) error {
+	data, err := json.Marshal(v)
+	if err == nil {
+		_, err = fmt.Println(escape(string(data)))
+	}
+	return err
+}

@@ -1,7 +1,0 @@
-//go:build unix && !linux
-
-package main
-
-import "syscall"
-
-func whenParentDies(*syscall.SysProcAttr) {}

@@ -1,0 +1,175 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock"
+)
+
+// heldVariable lists the locks of enclosing runs, each after a newline.
+const heldVariable = "LOCK_HELD"
+
+func run(ctx context.Context, o *options) error {
+	name := o.args[0]
+	argv, err := o.commandLine()
+	if err != nil {
+		return err
+	}
+	if !o.given["grace"] {
+		o.grace = o.ttl / 4
+	}
+	if o.grace > o.ttl/2 {
+		return usagef("--grace must be at most half of --ttl: add --ttl %v", 2*o.grace)
+	}
+	// Logging to a closed pipe must not kill this process. An ignored signal,
+	// unlike a handled one, would be inherited by the command.
+	notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+
+	l, err := o.runLocker(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { // finish leaving the queue and rolling back
+		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+		defer cancel()
+		_ = l.Wait(ctx)
+	}()
+	lk, err := o.acquire(ctx, l, name)
+	switch {
+	case err == nil:
+	case ctx.Err() != nil || !errors.Is(err, lock.ErrHeld):
+		return err
+	case o.conflictStatus == 0:
+		return nil
+	default:
+		return exitf(o.conflictStatus, "%v", err)
+	}
+	if time.Until(lk.Deadline()) < o.ttl-o.ttl/10 { // a grant from the queue starts short
+		if err = lk.Extend(ctx, o.ttl); err != nil {
+			err = fmt.Errorf("command not started: %v", err)
+		}
+	}
+	status := 0
+	if err == nil {
+		status, err = supervise(ctx, lk, o, argv)
+	}
+	switch released := lk.Release(context.Background()); {
+	case err != nil:
+		return err
+	case errors.Is(released, lock.ErrLost):
+		return exitf(exitLost, "%v", released)
+	case status == exitStopped:
+		return errInterrupt
+	case status != 0:
+		return exitf(status, "")
+	}
+	return nil
+}
+
+// commandLine returns the program to run and its arguments.
+func (o *options) commandLine() ([]string, error) {
+	argv := o.args[1:]
+	if len(argv) > 0 && argv[0] == "--" {
+		argv = argv[1:]
+	}
+	switch {
+	case o.shell != "" && len(argv) > 0:
+		return nil, usagef("-c takes the whole command in quotes: lock run NAME -c 'echo hello'")
+	case o.shell != "":
+		return []string{"/bin/sh", "-c", o.shell}, nil
+	case len(argv) == 2 && argv[0] == "-c":
+		return []string{"/bin/sh", "-c", argv[1]}, nil
+	case len(argv) == 0 || argv[0] == "" || strings.HasPrefix(argv[0], "-"):
+		return nil, usagef("expected a name and a command: lock run [OPTION...] NAME -- COMMAND")
+	}
+	return argv, nil
+}
+
+// runLocker connects, and returns a Locker that waits for the rest of --wait.
+func (o *options) runLocker(ctx context.Context) (*lock.Locker, error) {
+	deadline := time.Now().Add(o.wait)
+	clients, err := o.awaitRedis(ctx, deadline)
+	if err != nil {
+		return nil, err
+	}
+	opts := []lock.Option{lock.WithMinHold(o.minHold)}
+	if o.fence {
+		opts = append(opts, lock.WithClockFencing())
+	}
+	if o.wait > 0 {
+		opts = append(opts, lock.WithMaxWait(max(time.Until(deadline), time.Millisecond)))
+	} else if o.given["wait"] { // flock's --wait 0 does not wait
+		opts = append(opts, lock.WithObserver(func(e lock.Event) {
+			if e.Kind == lock.Waiting {
+				warnf("waiting: --wait 0 means no limit; use -n not to wait")
+			}
+		}))
+	}
+	return o.newLocker(clients, o.permits, opts...)
+}
+
+// awaitRedis retries connect during an outage. The deadline applies only with
+// --wait, and the last attempt may exceed it by a second, as in WithMaxWait.
+func (o *options) awaitRedis(ctx context.Context, deadline time.Time) ([]redis.UniversalClient, error) {
+	if o.wait > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, deadline.Add(time.Second))
+		defer cancel()
+	}
+	for attempt := 0; ; attempt++ {
+		clients, err := o.connect(ctx)
+		expired := o.noWait || o.wait > 0 && time.Now().After(deadline)
+		if err == nil || isExit(err) || expired || ctx.Err() != nil {
+			return clients, err
+		}
+		if attempt == 0 {
+			warnf("%v; retrying", err)
+		}
+		select {
+		case <-time.After(250 * time.Millisecond):
+		case <-ctx.Done():
+			return nil, err
+		}
+	}
+}
+
+func (o *options) acquire(ctx context.Context, l *lock.Locker, name string) (*lock.Lock, error) {
+	nested := slices.Contains(strings.Split(os.Getenv(heldVariable), "\n"), o.heldID(name))
+	if !nested && !o.noWait {
+		return l.Acquire(ctx, name)
+	}
+	lk, err := l.TryAcquire(ctx, name)
+	if nested && errors.Is(err, lock.ErrHeld) {
+		err = fmt.Errorf("%w: an enclosing lock run appears to hold it, so waiting would deadlock", err)
+	}
+	return lk, err
+}
+
+// heldID identifies a lock in heldVariable.
+func (o *options) heldID(name string) string {
+	if o.permits > 0 {
+		return o.prefix + semaphoreNamespace + name
+	}
+	return o.prefix + name
+}
+
+// environment returns the command's environment.
+func (o *options) environment(lk *lock.Lock) []string {
+	env := append(os.Environ(), "LOCK_NAME="+lk.Name(), "LOCK_OWNER="+lock.ProcessOwner(),
+		heldVariable+"="+os.Getenv(heldVariable)+"\n"+o.heldID(lk.Name()))
+	if lk.Fence() != 0 {
+		env = append(env, fmt.Sprint("LOCK_FENCE=", lk.Fence()))
+	}
+	return env
+}

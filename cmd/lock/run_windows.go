@@ -1,0 +1,7 @@
+package main
+
+import "context"
+
+func run(context.Context, *options) error {
+	return usagef("run is not supported on Windows: it needs Unix signals to stop the command")
+}

@@ -1,0 +1,88 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/lock/lock"
+)
+
+func show(ctx context.Context, o *options) error {
+	in, err := newInspector(ctx, o)
+	if err != nil {
+		return err
+	}
+	e, err := in.resolve(ctx, o.args[0])
+	if err != nil {
+		return err
+	}
+	if o.json {
+		return printJSON(e.json())
+	}
+	_, err = fmt.Print(describe(e))
+	return err
+}
+
+// resolve returns what a typed name refers to, and prints any alternatives.
+func (in *inspector) resolve(ctx context.Context, name string) (entry, error) {
+	entries, err := in.lookup(ctx, name)
+	switch {
+	case err != nil:
+		return entry{}, err
+	case len(entries) > 1:
+		warnf("a semaphore has the same name; select it with --semaphore")
+	case !entries[0].inUse():
+		in.suggest(ctx, name)
+		if strings.Contains(name, "*") {
+			warnf("the name was taken literally; lock ls accepts patterns")
+		}
+	}
+	return entries[0], nil
+}
+
+func describe(e entry) string {
+	w, name := new(strings.Builder), quote(e.Name)
+	switch {
+	case !e.inUse():
+		fmt.Fprintf(w, "%s is free. If you expected a holder, check --url, --prefix and --keys.\n", name)
+	case e.permits > 0:
+		fmt.Fprintf(w, "%s is a semaphore with %d of %d permits in use:\n", name, len(e.holders), e.permits)
+		for _, h := range e.holders {
+			fmt.Fprintf(w, "  %s\n", describeLease(h))
+		}
+	default:
+		fmt.Fprintf(w, "%s is %s.\n", name, headline(e.Info))
+		if !e.Since.IsZero() {
+			fmt.Fprintf(w, "It was acquired %s ago, at %s.\n", age(e.Since), e.Since.Format(time.DateTime))
+		}
+		fmt.Fprintf(w, "It %s.\n", expiry(e.Info))
+	}
+	if e.Fence != 0 {
+		fmt.Fprintf(w, "The last fence is %d.\n", e.Fence)
+	}
+	if e.Waiting > 0 {
+		fmt.Fprintf(w, "%d waiting:\n", e.Waiting)
+	}
+	for _, waiter := range e.Waiters {
+		fmt.Fprintf(w, "  %s for %s\n", cmp.Or(quote(waiter.Owner), "an unnamed owner"), age(waiter.Since))
+	}
+	for n, node := range e.Nodes {
+		fmt.Fprintf(w, "  node %d: %s\n", n, describeLease(node))
+	}
+	return w.String()
+}
+
+// describeLease describes a semaphore's permit or a Redlock's node in one line.
+func describeLease(i lock.Info) string {
+	switch {
+	case i.Err != nil:
+		return redact(escape(i.Err.Error()))
+	case i.Held || i.Kept:
+		return headline(i) + "; " + expiry(i)
+	default:
+		return "free"
+	}
+}

@@ -1,0 +1,186 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/lock/lock"
+)
+
+// pollInterval is how often a stopped or terminating job is checked.
+const pollInterval = 20 * time.Millisecond
+
+// supervisor keeps a job from outliving its lock. It never writes output,
+// because a full pipe or a paused terminal would block it.
+type supervisor struct {
+	job            *job
+	lock           *lock.Lock
+	grace, maxHold time.Duration
+	margin         time.Duration // time for SIGKILL to act before the lease ends
+	started        time.Time
+
+	lastSignal syscall.Signal // the latest signal that asked the job to exit
+	signalled  time.Time      // when it arrived
+	ctrlC      bool
+	graceEnd   time.Time // zero until the job is being terminated
+	killed     time.Time // when SIGKILL was first sent
+	reason     error     // why the command was stopped, if it was
+}
+
+// supervise runs a command, and returns its exit status once all its processes
+// are gone.
+func supervise(ctx context.Context, lk *lock.Lock, o *options, argv []string) (int, error) {
+	// These handlers stay installed, so that no signal prevents the release.
+	// SIGCHLD has its own channel, because a burst could displace the others.
+	signals, children := make(chan os.Signal, 16), make(chan os.Signal, 1)
+	signal.Notify(children, syscall.SIGCHLD)
+	notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGABRT,
+		syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
+	defer signal.Ignore(syscall.SIGTTOU) // or a write under "stty tostop" would spin
+	if ctx.Err() != nil {
+		return 0, context.Cause(ctx)
+	}
+	j, err := startJob(argv, o.environment(lk))
+	if err != nil {
+		return 0, err
+	}
+	s := &supervisor{
+		job: j, lock: lk, grace: o.grace, maxHold: o.maxHold,
+		margin: min(o.ttl/20, time.Second), started: time.Now(),
+	}
+	s.wait(signals, children)
+	j.returnTerminal()
+	switch {
+	case s.reason != nil:
+		return 0, exitf(exitLost, "command stopped: %v", s.reason)
+	case s.ctrlC && j.exitStatus() != 0:
+		return exitStopped, nil
+	}
+	return j.exitStatus(), nil
+}
+
+func (s *supervisor) wait(signals, children <-chan os.Signal) {
+	lost := s.lock.Context().Done()
+	for {
+		s.job.reap()
+		if s.job.exited {
+			flushSignals()
+		}
+		for len(signals) > 0 {
+			s.forward(<-signals)
+		}
+		if s.finished() {
+			return
+		}
+		next := s.enforce()
+		if s.job.stopped {
+			s.job.resume()
+		}
+		if (s.job.stopped || s.job.exited) && s.killed.IsZero() {
+			next = min(next, pollInterval)
+		}
+		select {
+		case sig := <-signals:
+			s.forward(sig)
+		case <-children:
+		case <-lost:
+			lost = nil
+		case <-time.After(next):
+		}
+	}
+}
+
+// flushSignals waits until the signals received so far are in their channels,
+// which signal.Stop does. A signal sent to the whole process group can end the
+// command sooner than that.
+func flushSignals() {
+	c := make(chan os.Signal, 1)
+	signal.Notify(c, syscall.SIGCHLD)
+	signal.Stop(c)
+}
+
+func (s *supervisor) finished() bool {
+	// A process group lasts as long as its zombies, and a container may have no
+	// init process to reap them.
+	onlyZombies := s.job.tree == nil && s.job.exited &&
+		!s.killed.IsZero() && time.Since(s.killed) > time.Second
+	return onlyZombies || s.job.done()
+}
+
+// forward passes a signal on to the job.
+func (s *supervisor) forward(received os.Signal) {
+	sig := received.(syscall.Signal)
+	switch sig {
+	case syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU:
+		if s.job.tree != nil { // the job shares the group that got the signal
+			s.job.noteStop(sig)
+		}
+		return
+	case syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGHUP:
+		s.lastSignal, s.signalled = sig, time.Now()
+	}
+	// Go does not reveal a signal's sender, so assume the keyboard. Then the job
+	// has the signal already, and a second makes many programs skip cleanup.
+	keyboard := (sig == syscall.SIGINT || sig == syscall.SIGQUIT) && inForeground()
+	s.ctrlC = s.ctrlC || keyboard && sig == syscall.SIGINT
+	if !keyboard || s.job.tree == nil {
+		s.job.signal(sig)
+	}
+	if s.job.stopped {
+		s.job.signal(syscall.SIGCONT) // let it act on the signal
+	}
+}
+
+// enforce sends SIGTERM or SIGKILL if one is due, and returns when to check
+// again.
+func (s *supervisor) enforce() time.Duration {
+	if s.graceEnd.IsZero() {
+		left, reason := s.timeLeft()
+		if left > 0 {
+			return left
+		}
+		if !s.job.exited {
+			s.reason = reason
+		}
+		s.graceEnd = time.Now().Add(s.grace)
+		if !s.cleaningUp() || s.lastSignal != syscall.SIGTERM {
+			s.job.signal(syscall.SIGTERM, syscall.SIGCONT)
+		}
+	}
+	left := min(time.Until(s.graceEnd), time.Until(s.lock.Deadline())-s.margin)
+	if left > 0 {
+		return min(left, pollInterval)
+	}
+	if s.killed.IsZero() {
+		s.killed = time.Now()
+	}
+	// Repeat it to catch processes forked meanwhile, and back off in case one
+	// cannot be killed.
+	s.job.signal(syscall.SIGKILL)
+	return min(time.Since(s.killed), time.Second)
+}
+
+// cleaningUp reports whether the job was asked to exit within the grace time.
+func (s *supervisor) cleaningUp() bool { return time.Since(s.signalled) < s.grace }
+
+// timeLeft returns how long the job may run before it is terminated, and why.
+func (s *supervisor) timeLeft() (time.Duration, error) {
+	if cause := context.Cause(s.lock.Context()); cause != nil {
+		return 0, cause
+	}
+	// SIGTERM would cut short a worker that is still handling SIGINT or SIGHUP.
+	if s.job.exited && (!s.cleaningUp() || s.lastSignal == syscall.SIGTERM) {
+		return 0, nil
+	}
+	lease := time.Until(s.lock.Deadline()) - max(s.grace, s.margin)
+	if hold := s.maxHold - time.Since(s.started); s.maxHold > 0 && hold < lease {
+		return hold, errors.New("--max-hold exceeded")
+	}
+	return lease, errors.New("the lock could not be renewed in time")
+}

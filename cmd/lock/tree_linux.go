@@ -1,0 +1,73 @@
+package main
+
+import (
+	"bytes"
+	"os"
+	"strconv"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// killWithParent has the command killed if this process dies, because nothing
+// renews the lock after that.
+func killWithParent(attr *syscall.SysProcAttr) { attr.Pdeathsig = syscall.SIGKILL }
+
+// procTree is a processTree that reads /proc. This process is a subreaper, so
+// descendants stay in its tree even after setsid or their parent's exit.
+type procTree struct{ inherited map[int]bool }
+
+// newProcessTree returns nil if /proc is missing or belongs to another PID
+// namespace, or if the kernel has no subreapers.
+func newProcessTree() processTree {
+	if self, _ := os.Readlink("/proc/self"); self != strconv.Itoa(os.Getpid()) {
+		return nil
+	}
+	if unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) != nil {
+		return nil
+	}
+	t := procTree{map[int]bool{}}
+	// Usually there are no children, and /proc need not be read.
+	err := unix.Waitid(unix.P_ALL, 0, new(unix.Siginfo), unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil)
+	if err != unix.ECHILD {
+		for _, pid := range t.members() {
+			t.inherited[pid] = true
+		}
+	}
+	return t
+}
+
+func (t procTree) members() []int {
+	children := map[int][]int{}
+	entries, _ := os.ReadDir("/proc")
+	for _, entry := range entries {
+		if pid, err := strconv.Atoi(entry.Name()); err == nil && !t.inherited[pid] {
+			parent := parentOf(pid)
+			children[parent] = append(children[parent], pid)
+		}
+	}
+	pids := children[os.Getpid()]
+	for i := 0; i < len(pids); i++ {
+		pids = append(pids, children[pids[i]]...)
+		delete(children, pids[i]) // a reused ID must not cause a cycle
+	}
+	return pids
+}
+
+// onlyInherited cannot be misled by a concurrent fork: every member descends
+// from a child, which stays in /proc until this process reaps it.
+func (t procTree) onlyInherited() bool { return len(t.inherited) > 0 && len(t.members()) == 0 }
+
+func (t procTree) forget(pid int) { delete(t.inherited, pid) }
+
+// parentOf returns a process's parent, or 0 if the process is gone.
+func parentOf(pid int) int {
+	// The format is "pid (name) state parent ...", and name may contain ")".
+	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
+	if len(fields) < 2 {
+		return 0
+	}
+	parent, _ := strconv.Atoi(string(fields[1]))
+	return parent
+}

@@ -1,0 +1,105 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lock/lock"
+)
+
+// snapshot holds the entries in use, by name and kind.
+type snapshot map[string]entry
+
+func watch(ctx context.Context, o *options) error {
+	if o.every == 0 {
+		return usagef("--every must be positive")
+	}
+	in, err := newInspector(ctx, o)
+	if err != nil {
+		return err
+	}
+	var before snapshot
+	for {
+		began, now := time.Now(), snapshot{}
+		err := in.each(ctx, o.pattern(), func(e entry) error {
+			now[fmt.Sprint(e.Name, " ", e.permits > 0)] = e
+			return nil
+		})
+		if ctx.Err() != nil {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		interval := o.every
+		if _, literal := literalName(o.pattern()); !literal && !o.given["every"] {
+			interval = max(interval, 10*time.Since(began)) // limit the load of scanning
+		}
+		if before == nil && len(now) == 0 && o.pattern() != "" {
+			in.suggest(ctx, o.pattern())
+		}
+		if err := printChanges(before, now, o.json); err != nil {
+			return err
+		}
+		before = now
+		select {
+		case <-time.After(interval - time.Since(began)):
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func printChanges(before, now snapshot, asJSON bool) (err error) {
+	all := snapshot{}
+	for id, e := range before {
+		all[id] = entry{Info: lock.Info{Name: e.Name}, permits: e.permits} // free, unless in now
+	}
+	maps.Copy(all, now)
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		switch e := all[id]; {
+		case sameHolders(before[id], e) && before[id].Waiting == e.Waiting:
+		case asJSON:
+			err = printJSON(e.json())
+		default:
+			_, err = fmt.Printf("%s  %s  %s\n", time.Now().Format(time.TimeOnly), quote(e.Name), change(e))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sameHolders reports whether a and b have the same leases in the same states.
+func sameHolders(a, b entry) bool {
+	states := func(e entry) map[string]string {
+		m := map[string]string{}
+		for _, i := range e.leases() {
+			m[i.Token] = state(i)
+		}
+		return m
+	}
+	return a.permits == b.permits && maps.Equal(states(a), states(b))
+}
+
+func change(e entry) string {
+	var parts []string
+	if e.permits > 0 {
+		parts = append(parts, fmt.Sprintf("%d of %d permits", len(e.holders), e.permits))
+	}
+	for _, i := range e.leases() {
+		if i.Kept {
+			parts = append(parts, describeLease(i))
+		} else {
+			parts = append(parts, headline(i))
+		}
+	}
+	if e.Waiting > 0 {
+		parts = append(parts, fmt.Sprint(e.Waiting, " waiting"))
+	}
+	return strings.Join(parts, ", ")
+}
