@@ -22,7 +22,6 @@ func TestArgsAccepted(t *testing.T) {
 		`run -- -j -- printenv LOCK_NAME`:                 "-j\n",
 		`run -1 printenv LOCK_NAME`:                       "-1\n",
 		`list`:                                            "NAME",
-		`inspect h --json`:                                `{"name":"h","state":"free","remaining_seconds":0,"waiting":0}`,
 		`--url $ADDR show j`:                              "j is free",
 		`-u " REDIS://$ADDR/0"$'\r' show j`:               "j is free",
 		`--version`:                                       "lock version",
@@ -36,6 +35,7 @@ func TestArgsAccepted(t *testing.T) {
 	} {
 		s.expect("lock "+line, 0, want)
 	}
+	s.expect(`lock inspect h --json`, 0, `{"name":"h","state":"free","remaining_seconds":0,"waiting":0}`)
 }
 
 func TestArgsRefusedBeforeLocking(t *testing.T) {

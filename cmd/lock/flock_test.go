@@ -30,16 +30,16 @@ func TestRunMatchesFlock(t *testing.T) {
 		output    string
 		linuxOnly bool
 	}{
-		"exit status":          {line: `$L ./job`, job: `test -t 0 && test -t 1 && exit 7`, status: 7},
-		"no shebang":           {line: `echo 'echo "<$1>"' >bare; chmod +x bare; $L bare 'a b'`, output: "<a b>"},
-		"dot in PATH":          {line: `PATH=.:$PATH $L job`, job: `exit 7`, status: 7},
-		"descriptor":           {line: `$L ./job 7<<<seven`, job: `cat <&7`, output: "seven"},
-		"closed pipe":          {line: `set -o pipefail; $L yes | true`, status: 128 + 13},
-		"process substitution": {line: `$L echo a > >(wc -l >n); until grep 1 n; do sleep 0.05; done`},
-		"prompt":               {line: `$L ./job`, job: prompt, act: answer, output: "<typed>"},
-		"piped prompt":         {line: `echo in | $L ./job`, job: prompt, act: answer, output: "<typed>"},
-		"pager":                {line: `$L yes | ./job`, job: prompt, act: answer, output: "<typed>"},
-		"terminal returned":    {line: `$L true; ./job`, job: prompt, act: answer, output: "<typed>"},
+		"exit status":       {line: `$L ./job`, job: `test -t 0 && test -t 1 && exit 7`, status: 7},
+		"no shebang":        {line: `echo 'echo "<$1>"' >bare; chmod +x bare; $L bare 'a b'`, output: "<a b>"},
+		"dot in PATH":       {line: `PATH=.:$PATH $L job`, job: `exit 7`, status: 7},
+		"descriptor":        {line: `$L ./job 7<<<seven`, job: `cat <&7`, output: "seven"},
+		"closed pipe":       {line: `set -o pipefail; $L yes | true`, status: 128 + 13},
+		"inherited child":   {line: `$L echo a > >(wc -l >n); until grep 1 n; do sleep 0.05; done`},
+		"prompt":            {line: `$L ./job`, job: prompt, act: answer, output: "<typed>"},
+		"piped prompt":      {line: `echo in | $L ./job`, job: prompt, act: answer, output: "<typed>"},
+		"pager":             {line: `$L yes | ./job`, job: prompt, act: answer, output: "<typed>"},
+		"terminal returned": {line: `$L true; ./job`, job: prompt, act: answer, output: "<typed>"},
 		"background prompt": {
 			// The first fg fails if bash has not yet seen the job stop.
 			line: `set -m; $L ./job & read; fg || fg`, job: prompt, output: "<typed>",
@@ -50,8 +50,9 @@ func TestRunMatchesFlock(t *testing.T) {
 				p.press("\ntyped\n")
 			},
 		},
-		"ctrl-c":            {line: `$L ./job; touch next`, job: prompt, act: ctrlC, status: 130},
-		"ctrl-c redirected": {line: `$L ./job >log; touch next`, job: idle, act: ctrlC, status: 130},
+		"ctrl-c":             {line: `$L ./job; touch next`, job: prompt, act: ctrlC, status: 130},
+		"ctrl-c redirected":  {line: `$L ./job >log; touch next`, job: idle, act: ctrlC, status: 130},
+		"ctrl-c other group": {line: `$L timeout 60 ./job; touch next`, job: idle, act: ctrlC, status: 130},
 		"ctrl-c handled": {
 			line: `trap '' HUP; $L ./job; touch next`, act: ctrlC, status: 130, linuxOnly: true,
 			job: `trap 'exit 1' INT; ` + idle,

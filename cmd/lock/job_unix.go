@@ -124,6 +124,13 @@ func (j *job) done() bool {
 	}
 }
 
+// sharesGroup reports whether the command is in this process's group. Some
+// leave it, such as timeout(1).
+func (j *job) sharesGroup() bool {
+	group, err := syscall.Getpgid(j.pid)
+	return j.tree != nil && (err != nil || group == syscall.Getpgrp())
+}
+
 func (j *job) noteStop(s syscall.Signal) {
 	j.stopped = true
 	j.needsTerminal = j.needsTerminal || s == syscall.SIGTTIN || s == syscall.SIGTTOU
@@ -155,7 +162,7 @@ func (j *job) returnTerminal() {
 		return
 	}
 	setForegroundGroup(syscall.Getpgrp())
-	if j.status.Signaled() && j.status.Signal() == syscall.SIGINT {
+	if j.exitStatus() == exitStopped {
 		_ = syscall.Kill(0, syscall.SIGINT)
 	}
 }

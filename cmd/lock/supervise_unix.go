@@ -125,11 +125,11 @@ func (s *supervisor) forward(received os.Signal) {
 	case syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGHUP:
 		s.lastSignal, s.signalled = sig, time.Now()
 	}
-	// Go does not reveal a signal's sender, so assume the keyboard. Then the job
-	// has the signal already, and a second makes many programs skip cleanup.
+	// Go does not reveal a signal's sender, so assume the keyboard. Then this
+	// group has the signal already, and a second makes many programs skip cleanup.
 	keyboard := (sig == syscall.SIGINT || sig == syscall.SIGQUIT) && inForeground()
 	s.ctrlC = s.ctrlC || keyboard && sig == syscall.SIGINT
-	if !keyboard || s.job.tree == nil {
+	if !keyboard || !s.job.sharesGroup() {
 		s.job.signal(sig)
 	}
 	if s.job.stopped {
