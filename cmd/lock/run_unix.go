@@ -69,12 +69,26 @@ func run(ctx context.Context, o *options) error {
 		return err
 	case errors.Is(released, lock.ErrLost):
 		return exitf(exitLost, "%v", released)
-	case status == exitStopped:
+	case status == exitStopped, status != 0 && pressedCtrlC(ctx):
 		return errInterrupt
 	case status != 0:
 		return exitf(status, "")
 	}
 	return nil
+}
+
+// pressedCtrlC reports whether the terminal has interrupted this process. It
+// waits briefly: on a busy machine, the command can handle the signal and exit
+// before the handler here has run.
+func pressedCtrlC(ctx context.Context) bool {
+	if !inForeground() {
+		return false
+	}
+	select {
+	case <-ctx.Done():
+	case <-time.After(250 * time.Millisecond):
+	}
+	return context.Cause(ctx) == errInterrupt
 }
 
 // commandLine returns the program to run and its arguments.

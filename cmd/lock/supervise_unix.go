@@ -27,10 +27,9 @@ type supervisor struct {
 
 	lastSignal syscall.Signal // the latest signal that asked the job to exit
 	signalled  time.Time      // when it arrived
-	ctrlC      bool
-	graceEnd   time.Time // zero until the job is being terminated
-	killed     time.Time // when SIGKILL was first sent
-	reason     error     // why the command was stopped, if it was
+	graceEnd   time.Time      // zero until the job is being terminated
+	killed     time.Time      // when SIGKILL was first sent
+	reason     error          // why the command was stopped, if it was
 }
 
 // supervise runs a command, and returns its exit status once all its processes
@@ -56,11 +55,8 @@ func supervise(ctx context.Context, lk *lock.Lock, o *options, argv []string) (i
 	}
 	s.wait(signals, children)
 	j.returnTerminal()
-	switch {
-	case s.reason != nil:
+	if s.reason != nil {
 		return 0, exitf(exitLost, "command stopped: %v", s.reason)
-	case s.ctrlC && j.exitStatus() != 0:
-		return exitStopped, nil
 	}
 	return j.exitStatus(), nil
 }
@@ -128,7 +124,6 @@ func (s *supervisor) forward(received os.Signal) {
 	// Go does not reveal a signal's sender, so assume the keyboard. Then this
 	// group has the signal already, and a second makes many programs skip cleanup.
 	keyboard := (sig == syscall.SIGINT || sig == syscall.SIGQUIT) && inForeground()
-	s.ctrlC = s.ctrlC || keyboard && sig == syscall.SIGINT
 	if !keyboard || !s.job.sharesGroup() {
 		s.job.signal(sig)
 	}
