@@ -27,10 +27,11 @@ var (
 // repository does not declare them.
 var undeclared = []string{
 	// go-redis
-	"ClusterStateReloadInterval", "ContextTimeoutEnabled", "OnNewNode", "Options.Limiter",
-	"PoolSize", "RelaxedTimeout", "SetNX", "WithTimeout",
+	"ContextTimeoutEnabled", "OnNewNode", "Options.Limiter", "RelaxedTimeout", "WithTimeout",
 	// other lock libraries
-	"ForceWithContext", "KeyPrefix", "NoLoopTracking", "Refresh", "TryNextAfter",
+	"ForceWithContext", "KeyPrefix", "NoLoopTracking", "TryNextAfter",
+	// OpenTelemetry metrics
+	"hold.duration", "release.failures", "renewal.failures", "renewal.slack", "wait.duration",
 	// former fields, in the changelog
 	"Again", "Live", "Own", "Spent", "Used",
 }
@@ -142,7 +143,7 @@ func TestDocumentedTestsExist(t *testing.T) {
 			}
 		}
 		for _, patterns := range captures(runFlag, page) {
-			if slices.Contains([]string{"^$", "xxx", "NAME"}, patterns) { // no test, or a placeholder
+			if slices.Contains([]string{"^$", "NAME"}, patterns) { // no test, or a placeholder
 				continue
 			}
 			for pattern := range strings.SplitSeq(patterns, "|") {
