@@ -37,14 +37,16 @@ func observed(t *testing.T) *prometheus.Registry {
 	registry.MustRegister(metrics)
 	rdb := redis.NewClient(&redis.Options{Addr: miniredis.RunT(t).Addr()})
 	t.Cleanup(func() { _ = rdb.Close() })
-	l := lock.New(rdb, lock.WithObserver(metrics.Observe), lock.WithTTL(300*time.Millisecond))
+	l := lock.New(rdb, lock.WithObserver(metrics.Observe), lock.WithTTL(2*time.Second))
 	other := lock.New(rdb)
 
 	ctx := t.Context()
 	require.NoError(t, l.Do(ctx, "job:1", func(ctx context.Context) error {
 		require.ErrorIs(t, other.TryDo(context.Background(), "job:1", nil2), lock.ErrHeld)
 		require.ErrorIs(t, l.TryDo(context.Background(), "job:1", nil2), lock.ErrHeld)
-		time.Sleep(150 * time.Millisecond) // it is renewed meanwhile
+		require.Eventually(t, func() bool {
+			return value(t, registry, "lock_renewal_slack_ratio") > 0
+		}, 10*time.Second, 10*time.Millisecond)
 		return nil
 	}))
 	require.ErrorIs(t, l.Do(ctx, "job:2", func(ctx context.Context) error {
