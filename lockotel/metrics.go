@@ -119,7 +119,9 @@ func (t *Telemetry) recordMetrics(e lock.Event) {
 	case lock.Refused:
 		t.refusals.Add(ctx, 1, t.attributes(group, errorKey.String(errorType(e.Err))))
 	case lock.Renewed:
-		t.slack.Record(ctx, e.Left.Seconds()/e.TTL.Seconds(), attrs)
+		if slack, ok := t.tracker.slack(e); ok {
+			t.slack.Record(ctx, slack, attrs)
+		}
 	case lock.NotRenewed:
 		t.renewalFailures.Add(ctx, 1, attrs)
 	case lock.Released, lock.Lost:

@@ -60,6 +60,13 @@ func TestHistogramBoundsFitUnit(t *testing.T) {
 	}
 }
 
+func TestSlackOmitsShortLeaseFromQueue(t *testing.T) {
+	telemetry, collect := newTelemetry(t)
+	telemetry.Observe(lock.Event{Kind: lock.Granted, Context: t.Context(), From: lock.Passed})
+	telemetry.Observe(lock.Event{Kind: lock.Renewed, Context: t.Context(), TTL: time.Minute})
+	require.NotContains(t, collect(), "lock.renewal.slack")
+}
+
 func TestGroupOverflowConcurrent(t *testing.T) {
 	telemetry, collect := newTelemetry(t,
 		lockotel.WithGroup(func(name string) string { return name }), lockotel.WithMaxGroups(3))

@@ -149,7 +149,9 @@ func (m *Metrics) Observe(e lock.Event) {
 	case lock.Refused:
 		m.refusals.WithLabelValues(reason(e.Err), group).Inc()
 	case lock.Renewed:
-		m.slack.WithLabelValues(group).Observe(e.Left.Seconds() / e.TTL.Seconds())
+		if slack, ok := m.tracker.slack(e); ok {
+			m.slack.WithLabelValues(group).Observe(slack)
+		}
 	case lock.NotRenewed:
 		m.renewalFailures.WithLabelValues(group).Inc()
 	case lock.Released, lock.Lost:

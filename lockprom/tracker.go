@@ -53,9 +53,11 @@ type (
 		done  <-chan struct{} // of the caller's context
 	}
 	hold struct {
-		group   string
-		since   time.Time
-		renewBy time.Time
+		group     string
+		since     time.Time
+		renewBy   time.Time
+		from      lock.Origin
+		longLived bool
 	}
 )
 
@@ -99,7 +101,8 @@ func (t *tracker) group(name string) (group string, first bool) {
 
 // track records the start or end of a wait or hold.
 func (t *tracker) track(e lock.Event, group string) {
-	if (e.Kind == lock.Waiting || e.Kind == lock.Granted) && t.isLongLived(e) {
+	longLived := (e.Kind == lock.Waiting || e.Kind == lock.Granted) && t.isLongLived(e)
+	if longLived && e.Kind == lock.Waiting {
 		return
 	}
 	renewBy := e.At.Add(2 * e.TTL)
@@ -116,10 +119,11 @@ func (t *tracker) track(e lock.Event, group string) {
 		}
 		t.waits[e.ID] = w
 	case lock.Granted:
-		t.holds[e.ID] = hold{group, e.At, renewBy}
+		t.holds[e.ID] = hold{group, e.At, renewBy, e.From, longLived}
 	case lock.Renewed, lock.NotRenewed:
 		if h, ok := t.holds[e.ID]; ok {
-			t.holds[e.ID] = hold{h.group, h.since, renewBy}
+			h.renewBy = renewBy
+			t.holds[e.ID] = h
 		}
 	case lock.Released, lock.Lost:
 		delete(t.holds, e.ID)
@@ -129,6 +133,20 @@ func (t *tracker) track(e lock.Event, group string) {
 func (t *tracker) isLongLived(e lock.Event) bool {
 	return e.Context != nil && e.Context.Value(electionKey{e.Name}) != nil ||
 		t.longLived != nil && t.longLived(e.Name)
+}
+
+// slack returns the fraction of the TTL that was left at a renewal, and whether
+// to record it. A grant from the Redis queue has a short lease, which a handoff
+// can inherit. Its first renewal has little time left without being late, and
+// is recognized by finishing before a regular one would be due.
+func (t *tracker) slack(e lock.Event) (fraction float64, ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.holds[e.ID]
+	if (h.from == lock.Passed || h.from == lock.Handoff) && e.At.Sub(h.since) < e.TTL/4 {
+		return 0, false
+	}
+	return e.Left.Seconds() / e.TTL.Seconds(), true
 }
 
 // oldest returns the ages of every group.
@@ -152,7 +170,7 @@ func (t *tracker) oldest() map[string]ages {
 		// An overdue hold is kept for a while, in case its renewals resume.
 		if overdue := now.Sub(h.renewBy); overdue > forgetAfter {
 			delete(t.holds, id)
-		} else if a := all[h.group]; overdue <= 0 {
+		} else if a := all[h.group]; overdue <= 0 && !h.longLived {
 			all[h.group] = ages{a.wait, max(a.hold, now.Sub(h.since))}
 		}
 	}

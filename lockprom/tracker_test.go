@@ -152,6 +152,73 @@ func TestAgesRecoverFromDroppedEvents(t *testing.T) {
 	})
 }
 
+func TestAgesFollowHolder(t *testing.T) {
+	hold := func(t *testing.T, l *lock.Locker) *lock.Lock {
+		lk, err := l.Acquire(t.Context(), "n")
+		require.NoError(t, err)
+		return lk
+	}
+	for name, acquire := range map[string]func(*testing.T, *lock.Locker) lock.Locks{
+		"WithMaxHold without renewals": func(t *testing.T, l *lock.Locker) lock.Locks {
+			return lock.Locks{hold(t, l.With(lock.WithTTL(time.Hour), lock.WithMaxHold(time.Hour)))}
+		},
+		"Extend": func(t *testing.T, l *lock.Locker) lock.Locks {
+			lk := hold(t, l)
+			require.NoError(t, lk.Extend(t.Context(), time.Hour))
+			return lock.Locks{lk}
+		},
+		"handoff": func(t *testing.T, l *lock.Locker) lock.Locks {
+			first := hold(t, l)
+			time.AfterFunc(time.Millisecond, func() { _ = first.Release(t.Context()) })
+			return lock.Locks{hold(t, l)}
+		},
+		"AcquireAll": func(t *testing.T, l *lock.Locker) lock.Locks {
+			all, err := l.AcquireAll(t.Context(), []string{"a", "b"})
+			require.NoError(t, err)
+			return all
+		},
+		"Handover": func(t *testing.T, l *lock.Locker) lock.Locks {
+			ticket, err := hold(t, l).Handover(t.Context())
+			require.NoError(t, err)
+			time.Sleep(time.Second)
+			lk, err := l.Resume(t.Context(), ticket)
+			require.NoError(t, err)
+			return lock.Locks{lk}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := lockprom.New()
+				l := newLocker(t, m)
+				held := acquire(t, l)
+				defer held.Release(t.Context())
+				require.NoError(t, newLocker(t, m).Do(t.Context(), "n", nil2)) // on another store
+				time.Sleep(time.Minute)
+				requireAges(t, m, time.Minute, 0)
+				require.NoError(t, held.Release(t.Context()))
+				require.NoError(t, l.Wait(t.Context()))
+				requireAges(t, m, 0, 0)
+			})
+		})
+	}
+}
+
+func TestSlackOmitsShortLeaseFromQueue(t *testing.T) {
+	for _, from := range []lock.Origin{lock.Passed, lock.Handoff} {
+		for _, longLived := range []bool{false, true} {
+			m := lockprom.New(lockprom.WithLongLived(func(string) bool { return longLived }))
+			granted, ttl := time.Now(), 10*time.Second
+			samplesAfterRenewal := func(at time.Duration) float64 {
+				m.Observe(lock.Event{Kind: lock.Renewed, At: granted.Add(at), TTL: ttl, Left: time.Second})
+				return scrape(t, m)["lock_renewal_slack_ratio/"]
+			}
+			m.Observe(lock.Event{Kind: lock.Granted, At: granted, TTL: ttl, From: from})
+			require.Zero(t, samplesAfterRenewal(10*time.Millisecond), from)
+			require.EqualValues(t, 1, samplesAfterRenewal(9*time.Second), "a late renewal counts")
+		}
+	}
+}
+
 func TestTrackerMatchesLockotel(t *testing.T) {
 	ours, err := os.ReadFile("tracker.go")
 	require.NoError(t, err)
