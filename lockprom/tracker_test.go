@@ -100,6 +100,7 @@ func TestAgesStuckAmongHealthy(t *testing.T) {
 		l := newLocker(t, m)
 		stuck, err := l.Acquire(t.Context(), "stuck")
 		require.NoError(t, err)
+		defer stuck.Release(t.Context()) // or the cleanup would hang after a failure
 		for range 5 {
 			require.NoError(t, l.Do(t.Context(), "healthy", nil2))
 			require.ErrorIs(t, l.TryDo(t.Context(), "stuck", nil2), lock.ErrHeld)
