@@ -31,10 +31,9 @@ type job struct {
 type processTree interface {
 	// members returns their IDs, parents first, including zombies.
 	members() []int
-	// onlyInherited reports whether inherited children remain, and no others.
+	// onlyInherited reports whether children were inherited, and no others
+	// remain.
 	onlyInherited() bool
-	// forget records that a child was reaped, so its ID may be reused.
-	forget(pid int)
 }
 
 // trackDescendants is false only in tests of the process group fallback.
@@ -106,8 +105,6 @@ func (j *job) reap() {
 			j.noteStop(status.StopSignal())
 		case pid == j.pid && !j.exited:
 			j.exited, j.status = true, status
-		case j.tree != nil:
-			j.tree.forget(pid)
 		}
 	}
 }

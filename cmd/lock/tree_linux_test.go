@@ -1,0 +1,17 @@
+package main
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestMembersIncludesReusedID(t *testing.T) {
+	pid := newShell(t).start(`read`).cmd.Process.Pid
+	child, _ := readProcess(pid)
+	require.NotContains(t, procTree{map[process]bool{child: true}}.members(), pid)
+
+	earlier, _ := readProcess(1)
+	earlier.pid = pid
+	require.Contains(t, procTree{map[process]bool{earlier: true}}.members(), pid)
+}
