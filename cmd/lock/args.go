@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 )
 
 // flagSpec describes a flag. Package flag is not used because it stops at the
@@ -35,45 +36,65 @@ func parseArgs(args []string) (cmd subcommand, o *options, err error) {
 	for len(args) > 0 && err == nil {
 		arg := args[0]
 		args = args[1:]
+		atName := cmd.maxArgs > 0 && len(o.args) == 0
+		atCommand := cmd.name == "run" && len(o.args) == 1
 		switch word := strings.TrimSpace(arg); {
 		case word == "--":
 			if cmd.name != "" {
 				o.args, args = append(o.args, args...), nil
 			}
-		case word == "-h" && !o.isHelpTopic(args):
+		case word == "-h" && len(args) > 0 && o.isHost(args[0]):
 			err = o.unknownFlag("h")
-		case flagPattern.MatchString(arg):
-			args, err = o.parseFlag(cmd, arg, args)
-		case urlPattern.MatchString(word):
+		case atCommand && arg == "-c" && len(args) == 1: // the line may be empty
+			o.args, args = append(o.args, arg, args[0]), nil
+		case flagPattern.MatchString(word):
+			args, err = o.parseFlag(cmd, strings.TrimLeftFunc(arg, unicode.IsSpace), args)
+		case urlPattern.MatchString(word) && (!atName || redact(word) != word):
 			err = usagef("pass the server as --url URL; if this is a lock's name, put -- before it")
 		case cmd.name == "":
 			cmd, err = o.findSubcommand(word)
-		case strings.IndexAny(word, "–—−") == 0:
+		case o.hasTypographicDash(cmd, word):
 			err = usagef("an argument starts with a typographic dash: type - or -- instead")
-		case cmd.name == "run" && len(o.args) == 1:
+		case atCommand:
 			o.args, args = append(append(o.args, arg), args...), nil
+		case (word == "help" || word == "h") && len(args)+len(o.args) == 0 && !o.expectsName():
+			o.help = true
 		default:
+			if urlPattern.MatchString(word) {
+				warnf("%s is taken as a lock's name; to select a server, use --url", quote(arg))
+			}
 			o.args = append(o.args, arg)
 		}
 	}
 	switch {
-	case err != nil || o.help || o.version:
-	case cmd.name == "":
-		_, err = o.findSubcommand("")
+	case err != nil || o.version:
+	case o.help && len(o.args) > 1: // as in "-h $UNSET run j cmd", where 0 would mean that cmd ran
+		err = usagef("-h and --help do not run a command; to select a server, use --url")
+	case o.help || cmd.name == "" || cmd.name == "completion" && len(o.args) == 0:
+		o.help = true
 	case len(o.args) < cmd.minArgs || len(o.args) > cmd.maxArgs || cmd.minArgs > 0 && o.args[0] == "":
 		err = usagef("usage: %s", cmd.synopsis())
 	}
 	return cmd, o, err
 }
 
-// isHelpTopic reports whether -h followed by args asks for help. Otherwise it
-// is redis-cli's -h HOST, and exiting with 0 would hide that nothing ran.
-func (o *options) isHelpTopic(args []string) bool {
-	if len(args) != 1 {
-		return len(args) == 0
-	}
-	_, err := o.findSubcommand(args[0])
-	return err == nil
+// isHost reports whether the argument after -h makes it redis-cli's -h HOST
+// rather than a request for help.
+func (o *options) isHost(arg string) bool {
+	_, err := o.findSubcommand(arg)
+	return err != nil && !strings.HasPrefix(arg, "-")
+}
+
+// expectsName reports whether the flags show that a final "help" or "h" is a
+// lock's name, unlike in "lock break help".
+func (o *options) expectsName() bool { return o.given["shell"] || o.yes || o.json }
+
+// hasTypographicDash reports whether word is "--" or a flag whose dashes a word
+// processor has replaced.
+func (o *options) hasTypographicDash(cmd subcommand, word string) bool {
+	name, _, _ := strings.Cut(strings.TrimLeft(word, "–—−-"), "=")
+	_, known := findFlag(append(o.globalFlags(), cmd.flags...), name)
+	return strings.IndexAny(word, "–—−") == 0 && (known || name == "")
 }
 
 // parseFlag sets the flag arg, and returns rest without the flag's value.
@@ -160,6 +181,16 @@ func setInt(p *int, low, high int64) func(string) error {
 		}
 		*p = int(n)
 		return nil
+	}
+}
+
+// setExitStatus also accepts -1 for 255, as a shell's exit does.
+func setExitStatus(p *int) func(string) error {
+	return func(s string) error {
+		if s == "-1" {
+			s = "255"
+		}
+		return setInt(p, 0, 255)(s)
 	}
 }
 

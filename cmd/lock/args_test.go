@@ -21,6 +21,8 @@ func TestArgsAccepted(t *testing.T) {
 		`run -c 'echo ran' j`:                             "ran\n",
 		`run -- -j -- printenv LOCK_NAME`:                 "-j\n",
 		`run -1 printenv LOCK_NAME`:                       "-1\n",
+		`run -c 'echo ran' h`:                             "ran\n",
+		`show -- help`:                                    "help is free",
 		`list`:                                            "NAME",
 		`--url $ADDR show j`:                              "j is free",
 		`-u " REDIS://$ADDR/0"$'\r' show j`:               "j is free",
@@ -38,24 +40,51 @@ func TestArgsAccepted(t *testing.T) {
 	s.expect(`lock inspect h --json`, 0, `{"name":"h","state":"free","remaining_seconds":0,"waiting":0}`)
 }
 
+func TestArgsReleasedForms(t *testing.T) {
+	s := newShell(t)
+	for line, want := range map[string]string{
+		`--url $REDIS_URL`:              "Subcommands:",
+		`-h --json`:                     "Subcommands:",
+		`-h run --ttl 1s`:               "--grace",
+		`run h`:                         "--grace",
+		`break help`:                    "--now",
+		`doctor help`:                   "--probe",
+		`completion`:                    "pwsh",
+		`help completion bash`:          "pwsh",
+		`completion ` + completionFlag:  "pwsh",
+		`run j -c '' && echo ran`:       "ran\n",
+		`run ' -n' j echo ran`:          "ran\n",
+		`run —x printenv LOCK_NAME`:     "—x\n",
+		`run $REDIS_URL echo ran`:       "use --url\nran\n",
+		`--url $REDIS_URL#label show j`: "j is free",
+	} {
+		s.expect("lock "+line, 0, want)
+	}
+	s.expect(`lock run j lock run -n -E -1 j true`, 255)
+	require.Equal(t, "\n", s.expect(`lock run j -- echo ran `+completionFlag, 0))
+}
+
 func TestArgsRefusedBeforeLocking(t *testing.T) {
 	s := newShell(t)
 	proxy := s.proxy()
 	for line, want := range map[string]string{
 		`-h ${ADDR%:*} -p ${ADDR#*:} run j -- true`: "--url",
 		`run -h ${ADDR%:*} j true`:                  "--url",
-		`ls $REDIS_URL`:                             "--url",
+		`-h $UNSET run j -- true`:                   "--url",
+		`-h h run j true`:                           "--url",
+		`run j $REDIS_URL true`:                     "--url",
+		`ls redis://:secret@$ADDR`:                  "--url",
 		`--url '' ls`:                               "HOST:PORT",
 		`-u $ADDR -u $ADDR ls`:                      "three",
 		`-n run j true`:                             "after lock run",
 		`run -w 0 j true`:                           "--wait",
 		`run -E 256 j true`:                         "0 to 255",
-		`run -E -1 j true`:                          "0 to 255",
+		`run -E -256 j true`:                        "0 to 255",
 		`run -nE0 j true`:                           "-n -E 0",
 		`run –n j true`:                             "dash",
 		`run --ttl 1,5 j true`:                      "1.5s",
 		`run --max-hold -1s j true`:                 "--max-hold",
-		`run --ttl 0 --grace 0 j true`:              "",
+		`run --ttl 0 --grace 0 j true`:              "TTL",
 		`run --grace 6 j true`:                      "--ttl 12s",
 		`run j --ttl`:                               "missing value",
 		`run j -c echo hello`:                       "quotes",
@@ -63,7 +92,6 @@ func TestArgsRefusedBeforeLocking(t *testing.T) {
 		`run j`:                                     "COMMAND",
 		`run '' true`:                               "NAME",
 		`j true`:                                    "subcommand",
-		`--json`:                                    "subcommand",
 		`ls a b`:                                    "[PATTERN]",
 		`show --key k j`:                            "--keys",
 		`watch --every 0`:                           "positive",

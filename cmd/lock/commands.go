@@ -97,7 +97,7 @@ func (o *options) runFlags() []flagSpec {
 		{"fence", "", "", "set LOCK_FENCE, which increases with each run", setBool(&o.fence)},
 		{"permits", "", "N", "use a semaphore with N permits", setInt(&o.permits, 1, semaphore.Max)},
 		{"conflict-exit-code", "E", "N", "status if held (default 75); 0 prints nothing",
-			setInt(&o.conflictStatus, 0, 255)},
+			setExitStatus(&o.conflictStatus)},
 		{"shell", "c", "LINE", "run LINE with /bin/sh instead of COMMAND", setString(&o.shell)},
 	}
 }
@@ -149,7 +149,7 @@ func (o *options) subcommands() []subcommand {
 	}, {
 		name: "version", summary: "print the version", action: printVersion,
 	}, {
-		name: "help", alias: "h", args: "[SUBCOMMAND]", maxArgs: 1,
+		name: "help", alias: "h", args: "[SUBCOMMAND]", maxArgs: 2, // as in "help completion bash"
 		summary: "show help", action: printHelp,
 	}}
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 )
@@ -38,10 +39,16 @@ func printCompletion(_ context.Context, o *options) error {
 // completions returns the words that may follow args, and whether args asks for
 // them.
 func completions(args []string) (words []string, ok bool) {
-	if args[len(args)-1] != completionFlag {
+	if len(args) == 0 || args[len(args)-1] != completionFlag {
 		return nil, false
 	}
 	cmd, o, _ := parseArgs(args[:len(args)-1]) // the line is incomplete
+	if cmd.name == "run" && len(o.args) > 1 {
+		return nil, true // the rest belongs to the command
+	}
+	if cmd.name == "completion" {
+		words = slices.Sorted(maps.Keys(completionScripts))
+	}
 	for _, c := range o.subcommands() {
 		if cmd.name == "" || cmd.name == "help" || cmd.name == c.name {
 			words = append(words, c.name)

@@ -78,9 +78,6 @@ func main() {
 }
 
 func execute(ctx context.Context, args []string) error {
-	if len(args) == 0 {
-		args = []string{"help"}
-	}
 	if words, ok := completions(args); ok {
 		_, err := fmt.Println(strings.Join(words, "\n"))
 		return err
