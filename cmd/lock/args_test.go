@@ -92,6 +92,7 @@ func TestArgsRefusedBeforeLocking(t *testing.T) {
 		`run j`:                                     "COMMAND",
 		`run '' true`:                               "NAME",
 		`j true`:                                    "subcommand",
+		`$ADDR ls`:                                  "--url",
 		`ls a b`:                                    "[PATTERN]",
 		`show --key k j`:                            "--keys",
 		`watch --every 0`:                           "positive",

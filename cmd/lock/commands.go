@@ -159,7 +159,8 @@ func (o *options) findSubcommand(name string) (subcommand, error) {
 	i := slices.IndexFunc(all, func(c subcommand) bool { return name == c.name || name == c.alias })
 	if i < 0 || name == "" {
 		// The word is not repeated, as it could be a misplaced password.
-		return subcommand{}, usagef("expected a subcommand: run, ls, show, watch, break, doctor or help")
+		return subcommand{}, usagef(
+			"expected a subcommand: lock [--url HOST:PORT] run|ls|show|watch|break|doctor|help")
 	}
 	return all[i], nil
 }

@@ -57,6 +57,9 @@ func TestRunMatchesFlock(t *testing.T) {
 			line: `trap '' HUP; $L ./job; touch next`, act: ctrlC, status: 130, linuxOnly: true,
 			job: `trap 'exit 1' INT; ` + idle,
 		},
+		"kill 0 under setsid": {
+			line: `$L setsid ./job; echo "<$?>"`, job: `kill 0`, output: "<143>", linuxOnly: true,
+		},
 		"nohup": {line: `nohup $L ./job`, job: `kill -HUP $PPID $$; exit 7`, status: 7},
 	} {
 		for _, tool := range []string{"flock", "lock run", "lock-group run"} {

@@ -37,6 +37,7 @@ func TestShowSuggestsName(t *testing.T) {
 	s.expect(`lock --prefix= ls 'lock:n*'`, 0, "did you mean n*?")
 	s.expect(`lock --prefix= break -y ${LOCK_PREFIX}lock:job`, exitFailure, `--prefix "`+s.prefix+`" job?`)
 	s.expect(`lock show 'job '`, 0, "did you mean job,")
+	s.expect(`lock ls $ADDR`, 0, "use --url")
 	s.expect(`lock show mutex`, 0, "pass --keys")
 	s.expect(`lock show 'j*'`, 0, "lock ls")
 }

@@ -205,6 +205,9 @@ func literalName(pattern string) (string, bool) {
 	return string(name), pattern != ""
 }
 
+// addressPattern matches HOST:PORT, but not a typical name such as order:1234.
+var addressPattern = regexp.MustCompile(`^((localhost|[\d.]{7,}):\d+|[\w.-]+:2?63(79|80))$`)
+
 // suggest prints what the user may have meant by a name that is not in use.
 func (in *inspector) suggest(ctx context.Context, name string) {
 	inUse := func(l *lock.Locker, name string) bool {
@@ -224,5 +227,7 @@ func (in *inspector) suggest(ctx context.Context, name string) {
 		warnf("a key named %s exists; if it is the lock, pass --keys", quote(name))
 	case trimmed != name && inUse(in.locks, trimmed):
 		warnf("did you mean %s, without the white space?", quote(trimmed))
+	case addressPattern.MatchString(name):
+		warnf("%s is taken as a lock's name; to select a server, use --url", quote(name))
 	}
 }
