@@ -3,12 +3,12 @@ package mutants
 // handoffMutants cover handoffs, yielding and handover by ticket.
 var handoffMutants = []Mutant{
 	{
-		Name: "yield outlasts MaxWait",
+		Name: "yield outlasts the deadline",
 		File: "internal/coordinator/acquire.go",
 		Old:  "ok && !head.notBefore.Before(d) {",
 		New:  "ok && head.notBefore.Equal(d) {",
 
-		Package: coordinator, Run: "TestAcquireAttemptsOnceWhenMaxWaitShorterThanYield",
+		Package: coordinator, Run: "TestAcquireSkipsYieldThatOutlastsDeadline",
 	},
 	{
 		Name: "ticket can be redeemed twice",

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 )
@@ -211,6 +212,24 @@ func TestAcquireAttemptsOnceWhenMaxWaitShorterThanYield(t *testing.T) {
 		require.Error(t, err)
 		require.Greater(t, w.Commands(), sent)
 		testenv.Release(t, foreign.Lock(t))
+	})
+}
+
+// A subscriber makes the releasing process yield, but never takes the lock.
+func TestAcquireSkipsYieldThatOutlastsDeadline(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := testenv.WithoutQueue(t, w.Client)
+		lk := testenv.Acquire(t, l, "n")
+		other := lock.NewStore(redistest.MiniClient(t, w.Mini))
+		defer other.Wait(t.Context())
+		stop := testenv.Must(other.Listen(t.Context(), driver.Key{Lock: "lock:n"}, func(string) {}))
+		defer stop()
+		testenv.Release(t, lk)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		lk, err := l.Acquire(ctx, "n")
+		require.NoError(t, err)
+		testenv.Release(t, lk)
 	})
 }
 

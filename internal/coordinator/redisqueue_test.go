@@ -271,6 +271,7 @@ func TestAcquireIgnoresStaleGrantMessage(t *testing.T) {
 			require.False(t, waiter.Served(), "the other has it")
 			require.True(t, lk.Valid())
 		}
+		require.Len(t, testenv.Must(w.Mini.List("queue:{lock:n}")), 1, "a check adds no entry")
 		testenv.Release(t, lk)
 		testenv.Release(t, waiter.Lock(t))
 		testenv.Settle(t, l)
