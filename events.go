@@ -43,7 +43,7 @@ const (
 	// Refused means that the acquisition failed, with ErrHeld or another Err.
 	Refused EventKind = "refused"
 	// Renewed means that a renewal succeeded. It was slow if Left is less than
-	// half the TTL.
+	// half the TTL, except right after a grant from the wait queue.
 	Renewed EventKind = "renewed"
 	// NotRenewed means that a renewal failed. It is retried until the deadline.
 	NotRenewed EventKind = "not renewed"
