@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -29,8 +30,8 @@ type electionKey = struct{ LockElection string }
 // Elector reports whether this process is the leader. Create it with
 // [Campaign]; the zero value never leads. It is safe for concurrent use.
 type Elector struct {
-	startup    <-chan struct{} // closed once IsLeader need not wait
-	endStartup func()
+	startup chan struct{} // closed once IsLeader need not wait
+	once    sync.Once     // closes startup
 
 	held   atomic.Pointer[lock.Lock] // nil unless this process leads
 	failed atomic.Pointer[error]     // the latest failure, if any
@@ -49,14 +50,15 @@ type Elector struct {
 //  3. Call l.Wait, so that the lock is released before the process exits.
 func Campaign(ctx context.Context, l *lock.Locker, name string) *Elector {
 	ctx = context.WithValue(ctx, electionKey{name}, true)
-	startup, endStartup := context.WithTimeout(ctx, startupTimeout)
-	e := &Elector{startup: startup.Done(), endStartup: endStartup}
+	e := &Elector{startup: make(chan struct{})}
 	go func() {
+		defer e.endStartup()
+		defer time.AfterFunc(startupTimeout, e.endStartup).Stop()
 		for ctx.Err() == nil {
 			err := e.campaign(ctx, l, name)
 			e.failed.Store(&err)
 			if driver.IsPermanent(err) {
-				endStartup()
+				e.endStartup()
 			}
 			select {
 			case <-time.After(retryDelay):
@@ -66,6 +68,8 @@ func Campaign(ctx context.Context, l *lock.Locker, name string) *Elector {
 	}()
 	return e
 }
+
+func (e *Elector) endStartup() { e.once.Do(func() { close(e.startup) }) }
 
 // campaign competes for the lock until it fails or ctx ends. It never returns nil.
 func (e *Elector) campaign(ctx context.Context, l *lock.Locker, name string) (err error) {
