@@ -25,9 +25,8 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if redistest.Race { // else nodes are too slow for a quorum
-		_ = flag.Set("test.parallel", strconv.Itoa(4*runtime.NumCPU()))
-	}
+	// With more tests at a time, nodes get too slow for a quorum.
+	_ = flag.Set("test.parallel", strconv.Itoa(4*runtime.NumCPU()))
 	testenv.Main(m)
 }
 

@@ -24,6 +24,19 @@ func every(n int64, match redistest.Match) redistest.Match {
 	return func(args []string) bool { return match(args) && count.Add(1)%n == 0 }
 }
 
+// panicOnRenewals returns a hook for one client that panics once a second.
+// Panicking on every nth renewal would fail every batch of n leases.
+func panicOnRenewals() redis.Hook {
+	var second atomic.Int64
+	return testenv.Hook(func(ctx context.Context, cmd redis.Cmder, send func() error) error {
+		now := time.Now().Unix()
+		if ctx.Value(locktest.Caller{}) == nil && testenv.IsRenewal(cmd.Args()) && second.Swap(now) != now {
+			panic("hook")
+		}
+		return send()
+	})
+}
+
 // permit is a Limiter that lets everything pass.
 type permit struct{}
 
@@ -64,19 +77,14 @@ func (tracing) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Process
 func TestConformanceWithHooksAndProxies(t *testing.T) {
 	t.Parallel()
 	const rewrites = "a hook that rewrites arguments"
-	var renewed atomic.Int64
+	const panics = "a hook that panics on the watchdog's renewals"
 	for name, around := range map[string]struct {
 		hook    redis.Hook
 		options func(*redis.Options)
 		rule    func(*redistest.Proxy)
 	}{
 		rewrites: {hook: testenv.Hook(tenant)},
-		"a hook that panics on the watchdog's renewals": {hook: testenv.Hook(func(ctx context.Context, cmd redis.Cmder, send func() error) error {
-			if ctx.Value(locktest.Caller{}) == nil && testenv.IsRenewal(cmd.Args()) && renewed.Add(1)%3 == 0 {
-				panic("hook")
-			}
-			return send()
-		})},
+		panics:   {},
 		"a hook that waits": {hook: testenv.Hook(func(_ context.Context, _ redis.Cmder, send func() error) error {
 			time.Sleep(3 * time.Millisecond) // for each command, also of a pipeline
 			defer time.Sleep(3 * time.Millisecond)
@@ -89,7 +97,7 @@ func TestConformanceWithHooksAndProxies(t *testing.T) {
 			p.On(every(3, testenv.Renewals), redistest.ReplyError("ERR upstream request timeout"))
 		}},
 		"connections that were forgotten": {
-			options: func(o *redis.Options) { o.ReadTimeout = 200 * time.Millisecond },
+			options: func(o *redis.Options) { o.ReadTimeout = time.Second },
 			rule:    func(p *redistest.Proxy) { p.On(every(7, testenv.Renewals), redistest.HoldReply()) },
 		},
 	} {
@@ -112,6 +120,9 @@ func TestConformanceWithHooksAndProxies(t *testing.T) {
 					})
 					if around.hook != nil {
 						rdb.AddHook(around.hook)
+					}
+					if name == panics {
+						rdb.AddHook(panicOnRenewals())
 					}
 					return rdb
 				}
