@@ -39,8 +39,11 @@ func (c *Coordinator) Acquire(ctx context.Context, req Request) (g *lease.Grant,
 	}
 	if (c.semaphore || req.Once) && q.shouldBarge() {
 		g, err = q.barge()
-		if err == nil || req.Once && errors.Is(err, driver.ErrDone) || isFinal(waiting, err) {
+		if err == nil || req.Once && errors.Is(err, driver.ErrDone) {
 			return g, err
+		}
+		if isFinal(waiting, err) {
+			return nil, errwrap.WithContext(ctx, err) // ctx may have ended since barge checked
 		}
 	}
 	return q.wait()
