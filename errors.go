@@ -30,6 +30,15 @@ var (
 	// name. It also matches ErrHeld.
 	ErrDone = driver.ErrDone
 
+	// ErrGracePeriod means that no lock is granted for now, because Redis may
+	// have lost some: see WithGracePeriod. Nobody may be holding this lock, so
+	// it does not match ErrHeld. A *GracePeriodError has the time left.
+	ErrGracePeriod = driver.ErrGracePeriod
+
+	// ErrNotReplicated means that too few replicas acknowledged a grant or a
+	// renewal: see WithReplicas.
+	ErrNotReplicated = driver.ErrNotReplicated
+
 	// ErrNotMarked means that a Locker.Once job succeeded but Redis has not
 	// confirmed the done mark, so a later call may run the job again.
 	ErrNotMarked = errwrap.Sentinel("the job ran, but its done mark is not confirmed")
@@ -84,6 +93,10 @@ type Error struct {
 // Holder describes a holder that uses [WithOwner]. See [driver.Holder] for its
 // fields.
 type Holder = driver.Holder
+
+// GracePeriodError is an error that matches [ErrGracePeriod]. Its Remaining
+// field says when to try again.
+type GracePeriodError = driver.GracePeriodError
 
 var (
 	errEmptyName    = errors.New("empty name")

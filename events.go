@@ -23,7 +23,7 @@ type Event struct {
 	// (Released, Lost), awaiting the reply (Renewed, NotRenewed) or cleaning up
 	// (CleanedUp).
 	Took   time.Duration
-	Left   time.Duration // Renewed, NotRenewed: the lease time left when the reply came
+	Left   time.Duration // Renewed, NotRenewed: what was left of the lease; GracePeriod: of that
 	TTL    time.Duration // the Locker's TTL
 	Waited bool          // Granted, Refused: a Waiting event came first
 	From   Origin        // Granted: where the lock came from
@@ -60,6 +60,13 @@ const (
 	// FellBack means that Redis refused queueing or pub/sub, so waiting is
 	// slower or less fair. Err is the refusal.
 	FellBack EventKind = "fell back"
+	// GracePeriod means that a grace period delays or refuses the acquisition:
+	// see WithGracePeriod. Of the goroutines that wait for one name, only the
+	// first emits it.
+	GracePeriod EventKind = "grace period"
+	// Restored means that Redis had lost the key, and a renewal has written it
+	// again during the grace period.
+	Restored EventKind = "restored"
 )
 
 // Origin says where a lock came from.
@@ -85,6 +92,7 @@ type emitter struct {
 	waitTime   atomic.Int64 // nanoseconds from request to grant
 	waited     atomic.Bool  // Waiting was emitted
 	fellBack   atomic.Bool  // FellBack was emitted
+	sawGrace   atomic.Bool  // GracePeriod was emitted
 	ended      atomic.Bool
 }
 
@@ -148,6 +156,20 @@ func (em *emitter) CleanedUp(took time.Duration, err error) {
 func (em *emitter) FellBack(cause error) {
 	if !em.fellBack.Swap(true) {
 		em.emit(context.Background(), Event{Kind: FellBack, Err: cause})
+	}
+}
+
+// GracePeriod implements lease.Observer. It emits one event per acquisition.
+func (em *emitter) GracePeriod(err *GracePeriodError) {
+	if !em.sawGrace.Swap(true) {
+		em.emit(context.Background(), Event{Kind: GracePeriod, Left: err.Remaining, Err: err})
+	}
+}
+
+// Restored implements lease.Observer.
+func (em *emitter) Restored() {
+	if !em.ended.Load() {
+		em.emit(context.Background(), Event{Kind: Restored})
 	}
 }
 

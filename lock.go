@@ -72,7 +72,7 @@ func NewWithStore(s Store, opts ...Option) *Locker {
 	if _, ok := s.(driver.Semaphore); ok {
 		c.namespace = "semaphore:"
 	}
-	l := &Locker{core: c, opts: options{ttl: defaultTTL, handoffs: defaultHandoffs}}
+	l := &Locker{core: c, opts: options{wantTTL: defaultTTL, handoffs: defaultHandoffs}}
 	l = l.With(opts...)
 	if p, ok := s.(interface{ PipelinePoolDisabled() bool }); ok && p.PipelinePoolDisabled() {
 		observe.Warn(l.opts.logger, "lock: locks are lost if the client's pool stays exhausted; "+
@@ -95,7 +95,8 @@ func (l *Locker) With(opts ...Option) *Locker {
 	if err := v.opts.check(); err != nil {
 		panic("lock: " + err.Error())
 	}
-	v.opts.ttl = v.opts.ttl.Truncate(time.Millisecond)
+	v.opts.durability = v.opts.newDurability()
+	v.opts.ttl = leaseTTL(v.opts.wantTTL.Truncate(time.Millisecond), v.opts.durability)
 	return v
 }
 
@@ -109,6 +110,7 @@ func (l *Locker) With(opts ...Option) *Locker {
 // The error is an [*Error]. It matches:
 //
 //   - [ErrHeld] if the lock was still held when the wait ended;
+//   - [ErrGracePeriod] or [ErrNotReplicated] if that prevented the grant;
 //   - ctx's error if ctx ended the wait;
 //   - [ErrUnknown] if the last command got no reply;
 //   - [ErrReentrant], at once, if ctx belongs to a holder of this lock;
@@ -175,6 +177,11 @@ func (l *Locker) newRequest(ctx context.Context, name string) (req coordinator.R
 	case l.opts.exclusive && l.core.permits() > 1:
 		return req, errNotExclusive
 	}
+	if key.Durability = l.opts.durability; key.Durability != nil {
+		if err := l.core.checkDurability(&key); err != nil {
+			return req, err
+		}
+	}
 	if l.opts.fence == driver.FenceOff {
 		key.Fence = ""
 	} else if key.Fence == "" {
@@ -188,6 +195,8 @@ func (l *Locker) newRequest(ctx context.Context, name string) (req coordinator.R
 		Handoffs: int32(l.opts.handoffs),
 		Fence:    l.opts.fence,
 		Owner:    l.opts.owner,
+
+		Durability: key.Durability,
 	}
 	if l.core.namespace != "" {
 		req.Terms.Handoffs = 0 // each semaphore holder needs its own permit

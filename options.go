@@ -25,7 +25,7 @@ const (
 
 // options are the settings of a Locker.
 type options struct {
-	ttl     time.Duration
+	wantTTL time.Duration // see ttl
 	prefix  string
 	key     func(name string) string // nil: the prefix, "lock:" and the name
 	fence   driver.FenceMode
@@ -41,6 +41,12 @@ type options struct {
 	resumeToken string // the token of a ticket: see Resume
 	owner       string
 	observer    *observe.Dispatcher[Event] // nil without WithObserver
+	grace       time.Duration
+	replicas    int
+
+	// Locker.With derives these fields from the others.
+	ttl        time.Duration      // wantTTL, capped by the grace period
+	durability *driver.Durability // nil without a grace period or replicas
 }
 
 func (o *options) check() error {
@@ -61,8 +67,14 @@ func (o *options) check() error {
 	if err := schema.CheckPrefix(o.prefix); err != nil {
 		return fmt.Errorf("WithPrefix: %w", err)
 	}
-	if err := checkTTL(o.ttl); err != nil {
+	if err := checkTTL(o.wantTTL); err != nil {
 		return fmt.Errorf("WithTTL: %w", err)
+	}
+	if o.grace != 0 && checkTTL(o.grace) != nil {
+		return fmt.Errorf("WithGracePeriod: %v is not between %v and %v", o.grace, minTTL, maxTTL)
+	}
+	if o.replicas < 0 {
+		return fmt.Errorf("WithReplicas: %d is negative", o.replicas)
 	}
 	return nil
 }
@@ -87,7 +99,7 @@ type Option func(*options)
 // time slices: on two saturated cores, most 50 ms leases were lost within a
 // second.
 func WithTTL(d time.Duration) Option {
-	return func(o *options) { o.ttl = d }
+	return func(o *options) { o.wantTTL = d }
 }
 
 // WithPrefix sets the prefix of all keys, for example a tenant. Lockers with

@@ -40,6 +40,9 @@ var scripts = redisstore.Scripts{
 	Raise:    loadScript("raise", "lua/raise.lua"),
 	Inspect:  loadScript("inspect", "lua/inspect.lua"),
 	Break:    loadScript("break", "lua/break.lua"),
+
+	Grace:   transport.LoadLuaPrelude(luaFiles, "lua/grace.lua"),
+	Restore: transport.LoadLuaPrelude(luaFiles, "lua/restore.lua"),
 }
 
 // setScript is run by Fence.Set, which needs no Store.

@@ -99,7 +99,7 @@ func TestScriptsBuildNoKeys(t *testing.T) {
 		for _, match := range command.FindAllStringSubmatch(text, -1) {
 			n++
 			switch match[1] {
-			case "TIME", "PUBSUB": // no key
+			case "TIME", "PUBSUB", "INFO": // no key
 			case "SPUBLISH", "PUBLISH":
 				require.Equal(t, "channel", match[2], file)
 			default:

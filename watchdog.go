@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -96,6 +97,7 @@ func (w *watchdog) renew(leases []*lease.Lease) {
 		if o, left := l.Observer(); o != nil {
 			o.Renewed(sent.Time, left, err)
 		}
+		l.ReportRestored(&reply)
 		l.Renewed(sent.OrAt(reply.Sent), reqs[i].TTL, err)
 		if err != nil {
 			w.panics.Record(l.Logger(), l.Terms.Name, err)
@@ -133,6 +135,9 @@ func (w *watchdog) expire(leases []*lease.Lease) {
 // later renewals use the Locker's TTL again. The key's TTL is ttl plus the
 // allowance for clock drift, rounded up to whole milliseconds.
 //
+// With [WithGracePeriod], ttl must not exceed the period. The key's TTL is
+// capped at the period, so the deadline may fall short by that allowance.
+//
 // Extend retries until ctx ends, for about a second at most, or two if Redis
 // does not reply. The error is an [*Error]. It matches [ErrLost] or
 // [ErrReleased] if the lock is no longer held. It matches [ErrUnknown] if no
@@ -153,7 +158,10 @@ func (lk *Lock) extend(ctx context.Context, ttl time.Duration) error {
 		return errwrap.Context(ctx)
 	}
 	l := lk.grant.Lease
-	r := l.RenewRequest(lease.WithDrift(ttl))
+	if limit := leaseTTL(ttl, l.Key.Durability); limit < ttl {
+		return fmt.Errorf("%v is longer than the grace period of %v", ttl, limit)
+	}
+	r := l.RenewRequest(leaseTTL(lease.WithDrift(ttl), l.Key.Durability))
 	err := coordinator.Retry(ctx, func(unanswered int) error {
 		r.Unanswered = 3 * unanswered // attempts are sequential, so the second already probes
 		if err := lk.grant.Extend(r.TTL); err != nil {
@@ -167,6 +175,7 @@ func (lk *Lock) extend(ctx context.Context, ttl time.Duration) error {
 		lk.core.store.Renew(step, []driver.RenewRequest{r}, func(_ int, a driver.RenewReply, e error) {
 			reply, err = a, e
 		})
+		l.ReportRestored(&reply)
 		if err == nil {
 			return l.Confirm(sent.OrAt(reply.Sent), r.TTL)
 		}

@@ -156,6 +156,8 @@ type Key struct {
 	Queue string // holds the wait queue; may be empty unless the Store is a Queuer
 
 	Polled bool // other clients poll for this lock instead of queueing
+
+	Durability *Durability // optional; must not be modified
 }
 
 // FenceMode selects how fencing tokens are generated.
@@ -234,6 +236,7 @@ type RenewReply struct {
 	Listeners int       // with Grants: subscribers plus queued waiters; negative if unknown
 	Sent      time.Time // when the command left the process; zero: when Renew was called
 	Partial   error     // see AcquireReply
+	Restored  bool      // the key was lost and has been written again: see Durability
 }
 
 // ReleaseRequest holds the arguments of Store.Release.
@@ -252,6 +255,10 @@ type ReleaseRequest struct {
 	// Otherwise Keep stores a done mark: Acquire returns ErrDone, and Release
 	// succeeds only if the mark is stored.
 	MinHold bool
+
+	// Restore means that the lease has not expired. During a grace period the
+	// release then succeeds even if the key was lost.
+	Restore bool
 }
 
 // ReleaseReply is the result of Store.Release.

@@ -317,6 +317,10 @@ func (m *Memory) Listen(ctx context.Context, key driver.Key, wake func(from stri
 // Wait implements driver.Store.
 func (m *Memory) Wait(ctx context.Context) error { return m.listeners.Wait(ctx) }
 
+// CheckDurability implements driver.Durable. A Memory has no restarts or
+// failovers, so it needs neither a grace period nor replicas.
+func (m *Memory) CheckDurability(driver.Durability) error { return nil }
+
 // Moves implements driver.Mover.
 func (m *Memory) Moves() {}
 

@@ -178,7 +178,7 @@ func (a *attempt) handleReply(
 ) (*lease.Lease, error) {
 	r := &a.request
 	a.trackToken(req, reply, err)
-	a.dequeued = reply.PlaceLost && harmless(err)
+	a.dequeued = reply.PlaceLost && harmless(err) && !errors.Is(err, driver.ErrNotReplicated)
 	if !req.Resent {
 		a.lastCheck, a.maxCheckGap = sent.Time, 0
 	}
@@ -192,6 +192,9 @@ func (a *attempt) handleReply(
 		}
 		if errors.Is(err, driver.ErrDone) {
 			a.dismissOnce(r.Key.Lock, sent.Time)
+		}
+		if grace := gracePeriodOf(err); grace != nil && a.params.Observer != nil {
+			a.params.Observer.GracePeriod(grace)
 		}
 		return nil, schema.WithHolder(err, reply)
 	}
@@ -243,6 +246,8 @@ func (a *attempt) accept(ctx context.Context) (*lease.Lease, error) {
 		a.lastErr = nil // an earlier ErrHeld is no longer true
 		return nil, errwrap.Context(ctx)
 	case a.params.Exclusive: // the semaphore may have been resized meanwhile
+		return nil, nil
+	case a.request.Key.Durability != nil: // a release checks neither the epoch nor the replicas
 		return nil, nil
 	case a.maxCheckGap >= g.Lasts-lease.Drift(g.Lasts):
 		return nil, nil

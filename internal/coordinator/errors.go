@@ -17,6 +17,14 @@ func harmless(err error) bool {
 	return !panicked && !errors.Is(err, driver.ErrUnknown) && !errors.Is(err, driver.ErrHeld)
 }
 
+// gracePeriodOf returns the grace period that refused a try, or nil.
+func gracePeriodOf(err error) (grace *driver.GracePeriodError) {
+	if errors.Is(err, driver.ErrGracePeriod) { // unlike As, this ignores a context's cause
+		grace, _ = errors.AsType[*driver.GracePeriodError](err)
+	}
+	return grace
+}
+
 // isFinal reports whether retrying is useless or no longer wanted.
 func isFinal(ctx context.Context, err error) bool {
 	_, panicked := transport.Panicked(err)

@@ -47,6 +47,7 @@ func (c *Coordinator) reserve(l *lease.Lease, req driver.RenewRequest) {
 	defer cancel()
 	c.store.Renew(ctx, []driver.RenewRequest{req}, func(_ int, reply driver.RenewReply, err error) {
 		c.panics.Record(l.Logger(), l.Terms.Name, err)
+		l.ReportRestored(&reply)
 		l.Reserved(sent.OrAt(reply.Sent), &req, reply, err)
 	})
 }

@@ -192,7 +192,7 @@ func (c *Coordinator) tryFirstBatch(
 	}
 	sent := lease.Now()
 	onReply := func(i int, reply driver.AcquireReply, err error) {
-		if replied[i] = true; errors.Is(err, errors.ErrUnsupported) {
+		if replied[i] = true; errors.Is(err, errors.ErrUnsupported) && !reply.PlaceLost {
 			return
 		}
 		a := c.newAttempt(params[i])

@@ -175,6 +175,7 @@ func (c *Coordinator) releaseRequest(l *lease.Lease) driver.ReleaseRequest {
 func (c *Coordinator) keepRequest(g *lease.Grant) driver.ReleaseRequest {
 	req := c.releaseRequest(g.Lease)
 	req.Keep, req.MinHold = g.Keep()
+	req.Restore = req.Key.Durability != nil && g.Restorable()
 	return req
 }
 

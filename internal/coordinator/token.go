@@ -41,6 +41,9 @@ func (a *attempt) trackToken(req *driver.AcquireRequest, reply *driver.AcquireRe
 	r.Unanswered = driver.Unanswered(r.Unanswered, err)
 	switch {
 	case reply.PlaceLost && !errors.Is(err, driver.ErrHeld): // the entry may still be granted
+		if errors.Is(err, driver.ErrUnknown) {
+			a.inDoubt.Add()
+		}
 		r.Place = cmp.Or(r.Place, reply.Place)
 		a.rollBack()
 		r.Token, r.Place, r.Resent = "", "", false

@@ -14,6 +14,10 @@ import (
 // logFailuresAfter is how long tries must fail before a warning is logged.
 const logFailuresAfter = 10 * time.Second
 
+// graceCheckInterval is how often a waiter tries during a grace period. If data
+// is lost again, the next period starts only when a command notices that.
+const graceCheckInterval = time.Second
+
 // retry tries until the lock is granted, ctx ends or an error is final. On
 // failure it returns the last error seen for the lock.
 //
@@ -71,10 +75,10 @@ func (a *attempt) worthSecondTry(err error) bool {
 }
 
 // logFailures warns, at most once a minute, that tries keep failing. Finding
-// the lock held is not a failure.
+// the lock held is not a failure, nor is a grace period.
 func (a *attempt) logFailures() {
 	switch {
-	case errors.Is(a.lastErr, driver.ErrHeld):
+	case errors.Is(a.lastErr, driver.ErrHeld), errors.Is(a.lastErr, driver.ErrGracePeriod):
 		a.failingSince = time.Time{}
 		return
 	case a.failingSince.IsZero():
@@ -93,7 +97,9 @@ func (a *attempt) logFailures() {
 // returns the delay before the next try. A waiter that has just subscribed
 // tries again at once, because it may have missed the release.
 func (a *attempt) prepareRetry(ctx context.Context, noWait bool) time.Duration {
-	switch {
+	switch grace := gracePeriodOf(a.lastErr); {
+	case grace != nil:
+		return min(grace.Remaining, graceCheckInterval)
 	case noWait && errors.Is(a.lastErr, driver.ErrHeld):
 		return 0
 	case noWait || !errors.Is(a.lastErr, driver.ErrHeld):
@@ -171,7 +177,7 @@ func (a *attempt) close() {
 // caller would have sent the same request, and otherwise rolls it back.
 func (a *attempt) adopt(p *Params, others contention) {
 	if t := a.params.Terms; t.TTL != p.Terms.TTL || t.Fence != p.Terms.Fence ||
-		t.Owner != p.Terms.Owner || a.request.From != p.From {
+		t.Owner != p.Terms.Owner || a.request.From != p.From || t.Durability != p.Terms.Durability {
 		a.rollBack()
 		fresh := a.newAttempt(p)
 		a.request, a.inDoubt, a.prevErr, a.lastUnknown = fresh.request, fresh.inDoubt, nil, nil

@@ -42,6 +42,8 @@ type Terms struct {
 	Handoffs int32 // limit on consecutive handoffs while other processes wait
 	Fence    driver.FenceMode
 	Owner    string // optional description of the holder, shown to others
+
+	Durability *driver.Durability // as in the lease's Key
 }
 
 // Schedule holds the timers for the leases of a Locker and of the Lockers
@@ -62,6 +64,10 @@ type Observer interface {
 	Ended(ctx context.Context, err error)
 	// FellBack reports that Redis refused something that waiting relies on.
 	FellBack(cause error)
+	// GracePeriod reports that a grace period has refused a try.
+	GracePeriod(err *driver.GracePeriodError)
+	// Restored reports that a renewal has written a lost key again.
+	Restored()
 	// CleanedUp reports the end of a background delete.
 	CleanedUp(took time.Duration, err error)
 }

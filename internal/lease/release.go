@@ -121,6 +121,15 @@ func (g *Grant) recordDelete(err error) (result error, final bool) {
 	return result, final
 }
 
+// Restorable reports whether the holder released the grant and its deadline has
+// still not passed. See driver.ReleaseRequest.Restore.
+func (g *Grant) Restorable() bool {
+	l, suspended := g.Lease, SuspendedAtMost()
+	l.mu.Lock()
+	defer l.unlock()
+	return g.ended == ErrReleased && time.Until(g.deadline) > suspended-l.suspended
+}
+
 // Overran reports whether the holder released the grant, but the deadline
 // passed before the key was known to be gone. If the holder kept working, it
 // may have overlapped with another holder.

@@ -102,6 +102,16 @@ func (l *Lease) Renewed(sent Instant, ttl time.Duration, err error) {
 	}
 }
 
+// ReportRestored notifies the observer if a renewal had to restore the key.
+func (l *Lease) ReportRestored(reply *driver.RenewReply) {
+	if !reply.Restored {
+		return
+	}
+	if o, _ := l.Observer(); o != nil {
+		o.Restored()
+	}
+}
+
 // Confirm records that the server keeps the key for at least ttl from sent, and
 // advances the deadline. The deadline never moves back. An ended lease is not
 // revived: Confirm then returns why it ended.

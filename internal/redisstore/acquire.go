@@ -24,23 +24,42 @@ type setMessage struct {
 // Scripts.Enter. Any other is a plain SET NX, or Scripts.Acquire if it needs
 // more than a yes or no.
 func (s *Store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.AcquireReply, error) {
-	if r.Wait && !s.noQueue.Has(r.Key.Lock) {
-		reply, err, refused := s.acquireOrEnqueue(ctx, &r)
-		if !refused {
-			return reply, err
+	res := s.acquire(ctx, &r)
+	if replicasOf(&r.Key) > 0 {
+		results := []acquireResult{res}
+		s.requireReplicas(ctx, []driver.AcquireRequest{r}, results)
+		res = results[0]
+	}
+	return res.reply, res.err
+}
+
+// acquireResult is the result of an acquire on the primary.
+type acquireResult struct {
+	reply   driver.AcquireReply
+	err     error
+	message *transport.Message // the command, if one was sent
+}
+
+func (s *Store) acquire(ctx context.Context, r *driver.AcquireRequest) (res acquireResult) {
+	switch {
+	case r.Wait && !s.noQueue.Has(r.Key.Lock):
+		var refused bool
+		if res, refused = s.acquireOrEnqueue(ctx, r); refused {
+			s.bypassQueue(r.Key.Lock, res.err)
+			// The script may have failed after its RPUSH.
+			res.reply, res.err = abandonEntry(res.reply.Place, res.err)
 		}
-		s.bypassQueue(r.Key.Lock, err)
-		return abandonEntry(reply.Place, err) // the script may have failed after its RPUSH
+	case r.Place != "":
+		res.reply, res.err = abandonEntry(r.Place, s.noQueue.Get(r.Key.Lock))
+	case s.needsScript(r):
+		res = s.acquireByScript(ctx, r)
+	default:
+		m := new(setMessage)
+		s.buildSet(ctx, m, r)
+		res.message = &m.Message
+		res.reply, res.err = s.readSet(m, s.acquireClient(&r.Key).Process(ctx, &m.Message, r.Limit))
 	}
-	if r.Place != "" {
-		return abandonEntry(r.Place, s.noQueue.Get(r.Key.Lock))
-	}
-	if s.needsScript(&r) {
-		return s.acquireByScript(ctx, r)
-	}
-	m := new(setMessage)
-	s.buildSet(ctx, m, &r)
-	return s.readSet(m, s.client.Process(ctx, &m.Message, r.Limit))
+	return res
 }
 
 // abandonEntry makes a waiter start over with a new token when it can no longer
@@ -56,7 +75,8 @@ func abandonEntry(entry string, cause error) (driver.AcquireReply, error) {
 }
 
 func (s *Store) needsScript(r *driver.AcquireRequest) bool {
-	return r.From != "" || r.Resent || r.WantHolder || r.Fence != driver.FenceOff || s.permits != nil
+	return r.From != "" || r.Resent || r.WantHolder || r.Fence != driver.FenceOff ||
+		s.permits != nil || hasGrace(&r.Key)
 }
 
 // buildSet initializes m as the SET NX for r.
@@ -80,12 +100,15 @@ func (s *Store) readSet(m *setMessage, err error) (driver.AcquireReply, error) {
 	return driver.AcquireReply{Sent: m.Sent()}, nil
 }
 
-func (s *Store) acquireByScript(
-	ctx context.Context, r driver.AcquireRequest,
-) (driver.AcquireReply, error) {
-	fill := func(m *transport.Message, args []any) []any { return s.appendAcquireArgs(m, args, &r) }
-	reply, sent, err := s.client.Run(ctx, s.scripts.Acquire, r.Unanswered, r.Limit, fill)
-	return s.readAcquireResult(reply, sent, err, &r)
+func (s *Store) acquireByScript(ctx context.Context, r *driver.AcquireRequest) (res acquireResult) {
+	fill := func(m *transport.Message, args []any) []any {
+		res.message = m
+		return s.appendAcquireArgs(m, args, r)
+	}
+	script := s.withGrace(s.scripts.Acquire, &r.Key)
+	reply, sent, err := s.acquireClient(&r.Key).Run(ctx, script, r.Unanswered, r.Limit, fill)
+	res.reply, res.err = s.readAcquireResult(reply, sent, err, r)
+	return res
 }
 
 // appendAcquireArgs appends the keys and arguments of Scripts.Acquire.
@@ -102,7 +125,7 @@ func (s *Store) appendAcquireArgs(
 	if r.From != "" {
 		args = append(args, r.From)
 	}
-	return s.appendAcquirePermits(args, r)
+	return appendGrace(s.appendAcquirePermits(args, r), &r.Key)
 }
 
 // readAcquireResult decodes the reply or error of Scripts.Acquire and validates
@@ -110,7 +133,7 @@ func (s *Store) appendAcquireArgs(
 func (s *Store) readAcquireResult(
 	reply any, sent time.Time, err error, r *driver.AcquireRequest,
 ) (driver.AcquireReply, error) {
-	if err = s.outcome(err); err != nil {
+	if err = s.acquireOutcome(err, &r.Key); err != nil {
 		return driver.AcquireReply{}, err
 	}
 	got, err := readAcquired(reply)
@@ -136,6 +159,9 @@ func fenceModeArg(f driver.FenceMode) string {
 func readAcquired(reply any) (driver.AcquireReply, error) {
 	ours := false
 	if list, ok := reply.([]any); ok {
+		if len(list) == 2 && list[0] == "grace" {
+			return driver.AcquireReply{}, readGrace(list)
+		}
 		if len(list) == 2 {
 			return readHeld(list)
 		}

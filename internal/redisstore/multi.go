@@ -27,12 +27,19 @@ func (s *Store) AcquireEach(
 ) {
 	sets := make([]setMessage, len(rs))
 	errs := s.sendAcquires(ctx, sets, rs)
+	results := make([]acquireResult, len(rs))
 	for i := range rs {
-		reply, err := driver.AcquireReply{}, errSendSeparately
+		res := &results[i]
+		res.message, res.err = &sets[i].Message, errSendSeparately
 		if errs != nil && !transport.HasCode(errs[i], "NOSCRIPT") {
-			reply, err = s.readPipelined(&sets[i], errs[i], &rs[i])
+			res.reply, res.err = s.readPipelined(&sets[i], errs[i], &rs[i])
 		}
-		done(i, reply, err)
+	}
+	if replicasOf(&rs[0].Key) > 0 {
+		s.requireReplicas(ctx, rs, results)
+	}
+	for i := range results {
+		done(i, results[i].reply, results[i].err)
 	}
 }
 
@@ -41,7 +48,8 @@ func (s *Store) sendAcquires(
 	ctx context.Context, sets []setMessage, rs []driver.AcquireRequest,
 ) []error {
 	for i := range rs {
-		if s.permits != nil || !s.sameSlot(rs[i].Key.Lock, rs[0].Key.Lock) {
+		if s.permits != nil || !s.sameSlot(rs[i].Key.Lock, rs[0].Key.Lock) ||
+			replicasOf(&rs[i].Key) != replicasOf(&rs[0].Key) {
 			return nil
 		}
 	}
@@ -49,13 +57,13 @@ func (s *Store) sendAcquires(
 	for i := range rs {
 		m := &sets[i]
 		if ms[i] = &m.Message; s.needsScript(&rs[i]) {
-			name, hash := s.scripts.Acquire.Command(false)
+			name, hash := s.withGrace(s.scripts.Acquire, &rs[i].Key).Command(false)
 			m.Cmder = redis.NewCmd(ctx, s.appendAcquireArgs(ms[i], []any{name, hash}, &rs[i])...)
 		} else {
 			s.buildSet(ctx, m, &rs[i])
 		}
 	}
-	return s.client.ProcessEach(ctx, ms)
+	return s.acquireClient(&rs[0].Key).ProcessEach(ctx, ms)
 }
 
 func (s *Store) readPipelined(

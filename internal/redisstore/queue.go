@@ -18,7 +18,7 @@ import (
 // script but may accept one that does not use the queue.
 func (s *Store) acquireOrEnqueue(
 	ctx context.Context, r *driver.AcquireRequest,
-) (got driver.AcquireReply, err error, refused bool) {
+) (res acquireResult, refused bool) {
 	entry, attempt, mode, fences := r.Place, "again", "", 0
 	if r.Fence != driver.FenceOff {
 		mode, fences = fenceModeArg(r.Fence), r.Reserve+1
@@ -30,6 +30,7 @@ func (s *Store) acquireOrEnqueue(
 			time.Now().Unix(), len(r.Owner), r.Owner, schema.GrantChannel(r.Key.Lock, s.id))
 	}
 	fill := func(m *transport.Message, args []any) []any {
+		res.message = m
 		args = append(args, 2, r.Key.Lock, r.Key.Queue)
 		if r.Key.Fence != "" {
 			args[2] = 3
@@ -37,24 +38,33 @@ func (s *Store) acquireOrEnqueue(
 		}
 		args = append(args, m.Marker(r.Token), s.ttl.Of(r.TTL.Milliseconds()), entry, attempt,
 			mode, fences, s.unawareClients(&r.Key), schema.OwnerSuffix(r.Owner))
-		return s.appendAcquirePermits(args, r)
+		return appendGrace(s.appendAcquirePermits(args, r), &r.Key)
 	}
-	reply, sent, err := s.client.Run(ctx, s.scripts.Enter, r.Unanswered, r.Limit, fill)
+	script := s.withGrace(s.scripts.Enter, &r.Key)
+	reply, sent, err := s.acquireClient(&r.Key).Run(ctx, script, r.Unanswered, r.Limit, fill)
 	if addCounter(&r.Key, reply) {
 		return s.acquireOrEnqueue(ctx, r)
 	}
-	got.Place, refused = entry, transport.AllowsFallback(err)
-	if err = s.outcome(err); err != nil {
-		return got, err, refused
+	if res.err = s.acquireOutcome(err, &r.Key); res.err != nil {
+		res.reply.Place = entry
+		return res, transport.AllowsFallback(err)
 	}
+	res.reply, res.err = s.readEntered(reply, r, entry)
+	res.reply.Sent = sent
+	return res, false
+}
+
+// readEntered decodes the reply of Scripts.Enter for the given queue entry.
+func (s *Store) readEntered(
+	reply any, r *driver.AcquireRequest, entry string,
+) (got driver.AcquireReply, err error) {
 	if list, ok := reply.([]any); ok && len(list) == 5 {
 		got, err = readHeld(list[:2])
-		got.Sent = sent
 		position, _ := list[2].(int64)
 		switch {
 		case position > 0:
 			got.Place, got.Ahead = entry, int(position-1)
-		case attempt == "again":
+		case r.Place != "":
 			got.PlaceLost = true
 		default:
 			s.noQueue.Add(r.Key.Lock, errQueueFull, transport.LongRefusal)
@@ -69,11 +79,12 @@ func (s *Store) acquireOrEnqueue(
 		case int64(2): // scripts cannot publish to it
 			s.hub.UseClassic(schema.GrantChannel(r.Key.Lock, s.id))
 		}
-		return got, err, false
+		return got, err
 	}
-	got, err = readAcquired(reply)
-	got.Sent = sent
-	return got, err, false
+	if got, err = readAcquired(reply); errors.Is(err, driver.ErrGracePeriod) {
+		got.Place = r.Place // the queue is unchanged
+	}
+	return got, err
 }
 
 // grantTTL caps the initial TTL of a key that is granted to a queued waiter,

@@ -11,9 +11,22 @@ import (
 )
 
 // Release releases a key and grants it to the next queued waiter, if possible.
-// If the server refuses the script that uses the wait queue, Release retries
-// without the queue. If that works, the queue is bypassed for a while.
 func (s *Store) Release(ctx context.Context, r driver.ReleaseRequest) (driver.ReleaseReply, error) {
+	mayRestore := r.Restore && hasGrace(&r.Key)
+	r.Restore = false // checking the epoch is too costly for every release
+	reply, err := s.release(ctx, r)
+	if mayRestore && errors.Is(err, driver.ErrLost) {
+		r.Restore = true
+		if restored, err := s.release(ctx, r); err == nil { // otherwise the loss stands
+			return restored, nil
+		}
+	}
+	return reply, err
+}
+
+// release runs the script that uses the wait queue. If the server refuses it,
+// release retries without. If that works, the queue is bypassed for a while.
+func (s *Store) release(ctx context.Context, r driver.ReleaseRequest) (driver.ReleaseReply, error) {
 	useQueue := r.Key.Queue != "" && (r.Place != "" || s.canGrant(r.Key.Lock))
 	raw, rawErr := s.runRelease(ctx, &r, useQueue)
 	reply, err := s.readReleased(r.Key.Lock, raw, rawErr)
@@ -44,6 +57,9 @@ func (s *Store) runRelease(
 	} else if useQueue {
 		script = s.scripts.Pass
 	}
+	if r.Restore {
+		script = script.WithPrelude(s.scripts.Restore)
+	}
 	if r.Quiet || s.noPublish.Has(r.Key.Lock) {
 		from = noMessage
 	}
@@ -62,6 +78,9 @@ func (s *Store) runRelease(
 			args = append(args, r.Keep.Milliseconds()+1, keepMark(r))
 		} else if useQueue {
 			args = append(args, r.Place, s.unawareClients(&r.Key))
+		}
+		if r.Restore {
+			return appendRestore(args, &r.Key, r.TTL, "")
 		}
 		return s.appendPermits(args)
 	}

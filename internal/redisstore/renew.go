@@ -17,82 +17,127 @@ import (
 func (s *Store) Renew(
 	ctx context.Context, rs []driver.RenewRequest, done func(int, driver.RenewReply, error),
 ) {
-	type pipeline struct {
-		node  string
-		route transport.Route
-	}
-	groups := map[pipeline][]int{}
+	groups := map[renewalPipeline][]int{}
 	for i, r := range rs {
-		p := pipeline{s.client.Node(ctx, r.Key.Lock), transport.RenewalRoute(r.Unanswered)}
+		p := renewalPipeline{
+			node:     s.client.Node(ctx, r.Key.Lock),
+			route:    transport.RenewalRoute(r.Unanswered),
+			replicas: replicasOf(&r.Key),
+		}
 		groups[p] = append(groups[p], i)
 	}
 	var wg sync.WaitGroup
 	for p, group := range groups {
-		wg.Go(func() { s.renewGroup(ctx, rs, group, p.route, false, done) })
+		wg.Go(func() { s.renewGroup(ctx, rs, group, p, done) })
 	}
 	wg.Wait()
+}
+
+// renewalPipeline is what the renewals in one pipeline have in common.
+type renewalPipeline struct {
+	node      string
+	route     transport.Route
+	replicas  int
+	forceEval bool
+	restore   bool // the scripts run behind lua/restore.lua
 }
 
 // renewGroup renews rs[i] for each i in group. It uses EVALSHA, and repeats
 // with EVAL the requests that fail with NOSCRIPT. It starts with EVAL where a
 // second round trip might come too late: until a Store's first renewal has run,
 // and after an unanswered one. Requests that find the main pool exhausted are
-// repeated on the pipeline pool.
+// repeated on the pipeline pool, and those whose key may be restored are
+// repeated to do so.
 func (s *Store) renewGroup(
-	ctx context.Context, rs []driver.RenewRequest, group []int, route transport.Route,
-	forceEval bool, done func(int, driver.RenewReply, error),
+	ctx context.Context, rs []driver.RenewRequest, group []int, p renewalPipeline,
+	done func(int, driver.RenewReply, error),
 ) {
 	ms := make([]*transport.Message, len(group))
 	for k, i := range group {
-		byText := forceEval || rs[i].Unanswered > 0 || !s.renewLoaded.Load() && !needsProlong(&rs[i])
-		ms[k] = new(transport.Message)
-		ms[k].Cmder = redis.NewCmd(ctx, s.renewArgs(&rs[i], ms[k], byText)...)
-		ms[k].Route = route
+		ms[k] = s.renewMessage(ctx, &rs[i], p)
 	}
-	var retry []int
-	retryRoute := route
-	for k, err := range s.client.Pipeline(ctx, ms) {
+	var retry, missing []int
+	again := p
+	again.forceEval = true
+	for k, err := range s.client.WithReplicas(p.replicas).Pipeline(ctx, ms) {
 		r := &rs[group[k]]
 		exhausted := errors.Is(err, redis.ErrPoolTimeout) || errors.Is(err, redis.ErrPoolExhausted)
 		// err may wrap the cause of ctx, so only its class proves it unsent.
-		if exhausted && transport.ClassOf(err) == transport.Retryable && route != transport.Piped {
-			retry, retryRoute = append(retry, group[k]), transport.Piped
+		if exhausted && transport.ClassOf(err) == transport.Retryable && p.route != transport.Piped {
+			retry, again.route = append(retry, group[k]), transport.Piped
 			continue
 		}
-		if !forceEval && transport.HasCode(err, "NOSCRIPT") {
+		if !p.forceEval && transport.HasCode(err, "NOSCRIPT") {
 			retry = append(retry, group[k])
 			continue
 		}
 		if err == nil && !needsProlong(r) {
 			s.renewLoaded.Store(true)
 		}
-		reply, err := s.readRenewed(ms[k].Cmder.(*redis.Cmd), err, needsProlong(r))
-		if err == nil {
-			reply.Sent = ms[k].Sent()
-			if needsProlong(r) && s.unawareClients(&r.Key) != unawareNone {
-				reply.Listeners++ // stands for clients that poll
-			}
+		reply, err := s.renewResult(ms[k], err, r, p)
+		if err == driver.ErrLost && !p.restore && hasGrace(&r.Key) && (r.Held == nil || r.Held()) {
+			missing = append(missing, group[k])
+			continue
 		}
 		done(group[k], reply, err)
 	}
 	if len(retry) > 0 {
-		s.renewGroup(ctx, rs, retry, retryRoute, true, done)
+		s.renewGroup(ctx, rs, retry, again, done)
 	}
+	if len(missing) > 0 {
+		again.restore = true
+		s.renewGroup(ctx, rs, missing, again, done)
+	}
+}
+
+// renewMessage returns the command for r.
+func (s *Store) renewMessage(
+	ctx context.Context, r *driver.RenewRequest, p renewalPipeline,
+) *transport.Message {
+	m := &transport.Message{Route: p.route}
+	script, args := s.renewArgs(r, m)
+	if p.restore {
+		script, args = script.WithPrelude(s.scripts.Restore), appendRestore(args, &r.Key, r.TTL, r.Owner)
+	}
+	byText := p.forceEval || r.Unanswered > 0 || !s.renewLoaded.Load() && !needsProlong(r)
+	args[0], args[1] = script.Command(byText)
+	m.Cmder = redis.NewCmd(ctx, args...)
+	return m
+}
+
+// renewResult returns the result of r, given the transport's error for m.
+func (s *Store) renewResult(
+	m *transport.Message, err error, r *driver.RenewRequest, p renewalPipeline,
+) (driver.RenewReply, error) {
+	reply, err := s.readRenewed(m.Cmder.(*redis.Cmd), err, needsProlong(r))
+	if p.restore && driver.IsPermanent(err) {
+		return reply, driver.ErrLost // the key is gone and cannot be restored
+	}
+	if err != nil {
+		return reply, err
+	}
+	reply.Sent, reply.Restored = m.Sent(), p.restore
+	if needsProlong(r) && s.unawareClients(&r.Key) != unawareNone {
+		reply.Listeners++ // stands for clients that poll
+	}
+	if p.replicas > 0 {
+		err = replicationError(m)
+	}
+	return reply, err
 }
 
 // needsProlong reports whether r also prepares handoffs or raises the fence
 // counter, which takes Scripts.Prolong.
 func needsProlong(r *driver.RenewRequest) bool { return r.Grants > 0 || r.Floor > 0 }
 
-// renewArgs returns the command that runs Scripts.Renew or Scripts.Prolong.
-func (s *Store) renewArgs(r *driver.RenewRequest, m *transport.Message, byText bool) []any {
+// renewArgs returns Scripts.Renew or Scripts.Prolong, and the command that runs
+// it. The caller must set the first two arguments.
+func (s *Store) renewArgs(r *driver.RenewRequest, m *transport.Message) (*transport.Script, []any) {
 	token, ttl := m.Marker(r.Token), r.TTL.Milliseconds()
 	if !needsProlong(r) {
-		name, script := s.scripts.Renew.Command(byText)
-		return s.appendPermits([]any{name, script, 1, r.Key.Lock, token, ttl})
+		return s.scripts.Renew, s.appendPermits([]any{nil, nil, 1, r.Key.Lock, token, ttl})
 	}
-	name, script := s.scripts.Prolong.Command(byText)
-	args := []any{name, script, 1, r.Key.Lock}
+	args := []any{nil, nil, 1, r.Key.Lock}
 	if r.Fence != driver.FenceOff {
 		args = append(args, r.Key.Fence)
 	}
@@ -106,7 +151,7 @@ func (s *Store) renewArgs(r *driver.RenewRequest, m *transport.Message, byText b
 	if r.Fence != driver.FenceOff {
 		args = append(args, r.Grants, r.Floor, fenceModeArg(r.Fence))
 	}
-	return s.appendPermits(args)
+	return s.scripts.Prolong, s.appendPermits(args)
 }
 
 // readRenewed decodes the result of a renewal. err is the transport's error.

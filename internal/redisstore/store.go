@@ -10,8 +10,10 @@ package redisstore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
+	"sync"
 	"sync/atomic"
 
 	"github.com/google/uuid"
@@ -32,6 +34,8 @@ type Scripts struct {
 	Pass, PassEach *transport.Script
 	Raise          *transport.Script
 	Inspect, Break *transport.Script
+
+	Grace, Restore string // preludes: see grace.go
 }
 
 // Store implements driver.Store.
@@ -42,6 +46,7 @@ type Store struct {
 	renewLoaded atomic.Bool // a server has run Scripts.Renew and knows its hash
 	permits     any         // a semaphore's number of permits; nil for a plain lock
 	id          string      // distinguishes this Store's grant channels
+	byReplicas  sync.Map    // from int to *transport.Batcher: see acquireClient
 
 	// What was learned about each lock key.
 	noQueue   transport.RefusalCache[string] // the wait queue is refused or full
@@ -62,6 +67,7 @@ var (
 	_ driver.Queuer      = (*Store)(nil)
 	_ driver.Inspector   = (*Store)(nil)
 	_ driver.Mover       = (*Store)(nil)
+	_ driver.Durable     = (*Store)(nil)
 	_ driver.Grouper     = (*Store)(nil)
 )
 
@@ -85,6 +91,23 @@ func (s *Store) SharesKeys(other driver.Store) bool {
 // Moves implements [driver.Mover]: Acquire can take a key over from another
 // token.
 func (s *Store) Moves() {}
+
+// CheckDurability implements [driver.Durable].
+func (s *Store) CheckDurability(d driver.Durability) error {
+	switch {
+	case d.Grace > 0 && s.permits != nil:
+		return unsupported("WithGracePeriod", errors.New("a semaphore cannot restore its permits"))
+	case d.Replicas > 0 && !s.client.CanWait():
+		return unsupported("WithReplicas",
+			errors.New("a wrapper must embed its go-redis client as an exported field"))
+	}
+	return nil
+}
+
+// unsupported returns the error for an option that cannot work here.
+func unsupported(option string, cause error) error {
+	return driver.Permanent(fmt.Errorf("%w: %s: %w", errors.ErrUnsupported, option, cause))
+}
 
 // Unexpected returns the error for a malformed reply, which leaves the
 // command's effect unknown.

@@ -70,6 +70,11 @@ func FenceKey(prefix, name string) string {
 	return prefix + "fence:{" + tagFor(LockKey(prefix, name)) + "}:" + name
 }
 
+// EpochKey returns the key that reveals a loss of data: see lua/lib/epoch.lua.
+// It is among the queue keys because no name maps to it there, and ACLs for
+// this library already allow it.
+func EpochKey(prefix string) string { return prefix + "queue:epoch" }
+
 // FenceMarkKey returns the key that records the highest fence used to write
 // key.
 func FenceMarkKey(key string) string { return siblingKey(key, "fenced") }

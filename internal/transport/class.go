@@ -190,6 +190,7 @@ var refusals = []struct {
 	{Permanent, `WRONGTYPE Operation against a key holding the wrong kind of value`}, // server.c
 	{Permanent, `CROSSSLOT Keys in request don't hash to the same slot`},             // cluster.c
 	{Permanent, `TIME is required for `},                                             // our scripts
+	{Permanent, `NOEPOCH scripts need `},                                             // our lua/lib/epoch.lua
 	{Permanent, `PLACES are \d+ now, and not \d+`},                                   // our semaphore/lua/acquire_prelude.lua
 }
 

@@ -47,6 +47,8 @@ type Client struct {
 	rotatingCredentials bool // a provider may return new credentials on a retry
 	blockingCredentials bool // the provider takes no context
 
+	replicas int // see WithReplicas
+
 	prober   *prober
 	deadline *sharedDeadline
 }
@@ -88,14 +90,21 @@ func (c Client) process(b budget, m *Message) error {
 	if b.ctx.Err() != nil {
 		return b.notSent()
 	}
+	pool := mainPool
+	if c.replicas > 0 {
+		pool = pipelinePool
+	}
 	if m.Route == Probed {
 		// Probing has its own limit. A command sent with the remainder could
 		// time out, which would close the connection that was just found.
 		probeCtx, cancel := context.WithTimeout(b.ctx, b.limit)
 		defer cancel()
-		if c.probe(probeCtx, m, mainPool); probeCtx.Err() != nil {
+		if c.probe(probeCtx, m, pool); probeCtx.Err() != nil {
 			return b.notSent()
 		}
+	}
+	if c.replicas > 0 {
+		return c.processPipeline(b, []*Message{m})[0]
 	}
 	if !c.canRunInline(b, mainPool) {
 		return c.processOnWorker(b, m)
@@ -174,6 +183,9 @@ func (c Client) refreshTopology(ctx context.Context, err error) {
 	}
 	f := failureOf(err)
 	replied := f != nil && f.reply != "" || replyText(err) != ""
+	if c.replicas > 0 && redis.HasErrorPrefix(err, "MOVED") {
+		replied = false // the cluster client has not seen this redirect
+	}
 	if cluster, ok := c.inner.(interface{ ReloadState(context.Context) }); ok && !replied {
 		cluster.ReloadState(context.WithoutCancel(ctx)) // asynchronous and rate-limited
 	}
@@ -207,9 +219,7 @@ func (c Client) Primaries(ctx context.Context) (all []Client, err error) {
 // Node returns the address of the primary that owns key, or "" if it is
 // unknown. The address may be stale: use it for grouping, not for routing.
 func (c Client) Node(ctx context.Context, key string) (address string) {
-	cluster, ok := c.inner.(interface {
-		MasterForKey(context.Context, string) (*redis.Client, error)
-	})
+	cluster, ok := c.inner.(primaryFinder)
 	if !ok {
 		return ""
 	}

@@ -17,6 +17,7 @@ type Message struct {
 	Route  Route
 	marker WriteMarker
 	ctx    mergedContext // storage for inlineContext, which saves an allocation
+	wait   *replicaWait  // see Client.WithReplicas
 }
 
 // Route selects the connection that a message is sent on.
@@ -50,6 +51,12 @@ func (m *Message) Sent() time.Time {
 		return time.Time{}
 	}
 	return m.marker.writtenAt
+}
+
+// Key returns the command's first key, with any changes made by hooks.
+func (m *Message) Key() string {
+	key, _ := firstKey(m.Cmder.Args()).(string)
+	return key
 }
 
 // Args returns the arguments to hooks and to go-redis. A withdrawn message

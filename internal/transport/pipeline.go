@@ -103,7 +103,7 @@ func (c Client) route(ctx context.Context, ms []*Message) result {
 	route := ms[0].Route
 	pool := pipelinePool
 	switch {
-	case route == Piped:
+	case route == Piped, c.replicas > 0:
 	case len(ms) == 1, c.cloneable != nil, route == Probed && len(ms) <= maxParallel:
 		pool = mainPool
 	}
@@ -132,6 +132,9 @@ func (c Client) route(ctx context.Context, ms []*Message) result {
 // sendPipeline sends ms on the pipeline pool, in the current goroutine.
 func (c Client) sendPipeline(ctx context.Context, ms []*Message, limit time.Duration) (res result) {
 	defer res.capturePanic()
+	if c.replicas > 0 {
+		return c.sendAndWait(ctx, ms, limit)
+	}
 	return exec(ctx, c.withTimeout(limit).Pipeline(), ms)
 }
 

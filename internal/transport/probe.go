@@ -81,7 +81,7 @@ func (c Client) probe(ctx context.Context, m *Message, pool poolKind) {
 		}
 		p.rounds[target] = ready
 		p.running.Add(1)
-		go c.runRound(context.WithoutCancel(ctx), key, target, ready)
+		go c.WithReplicas(0).runRound(context.WithoutCancel(ctx), key, target, ready)
 	}
 	p.mu.Unlock()
 	select {

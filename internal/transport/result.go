@@ -156,7 +156,7 @@ func (b budget) pipelinedError(sendCtx context.Context, m *Message, pipe result,
 	if pipe.aborted() || res.err == nil && pipe.err != nil && !m.maybeSent() {
 		res = pipe
 	}
-	return b.commandError(sendCtx, m, res, alone)
+	return b.commandError(sendCtx, m, res, alone && m.wait == nil)
 }
 
 func isContextError(err error) bool {

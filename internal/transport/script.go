@@ -14,6 +14,7 @@ import (
 type Script struct {
 	name      string
 	text, sha any
+	preludes  sync.Map // caches WithPrelude
 }
 
 // scripts indexes every Script by its text and by its hash.
@@ -28,7 +29,13 @@ func NewScript(name, text string) *Script {
 }
 
 // WithPrelude returns a Script of the same name with text prepended.
-func (s *Script) WithPrelude(text string) *Script { return NewScript(s.name, text+s.text.(string)) }
+func (s *Script) WithPrelude(text string) *Script {
+	script, ok := s.preludes.Load(text)
+	if !ok {
+		script, _ = s.preludes.LoadOrStore(text, NewScript(s.name, text+s.text.(string)))
+	}
+	return script.(*Script)
+}
 
 // NameOf returns the name of the Script that a command runs, or "".
 func NameOf(args []any) string {

@@ -1,0 +1,125 @@
+package redisstore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/errwrap"
+	"github.com/lock/lock/internal/transport"
+)
+
+// With replicas, acquires and renewals are pipelined with a WAIT.
+//
+// In a cluster such a pipeline bypasses the application's hooks, so an acquire
+// in it could lock a different key than other commands use. There the acquire
+// takes the usual route, and a renewal with a WAIT confirms it.
+
+func replicasOf(key *driver.Key) int {
+	if key.Durability == nil {
+		return 0
+	}
+	return key.Durability.Replicas
+}
+
+// acquireClient returns the client that acquires key. Each number of replicas
+// has its own batches, so that a WAIT delays no other commands.
+func (s *Store) acquireClient(key *driver.Key) *transport.Batcher {
+	n := replicasOf(key)
+	if n == 0 || s.client.IsCluster() {
+		return s.client
+	}
+	client, ok := s.byReplicas.Load(n)
+	if !ok {
+		client, _ = s.byReplicas.LoadOrStore(n, transport.NewBatcher(s.client.WithReplicas(n)))
+	}
+	return client.(*transport.Batcher)
+}
+
+// replicationError returns nil if enough replicas have what m wrote.
+func replicationError(m *transport.Message) error {
+	err := m.Replicated()
+	switch transport.ClassOf(err) {
+	case transport.Done:
+		return nil
+	case transport.Permanent:
+		return unsupported("WithReplicas", err)
+	}
+	return fmt.Errorf("%w: %v", driver.ErrNotReplicated, err)
+}
+
+// requireReplicas rolls back each acquire that too few replicas have, and
+// replaces its result. All requests must ask for replicas.
+func (s *Store) requireReplicas(
+	ctx context.Context, rs []driver.AcquireRequest, results []acquireResult,
+) {
+	failures := make([]error, len(rs))
+	if s.client.IsCluster() {
+		s.confirmByRenewal(ctx, rs, results, failures)
+	} else {
+		for i, res := range results {
+			if res.err == nil {
+				failures[i] = replicationError(res.message)
+			} else if errors.Is(res.err, driver.ErrHeld) || errors.Is(res.err, driver.ErrGracePeriod) {
+				if refusal := replicationError(res.message); driver.IsPermanent(refusal) {
+					results[i].err = refusal // fail now, not after the wait
+				}
+			}
+		}
+	}
+	if cmp.Or(failures...) == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, transport.Timeout) // for all rollbacks
+	defer cancel()
+	for i, failure := range failures {
+		if failure != nil {
+			results[i].reply = driver.AcquireReply{PlaceLost: true}
+			results[i].err = s.rollBack(ctx, &rs[i], failure)
+		}
+	}
+}
+
+var errKeyRewritten = unsupported("WithReplicas",
+	errors.New("a hook of the cluster client rewrites keys; use WithPrefix instead"))
+
+// confirmByRenewal renews each acquired key, and sets failures[i] unless enough
+// replicas have acknowledged that.
+func (s *Store) confirmByRenewal(
+	ctx context.Context, rs []driver.AcquireRequest, results []acquireResult, failures []error,
+) {
+	var renewals []driver.RenewRequest
+	var indexes []int
+	for i, r := range rs {
+		switch {
+		case results[i].err != nil:
+		case results[i].message.Key() != r.Key.Lock:
+			failures[i] = errKeyRewritten
+		default:
+			// Without the grace period: only a holder may restore its key.
+			r.Key.Durability = &driver.Durability{Replicas: replicasOf(&r.Key)}
+			renewals = append(renewals, driver.RenewRequest{Key: r.Key, Token: r.Token, TTL: r.TTL})
+			indexes = append(indexes, i)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, transport.Timeout)
+	defer cancel()
+	s.Renew(ctx, renewals, func(k int, _ driver.RenewReply, err error) {
+		if err != nil && !errors.Is(err, driver.ErrNotReplicated) && !driver.IsPermanent(err) {
+			err = fmt.Errorf("%w: %w", driver.ErrNotReplicated, errwrap.Background(errwrap.Wrap(err)))
+		}
+		failures[indexes[k]] = err
+	})
+}
+
+// rollBack deletes the key that r has acquired, and returns the error for r.
+func (s *Store) rollBack(ctx context.Context, r *driver.AcquireRequest, cause error) error {
+	_, err := s.Release(ctx, driver.ReleaseRequest{Key: r.Key, Token: r.Token, TTL: r.TTL})
+	if err == nil || errors.Is(err, driver.ErrLost) {
+		return cause
+	}
+	return fmt.Errorf("%w; %w: the key may remain: %w",
+		cause, driver.ErrUnknown, errwrap.Background(err))
+}

@@ -1,0 +1,135 @@
+package redisstore_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+)
+
+var withReplica = lock.WithReplicas(1)
+
+func TestReplicasTooFewLeaveNoKey(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w world) {
+		l := w.Locker(t, lock.WithReplicas(2), lock.WithMaxWait(time.Second))
+		err := l.TryDo(t.Context(), "job", nothing)
+		require.EqualError(t, err, `lock: acquire "job": not acknowledged by enough replicas: got 1 of 2`)
+		require.Empty(t, w.Mini.Keys())
+		require.ErrorIs(t, l.Do(t.Context(), "job", nothing), lock.ErrNotReplicated)
+		require.ErrorIs(t, l.DoAll(t.Context(), []string{"a", "b"}, nothing), lock.ErrNotReplicated)
+		require.Empty(t, w.Mini.Keys())
+
+		time.AfterFunc(time.Second/4, func() { w.Replicas.Store(2) })
+		require.NoError(t, l.Do(t.Context(), "job", nothing))
+	})
+}
+
+func TestReplicasLateRollbackSparesNextGrant(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w world) {
+		l := w.Locker(t, withReplica)
+		require.NoError(t, l.Do(t.Context(), "job", nothing)) // loads the scripts
+		w.Replicas.Store(0)
+		rollback := w.Proxy.On(testenv.Runs("pass"), redistest.HoldRequest()).Times(1)
+		time.AfterFunc(time.Second/2, func() { w.Replicas.Store(1) })
+		lk := testenv.Acquire(t, l, "job")
+		require.Less(t, w.Elapsed(), 3*time.Second, "the rollback is retried")
+		rollback.Release()
+		synctest.Wait()
+		testenv.Release(t, lk)
+	})
+}
+
+func TestReplicasCutOffHolderExpires(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w world) {
+		lk := testenv.Acquire(t, w.Locker(t, withReplica), "job")
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		w.Replicas.Store(0)
+		deadline := lk.Deadline()
+		require.ErrorIs(t, lk.Extend(t.Context(), time.Minute), lock.ErrNotReplicated)
+		time.Sleep(time.Until(deadline) - time.Millisecond)
+		require.True(t, lk.Valid())
+		time.Sleep(time.Millisecond)
+		err := lk.Release(t.Context())
+		require.ErrorIs(t, err, lock.ErrLost)
+		require.ErrorIs(t, err, lock.ErrNotReplicated)
+	})
+}
+
+func TestReplicasGuardEveryWayToTheNextHolder(t *testing.T) {
+	for name, lockers := range map[string]func(*testing.T, world) (holder, waiter *lock.Locker){
+		"grant from the queue": func(t *testing.T, w world) (_, _ *lock.Locker) {
+			return w.Direct(t), w.Locker(t, withReplica)
+		},
+		"handoff from a variant": func(t *testing.T, w world) (_, _ *lock.Locker) {
+			l := w.Locker(t)
+			return l, l.With(withReplica)
+		},
+		"fence reservation": func(t *testing.T, w world) (_, _ *lock.Locker) {
+			l := w.Locker(t, withReplica, lock.WithFencing())
+			return l, l
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T, w world) {
+				first, second := lockers(t, w)
+				lk := testenv.Acquire(t, first, "job")
+				w.Replicas.Store(0)
+				waiter := testenv.Wait(t, second, "job")
+				testenv.Release(t, lk)
+				time.Sleep(time.Second)
+				require.False(t, waiter.Served())
+				w.Replicas.Store(1)
+				time.Sleep(time.Second)
+				testenv.Release(t, waiter.Lock(t))
+			})
+		})
+	}
+}
+
+func TestReplicasApplyToInheritedAttempt(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w world) {
+		lk, l := testenv.Acquire(t, w.Direct(t), "job"), w.Locker(t)
+		w.Replicas.Store(0)
+		testenv.Wait(t, l.With(lock.WithMaxWait(time.Second)), "job")
+		time.AfterFunc(2*time.Second, func() { _ = lk.Release(context.Background()) })
+		err := l.With(withReplica, lock.WithMaxWait(5*time.Second)).Do(t.Context(), "job", nothing)
+		require.ErrorIs(t, err, lock.ErrNotReplicated)
+	})
+}
+
+func TestReplicasShareOneWaitPerBatch(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w world) {
+		l := w.Locker(t, withReplica, lock.WithTTL(3*time.Second))
+		require.NoError(t, l.DoAll(t.Context(), []string{"a", "b", "c"}, func(context.Context) error {
+			require.Equal(t, 1, w.Proxy.Count(redistest.Cmd("WAIT")))
+			time.Sleep(1500 * time.Millisecond)
+			return nil
+		}))
+		require.Equal(t, 3, w.Proxy.Count(testenv.Renewals))
+		require.Equal(t, 2, w.Proxy.Count(redistest.Cmd("WAIT")))
+	})
+}
+
+func TestReplicasReportRefusedWait(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w world) {
+		const refusal = "ERR this service has no such command"
+		w.Proxy.On(redistest.Cmd("WAIT"), redistest.ReplyError(refusal))
+		l, lk := w.Locker(t, withReplica), testenv.Acquire(t, w.Direct(t), "held")
+		for _, names := range [][]string{{"free"}, {"held"}, {"a", "b"}} {
+			err := l.DoAll(t.Context(), names, nothing)
+			require.ErrorIs(t, err, errors.ErrUnsupported)
+			require.ErrorContains(t, err, "WithReplicas: WAIT: "+refusal)
+		}
+		require.Zero(t, w.Elapsed())
+		testenv.Release(t, lk)
+		require.Empty(t, w.Mini.Keys())
+	})
+}

@@ -1,0 +1,104 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// WithReplicas returns a Client that sends every command in a pipeline, and
+// ends each pipeline with a WAIT for n replicas. [Message.Replicated] has the
+// result.
+//
+// WAIT covers only the writes of its own connection, which a cluster client
+// cannot promise. In a cluster the pipeline therefore goes straight to the
+// primary of its first key. It bypasses the cluster client's hooks and follows
+// no redirects.
+func (c Client) WithReplicas(n int) Client {
+	c.replicas = n
+	return c
+}
+
+// primaryFinder is the part of a cluster client that maps keys to nodes.
+type primaryFinder interface {
+	MasterForKey(context.Context, string) (*redis.Client, error)
+}
+
+// CanWait reports whether WithReplicas works. It does not if a wrapper hides
+// the type of the client.
+func (c Client) CanWait() bool {
+	_, findsPrimaries := c.inner.(primaryFinder)
+	return findsPrimaries || !c.IsCluster()
+}
+
+// sendAndWait is sendPipeline for a Client with replicas.
+func (c Client) sendAndWait(ctx context.Context, ms []*Message, limit time.Duration) result {
+	target, server := c.withTimeout(limit), c.inner
+	if c.IsCluster() {
+		primary, err := c.inner.(primaryFinder).MasterForKey(ctx, ms[0].Key())
+		if err != nil {
+			return result{err: err}
+		}
+		target, server = primary, primary
+	}
+
+	// WAIT must give up before the client does, or the outcome is unknown.
+	patience := Timeout
+	if read := server.(singleClient).Options().ReadTimeout; read > 0 {
+		patience = min(patience, read)
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		patience = min(patience, time.Until(deadline))
+	}
+	timeoutMS := max(patience.Milliseconds()/2, 1) // 0 would block forever
+	wait := &replicaWait{c.replicas, redis.NewIntCmd(ctx, "wait", c.replicas, timeoutMS)}
+
+	pipe := target.Pipeline()
+	for _, m := range ms {
+		m.wait = wait
+		_ = pipe.Process(ctx, m) // only queues the command
+	}
+	_ = pipe.Process(ctx, wait.cmd)
+	_, err := pipe.Exec(ctx)
+	return result{err: err}
+}
+
+// replicaWait is the WAIT at the end of a pipeline.
+type replicaWait struct {
+	replicas int
+	cmd      *redis.IntCmd
+}
+
+// Replicated returns nil if enough replicas have acknowledged what m wrote. If
+// the server refuses WAIT, the error's class is Permanent. Call it only after a
+// reply.
+func (m *Message) Replicated() error {
+	if m.wait == nil {
+		return errors.New("no WAIT was sent")
+	}
+	got, err := m.wait.cmd.Result()
+	switch {
+	case err != nil:
+		return &Failure{Class: classifyWait(err), err: fmt.Errorf("WAIT: %v", err)}
+	case got < int64(m.wait.replicas):
+		return fmt.Errorf("got %d of %d", got, m.wait.replicas)
+	}
+	return nil
+}
+
+// classifyWait returns the class of WAIT's error. Hosted services and proxies
+// word their refusals freely, so a reply counts as one unless it is known to be
+// temporary.
+func classifyWait(err error) Class {
+	text := replyText(err)
+	class, _ := classifyReply(text)
+	demoted := redis.HasErrorPrefix(err, "UNBLOCKED") ||
+		redis.HasErrorPrefix(err, "WAIT cannot be used with replica")
+	if text == "" || class == Retryable || demoted {
+		return Retryable
+	}
+	return Permanent
+}
