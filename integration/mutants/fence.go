@@ -28,18 +28,18 @@ var fenceMutants = []Mutant{
 			},
 			{
 				File: "internal/redisstore/acquire.go",
-				Old:  "\treturn s.readAcquireResult(reply, sent, err, &r)\n",
+				Old:  "\tres.reply, res.err = s.readAcquireResult(reply, sent, err, r)\n",
 				New: "\tfenced := r.Fence != driver.FenceOff\n" +
 					"\tr.Fence = driver.FenceOff\n" +
-					"\tgot, err := s.readAcquireResult(reply, sent, err, &r)\n" +
+					"\tgot, err := s.readAcquireResult(reply, sent, err, r)\n" +
 					"\tif err == nil && fenced {\n" +
 					"\t\traised := redis.NewIntCmd(ctx, \"incrby\", r.Key.Fence, r.Reserve+1)\n" +
 					"\t\tif err := s.outcome(s.client.Process(ctx, &transport.Message{Cmder: raised}, r.Limit)); err != nil {\n" +
-					"\t\t\treturn driver.AcquireReply{}, err\n" +
+					"\t\t\treturn acquireResult{err: err}\n" +
 					"\t\t}\n" +
 					"\t\tgot.Fence = raised.Val()\n" +
 					"\t}\n" +
-					"\treturn got, err\n",
+					"\tres.reply, res.err = got, err\n",
 			},
 		},
 
@@ -55,22 +55,22 @@ var fenceMutants = []Mutant{
 			},
 			{
 				File: "internal/redisstore/acquire.go",
-				Old:  "\treply, sent, err := s.client.Run(ctx, s.scripts.Acquire,",
+				Old:  "\tscript := s.withGrace(",
 				New: "\traised := redis.NewIntCmd(ctx, \"incrby\", r.Key.Fence, r.Reserve+1)\n" +
 					"\tif r.Fence != driver.FenceOff {\n" +
 					"\t\tif err := s.outcome(s.client.Process(ctx, &transport.Message{Cmder: raised}, r.Limit)); err != nil {\n" +
-					"\t\t\treturn driver.AcquireReply{}, err\n" +
+					"\t\t\treturn acquireResult{err: err}\n" +
 					"\t\t}\n" +
 					"\t\tr.Fence = driver.FenceOff\n" +
 					"\t}\n" +
-					"\treply, sent, err := s.client.Run(ctx, s.scripts.Acquire,",
+					"\tscript := s.withGrace(",
 			},
 			{
 				File: "internal/redisstore/acquire.go",
-				Old:  "\treturn s.readAcquireResult(reply, sent, err, &r)\n",
-				New: "\tgot, err := s.readAcquireResult(reply, sent, err, &r)\n" +
+				Old:  "\tres.reply, res.err = s.readAcquireResult(reply, sent, err, r)\n",
+				New: "\tgot, err := s.readAcquireResult(reply, sent, err, r)\n" +
 					"\tgot.Fence = raised.Val()\n" +
-					"\treturn got, err\n",
+					"\tres.reply, res.err = got, err\n",
 			},
 		},
 

@@ -34,6 +34,7 @@ const (
 	clienttest  = "./internal/clienttest"
 	coordinator = "./internal/coordinator"
 	lease       = "./internal/lease"
+	redisstore  = "./internal/redisstore"
 	sched       = "./internal/sched"
 	schema      = "./internal/schema"
 	transport   = "./internal/transport"
@@ -51,6 +52,7 @@ const (
 var All = slices.Concat(
 	acquireMutants,
 	breakMutants,
+	durabilityMutants,
 	fenceMutants,
 	handoffMutants,
 	leaseMutants,

@@ -46,7 +46,7 @@ var queueMutants = []Mutant{
 	{
 		Name: "queued token used outside the queue",
 		File: "internal/redisstore/acquire.go",
-		Old:  "return abandonEntry(reply.Place, err)",
+		Old:  "res.reply, res.err = abandonEntry(res.reply.Place, res.err)",
 		New:  "r.Resent, r.WantHolder = true, true\n\t\treturn s.acquireByScript(ctx, r)",
 
 		Package: coordinator, Run: "TestSemaphoreKeepsPermitTakenDuringMigration",
@@ -78,7 +78,7 @@ var queueMutants = []Mutant{
 	{
 		Name: "queued waiter forgets a refusal",
 		File: "internal/redisstore/acquire.go",
-		Old:  "\t\ts.bypassQueue(r.Key.Lock, err)\n",
+		Old:  "\t\ts.bypassQueue(r.Key.Lock, res.err)\n",
 		New:  "",
 
 		Package: coordinator, Run: "TestAcquireLeavesQueueWhenCheckIsRefused",

@@ -82,7 +82,7 @@ var redlockMutants = []Mutant{
 			},
 			{
 				File: "internal/redisstore/acquire.go",
-				Old:  `return r.From != "" || r.Resent || r.WantHolder || r.Fence != driver.FenceOff || s.permits != nil`,
+				Old:  `return r.From != "" || r.Resent || r.WantHolder || r.Fence != driver.FenceOff`,
 				New:  "return r.Unanswered >= 0 && (r.Resent || r.WantHolder || r.Fence != driver.FenceOff)",
 			},
 			{

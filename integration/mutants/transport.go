@@ -23,7 +23,7 @@ var transportMutants = []Mutant{
 	{
 		Name: "retry does not probe the pool",
 		File: "internal/transport/client.go",
-		Old:  "if c.probe(probeCtx, m, mainPool); probeCtx.Err() != nil {",
+		Old:  "if c.probe(probeCtx, m, pool); probeCtx.Err() != nil {",
 		New:  "if probeCtx.Err() != nil {",
 
 		Package: clienttest, Run: "TestLeaseSurvivesHalfOpenClusterAndWrapperConnections",

@@ -1,0 +1,77 @@
+package mutants
+
+// durabilityMutants cover WithGracePeriod and WithReplicas.
+var durabilityMutants = []Mutant{
+	{
+		Name: "grace period ignores the replication ID",
+		File: "lua/lib/epoch.lua",
+		Old:  "stored_id == id and",
+		New:  "stored_id and",
+
+		Package: redisstore, Run: "TestGracePeriodKeepsHolder",
+	},
+	{
+		Name: "grace period bypassed by SET NX",
+		File: "internal/redisstore/acquire.go",
+		Old:  " || hasGrace(&r.Key)",
+		New:  "",
+
+		Package: redisstore, Run: "TestGracePeriodDelaysFirstUse",
+	},
+	{
+		Name: "Extend outlasts the grace period",
+		File: "watchdog.go",
+		Old:  "leaseTTL(lease.WithDrift(ttl), l.Key.Durability)",
+		New:  "lease.WithDrift(ttl)",
+
+		Package: redisstore, Run: "TestGracePeriodOutlastsEveryLease",
+	},
+	{
+		Name: "key restored after the grace period",
+		File: "lua/restore.lua",
+		Old:  "available and age_ms < grace_ms",
+		New:  "available",
+
+		Package: redisstore, Run: "TestGracePeriodDoesNotRestoreDeletedKey",
+	},
+	{
+		Name: "key restored over a current holder",
+		File: "lua/restore.lua",
+		Old:  " and age_ms + left_ms < tonumber(ttl_ms)",
+		New:  "",
+
+		Package: redisstore, Run: "TestGracePeriodLateRestoreSparesHolder",
+	},
+	{
+		Name: "grant message trusted in a grace period",
+		File: "internal/coordinator/attempt.go",
+		Old:  "case a.request.Key.Durability != nil:",
+		New:  "case false:",
+
+		Package: redisstore, Run: "TestGracePeriodRefusesGrantFromStaleRelease",
+	},
+	{
+		Name: "renewal counts without replicas",
+		File: "internal/redisstore/renew.go",
+		Old:  "p.replicas > 0",
+		New:  "false",
+
+		Package: redisstore, Run: "TestReplicasCutOffHolderExpires",
+	},
+	{
+		Name: "token reused after too few replicas",
+		File: "internal/redisstore/replicas.go",
+		Old:  "PlaceLost: true",
+		New:  "",
+
+		Package: redisstore, Run: "TestReplicasLateRollbackSparesNextGrant",
+	},
+	{
+		Name: "inherited attempt ignores replicas",
+		File: "internal/coordinator/wait.go",
+		Old:  " || t.Durability != p.Terms.Durability",
+		New:  "",
+
+		Package: redisstore, Run: "TestReplicasApplyToInheritedAttempt",
+	},
+}
