@@ -34,6 +34,8 @@
 //     restart or failover that loses data all break this. The holder finds out
 //     at its next renewal, possibly after the next holder has started. It does
 //     not find out while it can still renew on a replaced primary.
+//     [WithGracePeriod] and [WithReplicas] cover flushes, restarts and
+//     failovers.
 //   - The server's clock gains no more than drift on the client's during a
 //     lease. A forward jump breaks this.
 //
