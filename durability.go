@@ -16,7 +16,9 @@ import (
 //
 // During the period, Acquire and Do wait. The Try calls and Resume fail with
 // [ErrGracePeriod]. The first use of a prefix on a server costs one period, as
-// does attaching the first replica.
+// does attaching the first replica. The period starts when a command notices
+// the event, perhaps hours later, so a scheduled job should wait for
+// GracePeriodError.Remaining and try again.
 //
 // No lease may outlast d: a longer TTL is reduced to d, and a longer
 // [Lock.Extend] fails. So set d to the TTL, or to the longest Extend. All
@@ -24,6 +26,8 @@ import (
 // [WithKey]. On a cluster the prefix needs a hash tag.
 //
 // If an old primary can stay reachable after a failover, add [WithReplicas].
+// Fence counters are not restored, so fence with [WithClockFencing]. A live
+// holder may also restore a key that [Locker.BreakNow] deleted; prefer Break.
 // docs/guarantees.md lists what neither option covers.
 //
 // Acquiring fails with [errors.ErrUnsupported] if the server refuses INFO or
@@ -42,8 +46,9 @@ func WithGracePeriod(d time.Duration) Option {
 // Try calls and Resume then fail with [ErrNotReplicated], and Acquire and Do
 // keep trying. So no lock is available while a replica is down.
 //
-// A flush or an empty restart of the primary also empties the replicas; only
-// [WithGracePeriod] covers that.
+// Replicas copy the primary's losses in a flush or restart; only
+// [WithGracePeriod] covers those. Releases, done marks and RaiseFence do not
+// wait for replicas.
 //
 // Acquiring fails with [errors.ErrUnsupported] if the server refuses WAIT, and
 // on Redlock.
@@ -59,20 +64,16 @@ func leaseTTL(ttl time.Duration, d *driver.Durability) time.Duration {
 	return ttl
 }
 
-// newDurability returns what the options ask for, or nil. Handoffs compare the
-// pointer, so a variant keeps its parent's if nothing has changed.
+// newDurability returns what the options ask for, or nil.
 func (o *options) newDurability() *driver.Durability {
-	d := driver.Durability{Grace: o.grace.Truncate(time.Millisecond), Replicas: o.replicas}
+	if o.grace == 0 && o.replicas == 0 {
+		return nil
+	}
+	d := &driver.Durability{Grace: o.grace.Truncate(time.Millisecond), Replicas: o.replicas}
 	if d.Grace > 0 {
 		d.Epoch = schema.EpochKey(o.prefix)
 	}
-	switch {
-	case d == driver.Durability{}:
-		return nil
-	case o.durability != nil && *o.durability == d:
-		return o.durability
-	}
-	return new(d)
+	return d
 }
 
 // checkDurability returns an error if the store cannot protect key as asked.

@@ -23,7 +23,7 @@ type Event struct {
 	// (Released, Lost), awaiting the reply (Renewed, NotRenewed) or cleaning up
 	// (CleanedUp).
 	Took   time.Duration
-	Left   time.Duration // Renewed, NotRenewed: what was left of the lease; GracePeriod: of that
+	Left   time.Duration // time left of the lease (Renewed, NotRenewed) or GracePeriod
 	TTL    time.Duration // the Locker's TTL
 	Waited bool          // Granted, Refused: a Waiting event came first
 	From   Origin        // Granted: where the lock came from

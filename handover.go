@@ -58,8 +58,8 @@ func (lk *Lock) Handover(ctx context.Context) (ticket string, err error) {
 // The error matches [ErrLost] if the ticket has expired or was already used. If
 // the lock was broken meanwhile, Resume frees it and the error matches
 // [ErrBroken]. After an error that matches [ErrUnknown] or [ErrNotReplicated],
-// the lock is abandoned. A grace period ([ErrGracePeriod]) refuses all tickets,
-// because Redis may have forgotten that one was used.
+// the lock is abandoned. A grace period ([ErrGracePeriod]) outlasts and so
+// voids earlier tickets, because Redis may have forgotten that one was used.
 func (l *Locker) Resume(ctx context.Context, ticket string) (*Lock, error) {
 	token, name, ok := strings.Cut(ticket, ":")
 	if !ok || token == "" {

@@ -195,8 +195,8 @@ func (l *Locker) newRequest(ctx context.Context, name string) (req coordinator.R
 		Handoffs: int32(l.opts.handoffs),
 		Fence:    l.opts.fence,
 		Owner:    l.opts.owner,
-
-		Durability: key.Durability,
+		Grace:    l.opts.grace,
+		Replicas: l.opts.replicas,
 	}
 	if l.core.namespace != "" {
 		req.Terms.Handoffs = 0 // each semaphore holder needs its own permit

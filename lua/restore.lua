@@ -31,6 +31,7 @@ do
   if value and string.sub(value, 1, #token) ~= token then
     -- An old snapshot or a lagging replica may have an earlier holder's token.
     -- If that expires within a TTL of the epoch's start, the period outlasts it.
+    -- grace_ms is no safe bound here, because other clients may use a shorter one.
     local left_ms = redis.call('PTTL', lock_key)
     available = left_ms >= 0 and age_ms + left_ms < tonumber(ttl_ms)
   end

@@ -69,7 +69,7 @@ var durabilityMutants = []Mutant{
 	{
 		Name: "inherited attempt ignores replicas",
 		File: "internal/coordinator/wait.go",
-		Old:  " || t.Durability != p.Terms.Durability",
+		Old:  " || t.Replicas != p.Terms.Replicas",
 		New:  "",
 
 		Package: redisstore, Run: "TestReplicasApplyToInheritedAttempt",

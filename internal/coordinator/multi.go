@@ -192,6 +192,7 @@ func (c *Coordinator) tryFirstBatch(
 	}
 	sent := lease.Now()
 	onReply := func(i int, reply driver.AcquireReply, err error) {
+		// With PlaceLost, it is WAIT that is unsupported, and the token was sent.
 		if replied[i] = true; errors.Is(err, errors.ErrUnsupported) && !reply.PlaceLost {
 			return
 		}

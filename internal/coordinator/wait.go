@@ -18,6 +18,10 @@ const logFailuresAfter = 10 * time.Second
 // is lost again, the next period starts only when a command notices that.
 const graceCheckInterval = time.Second
 
+// minReplicaWait is the time that a try needs to learn that replicas are still
+// missing, and to delete its key. Redis checks WAIT's timeout only every 100 ms.
+const minReplicaWait = 300 * time.Millisecond
+
 // retry tries until the lock is granted, ctx ends or an error is final. On
 // failure it returns the last error seen for the lock.
 //
@@ -100,6 +104,12 @@ func (a *attempt) prepareRetry(ctx context.Context, noWait bool) time.Duration {
 	switch grace := gracePeriodOf(a.lastErr); {
 	case grace != nil:
 		return min(grace.Remaining, graceCheckInterval)
+	case errors.Is(a.lastErr, driver.ErrNotReplicated):
+		delay := a.backoff.Next(0)
+		if end, ok := ctx.Deadline(); ok && time.Until(end) < delay+minReplicaWait {
+			delay += minReplicaWait // past the deadline, so there is no further try
+		}
+		return delay
 	case noWait && errors.Is(a.lastErr, driver.ErrHeld):
 		return 0
 	case noWait || !errors.Is(a.lastErr, driver.ErrHeld):
@@ -177,7 +187,8 @@ func (a *attempt) close() {
 // caller would have sent the same request, and otherwise rolls it back.
 func (a *attempt) adopt(p *Params, others contention) {
 	if t := a.params.Terms; t.TTL != p.Terms.TTL || t.Fence != p.Terms.Fence ||
-		t.Owner != p.Terms.Owner || a.request.From != p.From || t.Durability != p.Terms.Durability {
+		t.Owner != p.Terms.Owner || a.request.From != p.From ||
+		t.Grace != p.Terms.Grace || t.Replicas != p.Terms.Replicas {
 		a.rollBack()
 		fresh := a.newAttempt(p)
 		a.request, a.inDoubt, a.prevErr, a.lastUnknown = fresh.request, fresh.inDoubt, nil, nil

@@ -42,8 +42,8 @@ type Terms struct {
 	Handoffs int32 // limit on consecutive handoffs while other processes wait
 	Fence    driver.FenceMode
 	Owner    string // optional description of the holder, shown to others
-
-	Durability *driver.Durability // as in the lease's Key
+	Grace    time.Duration
+	Replicas int
 }
 
 // Schedule holds the timers for the leases of a Locker and of the Lockers

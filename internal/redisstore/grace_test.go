@@ -155,6 +155,16 @@ func TestGracePeriodReleaseSurvivesFlush(t *testing.T) {
 	})
 }
 
+func TestGracePeriodReleaseRetriesRestore(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w world) {
+		lk := testenv.Acquire(t, w.Locker(t, withGrace), "job")
+		w.Mini.FlushAll()
+		dropped := w.Proxy.On(redistest.Arg("queue:epoch"), redistest.DropReply()).Times(1)
+		testenv.Release(t, lk)
+		require.Equal(t, 1, dropped.Hits())
+	})
+}
+
 func TestGracePeriodDoesNotRestoreDeletedKey(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w world) {
 		l := w.Locker(t, withGrace)

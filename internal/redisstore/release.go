@@ -15,13 +15,18 @@ func (s *Store) Release(ctx context.Context, r driver.ReleaseRequest) (driver.Re
 	mayRestore := r.Restore && hasGrace(&r.Key)
 	r.Restore = false // checking the epoch is too costly for every release
 	reply, err := s.release(ctx, r)
-	if mayRestore && errors.Is(err, driver.ErrLost) {
-		r.Restore = true
-		if restored, err := s.release(ctx, r); err == nil { // otherwise the loss stands
-			return restored, nil
-		}
+	if !mayRestore || !errors.Is(err, driver.ErrLost) {
+		return reply, err
 	}
-	return reply, err
+	err = resendOnce(ctx, func(unanswered int) (err error) {
+		r.Restore, r.Unanswered = true, unanswered
+		reply, err = s.release(ctx, r)
+		return err
+	})
+	if err != nil { // any other error would hide that the key was gone
+		return reply, driver.ErrLost
+	}
+	return reply, nil
 }
 
 // release runs the script that uses the wait queue. If the server refuses it,

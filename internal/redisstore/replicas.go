@@ -13,9 +13,9 @@ import (
 
 // With replicas, acquires and renewals are pipelined with a WAIT.
 //
-// In a cluster such a pipeline bypasses the application's hooks, so an acquire
-// in it could lock a different key than other commands use. There the acquire
-// takes the usual route, and a renewal with a WAIT confirms it.
+// Such a pipeline bypasses a cluster client's hooks and a wrapper's Process, so
+// an acquire in it could lock a different key than other commands use. On those
+// clients the acquire takes the usual route, and a renewal confirms it.
 
 func replicasOf(key *driver.Key) int {
 	if key.Durability == nil {
@@ -28,7 +28,7 @@ func replicasOf(key *driver.Key) int {
 // has its own batches, so that a WAIT delays no other commands.
 func (s *Store) acquireClient(key *driver.Key) *transport.Batcher {
 	n := replicasOf(key)
-	if n == 0 || s.client.IsCluster() {
+	if n == 0 || !s.client.IsPlain() {
 		return s.client
 	}
 	client, ok := s.byReplicas.Load(n)
@@ -56,18 +56,12 @@ func (s *Store) requireReplicas(
 	ctx context.Context, rs []driver.AcquireRequest, results []acquireResult,
 ) {
 	failures := make([]error, len(rs))
-	if s.client.IsCluster() {
-		s.confirmByRenewal(ctx, rs, results, failures)
-	} else {
-		for i, res := range results {
-			if res.err == nil {
-				failures[i] = replicationError(res.message)
-			} else if errors.Is(res.err, driver.ErrHeld) || errors.Is(res.err, driver.ErrGracePeriod) {
-				if refusal := replicationError(res.message); driver.IsPermanent(refusal) {
-					results[i].err = refusal // fail now, not after the wait
-				}
-			}
+	if s.client.IsPlain() {
+		for i := range results {
+			failures[i] = results[i].applyWait()
 		}
+	} else {
+		s.confirmByRenewal(ctx, rs, results, failures)
 	}
 	if cmp.Or(failures...) == nil {
 		return
@@ -80,6 +74,22 @@ func (s *Store) requireReplicas(
 			results[i].err = s.rollBack(ctx, &rs[i], failure)
 		}
 	}
+}
+
+// applyWait returns the failure of the WAIT that followed a successful acquire.
+// If the acquire was refused, that failure may instead replace its error.
+func (res *acquireResult) applyWait() error {
+	switch {
+	case res.err == nil:
+		return replicationError(res.message)
+	case res.err == driver.ErrHeld: // the other token may be about to be rolled back too
+		res.err = cmp.Or(replicationError(res.message), res.err)
+	case errors.Is(res.err, driver.ErrGracePeriod):
+		if err := replicationError(res.message); driver.IsPermanent(err) {
+			res.err = err // fail now, not after the period
+		}
+	}
+	return nil
 }
 
 var errKeyRewritten = unsupported("WithReplicas",
@@ -95,7 +105,7 @@ func (s *Store) confirmByRenewal(
 	for i, r := range rs {
 		switch {
 		case results[i].err != nil:
-		case results[i].message.Key() != r.Key.Lock:
+		case s.client.IsCluster() && results[i].message.Key() != r.Key.Lock:
 			failures[i] = errKeyRewritten
 		default:
 			// Without the grace period: only a holder may restore its key.
@@ -107,10 +117,14 @@ func (s *Store) confirmByRenewal(
 	ctx, cancel := context.WithTimeout(ctx, transport.Timeout)
 	defer cancel()
 	s.Renew(ctx, renewals, func(k int, _ driver.RenewReply, err error) {
-		if err != nil && !errors.Is(err, driver.ErrNotReplicated) && !driver.IsPermanent(err) {
-			err = fmt.Errorf("%w: %w", driver.ErrNotReplicated, errwrap.Background(errwrap.Wrap(err)))
+		i := indexes[k]
+		switch {
+		case err == nil, errors.Is(err, driver.ErrNotReplicated), driver.IsPermanent(err):
+			failures[i] = err
+		default:
+			failures[i] = fmt.Errorf("%w: the confirming renewal failed: %w",
+				driver.ErrNotReplicated, errwrap.Background(errwrap.Wrap(err)))
 		}
-		failures[indexes[k]] = err
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -130,6 +131,67 @@ func TestReplicasReportRefusedWait(t *testing.T) {
 		}
 		require.Zero(t, w.Elapsed())
 		testenv.Release(t, lk)
+		require.Empty(t, w.Mini.Keys())
+	})
+}
+
+func TestReplicasTooFewAreNotReportedAsHeld(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w world) {
+		l, lk := w.Locker(t, withReplica), testenv.Acquire(t, w.Direct(t), "job")
+		require.ErrorIs(t, l.TryDo(t.Context(), "job", nothing), lock.ErrHeld)
+		w.Replicas.Store(0)
+		err := l.TryDo(t.Context(), "job", nothing)
+		require.ErrorIs(t, err, lock.ErrNotReplicated)
+		require.NotErrorIs(t, err, lock.ErrHeld)
+		testenv.Release(t, lk)
+	})
+}
+
+func TestReplicasLastTryEndsBeforeDeadline(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w world) {
+		w.Replicas.Store(0)
+		w.Proxy.On(redistest.Cmd("WAIT"), redistest.DelayReply(200*time.Millisecond))
+		for wait := time.Second; wait < 2*time.Second; wait += 50 * time.Millisecond {
+			err := w.Locker(t, withReplica, lock.WithMaxWait(wait)).Do(t.Context(), "job", nothing)
+			require.ErrorIs(t, err, lock.ErrNotReplicated)
+			require.NotErrorIs(t, err, lock.ErrUnknown)
+			require.Empty(t, w.Mini.Keys())
+		}
+	})
+}
+
+func TestReplicasAllowHandoffBetweenEqualVariants(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w world) {
+		l := w.Locker(t)
+		first := testenv.Acquire(t, l.With(withReplica), "job")
+		waiter := testenv.Wait(t, l.With(withReplica), "job")
+		testenv.Release(t, first)
+		second := waiter.Lock(t)
+		require.True(t, testenv.SameLease(first, second))
+		testenv.Release(t, second)
+	})
+}
+
+// renamer is a wrapper that rewrites a key, but not in pipelines.
+type renamer struct{ *redis.Client }
+
+func (r renamer) Process(ctx context.Context, cmd redis.Cmder) error {
+	for i, arg := range cmd.Args() {
+		if arg == "lock:job" {
+			cmd.Args()[i] = "tenant:lock:job"
+		}
+	}
+	return r.Client.Process(ctx, cmd)
+}
+
+func TestReplicasDoNotBypassWrapper(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w world) {
+		lk := testenv.Acquire(t, lock.New(renamer{w.Client}), "job")
+		l := lock.New(renamer{w.Client}, withReplica)
+		require.ErrorIs(t, l.TryDo(t.Context(), "job", nothing), lock.ErrHeld)
+		testenv.Release(t, lk)
+		require.ErrorIs(t, l.TryDo(t.Context(), "job", nothing), lock.ErrNotReplicated)
+		require.NoError(t, l.TryDo(t.Context(), "other", nothing))
 		require.Empty(t, w.Mini.Keys())
 	})
 }

@@ -34,6 +34,12 @@ func (c Client) CanWait() bool {
 	return findsPrimaries || !c.IsCluster()
 }
 
+// IsPlain reports whether the client is neither a cluster client nor a wrapper.
+func (c Client) IsPlain() bool {
+	_, plain := c.rdb.(*redis.Client)
+	return plain
+}
+
 // sendAndWait is sendPipeline for a Client with replicas.
 func (c Client) sendAndWait(ctx context.Context, ms []*Message, limit time.Duration) result {
 	target, server := c.withTimeout(limit), c.inner
