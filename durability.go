@@ -38,9 +38,10 @@ func WithGracePeriod(d time.Duration) Option {
 
 // WithReplicas keeps locks exclusive across a failover. A grant, a renewal or a
 // fence reservation counts only after WAIT reports that n replicas have it, so a
-// holder that is cut off with an old primary loses its lock at its deadline. n
-// must cover every replica that can be promoted, and all processes that share a
-// name need the option. The default, zero, sends no WAIT.
+// holder that is cut off with an old primary loses its lock at its deadline.
+// n must be the number of replicas attached to the primary, or a failover may
+// promote one that lacks the key. All processes that share a name need the
+// option. The default, zero, sends no WAIT.
 //
 // If fewer replicas reply within half a second, the key is deleted again. The
 // Try calls and Resume then fail with [ErrNotReplicated], and Acquire and Do

@@ -67,6 +67,14 @@ var durabilityMutants = []Mutant{
 		Package: redisstore, Run: "TestReplicasLateRollbackSparesNextGrant",
 	},
 	{
+		Name: "fence taken from the unconfirmed acquire",
+		File: "internal/redisstore/replicas.go",
+		Old:  "= reply.Fence,",
+		New:  "= min(first.Fence, reply.Fence),",
+
+		Package: redisstore, Run: "TestReplicasConfirmationTrustsOnlyItsOwnServer",
+	},
+	{
 		Name: "inherited attempt ignores replicas",
 		File: "internal/coordinator/wait.go",
 		Old:  " || t.Replicas != p.Terms.Replicas",

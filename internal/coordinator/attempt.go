@@ -178,7 +178,8 @@ func (a *attempt) handleReply(
 ) (*lease.Lease, error) {
 	r := &a.request
 	a.trackToken(req, reply, err)
-	a.dequeued = reply.PlaceLost && harmless(err) && !errors.Is(err, driver.ErrNotReplicated)
+	a.dequeued = reply.PlaceLost && harmless(err) &&
+		!errors.Is(err, driver.ErrNotReplicated) && !errors.Is(err, driver.ErrGracePeriod)
 	if !req.Resent {
 		a.lastCheck, a.maxCheckGap = sent.Time, 0
 	}

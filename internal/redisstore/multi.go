@@ -57,13 +57,20 @@ func (s *Store) sendAcquires(
 	for i := range rs {
 		m := &sets[i]
 		if ms[i] = &m.Message; s.needsScript(&rs[i]) {
-			name, hash := s.withGrace(s.scripts.Acquire, &rs[i].Key).Command(false)
-			m.Cmder = redis.NewCmd(ctx, s.appendAcquireArgs(ms[i], []any{name, hash}, &rs[i])...)
+			s.buildAcquire(ctx, ms[i], &rs[i], false)
 		} else {
 			s.buildSet(ctx, m, &rs[i])
 		}
 	}
 	return s.acquireClient(&rs[0].Key).ProcessEach(ctx, ms)
+}
+
+// buildAcquire initializes m as the command that runs Scripts.Acquire for r.
+func (s *Store) buildAcquire(
+	ctx context.Context, m *transport.Message, r *driver.AcquireRequest, byText bool,
+) {
+	name, script := s.withGrace(s.scripts.Acquire, &r.Key).Command(byText)
+	m.Cmder = redis.NewCmd(ctx, s.appendAcquireArgs(m, []any{name, script}, r)...)
 }
 
 func (s *Store) readPipelined(

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/errwrap"
@@ -15,7 +16,7 @@ import (
 //
 // Such a pipeline bypasses a cluster client's hooks and a wrapper's Process, so
 // an acquire in it could lock a different key than other commands use. On those
-// clients the acquire takes the usual route, and a renewal confirms it.
+// clients the acquire takes the usual route, and is then confirmed.
 
 func replicasOf(key *driver.Key) int {
 	if key.Durability == nil {
@@ -61,7 +62,7 @@ func (s *Store) requireReplicas(
 			failures[i] = results[i].applyWait()
 		}
 	} else {
-		s.confirmByRenewal(ctx, rs, results, failures)
+		s.confirm(ctx, rs, results, failures)
 	}
 	if cmp.Or(failures...) == nil {
 		return
@@ -95,12 +96,13 @@ func (res *acquireResult) applyWait() error {
 var errKeyRewritten = unsupported("WithReplicas",
 	errors.New("a hook of the cluster client rewrites keys; use WithPrefix instead"))
 
-// confirmByRenewal renews each acquired key, and sets failures[i] unless enough
-// replicas have acknowledged that.
-func (s *Store) confirmByRenewal(
+// confirm repeats each successful acquire with a WAIT, and sets failures[i] if
+// that fails. The primary may have changed in between, so the epoch is checked
+// again and only the second fence counts.
+func (s *Store) confirm(
 	ctx context.Context, rs []driver.AcquireRequest, results []acquireResult, failures []error,
 ) {
-	var renewals []driver.RenewRequest
+	var repeats []driver.AcquireRequest
 	var indexes []int
 	for i, r := range rs {
 		switch {
@@ -108,24 +110,49 @@ func (s *Store) confirmByRenewal(
 		case s.client.IsCluster() && results[i].message.Key() != r.Key.Lock:
 			failures[i] = errKeyRewritten
 		default:
-			// Without the grace period: only a holder may restore its key.
-			r.Key.Durability = &driver.Durability{Replicas: replicasOf(&r.Key)}
-			renewals = append(renewals, driver.RenewRequest{Key: r.Key, Token: r.Token, TTL: r.TTL})
-			indexes = append(indexes, i)
+			r.From = "-" // a handover from no token: the repeat cannot take a free key
+			repeats, indexes = append(repeats, r), append(indexes, i)
 		}
+	}
+	if len(repeats) == 0 {
+		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, transport.Timeout)
 	defer cancel()
-	s.Renew(ctx, renewals, func(k int, _ driver.RenewReply, err error) {
-		i := indexes[k]
+	sets, errs := s.sendRepeats(ctx, repeats, false)
+	if slices.ContainsFunc(errs, func(err error) bool { return transport.HasCode(err, "NOSCRIPT") }) {
+		sets, errs = s.sendRepeats(ctx, repeats, true)
+	}
+	for k, i := range indexes {
+		reply, err := s.readPipelined(&sets[k], errs[k], &repeats[k])
 		switch {
-		case err == nil, errors.Is(err, driver.ErrNotReplicated), driver.IsPermanent(err):
+		case err == nil:
+			first := &results[i].reply
+			first.Fence, first.WasFree = reply.Fence, !first.AlreadyOurs
+			first.AlreadyOurs = first.AlreadyOurs || rs[i].Reserve > 0 // forgoes the reserved fences
+			failures[i] = replicationError(&sets[k].Message)
+		case driver.IsPermanent(err), errors.Is(err, driver.ErrGracePeriod):
 			failures[i] = err
+		case errors.Is(err, driver.ErrHeld):
+			failures[i] = fmt.Errorf("%w: the pipeline with WAIT did not find the key",
+				driver.ErrNotReplicated)
 		default:
-			failures[i] = fmt.Errorf("%w: the confirming renewal failed: %w",
+			failures[i] = fmt.Errorf("%w: the pipeline with WAIT failed: %w",
 				driver.ErrNotReplicated, errwrap.Background(errwrap.Wrap(err)))
 		}
-	})
+	}
+}
+
+// sendRepeats runs Scripts.Acquire for each request, followed by one WAIT.
+func (s *Store) sendRepeats(
+	ctx context.Context, rs []driver.AcquireRequest, byText bool,
+) ([]setMessage, []error) {
+	sets, ms := make([]setMessage, len(rs)), make([]*transport.Message, len(rs))
+	for i := range rs {
+		ms[i] = &sets[i].Message
+		s.buildAcquire(ctx, ms[i], &rs[i], byText)
+	}
+	return sets, s.client.WithReplicas(replicasOf(&rs[0].Key)).Pipeline(ctx, ms)
 }
 
 // rollBack deletes the key that r has acquired, and returns the error for r.

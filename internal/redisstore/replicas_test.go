@@ -195,3 +195,20 @@ func TestReplicasDoNotBypassWrapper(t *testing.T) {
 		require.Empty(t, w.Mini.Keys())
 	})
 }
+
+func TestReplicasConfirmationTrustsOnlyItsOwnServer(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w world) {
+		l := lock.New(&struct{ *redis.Client }{w.Client}, withReplica, withGrace, lock.WithFencing())
+		require.NoError(t, l.Do(t.Context(), "job", nothing))
+		w.Proxy.On(redistest.Arg("-"), redistest.DelayRequest(200*time.Millisecond))
+
+		time.AfterFunc(100*time.Millisecond, func() { _ = w.Mini.Set("fence:{lock:job}:job", "7") })
+		lk := testenv.Acquire(t, l, "job")
+		require.Equal(t, lock.Fence(7), lk.Fence())
+		testenv.Release(t, lk)
+
+		time.AfterFunc(100*time.Millisecond, func() { w.ID.Add(1) })
+		require.ErrorIs(t, l.TryDo(t.Context(), "job", nothing), lock.ErrGracePeriod)
+		testenv.Settle(t, l)
+	})
+}

@@ -40,6 +40,10 @@ func (c Client) IsPlain() bool {
 	return plain
 }
 
+// waitLateness is how late an idle server may notice that WAIT has timed out.
+// By default it checks every 100 ms.
+const waitLateness = 120 * time.Millisecond
+
 // sendAndWait is sendPipeline for a Client with replicas.
 func (c Client) sendAndWait(ctx context.Context, ms []*Message, limit time.Duration) result {
 	target, server := c.withTimeout(limit), c.inner
@@ -59,7 +63,8 @@ func (c Client) sendAndWait(ctx context.Context, ms []*Message, limit time.Durat
 	if deadline, ok := ctx.Deadline(); ok {
 		patience = min(patience, time.Until(deadline))
 	}
-	timeoutMS := max(patience.Milliseconds()/2, 1) // 0 would block forever
+	timeout := max(min(patience/2, patience-waitLateness), patience/4)
+	timeoutMS := max(timeout.Milliseconds(), 1) // 0 would block forever
 	wait := &replicaWait{c.replicas, redis.NewIntCmd(ctx, "wait", c.replicas, timeoutMS)}
 
 	pipe := target.Pipeline()
