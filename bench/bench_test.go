@@ -27,6 +27,7 @@ func tiny() config {
 	return config{
 		pairs: 8, ops: 6, rounds: 3, each: 30 * time.Millisecond, hold: 200 * time.Millisecond, holdTTL: 500 * time.Millisecond,
 		goroutines: []int{2, 64}, processes: []int{2}, locks: []int{1, 200}, waiters: []int{1, 50}, names: []int{1, 50}, held: []int{1, 50}, burst: []int{200}, busy: []int{2},
+		faultTTL: 300 * time.Millisecond,
 	}
 }
 

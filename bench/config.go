@@ -13,6 +13,7 @@ type config struct {
 	quick, instructions bool
 	pairs, ops, rounds  int
 	each, hold, holdTTL time.Duration
+	faultTTL            time.Duration // TTL and grace period in the fault trials
 
 	goroutines, processes []int // that want one lock
 	locks                 []int // held
@@ -25,7 +26,7 @@ var full = config{
 	instructions: true, pairs: 1000, ops: 100, rounds: 100, each: 1500 * time.Millisecond, hold: time.Minute, holdTTL: 30 * time.Second,
 	goroutines: []int{2, 8, 16, 64, 1024}, processes: []int{2, 8, 32}, locks: []int{1, 1000, 10_000, 100_000},
 	waiters: []int{1, 10, 100, 1000, 10_000}, names: []int{1, 10, 100, 1000, 10_000, 100_000, 1_000_000}, held: []int{1, 10, 100, 1000, 10_000, 100_000},
-	burst: []int{120_000, 200_000}, busy: []int{20, 40, 60, 100, 150},
+	burst: []int{120_000, 200_000}, busy: []int{20, 40, 60, 100, 150}, faultTTL: 3 * time.Second,
 }
 
 // quick is for a look at everything.
@@ -33,7 +34,7 @@ var quick = config{
 	quick: true, pairs: 40, ops: 50, rounds: 10, each: 150 * time.Millisecond, hold: 3 * time.Second, holdTTL: 3 * time.Second,
 	goroutines: full.goroutines, processes: []int{2, 8}, locks: []int{1, 10_000},
 	waiters: []int{1, 10, 100, 1000}, names: []int{1, 100, 10_000}, held: []int{1, 100, 1000},
-	burst: []int{5000}, busy: []int{5, 20},
+	burst: []int{5000}, busy: []int{5, 20}, faultTTL: 900 * time.Millisecond,
 }
 
 // settings reads the command line: flags, and names of scenarios.

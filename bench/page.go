@@ -26,6 +26,8 @@ var pageBlocks = []scenario{
 	{"processes", "contention table and chart", pageProcesses},
 	{"family", "DoAll and semaphores", pageFamily},
 	{"redlock", "Redlock on three nodes", pageRedlock},
+	{"faults", "two holders after a flush, restart or failover", pageFaults},
+	{"durability", "cost of WithGracePeriod and WithReplicas", pageDurability},
 	{"holding", "cost of held locks", pageHolding},
 	{"busy", "CPU starvation", func(s *scene) { s.leasesKept(upTo(100, s.busy)) }},
 	{"capacity", "CPU and network cost per operation", func(s *scene) { s.costs() }},

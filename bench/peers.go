@@ -51,6 +51,9 @@ func (s *session) once(ctx context.Context, name string) error {
 const (
 	us            = "lock"
 	usFenced      = "lock, fencing"
+	usGrace       = "lock, `WithGracePeriod`"
+	usReplicas    = "lock, `WithReplicas(1)`"
+	usBoth        = "lock, both options"
 	byRueidis     = "rueidislock"
 	byRedislock   = "redislock"
 	bySlowPolls   = "redislock, 100 ms polls"
@@ -74,6 +77,9 @@ var waiting = []peer{
 var others = []peer{{byRedislock, redislocks(time.Millisecond)}, {byRedsync, openRedsync}, {byRueidis, rueidislocks(ttl)}}
 
 func peerOf(name string) peer {
+	if opts, ok := durable[name]; ok {
+		return peer{name, ours(opts...)}
+	}
 	for _, p := range append(waiting, four) {
 		if p.name == name {
 			return p
@@ -190,10 +196,7 @@ func rueidislocks(ttl time.Duration) func(string, *wire) *session {
 				return w.dial(ctx, "tcp", addr)
 			}
 		}
-		l := must(rueidislock.NewLocker(rueidislock.LockerOption{
-			ClientOption: o, KeyMajority: 1, KeyValidity: ttl, NoLoopTracking: true,
-			TryNextAfter: time.Second, // after the 20 ms of the default it gives up, and then waits for what nobody sends
-		}))
+		l := newRueidisLocker(o, ttl)
 		return &session{
 			take: func(ctx context.Context, name string) (releaser, error) {
 				_, cancel, err := l.WithContext(ctx, name)
@@ -202,6 +205,13 @@ func rueidislocks(ttl time.Duration) func(string, *wire) *session {
 			close: l.Close,
 		}
 	}
+}
+
+func newRueidisLocker(o rueidis.ClientOption, ttl time.Duration) rueidislock.Locker {
+	return must(rueidislock.NewLocker(rueidislock.LockerOption{
+		ClientOption: o, KeyMajority: 1, KeyValidity: ttl, NoLoopTracking: true,
+		TryNextAfter: time.Second, // after the 20 ms of the default it gives up, and then waits for what nobody sends
+	}))
 }
 
 type zeroLock struct{ *zero.RedisLock }

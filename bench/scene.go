@@ -85,8 +85,11 @@ func (s *scene) progress(format string, args ...any) {
 }
 
 // client returns a client of the server, with default settings but for ContextTimeoutEnabled.
-func (s *scene) client(contextTimeout bool) *redis.Client {
-	o := must(redis.ParseURL(s.url))
+func (s *scene) client(contextTimeout bool) *redis.Client { return s.clientAt(s.url, contextTimeout) }
+
+// clientAt is client for another server.
+func (s *scene) clientAt(url string, contextTimeout bool) *redis.Client {
+	o := must(redis.ParseURL(url))
 	o.ContextTimeoutEnabled = contextTimeout
 	rdb := redis.NewClient(o)
 	s.Cleanup(func() { _ = rdb.Close() })

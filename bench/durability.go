@@ -1,0 +1,56 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/schema"
+)
+
+// durable holds the options of the peers that guard against data loss.
+var durable = map[string][]lock.Option{
+	usGrace:    {lock.WithGracePeriod(ttl)},
+	usReplicas: {lock.WithReplicas(1)},
+	usBoth:     {lock.WithGracePeriod(ttl), lock.WithReplicas(1)},
+}
+
+// pageDurability compares each option with the default on the same server.
+func pageDurability(s *scene) {
+	primary := s.startNode()
+	s.url = primary.url()
+	pairs, n := max(s.pairs*3/10, 10), min(8, slices.Max(s.processes))
+	t := s.Table("Relative to this library without the options, on the same server:",
+		"Library", "Local replicas", "Free lock, time", "Free lock, time on a default client",
+		fmt.Sprintf("%d processes, no hold, throughput", n))
+	row := func(name string, replicas int) {
+		s.skipGracePeriod(primary)
+		free := func(contextTimeout bool) string {
+			rdb := s.client(contextTimeout)
+			cycle := func(opts ...lock.Option) func() error {
+				return on(s.ctx, oursOn(lock.New(rdb, lock.WithTTL(ttl)).With(opts...)).once)
+			}
+			return ratio(s.compare(name, pairs, cycle(durable[name]...), cycle()).time)
+		}
+		peers := []string{name, us}
+		rates := s.inRounds(max(s.rounds/10, 1), len(peers), func(i int) float64 {
+			k := contention{Name: newName(), Goroutines: 1, Each: s.each / 3}
+			result := s.inProcesses(n, s.url, contendJob{peers[i], k})
+			return result.rate()
+		})
+		t.Add(name, replicas, free(true), free(false), ratio(ratios(rates[0], rates[1])))
+	}
+	row(usGrace, 0)
+	s.startNode().follow(s.ctx, primary)
+	primary.awaitReplica(s.ctx)
+	row(usReplicas, 1)
+	row(usBoth, 1)
+}
+
+// skipGracePeriod backdates the epoch, as if the server had long been in use.
+func (s *scene) skipGracePeriod(n node) {
+	id := field(must(n.admin.Info(s.ctx, "replication").Result()), "master_replid")
+	began := must(n.admin.Time(s.ctx).Result()).Add(-ttl).UnixMilli()
+	check(n.admin.Set(s.ctx, schema.EpochKey(""), fmt.Sprintf("%s %d", id, began), 0).Err())
+	check(lock.New(n.admin, durable[usGrace]...).TryDo(s.ctx, newName(), nothing)) // fails if not skipped
+}
