@@ -20,7 +20,8 @@ type options struct {
 	cluster, keys, json, help, version bool
 
 	ttl, wait, grace, minHold, maxHold, every time.Duration
-	conflictStatus, permits                   int
+	gracePeriod                               time.Duration
+	conflictStatus, permits, replicas         int
 	shell, reason, user                       string
 	noWait, fence, semaphore, yes, now, probe bool
 }
@@ -43,17 +44,25 @@ users can see command lines. A TIME is 30 (seconds), 500ms, 5m or 1h30m.
 Exit status (otherwise 0, or that of the command under run):
   1    nothing was broken, or doctor found a problem
   64   usage error
-  69   Redis is unreachable or refused a command
+  69   Redis is unreachable or refused a command, or too few replicas replied
   70   the lock was lost or broken, or --max-hold was exceeded
   75   the lock is held
+  76   no lock is granted during a grace period (--grace-period)
   130  interrupted`
 
 const runDetails = `The command gets LOCK_NAME, LOCK_OWNER and, with --fence, LOCK_FENCE.
 When it exits, or the lock is broken or cannot be renewed, its remaining
-processes get SIGTERM, then SIGKILL after the grace time and before the lease
+processes get SIGTERM, then SIGKILL after --grace and before the lease
 expires. That covers all descendants on Linux, and the command's process group
 elsewhere. Signals are forwarded. The command cannot be suspended. If lock run
-itself gets SIGKILL, the command's processes can outlive the lock.`
+itself gets SIGKILL, the command's processes can outlive the lock.
+
+--grace is the command's time to exit. --grace-period protects the lock: after
+a flush, restart or failover of Redis, and at first use, no lock is granted for
+that long. The period starts when a client notices, so a run with -n can fail
+hours after a restart. The status is then 76, regardless of -E.
+Every process that uses the lock needs the same --grace-period and --replicas.
+lock doctor shows which of them a server needs and allows.`
 
 const breakDetails = `The holder finds out at its next renewal. The next waiter gets the lock when
 the holder releases it or the lease expires. Code that ignores its context
@@ -94,6 +103,10 @@ func (o *options) runFlags() []flagSpec {
 		{"max-hold", "", "TIME", "stop the command after this time", setDuration(&o.maxHold)},
 		{"min-hold", "", "TIME", "keep the name locked at least this long", setDuration(&o.minHold)},
 		{"grace", "", "TIME", "SIGTERM to SIGKILL (default TTL/4, at most TTL/2)", setDuration(&o.grace)},
+		{"grace-period", "", "TIME", "pause grants after Redis loses data; caps --ttl",
+			setDuration(&o.gracePeriod)},
+		{"replicas", "", "N", "require N replicas to acknowledge the lock",
+			setInt(&o.replicas, 0, math.MaxInt32)},
 		{"fence", "", "", "set LOCK_FENCE, which increases with each run", setBool(&o.fence)},
 		{"permits", "", "N", "use a semaphore with N permits", setInt(&o.permits, 1, semaphore.Max)},
 		{"conflict-exit-code", "E", "N", "status if held (default 75); 0 prints nothing",

@@ -82,8 +82,8 @@ func doctor(ctx context.Context, o *options) error {
 // has its own configuration and ACL.
 func examinePrimaries(ctx context.Context, c redis.UniversalClient, o *options, report func(finding)) error {
 	check := func(c redis.UniversalClient) {
-		if examine(ctx, c, o.ttl, o.cluster, report) {
-			for _, f := range checkPermissions(ctx, c, o) {
+		if info, ok := examine(ctx, c, o.ttl, o.cluster, report); ok {
+			for _, f := range append(checkDurability(ctx, c, o, info), checkPermissions(ctx, c, o)...) {
 				report(f)
 			}
 		}
@@ -109,14 +109,15 @@ func examinePrimaries(ctx context.Context, c redis.UniversalClient, o *options, 
 	return nil
 }
 
-// examine checks one server, and reports whether it replied.
+// examine checks one server. It returns the fields of INFO, if that is allowed,
+// and whether the server replied.
 func examine(
 	ctx context.Context, c redis.UniversalClient, ttl time.Duration, cluster bool, report func(finding),
-) bool {
+) (info map[string]string, ok bool) {
 	trip, err := roundTrip(ctx, c)
 	if err != nil {
 		report(unusable(err))
-		return false
+		return nil, false
 	}
 	f := finding{Level: "ok", What: fmt.Sprintf("a round trip takes %v", trip.Round(10*time.Microsecond))}
 	if trip > ttl/50 {
@@ -143,9 +144,9 @@ func examine(
 	if err != nil {
 		report(finding{"warn", "cannot check eviction, replicas or persistence: " + err.Error(), "",
 			"Run it as an administrator."})
-		return true
+		return nil, true
 	}
-	info := map[string]string{}
+	info = map[string]string{}
 	for line := range strings.Lines(text) {
 		key, value, _ := strings.Cut(strings.TrimSpace(line), ":")
 		info[key] = value
@@ -153,7 +154,7 @@ func examine(
 	for _, f := range judge(info, cluster) {
 		report(f)
 	}
-	return true
+	return info, true
 }
 
 func roundTrip(ctx context.Context, c redis.UniversalClient) (least time.Duration, err error) {

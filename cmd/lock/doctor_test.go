@@ -85,6 +85,8 @@ func TestDoctorSuggestsSufficientACL(t *testing.T) {
 	}
 	wg.Wait()
 	s.expect(`REDIS_URL=service:secret@$ADDR lock run j lock run --permits 2 k lock ls`, 0, "held(1/2)")
+	s.expect(`REDIS_URL=service:secret@$ADDR lock run -n --grace-period 1h --replicas 1 j true`,
+		exitGracePeriod)
 	for _, entry := range testenv.Must(admin.ACLLog(t.Context(), 10).Result()) {
 		t.Errorf("refused: %+v", entry)
 	}

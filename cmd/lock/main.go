@@ -30,6 +30,7 @@ const (
 	exitUnreachable   = 69
 	exitLost          = 70
 	exitHeld          = 75
+	exitGracePeriod   = 76
 	exitNotExecutable = 126
 	exitNotFound      = 127
 	exitStopped       = 130
@@ -100,6 +101,8 @@ func exitStatus(err error) int {
 	switch {
 	case errors.As(err, &exit):
 		return exit.status
+	case errors.Is(err, lock.ErrGracePeriod):
+		return exitGracePeriod
 	case errors.Is(err, lock.ErrHeld):
 		return exitHeld
 	case errors.Is(err, lock.ErrLost):

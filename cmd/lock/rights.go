@@ -79,7 +79,16 @@ func features(prefix string, cluster bool) []feature {
 			commands: [][]string{{"cluster", "slots"}, {"command"}, {"asking"}},
 		})
 	}
-	return all
+	// These come last, because a command that the server lacks ends the check.
+	epoch := schema.EpochKey(prefix)
+	return append(all, feature{
+		level: "warn", what: "detect data loss", impact: "WithGracePeriod and --grace-period fail.",
+		patterns: "~" + epoch,
+		commands: [][]string{{"info", "replication"}, {"time"}, {"get", epoch}, {"set", epoch, "-"}},
+	}, feature{
+		level: "warn", what: "wait for replicas", impact: "WithReplicas and --replicas fail.",
+		commands: [][]string{{"wait", "0", "1"}},
+	})
 }
 
 // checkPermissions returns a finding for each feature.

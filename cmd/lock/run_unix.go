@@ -20,17 +20,17 @@ import (
 // heldVariable lists the locks of enclosing runs, each after a newline.
 const heldVariable = "LOCK_HELD"
 
+// minGracePeriod is the shortest period that lock.WithGracePeriod accepts.
+const minGracePeriod = 10 * time.Millisecond
+
 func run(ctx context.Context, o *options) error {
 	name := o.args[0]
 	argv, err := o.commandLine()
 	if err != nil {
 		return err
 	}
-	if !o.given["grace"] {
-		o.grace = o.ttl / 4
-	}
-	if o.grace > o.ttl/2 {
-		return usagef("--grace must be at most half of --ttl: add --ttl %v", 2*o.grace)
+	if err := o.resolveRunFlags(); err != nil {
+		return err
 	}
 	// Logging to a closed pipe must not kill this process. An ignored signal,
 	// unlike a handled one, would be inherited by the command.
@@ -48,7 +48,7 @@ func run(ctx context.Context, o *options) error {
 	lk, err := o.acquire(ctx, l, name)
 	switch {
 	case err == nil:
-	case ctx.Err() != nil || !errors.Is(err, lock.ErrHeld):
+	case ctx.Err() != nil || exitStatus(err) != exitHeld:
 		return err
 	case o.conflictStatus == 0:
 		return nil
@@ -73,6 +73,32 @@ func run(ctx context.Context, o *options) error {
 		return errInterrupt
 	case status != 0:
 		return exitf(status, "")
+	}
+	return nil
+}
+
+// resolveRunFlags checks the flags that depend on each other. It reduces o.ttl
+// to the TTL that the lease will have, and derives the default of --grace.
+func (o *options) resolveRunFlags() error {
+	if len(o.urls) > 1 && (o.gracePeriod > 0 || o.replicas > 0) {
+		return usagef("a Redlock supports neither --grace-period nor --replicas: pass one --url")
+	}
+	switch period := o.gracePeriod.Truncate(time.Millisecond); { // as the library does
+	case o.gracePeriod == 0:
+	case period < minGracePeriod:
+		return usagef("--grace-period must be 0 (none) or at least %v", minGracePeriod)
+	case o.permits > 0:
+		return usagef("a semaphore (--permits) does not support --grace-period")
+	case o.grace > period/2:
+		return usagef("--grace must be at most half of the TTL, which --grace-period caps at %v", period)
+	default:
+		o.ttl = min(o.ttl, period)
+	}
+	if !o.given["grace"] {
+		o.grace = o.ttl / 4
+	}
+	if o.grace > o.ttl/2 {
+		return usagef("--grace must be at most half of --ttl: add --ttl %v", 2*o.grace)
 	}
 	return nil
 }
@@ -117,20 +143,30 @@ func (o *options) runLocker(ctx context.Context) (*lock.Locker, error) {
 	if err != nil {
 		return nil, err
 	}
-	opts := []lock.Option{lock.WithMinHold(o.minHold)}
+	if o.gracePeriod > 0 && o.cluster && !hasHashTag(o.prefix) {
+		return nil, usagef("on a cluster, --grace-period needs a hash tag, as in --prefix '{app}:'")
+	}
+	opts := []lock.Option{
+		lock.WithMinHold(o.minHold), lock.WithObserver(o.explainWait),
+		lock.WithGracePeriod(o.gracePeriod), lock.WithReplicas(o.replicas),
+	}
 	if o.fence {
 		opts = append(opts, lock.WithClockFencing())
 	}
 	if o.wait > 0 {
 		opts = append(opts, lock.WithMaxWait(max(time.Until(deadline), time.Millisecond)))
-	} else if o.given["wait"] { // flock's --wait 0 does not wait
-		opts = append(opts, lock.WithObserver(func(e lock.Event) {
-			if e.Kind == lock.Waiting {
-				warnf("waiting: --wait 0 means no limit; use -n not to wait")
-			}
-		}))
 	}
 	return o.newLocker(clients, o.permits, opts...)
+}
+
+// explainWait warns of a wait that the user may not expect.
+func (o *options) explainWait(e lock.Event) {
+	switch {
+	case e.Kind == lock.Waiting && o.given["wait"] && o.wait == 0: // flock would not wait
+		warnf("waiting: --wait 0 means no limit; use -n not to wait")
+	case e.Kind == lock.GracePeriod && !o.noWait && !o.nested(e.Name):
+		warnf("waiting: %v", e.Err)
+	}
 }
 
 // awaitRedis retries connect during an outage. The deadline applies only with
@@ -159,7 +195,7 @@ func (o *options) awaitRedis(ctx context.Context, deadline time.Time) ([]redis.U
 }
 
 func (o *options) acquire(ctx context.Context, l *lock.Locker, name string) (*lock.Lock, error) {
-	nested := slices.Contains(strings.Split(os.Getenv(heldVariable), "\n"), o.heldID(name))
+	nested := o.nested(name)
 	if !nested && !o.noWait {
 		return l.Acquire(ctx, name)
 	}
@@ -168,6 +204,11 @@ func (o *options) acquire(ctx context.Context, l *lock.Locker, name string) (*lo
 		err = fmt.Errorf("%w: an enclosing lock run appears to hold it, so waiting would deadlock", err)
 	}
 	return lk, err
+}
+
+// nested reports whether an enclosing run appears to hold the lock.
+func (o *options) nested(name string) bool {
+	return slices.Contains(strings.Split(os.Getenv(heldVariable), "\n"), o.heldID(name))
 }
 
 // heldID identifies a lock in heldVariable.
