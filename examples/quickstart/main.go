@@ -5,12 +5,12 @@
 //
 // Several workers move money between two accounts that are kept in Redis: first without the lock, then with it. Then a
 // holder is cut off from Redis, is told of it before the next holder gets in, and writes nevertheless, which its fence
-// prevents. It takes some seconds.
+// prevents. Last, a lock survives a flush of a separate, embedded server. It takes some seconds.
 //
 // Without REDIS_URL it starts a server inside the process and the workers are goroutines. With REDIS_URL the workers
 // are processes. All keys of a run have a prefix of its own, and are deleted at the end.
 //
-// To learn the library, read workers.go for the lock itself, then cutoff.go for what happens when things go wrong.
+// To learn the library, read workers.go for the lock itself, then cutoff.go and flush.go for failures.
 package main
 
 import (
@@ -78,6 +78,7 @@ func parse(args []string, stderr io.Writer) (config, error) {
 	fs.Usage = func() {
 		fmt.Fprintln(stderr, `quickstart shows what a distributed lock is for: money that is moved without it is lost or made, with it every
 cent is there; a holder that is cut off from Redis hears of it before the next gets in, and can't do harm later.
+Last, a lock survives FLUSHALL. That part always uses an embedded server: yours is never flushed.
 
 With REDIS_URL (redis://[user:password@]host:port[/db]) it uses that Redis, and the workers are processes; without, a
 server inside this process, and the workers are goroutines. What it writes to Redis it deletes at the end.
@@ -122,7 +123,7 @@ func show(ctx context.Context, c config, url string, out io.Writer) (err error) 
 	defer func() { err = errors.Join(err, d.cleanUp(ctx)) }()
 
 	d.say("Redis: %s. Workers: %d %s. Seed: %d.", srv.name, c.workers, srv.workerKind(), c.seed)
-	for _, part := range []func(context.Context) error{d.withoutLock, d.withLock, d.cutOff} {
+	for _, part := range []func(context.Context) error{d.withoutLock, d.withLock, d.cutOff, d.flush} {
 		if err := part(ctx); err != nil {
 			return err
 		}

@@ -45,7 +45,10 @@ func requireShown(t *testing.T, stdout string) {
 		`\d+ transfers in .* (\d|-).* (is missing|appeared from nowhere)\.\n`,
 		`\d+ transfers in [^\n]* 2000\.00 in all\.\n   Not a cent is missing`,
 		`A's context is cancelled: lock: hold "ledger": .*B has the lock, with fence 2.*refused, lock: write [^\n]*stale`,
-		`A was notified \d+\.\d ms before B acquired the lock\.\n\nAll checks passed`,
+		`A was notified \d+\.\d ms before B acquired the lock\.\n\n4\. `,
+		`FLUSHALL.*B is refused: [^\n]*grace period.*B is refused: [^\n]*held`,
+		`FLUSHALL.*restored its key`,
+		`never lost it\.\n\nAll checks passed`,
 	} {
 		require.Regexp(t, regexp.MustCompile("(?s)"+pattern), stdout)
 	}
@@ -106,6 +109,7 @@ func TestInterruptedRunFailsAndLeavesNothing(t *testing.T) {
 	t.Parallel()
 	for when, text := range map[string]string{
 		"while money is moved": "1. Without", "under the lock": "2. With", "while A is cut off": "Redis hangs",
+		"after the flush": "FLUSHALL",
 	} {
 		t.Run(when, func(t *testing.T) {
 			m, url := onMini(t)
