@@ -19,6 +19,7 @@ type instruments struct {
 	wait, hold, slack                     metric.Float64Histogram
 	refusals, losses, cleanups, fallbacks metric.Int64Counter
 	renewalFailures, releaseFailures      metric.Int64Counter
+	gracePeriodHits, restores             metric.Int64Counter
 	held, waiting                         metric.Int64UpDownCounter
 	oldestHold, oldestWait                metric.Float64ObservableGauge
 }
@@ -58,6 +59,9 @@ func (t *Telemetry) createInstruments() error {
 			"Acquisitions for which Redis refused queueing or pub/sub."),
 		renewalFailures: counter("lock.renewal.failures", "{renewal}", "Failed renewal attempts."),
 		releaseFailures: counter("lock.release.failures", "{lock}", "Releases that Redis did not confirm."),
+		gracePeriodHits: counter("lock.grace_period.hits", "{caller}",
+			"Acquisitions that a grace period delayed or refused."),
+		restores: counter("lock.restores", "{lock}", "Keys that Redis lost and a renewal restored."),
 
 		held:       gauge("lock.held", "{lock}", "Locks currently held."),
 		waiting:    gauge("lock.waiting", "{caller}", "Callers currently waiting for a lock."),
@@ -93,7 +97,9 @@ func (t *Telemetry) initGroup(group string) {
 	for _, cause := range []string{"gone", "deadline", "broken"} {
 		t.losses.Add(ctx, 0, t.attributes(group, errorKey.String(cause)))
 	}
-	for _, c := range []metric.Int64Counter{t.cleanups, t.fallbacks, t.renewalFailures, t.releaseFailures} {
+	for _, c := range []metric.Int64Counter{
+		t.cleanups, t.fallbacks, t.renewalFailures, t.releaseFailures, t.gracePeriodHits, t.restores,
+	} {
 		c.Add(ctx, 0, attrs)
 	}
 	t.held.Add(ctx, 0, attrs)
@@ -136,6 +142,10 @@ func (t *Telemetry) recordMetrics(e lock.Event) {
 		t.cleanups.Add(ctx, 1, attrs)
 	case lock.FellBack:
 		t.fallbacks.Add(ctx, 1, attrs)
+	case kindGracePeriod:
+		t.gracePeriodHits.Add(ctx, 1, attrs)
+	case kindRestored:
+		t.restores.Add(ctx, 1, attrs)
 	}
 }
 

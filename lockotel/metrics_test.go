@@ -41,8 +41,21 @@ func newTelemetry(t *testing.T, opts ...lockotel.Option) (*lockotel.Telemetry, f
 
 func TestNewExportsZeros(t *testing.T) {
 	_, collect := newTelemetry(t)
-	require.Len(t, collect(), 10, "all but the histograms")
+	require.Len(t, collect(), 12, "all but the histograms")
 	require.Len(t, collect()["lock.losses"].(metricdata.Sum[int64]).DataPoints, 3)
+}
+
+func TestObserveDataLoss(t *testing.T) {
+	telemetry, collect := newTelemetry(t)
+	for _, kind := range []lock.EventKind{lock.Waiting, lock.GracePeriod, lock.Restored, lock.Restored} {
+		telemetry.Observe(lock.Event{Kind: kind, Context: t.Context(), At: time.Now().Add(-time.Minute)})
+	}
+	for name, want := range map[string]int64{
+		"lock.grace_period.hits": 1, "lock.restores": 2, "lock.waiting": 1, "lock.held": 0,
+	} {
+		require.Equal(t, want, collect()[name].(metricdata.Sum[int64]).DataPoints[0].Value, name)
+	}
+	require.Positive(t, collect()["lock.oldest_wait"].(metricdata.Gauge[float64]).DataPoints[0].Value)
 }
 
 func TestHistogramBoundsFitUnit(t *testing.T) {

@@ -24,6 +24,7 @@ type Metrics struct {
 	waits, holds, slack                   *prometheus.HistogramVec
 	refusals, losses, cleanups, fallbacks *prometheus.CounterVec
 	renewalFailures, releaseFailures      *prometheus.CounterVec
+	gracePeriodHits, restores             *prometheus.CounterVec
 	held, waiting                         *prometheus.GaugeVec
 	oldestHold, oldestWait                *prometheus.Desc
 }
@@ -89,8 +90,11 @@ func New(opts ...Option) *Metrics {
 			"Background cleanups, by result: deleted, or expired (delete not confirmed).", "result"),
 		fallbacks: counter("lock_fallbacks_total",
 			"Acquisitions for which Redis refused queueing or pub/sub."),
-		held:    gauge("lock_held", "Locks currently held."),
-		waiting: gauge("lock_waiting", "Callers currently waiting for a lock."),
+		gracePeriodHits: counter("lock_grace_period_hits_total",
+			"Acquisitions that a grace period delayed or refused."),
+		restores: counter("lock_restores_total", "Keys that Redis lost and a renewal restored."),
+		held:     gauge("lock_held", "Locks currently held."),
+		waiting:  gauge("lock_waiting", "Callers currently waiting for a lock."),
 		oldestHold: prometheus.NewDesc("lock_oldest_hold_seconds",
 			"Age of the oldest current hold, excluding long-lived locks.", []string{"group"}, nil),
 		oldestWait: prometheus.NewDesc("lock_oldest_wait_seconds",
@@ -122,7 +126,9 @@ func (m *Metrics) initGroup(group string) {
 	for _, r := range []string{"deleted", "expired"} {
 		m.cleanups.WithLabelValues(r, group)
 	}
-	for _, c := range []*prometheus.CounterVec{m.renewalFailures, m.releaseFailures, m.fallbacks} {
+	for _, c := range []*prometheus.CounterVec{
+		m.renewalFailures, m.releaseFailures, m.fallbacks, m.gracePeriodHits, m.restores,
+	} {
 		c.WithLabelValues(group)
 	}
 	m.held.WithLabelValues(group)
@@ -170,6 +176,10 @@ func (m *Metrics) Observe(e lock.Event) {
 		m.cleanups.WithLabelValues(result, group).Inc()
 	case lock.FellBack:
 		m.fallbacks.WithLabelValues(group).Inc()
+	case kindGracePeriod:
+		m.gracePeriodHits.WithLabelValues(group).Inc()
+	case kindRestored:
+		m.restores.WithLabelValues(group).Inc()
 	}
 }
 
@@ -198,7 +208,7 @@ func cause(err error) string {
 func (m *Metrics) all() []prometheus.Collector {
 	return []prometheus.Collector{
 		m.waits, m.holds, m.slack, m.refusals, m.losses, m.renewalFailures, m.releaseFailures,
-		m.cleanups, m.fallbacks, m.held, m.waiting,
+		m.cleanups, m.fallbacks, m.gracePeriodHits, m.restores, m.held, m.waiting,
 	}
 }
 

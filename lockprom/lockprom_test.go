@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/VictoriaMetrics/metricsql"
@@ -27,6 +28,7 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/lockprom"
+	"github.com/lock/lock/locktest"
 )
 
 // observed runs some sections, and returns a registry with what was counted.
@@ -98,6 +100,28 @@ func TestMetricsSayWhatHasHappened(t *testing.T) {
 	series := scrape(t, registry)
 	require.Equal(t, 1.0, series["lock_losses_total/broken/job"])
 	require.Contains(t, series, "lock_losses_total/broken/tenant")
+}
+
+func TestObserveDataLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, store := lockprom.New(), locktest.New(t)
+		l := lock.NewWithStore(store, lock.WithObserver(m.Observe))
+		store.Fail(5, &lock.GracePeriodError{Remaining: time.Second})
+		require.ErrorIs(t, l.TryDo(t.Context(), "n", nil2), lock.ErrGracePeriod)
+		require.ErrorIs(t, l.Do(t.Context(), "n", func(ctx context.Context) error {
+			store.Fail(1000, lock.ErrNotReplicated)
+			return hang(ctx)
+		}), lock.ErrLost)
+		require.ErrorIs(t, l.TryDo(t.Context(), "other", nil2), lock.ErrNotReplicated)
+		store.Heal()
+		require.NoError(t, l.Wait(t.Context()))
+		m.Observe(lock.Event{Kind: lock.Restored})
+		require.Subset(t, scrape(t, m), map[string]float64{
+			"lock_grace_period_hits_total/": 2, "lock_restores_total/": 1,
+			"lock_refusals_total//error": 2, "lock_refusals_total//held": 0,
+			"lock_losses_total/deadline/": 1, "lock_held/": 0, "lock_waiting/": 0,
+		})
+	})
 }
 
 // known are the names of all time series.

@@ -19,6 +19,13 @@ const (
 	forgetAfter = time.Hour
 )
 
+// These equal lock.GracePeriod and lock.Restored, which the oldest supported
+// version of the library lacks.
+const (
+	kindGracePeriod lock.EventKind = "grace period"
+	kindRestored    lock.EventKind = "restored"
+)
+
 // durationBuckets are in seconds, and slackBuckets in fractions of the TTL.
 var (
 	durationBuckets = []float64{
@@ -108,7 +115,8 @@ func (t *tracker) track(e lock.Event, group string) {
 	renewBy := e.At.Add(2 * e.TTL)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if e.Kind != lock.FellBack && e.Kind != lock.CleanedUp { // these do not end a wait
+	switch e.Kind { // other kinds, including future ones, can occur during a wait
+	case lock.Granted, lock.Refused, lock.Renewed, lock.NotRenewed, lock.Released, lock.Lost:
 		delete(t.waits, e.ID)
 	}
 	switch e.Kind {

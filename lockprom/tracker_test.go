@@ -68,7 +68,7 @@ func TestNewExportsZeros(t *testing.T) {
 			require.Zero(t, value, key)
 			names[strings.Split(key, "/")[0]] = true
 		}
-		require.Len(t, names, 13)
+		require.Len(t, names, 15)
 	}
 }
 
@@ -150,6 +150,17 @@ func TestAgesRecoverFromDroppedEvents(t *testing.T) {
 		requireAges(t, m, time.Second, time.Second)
 		time.Sleep(time.Minute)
 		requireAges(t, m, 0, 0)
+	})
+}
+
+func TestAgesKeepWaitThroughOtherEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := lockprom.New()
+		for _, kind := range []lock.EventKind{lock.Waiting, lock.GracePeriod, "a future kind"} {
+			m.Observe(lock.Event{Kind: kind, ID: 1, At: time.Now()})
+		}
+		time.Sleep(time.Minute)
+		requireAges(t, m, 0, time.Minute)
 	})
 }
 
