@@ -20,7 +20,9 @@ const (
 	startupTimeout = 5 * time.Second
 )
 
-var errNotLeader = errors.New("another process leads")
+// A standby cannot tell a leader from a grace period or an outage, because
+// leader.Run waits through all of them.
+var errNotLeader = errors.New("another process leads, or no leader can be elected yet")
 
 // electionKey is the context key that marks the named lock as a leader election,
 // so that lockprom and lockotel do not report it as stuck. The type is unnamed
@@ -101,7 +103,7 @@ func (e *Elector) lead(ctx context.Context) error {
 // IsLeader returns nil if this process is the leader, and otherwise the reason
 // why not. It sends no command. During the campaign's first five seconds it
 // waits for the result of the first election, or for ctx to end, so that a job
-// due at startup is not skipped.
+// due at startup is not skipped. A grace period can outlast that wait.
 func (e *Elector) IsLeader(ctx context.Context) error {
 	if e.startup != nil {
 		select {
@@ -113,6 +115,7 @@ func (e *Elector) IsLeader(ctx context.Context) error {
 		return nil
 	}
 	if err := e.failed.Load(); err != nil {
+		logSkip(ctx, *err)
 		return *err
 	}
 	return errNotLeader

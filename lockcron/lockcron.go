@@ -7,12 +7,23 @@
 // holder's lease runs out, or while the leader is shutting down. For work that
 // must happen, schedule it more often and use [lock.Locker.Once] in the job.
 //
+// A run is also missed while too few replicas reply (lock.WithReplicas), and
+// during a grace period (lock.WithGracePeriod). The period starts when a command
+// notices the loss. So with [Locker] and no other lock traffic, the first run
+// after a restart of Redis is missed, however late it is due. [Campaign] notices
+// within a renewal interval, and is the better choice for infrequent jobs.
+//
+// gocron treats every error like a held lock, so this package logs the others
+// to slog.Default(), once for each skipped run.
+//
 // gocron does not cancel a job whose lock is lost. If that matters, call
 // [lock.Locker.Do] in the job.
 package lockcron
 
 import (
 	"context"
+	"errors"
+	"log/slog"
 
 	"github.com/go-co-op/gocron/v2"
 
@@ -27,13 +38,21 @@ func Locker(l *lock.Locker) gocron.Locker { return locker{l} }
 
 type locker struct{ *lock.Locker }
 
-// Lock returns an error if another process runs the job.
+// Lock returns an error if another process runs the job or locking fails.
 func (l locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 	lk, err := l.TryAcquire(ctx, job)
 	if err != nil {
+		logSkip(ctx, err)
 		return nil, err
 	}
 	return held{lk}, nil
+}
+
+// logSkip logs why a run is skipped, unless that is contention or a shutdown.
+func logSkip(ctx context.Context, err error) {
+	if !errors.Is(err, lock.ErrHeld) && !errors.Is(err, context.Canceled) {
+		slog.WarnContext(ctx, "lock: skipping a scheduled run", "error", err)
+	}
 }
 
 type held struct{ *lock.Lock }
