@@ -32,7 +32,7 @@ import (
 // returns nil, Run gives up leadership and returns nil. If lead fails or
 // leadership is lost, Run rejoins the election after a backoff of up to a
 // second. It returns an error only when ctx ends or Locker.Acquire fails
-// permanently.
+// permanently. It waits through a grace period or a lack of replicas.
 //
 // The context passed to lead is cancelled when ctx ends or leadership is lost,
 // and lead should then return promptly. Run ignores WithMaxWait. Errors from

@@ -65,6 +65,39 @@ func TestRunReturnsWhatWaitingDoesNotHeal(t *testing.T) {
 	require.ErrorIs(t, err, lock.ErrNoDefault)
 }
 
+func TestRunKeepsLeadingAfterFlush(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Replicate(t)
+		l, start, terms := w.Locker(t, lock.WithGracePeriod(testenv.TTL)), time.Now(), 0
+		require.NoError(t, leader.Run(t.Context(), l, "n", func(ctx context.Context) error {
+			require.GreaterOrEqual(t, time.Since(start), testenv.TTL, "the first use costs a period")
+			if terms++; terms == 1 {
+				w.Mini.FlushAll()
+			}
+			time.Sleep(2 * testenv.TTL)
+			return context.Cause(ctx)
+		}))
+		require.Equal(t, 1, terms)
+	})
+}
+
+func TestRunRejoinsWhenReplicaReturns(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		server := w.Replicate(t)
+		l, terms := w.Locker(t, lock.WithReplicas(1)), 0
+		require.NoError(t, leader.Run(t.Context(), l, "n", func(ctx context.Context) error {
+			require.EqualValues(t, 1, server.Replicas.Load())
+			if terms++; terms == 1 {
+				server.Replicas.Store(0)
+				time.AfterFunc(testenv.TTL+5*time.Second, func() { server.Replicas.Store(1) })
+				time.Sleep(testenv.TTL)
+			}
+			return context.Cause(ctx)
+		}))
+		require.Equal(t, 2, terms)
+	})
+}
+
 func TestWatchTellsWhoLeadsAndEachChange(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, watcher := w.Direct(t), w.Locker(t)
