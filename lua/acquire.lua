@@ -23,9 +23,6 @@ local token, ttl_ms, owner_suffix = ARGV[1], ARGV[2], ARGV[3]
 local fence_count, fence_mode, handover_token = ARGV[4], ARGV[5], ARGV[6]
 
 --@include lib/counter.lua
---@include lib/holder.lua
---@include lib/replica.lua
---@include lib/ttl.lua
 --@include lib/value.lua
 
 local value = redis.call('GET', lock_key)
@@ -41,6 +38,12 @@ if available then
   redis.call('SET', lock_key, token .. owner_suffix, 'PX', ttl_ms)
   return fence
 end
+
+-- Lua creates a script's functions on every run. These are included here so
+-- that a free lock does not pay for them.
+--@include lib/holder.lua
+--@include lib/replica.lua
+--@include lib/ttl.lua
 
 if is_held_by(value, token) then
   raise_ttl(lock_key, ttl_ms)

@@ -5,8 +5,8 @@ var durabilityMutants = []Mutant{
 	{
 		Name: "grace period ignores the replication ID",
 		File: "lua/lib/epoch.lua",
-		Old:  "stored_id == id and",
-		New:  "stored_id and",
+		Old:  "string.sub(stored, 1, #id) == id and",
+		New:  "",
 
 		Package: redisstore, Run: "TestGracePeriodKeepsHolder",
 	},
