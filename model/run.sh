@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Checks the models: without a switch the whole search has to find nothing, and with each it has to find an error.
 #
-#   model/run.sh          everything, in about three minutes
-#   model/run.sh quick    without the two largest searches, which take two thirds of that
+#   model/run.sh          everything, in about four minutes
+#   model/run.sh quick    without the two largest searches, which take half of that
 #   model/run.sh all      larger instances, and switches that are known to break nothing, too: some minutes
 #   model/run.sh traces   writes the counterexamples to model/traces, too
 #
@@ -29,6 +29,7 @@ rounds="$small -DFENCES=0"
 fences="$small -DRENEWS=0 -DTTL=2 -DUNEVEN=1"
 left="-DTOKENS_A=1 -DTOKENS_B=0 -DLEFT=1 -DFENCES=0"
 turns="-DSENDS_A=1"
+both="-DGRACE -DREPLICAS -DFLUSH"
 rows() {
   [ "$mode" = quick ] || cat << END
 redlock|-|$rounds|nothing
@@ -74,6 +75,29 @@ redlock|COUNTS_INSTALLS|$rounds|error
 redlock|INSTALLS_OVER_OTHERS|$rounds|error
 redlock|DELETES_BEFORE_ACQUIRES|$left|error
 redlock|DELETES_BEFORE_INSTALLS|$left|error
+durability|-|-DGRACE -DFLUSH -DRESTART -DTICKETS -DWAITERS=2 -DTTL=3|nothing
+durability|-|-DREPLICAS -DFAILOVER -DTICKETS -DFENCES=4|nothing
+durability|-|-DREPLICAS -DSPLIT -DTOKENS=2 -DFENCES=3|nothing
+durability|-|$both -DRESTART -DFAILOVER|nothing
+durability|-|$both -DSPLIT -DTOKENS=2|nothing
+durability|NO_OPTION|-DFLUSH|error
+durability|GRACE_ALONE|-DGRACE -DSPLIT|error
+durability|REPLICAS_ALONE|-DREPLICAS -DFLUSH|error
+durability|LEASE_TOO_LONG|-DGRACE -DFLUSH|error
+durability|IGNORES_ID|-DGRACE -DRESTART|error
+durability|PERIOD_NOT_RESTARTED|-DGRACE -DRESTART|error
+durability|TRUSTS_MESSAGE|-DGRACE -DRESTART|error
+durability|TRUSTS_UNREPLICATED|-DREPLICAS -DFAILOVER|error
+durability|OWN_IN_PERIOD|-DGRACE -DRESTART|error
+durability|TICKET_IN_PERIOD|-DGRACE -DRESTART -DTICKETS|error
+durability|RESTORES_OVER_ANY|-DGRACE -DFLUSH|error
+durability|WAITS_WITHOUT_WRITE|-DREPLICAS -DFAILOVER|error
+durability|RENEWS_WITHOUT_WAIT|-DREPLICAS -DSPLIT|error
+durability|RESERVES_WITHOUT_WAIT|-DREPLICAS -DFAILOVER -DFENCES=4|error
+durability|TOO_FEW_REPLICAS|-DREPLICAS -DFAILOVER|error
+durability|CONFIRMS_BY_RENEWAL|-DREPLICAS -DFAILOVER -DFENCES=4|error
+durability|TICKET_USED_TWICE|-DGRACE -DRESTART -DTICKETS|error
+durability|HOLDER_SURVIVES|-DGRACE -DFLUSH|error
 END
   [ "$mode" != all ] || cat << END
 lock|-|-DCOPIES=1 -DWRITES=0 -DEXTENDS=0|nothing
@@ -98,6 +122,8 @@ one() {
   [ "$switch" = - ] || flags="$flags -D$switch"
   how="-O2"
   [ "$expected" = nothing ] || how="-O1 -DBFS"
+  # These searches are so short that optimizing costs more than it saves.
+  [ "$model/$expected" != durability/error ] || how="-O0 -DBFS"
   # shellcheck disable=SC2086 # flags are several words
   spin -a $flags "$model.pml" > spin.out 2>&1 && "$CC" -w $how -DSAFETY -DMEMLIM=3000 -o pan pan.c > cc.out 2>&1 \
     && timeout 600 ./pan -m1000000 -w23 > pan.out 2>&1 || true
@@ -114,7 +140,7 @@ one() {
   states=$(awk '/states, stored/ {print $1}' pan.out)
   depth=$(sed -n 's/.*depth reached \([0-9]*\).*/\1/p' pan.out | tail -1)
   seconds=$(sed -n 's/.*elapsed time \([0-9.]*\).*/\1/p' pan.out)
-  printf '%-8s %-24s %-42s %9s %6s %6s  %s\n' "$model" "$switch" "${instance//-D/}" "$states" "$depth" "$seconds" "$result" > row
+  printf '%-10s %-24s %-44s %9s %6s %6s  %s\n' "$model" "$switch" "${instance//-D/}" "$states" "$depth" "$seconds" "$result" > row
   [ "$found" = "$expected" ] || tail -q -n 5 spin.out cc.out pan.out >> row
   [ "$found" != error ] || trace > trace.txt
   rm -f pan
@@ -133,7 +159,7 @@ trace() {
 export -f one trace
 export dir
 began=$SECONDS
-printf '%-8s %-24s %-42s %9s %6s %6s  %s\n' model switch instance states depth seconds result
+printf '%-10s %-24s %-44s %9s %6s %6s  %s\n' model switch instance states depth seconds result
 list | awk '{print NR; print}' | xargs -d '\n' -n 2 -P "$jobs" bash -c 'set -euo pipefail; one "$@"' one
 count=$(list | wc -l)
 for ((i = 1; i <= count; i++)); do cat "$dir/$i/row"; done
