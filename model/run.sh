@@ -103,6 +103,8 @@ END
 lock|-|-DCOPIES=1 -DWRITES=0 -DEXTENDS=0|nothing
 queue|-|$turns -DTTL=4|nothing
 queue|-|-DRENEWS=1|nothing
+durability|-|$both -DRESTART -DSPLIT -DTOKENS=2|nothing
+durability|-|$both -DSPLIT -DTICKETS|nothing
 redlock|COUNTS_WHEN_INSTALLED|$rounds|nothing
 redlock|BACK_WITHOUT_MAX|$fences|nothing
 END
