@@ -61,7 +61,7 @@ func checkReplicas(ctx context.Context, c redis.UniversalClient, replicas string
 		f.Why = "Needed if the server has replicas; their number is unknown."
 	default:
 		f.Why = "Needed: without it, a holder can keep its lock on the old primary after a failover."
-		f.Do = "Count every replica that can be promoted. For those connected now: " +
+		f.Do = "Count every attached replica. For those connected now: " +
 			"lock run --replicas " + replicas + "."
 	}
 	if err := c.Do(ctx, "wait", 0, 1).Err(); err != nil {
