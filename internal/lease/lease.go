@@ -213,9 +213,10 @@ func (l *Lease) Check(suspended time.Duration) {
 }
 
 // checkLocked implements Check. The monotonic clock omits suspensions, so any
-// since the command that set the deadline count against the time left.
+// since the command that set the deadline count against the time left. Both
+// totals may be lower bounds, so their difference can be negative.
 func (l *Lease) checkLocked(suspended time.Duration) {
-	if l.ended == nil && time.Until(l.deadline) <= suspended-l.suspended {
+	if l.ended == nil && time.Until(l.deadline) <= max(suspended-l.suspended, 0) {
 		l.loseLocked(l.expiryErrorLocked())
 	}
 }

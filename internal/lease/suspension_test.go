@@ -283,3 +283,13 @@ func TestReleaseReportsSuspensionDetectedInFlight(t *testing.T) {
 		})
 	}
 }
+
+func TestSuspensionErrorDoesNotExtendLease(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t), "job")
+		w.Proxy.Silence()
+		testenv.Suspend(lk, -time.Millisecond) // a later lower bound may be the lower one
+		time.Sleep(time.Until(lk.Deadline()))
+		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
+	})
+}
