@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,7 +26,8 @@ const routeSlack = 25 * time.Millisecond
 
 // leaseTerms must be equal on both sides for a local handoff.
 type leaseTerms struct {
-	ttl                             time.Duration
+	ttl, grace                      time.Duration
+	replicas                        int
 	fenced, clockFenced, noHandoffs bool
 	owner                           string
 }
@@ -72,6 +74,9 @@ func runCell(t *testing.T, store routeStore, route lockRoute, mix optionMix) {
 	var minHold bool
 	synctest.Test(t, func(t *testing.T) {
 		c := newCell(t, store, route, mix)
+		if c.checkRefusal(c.waiter, mix.waiter) || c.checkRefusal(c.holder, mix.holder) {
+			return
+		}
 		minHold = c.holder.minHold > 0 || c.waiter.minHold > 0
 		c.run(true)
 	})
@@ -103,12 +108,60 @@ func newCell(t *testing.T, store routeStore, route lockRoute, mix optionMix) *ce
 		return o.group != keyGroup && o.group != "fence"
 	})
 	c.rival = newActor("rival", store.newLocker(clients, memory), shared)
+	if c.hasGrace() || c.holder.replicas > 0 || c.waiter.replicas > 0 {
+		for _, server := range c.servers {
+			testenv.Replicate(t, server)
+		}
+	}
 	return c
+}
+
+func (c *cell) hasGrace() bool { return c.holder.grace > 0 || c.waiter.grace > 0 }
+
+// checkRefusal reports whether the store lacks one of a's options. If so, the
+// route must fail at once, name the option and change nothing.
+func (c *cell) checkRefusal(a *actor, options []routeOption) bool {
+	i := slices.IndexFunc(options, func(o routeOption) bool {
+		return slices.Contains(c.store.refuses, o.name)
+	})
+	if i < 0 {
+		return false
+	}
+	t, ctx := c.t, c.t.Context()
+	var held lock.Locks
+	for c.route.wait > 0 && len(held) < c.store.permits {
+		held = append(held, c.acquire(c.rival.Locker, c.contested))
+	}
+	var err error
+	start := time.Now()
+	if c.route.ticket && c.store.handover {
+		ticket := testenv.Must(c.acquire(c.rival.Locker, c.contested).Handover(ctx))
+		_, err = a.Resume(ctx, ticket)
+		require.NoError(t, c.rival.ReleaseTicket(ctx, ticket), "the ticket is unused")
+	} else {
+		err = c.do(testenv.Within(t), a, succeed)
+	}
+	require.ErrorIs(t, err, errors.ErrUnsupported)
+	require.ErrorContains(t, err, "With"+options[i].name)
+	require.Zero(t, time.Since(start))
+	require.NoError(t, held.Release(ctx))
+	c.checkNothingLeft()
+	return true
+}
+
+// awaitFirstGracePeriod starts the period of a new server, and waits it out.
+func (c *cell) awaitFirstGracePeriod() {
+	_, err := c.rival.With(lock.WithGracePeriod(routeGrace)).TryAcquire(c.t.Context(), c.contested)
+	require.ErrorIs(c.t, err, lock.ErrGracePeriod)
+	advanceTo(time.Now().Add(routeGrace))
 }
 
 // run follows the waiter's lock from the grant until the name is free again.
 func (c *cell) run(long bool) {
 	t := c.t
+	if c.hasGrace() && len(c.servers) > 0 {
+		c.awaitFirstGracePeriod()
+	}
 	var spare lock.Locks // occupy all permits of a semaphore but one
 	for _, name := range slices.Repeat(c.route.names, c.store.permits-1) {
 		spare = append(spare, c.acquire(c.rival.With(lock.WithTTL(24*time.Hour)), name))
@@ -174,11 +227,15 @@ func (c *cell) obtain(fn func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	giveUp := time.AfterFunc(5*time.Second, cancel)
-	section := func(ctx context.Context) error { giveUp.Stop(); return fn(ctx) }
+	return c.do(ctx, c.waiter, func(ctx context.Context) error { giveUp.Stop(); return fn(ctx) })
+}
+
+// do runs section while a holds the names of the route.
+func (c *cell) do(ctx context.Context, a *actor, section func(context.Context) error) error {
 	if len(c.route.names) > 1 {
-		return c.waiter.DoAll(ctx, c.route.names, section)
+		return a.DoAll(ctx, c.route.names, section)
 	}
-	return c.waiter.Do(ctx, c.contested, section)
+	return a.Do(ctx, c.contested, section)
 }
 
 // releaseToWaiter runs in a goroutine of its own while the waiter is blocked.
@@ -298,13 +355,17 @@ func (c *cell) checkFree() {
 	}
 }
 
-// checkNothingLeft allows only fence counters. locktest.Memory checks itself.
+// checkNothingLeft allows only fence counters and the epoch key.
+// locktest.Memory checks itself.
 func (c *cell) checkNothingLeft() {
 	for _, a := range []*actor{c.holder, c.waiter, c.rival} {
 		testenv.Settle(c.t, a.Locker)
 	}
 	for _, server := range c.servers {
 		for _, key := range server.Keys() {
+			if c.hasGrace() && strings.HasSuffix(key, "queue:epoch") {
+				continue
+			}
 			require.True(c.t, c.holder.fenced || c.waiter.fenced, "%s is left", key)
 			require.Contains(c.t, key, "fence", "a key is left")
 			require.Contains(c.t, key, c.waiter.prefix)

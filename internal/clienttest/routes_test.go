@@ -63,6 +63,13 @@ var routeOptions = []routeOption{
 	{"LongTTL", "ttl", func(a *actor) lock.Option {
 		return lock.WithTTL(expect(&a.ttl, time.Hour))
 	}},
+	{"GracePeriod", "grace", func(a *actor) lock.Option {
+		a.ttl = min(a.ttl, routeGrace)
+		return lock.WithGracePeriod(expect(&a.grace, routeGrace))
+	}},
+	{"Replicas", "replicas", func(a *actor) lock.Option {
+		return lock.WithReplicas(expect(&a.replicas, 1))
+	}},
 	{"MaxHoldBelowTTL", "maxHold", func(a *actor) lock.Option {
 		return lock.WithMaxHold(expect(&a.maxHold, a.ttl/10))
 	}},
@@ -100,6 +107,10 @@ var routeOptions = []routeOption{
 		return lock.WithKey(func(name string) string { return "mutex/" + name })
 	}},
 }
+
+// routeGrace caps every TTL but ShortTTL. Fairness windows recur every two
+// seconds, so waiting it out does not move a route into one.
+const routeGrace = 4 * time.Second
 
 // keyGroup holds the options on which all Lockers must agree to share a lock.
 const keyGroup = "key"
@@ -148,6 +159,7 @@ type routeStore struct {
 	queues    bool // waiting processes are queued
 	handoff   bool
 	handover  bool
+	refuses   []string // names of unsupported options
 	newLocker func(clients []redis.UniversalClient, memory *locktest.Memory) *lock.Locker
 }
 
@@ -160,12 +172,14 @@ var routeStores = []routeStore{
 	},
 	{
 		name: "semaphore", servers: 1, permits: 2, queues: true, handover: true,
+		refuses: []string{"GracePeriod"},
 		newLocker: func(c []redis.UniversalClient, _ *locktest.Memory) *lock.Locker {
 			return semaphore.New(c[0], 2)
 		},
 	},
 	{
 		name: "redlock", servers: 3, permits: 1, queues: true, handoff: true,
+		refuses: []string{"GracePeriod", "Replicas"},
 		newLocker: func(c []redis.UniversalClient, _ *locktest.Memory) *lock.Locker {
 			return redlock.New(c)
 		},

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/alicebob/miniredis/v2"
 	"github.com/alicebob/miniredis/v2/server"
 	"github.com/stretchr/testify/require"
 
@@ -21,10 +22,16 @@ type Replication struct {
 // replica.
 func (w *World) Replicate(t *testing.T) *Replication {
 	t.Helper()
-	require.NoError(t, redistest.MiniClient(t, w.Mini).Ping(t.Context()).Err()) // starts the server
+	return Replicate(t, w.Mini)
+}
+
+// Replicate is [World.Replicate] for a server outside a World.
+func Replicate(t *testing.T, m *miniredis.Miniredis) *Replication {
+	t.Helper()
+	require.NoError(t, redistest.MiniClient(t, m).Ping(t.Context()).Err()) // starts the server
 	r := new(Replication)
 	r.Replicas.Store(1)
-	w.Mini.Server().SetPreHook(func(peer *server.Peer, command string, _ ...string) bool {
+	m.Server().SetPreHook(func(peer *server.Peer, command string, _ ...string) bool {
 		switch command {
 		case "INFO":
 			peer.WriteBulk(fmt.Sprintf("role:master\r\nmaster_replid:%040x\r\n", r.ID.Load()))
