@@ -1,0 +1,78 @@
+package clienttest_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/semaphore"
+)
+
+// Only the first shard has a replica, so a WAIT on the wrong shard gives the
+// wrong result. The subtests share the cluster, which takes seconds to start.
+func TestReplicasOnCluster(t *testing.T) {
+	t.Parallel()
+	const replicated, replicated2, unreplicated = "{b}", "{c}", "{d}"
+	cluster := redistest.StartCluster(t, redistest.Redis8, 2)
+	primary, lone := cluster.Servers[0], cluster.Servers[1]
+	require.Same(t, primary, owner(t, cluster, replicated))
+	require.Same(t, primary, owner(t, cluster, replicated2))
+	require.Same(t, lone, owner(t, cluster, unreplicated))
+	replica := cluster.StartReplica(t, primary)
+	l := lock.New(cluster.Client(t), withReplica, lock.WithTTL(time.Minute))
+
+	t.Run("WAIT reaches the primary of the key", func(t *testing.T) {
+		wrapped := lock.New(&houseClient{cluster.Client(t)}, withReplica)
+		for _, l := range []*lock.Locker{l, wrapped, semaphore.New(cluster.Client(t), 2, withReplica)} {
+			admin := lone.Client(t)
+			require.NoError(t, admin.ConfigResetStat(t.Context()).Err())
+			for range 10 {
+				require.NoError(t, l.Do(testenv.Within(t), replicated, succeed))
+			}
+			stats := testenv.Must(admin.Info(t.Context(), "commandstats").Result())
+			require.NotContains(t, stats, "cmdstat_wait")
+			require.ErrorIs(t, l.TryDo(t.Context(), unreplicated, succeed), lock.ErrNotReplicated)
+		}
+		requireNoKeys(t, primary, lone)
+	})
+
+	t.Run("DoAll", func(t *testing.T) {
+		for _, names := range [][]string{{replicated, replicated + "x"}, {replicated, replicated2}} {
+			require.NoError(t, l.DoAll(testenv.Within(t), names, succeed))
+		}
+		for _, names := range [][]string{{unreplicated, unreplicated + "x"}, {replicated, unreplicated}} {
+			err := l.With(lock.WithMaxWait(time.Second)).DoAll(t.Context(), names, succeed)
+			require.ErrorIs(t, err, lock.ErrNotReplicated)
+		}
+		testenv.Settle(t, l)
+		requireNoKeys(t, primary, lone)
+	})
+
+	t.Run("key-rewriting hook", func(t *testing.T) {
+		rdb := cluster.Client(t)
+		rdb.AddHook(testenv.Hook(tenant))
+		hooked := lock.New(rdb, withReplica)
+		for _, names := range [][]string{{replicated}, {replicated, replicated + "x"}} {
+			err := hooked.DoAll(testenv.Within(t), names, succeed)
+			require.ErrorIs(t, err, errors.ErrUnsupported)
+			require.ErrorContains(t, err, "rewrites keys")
+		}
+		requireNoKeys(t, primary, lone)
+	})
+
+	t.Run("switchover", func(t *testing.T) {
+		lk := acquireReplicated(t, l, replicated)
+		stale := lock.New(cluster.Client(t), withReplica)
+		require.NoError(t, stale.Do(testenv.Within(t), replicated2, succeed)) // loads the slot map
+		replica.Switchover(t)
+		awaitExtend(t, lk)
+		testenv.Release(t, lk)
+		requireFollowsReplica(t, stale, replicated2, primary)
+		requireNoKeys(t, replica, lone)
+	})
+}

@@ -1,0 +1,86 @@
+package redistest
+
+import (
+	"context"
+	"errors"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// StartReplica runs a replica of s until the test ends, and returns once it
+// acknowledges writes.
+func (s *Server) StartReplica(tb testing.TB) *Server {
+	tb.Helper()
+	host, port, _ := net.SplitHostPort(s.addr)
+	replica := Start(tb, s.Kind, "--replicaof", host+" "+port)
+	s.AwaitReplica(tb)
+	return replica
+}
+
+// StartReplica is [Server.StartReplica] for a primary of the cluster. The
+// replica is not added to c.Servers.
+func (c *Cluster) StartReplica(tb testing.TB, primary *Server) *Server {
+	tb.Helper()
+	replica := StartNode(tb, primary.Kind)
+	host, port, _ := net.SplitHostPort(replica.addr)
+	for _, s := range c.Servers {
+		await(tb, func(ctx context.Context) error {
+			return s.do(ctx, "CLUSTER", "MEET", host, port, replica.BusPort())
+		})
+	}
+	id := primary.Client(tb).ClusterMyID(tb.Context()).Val()
+	await(tb, func(ctx context.Context) error { return replica.do(ctx, "CLUSTER", "REPLICATE", id) })
+	for _, s := range c.Servers { // a primary votes only for a replica that it knows
+		await(tb, func(ctx context.Context) error {
+			known, err := s.command(ctx, "CLUSTER", "REPLICAS", id).Slice()
+			if err == nil && len(known) == 0 {
+				err = errors.New(s.addr + " does not know the replica")
+			}
+			return err
+		})
+	}
+	primary.AwaitReplica(tb)
+	return replica
+}
+
+// Switchover makes s, a replica in a cluster, swap roles with its primary
+// without losing writes.
+func (s *Server) Switchover(tb testing.TB) {
+	tb.Helper()
+	await(tb, func(ctx context.Context) error { return s.do(ctx, "CLUSTER", "FAILOVER") })
+	await(tb, func(ctx context.Context) error { return s.sees(ctx, "role:master") })
+	s.AwaitReplica(tb)
+}
+
+// AwaitReplica returns once a replica has acknowledged all writes to s so far.
+// It needs Redis 7 or later.
+func (s *Server) AwaitReplica(tb testing.TB) {
+	tb.Helper()
+	client := s.Client(tb, func(o *redis.Options) { o.PoolSize = 1 })
+	await(tb, func(ctx context.Context) error { return s.sees(ctx, "state=online") })
+	await(tb, func(ctx context.Context) error {
+		// WAIT needs a write on its connection. This one has no key, so it suits
+		// any node of a cluster.
+		if err := client.FunctionFlush(ctx).Err(); err != nil {
+			return err
+		}
+		n, err := client.Wait(ctx, 1, time.Second).Result()
+		if err == nil && n == 0 {
+			err = errors.New(s.addr + " has no replica that acknowledges writes")
+		}
+		return err
+	})
+}
+
+// await calls try until it succeeds, and fails the test after waitLimit.
+func await(tb testing.TB, try func(context.Context) error) {
+	tb.Helper()
+	ctx, stop := context.WithTimeout(context.Background(), waitLimit)
+	defer stop()
+	if err := poll(ctx, func() error { return try(ctx) }); err != nil {
+		tb.Fatal("redistest:", err)
+	}
+}
