@@ -2,6 +2,7 @@ package clienttest_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"regexp"
@@ -73,8 +74,16 @@ func restrictedServer(
 ) (admin *redis.Client, client func(*testing.T) redis.UniversalClient) {
 	t.Helper()
 	server := redistest.Start(t, kind)
+	return server.Client(t), restrictedClients(t, server, rules)
+}
+
+// restrictedClients returns a source of clients with only the given rules.
+func restrictedClients(
+	t *testing.T, server *redistest.Server, rules []string,
+) func(*testing.T) redis.UniversalClient {
+	t.Helper()
 	name, password := restrictedUser(t, server, rules)
-	return server.Client(t), func(t *testing.T) redis.UniversalClient {
+	return func(t *testing.T) redis.UniversalClient {
 		return server.Client(t, func(o *redis.Options) {
 			o.Username, o.Password = name, password
 			// Keep go-redis's optional CLIENT commands out of the ACL log.
@@ -92,7 +101,7 @@ func TestDocumentedACLOnSingleServer(t *testing.T) {
 
 func TestDocumentedACLOnRedis6(t *testing.T) {
 	t.Parallel()
-	rules := conformanceACL(t, "", "Notifications without sharded pub/sub (Redis 6.2)")
+	rules := conformanceACL(t, "", notifications(redistest.Redis6))
 	admin, client := restrictedServer(t, redistest.Redis6, rules)
 	locktest.Run(t, func(*testing.T) locktest.Backend { return locktest.OnRedis(admin, client) })
 }
@@ -168,6 +177,54 @@ func TestDocumentedACLNeedsOnlyPrefix(t *testing.T) {
 		testenv.Release(t, held)
 		require.NoError(t, <-done)
 	}
+}
+
+func TestDocumentedACLWithGracePeriod(t *testing.T) {
+	t.Parallel()
+	for _, kind := range redistest.Kinds() {
+		t.Run(string(kind), func(t *testing.T) {
+			t.Parallel()
+			const grace = 3 * time.Second
+			admin, client := restrictedServer(t, kind, documentedACL(t,
+				[]string{"app1:"}, []string{""}, "Locks", "Wait queue", notifications(kind), "Grace period"))
+			l := lock.New(client(t), lock.WithPrefix("app1:"), lock.WithGracePeriod(grace))
+			lk := testenv.Acquire(t, l, "n")
+			require.NoError(t, admin.FlushAll(t.Context()).Err())
+			require.NoError(t, lk.Extend(t.Context(), grace), "the key is restored")
+			testenv.Release(t, lk)
+		})
+	}
+}
+
+// notifications returns the row of the permissions table that kind needs.
+func notifications(kind redistest.Kind) string {
+	if kind == redistest.Redis6 {
+		return "Notifications without sharded pub/sub (Redis 6.2)"
+	}
+	return "Notifications"
+}
+
+func TestDocumentedACLRestoresInfoAfterDangerous(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Redis7)
+	rules, grace := []string{"~lock:*", "~queue:*", "+@all", "-@dangerous"}, lock.WithGracePeriod(time.Minute)
+	err := lock.New(testenv.User(t, server, "denied", rules...), grace).Do(testenv.Within(t), "n", succeed)
+	require.ErrorIs(t, err, errors.ErrUnsupported)
+	require.ErrorContains(t, err, "INFO")
+
+	rules = append(rules, documentedACL(t, []string{""}, []string{""}, "Grace period")...)
+	err = lock.New(testenv.User(t, server, "app", rules...), grace).TryDo(t.Context(), "n", succeed)
+	require.ErrorIs(t, err, lock.ErrGracePeriod)
+}
+
+func TestDocumentedACLWithReplicas(t *testing.T) {
+	t.Parallel()
+	primary, _ := startReplicated(t)
+	client := restrictedClients(t, primary, documentedACL(t,
+		[]string{""}, []string{""}, "Locks", "Wait queue", "Notifications", "Replicas"))
+	lk := acquireReplicated(t, lock.New(client(t), withReplica), "n")
+	awaitExtend(t, lk)
+	testenv.Release(t, lk)
 }
 
 func TestDocumentedACLRefusesOtherPrefix(t *testing.T) {
