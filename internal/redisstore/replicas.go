@@ -94,7 +94,7 @@ func (res *acquireResult) applyWait() error {
 }
 
 var errKeyRewritten = unsupported("WithReplicas",
-	errors.New("a hook of the cluster client rewrites keys; use WithPrefix instead"))
+	errors.New("a wrapper or a hook of the cluster client rewrites keys; use WithPrefix instead"))
 
 // confirm repeats each successful acquire with a WAIT, and sets failures[i] if
 // that fails. The primary may have changed in between, so the epoch is checked
@@ -126,6 +126,8 @@ func (s *Store) confirm(
 	for k, i := range indexes {
 		reply, err := s.readPipelined(&sets[k], errs[k], &repeats[k])
 		switch {
+		case errs[k] == nil && sets[k].Key() != results[i].message.Key():
+			failures[i] = errKeyRewritten
 		case err == nil:
 			first := &results[i].reply
 			first.Fence, first.WasFree = reply.Fence, !first.AlreadyOurs

@@ -190,7 +190,7 @@ func TestReplicasDoNotBypassWrapper(t *testing.T) {
 		l := lock.New(renamer{w.Client}, withReplica)
 		require.ErrorIs(t, l.TryDo(t.Context(), "job", nothing), lock.ErrHeld)
 		testenv.Release(t, lk)
-		require.ErrorIs(t, l.TryDo(t.Context(), "job", nothing), lock.ErrNotReplicated)
+		require.ErrorIs(t, l.TryDo(t.Context(), "job", nothing), errors.ErrUnsupported)
 		require.NoError(t, l.TryDo(t.Context(), "other", nothing))
 		require.Empty(t, w.Mini.Keys())
 	})
