@@ -1,0 +1,180 @@
+package integration
+
+import (
+	"flag"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"text/tabwriter"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+)
+
+var lossyCount = flag.Int("lossy", 1,
+	"minimum number of lossy faults that the options must withstand, spread over all cases")
+
+// protection is a choice of the options under test.
+type protection string
+
+const (
+	unprotected  protection = "none"
+	graceOnly    protection = "grace"
+	replicasOnly protection = "replicas"
+	bothOptions  protection = "both"
+)
+
+func (p protection) options(ttl time.Duration) (opts []lock.Option) {
+	if p == graceOnly || p == bothOptions {
+		opts = append(opts, lock.WithGracePeriod(ttl))
+	}
+	if p == replicasOnly || p == bothOptions {
+		opts = append(opts, lock.WithReplicas(1))
+	}
+	return opts
+}
+
+// expectation is what the trials of a case must show.
+type expectation int
+
+const (
+	wantOverlap   expectation = iota // a control: some trial has two holders
+	wantExclusive                    // no trial has
+	wantKept                         // also, some holder keeps a lock
+	wantRestored                     // also, some holder keeps all by restoring keys
+)
+
+type lossyCase struct {
+	name    string
+	fault   lossyFault
+	options protection
+	want    expectation
+}
+
+var lossyCases = []lossyCase{
+	{"flush", flushOnce, unprotected, wantOverlap},
+	{"flush", flushOnce, graceOnly, wantRestored},
+	{"flush twice", flushTwice, unprotected, wantOverlap},
+	{"flush twice", flushTwice, bothOptions, wantRestored},
+	{"empty restart", restartEmpty, unprotected, wantOverlap},
+	{"empty restart", restartEmpty, graceOnly, wantRestored},
+	{"snapshot restart", restartFromSnapshot, unprotected, wantOverlap},
+	{"snapshot restart", restartFromSnapshot, graceOnly, wantRestored},
+	{"Sentinel failover", crashSentinelPrimary, unprotected, wantOverlap},
+	{"Sentinel failover", crashSentinelPrimary, graceOnly, wantRestored},
+	{"Sentinel failover", crashSentinelPrimary, replicasOnly, wantKept},
+	{"Sentinel failover", crashSentinelPrimary, bothOptions, wantKept},
+	{"Cluster failover", crashClusterPrimary, unprotected, wantOverlap},
+	{"Cluster failover", crashClusterPrimary, graceOnly, wantRestored},
+	{"Cluster failover", crashClusterPrimary, replicasOnly, wantKept},
+	{"Cluster failover", crashClusterPrimary, bothOptions, wantKept},
+	{"partitioned primary", partitionPrimary, unprotected, wantOverlap},
+	{"partitioned primary", partitionPrimary, graceOnly, wantOverlap},
+	{"partitioned primary", partitionPrimary, replicasOnly, wantExclusive},
+	{"partitioned primary", partitionPrimary, bothOptions, wantExclusive},
+}
+
+// TestLossyFaults checks that WithGracePeriod and WithReplicas keep locks
+// exclusive under faults that give two holders without them.
+func TestLossyFaults(t *testing.T) {
+	protected := 0
+	for _, c := range lossyCases {
+		if c.want != wantOverlap {
+			protected++
+		}
+	}
+	perCase := (*lossyCount + protected - 1) / protected
+
+	results := make([][]trialResult, len(lossyCases))
+	var wg sync.WaitGroup // trials mostly sleep, so -parallel should not limit them
+	for i, c := range lossyCases {
+		wg.Go(func() {
+			t.Run(c.name+"/"+string(c.options), func(t *testing.T) {
+				// Spreads the CPU load of starting servers. The last cases take longest.
+				time.Sleep(time.Duration(len(lossyCases)-1-i) * time.Second)
+				results[i] = c.run(t, perCase)
+			})
+		})
+	}
+	wg.Wait()
+	t.Log("\n" + lossyTable(results))
+}
+
+// run returns the results of n faults that hit a valid holder, or half as many
+// for a control. Overlaps and kept locks depend on timing, so it then goes on
+// until it has seen what c wants.
+func (c lossyCase) run(t *testing.T, n int) (results []trialResult) {
+	const spareTrials = 20
+	concurrency := 2
+	if c.want == wantOverlap {
+		n, concurrency = (n+1)/2, 1
+	}
+	done := func() bool { return len(results) >= n && slices.ContainsFunc(results, c.want.shownBy) }
+	for trials := 0; !done() && !t.Failed(); trials += concurrency {
+		require.Less(t, trials, n+spareTrials, "too few faults had the expected effect: %+v", results)
+		batch := make([]trialResult, concurrency)
+		var wg sync.WaitGroup
+		for i := range batch {
+			wg.Go(func() {
+				t.Run(strconv.Itoa(trials+i), func(t *testing.T) { batch[i] = c.runOnce(t) })
+			})
+		}
+		wg.Wait()
+		batch = slices.DeleteFunc(batch, func(r trialResult) bool { return r.held == 0 })
+		results = append(results, batch...)
+	}
+	return results
+}
+
+func (c lossyCase) runOnce(t *testing.T) trialResult {
+	r := runTrial(t, c.fault(t), c.options)
+	if c.want != wantOverlap {
+		assert.Empty(t, r.overlaps)
+	}
+	if r.held == 0 {
+		t.Log("not counted: the holder's leases ended before the fault")
+	}
+	return r
+}
+
+func (e expectation) shownBy(r trialResult) bool {
+	switch e {
+	case wantOverlap:
+		return len(r.overlaps) > 0
+	case wantKept:
+		return r.kept > 0
+	case wantRestored:
+		return r.restored > 0 && r.kept == holderLocks
+	}
+	return true
+}
+
+// lossyTable formats the results of each case that ran.
+func lossyTable(results [][]trialResult) string {
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "fault\toptions\tfaults\twith overlap\tlocks kept\tpause: median\tmax")
+	for i, c := range lossyCases {
+		var overlapped, held, kept int
+		var pauses []time.Duration
+		for _, r := range results[i] {
+			overlapped += min(len(r.overlaps), 1)
+			held += r.held
+			kept += r.kept
+			pauses = append(pauses, r.pause)
+		}
+		slices.Sort(pauses)
+		if n := len(pauses); n > 0 {
+			fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%d/%d\t%.1f s\t%.1f s\n", c.name, c.options,
+				n, overlapped, kept, held, pauses[n/2].Seconds(), pauses[n-1].Seconds())
+		}
+	}
+	_ = w.Flush() // a Builder cannot fail
+	return b.String()
+}
