@@ -123,6 +123,7 @@ func crashSentinelPrimary(t *testing.T) *deployment {
 				})
 			}
 			s.AwaitFailover(t, old)
+			downAfter(time.Hour) // after a second failover, next could not replicate
 			free()
 			old.Restart(t)
 			replicate(t, next, old) // Sentinel would take several seconds

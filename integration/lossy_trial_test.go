@@ -121,6 +121,12 @@ func runTrial(t *testing.T, d *deployment, p protection) (r trialResult) {
 	injected := time.Now()
 	d.inject()
 	tr.resetGrants()
+	defer func() {
+		if t.Failed() {
+			t.Log("old primary:", ask(t, d.before, "INFO", "replication"))
+			t.Log("new primary:", ask(t, d.after, "INFO", "replication"))
+		}
+	}()
 	// By then the leases from before the fault and the grace period are over,
 	// and the rivals have had time to take a lock that is wrongly free.
 	settled := time.Now().Add(d.ttl * 4 / 3)
