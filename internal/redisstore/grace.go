@@ -61,7 +61,7 @@ func (s *Store) acquireOutcome(err error, key *driver.Key) error {
 		return unsupported("WithGracePeriod", err)
 	case transport.HasCode(err, "CROSSSLOT") || errors.Is(err, redis.ErrCrossSlot):
 		return unsupported("WithGracePeriod", fmt.Errorf(
-			`on a cluster, use a prefix with a hash tag, as in WithPrefix("{app}:"): %v`, err))
+			`on a cluster, the prefix and the lock key need one hash tag, such as "{app}:": %v`, err))
 	}
 	return s.outcome(err)
 }

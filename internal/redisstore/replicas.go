@@ -98,7 +98,8 @@ var errKeyRewritten = unsupported("WithReplicas",
 
 // confirm repeats each successful acquire with a WAIT, and sets failures[i] if
 // that fails. The primary may have changed in between, so the epoch is checked
-// again and only the second fence counts.
+// again and only the second fence counts. A caller that found the lock held and
+// is not queued also gets a WAIT, for applyWait.
 func (s *Store) confirm(
 	ctx context.Context, rs []driver.AcquireRequest, results []acquireResult, failures []error,
 ) {
@@ -106,7 +107,7 @@ func (s *Store) confirm(
 	var indexes []int
 	for i, r := range rs {
 		switch {
-		case results[i].err != nil:
+		case results[i].err != nil && (results[i].err != driver.ErrHeld || r.Wait):
 		case s.client.IsCluster() && results[i].message.Key() != r.Key.Lock:
 			failures[i] = errKeyRewritten
 		default:
@@ -128,6 +129,11 @@ func (s *Store) confirm(
 		switch {
 		case errs[k] == nil && sets[k].Key() != results[i].message.Key():
 			failures[i] = errKeyRewritten
+		case results[i].err != nil:
+			if errs[k] == nil {
+				results[i].message = &sets[k].Message
+				failures[i] = results[i].applyWait()
+			}
 		case err == nil:
 			first := &results[i].reply
 			first.Fence, first.WasFree = reply.Fence, !first.AlreadyOurs

@@ -143,6 +143,7 @@ func TestReplicasTooFewAreNotReportedAsHeld(t *testing.T) {
 		err := l.TryDo(t.Context(), "job", nothing)
 		require.ErrorIs(t, err, lock.ErrNotReplicated)
 		require.NotErrorIs(t, err, lock.ErrHeld)
+		require.EqualError(t, w.Wrapped(t).With(withReplica).TryDo(t.Context(), "job", nothing), err.Error())
 		testenv.Release(t, lk)
 	})
 }
@@ -188,7 +189,7 @@ func TestReplicasDoNotBypassWrapper(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w world) {
 		lk := testenv.Acquire(t, lock.New(renamer{w.Client}), "job")
 		l := lock.New(renamer{w.Client}, withReplica)
-		require.ErrorIs(t, l.TryDo(t.Context(), "job", nothing), lock.ErrHeld)
+		require.ErrorIs(t, l.TryDo(t.Context(), "job", nothing), errors.ErrUnsupported)
 		testenv.Release(t, lk)
 		require.ErrorIs(t, l.TryDo(t.Context(), "job", nothing), errors.ErrUnsupported)
 		require.NoError(t, l.TryDo(t.Context(), "other", nothing))
