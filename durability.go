@@ -26,8 +26,8 @@ import (
 // [WithKey]. On a cluster the prefix needs a hash tag.
 //
 // If an old primary can stay reachable after a failover, add [WithReplicas].
-// Fence counters are not restored, so fence with [WithClockFencing]. A live
-// holder may also restore a key that [Locker.BreakNow] deleted; prefer Break.
+// Fence counters are not restored, so fence with [WithClockFencing]. Until the
+// period ends, a live holder may restore a key that [Locker.BreakNow] deleted.
 // docs/guarantees.md lists what neither option covers.
 //
 // Acquiring fails with [errors.ErrUnsupported] if the server refuses INFO or

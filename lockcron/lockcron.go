@@ -14,7 +14,8 @@
 // within a renewal interval, and is the better choice for infrequent jobs.
 //
 // gocron treats every error like a held lock, so this package logs the others
-// to slog.Default(), once for each skipped run.
+// to slog.Default(), once for each skipped run. An Elector that is waiting for
+// leadership logs nothing.
 //
 // gocron does not cancel a job whose lock is lost. If that matters, call
 // [lock.Locker.Do] in the job.

@@ -105,7 +105,7 @@ func (o *options) runFlags() []flagSpec {
 		{"grace", "", "TIME", "SIGTERM to SIGKILL (default TTL/4, at most TTL/2)", setDuration(&o.grace)},
 		{"grace-period", "", "TIME", "pause grants after Redis loses data; caps --ttl",
 			setDuration(&o.gracePeriod)},
-		{"replicas", "", "N", "require N replicas to acknowledge the lock",
+		{"replicas", "", "N", "wait for all N attached replicas to have the lock",
 			setInt(&o.replicas, 0, math.MaxInt32)},
 		{"fence", "", "", "set LOCK_FENCE, which increases with each run", setBool(&o.fence)},
 		{"permits", "", "N", "use a semaphore with N permits", setInt(&o.permits, 1, semaphore.Max)},

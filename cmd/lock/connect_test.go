@@ -122,7 +122,7 @@ func TestConnectCluster(t *testing.T) {
 	require.Equal(t, 6, strings.Count(s.expect(`lock ls`, 0), "held"))
 	s.expect(`lock doctor`, exitFailure, "--cluster")
 	s.expect(`lock doctor --cluster`, 0, append(cluster.Addrs(), "may route", "no hash tag")...)
-	s.expect(`lock doctor --cluster --prefix {a}:`, 0, "WithGracePeriod is available")
+	s.expect(`lock doctor --cluster --prefix {a}:`, 0, "the server supports WithGracePeriod")
 	s.expect(`lock run -n --grace-period 1h j true`, exitUsage, "--prefix '{app}:'")
 	s.expect(`lock run -n --grace-period 1h --prefix {$LOCK_PREFIX} j true`, exitGracePeriod)
 }

@@ -192,7 +192,7 @@ func judge(info map[string]string, cluster bool) (all []finding) {
 		add("warn",
 			"Redis has replicas: "+n,
 			"A failover can lose a lock that has not been replicated, allowing two holders.",
-			"Use fencing where that matters.")
+			"Use WithGracePeriod and WithReplicas, or fencing.")
 	}
 	switch policy := info["maxmemory_policy"]; {
 	case info["maxmemory"] == "0" || policy == "noeviction":

@@ -47,13 +47,13 @@ func checkGracePeriod(ctx context.Context, c redis.UniversalClient, o *options, 
 		return finding{"warn", "WithGracePeriod is unavailable: the prefix has no hash tag", need,
 			"Use a prefix such as {app}: in every process. All its locks are then on one node."}
 	}
-	return finding{"ok", "WithGracePeriod is available", need,
+	return finding{"ok", "the server supports WithGracePeriod", need,
 		fmt.Sprintf("Set it to the TTL in every process: lock run --grace-period %v.", o.ttl)}
 }
 
 // checkReplicas takes the number of connected replicas, or "" if it is unknown.
 func checkReplicas(ctx context.Context, c redis.UniversalClient, replicas string) finding {
-	f := finding{Level: "ok", What: "WithReplicas is available"}
+	f := finding{Level: "ok", What: "the server supports WithReplicas"}
 	switch replicas {
 	case "0":
 		f.Why = "Not needed: no replica is connected, so it would refuse every lock."

@@ -58,7 +58,7 @@ func TestRunAndDoctorWithReplica(t *testing.T) {
 	require.NoError(t, err)
 	redistest.Start(t, redistest.Redis7, "--replicaof", host, port)
 	s.expect(`lock run --replicas 1 j echo ran`, 0, "ran\n")
-	s.expect(`lock doctor`, 0, "WithReplicas is available\n      Needed", "--replicas 1.")
+	s.expect(`lock doctor`, 0, "the server supports WithReplicas\n      Needed", "--replicas 1.")
 }
 
 func TestRunAndDoctorWithRefusedCommand(t *testing.T) {
@@ -71,7 +71,7 @@ func TestRunAndDoctorWithRefusedCommand(t *testing.T) {
 			s := newShell(t)
 			s.use(redistest.Start(t, redistest.Redis7))
 			require.NoError(t, s.server.Client(t).ACLSetUser(t.Context(), "default", "-"+command).Err())
-			s.expect(`lock doctor`, 0, c.refused+" is unavailable", c.allowed+" is available", "+"+command)
+			s.expect(`lock doctor`, 0, c.refused+" is unavailable", "the server supports "+c.allowed, "+"+command)
 			s.expect(`lock run `+c.flag+` j true`, exitUnreachable, c.refused, strings.ToUpper(command))
 		})
 	}
@@ -85,11 +85,11 @@ func TestRunAndDoctorWithRedlock(t *testing.T) {
 	}
 	s.expect(line+` run --grace-period 1 j true`, exitUsage, "Redlock")
 	s.expect(line+` run --replicas 1 j true`, exitUsage, "Redlock")
-	require.NotContains(t, s.expect(line+` doctor`, 0, "do not apply"), "is available")
+	require.NotContains(t, s.expect(line+` doctor`, 0, "do not apply"), "the server supports")
 }
 
 func TestDoctorBeginsNoEpoch(t *testing.T) {
 	s := newShell(t)
-	s.expect(`lock doctor --ttl 30`, 0, "--grace-period 30s", "WithReplicas is available\n      Not needed")
+	s.expect(`lock doctor --ttl 30`, 0, "--grace-period 30s", "the server supports WithReplicas\n      Not needed")
 	require.Empty(t, testenv.Must(s.server.Client(t).Keys(t.Context(), s.prefix+"*").Result()))
 }
