@@ -152,6 +152,7 @@ func crashClusterPrimary(t *testing.T) *deployment {
 			free()
 			freeBus()
 			old.Restart(t) // rejoins as a replica
+			ask(t, old, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
 		},
 	}
 }
