@@ -41,8 +41,9 @@ var scripts = redisstore.Scripts{
 	Inspect:  loadScript("inspect", "lua/inspect.lua"),
 	Break:    loadScript("break", "lua/break.lua"),
 
-	Grace:   transport.LoadLuaPrelude(luaFiles, "lua/grace.lua"),
-	Restore: transport.LoadLuaPrelude(luaFiles, "lua/restore.lua"),
+	Grace:      transport.LoadLuaPrelude(luaFiles, "lua/grace.lua"),
+	Restore:    transport.LoadLuaPrelude(luaFiles, "lua/restore.lua"),
+	Replicated: transport.LoadLuaPrelude(luaFiles, "lua/replicated.lua"),
 }
 
 // setScript is run by Fence.Set, which needs no Store.

@@ -46,7 +46,7 @@ end
 --@include lib/ttl.lua
 
 if is_held_by(value, token) then
-  raise_ttl(lock_key, ttl_ms)
+  raise_ttl(lock_key, ttl_ms, ARGV.must_write)
   if not counter_key then
     return {NO_FENCE}
   end

@@ -71,7 +71,7 @@ end
 
 local fenced = fence_mode ~= ''
 if already_held then
-  raise_ttl(lock_key, ttl_ms)
+  raise_ttl(lock_key, ttl_ms, ARGV.must_write)
   if not fenced then
     return {NO_FENCE}
   end

@@ -44,7 +44,7 @@ local fence = NO_FENCE
 if fence_count then
   fence = reserve_fences(counter_key, fence_count, fence_mode, highest_fence)
 end
-raise_ttl(lock_key, ttl_ms)
+raise_ttl(lock_key, ttl_ms, ARGV.must_write)
 
 local subscribers = redis.pcall('PUBSUB', 'SHARDNUMSUB', channel)
 if subscribers.err then

@@ -24,5 +24,5 @@ local value = redis.call('GET', lock_key)
 if not is_held_by(value, token) then
   return renewal_failure(lock_key, value, token)
 end
-raise_ttl(lock_key, ttl_ms)
+raise_ttl(lock_key, ttl_ms, ARGV.must_write)
 return 1

@@ -55,7 +55,7 @@ var fenceMutants = []Mutant{
 			},
 			{
 				File: "internal/redisstore/acquire.go",
-				Old:  "\tscript := s.withGrace(",
+				Old:  "\tscript := s.acquireScript(",
 				New: "\traised := redis.NewIntCmd(ctx, \"incrby\", r.Key.Fence, r.Reserve+1)\n" +
 					"\tif r.Fence != driver.FenceOff {\n" +
 					"\t\tif err := s.outcome(s.client.Process(ctx, &transport.Message{Cmder: raised}, r.Limit)); err != nil {\n" +
@@ -63,7 +63,7 @@ var fenceMutants = []Mutant{
 					"\t\t}\n" +
 					"\t\tr.Fence = driver.FenceOff\n" +
 					"\t}\n" +
-					"\tscript := s.withGrace(",
+					"\tscript := s.acquireScript(",
 			},
 			{
 				File: "internal/redisstore/acquire.go",

@@ -105,10 +105,21 @@ func (s *Store) acquireByScript(ctx context.Context, r *driver.AcquireRequest) (
 		res.message = m
 		return s.appendAcquireArgs(m, args, r)
 	}
-	script := s.withGrace(s.scripts.Acquire, &r.Key)
+	script := s.acquireScript(s.scripts.Acquire, &r.Key)
 	reply, sent, err := s.acquireClient(&r.Key).Run(ctx, script, r.Unanswered, r.Limit, fill)
 	res.reply, res.err = s.readAcquireResult(reply, sent, err, r)
 	return res
+}
+
+// acquireScript returns script with the preludes that key's Durability needs.
+func (s *Store) acquireScript(script *transport.Script, key *driver.Key) *transport.Script {
+	if hasGrace(key) {
+		script = script.WithPrelude(s.scripts.Grace)
+	}
+	if replicasOf(key) > 0 {
+		script = script.WithPrelude(s.scripts.Replicated)
+	}
+	return script
 }
 
 // appendAcquireArgs appends the keys and arguments of Scripts.Acquire.

@@ -19,14 +19,6 @@ import (
 
 func hasGrace(key *driver.Key) bool { return key.Durability != nil && key.Durability.Grace > 0 }
 
-// withGrace returns script, behind lua/grace.lua if key has a grace period.
-func (s *Store) withGrace(script *transport.Script, key *driver.Key) *transport.Script {
-	if !hasGrace(key) {
-		return script
-	}
-	return script.WithPrelude(s.scripts.Grace)
-}
-
 // appendGrace adds the epoch key and the grace period, if there is one, to a
 // complete EVAL command.
 func appendGrace(args []any, key *driver.Key) []any {

@@ -69,7 +69,7 @@ func (s *Store) sendAcquires(
 func (s *Store) buildAcquire(
 	ctx context.Context, m *transport.Message, r *driver.AcquireRequest, byText bool,
 ) {
-	name, script := s.withGrace(s.scripts.Acquire, &r.Key).Command(byText)
+	name, script := s.acquireScript(s.scripts.Acquire, &r.Key).Command(byText)
 	m.Cmder = redis.NewCmd(ctx, s.appendAcquireArgs(m, []any{name, script}, r)...)
 }
 

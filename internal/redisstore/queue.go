@@ -40,7 +40,7 @@ func (s *Store) acquireOrEnqueue(
 			mode, fences, s.unawareClients(&r.Key), schema.OwnerSuffix(r.Owner))
 		return appendGrace(s.appendAcquirePermits(args, r), &r.Key)
 	}
-	script := s.withGrace(s.scripts.Enter, &r.Key)
+	script := s.acquireScript(s.scripts.Enter, &r.Key)
 	reply, sent, err := s.acquireClient(&r.Key).Run(ctx, script, r.Unanswered, r.Limit, fill)
 	if addCounter(&r.Key, reply) {
 		return s.acquireOrEnqueue(ctx, r)

@@ -99,6 +99,9 @@ func (s *Store) renewMessage(
 	if p.restore {
 		script, args = script.WithPrelude(s.scripts.Restore), appendRestore(args, &r.Key, r.TTL, r.Owner)
 	}
+	if p.replicas != 0 {
+		script = script.WithPrelude(s.scripts.Replicated)
+	}
 	byText := p.forceEval || r.Unanswered > 0 || !s.renewLoaded.Load() && !needsProlong(r)
 	args[0], args[1] = script.Command(byText)
 	m.Cmder = redis.NewCmd(ctx, args...)

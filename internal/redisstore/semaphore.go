@@ -23,6 +23,8 @@ func (s *Store) WithPermits(n int, prelude, acquirePrelude string) *Store {
 		Inspect: s.scripts.Inspect.WithPrelude(prelude),
 		Break:   s.scripts.Break.WithPrelude(prelude),
 		Raise:   s.scripts.Raise,
+
+		Replicated: s.scripts.Replicated,
 	}}
 }
 

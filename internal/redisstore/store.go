@@ -35,7 +35,7 @@ type Scripts struct {
 	Raise          *transport.Script
 	Inspect, Break *transport.Script
 
-	Grace, Restore string // preludes: see grace.go
+	Grace, Restore, Replicated string // preludes: see grace.go and replicas.go
 }
 
 // Store implements driver.Store.
