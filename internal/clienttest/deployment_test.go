@@ -98,7 +98,11 @@ func TestConformanceWithHooksAndProxies(t *testing.T) {
 		}},
 		"connections that were forgotten": {
 			options: func(o *redis.Options) { o.ReadTimeout = time.Second },
-			rule:    func(p *redistest.Proxy) { p.On(every(7, testenv.Renewals), redistest.HoldReply()) },
+			rule: func(p *redistest.Proxy) {
+				// Retries use EVAL. Holding those too could hit both tries of one Extend.
+				firstTries := redistest.All(testenv.Renewals, redistest.Cmd("EVALSHA"))
+				p.On(every(7, firstTries), redistest.HoldReply())
+			},
 		},
 	} {
 		for _, inline := range []bool{false, true} {
