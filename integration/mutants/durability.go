@@ -75,6 +75,14 @@ var durabilityMutants = []Mutant{
 		Package: redisstore, Run: "TestReplicasConfirmationTrustsOnlyItsOwnServer",
 	},
 	{
+		Name: "WAIT follows a retry that wrote nothing",
+		File: "lua/lib/ttl.lua",
+		Old:  "elseif must_write then",
+		New:  "elseif false then",
+
+		Package: clienttest, Run: "TestReplicasStalledRetryFindsOwnToken",
+	},
+	{
 		Name: "inherited attempt ignores replicas",
 		File: "internal/coordinator/wait.go",
 		Old:  " || t.Replicas != p.Terms.Replicas",
