@@ -27,11 +27,13 @@ var (
 // repository does not declare them.
 var undeclared = []string{
 	// go-redis
-	"ContextTimeoutEnabled", "OnNewNode", "Options.Limiter", "RelaxedTimeout", "WithTimeout",
+	"ContextTimeoutEnabled", "OnNewNode", "Options.Limiter", "ReadTimeout", "RelaxedTimeout",
+	"WithTimeout",
 	// other lock libraries
-	"ForceWithContext", "KeyPrefix", "NoLoopTracking", "TryNextAfter",
+	"ForceWithContext", "KeyPrefix", "NoLoopTracking", "TryNextAfter", "WithSetNXOnExtend",
 	// OpenTelemetry metrics
 	"hold.duration", "release.failures", "renewal.failures", "renewal.slack", "wait.duration",
+	"grace_period.hits",
 	// former fields, in the changelog
 	"Again", "Live", "Own", "Spent", "Used",
 }
