@@ -6,14 +6,11 @@ import (
 	"context"
 	"math/rand/v2"
 	"net"
-	"net/netip"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
-	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock/internal/redistest"
 )
@@ -108,7 +105,6 @@ func crashSentinelPrimary(t *testing.T) *deployment {
 		checkpoint: func() { stopReplication(t, old, next) },
 		inject: func() {
 			old.Kill()
-			free := reservePort(t, old.Addr())
 			downAfter(time.Second)
 			promoted := func() bool { return infoField(t, next, "role") == "master" }
 			if !pollUntil(2*failoverTTL, promoted) {
@@ -124,7 +120,6 @@ func crashSentinelPrimary(t *testing.T) *deployment {
 			}
 			s.AwaitFailover(t, old)
 			downAfter(time.Hour) // after a second failover, next could not replicate
-			free()
 			old.Restart(t)
 			replicate(t, next, old) // Sentinel would take several seconds
 		},
@@ -146,11 +141,8 @@ func crashClusterPrimary(t *testing.T) *deployment {
 		checkpoint: func() { stopReplication(t, old, next) },
 		inject: func() {
 			old.Kill()
-			free, freeBus := reservePort(t, old.Addr()), reservePort(t, "127.0.0.1:"+old.BusPort())
 			ask(t, next, "CONFIG", "SET", "cluster-replica-no-failover", "no")
 			awaitField(t, next, "role", "master")
-			free()
-			freeBus()
 			old.Restart(t) // rejoins as a replica
 			ask(t, old, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
 		},
@@ -187,24 +179,4 @@ func stopReplication(t *testing.T, primary, replica *redistest.Server) {
 	t.Helper()
 	awaitSync(t, primary, replica)
 	separate(t, primary, replica)
-}
-
-// reservePort keeps concurrent tests from taking a dead server's port. It binds
-// without listening, so connections are still refused.
-func reservePort(t *testing.T, addr string) (free func()) {
-	t.Helper()
-	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
-	require.NoError(t, err)
-	setReuse := func(on int) {
-		require.NoError(t, syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, on))
-	}
-	ap := netip.MustParseAddrPort(addr)
-	local := &syscall.SockaddrInet4{Addr: ap.Addr().As4(), Port: int(ap.Port())}
-	setReuse(1) // the server's connections linger
-	require.NoError(t, syscall.Bind(fd, local))
-	setReuse(0)
-	return func() {
-		setReuse(1) // a child between fork and exec may keep the socket open
-		require.NoError(t, syscall.Close(fd))
-	}
 }

@@ -37,19 +37,11 @@ func StartCluster(tb testing.TB, kind Kind, primaries int) *Cluster {
 // StartNode runs a server that may become a node of a cluster.
 func StartNode(tb testing.TB, kind Kind) *Server {
 	tb.Helper()
-	args, err := nodeArgs()
-	if err != nil {
-		tb.Fatal("redistest:", err)
-	}
-	return Start(tb, kind, args...)
+	return Start(tb, kind, nodeArgs...)
 }
 
-func nodeArgs() ([]string, error) {
-	bus, err := freePort() // by default it is 10000 above the other, where there may be none
-	return []string{
-		"--cluster-enabled", "yes", "--cluster-port", bus, "--cluster-announce-ip", "127.0.0.1",
-		"--cluster-node-timeout", "2000",
-	}, err
+var nodeArgs = []string{
+	"--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.1", "--cluster-node-timeout", "2000",
 }
 
 // form makes one cluster of the nodes, and returns when all of them see it whole.

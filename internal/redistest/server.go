@@ -5,13 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -38,7 +36,7 @@ func Kinds() []Kind { return []Kind{Redis6, Redis7, Redis8, Valkey9} }
 const (
 	fetchCommand = "bash internal/redistest/servers.sh"
 	pollPause    = 5 * time.Millisecond // between two looks at a server that cannot tell by itself
-	startTries   = 3                    // somebody else may take a free port before the server does
+	startTries   = 3                    // another program may take a port before the server does
 )
 
 // Server is a server process of the test's own. Real servers need real time: they are of no use in a bubble.
@@ -46,9 +44,10 @@ type Server struct {
 	// Kind is what program it runs.
 	Kind Kind
 
-	addr string
-	dir  string
-	argv []string
+	addr  string
+	dir   string
+	argv  []string
+	ports []reservedPort
 
 	mu   sync.Mutex // guards proc
 	proc *process
@@ -69,7 +68,7 @@ func startIn(tb testing.TB, kind Kind, dir string, args []string) *Server {
 	if err != nil {
 		tb.Fatal("redistest:", err)
 	}
-	tb.Cleanup(s.Kill)
+	tb.Cleanup(s.close)
 	return s
 }
 
@@ -84,20 +83,48 @@ func launch(kind Kind, dir string, args []string) (s *Server, err error) {
 	}
 	defer conf.Close()
 	for range startTries {
-		var port string
-		if port, err = freePort(); err != nil {
-			return nil, err
+		s = &Server{Kind: kind, dir: dir}
+		if err = s.configure(conf.Name(), args); err == nil {
+			if err = s.start(); err == nil {
+				return s, nil
+			}
 		}
-		s = &Server{Kind: kind, dir: dir, addr: net.JoinHostPort("127.0.0.1", port)}
-		s.argv = append([]string{
-			kind.binary(), conf.Name(),
-			"--port", port, "--bind", "127.0.0.1", "--dir", dir, "--save", "", "--appendonly", "no", "--repl-diskless-sync-delay", "0",
-		}, args...)
-		if err = s.start(); err == nil {
-			return s, nil
-		}
+		s.releasePorts()
 	}
 	return nil, err
+}
+
+// configure reserves the server's ports and builds its command line.
+func (s *Server) configure(conf string, args []string) error {
+	s.argv = []string{
+		s.Kind.binary(), conf, "--bind", "127.0.0.1", "--dir", s.dir,
+		"--save", "", "--appendonly", "no", "--repl-diskless-sync-delay", "0",
+	}
+	flags := []string{"--port"}
+	if slices.Contains(args, "--cluster-enabled") {
+		flags = append(flags, "--cluster-port") // the default, 10000 higher, may be taken
+	}
+	for _, flag := range flags {
+		port, err := reserveAnyPort()
+		if err != nil {
+			return err
+		}
+		s.ports, s.argv = append(s.ports, port), append(s.argv, flag, port.number())
+	}
+	s.addr, s.argv = net.JoinHostPort("127.0.0.1", s.arg("--port")), append(s.argv, args...)
+	return nil
+}
+
+// close ends the server for good.
+func (s *Server) close() {
+	s.Kill()
+	s.releasePorts()
+}
+
+func (s *Server) releasePorts() {
+	for _, port := range s.ports {
+		_ = port.Close()
+	}
 }
 
 func (s *Server) start() error {
@@ -184,20 +211,6 @@ func cacheDir() string {
 		dir = os.TempDir()
 	}
 	return filepath.Join(dir, "lock-redistest")
-}
-
-// freePort picks a port that nobody listens on, below those that the kernel gives to clients: one of these could be taken
-// by any connection while a server is down between Kill and Restart.
-func freePort() (string, error) {
-	var err error
-	for range 100 {
-		port := strconv.Itoa(10000 + rand.IntN(20000))
-		var l net.Listener
-		if l, err = net.Listen("tcp", net.JoinHostPort("127.0.0.1", port)); err == nil {
-			return port, l.Close()
-		}
-	}
-	return "", err
 }
 
 // awaitPing returns once the server answers to PING, be it that a password is needed.

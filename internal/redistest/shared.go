@@ -59,11 +59,7 @@ func SharedCluster(tb testing.TB) *Cluster {
 		}
 	}()
 	for range 3 {
-		args, err := nodeArgs()
-		if err != nil {
-			tb.Fatal("redistest:", err)
-		}
-		s, err := launchShared(Redis7, args)
+		s, err := launchShared(Redis7, nodeArgs)
 		if err != nil {
 			tb.Fatal("redistest:", err)
 		}
@@ -78,7 +74,7 @@ func SharedCluster(tb testing.TB) *Cluster {
 
 // remove ends a shared server and deletes its files.
 func (s *Server) remove() {
-	s.Kill()
+	s.close()
 	_ = os.RemoveAll(s.dir)
 }
 
