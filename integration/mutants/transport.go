@@ -24,7 +24,7 @@ var transportMutants = []Mutant{
 		Name: "retry does not probe the pool",
 		File: "internal/transport/client.go",
 		Old:  "if c.probe(probeCtx, m, pool); probeCtx.Err() != nil {",
-		New:  "if probeCtx.Err() != nil {",
+		New:  "if _ = pool; probeCtx.Err() != nil {",
 
 		Package: clienttest, Run: "TestLeaseSurvivesHalfOpenClusterAndWrapperConnections",
 	},
