@@ -257,7 +257,8 @@ type ReleaseRequest struct {
 	MinHold bool
 
 	// Restore means that the lease has not expired. During a grace period the
-	// release then succeeds even if the key was lost.
+	// release then succeeds even if the key is missing. It never replaces
+	// another token.
 	Restore bool
 }
 

@@ -6,7 +6,8 @@
 --   those of the script, then the epoch key (see lib/epoch.lua)
 -- Arguments:
 --   those of the script, of which the first is the token; then the TTL in ms,
---   the owner suffix (see lib/value.lua) and the grace period in ms
+--   the owner suffix (see lib/value.lua), "renew" or "release", and the grace
+--   period in ms
 -- Replies:
 --   those of the script, or the error NOEPOCH
 -- Retry:
@@ -18,6 +19,7 @@ do
 
   local lock_key, token = KEYS[1], ARGV[1]
   local epoch_key, grace_ms = table.remove(KEYS), tonumber(table.remove(ARGV))
+  local renews = table.remove(ARGV) == 'renew'
   local owner_suffix = table.remove(ARGV)
   local ttl_ms = table.remove(ARGV)
 
@@ -28,7 +30,9 @@ do
 
   local value = redis.call('GET', lock_key)
   local available = not value
-  if value and string.sub(value, 1, #token) ~= token then
+  -- A release replaces no token. If it runs twice, it finds the next holder's,
+  -- and a client without a grace period may be using that.
+  if renews and value and string.sub(value, 1, #token) ~= token then
     -- An old snapshot or a lagging replica may have an earlier holder's token.
     -- If that expires within a TTL of the epoch's start, the period outlasts it.
     -- grace_ms is no safe bound here, because other clients may use a shorter one.

@@ -215,13 +215,13 @@ inline acquireScript(t, resume) {
 #if RESTORES_OVER_ANY
 #define replaceable true
 #else
-#define replaceable (here.key == 0 || age + here.ttl < TTL)
+#define replaceable (age + here.ttl < TTL)
 #endif
 
-inline restorePrelude(t) {
+inline restorePrelude(t, renews) {
 	readEpoch();
 	if
-	:: inPeriod && here.key != t && replaceable ->
+	:: inPeriod && here.key != t && (here.key == 0 || renews && replaceable) ->
 		here.key = t; here.ttl = TTL; wrote = true;
 		logServer(); printf("restores token %d\n", t)
 	:: else
@@ -350,10 +350,10 @@ proctype client(byte self) {
 	:: command(finished, "release\n", releaseScript(self))
 	:: d_step { !finished -> printf("%d  token %d: ends\n", instant, self); finish(self) }
 #if GRACE
-	:: command(holding, "restore and renew\n", restorePrelude(self); renew(self))
+	:: command(holding, "restore and renew\n", restorePrelude(self, true); renew(self))
 	:: command(holding || ended, "restore and renew, reply unread\n",
-		restorePrelude(self); renewScript(self))
-	:: command(ended, "restore and release\n", restorePrelude(self); releaseScript(self))
+		restorePrelude(self, true); renewScript(self))
+	:: command(ended, "restore and release\n", restorePrelude(self, false); releaseScript(self))
 #endif
 #if TICKETS
 	:: d_step { self == TICKET && holding ->

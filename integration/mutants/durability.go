@@ -43,6 +43,14 @@ var durabilityMutants = []Mutant{
 		Package: redisstore, Run: "TestGracePeriodLateRestoreSparesHolder",
 	},
 	{
+		Name: "repeated release displaces the next holder",
+		File: "lua/restore.lua",
+		Old:  "if renews and value",
+		New:  "if value",
+
+		Package: redisstore, Run: "TestGracePeriodRepeatedReleaseSparesNextHolder",
+	},
+	{
 		Name: "grant message trusted in a grace period",
 		File: "internal/coordinator/attempt.go",
 		Old:  "case a.request.Key.Durability != nil:",

@@ -32,8 +32,9 @@ func appendGrace(args []any, key *driver.Key) []any {
 }
 
 // appendRestore adds the inputs of lua/restore.lua to a complete EVAL command.
-func appendRestore(args []any, key *driver.Key, ttl time.Duration, owner string) []any {
-	return appendGrace(append(args, ttl.Milliseconds(), schema.OwnerSuffix(owner)), key)
+// op is "renew" or "release".
+func appendRestore(args []any, op string, key *driver.Key, ttl time.Duration, owner string) []any {
+	return appendGrace(append(args, ttl.Milliseconds(), schema.OwnerSuffix(owner), op), key)
 }
 
 // readGrace decodes the {"grace", ms} reply of lua/grace.lua.

@@ -3,10 +3,13 @@ package redisstore_test
 import (
 	"context"
 	"errors"
+	"io"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -165,6 +168,37 @@ func TestGracePeriodReleaseRetriesRestore(t *testing.T) {
 	})
 }
 
+// During a rollout, a process without the option can acquire the lock in a
+// period. A release that runs twice then finds that holder's token.
+func TestGracePeriodRepeatedReleaseSparesNextHolder(t *testing.T) {
+	for name, repeat := range map[string]func(send func() error) error{
+		"after a lost reply": func(func() error) error { return io.EOF },
+		"by a hook":          func(send func() error) error { return send() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T, w world) {
+				var repeated atomic.Bool
+				hook := func(_ context.Context, cmd redis.Cmder, send func() error) error {
+					err := send()
+					if err == nil && testenv.IsScript("pass", cmd.Args()) && !repeated.Swap(true) {
+						return repeat(send)
+					}
+					return err
+				}
+				lk := testenv.Acquire(t, w.Hooked(t, testenv.Hook(hook), withGrace), "job")
+				waiter := testenv.Wait(t, w.Direct(t, lock.WithTTL(period/3)), "job")
+				w.ID.Add(1)                 // a lossless switchover
+				_ = lk.Release(t.Context()) // the hook's repeat looks like a loss
+				require.True(t, repeated.Load())
+
+				next := waiter.Lock(t)
+				require.ErrorIs(t, w.Direct(t).TryDo(t.Context(), "job", nothing), lock.ErrHeld)
+				testenv.Release(t, next)
+			})
+		})
+	}
+}
+
 func TestGracePeriodDoesNotRestoreDeletedKey(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w world) {
 		l := w.Locker(t, withGrace)
@@ -203,7 +237,8 @@ func TestGracePeriodRefusesGrantFromStaleRelease(t *testing.T) {
 		synctest.Wait()
 		require.False(t, waiter.Served())
 
-		testenv.Release(t, lk)
+		// The key has the waiter's token, which a release does not replace.
+		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
 		time.Sleep(period + time.Second)
 		testenv.Release(t, waiter.Lock(t))
 	})
@@ -217,6 +252,7 @@ func TestGracePeriodRefusesUsedTicket(t *testing.T) {
 		w.restart(t, testenv.Lease(first).Token, time.Second)
 		_, err := w.Direct(t, withGrace).Resume(t.Context(), ticket)
 		require.ErrorIs(t, err, lock.ErrGracePeriod)
+		require.NoError(t, second.Extend(t.Context(), period))
 		testenv.Release(t, second)
 	})
 }

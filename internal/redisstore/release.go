@@ -85,7 +85,7 @@ func (s *Store) runRelease(
 			args = append(args, r.Place, s.unawareClients(&r.Key))
 		}
 		if r.Restore {
-			return appendRestore(args, &r.Key, r.TTL, "")
+			return appendRestore(args, "release", &r.Key, r.TTL, "")
 		}
 		return s.appendPermits(args)
 	}

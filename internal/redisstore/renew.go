@@ -97,7 +97,8 @@ func (s *Store) renewMessage(
 	m := &transport.Message{Route: p.route}
 	script, args := s.renewArgs(r, m)
 	if p.restore {
-		script, args = script.WithPrelude(s.scripts.Restore), appendRestore(args, &r.Key, r.TTL, r.Owner)
+		script = script.WithPrelude(s.scripts.Restore)
+		args = appendRestore(args, "renew", &r.Key, r.TTL, r.Owner)
 	}
 	if p.replicas != 0 {
 		script = script.WithPrelude(s.scripts.Replicated)
