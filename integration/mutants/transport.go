@@ -21,6 +21,14 @@ var transportMutants = []Mutant{
 		Package: transport, Run: "TestBatchPartlyWithdrawn",
 	},
 	{
+		Name: "interrupted handshake taken for a closed client",
+		File: "internal/transport/result.go",
+		Old:  "closed && !b.wasClosed",
+		New:  "false",
+
+		Package: redisstore, Run: "TestGracePeriodRestoreSurvivesInterruptedHandshake",
+	},
+	{
 		Name: "retry does not probe the pool",
 		File: "internal/transport/client.go",
 		Old:  "if c.probe(probeCtx, m, pool); probeCtx.Err() != nil {",

@@ -42,7 +42,7 @@ func (c *Coordinator) Acquire(ctx context.Context, req Request) (g *lease.Grant,
 		if err == nil || req.Once && errors.Is(err, driver.ErrDone) {
 			return g, err
 		}
-		if isFinal(waiting, err, nil) {
+		if isFinal(waiting, err) {
 			return nil, errwrap.WithContext(ctx, err) // ctx may have ended since barge checked
 		}
 	}

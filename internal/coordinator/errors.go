@@ -25,12 +25,10 @@ func gracePeriodOf(err error) (grace *driver.GracePeriodError) {
 	return grace
 }
 
-// isFinal reports whether retrying is useless or no longer wanted. before is
-// the error of the previous try, or nil.
-func isFinal(ctx context.Context, err, before error) bool {
+// isFinal reports whether retrying is useless or no longer wanted.
+func isFinal(ctx context.Context, err error) bool {
 	_, panicked := transport.Panicked(err)
-	mayBeFailover := transport.IsClosed(err) && !transport.IsClosed(before)
-	return panicked || driver.IsPermanent(err) && !mayBeFailover || ctx.Err() != nil
+	return panicked || driver.IsPermanent(err) || ctx.Err() != nil
 }
 
 // errAbandoned is what other waiters see of a command whose caller has left.

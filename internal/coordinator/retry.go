@@ -10,6 +10,7 @@ import (
 	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/transport"
 )
 
 // retryBudget is how long Release, Extend and RaiseFence retry against a
@@ -80,7 +81,6 @@ func Retry(ctx context.Context, step func(unanswered int) error) error {
 	var unknown, err error
 	end := time.Now().Add(retryBudget)
 	for again, n := false, 0; ; again = true {
-		before := err
 		err = step(n)
 		n = driver.Unanswered(n, err)
 		if err == nil || errors.Is(err, driver.ErrLost) || errors.Is(err, lease.ErrReleased) {
@@ -91,8 +91,9 @@ func Retry(ctx context.Context, step func(unanswered int) error) error {
 		} else if unknown != nil { // this call had no effect, but an earlier one may have
 			err = fmt.Errorf("%w; earlier error: %w", err, unknown)
 		}
+		_, panicked := transport.Panicked(err)
 		late := again && !time.Now().Before(end)
-		if isFinal(ctx, err, before) || late || !sched.Sleep(ctx, backoff.Next(0)) {
+		if panicked || driver.IsPermanent(err) || late || !sched.Sleep(ctx, backoff.Next(0)) {
 			return errwrap.WithContext(ctx, err)
 		}
 	}

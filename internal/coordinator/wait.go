@@ -43,7 +43,7 @@ func (a *attempt) retry(ctx context.Context, noWait bool, err error) (*lease.Lea
 			if again && noWait && errors.Is(before, driver.ErrHeld) && harmless(err) {
 				return nil, before // the second try only asked who the holder is
 			}
-			if isFinal(ctx, err, before) || a.params.Once && errors.Is(err, driver.ErrDone) ||
+			if isFinal(ctx, err) || a.params.Once && errors.Is(err, driver.ErrDone) ||
 				noWait && (again || !a.worthSecondTry(err)) {
 				return nil, err
 			}

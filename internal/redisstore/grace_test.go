@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -115,6 +116,29 @@ func TestGracePeriodKeepsHolder(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A Sentinel client returns ErrClosed if a failover interrupts a handshake.
+func TestGracePeriodRestoreSurvivesInterruptedHandshake(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w world) {
+		var interrupt atomic.Bool
+		hook := func(_ context.Context, cmd redis.Cmder, send func() error) error {
+			if slices.Contains(cmd.Args(), "queue:epoch") && interrupt.Swap(false) {
+				cmd.SetErr(redis.ErrClosed)
+				return redis.ErrClosed
+			}
+			return send()
+		}
+		lk := testenv.Acquire(t, w.Hooked(t, testenv.Hook(hook), withGrace), "job")
+		for range 2 {
+			interrupt.Store(true)
+			w.Mini.FlushAll()
+			time.Sleep(2 * period)
+			require.False(t, interrupt.Load())
+			require.True(t, lk.Valid())
+		}
+		testenv.Release(t, lk)
+	})
 }
 
 func TestGracePeriodOutlastsEveryLease(t *testing.T) {

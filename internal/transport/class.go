@@ -255,10 +255,6 @@ func isContextCause(ctx context.Context, err error) bool {
 	return errors.Is(err, cause)
 }
 
-// IsClosed reports whether go-redis said that the client is closed. It also says
-// so, once, if a Sentinel failover closes a connection during its handshake.
-func IsClosed(err error) bool { return errors.Is(err, redis.ErrClosed) }
-
 // Panicked returns the panic value if err resulted from a panic in a hook.
 func Panicked(err error) (value any, ok bool) {
 	if f := failureOf(err); f != nil && f.Panicked != nil {

@@ -22,6 +22,7 @@ import (
 	"errors"
 	"reflect"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -51,6 +52,7 @@ type Client struct {
 
 	prober   *prober
 	deadline *sharedDeadline
+	closed   *atomic.Bool // the latest command failed with redis.ErrClosed
 }
 
 // New returns a Client that sends through rdb. It panics if rdb is nil, not
@@ -74,6 +76,7 @@ func New(rdb redis.UniversalClient) Client {
 		blockingCredentials: hasBlockingCredentials(inner),
 		prober:              new(prober),
 		deadline:            new(sharedDeadline),
+		closed:              new(atomic.Bool),
 	}
 }
 
