@@ -1,10 +1,17 @@
 package clienttest_test
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"net"
+	"runtime"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -49,6 +56,31 @@ func TestReplicasOnCluster(t *testing.T) {
 			err := l.With(lock.WithMaxWait(time.Second)).DoAll(t.Context(), names, succeed)
 			require.ErrorIs(t, err, lock.ErrNotReplicated)
 		}
+		testenv.Settle(t, l)
+		requireNoKeys(t, primary, lone)
+	})
+
+	t.Run("concurrent acquires share WAITs, on their own shard", func(t *testing.T) {
+		proxy := redistest.ProxyTo(t, primary.Addr())
+		rdb := cluster.Client(t, func(o *redis.ClusterOptions) {
+			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if addr == primary.Addr() {
+					return proxy.Dial(ctx, network, addr)
+				}
+				return new(net.Dialer).DialContext(ctx, network, addr)
+			}
+		})
+		requireSharedWaits(t, rdb, replicated, proxy)
+
+		l, ctx := lock.New(rdb, withReplica), testenv.Within(t)
+		var wg sync.WaitGroup
+		for i := range 20 * runtime.GOMAXPROCS(0) {
+			wg.Go(func() { assert.NoError(t, l.Do(ctx, fmt.Sprint(replicated, i), succeed)) })
+			wg.Go(func() {
+				assert.ErrorIs(t, l.TryDo(ctx, fmt.Sprint(unreplicated, i), succeed), lock.ErrNotReplicated)
+			})
+		}
+		wg.Wait()
 		testenv.Settle(t, l)
 		requireNoKeys(t, primary, lone)
 	})

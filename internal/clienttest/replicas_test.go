@@ -230,15 +230,26 @@ func TestReplicasConcurrentAcquiresShareWaits(t *testing.T) {
 	t.Parallel()
 	primary, _ := startReplicated(t)
 	proxy := redistest.ProxyTo(t, primary.Addr())
+	for _, rdb := range []redis.UniversalClient{proxy.Client(t), &houseClient{proxy.Client(t)}} {
+		requireSharedWaits(t, rdb, "", proxy)
+	}
+}
+
+// requireSharedWaits acquires many names with the given prefix at once, and
+// counts the WAITs that pass through proxy.
+func requireSharedWaits(t *testing.T, rdb redis.UniversalClient, prefix string, proxy *redistest.Proxy) {
+	t.Helper()
 	proxy.Latency(50 * time.Millisecond) // so that the acquires overlap
-	l, ctx := lock.New(proxy.Client(t), withReplica), testenv.Within(t)
+	l, ctx := lock.New(rdb, withReplica), testenv.Within(t)
+	require.NoError(t, l.Do(ctx, prefix+"first", succeed)) // a cluster client loads its slot map
+	before := proxy.Count(redistest.Cmd("WAIT"))
 	var wg sync.WaitGroup
 	callers := 50 * runtime.GOMAXPROCS(0)
 	for i := range callers {
-		wg.Go(func() { assert.NoError(t, l.Do(ctx, fmt.Sprint(i), succeed)) })
+		wg.Go(func() { assert.NoError(t, l.Do(ctx, fmt.Sprint(prefix, i), succeed)) })
 	}
 	wg.Wait()
-	waits := proxy.Count(redistest.Cmd("WAIT"))
+	waits := proxy.Count(redistest.Cmd("WAIT")) - before
 	require.Positive(t, waits)
-	require.Less(t, waits, callers/2)
+	require.Less(t, waits, callers/2, "%T", rdb)
 }

@@ -25,13 +25,17 @@ func replicasOf(key *driver.Key) int {
 	return key.Durability.Replicas
 }
 
-// acquireClient returns the client that acquires key. Each number of replicas
-// has its own batches, so that a WAIT delays no other commands.
+// acquireClient returns the client that acquires key.
 func (s *Store) acquireClient(key *driver.Key) *transport.Batcher {
-	n := replicasOf(key)
-	if n == 0 || !s.client.IsPlain() {
-		return s.client
+	if n := replicasOf(key); n > 0 && s.client.IsPlain() {
+		return s.waitingClient(n)
 	}
+	return s.client
+}
+
+// waitingClient returns the client that waits for n replicas. Each n has its own
+// batches, so that a WAIT delays no other commands.
+func (s *Store) waitingClient(n int) *transport.Batcher {
 	client, ok := s.byReplicas.Load(n)
 	if !ok {
 		client, _ = s.byReplicas.LoadOrStore(n, transport.NewBatcher(s.client.WithReplicas(n)))
@@ -98,16 +102,18 @@ var errKeyRewritten = unsupported("WithReplicas",
 
 // confirm repeats each successful acquire with a WAIT, and sets failures[i] if
 // that fails. The primary may have changed in between, so the epoch is checked
-// again and only the second fence counts. A caller that found the lock held and
-// is not queued also gets a WAIT, for applyWait.
+// again and only the second fence counts. An acquire that a grace period refused,
+// or that found the lock held and is not queued, also gets a WAIT, for applyWait.
 func (s *Store) confirm(
 	ctx context.Context, rs []driver.AcquireRequest, results []acquireResult, failures []error,
 ) {
 	var repeats []driver.AcquireRequest
 	var indexes []int
 	for i, r := range rs {
+		err := results[i].err
+		refused := err == driver.ErrHeld && !r.Wait || errors.Is(err, driver.ErrGracePeriod)
 		switch {
-		case results[i].err != nil && (results[i].err != driver.ErrHeld || r.Wait):
+		case err != nil && !refused:
 		case s.client.IsCluster() && results[i].message.Key() != r.Key.Lock:
 			failures[i] = errKeyRewritten
 		default:
@@ -160,7 +166,11 @@ func (s *Store) sendRepeats(
 		ms[i] = &sets[i].Message
 		s.buildAcquire(ctx, ms[i], &rs[i], byText)
 	}
-	return sets, s.client.WithReplicas(replicasOf(&rs[0].Key)).Pipeline(ctx, ms)
+	client := s.waitingClient(replicasOf(&rs[0].Key))
+	if len(ms) == 1 { // may share its WAIT with concurrent callers
+		return sets, []error{client.Process(ctx, ms[0], 0)}
+	}
+	return sets, client.Pipeline(ctx, ms)
 }
 
 // rollBack deletes the key that r has acquired, and returns the error for r.

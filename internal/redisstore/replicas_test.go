@@ -135,6 +135,18 @@ func TestReplicasReportRefusedWait(t *testing.T) {
 	})
 }
 
+func TestReplicasReportRefusedWaitInGracePeriod(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w world) {
+		w.Proxy.On(redistest.Cmd("WAIT"), redistest.ReplyError("ERR this service has no such command"))
+		for _, l := range []*lock.Locker{w.Locker(t), w.Wrapped(t)} {
+			l = l.With(withReplica, withGrace)
+			require.ErrorIs(t, l.TryDo(t.Context(), "job", nothing), errors.ErrUnsupported)
+			require.ErrorIs(t, l.Do(t.Context(), "job", nothing), errors.ErrUnsupported)
+		}
+		require.Zero(t, w.Elapsed())
+	})
+}
+
 func TestReplicasTooFewAreNotReportedAsHeld(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w world) {
 		l, lk := w.Locker(t, withReplica), testenv.Acquire(t, w.Direct(t), "job")

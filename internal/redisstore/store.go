@@ -46,7 +46,7 @@ type Store struct {
 	renewLoaded atomic.Bool // a server has run Scripts.Renew and knows its hash
 	permits     any         // a semaphore's number of permits; nil for a plain lock
 	id          string      // distinguishes this Store's grant channels
-	byReplicas  sync.Map    // from int to *transport.Batcher: see acquireClient
+	byReplicas  sync.Map    // from int to *transport.Batcher: see waitingClient
 
 	// What was learned about each lock key.
 	noQueue   transport.RefusalCache[string] // the wait queue is refused or full
