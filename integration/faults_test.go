@@ -362,6 +362,7 @@ func (n *nemesis) suffer(r row) result {
 	for range 3 {
 		w.spawn()
 	}
+	w.awaitWorkers()
 	sleep(700 * time.Millisecond)
 	from := history.Now()
 	r.make(n)

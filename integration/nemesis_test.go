@@ -119,7 +119,12 @@ var ofServer = map[string]func(n *nemesis, d time.Duration){
 	},
 	"SCRIPT FLUSH": func(n *nemesis, _ time.Duration) { n.do("script", "flush") },
 	"BUSY": func(n *nemesis, d time.Duration) {
-		n.do("eval", fmt.Sprintf("local t = redis.call('TIME'); local till = t[1]*1000000+t[2]+%d; repeat t = redis.call('TIME') until t[1]*1000000+t[2] > till", (d/2).Microseconds()), 0)
+		// Redis replies BUSY only once per 100,000 Lua instructions. Without the
+		// inner loop, the script may end before that on a busy machine.
+		n.do("eval", `
+			local function now() local t = redis.call('TIME') return t[1] * 1000000 + t[2] end
+			local till = now() + ARGV[1]
+			while now() < till do for _ = 1, 100000 do end end`, 0, (d / 2).Microseconds())
 	},
 	"OOM": func(n *nemesis, d time.Duration) {
 		n.do("config", "set", "maxmemory", "1")

@@ -226,6 +226,14 @@ func (w *world) countByWorker(match func(history.Event) bool) map[int]int {
 	return counts
 }
 
+// awaitWorkers returns once every worker has been granted a lock.
+func (w *world) awaitWorkers() {
+	w.t.Helper()
+	granted := func(e history.Event) bool { return e.Kind == history.Acquired }
+	running := func() bool { return len(w.countByWorker(granted)) == len(w.workers) }
+	require.True(w.t, pollUntil(adminTimeout, running), "a worker was granted no lock")
+}
+
 func (w *world) dialPrimary(ctx context.Context) (net.Conn, error) {
 	w.mu.Lock()
 	addr := w.server.Addr()
