@@ -40,6 +40,14 @@ func (p protection) options(ttl time.Duration) (opts []lock.Option) {
 	return opts
 }
 
+// fencing returns the kind of fence that p keeps rising through its faults.
+func (p protection) fencing() lock.Option {
+	if p == replicasOnly {
+		return lock.WithFencing()
+	}
+	return lock.WithClockFencing()
+}
+
 // expectation is what the trials of a case must show.
 type expectation int
 
@@ -122,7 +130,8 @@ func (c lossyCase) run(t *testing.T, n int) (results []trialResult) {
 		var wg sync.WaitGroup
 		for i := range batch {
 			wg.Go(func() {
-				t.Run(strconv.Itoa(trials+i), func(t *testing.T) { batch[i] = c.runOnce(t) })
+				fenced := i == 1 // every other trial, except in a control
+				t.Run(strconv.Itoa(trials+i), func(t *testing.T) { batch[i] = c.runOnce(t, fenced) })
 			})
 		}
 		wg.Wait()
@@ -132,8 +141,13 @@ func (c lossyCase) run(t *testing.T, n int) (results []trialResult) {
 	return results
 }
 
-func (c lossyCase) runOnce(t *testing.T) trialResult {
-	r := runTrial(t, c.fault(t), c.options)
+func (c lossyCase) runOnce(t *testing.T, fenced bool) trialResult {
+	d := c.fault(t)
+	opts := c.options.options(d.ttl)
+	if fenced {
+		opts = append(opts, c.options.fencing())
+	}
+	r := runTrial(t, d, opts)
 	if c.want != wantOverlap {
 		assert.Empty(t, r.overlaps)
 	}

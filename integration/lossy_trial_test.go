@@ -55,7 +55,8 @@ type trial struct {
 	mu       sync.Mutex   // guards all below
 	valid    []*lock.Lock // as of the latest grant
 	overlaps []string
-	grants   map[claim]time.Time // the first grant since resetGrants
+	grants   map[claim]time.Time   // the first grant since resetGrants
+	fences   map[string]lock.Fence // the latest of each name
 }
 
 // claim is one process's interest in one name.
@@ -66,8 +67,8 @@ type claim struct {
 
 // runTrial injects d's fault. It fails the test unless the fault loses a write
 // and every waiting rival gets every lock afterwards.
-func runTrial(t *testing.T, d *deployment, p protection) (r trialResult) {
-	tr := &trial{t: t, grants: map[claim]time.Time{}}
+func runTrial(t *testing.T, d *deployment, opts []lock.Option) (r trialResult) {
+	tr := &trial{t: t, grants: map[claim]time.Time{}, fences: map[string]lock.Fence{}}
 	ctx, stop := context.WithTimeout(t.Context(), 5*adminTimeout)
 	defer func() {
 		stop()
@@ -75,7 +76,7 @@ func runTrial(t *testing.T, d *deployment, p protection) (r trialResult) {
 		r.overlaps = tr.overlaps
 	}()
 
-	opts := append(p.options(d.ttl),
+	opts = append(opts,
 		lock.WithTTL(d.ttl), lock.WithPrefix(lossyPrefix), lock.WithLogger(slog.New(slog.DiscardHandler)))
 	if d.connectHolder == nil {
 		d.connectHolder = d.connect
@@ -151,7 +152,8 @@ func runTrial(t *testing.T, d *deployment, p protection) (r trialResult) {
 
 func lockEnded(lk *lock.Lock) bool { return !lk.Valid() }
 
-// record notes a grant, and an overlap if another grant of the name is valid.
+// record notes a grant, and an overlap if another grant of the name is valid. It
+// fails the test if the grant has a fence that does not rise.
 func (tr *trial) record(c claim, lk *lock.Lock) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
@@ -162,6 +164,10 @@ func (tr *trial) record(c claim, lk *lock.Lock) {
 			tr.overlaps = append(tr.overlaps, fmt.Sprintf("%s was granted %v before its holder's deadline",
 				c.name, time.Until(other.Deadline())))
 		}
+	}
+	if lk.Fence() != 0 && lk.Valid() { // an expired grant may be recorded out of order
+		assert.Greater(tr.t, lk.Fence(), tr.fences[c.name], "fence of %s", c.name)
+		tr.fences[c.name] = lk.Fence()
 	}
 	tr.valid = append(tr.valid, lk)
 	if tr.grants[c].IsZero() {
