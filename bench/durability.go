@@ -1,8 +1,13 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/schema"
@@ -20,7 +25,7 @@ func pageDurability(s *scene) {
 	primary := s.startNode()
 	s.url = primary.url()
 	pairs, n := max(s.pairs*3/10, 10), min(8, slices.Max(s.processes))
-	t := s.Table("Relative to this library without the options, on the same server:",
+	t := s.Table("Relative to the same code without the options or `WAIT`, on the same server:",
 		"Library", "Local replicas", "Free lock, time", "Free lock, time on a default client",
 		fmt.Sprintf("%d processes, no hold, throughput", n))
 	row := func(name string, replicas int) {
@@ -45,6 +50,28 @@ func pageDurability(s *scene) {
 	primary.awaitReplica(s.ctx)
 	row(usReplicas, 1)
 	row(usBoth, 1)
+	raw := func(contextTimeout bool) string {
+		rdb := s.client(contextTimeout)
+		waiting, plain := on(s.ctx, rawWaitingOn(rdb)), on(s.ctx, rawOn(rdb))
+		return ratio(s.compare(byHand, pairs, waiting, plain).time)
+	}
+	t.Add("raw, with `WAIT`", 1, raw(true), raw(false), "")
+}
+
+// rawWaitingOn is rawOn with a WAIT for one replica pipelined after the SET,
+// which is the least that WithReplicas could cost.
+func rawWaitingOn(rdb *redis.Client) func(ctx context.Context, key string) error {
+	return func(ctx context.Context, key string) error {
+		token, pipe := uuid.NewString(), rdb.Pipeline()
+		set, wait := pipe.SetNX(ctx, key, token, ttl), pipe.Do(ctx, "wait", 1, time.Second.Milliseconds())
+		if _, err := pipe.Exec(ctx); err != nil {
+			return err
+		}
+		if !set.Val() || wait.Val() != int64(1) {
+			return fmt.Errorf("not acquired: %v, %v", set, wait)
+		}
+		return rawLock{rdb, key, token}.Release(ctx)
+	}
 }
 
 // skipGracePeriod backdates the epoch, as if the server had long been in use.
