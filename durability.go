@@ -25,6 +25,9 @@ import (
 // processes that share a name need the same d and [WithPrefix], even with
 // [WithKey]. On a cluster the prefix needs a hash tag.
 //
+// A lease that is still valid can be handed off within its process during the
+// period: see [WithMaxHandoffs].
+//
 // If an old primary can stay reachable after a failover, add [WithReplicas].
 // Fence counters are not restored, so fence with [WithClockFencing]. Until the
 // period ends, a live holder may restore a key that [Locker.BreakNow] deleted.
@@ -48,8 +51,8 @@ func WithGracePeriod(d time.Duration) Option {
 // keep trying. So no lock is available while a replica is down.
 //
 // Replicas copy the primary's losses in a flush or restart; only
-// [WithGracePeriod] covers those. Releases, done marks and RaiseFence do not
-// wait for replicas.
+// [WithGracePeriod] covers those. Releases, done marks, RaiseFence and slot
+// migrations do not wait for replicas.
 //
 // Acquiring fails with [errors.ErrUnsupported] if the server refuses WAIT, and
 // on Redlock.
