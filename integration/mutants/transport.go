@@ -22,9 +22,9 @@ var transportMutants = []Mutant{
 	},
 	{
 		Name: "interrupted handshake taken for a closed client",
-		File: "internal/transport/result.go",
-		Old:  "closed && !b.wasClosed",
-		New:  "false",
+		File: "internal/transport/closed.go",
+		Old:  "if !errors.Is(res.err, redis.ErrClosed) {",
+		New:  "if true {",
 
 		Package: redisstore, Run: "TestGracePeriodRestoreSurvivesInterruptedHandshake",
 	},

@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -23,10 +22,6 @@ type reply string
 
 func (r reply) Error() string { return string(r) }
 func (reply) RedisError()     {}
-
-func testBudget(ctx context.Context) budget {
-	return Client{closed: new(atomic.Bool)}.newBudget(ctx, Timeout)
-}
 
 // The table has one row for each kind of error that a client can return.
 func TestClassifyClientErrors(t *testing.T) {
@@ -201,7 +196,7 @@ func TestClassifyRealServerReplies(t *testing.T) {
 
 func TestHasCodeMatchesOnlyRefusals(t *testing.T) {
 	failed := func(err error) error {
-		return testBudget(t.Context()).commandError(t.Context(), new(Message), result{err: err}, true)
+		return budget{t.Context(), Timeout, false}.commandError(t.Context(), new(Message), result{err: err}, true)
 	}
 	const wrongType = "WRONGTYPE Operation against a key holding the wrong kind of value"
 	require.True(t, HasCode(failed(reply("NOSCRIPT No matching script.")), "NOSCRIPT"))
@@ -225,7 +220,7 @@ func TestClassifyIgnoresContextCause(t *testing.T) {
 	} {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(cause)
-		e, m := testBudget(ctx), new(Message)
+		e, m := budget{ctx, Timeout, false}, new(Message)
 		m.Marker("k")
 		err := e.commandError(ctx, m, result{err: cause}, true)
 		require.Equal(t, Retryable, ClassOf(err), "%v", cause)

@@ -22,7 +22,6 @@ import (
 	"errors"
 	"reflect"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -52,7 +51,6 @@ type Client struct {
 
 	prober   *prober
 	deadline *sharedDeadline
-	closed   *atomic.Bool // the latest command failed with redis.ErrClosed
 }
 
 // New returns a Client that sends through rdb. It panics if rdb is nil, not
@@ -76,7 +74,6 @@ func New(rdb redis.UniversalClient) Client {
 		blockingCredentials: hasBlockingCredentials(inner),
 		prober:              new(prober),
 		deadline:            new(sharedDeadline),
-		closed:              new(atomic.Bool),
 	}
 }
 
@@ -156,7 +153,7 @@ func (c Client) processOnWorker(b budget, m *Message) error {
 // send passes m to go-redis in the current goroutine.
 func (c Client) send(ctx context.Context, m *Message, limit time.Duration) (res result) {
 	defer res.capturePanic()
-	return result{err: c.withTimeout(limit).Process(ctx, m)}
+	return c.checkClosed(ctx, result{err: c.withTimeout(limit).Process(ctx, m)}, m)
 }
 
 // withTimeout returns a clone whose reads and writes time out after limit. It

@@ -135,17 +135,6 @@ func TestProcessTimesOut(t *testing.T) {
 	}
 }
 
-func TestProcessOnClosedClient(t *testing.T) {
-	rdb := redistest.MiniClient(t, redistest.Mini(t))
-	c := transport.New(rdb)
-	require.NoError(t, rdb.Close())
-	for _, want := range []transport.Class{transport.Retryable, transport.Permanent, transport.Permanent} {
-		err := get(t.Context(), c)
-		require.ErrorIs(t, err, redis.ErrClosed)
-		require.Equal(t, want, transport.ClassOf(err))
-	}
-}
-
 func TestProcessWithEndedContext(t *testing.T) {
 	m := redistest.Mini(t)
 	p := redistest.ProxyMini(t, m)

@@ -126,16 +126,16 @@ func (c Client) route(ctx context.Context, ms []*Message) result {
 	// options of its client without a shared lock, so each Conn gets a clone.
 	conn := c.clone(cmp.Or(c.cloneable.Options().ReadTimeout, connectLimit)).Conn()
 	defer conn.Close()
-	return exec(ctx, conn.Pipeline(), ms)
+	return c.checkClosed(ctx, exec(ctx, conn.Pipeline(), ms), ms...)
 }
 
 // sendPipeline sends ms on the pipeline pool, in the current goroutine.
 func (c Client) sendPipeline(ctx context.Context, ms []*Message, limit time.Duration) (res result) {
 	defer res.capturePanic()
 	if c.replicas > 0 {
-		return c.sendAndWait(ctx, ms, limit)
+		return c.checkClosed(ctx, c.sendAndWait(ctx, ms, limit), ms...)
 	}
-	return exec(ctx, c.withTimeout(limit).Pipeline(), ms)
+	return c.checkClosed(ctx, exec(ctx, c.withTimeout(limit).Pipeline(), ms), ms...)
 }
 
 func exec(ctx context.Context, pipe redis.Pipeliner, ms []*Message) result {

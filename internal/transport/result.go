@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -54,16 +53,10 @@ type budget struct {
 	ctx       context.Context
 	limit     time.Duration
 	retryAuth bool // authentication failures are retryable
-
-	closed    *atomic.Bool // Client.closed
-	wasClosed bool         // its value when the command began
 }
 
 func (c Client) newBudget(ctx context.Context, limit time.Duration) budget {
-	return budget{
-		ctx: ctx, limit: cmp.Or(limit, Timeout), retryAuth: c.rotatingCredentials,
-		closed: c.closed, wasClosed: c.closed.Load(),
-	}
+	return budget{ctx: ctx, limit: cmp.Or(limit, Timeout), retryAuth: c.rotatingCredentials}
 }
 
 // awaitGrace gives a worker the grace period if the caller's context has ended.
@@ -122,7 +115,6 @@ func Expired(ctx context.Context) bool {
 // commands.
 func (b budget) commandError(sendCtx context.Context, m *Message, res result, alone bool) error {
 	err := res.err
-	firstClosed := b.recordClosed(err)
 	switch {
 	case err == nil:
 		return nil
@@ -135,7 +127,7 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 	// A hook may still be sending in the background. Withdrawing ensures that a
 	// command reported as not sent is never sent.
 	class := classify(err, !m.withdraw(), alone)
-	if b.retryAuth && hasCode(replyText(err), authCodes) || firstClosed && class == Permanent {
+	if b.retryAuth && hasCode(replyText(err), authCodes) {
 		class = Retryable
 	}
 	interrupted := Expired(sendCtx) || b.ctx.Err() != nil
@@ -154,17 +146,6 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 		err = errwrap.Background(err) // go-redis may return the error of another caller's dial
 	}
 	return &Failure{Class: class, Panicked: res.panicked, err: err, reply: reply}
-}
-
-// recordClosed records whether err is redis.ErrClosed, and reports whether it is
-// the first in a row. Only a second one proves that the client is closed:
-// go-redis also returns it if a Sentinel failover interrupts a handshake.
-func (b budget) recordClosed(err error) (first bool) {
-	closed := errors.Is(err, redis.ErrClosed)
-	if closed || b.wasClosed {
-		b.closed.Store(closed)
-	}
-	return closed && !b.wasClosed
 }
 
 // pipelinedError is commandError for one command of a finished pipeline. The
