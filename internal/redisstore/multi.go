@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -81,7 +82,7 @@ func (s *Store) readPipelined(
 	case !ok:
 		return s.readSet(m, err)
 	case err != nil: // a worker may still be writing to the command
-		return s.readAcquireResult(nil, m.Sent(), err, r)
+		return s.readAcquireResult(nil, time.Time{}, err, r)
 	default:
 		return s.readAcquireResult(script.Val(), m.Sent(), nil, r)
 	}
