@@ -20,8 +20,9 @@ func (d *demo) flush(ctx context.Context) error {
 	}
 	defer srv.close()
 	srv.embedded.Server().SetPreHook(fakeReplicationID)
-	rdb := srv.client()
+	rdb, rdbB := srv.client(), srv.client() // A and B stand for two processes
 	defer rdb.Close()
+	defer rdbB.Close()
 
 	options := []lock.Option{lock.WithTTL(leaseTTL), lock.WithGracePeriod(leaseTTL)}
 	a := lock.New(rdb, options...).With(lock.WithObserver(func(e lock.Event) {
@@ -32,11 +33,11 @@ func (d *demo) flush(ctx context.Context) error {
 			d.say("   A's renewal has restored its key.")
 		}
 	}))
-	b := lock.New(rdb, options...)
+	b := lock.New(rdbB, options...)
 	defer finish(ctx, a)
 	defer finish(ctx, b)
 
-	err = a.Do(ctx, ledgerLock, func(context.Context) error {
+	err = a.Do(ctx, ledgerLock, func(ctx context.Context) error {
 		d.say("   A has the lock. FLUSHALL deletes its key.")
 		if err := rdb.FlushAll(ctx).Err(); err != nil {
 			return err
