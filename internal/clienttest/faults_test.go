@@ -85,7 +85,7 @@ func TestTryAcquireOneFaultSameErrorOnEveryClient(t *testing.T) {
 					w := &testenv.World{Mini: redistest.Mini(t), Start: time.Now()}
 					w.Proxy = redistest.ProxyMini(t, w.Mini)
 					w.Client = w.Proxy.Client(t, func(o *redis.Options) {
-						o.ContextTimeoutEnabled, o.PoolSize = inline, 100
+						o.ContextTimeoutEnabled = inline
 						if c.opt != nil {
 							c.opt(o)
 						}
