@@ -19,8 +19,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// inACrowd is like testenv.InVirtualTime, with a pool large enough for many
-// goroutines.
+// inACrowd is like testenv.InVirtualTime, but lets o change the client's options.
 func inACrowd(t *testing.T, o func(*redis.Options), f func(t *testing.T, w *testenv.World)) {
 	for _, inline := range []bool{false, true} {
 		t.Run(fmt.Sprintf("ContextTimeoutEnabled=%v", inline), func(t *testing.T) {
@@ -30,7 +29,6 @@ func inACrowd(t *testing.T, o func(*redis.Options), f func(t *testing.T, w *test
 				p := redistest.ProxyMini(t, m)
 				rdb := p.Client(t, func(op *redis.Options) {
 					op.ContextTimeoutEnabled = inline
-					op.PoolSize = 200
 					if o != nil {
 						o(op)
 					}

@@ -301,7 +301,7 @@ func TestTryAcquireSendsNothingAfterHookTimeout(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, n := range []int{1, 40} {
 			rdb := w.Proxy.Client(t, func(o *redis.Options) {
-				o.ContextTimeoutEnabled, o.PoolSize = w.Inline, 250
+				o.ContextTimeoutEnabled = w.Inline
 				dial := o.Dialer
 				o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 					time.Sleep(time.Second / 2)

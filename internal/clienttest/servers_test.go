@@ -79,7 +79,6 @@ func TestConformanceOnMiniredisInVirtualTime(t *testing.T) {
 				client := func(t *testing.T) redis.UniversalClient {
 					return redistest.MiniClient(t, m, func(o *redis.Options) {
 						o.ContextTimeoutEnabled = inline
-						o.PoolSize = 500 // waiting for the pool does not work in two bubbles of one process
 					})
 				}
 				return locktest.OnRedis(client(t), client)

@@ -32,10 +32,7 @@ func newBatchEnv(t *testing.T, opt func(o *redis.Options)) *batchEnv {
 	t.Helper()
 	c := &batchEnv{mini: redistest.Mini(t)}
 	c.proxy = redistest.ProxyMini(t, c.mini)
-	c.rdb = c.proxy.Client(t, func(o *redis.Options) {
-		o.PoolSize = 200
-		opt(o)
-	})
+	c.rdb = c.proxy.Client(t, opt)
 	c.Batcher = transport.NewBatcher(transport.New(c.rdb))
 	return c
 }
