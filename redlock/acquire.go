@@ -49,18 +49,17 @@ func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.A
 	for jitter := minJitter; ; jitter = min(2*jitter, maxJitter) {
 		got, again, err := q.acquireOnce(ctx, r)
 		if err == nil {
-			reply := driver.AcquireReply{Fence: got.fence, AlreadyOurs: got.alreadyOurs, Partial: got.partial}
 			if r.token != a.Token {
-				reply.Token = r.token
+				got.Token = r.token
 			}
-			return reply, nil
+			return got, nil
 		}
 		refused := driver.AcquireReply{
-			TokenSpent: true, Remaining: got.remaining, Holder: got.holder, Owner: got.owner,
-			Since: got.since,
+			TokenSpent: true, Remaining: got.Remaining, Holder: got.Holder, Owner: got.Owner,
+			Since: got.Since,
 		}
-		if now := time.Now(); got.holder != holder {
-			holder, since = got.holder, now
+		if now := time.Now(); got.Holder != holder {
+			holder, since = got.Holder, now
 		} else if holder != "" && again && now.Sub(since) > holderThreshold {
 			return refused, fmt.Errorf("%w: %w", driver.ErrHeld, nodeErrors(NodeErrors(err)))
 		}
@@ -74,7 +73,9 @@ func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.A
 // acquireOnce runs one vote. On failure, again reports whether another is
 // worthwhile, for example because only a vote with wantHolder identifies the
 // holder.
-func (q *quorum) acquireOnce(ctx context.Context, r request) (reply result, again bool, err error) {
+func (q *quorum) acquireOnce(
+	ctx context.Context, r request,
+) (reply driver.AcquireReply, again bool, err error) {
 	check, rollbacks := !r.resent && !q.ids.known.Load(), q.pendingRollbacks(r.key)
 	r.wantHolder = r.wantHolder || check || rollbacks != nil // both need the holder's ID
 	q.beginAcquire(r.token, q.all)
@@ -110,15 +111,15 @@ func (q *quorum) acquireOnce(ctx context.Context, r request) (reply result, agai
 // grant makes a quorum agree on the fence, if it does not already. Only nodes
 // that hold the token count. Otherwise a delayed command of an older grant
 // could follow a newer one, and a fence could be issued twice.
-func (q *quorum) grant(ctx context.Context, v *vote) (result, error) {
-	reply := result{alreadyOurs: v.own() != 0, partial: v.errs()}
+func (q *quorum) grant(ctx context.Context, v *vote) (driver.AcquireReply, error) {
+	reply := driver.AcquireReply{AlreadyOurs: v.own() != 0, Partial: v.errs()}
 	if v.req.fence == driver.FenceOff {
 		return reply, nil
 	}
 	f, failed := q.agree(ctx, v)
 	switch {
 	case failed == nil:
-		reply.fence = f
+		reply.Fence = f
 		return reply, nil
 	case !failed.done() && ctx.Err() != nil:
 		return reply, failed.undecided(ctx)

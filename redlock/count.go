@@ -191,7 +191,7 @@ func (c *count) quorumReplied() bool { return (c.yes | c.held | c.mine).len() >=
 // own returns the nodes that already had the token.
 func (c *count) own() (nodes set) {
 	for i, a := range c.responses {
-		if c.yes.has(i) && a.reply.alreadyOurs {
+		if c.yes.has(i) && a.reply.AlreadyOurs {
 			nodes.add(i)
 		}
 	}
@@ -203,8 +203,8 @@ func (c *count) maxHolderVotes() (most int) {
 	holders := map[string]int{}
 	for i, a := range c.responses {
 		if c.held.has(i) { // unidentified holders count as one
-			holders[a.reply.holder]++
-			most = max(most, holders[a.reply.holder])
+			holders[a.reply.Holder]++
+			most = max(most, holders[a.reply.Holder])
 		}
 	}
 	return most
@@ -235,18 +235,18 @@ func (c *count) brokenOr(err error) error {
 
 // heldBy returns the remaining time and, if all nodes that found the key held
 // name the same holder, that holder.
-func (c *count) heldBy() (r result) {
-	r.remaining = c.remaining()
+func (c *count) heldBy() (r driver.AcquireReply) {
+	r.Remaining = c.remaining()
 	if c.mine != 0 {
 		return r
 	}
 	for i, a := range c.responses {
 		switch {
 		case !c.held.has(i):
-		case a.reply.holder == "" || r.holder != "" && r.holder != a.reply.holder:
-			return result{remaining: r.remaining}
+		case a.reply.Holder == "" || r.Holder != "" && r.Holder != a.reply.Holder:
+			return driver.AcquireReply{Remaining: r.Remaining}
 		default:
-			r.holder, r.owner, r.since = a.reply.holder, a.reply.owner, a.reply.since
+			r.Holder, r.Owner, r.Since = a.reply.Holder, a.reply.Owner, a.reply.Since
 		}
 	}
 	return r
@@ -257,8 +257,8 @@ func (c *count) heldBy() (r result) {
 func (c *count) remaining() time.Duration {
 	var ends []time.Duration
 	for i, a := range c.responses {
-		if c.held.has(i) && a.reply.remaining > 0 {
-			ends = append(ends, a.reply.remaining)
+		if c.held.has(i) && a.reply.Remaining > 0 {
+			ends = append(ends, a.reply.Remaining)
 		}
 	}
 	lacking := c.need - c.yes.len()
@@ -273,9 +273,9 @@ func (c *count) remaining() time.Duration {
 func (c *count) highest() (f int64, agree int) {
 	for i, a := range c.responses {
 		switch {
-		case !c.yes.has(i) || a.reply.fence < f:
-		case a.reply.fence > f:
-			f, agree = a.reply.fence, 1
+		case !c.yes.has(i) || a.reply.Fence < f:
+		case a.reply.Fence > f:
+			f, agree = a.reply.Fence, 1
 		default:
 			agree++
 		}

@@ -34,20 +34,14 @@ type request struct {
 	quiet   bool
 }
 
-// result is the reply of one node or of a quorum.
+// result is the reply of one node. Each operation sets only some fields.
 type result struct {
-	fence          int64
-	alreadyOurs    bool
-	remaining      time.Duration
-	holder         string
-	owner          string // of the holder
-	since          time.Time
+	driver.AcquireReply // of an acquire or enqueue; a renewal sets Fence
+
 	listeners      int
 	passed         bool
 	fairnessWindow time.Duration
-	enqueued       driver.AcquireReply // the reply to an enqueue
 	publishErr     error
-	partial        error // node failures despite overall success
 }
 
 // op is an operation that a vote runs on each node.
@@ -73,10 +67,7 @@ func acquire(s driver.Store, ctx context.Context, r request) (result, error) {
 		Key: r.key, Token: r.token, TTL: r.ttl, Fence: r.fence, Reserve: r.fences, Owner: r.owner,
 		WantHolder: r.wantHolder, Resent: r.resent, Limit: r.limit, Unanswered: r.unanswered,
 	})
-	return result{
-		fence: a.Fence, alreadyOurs: a.AlreadyOurs, remaining: a.Remaining,
-		holder: a.Holder, owner: a.Owner, since: a.Since,
-	}, err
+	return result{AcquireReply: a}, err
 }
 
 func enqueue(s driver.Store, ctx context.Context, r request) (result, error) {
@@ -85,7 +76,7 @@ func enqueue(s driver.Store, ctx context.Context, r request) (result, error) {
 		Owner: r.owner, Wait: true, Place: r.entry,
 		WantHolder: true, Resent: r.resent, Limit: r.limit, Unanswered: r.unanswered,
 	})
-	return result{enqueued: a}, err
+	return result{AcquireReply: a}, err
 }
 
 // renewal converts r to a node's RenewRequest.
@@ -100,7 +91,7 @@ func renew(s driver.Store, ctx context.Context, r request) (a result, err error)
 	ctx, cancel := context.WithTimeout(ctx, r.limit)
 	defer cancel()
 	s.Renew(ctx, []driver.RenewRequest{r.renewal()}, func(_ int, reply driver.RenewReply, e error) {
-		a, err = result{fence: reply.Fence, listeners: reply.Listeners}, e
+		a.Fence, a.listeners, err = reply.Fence, reply.Listeners, e
 	})
 	return a, err
 }

@@ -169,7 +169,7 @@ func (q *quorum) enqueue(ctx context.Context, r request, i int) (driver.AcquireR
 	if v.pending != 0 {
 		return driver.AcquireReply{}, v.undecided(ctx)
 	}
-	return v.responses[i].reply.enqueued, v.responses[i].err
+	return v.responses[i].reply.AcquireReply, v.responses[i].err
 }
 
 // voteAsHead votes for a token that holds node i's key. It retries briefly,
@@ -186,14 +186,14 @@ func (q *quorum) voteAsHead(
 		got, again, err := q.acquireOnce(ctx, r)
 		switch {
 		case err == nil:
-			return driver.AcquireReply{Fence: got.fence, AlreadyOurs: true, Partial: got.partial}, false, nil
+			return driver.AcquireReply{Fence: got.Fence, AlreadyOurs: true, Partial: got.Partial}, false, nil
 		case !heldOrSplit(err): // acquireOnce rolled the token back
 			return driver.AcquireReply{TokenSpent: true}, again, err
 		case pause > longest || !sched.Sleep(ctx, pause/2+rand.N(pause/2)):
 			q.leaveQueue(ctx, r)
 			held := errors.Is(err, driver.ErrHeld)
 			return driver.AcquireReply{
-				TokenSpent: true, Deaf: held, Remaining: got.remaining, Holder: got.holder,
+				TokenSpent: true, Deaf: held, Remaining: got.Remaining, Holder: got.Holder,
 			}, !held, err
 		}
 		r.resent, r.wantHolder = true, true
@@ -240,8 +240,8 @@ func (q *quorum) bypassQueue(
 	}
 	q.leaveQueue(ctx, r)
 	return driver.AcquireReply{
-		Fence: got.fence, AlreadyOurs: got.alreadyOurs, Token: fresh.token,
-		Partial: got.partial,
+		Fence: got.Fence, AlreadyOurs: got.AlreadyOurs, Token: fresh.token,
+		Partial: got.Partial,
 	}, false, nil
 }
 
@@ -260,10 +260,10 @@ func (v *vote) afterEnqueue(i int, reply result, err error) {
 	v.mu.Lock()
 	late := v.pending.has(i) // it was not counted
 	v.mu.Unlock()
-	if late && v.req.entry == "" && reply.enqueued.Place != "" {
+	if late && v.req.entry == "" && reply.Place != "" {
 		r := request{
 			key: v.req.key, token: v.req.token, ttl: v.req.ttl, limit: v.req.limit,
-			entry: reply.enqueued.Place,
+			entry: reply.Place,
 		}
 		v.q.cleanUp(i, r, time.Now().Add(r.ttl), errors.Is(err, driver.ErrUnknown))
 	}

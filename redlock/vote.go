@@ -98,7 +98,7 @@ func (v *vote) record(i int, reply result, err error) {
 	v.mu.Lock()
 	if !v.detached {
 		before := v.stageLocked()
-		if reply.holder != "" && slices.Contains(v.rollbacks, reply.holder) {
+		if reply.Holder != "" && slices.Contains(v.rollbacks, reply.Holder) {
 			v.add(i, reply, errOwnToken)
 		} else {
 			v.add(i, reply, err)

@@ -196,8 +196,8 @@ var redlockMutants = []Mutant{
 	{
 		Name: "Redlock treats its own votes as another holder's",
 		File: "redlock/vote.go",
-		Old:  `if reply.holder != "" && slices.Contains(v.rollbacks, reply.holder) {`,
-		New:  `if reply.holder == "?" && slices.Contains(v.rollbacks, reply.holder) {`,
+		Old:  `if reply.Holder != "" && slices.Contains(v.rollbacks, reply.Holder) {`,
+		New:  `if reply.Holder == "?" && slices.Contains(v.rollbacks, reply.Holder) {`,
 
 		Package: redlock, Run: "TestOwnVotesThatAreBeingGivenBackAreNotHeldByAnother",
 	},
