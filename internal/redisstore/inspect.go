@@ -220,7 +220,7 @@ func (s *Store) Keys(ctx context.Context, pattern string) iter.Seq2[string, erro
 
 // ownsSlot reports whether a primary may own a slot. A cluster can go on listing a
 // dead primary after its replica has taken over.
-func (s *Store) ownsSlot(ctx context.Context, primary transport.Client) bool {
+func (s *Store) ownsSlot(ctx context.Context, primary *transport.Client) bool {
 	for slot := range schema.Slots {
 		if owner := s.client.Node(ctx, schema.InSlot(slot)); owner == "" || owner == primary.Addr() {
 			return true

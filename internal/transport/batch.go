@@ -18,7 +18,7 @@ import (
 // In a cluster each primary has its own Batcher, because a pipeline that spans
 // primaries waits for the slowest.
 type Batcher struct {
-	Client
+	*Client
 	maxDirect int           // active commands above this number are batched
 	permits   chan struct{} // see acquirePermit; nil outside a cluster
 	primaries *primaries    // set only on a cluster's top-level Batcher
@@ -97,7 +97,7 @@ type batch struct {
 }
 
 // NewBatcher returns a Batcher that sends through c.
-func NewBatcher(c Client) *Batcher {
+func NewBatcher(c *Client) *Batcher {
 	b := &Batcher{Client: c, maxDirect: math.MaxInt}
 	if !c.IsCluster() {
 		b.maxDirect = defaultMaxDirect()

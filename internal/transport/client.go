@@ -55,7 +55,7 @@ type Client struct {
 
 // New returns a Client that sends through rdb. It panics if rdb is nil, not
 // comparable, or of a type that is unsafe for locking.
-func New(rdb redis.UniversalClient) Client {
+func New(rdb redis.UniversalClient) *Client {
 	v := reflect.ValueOf(rdb)
 	if rdb == nil || v.Kind() == reflect.Pointer && v.IsNil() {
 		panic("lock: nil Redis client")
@@ -65,7 +65,7 @@ func New(rdb redis.UniversalClient) Client {
 	}
 	rejectUnsupported(rdb)
 	inner := Unwrap(rdb)
-	return Client{
+	return &Client{
 		rdb:                 rdb,
 		inner:               inner,
 		cloneable:           asCloneable(rdb),
@@ -80,13 +80,13 @@ func New(rdb redis.UniversalClient) Client {
 // Process sends m and waits for the reply for up to limit, or [Timeout] if
 // limit is zero. It returns nil or redis.Nil if the server executed the
 // command, and a [*Failure] otherwise.
-func (c Client) Process(ctx context.Context, m *Message, limit time.Duration) error {
+func (c *Client) Process(ctx context.Context, m *Message, limit time.Duration) error {
 	err := c.process(c.newBudget(ctx, limit), m)
 	c.refreshTopology(ctx, err)
 	return err
 }
 
-func (c Client) process(b budget, m *Message) error {
+func (c *Client) process(b budget, m *Message) error {
 	if b.ctx.Err() != nil {
 		return b.notSent()
 	}
@@ -115,7 +115,7 @@ func (c Client) process(b budget, m *Message) error {
 }
 
 // canRunInline reports whether a command stays within b without a worker.
-func (c Client) canRunInline(b budget, pool poolKind) bool {
+func (c *Client) canRunInline(b budget, pool poolKind) bool {
 	if c.obeysDeadlines {
 		return true
 	}
@@ -133,7 +133,7 @@ func (c Client) canRunInline(b budget, pool poolKind) bool {
 
 // processOnWorker sends m from a new goroutine and abandons it when b runs out.
 // A command that has not been written by then never will be.
-func (c Client) processOnWorker(b budget, m *Message) error {
+func (c *Client) processOnWorker(b budget, m *Message) error {
 	ctx, cancel := context.WithTimeout(b.ctx, b.limit)
 	defer cancel()
 	done := startWorker(func() result { return c.send(ctx, m, b.limit) })
@@ -151,14 +151,14 @@ func (c Client) processOnWorker(b budget, m *Message) error {
 }
 
 // send passes m to go-redis in the current goroutine.
-func (c Client) send(ctx context.Context, m *Message, limit time.Duration) (res result) {
+func (c *Client) send(ctx context.Context, m *Message, limit time.Duration) (res result) {
 	defer res.capturePanic()
 	return c.checkClosed(ctx, result{err: c.withTimeout(limit).Process(ctx, m)}, m)
 }
 
 // withTimeout returns a clone whose reads and writes time out after limit. It
 // returns the application's client if that needs no clone or allows none.
-func (c Client) withTimeout(limit time.Duration) redis.UniversalClient {
+func (c *Client) withTimeout(limit time.Duration) redis.UniversalClient {
 	if limit == noLimit || c.obeysDeadlines || c.cloneable == nil {
 		return c.rdb
 	}
@@ -167,7 +167,7 @@ func (c Client) withTimeout(limit time.Duration) redis.UniversalClient {
 
 // clone returns a client with the same pools and hooks and a socket timeout of
 // at most limit. Do not cache it: it misses hooks that are added later.
-func (c Client) clone(limit time.Duration) *redis.Client {
+func (c *Client) clone(limit time.Duration) *redis.Client {
 	if configured := c.cloneable.Options().ReadTimeout; configured > 0 {
 		limit = min(limit, configured)
 	}
@@ -177,7 +177,7 @@ func (c Client) clone(limit time.Duration) *redis.Client {
 // refreshTopology makes a cluster client reload its slot map after a network
 // error. By itself go-redis reloads only on a redirect or once a minute, and
 // would keep using a dead primary until then.
-func (c Client) refreshTopology(ctx context.Context, err error) {
+func (c *Client) refreshTopology(ctx context.Context, err error) {
 	if err == nil || err == redis.Nil || errors.Is(ctx.Err(), context.Canceled) {
 		return
 	}
@@ -192,19 +192,19 @@ func (c Client) refreshTopology(ctx context.Context, err error) {
 }
 
 // IsCluster reports whether the client follows cluster redirects.
-func (c Client) IsCluster() bool {
+func (c *Client) IsCluster() bool {
 	_, single := c.inner.(singleClient)
 	return !single
 }
 
 // Primaries returns a Client for each primary of a cluster, or just c for a
 // single server.
-func (c Client) Primaries(ctx context.Context) (all []Client, err error) {
+func (c *Client) Primaries(ctx context.Context) (all []*Client, err error) {
 	cluster, ok := c.inner.(interface {
 		ForEachMaster(context.Context, func(context.Context, *redis.Client) error) error
 	})
 	if !ok {
-		return []Client{c}, nil
+		return []*Client{c}, nil
 	}
 	var mu sync.Mutex // guards all
 	err = cluster.ForEachMaster(ctx, func(_ context.Context, primary *redis.Client) error {
@@ -218,7 +218,7 @@ func (c Client) Primaries(ctx context.Context) (all []Client, err error) {
 
 // Node returns the address of the primary that owns key, or "" if it is
 // unknown. The address may be stale: use it for grouping, not for routing.
-func (c Client) Node(ctx context.Context, key string) (address string) {
+func (c *Client) Node(ctx context.Context, key string) (address string) {
 	cluster, ok := c.inner.(primaryFinder)
 	if !ok {
 		return ""
@@ -235,7 +235,7 @@ func (c Client) Node(ctx context.Context, key string) (address string) {
 }
 
 // Addr returns the server's address, or "" for a cluster.
-func (c Client) Addr() string {
+func (c *Client) Addr() string {
 	if single, ok := c.inner.(singleClient); ok {
 		return single.Options().Addr
 	}

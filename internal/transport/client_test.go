@@ -18,7 +18,7 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-func get(ctx context.Context, c transport.Client) error {
+func get(ctx context.Context, c *transport.Client) error {
 	return c.Process(ctx, message(ctx, "get", "k"), 0)
 }
 

@@ -13,7 +13,7 @@ var errConnClosed = errors.New("go-redis closed the connection, as it does after
 // redis.ErrClosed. That error is permanent, but an open client also returns it
 // if a Sentinel failover interrupts a handshake. A probe tells the two apart,
 // because a closed client refuses every command.
-func (c Client) checkClosed(ctx context.Context, res result, ms ...*Message) result {
+func (c *Client) checkClosed(ctx context.Context, res result, ms ...*Message) result {
 	if !errors.Is(res.err, redis.ErrClosed) {
 		return res
 	}

@@ -14,18 +14,18 @@ import (
 )
 
 func TestErrClosedIsPermanentOnlyOnClosedClient(t *testing.T) {
-	pipeline := func(route transport.Route) func(context.Context, transport.Client) error {
-		return func(ctx context.Context, c transport.Client) error {
+	pipeline := func(route transport.Route) func(context.Context, *transport.Client) error {
+		return func(ctx context.Context, c *transport.Client) error {
 			ms := []*transport.Message{message(ctx, "get", "a"), message(ctx, "get", "b")}
 			ms[0].Route = route
 			return c.Pipeline(ctx, ms)[1]
 		}
 	}
-	for name, send := range map[string]func(context.Context, transport.Client) error{
+	for name, send := range map[string]func(context.Context, *transport.Client) error{
 		"command":       get,
 		"main pool":     pipeline(transport.Pooled),
 		"pipeline pool": pipeline(transport.Piped),
-		"with WAIT": func(ctx context.Context, c transport.Client) error {
+		"with WAIT": func(ctx context.Context, c *transport.Client) error {
 			return get(ctx, c.WithReplicas(1))
 		},
 	} {

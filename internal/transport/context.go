@@ -12,7 +12,7 @@ import (
 // Cancellation cannot interrupt a read, so in the common case it is not
 // forwarded. That lets commands share one timer instead of allocating their
 // own.
-func (c Client) inlineContext(b budget, m *Message) (context.Context, context.CancelFunc) {
+func (c *Client) inlineContext(b budget, m *Message) (context.Context, context.CancelFunc) {
 	ctx, limit := b.ctx, b.limit
 	if d, ok := ctx.Deadline(); limit != Timeout || ok && time.Until(d) < Timeout {
 		return context.WithTimeout(ctx, limit)

@@ -72,7 +72,7 @@ func hasRotatingCredentials(rdb redis.UniversalClient) bool {
 
 // PipelinePoolDisabled reports whether the client has no separate pool for
 // pipelines, so that renewals have no fallback when the main pool is exhausted.
-func (c Client) PipelinePoolDisabled() bool {
+func (c *Client) PipelinePoolDisabled() bool {
 	switch inner := c.inner.(type) {
 	case singleClient:
 		return inner.Options().PipelinePoolSize < 0
@@ -88,7 +88,7 @@ func (c Client) PipelinePoolDisabled() bool {
 // go-redis does not expose its pools, so clones are recognized by the dialer
 // and the push processor, which it creates once per client. Separate clients
 // match only if they were given the same dialer, address, database and user.
-func (c Client) SharesPool(other Client) bool {
+func (c *Client) SharesPool(other *Client) bool {
 	a, b := innermost(c.inner), innermost(other.inner)
 	if a == b {
 		return true

@@ -14,7 +14,7 @@ const maxParallel = 64
 // Pipeline sends ms together, by the Route of the first, and waits until ctx
 // ends. It returns for each message what Process would. Renewals use it: there
 // is no time limit, because a late reply still extends a lease.
-func (c Client) Pipeline(ctx context.Context, ms []*Message) []error {
+func (c *Client) Pipeline(ctx context.Context, ms []*Message) []error {
 	sendCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	done := startWorker(func() result { return c.route(sendCtx, ms) })
@@ -49,7 +49,7 @@ func (b *Batcher) ProcessEach(ctx context.Context, ms []*Message) []error {
 }
 
 // processPipeline is process for several commands.
-func (c Client) processPipeline(b budget, ms []*Message) []error {
+func (c *Client) processPipeline(b budget, ms []*Message) []error {
 	if b.ctx.Err() != nil {
 		return mapErrors(ms, func(*Message) error { return b.notSent() })
 	}
@@ -66,7 +66,7 @@ func (c Client) processPipeline(b budget, ms []*Message) []error {
 
 // awaitPipeline waits for the worker that sends ms, and abandons it if ctx
 // ends.
-func (c Client) awaitPipeline(
+func (c *Client) awaitPipeline(
 	ctx context.Context, b budget, ms []*Message, done <-chan result,
 ) []error {
 	select {
@@ -82,7 +82,7 @@ func (c Client) awaitPipeline(
 }
 
 // pipelineErrors returns the error of each command of a finished pipeline.
-func (c Client) pipelineErrors(ctx context.Context, b budget, ms []*Message, res result) []error {
+func (c *Client) pipelineErrors(ctx context.Context, b budget, ms []*Message, res result) []error {
 	c.refreshTopology(b.ctx, res.err)
 	return mapErrors(ms, func(m *Message) error {
 		return b.pipelinedError(ctx, m, res, len(ms) == 1)
@@ -99,7 +99,7 @@ func mapErrors(ms []*Message, errorOf func(*Message) error) []error {
 
 // route sends ms on the pool that the Route of the first selects. It runs on a
 // worker.
-func (c Client) route(ctx context.Context, ms []*Message) result {
+func (c *Client) route(ctx context.Context, ms []*Message) result {
 	route := ms[0].Route
 	pool := pipelinePool
 	switch {
@@ -130,7 +130,7 @@ func (c Client) route(ctx context.Context, ms []*Message) result {
 }
 
 // sendPipeline sends ms on the pipeline pool, in the current goroutine.
-func (c Client) sendPipeline(ctx context.Context, ms []*Message, limit time.Duration) (res result) {
+func (c *Client) sendPipeline(ctx context.Context, ms []*Message, limit time.Duration) (res result) {
 	defer res.capturePanic()
 	if c.replicas > 0 {
 		return c.checkClosed(ctx, c.sendAndWait(ctx, ms, limit), ms...)
@@ -149,7 +149,7 @@ func exec(ctx context.Context, pipe redis.Pipeliner, ms []*Message) result {
 // sendParallel sends ms as concurrent single commands. That is how clusters and
 // wrappers avoid the small pipeline pool, which half-open connections may fill.
 // Errors stay in the messages; the result is set only if a hook aborted a send.
-func (c Client) sendParallel(ctx context.Context, ms []*Message) (aborted result) {
+func (c *Client) sendParallel(ctx context.Context, ms []*Message) (aborted result) {
 	workers := make([]<-chan result, len(ms))
 	for i, m := range ms {
 		workers[i] = startWorker(func() result { return c.send(ctx, m, noLimit) })

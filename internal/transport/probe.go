@@ -34,7 +34,7 @@ const (
 )
 
 // idleConns returns the number of idle connections in a pool.
-func (c Client) idleConns(pool poolKind) int {
+func (c *Client) idleConns(pool poolKind) int {
 	defer func() { _ = recover() }() // a cluster client may run hooks to load its slot map
 	stats := c.rdb.PoolStats()
 	if pool == pipelinePool && stats.PipelineStats != nil {
@@ -62,11 +62,11 @@ type probeTarget struct {
 }
 
 // Wait blocks until background probes have finished or ctx ends.
-func (c Client) Wait(ctx context.Context) error { return c.prober.running.Wait(ctx) }
+func (c *Client) Wait(ctx context.Context) error { return c.prober.running.Wait(ctx) }
 
 // probe blocks until a connection to the node of m's key replies, all probes
 // fail, or ctx ends. Concurrent callers share one round.
-func (c Client) probe(ctx context.Context, m *Message, pool poolKind) {
+func (c *Client) probe(ctx context.Context, m *Message, pool poolKind) {
 	key, ok := firstKey(m.Cmder.Args()).(string)
 	if !ok {
 		return
@@ -91,7 +91,7 @@ func (c Client) probe(ctx context.Context, m *Message, pool poolKind) {
 }
 
 // runRound sends one round of probes, closes ready, and waits for the rest.
-func (c Client) runRound(ctx context.Context, key string, target probeTarget, ready chan struct{}) {
+func (c *Client) runRound(ctx context.Context, key string, target probeTarget, ready chan struct{}) {
 	defer c.prober.running.Add(-1)
 	markReady := sync.OnceFunc(func() {
 		c.prober.mu.Lock()
@@ -130,7 +130,7 @@ func (c Client) runRound(ctx context.Context, key string, target probeTarget, re
 }
 
 // sendProbe reports whether the server replies to a PTTL, even with an error.
-func (c Client) sendProbe(
+func (c *Client) sendProbe(
 	ctx context.Context, key string, pool poolKind, limit time.Duration,
 ) bool {
 	ctx, cancel := context.WithTimeout(ctx, limit)

@@ -17,9 +17,10 @@ import (
 // cannot promise. In a cluster the pipeline therefore goes straight to the
 // primary of its first key. It bypasses the cluster client's hooks and follows
 // no redirects.
-func (c Client) WithReplicas(n int) Client {
-	c.replicas = n
-	return c
+func (c *Client) WithReplicas(n int) *Client {
+	waiting := *c
+	waiting.replicas = n
+	return &waiting
 }
 
 // primaryFinder is the part of a cluster client that maps keys to nodes.
@@ -29,13 +30,13 @@ type primaryFinder interface {
 
 // CanWait reports whether WithReplicas works. It does not if a wrapper hides
 // the type of the client.
-func (c Client) CanWait() bool {
+func (c *Client) CanWait() bool {
 	_, findsPrimaries := c.inner.(primaryFinder)
 	return findsPrimaries || !c.IsCluster()
 }
 
 // IsPlain reports whether the client is neither a cluster client nor a wrapper.
-func (c Client) IsPlain() bool {
+func (c *Client) IsPlain() bool {
 	_, plain := c.rdb.(*redis.Client)
 	return plain
 }
@@ -45,7 +46,7 @@ func (c Client) IsPlain() bool {
 const waitLateness = 120 * time.Millisecond
 
 // sendAndWait is sendPipeline for a Client with replicas.
-func (c Client) sendAndWait(ctx context.Context, ms []*Message, limit time.Duration) result {
+func (c *Client) sendAndWait(ctx context.Context, ms []*Message, limit time.Duration) result {
 	target, server := c.withTimeout(limit), c.inner
 	if c.IsCluster() {
 		primary, err := c.inner.(primaryFinder).MasterForKey(ctx, ms[0].Key())

@@ -55,7 +55,7 @@ type budget struct {
 	retryAuth bool // authentication failures are retryable
 }
 
-func (c Client) newBudget(ctx context.Context, limit time.Duration) budget {
+func (c *Client) newBudget(ctx context.Context, limit time.Duration) budget {
 	return budget{ctx: ctx, limit: cmp.Or(limit, Timeout), retryAuth: c.rotatingCredentials}
 }
 
