@@ -9,8 +9,8 @@
 --   1  token
 --   2  message to publish, or "tell nobody"
 --   3  release channel
---   4  the caller's queue entry, or ""
---   5  queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua)
+--   4  the caller's queue entry, or ""; optional
+--   5  queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua); optional
 -- Replies:
 --   n > 0, or a list  released; see announce_release in lib/publish.lua
 --   1                 also: the caller's entry was removed
@@ -23,21 +23,26 @@
 --   after a timeout does not prove that the lease was lost.
 
 local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
-local token, message, channel, entry, unaware = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
+local token, message, channel = ARGV[1], ARGV[2], ARGV[3]
+local entry, unaware = ARGV[4] or '', ARGV[5] or ''
+
+-- Lua creates a script's functions on every run. Files are included as late as
+-- possible, so that an uncontended release does not pay for them.
+local value = redis.call('GET', lock_key)
+local may_release = value == token
+if not may_release then
+--@include lib/value.lua
+  may_release = is_held_by(value, token) or has_mark(value, token, MARK_BROKEN)
+end
 
 --@include lib/publish.lua
---@include lib/value.lua
 
-local value = redis.call('GET', lock_key)
-local may_release = is_held_by(value, token) or has_mark(value, token, MARK_BROKEN)
 local head = may_release and redis.call('LPOP', queue_key)
 if may_release and not head and unaware == '' then
   redis.call('DEL', lock_key)
   return announce_release(channel, message)
 end
 
--- Lua creates a script's functions on every run. These are included here so
--- that the uncontended release above does not pay for them.
 --@include lib/release.lua
 --@include lib/replica.lua
 

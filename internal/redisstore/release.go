@@ -81,8 +81,8 @@ func (s *Store) runRelease(
 		args = append(args, m.Marker(r.Token), s.from.Of(from), key)
 		if r.Keep > 0 {
 			args = append(args, r.Keep.Milliseconds()+1, keepMark(r))
-		} else if useQueue {
-			args = append(args, r.Place, s.unawareClients(&r.Key))
+		} else if unaware := s.unawareClients(&r.Key); useQueue && (r.Place != "" || unaware != unawareNone) {
+			args = append(args, r.Place, unaware)
 		}
 		if r.Restore {
 			return appendRestore(args, "release", &r.Key, r.TTL, "")
