@@ -233,7 +233,15 @@ var transportMutants = []Mutant{
 		Old:  "time.AfterFunc(slowAfter, func",
 		New:  "time.AfterFunc(time.Hour, func",
 
-		Package: transport, Run: "TestBatchUnansweredDoesNotBlockQueue",
+		Package: transport, Run: "TestBatchOverlapsPipelines",
+	},
+	{
+		Name: "slow batches fill the pipeline pool",
+		File: "internal/transport/batch.go",
+		Old:  " && b.recent+b.slow < maxInFlight",
+		New:  "",
+
+		Package: transport, Run: "TestBatchOverlapsPipelines",
 	},
 	{
 		Name: "deadlines set on connections that do not support them",

@@ -12,8 +12,9 @@ import (
 
 // Batcher combines the commands of concurrent goroutines. At low concurrency
 // each command is sent directly, which has the lowest latency. Further commands
-// queue for the next pipeline, which is sent when the previous one returns or
-// turns out to be slow.
+// queue for the next pipeline. Two pipelines may be in flight, so that the
+// client prepares one while the server executes the other, and a third if one
+// of them turns out to be slow.
 //
 // In a cluster each primary has its own Batcher, because a pipeline that spans
 // primaries waits for the slowest.
@@ -23,17 +24,20 @@ type Batcher struct {
 	permits   chan struct{} // see acquirePermit; nil outside a cluster
 	primaries *primaries    // set only on a cluster's top-level Batcher
 
-	mu      sync.Mutex // guards the fields below, and all requests and batches
-	active  int        // commands queued or in flight
-	queue   list.List  // of *request
-	blocked bool       // a batch is starting, or started less than slowAfter ago
-	slow    int        // slow batches that still have pending requests
+	mu       sync.Mutex // guards the fields below, and all requests and batches
+	active   int        // commands queued or in flight
+	queue    list.List  // of *request
+	starting bool       // a goroutine is about to take the next batch
+	recent   int        // batches in flight for less than slowAfter
+	slow     int        // older batches that still have pending requests
 }
 
 const (
-	maxBatch  = 256
-	maxSlow   = 3                    // leaves part of the pipeline pool to renewals
-	slowAfter = 2 * time.Millisecond // how long a batch holds back the next
+	maxBatch    = 256
+	minSplit    = 32                   // a shorter queue is not worth two pipelines
+	maxRecent   = 2                    // limits Batcher.recent
+	maxInFlight = 3                    // leaves part of the pipeline pool to renewals
+	slowAfter   = 2 * time.Millisecond // how long a batch holds back others
 )
 
 // primaries holds the Batcher of each primary of a cluster.
@@ -92,7 +96,7 @@ type batch struct {
 	expiry   *time.Timer // fires when the earliest limit expires
 	cancel   context.CancelFunc
 	pending  int  // requests not yet completed
-	blocking bool // this batch set Batcher.blocked
+	recent   bool // this batch is counted in Batcher.recent
 	slow     bool // this batch is counted in Batcher.slow
 }
 
@@ -279,7 +283,7 @@ func (b *Batcher) expire(bt *batch) {
 	}
 }
 
-// clearSlowLocked stops counting bt against maxSlow.
+// clearSlowLocked stops counting bt against maxInFlight.
 func (b *Batcher) clearSlowLocked(bt *batch) {
 	if bt.slow {
 		bt.slow = false
@@ -290,8 +294,8 @@ func (b *Batcher) clearSlowLocked(bt *batch) {
 
 // dispatchLocked starts the next batch unless earlier batches hold it back.
 func (b *Batcher) dispatchLocked() {
-	if b.queue.Len() > 0 && !b.blocked && b.slow < maxSlow {
-		b.blocked = true
+	if b.queue.Len() > 0 && !b.starting && b.recent < maxRecent && b.recent+b.slow < maxInFlight {
+		b.starting = true
 		go b.flush()
 	}
 }
@@ -313,24 +317,29 @@ func (b *Batcher) flush() {
 	res = b.sendPipeline(ctx, ms, noLimit) // expire enforces the limits
 }
 
-// nextBatch moves queued requests into a new batch. If there are none, it
-// unblocks the queue and returns nil.
+// nextBatch moves queued requests into a new batch. It returns nil if there are
+// none.
 func (b *Batcher) nextBatch() (context.Context, *batch) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	bt := &batch{blocking: true, started: time.Now()}
+	b.starting = false
+	size := b.queue.Len()
+	if size == 0 {
+		return nil, nil
+	}
+	if size >= minSplit && b.recent+b.slow == 0 {
+		size /= 2 // or all callers would wait for the server at the same time
+	}
+	bt := &batch{recent: true, started: time.Now(), pending: min(size, maxBatch)}
 	shortest, longest := noLimit, time.Duration(0)
-	for b.queue.Len() > 0 && len(bt.requests) < maxBatch {
+	for range bt.pending {
 		r := b.queue.Remove(b.queue.Front()).(*request)
 		r.element, r.batch = nil, bt
 		bt.requests = append(bt.requests, r)
 		shortest, longest = min(shortest, r.limit), max(longest, r.limit)
 	}
-	bt.pending = len(bt.requests)
-	if bt.pending == 0 {
-		b.blocked = false
-		return nil, nil
-	}
+	b.recent++
+	b.dispatchLocked()
 	parent := batchContext // keeps other callers' commands out of one caller's trace
 	if len(bt.requests) == 1 {
 		parent = context.WithoutCancel(bt.requests[0].ctx)
@@ -346,10 +355,11 @@ func (b *Batcher) nextBatch() (context.Context, *batch) {
 func (b *Batcher) markSlow(bt *batch) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !bt.blocking {
+	if !bt.recent {
 		return
 	}
-	bt.blocking, b.blocked = false, false
+	bt.recent = false
+	b.recent--
 	if bt.pending > 0 {
 		bt.slow = true
 		b.slow++
@@ -369,8 +379,9 @@ func (b *Batcher) finish(ctx context.Context, bt *batch, res result) {
 	}
 	bt.cancel()
 	b.clearSlowLocked(bt)
-	if bt.blocking {
-		bt.blocking, b.blocked = false, false
+	if bt.recent {
+		bt.recent = false
+		b.recent--
 		b.dispatchLocked()
 	}
 }
