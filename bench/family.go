@@ -47,24 +47,6 @@ func family(s *scene) {
 	semaphoreOf := func(n int) func() error {
 		return on(ctx, oursOn(semaphore.New(rdb, n)).once)
 	}
-	bare := func(n int) func() error { // what two round trips cost without the library
-		names := make([]string, n)
-		for i := range names {
-			names[i] = newName()
-		}
-		return func() error {
-			_, err := rdb.Pipelined(ctx, func(p redis.Pipeliner) error {
-				for _, name := range names {
-					p.SetArgs(ctx, name, "token", redis.SetArgs{Mode: "NX", TTL: ttl})
-				}
-				return nil
-			})
-			if err != nil {
-				return err
-			}
-			return deleteEach.Run(ctx, rdb, names, "token").Err()
-		}
-	}
 	done := newName()
 	check(l.Once(ctx, done, time.Hour, nothing))
 	t := s.Table("", "", "time, of `Do`", "CPU time, of `Do`", "time")
@@ -76,7 +58,7 @@ func family(s *scene) {
 		{"a free semaphore, n = 1000", semaphoreOf(1000)},
 		{"`DoAll` of 3 free names", s.doAll(l, 3)},
 		{"`DoAll` of 100 free names", s.doAll(l, 100)},
-		{"a pipeline of 100 `SET NX`, and a script that compares and deletes 100 keys", bare(100)},
+		{"a pipeline of 100 `SET NX`, and a script that compares and deletes 100 keys", s.rawAll(rdb, 100)},
 		{"`Once`, already done", func() error {
 			if err := l.Once(ctx, done, time.Hour, nothing); !errors.Is(err, lock.ErrDone) {
 				return fmt.Errorf("not done: %w", err)
@@ -111,6 +93,26 @@ func (s *scene) doAll(l *lock.Locker, n int) func() error {
 		names[i] = newName()
 	}
 	return func() error { return l.DoAll(s.ctx, names, nothing) }
+}
+
+// rawAll is doAll with raw commands: a pipeline of SET NX, and one script.
+func (s *scene) rawAll(rdb *redis.Client, n int) func() error {
+	names := make([]string, n)
+	for i := range names {
+		names[i] = newName()
+	}
+	return func() error {
+		_, err := rdb.Pipelined(s.ctx, func(p redis.Pipeliner) error {
+			for _, name := range names {
+				p.SetArgs(s.ctx, name, "token", redis.SetArgs{Mode: "NX", TTL: ttl})
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		return deleteEach.Run(s.ctx, rdb, names, "token").Err()
+	}
 }
 
 // crowd has 16 processes want a lock, and a semaphore with four places.

@@ -22,6 +22,7 @@ import (
 var pageBlocks = []scenario{
 	{"setup", "date, commit, versions and hardware", func(s *scene) { s.Text = s.introduction() }},
 	{"uncontended", "cost of a free lock", pageUncontended},
+	{"latency", "a free lock beside bsm/redislock, with and without network latency", pageLatency},
 	{"distinct", "throughput on separate names", pageDistinct},
 	{"processes", "contention table and chart", pageProcesses},
 	{"family", "DoAll and semaphores", pageFamily},
@@ -38,10 +39,10 @@ func pageUncontended(s *scene) {
 	defer cancel()
 	pairs := max(s.pairs*3/10, 10)
 	t := s.Table(fmt.Sprintf("One goroutine, %d paired rounds of %d cycles:", pairs, s.ops),
-		"Library", "Time relative to raw", "Time", "Allocations")
+		"Library", "Time relative to raw", "Time", "Allocations", "Bytes")
 	row := func(name string, op, raw func() error) {
-		c := s.compare(name, pairs, op, raw)
-		t.Add(name, ratio(c.time), brief(c.each), fmt.Sprintf("%.0f", s.allocs(op).count))
+		c, heap := s.compare(name, pairs, op, raw), s.allocs(op)
+		t.Add(name, ratio(c.time), brief(c.each), fmt.Sprintf("%.0f", heap.count), fmt.Sprintf("%.0f", heap.bytes))
 	}
 	withDeadline := func(once func(context.Context, string) error) func() error {
 		return on(ctx, func(ctx context.Context, name string) error {
@@ -61,7 +62,7 @@ func pageUncontended(s *scene) {
 	for _, p := range slices.Concat(others, []peer{{byGoZero, openGoZero}}) {
 		err := try(func() { row(label(p.name), limited(ctx, s.open(p)), raw) })
 		if stalled(s.ctx, err) {
-			t.Add(label(p.name), "stalled", "", "")
+			t.Add(label(p.name), "stalled", "", "", "")
 			continue
 		}
 		check(err)
@@ -131,6 +132,7 @@ func pageFamily(s *scene) {
 	}
 	row("`DoAll`, 3 names", s.doAll(l, 3))
 	row("`DoAll`, 100 names", s.doAll(l, 100))
+	row("Raw commands, 100 names", s.rawAll(rdb, 100))
 	row("Semaphore of 10 permits", do(semaphore.New(rdb, 10, lock.WithTTL(ttl))))
 }
 

@@ -149,12 +149,15 @@ func newLocker(clients []redis.UniversalClient, opts ...lock.Option) *lock.Locke
 
 func redislocks(poll time.Duration) func(string, *wire) *session {
 	return func(url string, w *wire) *session {
-		rdb := goRedis(url, w)
-		l, o := redislock.New(rdb), &redislock.Options{RetryStrategy: redislock.LinearBackoff(poll)}
-		return &session{
-			take:  func(ctx context.Context, name string) (releaser, error) { return l.Obtain(ctx, name, ttl, o) },
-			close: func() { _ = rdb.Close() },
-		}
+		return redislockOn(goRedis(url, w), poll)
+	}
+}
+
+func redislockOn(rdb *redis.Client, poll time.Duration) *session {
+	l, o := redislock.New(rdb), &redislock.Options{RetryStrategy: redislock.LinearBackoff(poll)}
+	return &session{
+		take:  func(ctx context.Context, name string) (releaser, error) { return l.Obtain(ctx, name, ttl, o) },
+		close: func() { _ = rdb.Close() },
 	}
 }
 

@@ -63,11 +63,17 @@ func slow(s *scene) {
 
 // delayed returns the URL of a proxy that makes each round trip longer.
 func (s *scene) delayed(d time.Duration) string {
+	proxy, address := s.proxy()
+	proxy.Latency(d)
+	return address
+}
+
+// proxy returns a proxy to the server, and its URL.
+func (s *scene) proxy() (*redistest.Proxy, string) {
 	u := must(url.Parse(s.url))
 	proxy := redistest.ProxyTo(s, must(redis.ParseURL(s.url)).Addr)
-	proxy.Latency(d)
 	u.Host = proxy.Listen(s)
-	return u.String()
+	return proxy, u.String()
 }
 
 // operations returns how long a peer needs to acquire, to release, and to hand over within a process and between two. Who
