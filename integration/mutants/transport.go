@@ -233,7 +233,7 @@ var transportMutants = []Mutant{
 		Old:  "time.AfterFunc(slowAfter, func",
 		New:  "time.AfterFunc(time.Hour, func",
 
-		Package: transport, Run: "TestBatchOverlapsPipelines",
+		Package: transport, Run: "TestBatchUnansweredDoesNotBlockQueue",
 	},
 	{
 		Name: "slow batches fill the pipeline pool",

@@ -127,23 +127,32 @@ func TestBatchSeparatesReplies(t *testing.T) {
 	})
 }
 
-func TestBatchUnansweredDoesNotBlockQueue(t *testing.T) {
-	withBatchEnv(t, func(t *testing.T, c *batchEnv) {
-		c.each(t.Context(), many, set)
-		c.proxy.On(redistest.Arg("k50"), redistest.SwallowReply()).Times(1)
-		var first sync.WaitGroup
-		defer first.Wait()
-		start := time.Now()
-		first.Go(func() {
-			for _, err := range c.each(t.Context(), many, set) {
-				if err != nil {
-					require.Equal(t, transport.Unknown, transport.ClassOf(err))
-				}
-			}
+// losePipelines sends as many pipelines as may be in flight at once, and drops
+// their replies. wait returns once their commands have failed.
+func (c *batchEnv) losePipelines(t *testing.T) (wait func()) {
+	t.Helper()
+	c.warmUp()
+	synctest.Wait()
+	c.QueueAll()()
+	c.proxy.On(redistest.Arg("lost"), redistest.SwallowReply())
+	var lost sync.WaitGroup
+	for range 2 {
+		lost.Go(func() {
+			start := time.Now()
+			errs := c.each(t.Context(), 1, func(int) []any { return []any{"set", "lost", 1} })
+			require.Equal(t, transport.Unknown, transport.ClassOf(errs[0]))
 			require.LessOrEqual(t, time.Since(start), transport.Timeout)
 		})
 		synctest.Wait()
-		for _, err := range c.each(t.Context(), many, func(i int) []any { return set(many + i) }) {
+	}
+	return lost.Wait
+}
+
+func TestBatchUnansweredDoesNotBlockQueue(t *testing.T) {
+	withBatchEnv(t, func(t *testing.T, c *batchEnv) {
+		defer c.losePipelines(t)()
+		start := time.Now()
+		for _, err := range c.each(t.Context(), many, set) {
 			require.NoError(t, err)
 		}
 		require.Less(t, time.Since(start), 10*time.Millisecond)
@@ -243,11 +252,7 @@ func TestBatchSendsAtMostOnce(t *testing.T) {
 
 func TestBatchUnansweredDoesNotBlockLaterCommands(t *testing.T) {
 	withBatchEnv(t, func(t *testing.T, c *batchEnv) {
-		c.warmUp()
-		c.proxy.On(redistest.Arg("k50"), redistest.SwallowReply()).Times(1)
-		var first sync.WaitGroup
-		defer first.Wait()
-		first.Go(func() { c.each(t.Context(), many, set) })
+		defer c.losePipelines(t)()
 		time.Sleep(10 * time.Millisecond) // slowAfter passes while the queue is empty
 		start := time.Now()
 		for _, err := range c.each(t.Context(), many, func(i int) []any { return set(many + i) }) {
