@@ -30,7 +30,7 @@ func pageLatency(s *scene) {
 	s.ops = max(s.ops/4, 1)
 	row("Loopback", s.url, s.pairs/2)
 
-	// Go's timers cannot wait half a millisecond in each direction.
+	// Go's timers cannot wait half a millisecond, so delay only the reply.
 	proxy, url := s.proxy()
 	proxy.On(redistest.Any(), redistest.DelayReply(time.Millisecond))
 	row("1 ms latency", url, s.fewerPairs())

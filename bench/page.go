@@ -39,7 +39,7 @@ func pageUncontended(s *scene) {
 	defer cancel()
 	pairs := max(s.pairs*3/10, 10)
 	t := s.Table(fmt.Sprintf("One goroutine, %d paired rounds of %d cycles:", pairs, s.ops),
-		"Library", "Time relative to raw", "Time", "Allocations", "Bytes")
+		"Library", "Time relative to raw", "Time", "Allocations", "Bytes allocated")
 	row := func(name string, op, raw func() error) {
 		c, heap := s.compare(name, pairs, op, raw), s.allocs(op)
 		t.Add(name, ratio(c.time), brief(c.each), fmt.Sprintf("%.0f", heap.count), fmt.Sprintf("%.0f", heap.bytes))

@@ -9,8 +9,9 @@
 --   1  token
 --   2  message to publish, or "tell nobody"
 --   3  release channel
---   4  the caller's queue entry, or ""; optional
---   5  queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua); optional
+--   4  the caller's queue entry, or ""
+--   5  queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua)
+--   4 and 5 may be omitted if both are "".
 -- Replies:
 --   n > 0, or a list  released; see announce_release in lib/publish.lua
 --   1                 also: the caller's entry was removed
@@ -26,11 +27,11 @@ local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
 local token, message, channel = ARGV[1], ARGV[2], ARGV[3]
 local entry, unaware = ARGV[4] or '', ARGV[5] or ''
 
--- Lua creates a script's functions on every run. Files are included as late as
--- possible, so that an uncontended release does not pay for them.
 local value = redis.call('GET', lock_key)
 local may_release = value == token
 if not may_release then
+  -- Lua creates a script's functions on every run, so files are included only
+  -- where they are needed. This one is visible in this block alone.
 --@include lib/value.lua
   may_release = is_held_by(value, token) or has_mark(value, token, MARK_BROKEN)
 end

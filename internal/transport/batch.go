@@ -35,7 +35,7 @@ type Batcher struct {
 const (
 	maxBatch    = 256
 	minSplit    = 32                   // a shorter queue is not worth two pipelines
-	maxRecent   = 2                    // limits Batcher.recent
+	maxRecent   = 2                    // keeps both client and server busy
 	maxInFlight = 3                    // leaves part of the pipeline pool to renewals
 	slowAfter   = 2 * time.Millisecond // how long a batch holds back others
 )
@@ -328,7 +328,7 @@ func (b *Batcher) nextBatch() (context.Context, *batch) {
 		return nil, nil
 	}
 	if size >= minSplit && b.recent+b.slow == 0 {
-		size /= 2 // or all callers would wait for the server at the same time
+		size /= 2 // leaves half to a second pipeline
 	}
 	bt := &batch{recent: true, started: time.Now(), pending: min(size, maxBatch)}
 	shortest, longest := noLimit, time.Duration(0)
