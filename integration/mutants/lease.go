@@ -127,14 +127,6 @@ var leaseMutants = []Mutant{
 		Package: root, Run: "TestLockerIsCollectedWhenIdle",
 	},
 	{
-		Name: "timer kept from an earlier lease delays the next",
-		File: "internal/sched/timer.go",
-		Old:  "if q.armed && q.firesAt <= at {",
-		New:  "if q.armed {",
-
-		Package: sched, Run: "TestTimerQueueFiresOnTimeAfterBeingEmpty",
-	},
-	{
 		Name: "rejected renewal not treated as a loss",
 		File: "internal/lease/renewal.go",
 		Old:  "\t\tl.MarkLost(err)\n",

@@ -15,8 +15,8 @@ type TimerItem[T any] struct {
 }
 
 // TimerQueue passes items to a callback when they are due. It has no goroutine,
-// and its one timer expires within idleTimeout of the last item's removal, so
-// an empty queue can be garbage collected. It is safe for concurrent use.
+// and its one timer is pending only while there are items, so an empty queue
+// can be garbage collected. It is safe for concurrent use.
 type TimerQueue[T any] struct {
 	fire  func([]T)
 	slack func(T) time.Duration
@@ -28,10 +28,6 @@ type TimerQueue[T any] struct {
 	armed   bool          // the timer is pending
 	firesAt time.Duration // valid if armed
 }
-
-// idleTimeout is how long an empty queue keeps its timer. Starting a timer wakes
-// an idle thread, which is too costly to do for each short-lived item.
-const idleTimeout = 100 * time.Millisecond
 
 // NewTimerQueue returns a TimerQueue that calls fire in a new goroutine with
 // all items that are due. Calls may overlap.
@@ -67,29 +63,26 @@ func (q *TimerQueue[T]) Remove(it *TimerItem[T]) {
 		heap.Remove(&q.entries, it.index-1)
 	}
 	if len(q.entries) == 0 && q.armed {
-		q.fireByLocked(time.Since(q.epoch) + idleTimeout)
+		q.armed = !q.timer.Stop() // if the timer has fired, takeDue clears armed
 	}
 }
 
-// armLocked makes the timer fire in time for the earliest item.
+// armLocked sets the timer for the earliest item, unless it fires by then
+// anyway. A spurious wakeup is cheaper than a reset for each short-lived item.
 func (q *TimerQueue[T]) armLocked() {
-	if len(q.entries) > 0 {
-		q.fireByLocked(q.entries[0].at)
-	}
-}
-
-// fireByLocked sets the timer to at, unless it fires by then anyway. A spurious
-// wakeup is cheaper than a reset for each short-lived item.
-func (q *TimerQueue[T]) fireByLocked(at time.Duration) {
-	if q.armed && q.firesAt <= at {
+	if len(q.entries) == 0 {
 		return
 	}
-	q.armed, q.firesAt = true, at
+	first := q.entries[0].at
+	if q.armed && q.firesAt <= first {
+		return
+	}
+	q.armed, q.firesAt = true, first
 	if q.timer == nil {
-		q.timer = time.AfterFunc(at-time.Since(q.epoch), q.run)
+		q.timer = time.AfterFunc(first-time.Since(q.epoch), q.run)
 		return
 	}
-	q.timer.Reset(at - time.Since(q.epoch))
+	q.timer.Reset(first - time.Since(q.epoch))
 }
 
 func (q *TimerQueue[T]) run() {

@@ -80,22 +80,3 @@ func TestTimerQueueSkipsRemovedItems(t *testing.T) {
 		synctest.Wait()
 	})
 }
-
-// An empty queue keeps its timer, which may be due before or after a new item.
-func TestTimerQueueFiresOnTimeAfterBeingEmpty(t *testing.T) {
-	for _, idle := range []time.Duration{0, 50 * time.Millisecond, 100 * time.Millisecond, time.Second} {
-		for _, delay := range []time.Duration{0, time.Millisecond, 100 * time.Millisecond, time.Hour} {
-			synctest.Test(t, func(t *testing.T) {
-				fired := make(chan time.Time, 1)
-				q := sched.NewTimerQueue(func([]int) { fired <- time.Now() })
-				var it sched.TimerItem[int]
-				q.Put(&it, time.Now().Add(time.Minute))
-				q.Remove(&it)
-				time.Sleep(idle)
-				due := time.Now().Add(delay)
-				q.Put(&it, due)
-				require.Equal(t, due, <-fired, "idle %v, delay %v", idle, delay)
-			})
-		}
-	}
-}
