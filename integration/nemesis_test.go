@@ -119,6 +119,11 @@ var ofServer = map[string]func(n *nemesis, d time.Duration){
 	},
 	"SCRIPT FLUSH": func(n *nemesis, _ time.Duration) { n.do("script", "flush") },
 	"BUSY": func(n *nemesis, d time.Duration) {
+		if n.replica != nil {
+			// A replica that gets BUSY in reply to PSYNC falls back to SYNC. Its
+			// replication ID and offset are then wrong, and a switchover never ends.
+			awaitSync(n.t, n.server, n.replica)
+		}
 		// Redis replies BUSY only once per 100,000 Lua instructions. Without the
 		// inner loop, the script may end before that on a busy machine.
 		n.do("eval", `

@@ -97,32 +97,11 @@ func awaitSync(t *testing.T, primary, replica *redistest.Server) {
 		return n
 	}
 	awaitField(t, primary, "slave0", "state=online")
-	want := infoField(t, primary, "master_replid")
-	require.True(t, pollUntil(adminTimeout, func() bool {
-		id := infoField(t, replica, "master_replid")
-		if id == "" {
-			// After an error such as BUSY in reply to PSYNC, a replica falls back to
-			// SYNC, and has no replication ID or valid offset until it reconnects.
-			ask(t, replica, "CLIENT", "KILL", "TYPE", "master")
-		}
-		return id == want
-	}), "the replica did not adopt the primary's replication ID")
+	awaitField(t, replica, "master_replid", infoField(t, primary, "master_replid"))
 	awaitField(t, replica, "master_link_status", "up")
 	target := offset(primary)
 	require.True(t, pollUntil(adminTimeout, func() bool { return offset(replica) >= target }),
 		"the replica did not catch up")
-}
-
-func TestAwaitSyncReconnectsReplicaAfterFailedPSYNC(t *testing.T) {
-	primary, replica := redistest.Start(t, redistest.Redis7), redistest.Start(t, redistest.Redis7)
-	ask(t, primary, "ACL", "SETUSER", "default", "-psync")
-	replicate(t, primary, replica)
-	awaitField(t, replica, "master_link_status", "up")
-	require.Empty(t, infoField(t, replica, "master_replid"))
-	ask(t, primary, "ACL", "SETUSER", "default", "+psync")
-
-	awaitSync(t, primary, replica)
-	require.Equal(t, infoField(t, primary, "master_replid"), infoField(t, replica, "master_replid"))
 }
 
 // awaitField waits until a field of INFO contains want.
