@@ -1,8 +1,10 @@
 package integration
 
 import (
+	"context"
 	"flag"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -36,7 +38,9 @@ func TestProcessesThatTakeSeveralLocksWaitForNobodyInACircle(t *testing.T) {
 			grants[e.Worker]++
 			longest = max(longest, e.At-e.Called)
 		}
-		require.NotEqual(t, history.Failed, e.Kind, "%v", e)
+		if e.Kind == history.Failed {
+			require.True(t, endedByWorker(e), "%v", e)
+		}
 	}
 	t.Log("longest wait ", longest, ", locks taken by each process: ", grants)
 	require.Less(t, longest, 5*time.Second)
@@ -45,4 +49,12 @@ func TestProcessesThatTakeSeveralLocksWaitForNobodyInACircle(t *testing.T) {
 		require.Greater(t, n, 100, "worker %d", id)
 	}
 	w.requireNoKeys()
+}
+
+// endedByWorker reports whether the worker itself ended a failed acquire of one
+// name. Its random timeout or its shutdown can come before Redis has replied.
+// A failed AcquireAll has no name, and its timeout would mean a deadlock.
+func endedByWorker(e history.Event) bool {
+	return e.Name != "" && (strings.Contains(e.Outcome, context.Canceled.Error()) ||
+		strings.Contains(e.Outcome, context.DeadlineExceeded.Error()))
 }
