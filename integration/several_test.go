@@ -4,7 +4,6 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -28,18 +27,25 @@ func TestProcessesThatTakeSeveralLocksWaitForNobodyInACircle(t *testing.T) {
 		w.spawn()
 	}
 	sleep(*severalTime)
+	stopped := history.Now()
 	events := w.finish()
 	r := history.Check(events, w.conditions())
 	t.Log(r)
 	require.Empty(t, r.Violations)
 	grants, longest := map[int]int{}, time.Duration(0)
 	for _, e := range events {
-		if e.Kind == history.Acquired {
-			grants[e.Worker]++
-			longest = max(longest, e.At-e.Called)
+		if e.Kind != history.Acquired && e.Kind != history.GaveUp && e.Kind != history.Failed {
+			continue
 		}
-		if e.Kind == history.Failed {
-			require.True(t, endedByWorker(e), "%v", e)
+		waited := e.At - e.Called
+		longest = max(longest, waited) // includes a deadlock that the shutdown ended
+		switch {
+		case e.Kind == history.Acquired:
+			grants[e.Worker]++
+		case e.Kind == history.Failed && e.At < stopped:
+			// Only a worker's random timeout may end an acquire, before Redis has replied.
+			require.Contains(t, e.Outcome, context.DeadlineExceeded.Error(), "%v", e)
+			require.Less(t, waited, time.Second, "%v", e)
 		}
 	}
 	t.Log("longest wait ", longest, ", locks taken by each process: ", grants)
@@ -49,12 +55,4 @@ func TestProcessesThatTakeSeveralLocksWaitForNobodyInACircle(t *testing.T) {
 		require.Greater(t, n, 100, "worker %d", id)
 	}
 	w.requireNoKeys()
-}
-
-// endedByWorker reports whether the worker itself ended a failed acquire of one
-// name. Its random timeout or its shutdown can come before Redis has replied.
-// A failed AcquireAll has no name, and its timeout would mean a deadlock.
-func endedByWorker(e history.Event) bool {
-	return e.Name != "" && (strings.Contains(e.Outcome, context.Canceled.Error()) ||
-		strings.Contains(e.Outcome, context.DeadlineExceeded.Error()))
 }

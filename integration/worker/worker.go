@@ -258,9 +258,7 @@ func (w *worker) takeSeveral(ctx context.Context, rnd *rand.Rand, d duty, n int)
 	})
 	at := history.Now()
 	if err != nil {
-		if ctx.Err() == nil {
-			w.rec.Add(history.Event{Kind: history.Failed, Called: called, At: at, Outcome: err.Error()})
-		}
+		w.rec.Add(history.Event{Kind: history.Failed, Called: called, At: at, Outcome: err.Error()})
 		return
 	}
 	var holding, done sync.WaitGroup
