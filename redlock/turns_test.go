@@ -92,11 +92,14 @@ func TestTheNextInLineIsServedAlsoIfAReleaseReachesANodeLate(t *testing.T) {
 // A node that refuses a command for its key still answers.
 func TestANameWhoseKeyIsOfAnotherTypeCostsNobodyThePlaceInLine(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
-		for _, m := range w.minis {
+		// Only two nodes refuse, so that each vote waits for the queue's node. A node
+		// that replies late gets a rollback, whose reply shows that it is responsive.
+		for _, m := range w.minis[:2] {
 			_, err := m.Lpush("lock:bad", "a list")
 			require.NoError(t, err)
 		}
 		l, lk := w.locker(t), testenv.Acquire(t, w.direct(t), "n")
+		synctest.Wait() // Acquire returns at a quorum, before the last votes
 		first := testenv.Wait(t, l, "n")
 		synctest.Wait()
 		second := testenv.Wait(t, w.direct(t), "n")
@@ -104,8 +107,10 @@ func TestANameWhoseKeyIsOfAnotherTypeCostsNobodyThePlaceInLine(t *testing.T) {
 		for range 3 {
 			_, err := l.With(lock.WithFencing()).TryAcquire(t.Context(), "bad")
 			require.Error(t, err)
+			synctest.Wait() // the rollback frees the third node for the next vote
 		}
 		time.Sleep(time.Second) // the first has asked again whether it is in line
+		require.Equal(t, 2, w.inLine(0, "n"), "without its entry, the first could still win a race")
 		testenv.Release(t, lk)
 		time.Sleep(20 * time.Millisecond) // the release may reach a node after the vote of the next
 		require.True(t, first.Served())
