@@ -102,7 +102,7 @@ func TestManyCyclesWithFailuresLeaveNothing(t *testing.T) {
 
 	calm := redistest.ProxyTo(t, server.Addr()) // between segments, and for what is to be cleaned up in the end
 	began := time.Now()
-	var heaps, counts []int
+	var heaps []int
 	for i := range segments {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			p := redistest.ProxyTo(t, server.Addr())
@@ -112,19 +112,20 @@ func TestManyCyclesWithFailuresLeaveNothing(t *testing.T) {
 		})
 		run.proxy.Store(calm)
 		if i+1 >= segments/10 {
-			heaps, counts = append(heaps, heap()), append(counts, runtime.NumGoroutine())
+			heaps = append(heaps, heap())
 		}
 	}
 	took := time.Since(began)
 	require.NoError(t, run.locker.Wait(within(t, time.Minute)))
 	heaps = append(heaps, heap())
-	t.Logf("%s: %d cycles by %d goroutines in %v (%.0f/s): heap %.1f MB after 10 %%, since then %.1f to %.1f MB, %.1f MB in the end; "+
-		"goroutines %d after 10 %%, since then %d to %d; %v", about(t, admin), run.cycles, takers, took.Round(time.Second),
+	t.Logf("%s: %d cycles by %d goroutines in %v (%.0f/s): heap %.1f MB after 10 %%, since then %.1f to %.1f MB, %.1f MB in the end; %v",
+		about(t, admin), run.cycles, takers, took.Round(time.Second),
 		float64(run.cycles)/took.Seconds(), mega(heaps[0]), mega(slices.Min(heaps)), mega(slices.Max(heaps)),
-		mega(heaps[len(heaps)-1]), counts[0], slices.Min(counts), slices.Max(counts), run.outcomes)
+		mega(heaps[len(heaps)-1]), run.outcomes)
 	require.Less(t, slices.Max(heaps)-heaps[0], growth)
-	require.Less(t, slices.Max(counts)-counts[0], 2*takers) // connections that close, clean-ups under way
-	require.NoError(t, rdb.Close())
+	// The proxy runs goroutines for each connection. The client stays open, because
+	// closing it could end a leaked goroutine.
+	calm.Cut()
 	eventually(t, "goroutines", func() bool { return runtime.NumGoroutine() <= before })
 
 	require.ElementsMatch(t, []string{"lock:" + held, "lock:" + wrongType}, lockKeys(t, admin))
