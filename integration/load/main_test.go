@@ -21,7 +21,7 @@ import (
 	"github.com/lock/lock/internal/redistest"
 )
 
-var full = flag.Bool("full", false, "run at the documented size: some minutes a test")
+var full = flag.Bool("full", false, "run at the documented size: minutes per test, nearly two hours for the leak test")
 
 func TestMain(m *testing.M) {
 	redis.SetLogger(&logging.VoidLogger{}) // it tells of each connection that is refused on purpose
