@@ -46,6 +46,8 @@ func TestProcessesThatTakeSeveralLocksWaitForNobodyInACircle(t *testing.T) {
 			// Only a worker's random timeout may end an acquire, before Redis has replied.
 			require.Contains(t, e.Outcome, context.DeadlineExceeded.Error(), "%v", e)
 			require.Less(t, waited, time.Second, "%v", e)
+		case e.Kind == history.Failed:
+			require.Regexp(t, "context (canceled|deadline exceeded)", e.Outcome, "%v", e)
 		}
 	}
 	t.Log("longest wait ", longest, ", locks taken by each process: ", grants)

@@ -123,10 +123,11 @@ func TestManyCyclesWithFailuresLeaveNothing(t *testing.T) {
 		float64(run.cycles)/took.Seconds(), mega(heaps[0]), mega(slices.Min(heaps)), mega(slices.Max(heaps)),
 		mega(heaps[len(heaps)-1]), run.outcomes)
 	require.Less(t, slices.Max(heaps)-heaps[0], growth)
-	// The proxy runs goroutines for each connection. The client stays open, because
-	// closing it could end a leaked goroutine.
-	calm.Cut()
-	eventually(t, "goroutines", func() bool { return runtime.NumGoroutine() <= before })
+	// The client stays open, because closing it could end a leaked goroutine.
+	eventually(t, "goroutines", func() bool {
+		calm.Cut() // the proxy runs goroutines for each connection
+		return runtime.NumGoroutine() <= before
+	})
 
 	require.ElementsMatch(t, []string{"lock:" + held, "lock:" + wrongType}, lockKeys(t, admin))
 	require.Equal(t, "another's", admin.Get(t.Context(), "lock:"+held).Val())
