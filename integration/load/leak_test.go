@@ -118,7 +118,8 @@ func TestManyCyclesWithFailuresLeaveNothing(t *testing.T) {
 	took := time.Since(began)
 	require.NoError(t, run.locker.Wait(within(t, time.Minute)))
 	heaps = append(heaps, heap())
-	t.Logf("%s: %d cycles by %d goroutines in %v (%.0f/s): heap %.1f MB after 10 %%, since then %.1f to %.1f MB, %.1f MB in the end; %v",
+	t.Logf("%s: %d cycles by %d goroutines in %v (%.0f/s): "+
+		"heap %.1f MB after 10 %%, since then %.1f to %.1f MB, %.1f MB in the end; %v",
 		about(t, admin), run.cycles, takers, took.Round(time.Second),
 		float64(run.cycles)/took.Seconds(), mega(heaps[0]), mega(slices.Min(heaps)), mega(slices.Max(heaps)),
 		mega(heaps[len(heaps)-1]), run.outcomes)
