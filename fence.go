@@ -93,7 +93,7 @@ func (l *Locker) raiseFence(ctx context.Context, name string, atLeast Fence) err
 // The error is an [*Error]. It matches [ErrStale] if the write was refused,
 // [ErrNoFence] if f is zero, and [ErrUnknown] if no reply came. In the last
 // case a retry is safe. The write may also happen late, but never after one
-// with a higher fence.
+// with a higher fence. Set panics on the clients that [New] refuses.
 func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, value any) error {
 	if f <= 0 {
 		return &Error{Op: "write", Name: key, Err: ErrNoFence}

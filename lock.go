@@ -45,8 +45,10 @@ type core struct {
 // goroutine. New logs a warning if PipelinePoolSize is negative, because
 // renewals use the pipeline pool when the main pool is exhausted.
 //
-// New panics if an option is invalid, or if rdb is nil, a redis.Ring, a
-// redis.AutoPipeliner, or a struct that embeds one.
+// rdb must be a *redis.Client, a *redis.ClusterClient or a struct that embeds
+// one. New panics on any other go-redis client, because one that switches
+// servers, as redis.Ring and redis.MultiDBClient do, can give a lock two
+// holders. It also panics if rdb is nil or an option is invalid.
 func New(rdb redis.UniversalClient, opts ...Option) *Locker {
 	return NewWithStore(NewStore(rdb), opts...)
 }

@@ -15,8 +15,8 @@ import (
 type Store = driver.Store
 
 // NewStore returns the Store that [New] uses, which keeps each key on one
-// primary. Package redlock combines several into a quorum. NewStore panics if
-// rdb is nil, a redis.Ring, a redis.AutoPipeliner, or a struct that embeds one.
+// primary. Package redlock combines several into a quorum. NewStore panics on
+// the clients that New refuses.
 func NewStore(rdb redis.UniversalClient) Store {
 	return redisstore.New(rdb, &scripts)
 }

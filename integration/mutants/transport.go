@@ -275,4 +275,12 @@ var transportMutants = []Mutant{
 
 		Package: transport, Run: "TestBatchDisabledByKeyHookInCluster",
 	},
+	{
+		Name: "unknown go-redis client accepted",
+		File: "internal/transport/unwrap.go",
+		Old:  "case t.PkgPath() == goRedis,",
+		New:  "case t == reflect.TypeFor[redis.Ring](),",
+
+		Package: clienttest, Run: "TestNewRefusesMultiDBClient",
+	},
 }

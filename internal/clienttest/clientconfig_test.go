@@ -7,12 +7,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/redlock"
+	"github.com/lock/lock/semaphore"
 )
 
 func TestRenewSurvivesOpenCircuitBreaker(t *testing.T) {
@@ -93,3 +96,35 @@ func (b *breaker) Allow() error {
 }
 
 func (b *breaker) ReportResult(error) {}
+
+// Each process chooses the active database of a MultiDBClient by itself.
+func TestNewRefusesMultiDBClient(t *testing.T) {
+	var databases []redis.MultiDBClientConfig
+	for range 2 {
+		options := &redis.Options{Addr: miniredis.RunT(t).Addr()}
+		databases = append(databases, redis.MultiDBClientConfig{Options: options})
+	}
+	multi, err := redis.NewMultiDBClient(t.Context(), &redis.MultiDBOptions{Clients: databases})
+	require.NoError(t, err)
+	defer multi.Close()
+	a, b := redis.NewClient(databases[0].Options), redis.NewClient(databases[1].Options)
+	defer a.Close()
+	defer b.Close()
+
+	const want = "lock: redis.MultiDBClient may move a name to another server when one is slow or down, " +
+		"so a lock could have two holders; use a redis.Client or a redis.ClusterClient"
+	type wrapper struct{ redis.UniversalClient }
+	for _, rdb := range []redis.UniversalClient{
+		multi, wrapper{multi}, &wrapper{&wrapper{multi}}, struct{ *redis.MultiDBClient }{multi},
+	} {
+		for name, use := range map[string]func(){
+			"lock.New":         func() { lock.New(rdb) },
+			"semaphore.New":    func() { semaphore.New(rdb, 2) },
+			"semaphore.Resize": func() { _ = semaphore.Resize(t.Context(), rdb, "semaphore:lock:n", 2) },
+			"redlock.New":      func() { redlock.New([]redis.UniversalClient{a, b, rdb}) },
+			"Fence.Set":        func() { _ = lock.Fence(1).Set(t.Context(), rdb, "key", "value") },
+		} {
+			require.PanicsWithValue(t, want, use, "%s on %T", name, rdb)
+		}
+	}
+}

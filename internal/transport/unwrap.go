@@ -2,6 +2,7 @@ package transport
 
 import (
 	"reflect"
+	"strings"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -36,17 +37,23 @@ func unwrap(rdb redis.UniversalClient) redis.UniversalClient {
 	return v.Interface().(redis.UniversalClient)
 }
 
-// rejectUnsupported panics if rdb is, or embeds, a client whose type is unsafe
-// for locking.
+// rejectUnsupported panics if rdb is, or embeds, a go-redis client that is not
+// known to be safe for locking. That includes types which go-redis adds later.
 func rejectUnsupported(rdb redis.UniversalClient) {
+	goRedis := reflect.TypeFor[redis.Client]().PkgPath()
 	for v := reflect.ValueOf(rdb); v.IsValid(); v = embeddedClient(v) {
-		switch v.Type() {
-		case reflect.TypeFor[*redis.Ring]():
-			panic("lock: redis.Ring moves a name to another server when one is slow or down, " +
-				"so a lock could have two holders")
-		case reflect.TypeFor[*redis.AutoPipeliner]():
+		t := v.Type()
+		if t.Kind() == reflect.Pointer {
+			t = t.Elem()
+		}
+		switch {
+		case t == reflect.TypeFor[redis.Client](), t == reflect.TypeFor[redis.ClusterClient]():
+		case t == reflect.TypeFor[redis.AutoPipeliner]():
 			panic("lock: redis.AutoPipeliner delays and regroups commands; " +
 				"pass the client it was made from")
+		case t.PkgPath() == goRedis, strings.HasPrefix(t.PkgPath(), goRedis+"/"):
+			panic("lock: " + t.String() + " may move a name to another server when one is slow or down, " +
+				"so a lock could have two holders; use a redis.Client or a redis.ClusterClient")
 		}
 	}
 }
