@@ -10,14 +10,23 @@
  * uncounted waiter without a grant, and marks its grants as final. The legacy script publishes an unmarked grant first, and revokes
  * it if the publish count is 0.
  *
- *   default         current scripts; waiters trust only final grants
+ * A grant lasts for the waiter's whole TTL or for LASTS. The script chooses by the waiter's age, which it reads from two clocks, so
+ * the model chooses freely. That includes the script of release ffd54d9, which always grants what the entry asks for. A waiter
+ * claims a short grant with a command. Clearing the queue after an expiry is a series of "leaves the queue" steps.
+ *
+ *   default         current scripts; waiters trust only final grants of the whole TTL
+ *   RELEASED        that process (0 or 1) is a waiter of release ffd54d9: it asks for LASTS, and runs on that
+ *   RUNS_ON_SHORT   current waiters run on a short grant too
  *   MIXED           each script run is either current or legacy
  *   REVOKES_GRANT   legacy scripts (either kind with MIXED); waiters trust unmarked grants too
  */
 #ifndef TTL
 #define TTL 3
 #endif
-#define LASTS 2       /* how long the key is set for then: a waiter who has died costs no more */
+#define LASTS 2       /* the TTL of a short grant */
+#ifndef RELEASED
+#define RELEASED 2    /* neither process */
+#endif
 #ifndef TOKENS_A
 #define TOKENS_A 2    /* how many leases A may ask for, and B */
 #endif
@@ -77,10 +86,12 @@ typedef Grant { byte lasts; byte fence; bool final };
 Grant told[TOKENS + 1];
 
 byte lastFence;       /* ghost: of the last grant */
+bool shortKey;        /* ghost: the key has the TTL of a short grant */
 byte i, f, h;         /* scratch within a step */
 mtype r = none;
 byte uncounted;       /* within a script run: how many waiters at the head of the queue have a subscriber count of 0 */
 bool legacy;          /* within a script run: it is the legacy script */
+bool whole;           /* within a script run: it grants what the entry asks for */
 int instant;          /* for traces only, else always 0 */
 #ifdef TRACE
 #define PASSES instant++
@@ -89,6 +100,8 @@ int instant;          /* for traces only, else always 0 */
 #endif
 
 #define NAME(x) (65 + x)
+#define owner(t) ((t) <= TOKENS_A -> A : B)
+#define asksFor(x) (x == RELEASED -> LASTS : TTL)
 #define valid(x) (c[x].at == HOLD && c[x].left > 0)
 #define min(x, y) ((x) < (y) -> (x) : (y))
 #define max(x, y) ((x) > (y) -> (x) : (y))
@@ -119,6 +132,9 @@ inline begin(x, n, rest) {
 		c[x].at = HOLD; c[x].left = rest;
 		printf("%d  %c: is granted the lock with fence %d, valid for %d\n", instant, NAME(x), n, rest);
 		assert(!(valid(x) && valid(1 - x))); /* valid holders are disjoint */
+#ifndef TRUSTS_TTL
+		assert(x == RELEASED || !shortKey);  /* no caller runs on less than its TTL */
+#endif
 		assert(n > lastFence);               /* fences rise */
 		lastFence = n
 	:: else ->
@@ -138,9 +154,14 @@ inline begin(x, n, rest) {
 #endif
 
 #ifdef REVOKES_GRANT
-#define acceptable(t) true
+#define isFinal(t) true
 #else
-#define acceptable(t) told[t].final
+#define isFinal(t) told[t].final
+#endif
+#if defined(RUNS_ON_SHORT) || defined(TRUSTS_TTL)
+#define acceptable(t) isFinal(t)
+#else
+#define acceptable(t) (isFinal(t) && told[t].lasts == asksFor(x))
 #endif
 
 #define maySend(x) (c[x].sends < (x == A -> SENDS_A : SENDS))
@@ -167,7 +188,7 @@ proctype client(byte x; byte last) {
 	:: d_step { c[x].asked == ENTER && c[x].answer == held ->
 #ifdef CHECKS_GAPS
 		/* After a gap that could hide a whole grant, no message is trusted. */
-		c[x].heard = ((c[x].sends == 1 -> c[x].age : c[x].heard) >= LASTS - D -> TTL : c[x].age);
+		c[x].heard = ((c[x].sends == 1 -> c[x].age : c[x].heard) >= asksFor(x) - D -> TTL : c[x].age);
 #else
 		c[x].heard = c[x].age;
 #endif
@@ -183,9 +204,9 @@ proctype client(byte x; byte last) {
 		clearGrant(c[x].token);
 		begin(x, f, i); i = 0 }
 
-	/* an unmarked grant may have been revoked, so the enter script has to confirm it */
+	/* an unmarked grant may have been revoked, and a short one needs its whole TTL, so the enter script has to claim it */
 	:: d_step { c[x].at == TRY && told[c[x].token].lasts > 0 && !acceptable(c[x].token) && maySend(x) ->
-		printf("%d  %c: receives an unmarked grant\n", instant, NAME(x));
+		printf("%d  %c: claims a grant\n", instant, NAME(x));
 		clearGrant(c[x].token); sendEnter(x) }
 
 	/* gives up; or releases the lock; or hears at the deadline that it is lost */
@@ -245,6 +266,7 @@ inline chooseRun() {
 	:: uncounted < TOKENS && q[uncounted] != 0 -> uncounted++
 	:: break
 	od;
+	if :: q[0] != 0 -> whole = true :: whole = false fi;
 #if defined(MIXED)
 	if :: legacy = false :: legacy = true fi
 #elif defined(REVOKES_GRANT)
@@ -254,13 +276,13 @@ inline chooseRun() {
 #endif
 }
 
-inline endRun() { uncounted = 0; legacy = false }
+inline endRun() { uncounted = 0; legacy = false; whole = false }
 
 /* Sets the key to t and publishes the grant. The message can arrive whether or not t is counted. */
 inline grant(t) {
-	key = t; keyTTL = LASTS; counter++;
-	told[t].lasts = LASTS; told[t].fence = counter; told[t].final = !legacy;
-	printf("%d      server: gives the lock to token %d, fence %d\n", instant, t, counter)
+	key = t; keyTTL = (whole || legacy -> asksFor(owner(t)) : LASTS); shortKey = keyTTL < TTL; counter++;
+	told[t].lasts = keyTTL; told[t].fence = counter; told[t].final = !legacy;
+	printf("%d      server: gives the lock to token %d for %d, fence %d\n", instant, t, keyTTL, counter)
 }
 
 /* Grants the free lock to the first counted waiter. The key stays free if the queue runs out or the token mine comes first. */
@@ -274,7 +296,7 @@ inline give(mine) {
 			uncounted--;
 			printf("%d      server: subscriber count 0, drops token %d\n", instant, h)
 		:: uncounted > 0 && legacy ->
-			uncounted--; grant(h); key = 0; keyTTL = 0;
+			uncounted--; grant(h); key = 0; keyTTL = 0; shortKey = false;
 			printf("%d      server: publish count 0, revokes the grant to token %d\n", instant, h)
 		fi
 	:: else -> break
@@ -293,7 +315,7 @@ inline arrive(x, t, n) {
 		fi
 	:: key == t ->
 #ifndef OWN_NOT_RAISED
-		keyTTL = TTL;
+		keyTTL = TTL; shortKey = false;
 #endif
 		f = counter; r = own
 	:: else -> enter(t, n)
@@ -307,7 +329,7 @@ inline arrive(x, t, n) {
 }
 
 inline renew(x, t, heard) {
-	if :: key == t -> keyTTL = TTL :: else fi;
+	if :: key == t -> keyTTL = TTL; shortKey = false :: else fi;
 	printf("%d      server: renewScript, token %d: %d\n", instant, t, key == t);
 	if
 	:: heard && key == t ->
@@ -336,12 +358,12 @@ proctype server(byte x; byte t) {
 		d_step {
 			printf("%d      server: token %d ends\n", instant, t);
 			assert(key == t); /* nobody ends another's lease */
-			leave(t); key = 0; keyTTL = 0;
+			leave(t); key = 0; keyTTL = 0; shortKey = false;
 			give(0); endRun() } }
 	/* the same where the queue is refused, or where others who only ask are to have a chance: the lock is free */
 	:: d_step { ends[t] && key == t && q[0] != 0 ->
 		printf("%d      server: token %d ends, and leaves the lock free\n", instant, t);
-		key = 0; keyTTL = 0 }
+		key = 0; keyTTL = 0; shortKey = false }
 	/* the end of its wait; or nobody hears what is told to it, so it has no place any more */
 	:: d_step { q[0] != 0 && key != t -> printf("%d      server: token %d leaves the queue\n", instant, t); leave(t) }
 	/* a message is lost */
@@ -371,7 +393,7 @@ inline advance(x, loses) {
 inline tick(a, b) {
 	PASSES;
 	if
-	:: keyTTL > 0 -> keyTTL--; if :: keyTTL == 0 -> key = 0; printf("%d      server: the key has expired\n", instant) :: else fi
+	:: keyTTL > 0 -> keyTTL--; if :: keyTTL == 0 -> key = 0; shortKey = false; printf("%d      server: the key has expired\n", instant) :: else fi
 	:: else
 	fi;
 	advance(A, a); advance(B, b)

@@ -47,6 +47,8 @@ queue|-|$turns -DREGISTERS_AGAIN -DCHECKS_GAPS|nothing
 queue|-|$small -DRENEWS=1|nothing
 queue|-|$turns -DMIXED|nothing
 queue|-|$small -DRENEWS=1 -DMIXED|nothing
+queue|-|$turns -DMIXED -DRELEASED=0|nothing
+queue|-|$turns -DMIXED -DRELEASED=1|nothing
 places|-|-DN=2|nothing
 places|-|-DN=3 -DRESIZES|nothing
 places|COUNTS_LIVE|-DN=2|error
@@ -61,7 +63,7 @@ END
     echo "lock|$s|$small|error"
   done
   for s in NO_DRIFT FROM_MESSAGE FROM_LAST_SEND TRUSTS_TTL REGISTERS_AGAIN OWN_NOT_RAISED GRANT_AFTER_DEADLINE TOKEN_REUSED PLAIN_END \
-    REVOKES_GRANT; do
+    REVOKES_GRANT RUNS_ON_SHORT; do
     echo "queue|$s|$turns|error"
   done
   cat << END
