@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -349,27 +348,6 @@ func (lk *Lock) releaseLocked(ctx, budget context.Context, detached bool) (err e
 	}
 	repanic(result)
 	return err
-}
-
-// releaseBudget returns the context that bounds a release. detached means that
-// ctx had already ended, so the budget has a timeout of its own.
-func releaseBudget(
-	ctx context.Context, all ...*Lock,
-) (budget context.Context, detached bool, cancel context.CancelFunc) {
-	detached = ctx.Err() != nil
-	// A release cancels the lock's context. If ctx depends on that context, the
-	// release must not abort itself.
-	mayCancelCtx := func(lk *Lock) bool { return lk.endsGroup || lk.ctx.watched.Load() }
-	switch {
-	case detached:
-		budget, cancel = coordinator.DetachedContext(ctx)
-	// Call Done first: if ctx is the lock's own context, that sets watched.
-	case ctx.Done() != nil && slices.ContainsFunc(all, mayCancelCtx):
-		budget, cancel = coordinator.ReleaseContext(ctx)
-	default:
-		budget, cancel = ctx, func() {}
-	}
-	return budget, detached, cancel
 }
 
 // Do waits for the lock, runs fn, and releases the lock when fn returns, panics

@@ -99,7 +99,7 @@ func (l *Locker) acquireAll(
 		return g, err
 	}
 	rollback := func(grants []*lease.Grant) {
-		budget, cancel := coordinator.RollbackContext(ctx, l.opts.maxWait, givingUp)
+		budget, cancel := rollbackBudget(ctx, l.opts.maxWait, givingUp)
 		defer cancel()
 		_ = newLocks(l.core, grants, ctx, ctx).release(budget)
 	}

@@ -426,7 +426,7 @@ func TestReleasePublishesOnlyFinalGrant(t *testing.T) {
 			key.Lock, key.Queue = schema.LockAndQueueKeys("", name)
 			onReplica, onPrimary := subscribe(t, follower, "far"), subscribe(t, primary, "near")
 			for _, waiter := range []string{"far", "dead", "near"} {
-				entry := fmt.Sprintf("%s-token 60000 0  0 0 %s", waiter, waiter)
+				entry := fmt.Sprintf("%s-token 1600 0  0 0 %s", waiter, waiter)
 				require.NoError(t, admin.RPush(ctx, key.Queue, entry).Err())
 			}
 			store, release := lock.NewStore(rdb), driver.ReleaseRequest{Key: key, Token: "holder"}
@@ -443,8 +443,8 @@ func TestReleasePublishesOnlyFinalGrant(t *testing.T) {
 
 			granted := messages(t, admin, onPrimary, "near")
 			fields := strings.Fields(granted[len(granted)-1])
-			require.Equal(t, []string{"near-token", "+60000", "0"}, fields)
-			require.Equal(t, 60000, testenv.Must(strconv.Atoi(fields[1])), "as older waiters read it")
+			require.Equal(t, []string{"near-token", "+1600", "0"}, fields)
+			require.Equal(t, 1600, testenv.Must(strconv.Atoi(fields[1])), "as older waiters read it")
 		})
 	}
 }
@@ -456,7 +456,7 @@ func TestEnterClassifiesHolder(t *testing.T) {
 		for suffix, want := range map[string]driver.AcquireReply{
 			"":                       {},
 			" 1 api":                 {Owner: "api"},
-			":kept 1 api":            {},
+			":kept 1 api":            {Kept: true},
 			":broken":                {},
 			":broken\n1 hung job":    {},
 			":broken 1 api\nit hung": {Owner: "api"},
@@ -468,6 +468,7 @@ func TestEnterClassifiesHolder(t *testing.T) {
 			})
 			require.ErrorIs(t, err, driver.ErrHeld)
 			require.Equal(t, want.Deaf, got.Deaf, "%q", suffix)
+			require.Equal(t, want.Kept, got.Kept, "%q", suffix)
 			require.Equal(t, want.Owner, got.Owner, "%q", suffix)
 		}
 	})

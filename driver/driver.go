@@ -141,8 +141,8 @@ type Queuer interface {
 }
 
 // Grant is a notification to a queued waiter. The waiter may trust it without
-// checking, so a Store must never revoke one. If Lasts is zero, the waiter
-// first confirms the grant with Acquire.
+// checking, so a Store must never revoke one. If Lasts is less than the TTL that
+// it asked for, the waiter first claims the grant with Acquire.
 type Grant struct {
 	Token string        // the new holder; if empty, the waiter should retry
 	Lasts time.Duration // the key's TTL; without Token, the delay before the retry
@@ -187,6 +187,13 @@ type AcquireRequest struct {
 	Place   string // the queue entry that the token may have, from an earlier reply
 	Granted bool   // this request confirms a Grant that the caller received
 
+	// Overdue means that the lease which an earlier reply described has had time
+	// to expire; Ahead is that reply's. If the key is free and the queue has not
+	// moved, a process has gone silent, and waiters may have too. The Store may
+	// then take the key out of turn and drop all entries.
+	Overdue bool
+	Ahead   int
+
 	// Exclusive makes a Semaphore fail with a permanent ErrPlaces unless the
 	// key has exactly one permit. Other Stores ignore it.
 	Exclusive bool
@@ -206,6 +213,7 @@ type AcquireReply struct {
 	Ahead      int           // with Place: the number of waiters ahead
 	PlaceLost  bool          // retry with a new token; without ErrHeld, also release this one
 	Deaf       bool          // with ErrHeld: the holder's release will ignore the queue
+	Kept       bool          // with ErrHeld: the key was released with Keep, and will expire
 	Remaining  time.Duration // with ErrHeld: the key's remaining TTL; not positive if unknown
 	Holder     string        // with ErrHeld: a stable ID of the holder's token, if known
 	Owner      string        // with ErrHeld: the holder's AcquireRequest.Owner, if known

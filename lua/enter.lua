@@ -13,6 +13,8 @@
 --   6  how many fences to reserve
 --   7  queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua)
 --   8  owner suffix (see lib/value.lua), or ""
+--   9  optional: if the lease that an earlier reply described has had time to
+--      expire, the position in that reply; else 0
 -- Replies:
 --   fence           acquired; the last fence reserved, "0" without fencing
 --   {fence}         the token already held the lock; the current counter
@@ -27,11 +29,12 @@
 --   A token that holds the lock only has its TTL raised, and "again" never
 --   enqueues. The client sends "new" once per token, and takes another token if
 --   the entry is lost. A repeat by a hook or proxy adds a second entry: see
---   attempt.accept (package coordinator) and LPOP in the semaphore's adapter.lua.
+--   token.trustsOffer (package coordinator) and LPOP in the semaphore's adapter.lua.
 
 local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
 local token, ttl_ms, entry, attempt = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local fence_mode, fence_count, unaware, owner_suffix = ARGV[5], ARGV[6], ARGV[7], ARGV[8]
+local overdue_position = tonumber(ARGV[9]) or 0
 
 --@include lib/holder.lua
 --@include lib/queue.lua
@@ -78,13 +81,16 @@ if already_held then
   return {redis.call('GET', counter_key) or reserve_fences(counter_key, fence_count, fence_mode)}
 end
 
+-- Returns the position of an entry, or NOT_QUEUED.
+local function find_entry(key, wanted)
+  local index = redis.call('LPOS', key, wanted)
+  return index and index + 1 or NOT_QUEUED
+end
+
 -- Find the caller's entry, and check that a grant would reach the caller.
 local position, subscription = NOT_QUEUED, SUBSCRIPTION_OK
 if attempt == 'again' then
-  local index = redis.call('LPOS', queue_key, entry)
-  if index then
-    position = index + 1
-  end
+  position = find_entry(queue_key, entry)
   local channel = parse_entry(entry).channel
   local command = publish_command(channel)
   if position == NOT_QUEUED and command ~= 'PUBLISH' then
@@ -116,6 +122,13 @@ if not value then
   if window_ms > 0 then
     return {window_ms, '', position, HOLDER_QUEUE_AWARE, subscription}
   end
+  -- Unless the lease has expired: it was overdue, and the queue has since moved
+  -- by one grant at most. What silenced its holder may have silenced waiters too,
+  -- and each would cost a grant. So the caller, which is alive, takes the lock.
+  if overdue_position > 0 and position ~= NOT_QUEUED and position >= overdue_position - 1 then
+    redis.call('LREM', queue_key, 1, entry)
+    reset_queue(queue_key, redis.call('LPOP', queue_key))
+  end
   local head = redis.call('LPOP', queue_key)
   local outcome, granted_token = grant_next(lock_key, queue_key, counter_key, head, token)
   if outcome == NEED_COUNTER then
@@ -129,6 +142,7 @@ if not value then
     return fence
   end
   value = granted_token -- nil if the grant failed
+  position = find_entry(queue_key, entry)
 end
 
 local holder, kind = describe_holder(value or '')

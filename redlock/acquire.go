@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/coordinator"
 	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/schema"
 )
 
 const (
@@ -35,13 +35,14 @@ func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.A
 	r := request{
 		key: a.Key, token: a.Token, owner: a.Owner, ttl: a.TTL, limit: nodeTimeout(a.TTL), unanswered: a.Unanswered,
 		fence: a.Fence, fences: a.Reserve, wantHolder: a.WantHolder, resent: a.Resent, entry: a.Place,
+		overdue: a.Overdue, ahead: a.Ahead,
 	}
 	if a.Wait {
 		reply, further, err := q.acquireQueued(ctx, r, a.Granted)
 		if !further {
 			return reply, err
 		}
-		r.token, r.resent, r.entry = coordinator.NewToken(), false, ""
+		r.token, r.resent, r.entry = schema.NewToken(), false, ""
 	}
 	end := time.Now().Add(min(r.ttl/4, maxSplit))
 	var since time.Time // when the holder was first seen
@@ -66,7 +67,7 @@ func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.A
 		if !again || r.wantHolder && !time.Now().Before(end) || !sched.Sleep(ctx, rand.N(jitter)) {
 			return refused, err
 		}
-		r.token, r.wantHolder, r.resent = coordinator.NewToken(), true, false
+		r.token, r.wantHolder, r.resent = schema.NewToken(), true, false
 	}
 }
 

@@ -9,15 +9,15 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/coordinator"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/testenv"
 )
 
 // plant stores a new token with a suffix as the lock "n" on nodes, for an hour.
 func (w *world) plant(t *testing.T, suffix string, nodes ...int) (value string) {
 	t.Helper()
-	value = coordinator.NewToken() + suffix
+	value = schema.NewToken() + suffix
 	for _, i := range nodes {
 		rdb := redistest.MiniClient(t, w.minis[i])
 		require.NoError(t, rdb.Set(t.Context(), "lock:n", value, time.Hour).Err())

@@ -25,6 +25,8 @@ type request struct {
 	resent     bool
 	queueNode  set    // the node whose queue granted the key to this token
 	entry      string // the token's queue entry
+	overdue    bool
+	ahead      int
 
 	held func() bool
 
@@ -73,7 +75,7 @@ func acquire(s driver.Store, ctx context.Context, r request) (result, error) {
 func enqueue(s driver.Store, ctx context.Context, r request) (result, error) {
 	a, err := s.Acquire(ctx, driver.AcquireRequest{
 		Key: r.key, Token: r.token, TTL: r.ttl, Fence: r.fence, Reserve: r.fences,
-		Owner: r.owner, Wait: true, Place: r.entry,
+		Owner: r.owner, Wait: true, Place: r.entry, Overdue: r.overdue, Ahead: r.ahead,
 		WantHolder: true, Resent: r.resent, Limit: r.limit, Unanswered: r.unanswered,
 	})
 	return result{AcquireReply: a}, err

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/coordinator"
 	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/schema"
 )
 
 // Waiting processes queue on the first responsive node. A release there grants
@@ -230,7 +230,7 @@ func (q *quorum) bypassQueue(
 	ctx context.Context, r request, reply driver.AcquireReply, held error,
 ) (driver.AcquireReply, bool, error) {
 	fresh := r
-	fresh.token, fresh.entry, fresh.resent, fresh.wantHolder = coordinator.NewToken(), "", false, true
+	fresh.token, fresh.entry, fresh.resent, fresh.wantHolder = schema.NewToken(), "", false, true
 	got, _, err := q.acquireOnce(ctx, fresh)
 	if errors.Is(err, driver.ErrDone) {
 		reply.Deaf, held = false, err

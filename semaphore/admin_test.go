@@ -11,8 +11,8 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/coordinator"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/leader"
 	"github.com/lock/lock/semaphore"
@@ -27,7 +27,7 @@ func onEmptyRedis(t *testing.T, f func(t *testing.T, rdb *redis.Client)) {
 // permitRequest asks for a permit of the name "x" with a new token.
 func permitRequest(ttl time.Duration) driver.AcquireRequest {
 	key := driver.Key{Lock: "semaphore:lock:x", Queue: "queue"}
-	return driver.AcquireRequest{Key: key, Token: coordinator.NewToken(), TTL: ttl}
+	return driver.AcquireRequest{Key: key, Token: schema.NewToken(), TTL: ttl}
 }
 
 func TestBreakNowFreesBrokenThenKeptThenHeld(t *testing.T) {

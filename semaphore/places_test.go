@@ -131,7 +131,7 @@ func TestOneWhoHasDiedInLineHoldsNobodyUpForATTL(t *testing.T) {
 		held := fill(t, process(t, w, 2), 2)
 		dies := semaphore.New(w.Client, 2, lock.WithFencing())
 		dead := testenv.Wait(t, dies, "x")
-		time.Sleep(time.Millisecond)
+		time.Sleep(2 * time.Second) // a newer waiter is granted its whole TTL
 		w.Proxy.Silence()
 		next := testenv.Wait(t, process(t, w, 2), "x")
 		time.Sleep(time.Millisecond)

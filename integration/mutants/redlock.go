@@ -132,8 +132,8 @@ var redlockMutants = []Mutant{
 	{
 		Name: "Redlock reuses a rolled-back token in the next vote",
 		File: "redlock/acquire.go",
-		Old:  "= coordinator.NewToken(), true, false",
-		New:  "= r.token+coordinator.NewToken()[:0], true, false",
+		Old:  "= schema.NewToken(), true, false",
+		New:  "= r.token+schema.NewToken()[:0], true, false",
 
 		Package: redlock, Run: "TestNoVoteHasATokenThatWasGivenBack",
 	},

@@ -22,27 +22,30 @@ type acquisition struct {
 // failure it returns the last error seen for the lock, combined with ctx's
 // error if ctx has ended.
 func (c *Coordinator) Acquire(ctx context.Context, req Request) (g *lease.Grant, err error) {
-	if pending := req.pending; pending != nil && !pending.consumed {
-		return pending.resume(ctx, c, req)
-	}
-	waiting, cancel := req.waitContext(ctx)
-	defer cancel()
-	q := acquisition{Coordinator: c, req: req, caller: ctx, waiting: waiting}
-	c.schedule.Busy.Add(1)
+	q := acquisition{Coordinator: c.forKey(&req.Key), req: req, caller: ctx}
 	defer func() {
 		if g == nil { // otherwise the lease takes over the count
 			c.schedule.Busy.Add(-1)
 		}
 	}()
+	if p := req.pending; p != nil && !p.consumed { // AcquireFree has counted it
+		p.consumed, q.waiting = true, p.waiting
+		defer p.cancel()
+		return q.acquireAsHead(p.headState)
+	}
+	c.schedule.Busy.Add(1)
+	waiting, cancel := req.waitContext(ctx)
+	defer cancel()
+	q.waiting = waiting
 	if req.Try {
 		return q.try()
 	}
 	if (c.semaphore || req.Once) && q.shouldBarge() {
-		g, err = q.barge()
-		if err == nil || req.Once && errors.Is(err, driver.ErrDone) {
-			return g, err
+		g, final, err := q.barge()
+		if err == nil {
+			return g, nil
 		}
-		if isFinal(waiting, err) {
+		if final || waiting.Err() != nil {
 			return nil, errwrap.WithContext(ctx, err) // ctx may have ended since barge checked
 		}
 	}
@@ -110,10 +113,8 @@ func (q *acquisition) giveUp(head *headState) (*lease.Grant, error) {
 	case err == nil && q.req.mayTry():
 		q.req.Try = true
 		return q.try()
-	case err == nil:
-		err = errwrap.Context(q.waiting)
 	}
-	return nil, (*attempt)(nil).explain(q.caller, q.waiting, err)
+	return nil, errorHistory{own: err}.explain(q.caller, q.waiting)
 }
 
 // try acquires the lock without waiting. It sends nothing if another goroutine
@@ -127,13 +128,15 @@ func (q *acquisition) try() (*lease.Grant, error) {
 	case q.req.From == "" && head.held != nil && head.held.Held():
 		return nil, head.held.HeldError()
 	default:
-		return q.barge()
+		g, _, err := q.barge()
+		return g, err
 	}
 }
 
 // barge tries the store without waiting while another goroutine is the queue
-// head. To the local queue the caller looks like another process.
-func (q *acquisition) barge() (*lease.Grant, error) {
+// head. To the local queue the caller looks like another process. final means
+// that waiting would not help.
+func (q *acquisition) barge() (g *lease.Grant, final bool, err error) {
 	params := q.req.Params
 	params.Try = true
 	var unfinished *attempt
@@ -143,15 +146,14 @@ func (q *acquisition) barge() (*lease.Grant, error) {
 			unfinished.close()
 		}
 	}()
-	l, err := q.tryFirst(q.waiting, &params, contention{}, &unfinished)
-	if err != nil {
+	if l = q.tryFirst(q.waiting, &params, contention{}, &unfinished); l == nil {
 		unfinished.barging = true
-		if l, err = unfinished.retry(q.waiting, true, err); err != nil {
-			return nil, unfinished.explain(q.caller, q.waiting, err)
+		if l = unfinished.retry(q.waiting); l == nil {
+			return nil, unfinished.last.final, unfinished.errs.explain(q.caller, q.waiting)
 		}
 	}
 	l.Barged = true
-	return q.begin(l), nil
+	return q.begin(l), false, nil
 }
 
 // acquireAsHead acquires the lock from the store. The caller must be the queue
@@ -164,9 +166,9 @@ func (q *acquisition) acquireAsHead(head headState) (*lease.Grant, error) {
 			q.passHead(key, head)
 		}
 	}()
-	l, err := q.contend(&head)
-	if err != nil {
-		return nil, err
+	l := q.contend(&head)
+	if l == nil {
+		return nil, head.attempt.errs.explain(q.caller, q.waiting)
 	}
 	taken = true
 	return q.hold(l), nil
@@ -189,34 +191,27 @@ func (q *acquisition) hold(l *lease.Lease) *lease.Grant {
 	return g
 }
 
-// contend tries until it has a lease or gives up. On failure it leaves in head
-// what the next head needs to continue.
-func (q *acquisition) contend(head *headState) (*lease.Lease, error) {
+// contend tries until it has a lease, or gives up and returns nil. It then leaves
+// the attempt in head, for the next head to continue.
+func (q *acquisition) contend(head *headState) *lease.Lease {
 	params := &q.req.Params
 	if d, ok := q.waiting.Deadline(); ok && !head.notBefore.Before(d) {
 		head.notBefore = time.Time{} // the yield would outlast the wait, so try now
 	}
 	if head.attempt == nil && !head.notBefore.IsZero() && !q.req.Try {
-		head.attempt = q.delayedAttempt(params, head.notBefore, head.lastErr)
+		head.attempt = attempt{Coordinator: q.Coordinator, params: *params, nextTry: head.notBefore}.forWaiting()
 	}
-	var l *lease.Lease
-	var err error
-	if head.attempt == nil {
-		if l, err = q.tryFirst(q.waiting, params, head.contention, &head.attempt); err == nil {
-			return l, nil
-		}
-	} else {
+	if head.attempt != nil {
 		head.attempt.adopt(params, head.contention)
-		err, head.ownErr = head.ownErr, nil
+	} else if l := q.tryFirst(q.waiting, params, head.contention, &head.attempt); l != nil {
+		return l
 	}
 	q.notifyWait()
-	if l, err = head.attempt.retry(q.waiting, q.req.Try, err); err != nil {
-		err = head.attempt.explain(q.caller, q.waiting, err)
-		head.lastErr = head.attempt.leave(q.waiting)
-		return nil, err
+	l := head.attempt.retry(q.waiting)
+	if l != nil {
+		head.attempt.sub.end()
 	}
-	head.attempt.unsubscribe()
-	return l, nil
+	return l
 }
 
 // notifyWait calls OnWait, unless the caller does not wait.

@@ -3,145 +3,83 @@ package coordinator
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
 )
 
-// An attempt is a series of tries to acquire one lease. It resends the same
-// token, so that a try can discover that an earlier one took the lock. A token
-// is never reused once a delete has been sent for it.
-//
-// One goroutine at a time uses an attempt. A queue head that gives up leaves
-// its attempt to the next head, because the token may already hold the lock.
+// An attempt is a series of tries to acquire one lease. One goroutine at a time
+// uses it. A queue head that gives up leaves its attempt to the next head,
+// because the token may already hold the lock.
 type attempt struct {
 	*Coordinator
 	params     Params
-	request    driver.AcquireRequest
-	inDoubt    lease.InDoubt
 	contention contention
+	barging    bool // the caller is not the queue head
 
-	lastErr     error         // error of the last try
-	prevErr     error         // error of the try before that
-	lastUnknown error         // error of the last try that was in doubt
-	remaining   time.Duration // the holder's TTL at the last try; unknown unless positive
+	token      token
+	errs       errorHistory
+	last       result // the caller's last try; its err is nil before the first
+	unanswered int    // see driver.Unanswered
 
 	// These fields are used from the second try on.
-	backoff          sched.Backoff
-	nextTry          time.Time
-	woken            chan struct{} // signals a reason to try before nextTry
-	stopSubscription func()        // nil unless subscribed
-	subscribeAt      time.Time     // earliest time to subscribe again after a failure
-	subscribeBackoff time.Duration // the delay that subscribeAt was computed from
-	failingSince     time.Time     // zero if the last try found the lock held
-	barging          bool          // the caller is not the queue head
-
-	// These fields are used with the wait queue in Redis.
-	receivesGrants     bool              // subscribed to grants rather than releases
-	requeueAt          time.Time         // when to use the queue again; zero unless bypassed
-	grants             chan driver.Grant // incoming grant messages, for any token
-	granted            *driver.Grant     // a grant message for this token, pending accept
-	seenQueued         lease.Instant     // send time of the last try that found it queued
-	reservedFences     int               // fences that the queue entry reserves for handoffs
-	holderIgnoresQueue bool              // the holder's release will grant to no waiter
-	stopExtra          func()            // undoes subscribeExtra; nil unless subscribed
-	holder             string            // identifies the holder that the last try found
-	holderChanged      bool              // the last two tries found different holders
-	ahead              int               // waiters ahead of this one at the last try
-
-	dequeued    bool          // the last try only found the queue unavailable
-	lastCheck   time.Time     // seenQueued or, before that, the token's first send time
-	maxCheckGap time.Duration // longest time from lastCheck to the next check's reply
+	sub          subscription
+	holder       holderInfo
+	backoff      sched.Backoff
+	nextTry      time.Time
+	failingSince time.Time // zero if the last try found the lock held
 }
 
-// newAttempt returns an attempt by value, so that acquiring a free lock does
-// not allocate one.
-func (c *Coordinator) newAttempt(p *Params) attempt {
-	r := driver.AcquireRequest{
-		Key: p.Key, From: p.From, TTL: p.Terms.TTL, Fence: p.Terms.Fence, Owner: p.Terms.Owner,
-	}
-	return attempt{Coordinator: c, params: *p, request: r}
-}
-
-// forWaiting returns a heap copy of a with the channels that waiting needs.
+// forWaiting returns a heap copy of a with an inbox. A free lock needs neither.
 func (a attempt) forWaiting() *attempt {
-	a.woken, a.grants = make(chan struct{}, 1), make(chan driver.Grant, 4)
+	if a.sub.woken == nil {
+		a.sub.inbox = newInbox()
+	}
 	return &a
-}
-
-// delayedAttempt returns an attempt whose first try is due at nextTry. lastErr
-// is the error of the key's last try, whichever goroutine made it.
-func (c *Coordinator) delayedAttempt(p *Params, nextTry time.Time, lastErr error) *attempt {
-	a := c.newAttempt(p).forWaiting()
-	a.nextTry, a.lastErr = nextTry, lastErr
-	return a
 }
 
 // tryFirst makes the first try. If that fails or the store panics, it sets
 // *unfinished to the attempt, which the caller must retry, pass on or close.
+//
+// If the process waited a moment ago, the lock is probably contended and the
+// grant subscription may still exist. The first try then joins the wait queue.
 func (c *Coordinator) tryFirst(
 	ctx context.Context, p *Params, others contention, unfinished **attempt,
-) (l *lease.Lease, err error) {
-	if next := c.queuedAttempt(p, others); next != nil {
-		*unfinished = next
-		if l, err = next.try(ctx); err == nil {
-			next.unsubscribe()
-		}
-		return l, err
+) (l *lease.Lease) {
+	a := attempt{Coordinator: c, params: *p, contention: others}
+	if c.queuer != nil && !p.Try && time.Now().UnixNano()-c.lastQueued.Load() <= int64(time.Second) {
+		a.sub.inbox = newInbox()
+		_ = a.subscribeGrants(context.Background(), true) // otherwise it is a plain try
 	}
-	a := c.newAttempt(p)
-	a.contention = others
 	defer func() {
 		if l == nil {
 			*unfinished = a.forWaiting()
+		} else {
+			a.sub.end()
 		}
 	}()
 	return a.try(ctx)
 }
 
-// queuedAttempt returns an attempt that joins the wait queue with its first
-// try, or nil. This requires that the process waited for the key a moment ago:
-// the lock is then probably contended, and the grant subscription still exists.
-func (c *Coordinator) queuedAttempt(p *Params, others contention) *attempt {
-	if c.queuer == nil || p.Try || time.Now().UnixNano()-c.lastQueued.Load() > int64(time.Second) {
-		return nil
-	}
-	a := c.newAttempt(p).forWaiting()
-	if a.subscribeGrants(context.Background(), true) != nil {
-		return nil
-	}
-	a.contention = others
-	return a
-}
-
-// errLate means that too little of the TTL was left when the reply arrived. The
-// next try finds its own token in the key and resets the TTL.
-var errLate = fmt.Errorf("%w: granted too late to use the lease", driver.ErrUnknown)
-
-// try accepts a pending grant message or sends one acquire command.
-func (a *attempt) try(ctx context.Context) (*lease.Lease, error) {
-	if a.lastErr == nil {
+// try accepts an offer or sends one acquire command. It returns nil on failure.
+func (a *attempt) try(ctx context.Context) *lease.Lease {
+	if a.errs.own == nil {
 		var cancel context.CancelFunc
 		ctx, cancel = a.params.firstTryContext(ctx)
 		defer cancel()
 	}
-	granted := a.granted != nil
-	if granted {
-		if l, err := a.accept(ctx); l != nil || err != nil {
-			return l, err
-		}
+	if t := &a.token; t.state == stateOffered && ctx.Err() == nil && !a.mustClaim() {
+		r := result{outcome: outcomeGranted, sent: t.checked, reserved: t.reserved, fromQueue: true}
+		r.Fence = t.offer.Fence
+		return a.apply(&r)
 	}
-	req := a.nextRequest()
-	req.Granted = granted
-	sent, returned := lease.Now(), false
+	req, sent, returned := a.nextRequest(), lease.Now(), false
 	defer func() {
 		if !returned { // panic or Goexit in the store: the outcome is unknown
-			a.inDoubt.Add()
+			a.handleReply(ctx, &req, sent, &driver.AcquireReply{}, errAbandoned)
 		}
 	}()
 	reply, err := a.store.Acquire(ctx, req)
@@ -149,118 +87,107 @@ func (a *attempt) try(ctx context.Context) (*lease.Lease, error) {
 	return a.handleReply(ctx, &req, sent, &reply, err)
 }
 
-// nextRequest returns the next request and marks its token as sent.
+// mustClaim reports whether an offer needs a command before the caller may run.
+// That command confirms the grant and gives the key its whole TTL.
+func (a *attempt) mustClaim() bool {
+	return a.params.Exclusive || // the semaphore may have been resized meanwhile
+		a.params.Key.Durability != nil || // a release checks neither the epoch nor the replicas
+		!a.token.trustsOffer(a.params.Terms.TTL, time.Now())
+}
+
+// nextRequest returns the request for the next try.
 func (a *attempt) nextRequest() driver.AcquireRequest {
-	r := &a.request
-	r.Reserve = 0
-	if r.Fence != driver.FenceOff && a.params.Terms.Handoffs > 0 && a.queue.waiting(r.Key.Lock) > 0 {
-		r.Reserve = max(int(a.params.Terms.Handoffs), a.contention.streakLimit)
+	p, t := &a.params, &a.token
+	switch {
+	case t.value != "":
+	case a.queuer == nil || a.noQueue.Has(p.Key.Lock):
+		t.value = schema.NewQueueUnawareToken()
+	default:
+		t.value = schema.NewToken()
 	}
-	if r.Token == "" {
-		r.Token = a.tokenFor(r.Key.Lock)
+	req := driver.AcquireRequest{
+		Key: p.Key, From: p.From, TTL: p.Terms.TTL, Fence: p.Terms.Fence, Owner: p.Terms.Owner,
+		Token: t.value, Place: t.entry, Resent: t.state != stateUnsent, Granted: t.state == stateOffered,
+		Wait: a.sub.toGrants && !p.Try, Exclusive: p.Exclusive, Unanswered: a.unanswered,
+		Overdue: t.state == stateQueued && a.holder.overdue(), Ahead: a.holder.ahead,
 	}
-	req := *r
-	req.Wait, req.Exclusive = a.receivesGrants && !a.params.Try, a.params.Exclusive
-	req.WantHolder = req.WantHolder || a.params.Once
-	r.WantHolder, r.Resent = true, true
+	req.WantHolder = req.Resent || a.errs.own != nil || p.Once
+	if req.Fence != driver.FenceOff && p.Terms.Handoffs > 0 && a.queue.waiting(p.Key.Lock) > 0 {
+		req.Reserve = max(int(p.Terms.Handoffs), a.contention.streakLimit)
+	}
 	return req
 }
 
-// handleReply records the reply to req and, on success, returns the lease. A
-// success is unusable if ctx has ended or at most a quarter of the TTL is left.
-// It then counts as in doubt, so that it is either retried or rolled back.
+// handleReply decodes and applies the store's reply to req.
 func (a *attempt) handleReply(
-	ctx context.Context,
-	req *driver.AcquireRequest,
-	sent lease.Instant,
-	reply *driver.AcquireReply,
-	err error,
-) (*lease.Lease, error) {
-	r := &a.request
-	a.trackToken(req, reply, err)
-	a.dequeued = reply.PlaceLost && harmless(err) &&
-		!errors.Is(err, driver.ErrNotReplicated) && !errors.Is(err, driver.ErrGracePeriod)
-	if !req.Resent {
-		a.lastCheck, a.maxCheckGap = sent.Time, 0
-	}
-	if err != nil {
-		a.remaining = reply.Remaining
-		a.holderIgnoresQueue, a.ahead = reply.Deaf, reply.Ahead
-		a.holderChanged, a.holder = reply.Holder != a.holder, reply.Holder
-		if reply.Place != "" && errors.Is(err, driver.ErrHeld) {
-			a.seenQueued = sent.OrAt(reply.Sent)
-			a.lastCheck, a.maxCheckGap = a.seenQueued.Time, max(a.maxCheckGap, time.Since(a.lastCheck))
-		}
-		if errors.Is(err, driver.ErrDone) {
-			a.dismissOnce(r.Key.Lock, sent.Time)
-		}
-		if grace := gracePeriodOf(err); grace != nil && a.params.Observer != nil {
-			a.params.Observer.GracePeriod(grace)
-		}
-		return nil, schema.WithHolder(err, reply)
-	}
-	sent = sent.OrAt(reply.Sent)
-	if ctx.Err() != nil {
-		a.inDoubt.Add()
-		a.lastErr = nil // an earlier ErrHeld is no longer true
-		return nil, errwrap.Context(ctx)
-	}
-	if time.Until(sent.Time.Add(r.TTL-lease.Drift(r.TTL))) <= r.TTL/4 {
-		a.inDoubt.Add()
-		a.lastUnknown = errLate
-		return nil, errLate
-	}
-	acquired := lease.Acquired{Sent: sent, Fence: reply.Fence,
-		FromQueue: reply.AlreadyOurs && !reply.WasFree && req.Place != ""}
-	if !reply.AlreadyOurs { // otherwise the command reserved no fences
-		acquired.Reserved = int64(r.Reserve)
-	}
-	return a.newLease(&acquired), nil
+	ctx context.Context, req *driver.AcquireRequest, sent lease.Instant, reply *driver.AcquireReply, err error,
+) *lease.Lease {
+	a.panics.Record(a.params.Logger, req.Key.Lock, reply.Partial)
+	a.unanswered = driver.Unanswered(a.unanswered, err)
+	r := decode(ctx, &a.params, req, sent, reply, err)
+	return a.apply(&r)
 }
 
-// newLease ends the attempt with a lease. t holds what the reply or the grant
-// message says; the rest is the same on every route.
-func (a *attempt) newLease(t *lease.Acquired) *lease.Lease {
-	a.request.Place = ""
-	t.Key, t.Token, t.Terms, t.InDoubt = a.request.Key, a.request.Token, a.params.Terms, a.inDoubt
-	t.StreakLimit, t.Yields = a.contention.streakLimit, a.contention.yields
-	return lease.New(a.schedule, t)
+// apply advances the token by the result of a try, and returns the lease if it
+// is granted.
+func (a *attempt) apply(r *result) *lease.Lease {
+	a.advance(r)
+	if r.outcome == outcomeGranted {
+		return lease.New(a.schedule, &lease.Acquired{
+			Key: a.params.Key, Terms: a.params.Terms, Token: a.token.value, InDoubt: a.token.inDoubt,
+			Sent: r.sent, Fence: r.Fence, Reserved: int64(r.reserved), FromQueue: r.fromQueue,
+			StreakLimit: a.contention.streakLimit, Yields: a.contention.yields,
+		})
+	}
+	a.last = *r
+	a.contention = contention{} // it is stale now
+	a.holder.record(r)
+	a.errs.record(r)
+	if a.token.inDoubt.Sends == 0 {
+		a.errs.inDoubt = nil
+	}
+	if errors.Is(r.err, driver.ErrDone) {
+		a.dismissOnce(a.params.Key.Lock, r.sent.Time)
+	}
+	if r.grace != nil && a.params.Observer != nil {
+		a.params.Observer.GracePeriod(r.grace)
+	}
+	return nil
 }
 
-// accept turns a grant message into a lease without a round trip. It returns
-// nil, nil if the message cannot be trusted or too little of the grant is left;
-// a command must then confirm the grant.
-//
-// The deadline counts from seenQueued. The release ran after the command that
-// last found the token queued, so the key's TTL started after that command was
-// sent. The client enqueues a token only once, so the message cannot belong to
-// an older grant.
-//
-// A hook or proxy that repeats a command can still queue a token twice. An
-// older grant goes unnoticed only if it began and expired between two checks,
-// so after a gap that long the message is confirmed too.
-func (a *attempt) accept(ctx context.Context) (*lease.Lease, error) {
-	g := a.granted
-	a.granted = nil
-	switch {
-	case ctx.Err() != nil:
-		a.lastErr = nil // an earlier ErrHeld is no longer true
-		return nil, errwrap.Context(ctx)
-	case a.params.Exclusive: // the semaphore may have been resized meanwhile
-		return nil, nil
-	case a.request.Key.Durability != nil: // a release checks neither the epoch nor the replicas
-		return nil, nil
-	case a.maxCheckGap >= g.Lasts-lease.Drift(g.Lasts):
-		return nil, nil
-	case a.seenQueued.Time.IsZero(),
-		time.Until(a.seenQueued.Time.Add(g.Lasts-lease.Drift(g.Lasts))) <= g.Lasts/4:
-		return nil, nil
+// advance steps the token, and starts the rollback that this calls for.
+func (a *attempt) advance(r *result) {
+	var old token
+	a.token, old = a.token.step(r)
+	a.rollBack(&old)
+}
+
+// replaceToken rolls the token back, so that the next try uses a new one.
+func (a *attempt) replaceToken() { a.advance(&result{outcome: outcomeAbandoned}) }
+
+// close ends a failed attempt that no goroutine will adopt.
+func (a *attempt) close() {
+	a.sub.end()
+	a.replaceToken()
+}
+
+// leave prepares the attempt for adoption by removing what concerns only the
+// departing caller. It returns the error that other waiters may see.
+func (a *attempt) leave() error {
+	a.last, a.errs.own = result{}, a.errs.shared
+	return a.errs.shared
+}
+
+// adopt continues the attempt for a new caller. It starts over unless that
+// caller would have sent the same request.
+func (a *attempt) adopt(p *Params, others contention) {
+	was, now := &a.params.Terms, &p.Terms
+	if was.TTL != now.TTL || was.Fence != now.Fence || was.Owner != now.Owner || a.params.From != p.From {
+		if a.token.state != stateUnsent {
+			a.nextTry = time.Time{}
+		}
+		a.replaceToken()
+		a.errs = errorHistory{}
 	}
-	acquired := lease.Acquired{
-		Sent: a.seenQueued, InitialTTL: g.Lasts, Fence: g.Fence, FromQueue: true,
-	}
-	if a.request.Fence != driver.FenceOff {
-		acquired.Reserved = int64(a.reservedFences)
-	}
-	return a.newLease(&acquired), nil
+	a.params, a.contention = *p, others
 }

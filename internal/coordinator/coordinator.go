@@ -2,12 +2,14 @@ package coordinator
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -23,16 +25,15 @@ type Coordinator struct {
 	schedule  *lease.Schedule
 	panics    *observe.PanicLog
 	cleanup   *sched.Sweeper // runs rollbacks and background deletes
+	variants  *sync.Map      // from driver.Durability to *Coordinator: see forKey
 
 	queue      localQueue[waiterInfo, headState]
 	noQueue    transport.RefusalCache[string] // keys whose wait queue was refused
 	lastQueued atomic.Int64                   // last use of a wait queue, in Unix ns
 
 	// These fields limit how often each warning is logged.
-	failureLog          observe.Throttle
-	loggedPolling       atomic.Bool
-	loggedNoQueue       atomic.Bool
-	loggedPublishDenied atomic.Bool
+	failureLog                                  observe.Throttle
+	queueDenied, subscribeDenied, publishDenied fallback
 }
 
 // New returns a Coordinator that acquires leases from store and puts them on
@@ -40,14 +41,32 @@ type Coordinator struct {
 func New(store driver.Store, schedule *lease.Schedule, panics *observe.PanicLog) *Coordinator {
 	c := &Coordinator{
 		store:    store,
-		id:       NewToken(),
+		id:       schema.NewToken(),
 		schedule: schedule,
 		panics:   panics,
 		cleanup:  sched.NewSweeper(transport.CleanupContext, maxCleanups, transport.Timeout),
+		variants: new(sync.Map),
 	}
 	c.queuer, _ = store.(driver.Queuer)
 	_, c.semaphore = store.(driver.Semaphore)
 	return c
+}
+
+// forKey returns the Coordinator for callers with key's grace period and
+// replicas. These can keep a caller from a lock that others may take, so each
+// combination has its own local queues, like a separate process.
+func (c *Coordinator) forKey(key *driver.Key) *Coordinator {
+	if key.Durability == nil {
+		return c
+	}
+	options := driver.Durability{Grace: key.Durability.Grace, Replicas: key.Durability.Replicas}
+	found, ok := c.variants.Load(options)
+	if !ok {
+		v := New(c.store, c.schedule, c.panics)
+		v.cleanup, v.variants = c.cleanup, c.variants
+		found, _ = c.variants.LoadOrStore(options, v)
+	}
+	return found.(*Coordinator)
 }
 
 // Waiting returns the number of goroutines queued behind the head for key.

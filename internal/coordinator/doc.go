@@ -18,17 +18,33 @@
 //     other processes get the lock too.
 //   - From the wait queue. A head that finds the lock held subscribes to grant
 //     messages and queues its token. The holder's release writes the first
-//     queued token to the key, with a short TTL in case that waiter has died,
-//     and publishes a message. attempt.accept turns the message into a lease,
-//     which is soon renewed to the full TTL. Waiters also retry periodically,
-//     and so find their token in the key if the message is lost.
+//     queued token to the key and publishes a message. Waiters also check
+//     periodically, and so find their token in the key if the message is lost.
 //   - By finding the key free. Without a wait queue, the head retries on each
 //     release message, or polls if it cannot subscribe (subscribe.go). After
 //     its own release a process yields: it pauses to let others in (head.go).
 //
-// A try that gets no reply is in doubt: it may have taken the lock, or may
-// still do so. The next try finds out by resending the token. What remains in
-// doubt is rolled back by deleting the token in the background (rollback.go).
+// # The token
+//
+// Each reply is decoded once into an outcome (outcome.go). token.step maps a
+// state and an outcome to the next state (token.go):
+//
+//	         held               queued            offered
+//	unsent --------> unqueued --------> queued ------------> offered
+//	  ^ |               |                 |    <------------    |
+//	  | |               |                 |     failed claim    |
+//	  | '---------------+--------+--------+---------------------'
+//	  |                          | granted, late
+//	  |                          '--------------> granted
+//	  '-- entry lost, abandoned, spent: a new token, from any state
+//
+// A try that is refused or in doubt leads to queued if the token may have an
+// entry, and otherwise to unqueued. One in doubt may have taken the lock, or may
+// still do so, and the next finds out by resending the token. What remains in
+// doubt when a token is given up is rolled back in the background (rollback.go).
+//
+// No caller runs on less than its TTL. An offer is accepted without a command
+// only if it is for the whole TTL; otherwise a try claims it (attempt.mustClaim).
 //
 // # Releasing
 //
@@ -37,17 +53,7 @@
 // waiter the head. For WithMinHold the key is kept for a while instead, and for
 // Once it becomes a done mark, which records that the work is finished.
 //
-// If the reply to the delete is lost, [Retry] resends it for about a second. A
-// retry that finds the key gone counts as success, because the first delete may
-// have removed it. If no reply is definite, Release returns an error matching
-// [driver.ErrUnknown], and the delete continues in the background until it gets
-// one, fails permanently, or the key must have expired. The lease is not
-// renewed meanwhile. A later Release returns the outcome.
-//
-// # Names from package driver
-//
-// A Place is a wait queue entry. Attend subscribes to grants, and Listen to
-// releases. Ajar is a fairness window, Deaf marks a holder that ignores the
-// wait queue, and Mute is the error of a denied publish. From is the token to
-// take over in an acquire, and the releasing Coordinator's ID in a release.
+// If the reply to the delete is lost, [Retry] resends it for about a second.
+// Release then returns an error matching [driver.ErrUnknown], and the delete
+// continues in the background. A later Release returns its outcome.
 package coordinator

@@ -30,7 +30,7 @@ func enqueueAgain(t *testing.T, w *testenv.World) {
 // message of the expired grant arrives.
 func TestAcquireIgnoresExpiredGrantAfterDuplicate(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := lock.NewWithStore(lateMessages{lock.NewStore(w.Client), 3 * time.Second})
+		l := lock.NewWithStore(lateMessages{lock.NewStore(w.Client), 3 * time.Second}, lock.WithTTL(given))
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		waiter, next := testenv.Wait(t, l, "n"), testenv.Wait(t, w.Direct(t), "n")
 		checks := w.Proxy.On(testenv.Runs("enter"), redistest.HoldRequest())
@@ -56,9 +56,10 @@ func TestSemaphoreGrantsDuplicateEntryOnce(t *testing.T) {
 		a, b := testenv.Acquire(t, direct, "n"), testenv.Acquire(t, direct, "n")
 		waiter := testenv.Wait(t, waiting, "n")
 		enqueueAgain(t, w)
+		time.Sleep(oldAge) // so that a second grant would be short
 		testenv.Release(t, a)
 		a = waiter.Lock(t)
-		time.Sleep(given / 2) // renewed to the full TTL, and still subscribed
+		time.Sleep(given / 2) // still subscribed
 		testenv.Release(t, b)
 
 		requirePermitKept(t, direct, a)

@@ -1,86 +1,82 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/transport"
 )
 
-// harmless reports whether a failed try certainly had no effect and its error
-// need not be reported.
-func harmless(err error) bool {
-	_, panicked := transport.Panicked(err)
-	return !panicked && !errors.Is(err, driver.ErrUnknown) && !errors.Is(err, driver.ErrHeld)
-}
-
-// gracePeriodOf returns the grace period that refused a try, or nil.
-func gracePeriodOf(err error) (grace *driver.GracePeriodError) {
-	if errors.Is(err, driver.ErrGracePeriod) { // unlike As, this ignores a context's cause
-		grace, _ = errors.AsType[*driver.GracePeriodError](err)
-	}
-	return grace
-}
-
-// isFinal reports whether retrying is useless or no longer wanted.
-func isFinal(ctx context.Context, err error) bool {
-	_, panicked := transport.Panicked(err)
-	return panicked || driver.IsPermanent(err) || ctx.Err() != nil
-}
-
 // errAbandoned is what other waiters see of a command whose caller has left.
 var errAbandoned = fmt.Errorf("%w: an earlier command was abandoned before its reply", driver.ErrUnknown)
 
-// shareableError returns the error that other waiters may see for a try that
-// failed with err. They see errors from Redis, but neither the caller's context
-// error nor a panic, which reaches only that caller. before is the error of the
-// previous try.
-func shareableError(ctx context.Context, err, before error) error {
-	_, panicked := transport.Panicked(err)
+// An errorHistory holds what an attempt's failed tries have revealed.
+type errorHistory struct {
+	// own is the error for the caller if it gives up now, and shared the one for
+	// the other local waiters. They get no error that may concern the caller
+	// alone: that of its context, a panic, or a refusal of its options.
+	own, shared error
+
+	earlier   error         // shared before the last try
+	inDoubt   error         // of the last try that may still have taken the lock
+	roundTrip time.Duration // of the last try that found the lock held
+}
+
+// replyJitter is how much longer than two round trips a healthy reply may take.
+const replyJitter = 250 * time.Millisecond
+
+// record adds a failed try. ErrHeld stands unless the try casts doubt on it,
+// which one that was cut off before its reply was due does not.
+func (h *errorHistory) record(r *result) {
+	took := r.received.Sub(r.sent.Time)
+	if r.held {
+		h.roundTrip = took
+	}
+	if r.outcome == outcomeLate {
+		h.shared = nil // an earlier ErrHeld is no longer true
+	}
+	_, panicked := transport.Panicked(r.err)
+	h.own, h.earlier = r.err, h.shared
+	private := panicked || r.cutOff || driver.IsPermanent(r.err)
+	if r.unknown {
+		h.inDoubt = r.err
+		if private {
+			h.inDoubt = errAbandoned
+		}
+	}
+	inconclusive := r.incidental || (r.cutOff && took < 2*h.roundTrip+replyJitter)
 	switch {
-	case err == nil || !panicked && !errors.Is(err, ctx.Err()):
-		return err
-	case errors.Is(err, driver.ErrUnknown):
-		return errAbandoned
-	default:
-		return before
+	case inconclusive && !panicked && errors.Is(h.shared, driver.ErrHeld):
+		h.own = h.shared
+	case r.unknown:
+		h.shared = h.inDoubt
+	case r.cutOff && !panicked: // the command was not sent
+		h.own = cmp.Or(h.shared, r.err)
+	case !private:
+		h.shared = r.err
 	}
 }
 
-// giveUpError returns the error for a caller that makes no further try.
-func (a *attempt) giveUpError(ctx context.Context) error {
-	if a.lastErr == nil {
-		return errwrap.Context(ctx)
-	}
-	return a.lastErr
-}
-
-// explain builds the caller's error from err, the attempt's last error. a is
-// nil if nothing was tried.
+// explain returns the error for a caller that gives up.
 //
 // If a context ended the wait, explain says so. It never exposes the error of
 // waiting, the internal context of WithMaxWait. An interrupted command reveals
-// nothing about Redis, so the previous error is added, unless that is ErrHeld,
-// which may no longer be true.
-func (a *attempt) explain(caller, waiting context.Context, err error) error {
+// nothing about Redis, so the previous error is added, unless that is ErrHeld.
+func (h errorHistory) explain(caller, waiting context.Context) error {
+	err := cmp.Or(h.own, errwrap.Context(waiting))
 	if _, panicked := transport.Panicked(err); panicked {
 		return err // the panic propagates to the caller
 	}
-	if a == nil {
-		a = &attempt{}
-	}
-	if a.inDoubt.Sends > 0 && a.lastUnknown != nil &&
-		!errors.Is(err, driver.ErrHeld) && !errors.Is(err, driver.ErrUnknown) {
-		err = fmt.Errorf("%w; earlier error: %w", err, a.lastUnknown) // that try may have taken the lock
+	if h.inDoubt != nil && !errors.Is(err, driver.ErrHeld) && !errors.Is(err, driver.ErrUnknown) {
+		err = fmt.Errorf("%w; earlier error: %w", err, h.inDoubt)
 	}
 	if waiting.Err() == nil {
 		return err
-	}
-	if a.dequeued && errors.Is(a.prevErr, driver.ErrHeld) {
-		err = fmt.Errorf("%w; %w", driver.ErrHeld, err)
 	}
 	interrupted := errors.Is(err, waiting.Err())
 	switch {
@@ -91,8 +87,8 @@ func (a *attempt) explain(caller, waiting context.Context, err error) error {
 	case interrupted:
 		err = errors.New("no attempt completed within the WithMaxWait limit")
 	}
-	if interrupted && a.prevErr != nil && !errors.Is(a.prevErr, driver.ErrHeld) {
-		err = fmt.Errorf("%w; earlier error: %w", err, a.prevErr)
+	if interrupted && h.earlier != nil && !errors.Is(h.earlier, driver.ErrHeld) {
+		err = fmt.Errorf("%w; earlier error: %w", err, h.earlier)
 	}
 	return err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/testenv"
 )
 
@@ -262,5 +263,104 @@ func TestUncomparableContextCauseNotMistakenForReply(t *testing.T) {
 			require.NotErrorIs(t, err, lock.ErrHeld, "nobody holds it")
 		}
 		w.Proxy.Heal()
+	})
+}
+
+// The end of the wait falls at every point of a check, and of the first tries.
+func TestAcquireReportsHeldWhenWaitEndsDuringCheck(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Direct(t), "n")
+		defer testenv.Release(t, lk)
+		for _, l := range []*lock.Locker{w.Locker(t), testenv.WithoutQueue(t, w.Client)} {
+			w.Proxy.Latency(70 * time.Millisecond)
+			for wait := 400 * time.Millisecond; wait < 2*time.Second; wait += 30 * time.Millisecond {
+				start := time.Now()
+				for _, waiter := range testenv.Waiters(t, l.With(lock.WithMaxWait(wait)), "n", 2) {
+					<-waiter.Result
+					require.Equal(t, []error{lock.ErrHeld}, says(waiter.Err), "WithMaxWait(%v): %v", wait, waiter.Err)
+				}
+				require.InDelta(t, wait, time.Since(start), float64(21*time.Millisecond))
+
+				ctx, cancel := context.WithTimeout(t.Context(), wait)
+				_, err := l.Acquire(ctx, "n")
+				cancel()
+				require.Equal(t, []error{lock.ErrHeld}, says(err), "deadline of %v: %v", wait, err)
+				require.ErrorIs(t, err, context.DeadlineExceeded)
+			}
+		}
+	})
+}
+
+func TestAcquireCompletesClaimAfterMaxWait(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Direct(t), "n")
+		waiter := testenv.Wait(t, w.Locker(t, lock.WithMaxWait(3*time.Second)), "n")
+		time.Sleep(2900 * time.Millisecond)
+		w.Proxy.On(testenv.Runs("enter"), redistest.DelayReply(200*time.Millisecond))
+		testenv.Release(t, lk)
+		testenv.Release(t, waiter.Lock(t))
+	})
+}
+
+func TestAcquireAnsweredByOwnOptions(t *testing.T) {
+	for name, c := range map[string]struct {
+		option lock.Option
+		want   error
+	}{
+		"grace period": {lock.WithGracePeriod(testenv.TTL), lock.ErrGracePeriod},
+		"replicas":     {lock.WithReplicas(2), lock.ErrNotReplicated},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				w.Replicate(t)
+				l := w.Locker(t, lock.WithMaxWait(time.Second))
+				refused := testenv.Waiters(t, l.With(c.option, lock.WithMaxWait(5*time.Second)), "n", 2)
+				ok := func(context.Context) error { return nil }
+				require.NoError(t, l.Do(t.Context(), "n", ok))
+				require.NoError(t, l.DoAll(t.Context(), []string{"m", "n"}, ok))
+				require.Less(t, w.Elapsed(), 100*time.Millisecond)
+				for _, waiter := range refused {
+					<-waiter.Result
+					require.ErrorIs(t, waiter.Err, c.want)
+				}
+			})
+		})
+	}
+}
+
+func TestAcquireAnsweredByOwnGracePeriod(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Replicate(t)
+		l := w.Locker(t)
+		long := testenv.Wait(t, l.With(lock.WithGracePeriod(time.Minute)), "n")
+		short := l.With(lock.WithGracePeriod(time.Second))
+		lk := testenv.Acquire(t, short, "n")
+		require.Equal(t, time.Second, w.Elapsed())
+
+		next := testenv.Wait(t, short, "n") // must become the head of the right queue
+		w.Mini.Del("lock:n")
+		<-lk.Context().Done()
+		testenv.Release(t, next.Lock(t))
+		testenv.Release(t, long.Lock(t))
+	})
+}
+
+// The refusal of the first caller's fence comes when the second stops waiting.
+func TestAcquireHidesPermanentErrorOfOtherWaiter(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Mini.HSet(schema.FenceKey("", "n"), "field", "value")
+		l := w.Locker(t)
+		refusal := w.Proxy.On(testenv.Runs("acquire"), redistest.HoldReply())
+		fenced := testenv.Wait(t, l.With(lock.WithOwner("a"), lock.WithFencing()), "n")
+		plain := testenv.Waiters(t, l.With(lock.WithMaxWait(100*time.Millisecond)), "n", 2)
+		w.Proxy.On(redistest.Cmd("SET"), redistest.DelayReply(200*time.Millisecond))
+		refusal.Off()
+		<-fenced.Result
+		require.ErrorContains(t, fenced.Err, "WRONGTYPE")
+		testenv.Release(t, plain[0].Lock(t))
+		if lk := <-plain[1].Result; lk != nil {
+			testenv.Release(t, lk)
+		}
+		require.NotContains(t, fmt.Sprint(plain[1].Err), "WRONGTYPE")
 	})
 }

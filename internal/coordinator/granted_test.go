@@ -18,7 +18,6 @@ func TestQueueGrantSurvivesStall(t *testing.T) {
 		waiter := testenv.Wait(t, w.Locker(t, lock.WithTTL(30*time.Second)), "n")
 		testenv.Release(t, lk)
 		lk = waiter.Lock(t)
-		time.Sleep(11 * time.Millisecond)
 		w.Proxy.Silence()
 		time.Sleep(2 * time.Second)
 		w.Proxy.Heal()

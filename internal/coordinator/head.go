@@ -14,7 +14,6 @@ type headState struct {
 	attempt *attempt     // unfinished attempt to continue, or nil
 	held    *lease.Lease // the lease that the head holds, or nil
 	lastErr error        // error of the last try
-	ownErr  error        // error of the head's own try in AcquireFree, or nil
 
 	notBefore  time.Time // end of a yield to other processes, or zero
 	contention contention
@@ -45,6 +44,9 @@ func (c *Coordinator) dismissOnce(key string, marked time.Time) {
 // passHead makes the next waiter the queue head. If there is none, it closes
 // the unfinished attempt.
 func (c *Coordinator) passHead(key string, head headState) {
+	if head.attempt != nil {
+		head.lastErr = head.attempt.leave()
+	}
 	if !c.queue.pass(key, head) && head.attempt != nil {
 		head.attempt.close()
 	}
@@ -99,6 +101,6 @@ func (c *Coordinator) yield(key string, pause time.Duration, others contention) 
 // LeaseLost makes the next waiter the queue head after l was lost while held.
 func (c *Coordinator) LeaseLost(l *lease.Lease) {
 	if !l.Barged {
-		c.queue.pass(l.Key.Lock, headState{})
+		c.forKey(&l.Key).queue.pass(l.Key.Lock, headState{})
 	}
 }

@@ -145,9 +145,6 @@ func TestAcquireInheritsAttemptOnlyWithEqualOptions(t *testing.T) {
 			lk := second.Lock(t)
 			now, _ := w.Mini.Get("lock:n")
 			require.NotEqual(t, token, now)
-			// Wait for a renewal: the first waiter's rollback may have granted
-			// the lock from the queue, with an initial TTL of 1.6 s.
-			time.Sleep(time.Second)
 			require.InDelta(t, c.ttl, time.Until(lk.Deadline()), float64(c.ttl/5))
 			require.Equal(t, c.fenced, lk.Fence() > 0)
 			testenv.Release(t, lk)

@@ -105,3 +105,20 @@ func TestAcquireLeavesQueueWhenCheckIsRefused(t *testing.T) {
 		testenv.Release(t, waiter.Lock(t))
 	})
 }
+
+// An entry that was left behind would be granted the lock for a TTL.
+func TestRollbackRemovesEntryAfterMigration(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk, l := testenv.Acquire(t, w.Direct(t), "n"), w.Locker(t)
+		waiter := testenv.Wait(t, l, "n")
+		finish := migrate(w, "pass")
+		waiter.Cancel()
+		time.Sleep(100 * time.Millisecond)
+		finish()
+		testenv.Release(t, lk)
+		require.True(t, w.Mini.Exists("lock:n"), "granted to the cancelled waiter")
+		testenv.Settle(t, l)
+		require.Empty(t, w.Mini.Keys())
+		require.Less(t, w.Elapsed(), 2*time.Second)
+	})
+}

@@ -20,21 +20,6 @@ type pendingAcquire struct {
 	consumed bool               // already resumed or abandoned
 }
 
-// resume implements Acquire for a request with a pending try.
-func (p *pendingAcquire) resume(
-	ctx context.Context, c *Coordinator, req Request,
-) (g *lease.Grant, err error) {
-	p.consumed = true
-	defer p.cancel()
-	defer func() {
-		if g == nil { // otherwise the lease takes over the count
-			c.schedule.Busy.Add(-1)
-		}
-	}()
-	q := acquisition{Coordinator: c, req: req, caller: ctx, waiting: p.waiting}
-	return q.acquireAsHead(p.headState)
-}
-
 // AcquireFree tries several locks, usually in one round trip. It stops before
 // the first lock that this process holds, waits for or is yielding. It calls
 // done, possibly concurrently, with the result for each lock that it tried.
@@ -44,6 +29,7 @@ func (p *pendingAcquire) resume(
 func (c *Coordinator) AcquireFree(
 	ctx context.Context, reqs []Request, done func(i int, g *lease.Grant, err error),
 ) {
+	c = c.forKey(&reqs[0].Key)
 	params := make([]*Params, 0, len(reqs)) // locks for which the caller is the queue head
 	for i := range reqs {
 		reqs[i].Try, reqs[i].pending = true, nil
@@ -55,7 +41,7 @@ func (c *Coordinator) AcquireFree(
 	waiting, cancel := reqs[0].waitContext(ctx)
 	c.schedule.Busy.Add(len(params))
 	replied, granted := make([]bool, len(params)), make([]bool, len(reqs))
-	onReply := func(i int, l *lease.Lease, unfinished *attempt, err error) {
+	onReply := func(i int, l *lease.Lease, unfinished *attempt) {
 		replied[i], granted[i] = true, l != nil
 		if l != nil {
 			q := acquisition{Coordinator: c, req: reqs[i]}
@@ -65,10 +51,8 @@ func (c *Coordinator) AcquireFree(
 		if transport.Expired(waiting) { // the socket may time out just before the context
 			<-waiting.Done()
 		}
-		reqs[i].pending = &pendingAcquire{
-			headState: headState{attempt: unfinished, ownErr: err}, waiting: waiting,
-		}
-		done(i, nil, unfinished.explain(ctx, waiting, err))
+		reqs[i].pending = &pendingAcquire{headState: headState{attempt: unfinished}, waiting: waiting}
+		done(i, nil, unfinished.errs.explain(ctx, waiting))
 	}
 	defer func() { // also if the store panicked
 		defer func() { c.keepFirstPending(reqs, granted, cancel) }()
@@ -111,10 +95,7 @@ func (c *Coordinator) keepFirstPending(reqs []Request, granted []bool, cancel co
 // tryFirstSeparately calls tryFirst concurrently for each lock that has no
 // reply yet.
 func (c *Coordinator) tryFirstSeparately(
-	ctx context.Context,
-	reqs []*Params,
-	replied []bool,
-	onReply func(int, *lease.Lease, *attempt, error),
+	ctx context.Context, reqs []*Params, replied []bool, onReply func(int, *lease.Lease, *attempt),
 ) {
 	var rest []int
 	for k := range reqs {
@@ -125,9 +106,8 @@ func (c *Coordinator) tryFirstSeparately(
 	Concurrently(len(rest), func(i int) {
 		var l *lease.Lease
 		var unfinished *attempt
-		err := driver.ErrUnknown // in case the store panics
-		defer func() { onReply(rest[i], l, unfinished, err) }()
-		l, err = c.tryFirst(ctx, reqs[rest[i]], contention{}, &unfinished)
+		defer func() { onReply(rest[i], l, unfinished) }() // also if the store panics
+		l = c.tryFirst(ctx, reqs[rest[i]], contention{}, &unfinished)
 	})
 }
 
@@ -141,8 +121,7 @@ func (c *Coordinator) Abandon(req *Request) {
 	if p.cancel != nil {
 		defer p.cancel()
 	}
-	p.lastErr, p.ownErr = p.attempt.leave(p.waiting), nil
-	c.passHead(req.Key.Lock, p.headState)
+	c.forKey(&req.Key).passHead(req.Key.Lock, p.headState)
 	c.schedule.Busy.Add(-1)
 }
 
@@ -175,9 +154,7 @@ func (c *Coordinator) BeginReleases(ctx context.Context, all []*Releaser) {
 // store supports that. It calls done, with the results that tryFirst would
 // give, for each lock that it tried. The caller must use tryFirst for the rest.
 func (c *Coordinator) tryFirstBatch(
-	ctx context.Context,
-	params []*Params,
-	done func(i int, l *lease.Lease, unfinished *attempt, err error),
+	ctx context.Context, params []*Params, done func(i int, l *lease.Lease, unfinished *attempt),
 ) {
 	store, ok := c.store.(driver.Grouper)
 	if !ok || len(params) < 2 {
@@ -187,7 +164,7 @@ func (c *Coordinator) tryFirstBatch(
 	defer cancel()
 	reqs, replied := make([]driver.AcquireRequest, len(params)), make([]bool, len(params))
 	for i, p := range params {
-		a := c.newAttempt(p)
+		a := attempt{Coordinator: c, params: *p}
 		reqs[i] = a.nextRequest()
 	}
 	sent := lease.Now()
@@ -196,14 +173,11 @@ func (c *Coordinator) tryFirstBatch(
 		if replied[i] = true; errors.Is(err, errors.ErrUnsupported) && !reply.PlaceLost {
 			return
 		}
-		a := c.newAttempt(params[i])
-		a.request = reqs[i]
-		a.request.WantHolder, a.request.Resent = true, true
-		l, err := a.handleReply(ctx, &reqs[i], sent, &reply, err)
-		if err != nil {
-			done(i, nil, a.forWaiting(), err)
+		a := attempt{Coordinator: c, params: *params[i], token: token{value: reqs[i].Token}}
+		if l := a.handleReply(ctx, &reqs[i], sent, &reply, err); l != nil {
+			done(i, l, nil)
 		} else {
-			done(i, l, nil, nil)
+			done(i, nil, a.forWaiting())
 		}
 	}
 	defer func() {

@@ -12,9 +12,7 @@ package coordinator
 // After an error or a panic, all items are rolled back.
 func AcquireInOrder[T any](
 	n int,
-	try func(first,
-		end int,
-		got func(i int, t T)),
+	try func(first, end int, got func(i int, t T)),
 	wait func(i int) (T, error),
 	rollBack func([]T),
 ) ([]T, error) {

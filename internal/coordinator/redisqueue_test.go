@@ -18,8 +18,11 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// given is the initial TTL of a lock granted from the queue in Redis.
-const given = 1600 * time.Millisecond
+const (
+	given   = 1600 * time.Millisecond // the TTL of a grant that has to be claimed
+	oldAge  = 2 * time.Second         // a waiter this old is granted only that
+	atCheck = 700 * time.Millisecond  // bounds the check interval of a short queue
+)
 
 func TestQueueServesProcessesInOrder(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
@@ -54,8 +57,6 @@ func TestQueueGrantDeadlineCountsFromLastCheck(t *testing.T) {
 			lk := testenv.Acquire(t, w.Direct(t), "n")
 			waiter := testenv.Wait(t, w.Locker(t), "n")
 			time.Sleep(after)
-			// The first renewal may be sent at once.
-			renewals := w.Proxy.On(testenv.Renewals, redistest.HoldRequest())
 			testenv.Release(t, lk)
 			got := waiter.Lock(t)
 			asked := time.Time{}
@@ -64,29 +65,12 @@ func TestQueueGrantDeadlineCountsFromLastCheck(t *testing.T) {
 					asked = c.At
 				}
 			}
-			require.Equal(t, given-testenv.Drift(given), got.Deadline().Sub(asked), "after %v", after)
+			require.Equal(t, testenv.TTL-testenv.Drift(testenv.TTL), got.Deadline().Sub(asked), "after %v", after)
 			require.LessOrEqual(t, time.Until(got.Deadline()), w.Mini.TTL("lock:n"))
-			require.Greater(t, time.Until(got.Deadline()), 900*time.Millisecond, "enough to begin")
-			renewals.Off()
 			time.Sleep(time.Minute)
 			require.True(t, got.Valid(), "it is renewed")
 			testenv.Release(t, got)
 		}
-	})
-}
-
-// A grant from the queue starts with a short TTL, so a failed renewal must be
-// retried soon.
-func TestQueueGrantSurvivesRefusedRenewal(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		lk := testenv.Acquire(t, w.Direct(t), "n")
-		waiter := testenv.Wait(t, w.Locker(t, lock.WithTTL(10*time.Minute)), "n")
-		w.Proxy.On(testenv.Renewals, redistest.ReplyError(testenv.OutOfMemory)).Times(2)
-		testenv.Release(t, lk)
-		got := waiter.Lock(t)
-		time.Sleep(time.Minute)
-		require.True(t, got.Valid(), "%v", context.Cause(got.Context()))
-		testenv.Release(t, got)
 	})
 }
 
@@ -154,6 +138,7 @@ func TestQueueSkipsCancelledAndDeadWaiters(t *testing.T) {
 		require.Zero(t, time.Since(start))
 
 		dead, second := testenv.Wait(t, w.Locker(t), "n"), testenv.Wait(t, w.Direct(t), "n")
+		time.Sleep(oldAge)
 		w.Proxy.Silence() // the process hangs with its connections open
 		start = testenv.SkipFairnessWindow()
 		testenv.Release(t, lk)
@@ -258,7 +243,7 @@ func (s lateMessages) Attend(ctx context.Context, key driver.Key, ready bool, to
 // arrives.
 func TestAcquireIgnoresStaleGrantMessage(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := lock.NewWithStore(lateMessages{lock.NewStore(w.Client), 3 * time.Second})
+		l := lock.NewWithStore(lateMessages{lock.NewStore(w.Client), 3 * time.Second}, lock.WithTTL(given))
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		waiter := testenv.Wait(t, l, "n")
 		next := testenv.Wait(t, w.Direct(t), "n")
@@ -283,7 +268,7 @@ func TestAcquireIgnoresStaleGrantMessage(t *testing.T) {
 // holds the lock. Then the grant's message arrives.
 func TestAcquireNeverRequeuesGrantedToken(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := lock.NewWithStore(lateMessages{lock.NewStore(w.Client), 3 * time.Second})
+		l := lock.NewWithStore(lateMessages{lock.NewStore(w.Client), 3 * time.Second}, lock.WithTTL(given))
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		first, second := testenv.Wait(t, l, "n"), testenv.Wait(t, l, "n")
 		other := testenv.Wait(t, w.Direct(t), "n")

@@ -34,7 +34,7 @@ type releaseStart struct {
 
 // NewReleaser returns a Releaser for g.
 func (c *Coordinator) NewReleaser(g *lease.Grant) Releaser {
-	return Releaser{coordinator: c, grant: g}
+	return Releaser{coordinator: c.forKey(&g.Lease.Key), grant: g}
 }
 
 // Release hands the lease off to the next local waiter, or deletes the key. It
@@ -53,7 +53,10 @@ func (r *Releaser) Release(ctx context.Context) (result error, final bool) {
 	l := g.Lease
 	defer c.schedule.Busy.Add(-1)
 	reply := driver.ReleaseReply{Listeners: -1}
-	defer func() { c.reportPublishDenied(g, reply.Mute) }() // runs after the head is passed on
+	defer func() { // runs after the head is passed on
+		c.publishDenied.report(reply.Mute, g.Observer, g.Logger, l.Terms.Name,
+			"lock: cannot publish releases; waiters fall back to polling")
+	}()
 	if start.wasHeld {
 		defer func() {
 			if g.Marked() {
@@ -141,22 +144,6 @@ func (r *Releaser) Detach() error {
 	}
 	r.grant.HandedOver()
 	return nil
-}
-
-// reportPublishDenied notifies the observer, and logs once, that a release
-// could not be published. It does not wait for the log handler, which might
-// acquire the lock.
-func (c *Coordinator) reportPublishDenied(g *lease.Grant, cause error) {
-	if cause == nil {
-		return
-	}
-	if g.Observer != nil {
-		g.Observer.FellBack(cause)
-	}
-	if !c.loggedPublishDenied.Swap(true) {
-		go observe.Warn(g.Logger, "lock: cannot publish releases; waiters fall back to polling",
-			"error", cause)
-	}
 }
 
 // releaseRequest returns a request to delete the key and wake waiters. If the

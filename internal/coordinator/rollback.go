@@ -10,45 +10,41 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-// rollBack removes the token's wait queue entry, and any key that it may hold,
-// in the background.
-func (a *attempt) rollBack() {
-	r := &a.request
-	req := driver.ReleaseRequest{
-		Key: r.Key, Token: r.Token, TTL: r.TTL, Unanswered: r.Unanswered, Place: r.Place,
-	}
-	if r.Place == "" {
-		a.rollBackInDoubt(req, a.inDoubt, a.params.Observer)
+// rollBack removes t's wait queue entry, and any key that it may hold, in the
+// background.
+func (a *attempt) rollBack(t *token) {
+	if t.entry == "" && t.inDoubt.Sends == 0 {
 		return
 	}
-	a.inDoubt.Last = time.Now() // the token can be granted until it leaves the queue
-	a.startRollback(req, a.inDoubt, !a.seenQueued.Time.IsZero(), a.params.Observer)
+	req := driver.ReleaseRequest{
+		Key: a.params.Key, TTL: a.params.Terms.TTL, Unanswered: a.unanswered, Token: t.value, Place: t.entry,
+	}
+	if t.entry != "" {
+		t.inDoubt.Last = time.Now() // the token can be granted until it leaves the queue
+	}
+	a.startRollback(req, t.inDoubt, !t.checked.Time.IsZero(), a.params.Observer)
 }
 
 // rollBackLeaseInDoubt rolls back in-doubt acquires of l's token, which could
 // recreate the key after the release.
 func (c *Coordinator) rollBackLeaseInDoubt(l *lease.Lease) {
-	req := driver.ReleaseRequest{Key: l.Key, Token: l.Token, TTL: l.Terms.TTL}
-	c.rollBackInDoubt(req, l.InDoubt, nil)
-}
-
-// rollBackInDoubt deletes, in the background, any key that in-doubt sends have
-// created or may still create. observer, if not nil, receives the result.
-func (c *Coordinator) rollBackInDoubt(
-	req driver.ReleaseRequest, inDoubt lease.InDoubt, observer lease.Observer,
-) {
-	if inDoubt.Sends > 0 && time.Since(inDoubt.Last) < req.TTL {
-		c.startRollback(req, inDoubt, false, observer)
+	if l.InDoubt.Sends > 0 {
+		req := driver.ReleaseRequest{Key: l.Key, Token: l.Token, TTL: l.Terms.TTL}
+		c.startRollback(req, l.InDoubt, false, nil)
 	}
 }
 
 // startRollback repeats req in the background until it has deleted the key once
 // per in-doubt send, a TTL has passed since the last send, or an error is
 // permanent. queued means that the token is known to have joined the wait
-// queue; the first definite reply then accounts for that entry.
+// queue; the first definite reply then accounts for that entry. observer, if not
+// nil, receives the result.
 func (c *Coordinator) startRollback(
 	req driver.ReleaseRequest, inDoubt lease.InDoubt, queued bool, observer lease.Observer,
 ) {
+	if time.Since(inDoubt.Last) >= req.TTL {
+		return
+	}
 	began, err := time.Now(), error(nil)
 	finish := func() {
 		if errors.Is(err, driver.ErrLost) { // there was nothing to delete

@@ -3,10 +3,12 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/transport"
 )
@@ -18,74 +20,124 @@ const (
 	maxSubscribeBackoff = 5 * time.Second
 )
 
+// A subscription is how a waiter learns of releases. Without one, it polls.
+type subscription struct {
+	inbox
+	stop      func() // nil unless subscribed
+	toGrants  bool   // subscribed to the wait queue's grants rather than to releases
+	stopExtra func() // undoes subscribeExtra; nil unless subscribed
+
+	retryAt    time.Time     // earliest time to subscribe again after a failure
+	retryDelay time.Duration // the delay that retryAt was computed from
+	requeueAt  time.Time     // when to use the wait queue again; zero unless bypassed
+}
+
+// An inbox carries messages from the store's callbacks to a sleeping waiter.
+type inbox struct {
+	woken  chan struct{}     // signals a reason to try early
+	grants chan driver.Grant // for any token
+}
+
+func newInbox() inbox { return inbox{make(chan struct{}, 1), make(chan driver.Grant, 4)} }
+
+// wake interrupts the current or next sleep. It never blocks.
+func (in inbox) wake() {
+	select {
+	case in.woken <- struct{}{}:
+	default: // a wake-up is already pending
+	}
+}
+
+// receive handles a message from the wait queue. One without a token asks the
+// waiter to try after g.Lasts.
+func (in inbox) receive(g driver.Grant) {
+	switch {
+	case g.Token != "":
+		select {
+		case in.grants <- g:
+		default: // the buffer is full; a try will discover the grant
+			in.wake()
+		}
+	case g.Lasts > 0:
+		time.AfterFunc(g.Lasts, in.wake)
+	default:
+		in.wake()
+	}
+}
+
+// requeueDue reports whether a waiter that bypasses the queue should return.
+func (s *subscription) requeueDue() bool {
+	return !s.requeueAt.IsZero() && !time.Now().Before(s.requeueAt)
+}
+
+// backOff delays the next subscription. Cancellation does not count as failure.
+func (s *subscription) backOff(ctx context.Context) {
+	if ctx.Err() == nil {
+		s.retryDelay = min(max(4*s.retryDelay, minSubscribeBackoff), maxSubscribeBackoff)
+		s.retryAt = time.Now().Add(s.retryDelay)
+	}
+}
+
+// end unsubscribes.
+func (s *subscription) end() {
+	if s.stopExtra != nil {
+		s.stopExtra()
+	}
+	if s.stop != nil {
+		s.stop()
+	}
+	s.stop, s.stopExtra, s.toGrants = nil, nil, false
+}
+
 // subscribe subscribes to grants or, if the wait queue is unavailable, to
 // releases. It reports whether the attempt is now subscribed.
 func (a *attempt) subscribe(ctx context.Context) bool {
-	switch {
-	case a.stopSubscription != nil:
-		return true
-	case time.Now().Before(a.subscribeAt):
-		return false
+	s := &a.sub
+	if s.stop != nil || time.Now().Before(s.retryAt) {
+		return s.stop != nil
 	}
-	if a.requeueDue() {
-		a.requeueAt = time.Time{}
-		if a.inDoubt.Sends == 0 { // the token's version may say that it ignores the queue
-			a.request.Token, a.request.Resent = "", false
-		}
+	if s.requeueDue() {
+		s.requeueAt = time.Time{}
+		a.replaceToken() // its version may say that it ignores the queue
 	}
 	var queueErr error
-	if a.queuer != nil && a.requeueAt.IsZero() {
+	if a.queuer != nil && s.requeueAt.IsZero() {
 		if queueErr = a.subscribeGrants(ctx, false); queueErr == nil {
 			return true
 		}
 		if !errors.Is(queueErr, errors.ErrUnsupported) { // the failure may be temporary
-			a.backOffSubscribe(ctx)
+			s.backOff(ctx)
 			return false
 		}
 		ttl := transport.RefusalRemaining(queueErr)
 		a.noQueue.Add(a.params.Key.Lock, queueErr, ttl)
-		a.requeueAt = time.Now().Add(ttl)
+		s.requeueAt = time.Now().Add(ttl)
 	}
 	stop, err := a.store.Listen(ctx, a.params.Key, func(from string) {
 		if from != a.id { // the local queue handles this Coordinator's releases
-			a.wake()
+			s.wake()
 		}
 	})
 	if err == nil {
-		a.stopSubscription = stop
-		if queueErr != nil {
-			a.reportFallback(&a.loggedNoQueue, queueErr,
-				"lock: cannot use the wait queue; processes acquire in arbitrary order")
-		}
+		s.stop = stop
+		a.queueDenied.report(queueErr, a.params.Observer, a.params.Logger, a.params.Name,
+			"lock: cannot use the wait queue; processes acquire in arbitrary order")
 		return true
 	}
-	a.backOffSubscribe(ctx)
+	s.backOff(ctx)
 	if errors.Is(err, errors.ErrUnsupported) {
-		a.reportFallback(&a.loggedPolling, err,
+		a.subscribeDenied.report(err, a.params.Observer, a.params.Logger, a.params.Name,
 			"lock: cannot subscribe to releases; polling a few times a second")
 	}
 	return false
 }
 
 // subscribeGrants subscribes to the wait queue's grant messages. With ready, it
-// succeeds only if that needs no command. A message without a token asks the
-// waiter to try after g.Lasts.
+// succeeds only if that needs no command.
 func (a *attempt) subscribeGrants(ctx context.Context, ready bool) error {
-	stop, err := a.queuer.Attend(ctx, a.params.Key, ready, func(g driver.Grant) {
-		if g.Token != "" {
-			select {
-			case a.grants <- g:
-				return
-			default: // the buffer is full; a try will discover the grant
-			}
-		} else if g.Lasts > 0 {
-			time.AfterFunc(g.Lasts, a.wake)
-			return
-		}
-		a.wake()
-	})
+	stop, err := a.queuer.Attend(ctx, a.params.Key, ready, a.sub.receive)
 	if err == nil {
-		a.stopSubscription, a.receivesGrants = stop, true
+		a.sub.stop, a.sub.toGrants = stop, true
 	}
 	return err
 }
@@ -93,45 +145,28 @@ func (a *attempt) subscribeGrants(ctx context.Context, ready bool) error {
 // subscribeExtra subscribes to releases in addition to grants. This is for a
 // holder that ignores the wait queue: an older version or another library.
 func (a *attempt) subscribeExtra(ctx context.Context) {
-	if a.stopExtra != nil || time.Now().Before(a.subscribeAt) {
+	s := &a.sub
+	if s.stopExtra != nil || time.Now().Before(s.retryAt) {
 		return
 	}
-	stop, err := a.store.Listen(ctx, a.params.Key, func(string) { a.wake() })
+	stop, err := a.store.Listen(ctx, a.params.Key, func(string) { s.wake() })
 	if err != nil {
-		a.backOffSubscribe(ctx)
+		s.backOff(ctx)
 		return
 	}
-	a.stopExtra = stop
+	s.stopExtra = stop
 }
 
-// unsubscribe ends the attempt's subscriptions.
-func (a *attempt) unsubscribe() {
-	if a.stopExtra != nil {
-		a.stopExtra()
-		a.stopExtra = nil
-	}
-	if a.stopSubscription != nil {
-		a.stopSubscription()
-		a.stopSubscription, a.receivesGrants = nil, false
-	}
-}
+// A fallback is what waiters do where Redis refuses something that they rely on.
+type fallback struct{ logged atomic.Bool }
 
-// backOffSubscribe delays the next subscription attempt. Cancellation does not
-// count as failure.
-func (a *attempt) backOffSubscribe(ctx context.Context) {
-	if ctx.Err() == nil {
-		a.subscribeBackoff = min(max(4*a.subscribeBackoff, minSubscribeBackoff), maxSubscribeBackoff)
-		a.subscribeAt = time.Now().Add(a.subscribeBackoff)
+// report passes cause, if there is one, to the observer, and logs it once. It
+// does not wait for the log handler, which might acquire the lock.
+func (f *fallback) report(cause error, o lease.Observer, logger *slog.Logger, name, message string) {
+	if cause != nil && o != nil {
+		o.FellBack(cause)
 	}
-}
-
-// reportFallback notifies the observer that Redis refused something that
-// waiting relies on, and logs that once per Coordinator.
-func (a *attempt) reportFallback(logged *atomic.Bool, cause error, message string) {
-	if a.params.Observer != nil {
-		a.params.Observer.FellBack(cause)
-	}
-	if !logged.Swap(true) {
-		go observe.Warn(a.params.Logger, message, "name", a.params.Name, "error", cause)
+	if cause != nil && !f.logged.Swap(true) {
+		go observe.Warn(logger, message, "name", name, "error", cause)
 	}
 }

@@ -2,80 +2,112 @@ package coordinator
 
 import (
 	"cmp"
-	"crypto/rand"
-	"errors"
-
-	"github.com/google/uuid"
+	"time"
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
 )
 
-// NewToken returns a random version 8 UUID. Version 8 tells waiters that the
-// holder's release serves the wait queue; version 4, that it only publishes a
-// message. Filling the UUID in place saves the allocation of uuid.NewRandom.
-func NewToken() string { return newToken(0x80) }
+// A tokenState is a token's position in the diagram of the package comment.
+type tokenState uint8
 
-func newToken(version byte) string {
-	var id uuid.UUID
-	rand.Read(id[:]) // never fails
-	id[6] = id[6]&0x0f | version
-	id[8] = id[8]&0x3f | 0x80 // variant of RFC 9562
-	return id.String()
+const (
+	stateUnsent   tokenState = iota // no command has carried the token
+	stateUnqueued                   // it has no entry in the wait queue
+	stateQueued                     // it has an entry, or may have one
+	stateOffered                    // a message says that a release has granted it the key
+	stateGranted                    // the key had it at the last try
+)
+
+// A token is an attempt's random value and what is known of it in Redis. The
+// zero token is unsent, and gets its value from the first request.
+type token struct {
+	state   tokenState
+	value   string
+	inDoubt lease.InDoubt
+
+	// entry is the wait queue entry. It never changes once set, so a token is
+	// queued only once. Otherwise a late message about an expired grant could
+	// pass for a new grant.
+	entry    string
+	reserved int          // fences that the entry reserves for handoffs
+	offer    driver.Grant // in stateOffered
+
+	firstSent time.Time
+	checked   lease.Instant // send time of the last try that found it queued
+	maxGap    time.Duration // longest time from a check, or firstSent, to the next reply
 }
 
-// tokenFor returns a token whose version says whether its holder serves the
-// wait queue of key.
-func (c *Coordinator) tokenFor(key string) string {
-	if c.queuer == nil || c.noQueue.Has(key) {
-		return newToken(0x40)
+// step is the token's transition function. It returns the token to continue
+// with, which is unsent if t must not be used again, and the token to roll
+// back, if any. It does no I/O and reads no clock.
+func (t token) step(r *result) (next, rollBack token) {
+	if t.state == stateUnsent {
+		t.firstSent = r.sent.Time
 	}
-	return NewToken()
+	switch r.outcome {
+	case outcomeSpent:
+		return token{}, token{}
+	case outcomeEntryLost:
+		if t.inDoubt.Sends == 0 {
+			return token{}, token{}
+		}
+		t.checked = lease.Instant{} // only an in-doubt send can still queue it or take the lock
+		return token{}, t
+	case outcomeAbandoned:
+		return token{}, t.afterFailure(r)
+	case outcomeOffered:
+		t.state, t.offer = stateOffered, r.offer
+	case outcomeLate, outcomeGranted:
+		t = t.afterGrant(r)
+	case outcomeRefused, outcomeInDoubt, outcomeHeld, outcomeQueued:
+		t = t.afterFailure(r)
+	}
+	return t, token{}
 }
 
-// trackToken updates the token, its wait queue entry (Place) and its count of
-// in-doubt sends after a command has returned reply and err.
-func (a *attempt) trackToken(req *driver.AcquireRequest, reply *driver.AcquireReply, err error) {
-	r := &a.request
-	a.panics.Record(a.params.Logger, r.Key.Lock, reply.Partial)
-	r.Unanswered = driver.Unanswered(r.Unanswered, err)
+// afterFailure returns t after a try that did not find it in the key.
+func (t token) afterFailure(r *result) token {
+	if t.entry == "" {
+		t.entry, t.reserved = r.Place, r.reserved
+	}
+	t.state = stateUnqueued
+	if t.entry != "" {
+		t.state = stateQueued
+	}
+	if r.unknown {
+		t.inDoubt.Add(r.received)
+	}
+	if r.outcome == outcomeQueued {
+		t.maxGap = max(t.maxGap, r.received.Sub(cmp.Or(t.checked.Time, t.firstSent)))
+		t.checked = r.sent
+	}
+	return t
+}
+
+// afterGrant returns t after a try that found it in the key. A late grant counts
+// as in doubt, so that it is either retried or rolled back.
+func (t token) afterGrant(r *result) token {
 	switch {
-	case reply.PlaceLost && !errors.Is(err, driver.ErrHeld): // the entry may still be granted
-		if errors.Is(err, driver.ErrUnknown) {
-			a.inDoubt.Add()
-		}
-		r.Place = cmp.Or(r.Place, reply.Place)
-		a.rollBack()
-		r.Token, r.Place, r.Resent = "", "", false
-		a.seenQueued, a.inDoubt = lease.Instant{}, lease.InDoubt{}
-		return
-	case reply.PlaceLost:
-		if a.seenQueued = (lease.Instant{}); a.inDoubt.Sends > 0 {
-			// An in-doubt send may still join the queue or take the lock.
-			a.rollBack()
-		}
-		r.Token, r.Resent, a.inDoubt = "", false, lease.InDoubt{}
-	case err != nil && reply.TokenSpent: // the store rolls the token back itself
-		r.Token, r.Resent, a.inDoubt = a.tokenFor(r.Key.Lock), false, lease.InDoubt{}
-	case errors.Is(err, driver.ErrUnknown):
-		a.lastUnknown = err
-		a.inDoubt.Add()
-	case err != nil:
-	case reply.Token != "":
-		r.Token, a.inDoubt = reply.Token, lease.InDoubt{}
-	case reply.AlreadyOurs && a.inDoubt.Sends > 0: // an in-doubt send took the lock
-		a.inDoubt.Sends--
+	case r.Token != "": // the store took the lock with a token of its own
+		t = token{value: r.Token, firstSent: r.sent.Time}
+	case r.AlreadyOurs && t.inDoubt.Sends > 0: // an in-doubt send took the lock
+		t.inDoubt.Sends--
 	}
-	if err == nil && reply.Token == "" && r.Place != "" {
-		// Keep the entry in case the grant goes unused. If the token were
-		// queued again, a late message about this grant could pass for a new
-		// grant.
-		return
+	t.state = stateGranted
+	if r.outcome == outcomeLate {
+		t.inDoubt.Add(r.received)
 	}
-	if req.Wait || err == nil {
-		if r.Place == "" {
-			a.reservedFences = r.Reserve
-		}
-		r.Place = reply.Place
-	}
+	return t
+}
+
+// trustsOffer reports whether the offer is a lease of ttl that counts from
+// checked. The release ran after the command that last found the token queued,
+// so the key's TTL started after that command was sent.
+//
+// A hook or proxy that repeats a command can queue a token twice, and the offer
+// may then be of an older grant. That goes unnoticed only if the grant began and
+// expired between two checks, so no offer is trusted after a gap that long.
+func (t *token) trustsOffer(ttl time.Duration, now time.Time) bool {
+	return t.offer.Lasts >= ttl && t.maxGap < ttl-lease.Drift(ttl) && t.checked.Usable(ttl, now)
 }

@@ -22,67 +22,75 @@ const graceCheckInterval = time.Second
 // missing, and to delete its key. Redis checks WAIT's timeout only every 100 ms.
 const minReplicaWait = 300 * time.Millisecond
 
-// retry tries until the lock is granted, ctx ends or an error is final. On
-// failure it returns the last error seen for the lock.
-//
-// err is the error of the caller's first try, or nil if the attempt was adopted
-// or delayed. With noWait, at most one more try is made: see worthSecondTry.
-func (a *attempt) retry(ctx context.Context, noWait bool, err error) (*lease.Lease, error) {
-	if err == nil && time.Until(a.nextTry) > 0 { // use the delay to subscribe
+// holderInfo is what a waiter's tries have revealed about the lock's holder.
+type holderInfo struct {
+	id      string
+	changed bool      // the last two tries found different holders
+	expiry  time.Time // of its lease, unless renewed; zero if it is not expected to release
+	ahead   int       // waiters ahead of this one when expiry was read
+}
+
+// record adds a failed try. One that finds no holder, as in a fairness window,
+// leaves the expiry as it was.
+func (h *holderInfo) record(r *result) {
+	h.changed, h.id = r.Holder != h.id, r.Holder
+	if r.Holder == "" {
+		return
+	}
+	h.expiry, h.ahead = time.Time{}, r.Ahead
+	if r.outcome == outcomeQueued && r.Remaining > 0 && !r.Deaf && !r.Kept {
+		h.expiry = r.sent.Time.Add(r.Remaining)
+	}
+}
+
+// overdue reports whether the lease has had time to expire.
+func (h *holderInfo) overdue() bool { return !h.expiry.IsZero() && !time.Now().Before(h.expiry) }
+
+// retry tries until the lock is granted, and returns nil if ctx ends or an
+// error is final. The caller has made a try, or has an adopted or delayed
+// attempt. With Params.Try, at most one more is made: see worthSecondTry.
+func (a *attempt) retry(ctx context.Context) *lease.Lease {
+	if a.last.err == nil && time.Until(a.nextTry) > 0 { // use the delay to subscribe
 		soon, cancel := context.WithDeadline(ctx, a.nextTry)
 		a.subscribe(soon)
 		cancel()
 	}
 	for again := false; ; again = true {
-		if err != nil {
-			if a.lastErr != nil && errors.Is(err, ctx.Err()) && !errors.Is(err, driver.ErrUnknown) {
-				return nil, a.lastErr // ctx ended before this try was sent
+		if a.last.err != nil {
+			exhausted := a.params.Try && (again || !a.worthSecondTry())
+			if a.last.final || ctx.Err() != nil || exhausted {
+				return nil
 			}
-			before := a.lastErr
-			a.lastErr, a.contention = err, contention{} // the contention data is stale
-			if again && noWait && errors.Is(before, driver.ErrHeld) && harmless(err) {
-				return nil, before // the second try only asked who the holder is
-			}
-			if isFinal(ctx, err) || a.params.Once && errors.Is(err, driver.ErrDone) ||
-				noWait && (again || !a.worthSecondTry(err)) {
-				return nil, err
-			}
-			a.reportFailure(shareableError(ctx, err, before))
-			a.nextTry = time.Now().Add(a.prepareRetry(ctx, noWait))
+			a.reportFailure()
+			a.nextTry = time.Now().Add(a.prepareRetry(ctx))
 		}
-		if !a.sleep(ctx) && (a.lastErr != nil || !a.params.mayTry()) {
-			return nil, a.giveUpError(ctx)
+		if !a.sleep(ctx) && (a.errs.own != nil || !a.params.mayTry()) {
+			return nil
 		}
-		a.prevErr = a.lastErr
-		var l *lease.Lease
-		if l, err = a.try(ctx); err == nil {
-			return l, nil
+		if l := a.try(ctx); l != nil {
+			return l
 		}
 	}
 }
 
-// reportFailure shares err with the local waiters and logs persistent failures.
-func (a *attempt) reportFailure(err error) {
-	a.logFailures()
+// worthSecondTry reports whether a caller that does not wait should retry. A
+// second try can resolve an in-doubt one, unless the token was rolled back. It
+// can also identify the holder for users of WithOwner, which a refused SET does
+// not.
+func (a *attempt) worthSecondTry() bool {
+	wantsOwner := a.params.Terms.Owner != "" && a.last.held && a.last.Holder == ""
+	return wantsOwner || (a.last.unknown && a.token.state != stateUnsent)
+}
+
+// reportFailure shares the last error with the local waiters. It also warns, at
+// most once a minute, if tries keep failing. Finding the lock held is not a
+// failure, nor is a grace period.
+func (a *attempt) reportFailure() {
 	if !a.barging {
-		a.queue.setState(a.params.Key.Lock, headState{lastErr: err})
+		a.queue.setState(a.params.Key.Lock, headState{lastErr: a.errs.shared})
 	}
-}
-
-// worthSecondTry reports whether a caller that does not wait should retry after
-// err. A second try can resolve an in-doubt one, unless the store has rolled
-// the token back. It can also identify the holder for users of WithOwner, which
-// a refused SET does not.
-func (a *attempt) worthSecondTry(err error) bool {
-	wantsOwner := a.params.Terms.Owner != "" && a.holder == "" && errors.Is(err, driver.ErrHeld)
-	return wantsOwner || errors.Is(err, driver.ErrUnknown) && a.request.Resent
-}
-
-// logFailures warns, at most once a minute, that tries keep failing. Finding
-// the lock held is not a failure, nor is a grace period.
-func (a *attempt) logFailures() {
 	switch {
-	case errors.Is(a.lastErr, driver.ErrHeld), errors.Is(a.lastErr, driver.ErrGracePeriod):
+	case a.last.held, a.last.grace != nil:
 		a.failingSince = time.Time{}
 		return
 	case a.failingSince.IsZero():
@@ -92,59 +100,54 @@ func (a *attempt) logFailures() {
 	if time.Since(a.failingSince) >= logFailuresAfter {
 		if n, due := a.failureLog.Due(); due {
 			go observe.Warn(a.params.Logger, "lock: cannot acquire, still trying",
-				"name", a.params.Name, "error", a.lastErr, "tries", n)
+				"name", a.params.Name, "error", a.last.err, "tries", n)
 		}
 	}
 }
 
-// prepareRetry sets up the subscription that the last reply calls for and
+// prepareRetry sets up the subscription that the last result calls for and
 // returns the delay before the next try. A waiter that has just subscribed
 // tries again at once, because it may have missed the release.
-func (a *attempt) prepareRetry(ctx context.Context, noWait bool) time.Duration {
-	switch grace := gracePeriodOf(a.lastErr); {
-	case grace != nil:
-		return min(grace.Remaining, graceCheckInterval)
-	case errors.Is(a.lastErr, driver.ErrNotReplicated):
-		delay := a.backoff.Next(0)
-		if end, ok := ctx.Deadline(); ok && time.Until(end) < delay+minReplicaWait {
-			delay += minReplicaWait // past the deadline, so there is no further try
-		}
-		return delay
-	case noWait && errors.Is(a.lastErr, driver.ErrHeld):
+func (a *attempt) prepareRetry(ctx context.Context) time.Duration {
+	r := &a.last
+	switch {
+	case !r.held:
+		return a.delayAfterFailure(ctx)
+	case a.params.Try, r.outcome == outcomeEntryLost:
 		return 0
-	case noWait || !errors.Is(a.lastErr, driver.ErrHeld):
-		return a.backoff.Next(0)
-	case a.request.Place != "":
+	case r.outcome == outcomeQueued:
 		a.lastQueued.Store(time.Now().UnixNano())
-		if a.holderIgnoresQueue {
+		if r.Deaf {
 			a.subscribeExtra(ctx)
-			return a.backoff.Polling(a.holderChanged, a.remaining)
+			return a.backoff.Polling(a.holder.changed, r.Remaining)
 		}
-		return a.backoff.Queued(a.ahead, a.remaining)
-	case a.receivesGrants && a.request.Token == "": // the queue entry was lost: queue again
-		return 0
-	case a.receivesGrants, a.stopSubscription != nil && a.requeueDue():
-		// Leave the wait queue, or return to it.
-		if a.receivesGrants && a.holderIgnoresQueue { // a queue entry would be of no use
-			a.requeueAt = time.Now().Add(transport.LongRefusal)
+		return a.backoff.Queued(r.Ahead, r.Remaining)
+	case a.sub.toGrants: // the store did not queue the token
+		if r.Deaf { // an entry would be of no use
+			a.sub.requeueAt = time.Now().Add(transport.LongRefusal)
 		}
-		a.unsubscribe()
-		if a.subscribe(ctx) {
-			return 0
-		}
-		return a.backoff.Next(a.remaining)
-	case a.stopSubscription != nil:
-		return a.backoff.Subscribed(a.remaining)
-	case a.subscribe(ctx):
-		return 0
-	default:
-		return a.backoff.Next(a.remaining)
+	case a.sub.stop != nil && !a.sub.requeueDue():
+		return a.backoff.Subscribed(r.Remaining)
 	}
+	a.sub.end()
+	if a.subscribe(ctx) {
+		return 0
+	}
+	return a.backoff.Next(r.Remaining)
 }
 
-// requeueDue reports whether a waiter that bypasses the queue should try it
-// again.
-func (a *attempt) requeueDue() bool { return !a.requeueAt.IsZero() && !time.Now().Before(a.requeueAt) }
+// delayAfterFailure returns the delay after a try that did not find a holder.
+func (a *attempt) delayAfterFailure(ctx context.Context) time.Duration {
+	if a.last.grace != nil {
+		return min(a.last.grace.Remaining, graceCheckInterval)
+	}
+	delay := a.backoff.Next(0)
+	end, ok := ctx.Deadline()
+	if ok && errors.Is(a.last.err, driver.ErrNotReplicated) && time.Until(end) < delay+minReplicaWait {
+		delay += minReplicaWait // past the deadline, so there is no further try
+	}
+	return delay
+}
 
 // sleep waits for nextTry, a grant message or a wake-up. It returns false if
 // ctx has ended, leaving nextTry for the goroutine that adopts the attempt.
@@ -156,52 +159,19 @@ func (a *attempt) sleep(ctx context.Context) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
-	case g := <-a.grants:
-		if g.Token != a.request.Token { // for another waiter, or for an earlier token
+	case g := <-a.sub.grants:
+		if g.Token != a.token.value { // for another waiter, or for an earlier token
 			return a.sleep(ctx)
 		}
-		a.granted = &g
-	case <-a.woken:
-		a.nextTry, a.contention.yields = time.Time{}, 0
+		a.advance(&result{outcome: outcomeOffered, offer: g})
+		a.nextTry = time.Time{}
+		a.errs.own, a.errs.shared = nil, nil // the lock is no longer held by another
+	case <-a.sub.woken:
+		a.nextTry = time.Time{}
+		a.holder.expiry = time.Time{} // it has released
+		a.contention.yields = 0
 	case <-t.C:
 	case <-ctx.Done():
 	}
 	return ctx.Err() == nil
-}
-
-// wake interrupts the current or next sleep. It never blocks.
-func (a *attempt) wake() {
-	select {
-	case a.woken <- struct{}{}:
-	default: // a wake-up is already pending
-	}
-}
-
-// close ends a failed attempt that no goroutine will adopt.
-func (a *attempt) close() {
-	a.unsubscribe()
-	a.rollBack()
-}
-
-// adopt continues the attempt for a new caller. It keeps the token if that
-// caller would have sent the same request, and otherwise rolls it back.
-func (a *attempt) adopt(p *Params, others contention) {
-	if t := a.params.Terms; t.TTL != p.Terms.TTL || t.Fence != p.Terms.Fence ||
-		t.Owner != p.Terms.Owner || a.request.From != p.From ||
-		t.Grace != p.Terms.Grace || t.Replicas != p.Terms.Replicas {
-		a.rollBack()
-		fresh := a.newAttempt(p)
-		a.request, a.inDoubt, a.prevErr, a.lastUnknown = fresh.request, fresh.inDoubt, nil, nil
-		a.granted, a.seenQueued = nil, fresh.seenQueued
-	}
-	a.params, a.contention = *p, others
-}
-
-// leave prepares the attempt for adoption by removing the errors that concern
-// only the departing caller. It returns the last error that remains.
-func (a *attempt) leave(ctx context.Context) (lastErr error) {
-	before := shareableError(ctx, a.prevErr, nil)
-	a.lastErr, a.prevErr = shareableError(ctx, a.lastErr, before), before
-	a.lastUnknown = shareableError(ctx, a.lastUnknown, nil)
-	return a.lastErr
 }

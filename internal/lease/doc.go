@@ -21,8 +21,7 @@
 // TTL is written. Redis starts counting later, so the deadline precedes the
 // key's expiry however slow the reply is. [Drift] allows for a faster server
 // clock. For a lock granted by a message from the wait queue, sent belongs to
-// the last command that found the waiter still queued, and ttl is the
-// message's.
+// the last command that found the waiter still queued.
 //
 // [New] sets the first deadline, and [Lease.Confirm] advances it by the same
 // formula after each successful renewal. Once the deadline passes, the lease is

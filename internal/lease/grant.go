@@ -220,7 +220,7 @@ func (g *Grant) Usable() bool {
 	g.Lease.mu.Lock()
 	defer g.Lease.unlock()
 	g.Lease.checkMonotonicLocked() // the handoff has just checked for suspension
-	return g.ended == nil && time.Until(g.Lease.deadline) > g.Lease.currentTTL/4
+	return g.ended == nil && time.Until(g.Lease.deadline) > g.Lease.Terms.TTL/4
 }
 
 // Extend records that a command is about to extend the key to ttl. This

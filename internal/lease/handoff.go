@@ -36,13 +36,13 @@ func newStreak(t *Acquired) streak {
 	if size > 0 {
 		size = max(size, int32(t.StreakLimit))
 	}
-	began, waited := t.Sent.Time, t.InitialTTL > 0
-	if waited {
+	began := t.Sent.Time
+	if t.FromQueue {
 		began = time.Now()
 	}
 	return streak{
 		// A lease from the wait queue usually has other waiters behind it.
-		checkedAt: began, contended: waited, contendedSince: began,
+		checkedAt: began, contended: t.FromQueue, contendedSince: began,
 		began: began, limit: size, size: size, yields: int32(t.Yields),
 		nextFence: t.Fence - t.Reserved + 1, lastFence: t.Fence,
 	}
@@ -81,7 +81,7 @@ func (g *Grant) HandOff(to Terms) *Grant {
 	switch {
 	case g.ended != nil, l.extended, to != l.Terms:
 		return nil
-	case now.Add(l.currentTTL / 3).After(l.deadline): // too little time is left
+	case now.Add(l.Terms.TTL / 3).After(l.deadline): // too little time is left
 		return nil
 	case s.handoffs >= s.limit, now.Sub(s.began) >= maxStreakTime,
 		s.contended && now.Sub(s.contendedSince) >= maxContendedStreakTime:
@@ -127,7 +127,7 @@ func (l *Lease) ReservationRequest() (r driver.RenewRequest, ok bool) {
 	// A lease at its MaxHold still needs fences for handoffs. ttlLocked keeps
 	// the request within that limit.
 	now := time.Now()
-	if l.atMaxHoldLocked() && (l.Terms.Fence == driver.FenceOff || l.ttlLocked(now) < l.currentTTL/3) {
+	if l.atMaxHoldLocked() && (l.Terms.Fence == driver.FenceOff || l.ttlLocked(now) < l.Terms.TTL/3) {
 		return r, false
 	}
 	l.streak.reserving = true

@@ -38,6 +38,12 @@ func (m Instant) OrAt(sent time.Time) Instant {
 	return m
 }
 
+// Usable reports whether a lease of ttl that counts from m has over a quarter of
+// that left at the given time.
+func (m Instant) Usable(ttl time.Duration, now time.Time) bool {
+	return m.Time.Add(ttl-Drift(ttl)).Sub(now) > ttl/4
+}
+
 // InDoubt counts a token's acquire commands whose outcome is unknown. Each may
 // have taken the key, or may still do so.
 type InDoubt struct {
@@ -45,6 +51,7 @@ type InDoubt struct {
 	Last  time.Time // upper bound on the send time of the last one
 }
 
-// Add counts a command that has just returned. It records the current time,
-// because the command may have waited in the process before it was sent.
-func (u *InDoubt) Add() { u.Sends, u.Last = u.Sends+1, time.Now() }
+// Add counts a command that returned at the given time. That is used rather than
+// its start, because the command may have waited in the process before it was
+// sent.
+func (u *InDoubt) Add(returned time.Time) { u.Sends, u.Last = u.Sends+1, returned }

@@ -74,15 +74,14 @@ type Observer interface {
 
 // Acquired describes a successful acquisition. It is the input to [New].
 type Acquired struct {
-	Key        driver.Key
-	Token      string
-	Terms      Terms
-	Sent       Instant       // no later than when the server started the key's TTL
-	InitialTTL time.Duration // TTL from a grant message; zero: Terms.TTL
-	Fence      int64         // the last fence that belongs to the lease
-	FromQueue  bool          // see Lease
-	Reserved   int64         // how many of the fences are for later grants
-	InDoubt    InDoubt       // earlier sends of the token
+	Key       driver.Key
+	Token     string
+	Terms     Terms
+	Sent      Instant // no later than when the server started the key's TTL
+	Fence     int64   // the last fence that belongs to the lease
+	FromQueue bool    // see Lease
+	Reserved  int64   // how many of the fences are for later grants
+	InDoubt   InDoubt // earlier sends of the token
 
 	StreakLimit int // handoffs allowed, if above Terms.Handoffs
 	Yields      int // see Lease.Yields
@@ -114,7 +113,6 @@ type Lease struct {
 	toCancel     *Grant        // grant whose context unlock must cancel, or nil
 	unreported   bool          // lost, and TakeLoss has not returned the loss yet
 	confirmed    time.Time     // send time of the latest confirmed command
-	currentTTL   time.Duration // the initial TTL; Terms.TTL once renewed
 	deadline     time.Time     // the lease must not be trusted from this time on
 	suspended    time.Duration // Instant.Suspended of the command that set deadline
 	extended     bool          // Extend was called: the key may outlast Terms.TTL
@@ -135,11 +133,7 @@ func New(schedule *Schedule, t *Acquired) *Lease {
 	}
 	l.renewal.Value, l.alarm.Value = l, l
 	l.confirmed, l.suspended = t.Sent.Time, t.Sent.Suspended
-	l.currentTTL = t.Terms.TTL
-	if t.InitialTTL > 0 {
-		l.currentTTL = t.InitialTTL
-	}
-	l.deadline = t.Sent.Time.Add(l.currentTTL - Drift(l.currentTTL))
+	l.deadline = t.Sent.Time.Add(t.Terms.TTL - Drift(t.Terms.TTL))
 	l.latestExpiry = time.Now().Add(t.Terms.TTL) // the network may have delayed the command
 	l.first = Grant{Lease: l, Fence: t.Fence - t.Reserved}
 	l.holder = &l.first

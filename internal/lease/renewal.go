@@ -14,10 +14,6 @@ const (
 	// renewal is resent every ninth of the TTL, for six tries in all.
 	renewDivisor  = 3
 	resendDivisor = 9
-
-	// raiseAfter is when a short grant from the queue is renewed to the TTL.
-	// The delay spares brief critical sections a command.
-	raiseAfter = 10 * time.Millisecond
 )
 
 // RenewalSlack returns how much earlier the lease may be renewed in order to
@@ -28,10 +24,7 @@ func (l *Lease) RenewalSlack() time.Duration { return min(l.Terms.TTL/30, 100*ti
 // renewAt returns when to renew after a command sent at the given time. Jitter
 // keeps processes, and large numbers of leases, from renewing in step.
 func (l *Lease) renewAt(sent time.Time) time.Time {
-	if l.currentTTL < l.Terms.TTL {
-		return time.Now().Add(raiseAfter)
-	}
-	return sent.Add(l.currentTTL/renewDivisor - rand.N(l.currentTTL/30))
+	return sent.Add(l.Terms.TTL/renewDivisor - rand.N(l.Terms.TTL/30))
 }
 
 // scheduleRenewalLocked sets the time of the next renewal.
@@ -61,7 +54,7 @@ func (l *Lease) Renewal(at time.Time, suspended time.Duration) (r driver.RenewRe
 	r.Unanswered = l.unanswered
 	l.unanswered++
 	l.raiseLatestExpiryLocked(at, r.TTL)
-	l.scheduleRenewalLocked(at.Add(l.currentTTL / resendDivisor))
+	l.scheduleRenewalLocked(at.Add(l.Terms.TTL / resendDivisor))
 	return r, true
 }
 
@@ -128,7 +121,7 @@ func (l *Lease) Confirm(sent Instant, ttl time.Duration) error {
 		l.failures, l.failure = 0, nil
 	}
 	if d := sent.Time.Add(ttl - Drift(ttl)); d.After(l.deadline) {
-		l.deadline, l.suspended, l.currentTTL = d, sent.Suspended, l.Terms.TTL
+		l.deadline, l.suspended = d, sent.Suspended
 		l.schedule.Alarms.Put(&l.alarm, d)
 	}
 	return nil
@@ -156,8 +149,8 @@ func (l *Lease) renewalFailed(sent Instant, err error) {
 		l.unanswered = 0
 	}
 	l.failure = errwrap.Background(err)
-	least := l.currentTTL / 60
-	pause := min(least<<l.failures, l.currentTTL/6, max(time.Until(l.deadline)/3, least))
+	least := l.Terms.TTL / 60
+	pause := min(least<<l.failures, l.Terms.TTL/6, max(time.Until(l.deadline)/3, least))
 	l.failures = min(l.failures+1, 8) // the cap keeps the shift from overflowing
 	l.scheduleRenewalLocked(time.Now().Add(pause/2 + rand.N(pause/2)))
 }

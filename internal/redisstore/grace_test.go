@@ -15,8 +15,8 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/coordinator"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/testenv"
 )
 
@@ -86,7 +86,7 @@ func TestGracePeriodKeepsHolder(t *testing.T) {
 	for name, lose := range map[string]func(*testing.T, world){
 		"flush":        func(_ *testing.T, w world) { w.Mini.FlushAll() },
 		"missing key":  func(_ *testing.T, w world) { w.Mini.Del("lock:job"); w.ID.Add(1) },
-		"older holder": func(t *testing.T, w world) { w.restart(t, coordinator.NewToken(), 2*time.Second) },
+		"older holder": func(t *testing.T, w world) { w.restart(t, schema.NewToken(), 2*time.Second) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, w world) {
@@ -243,7 +243,7 @@ func TestGracePeriodLateRestoreSparesHolder(t *testing.T) {
 		time.Sleep(period / 2)
 
 		key := driver.Key{Lock: "lock:job", Durability: testenv.Lease(lk).Key.Durability}
-		late := []driver.RenewRequest{{Key: key, Token: coordinator.NewToken(), TTL: period}}
+		late := []driver.RenewRequest{{Key: key, Token: schema.NewToken(), TTL: period}}
 		var err error
 		lock.NewStore(w.Client).Renew(t.Context(), late, func(_ int, _ driver.RenewReply, e error) { err = e })
 		require.ErrorIs(t, err, lock.ErrLost)
@@ -255,7 +255,7 @@ func TestGracePeriodRefusesGrantFromStaleRelease(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w world) {
 		lk := testenv.Acquire(t, w.Locker(t, withGrace), "job")
 		waiter := testenv.Wait(t, w.Direct(t, withGrace), "job")
-		stale := driver.ReleaseRequest{Key: testenv.Lease(lk).Key, Token: coordinator.NewToken()}
+		stale := driver.ReleaseRequest{Key: testenv.Lease(lk).Key, Token: schema.NewToken()}
 		w.restart(t, stale.Token, time.Second)
 		require.True(t, testenv.Must(lock.NewStore(w.Client).Release(t.Context(), stale)).Passed)
 		synctest.Wait()
@@ -310,7 +310,7 @@ func TestGracePeriodOnClusterNeedsHashTag(t *testing.T) {
 	err := l.Do(ctx, "job", nothing)
 	require.ErrorIs(t, err, errors.ErrUnsupported)
 	require.ErrorContains(t, err, "hash tag")
-	tagged := l.With(lock.WithPrefix("{" + coordinator.NewToken() + "}:"))
+	tagged := l.With(lock.WithPrefix("{" + schema.NewToken() + "}:"))
 	require.ErrorIs(t, tagged.TryDo(ctx, "job", nothing), lock.ErrGracePeriod)
 }
 

@@ -26,8 +26,12 @@ func (s *Store) acquireOrEnqueue(
 	if entry == "" {
 		attempt = "new"
 		entry = fmt.Sprintf("%s %d %d %s %d %d %s%s",
-			r.Token, min(r.TTL, grantTTL).Milliseconds(), fences, mode,
+			r.Token, r.TTL.Milliseconds(), fences, mode,
 			time.Now().Unix(), len(r.Owner), r.Owner, schema.GrantChannel(r.Key.Lock, s.id))
+	}
+	overdueAt := 0
+	if r.Overdue {
+		overdueAt = r.Ahead + 1
 	}
 	fill := func(m *transport.Message, args []any) []any {
 		res.message = m
@@ -37,7 +41,7 @@ func (s *Store) acquireOrEnqueue(
 			args = append(args, r.Key.Fence)
 		}
 		args = append(args, m.Marker(r.Token), s.ttl.Of(r.TTL.Milliseconds()), entry, attempt,
-			mode, fences, s.unawareClients(&r.Key), schema.OwnerSuffix(r.Owner))
+			mode, fences, s.unawareClients(&r.Key), schema.OwnerSuffix(r.Owner), overdueAt)
 		return appendGrace(s.appendAcquirePermits(args, r), &r.Key)
 	}
 	script := s.acquireScript(s.scripts.Enter, &r.Key)
@@ -69,7 +73,8 @@ func (s *Store) readEntered(
 		default:
 			s.noQueue.Add(r.Key.Lock, errQueueFull, transport.LongRefusal)
 		}
-		if list[3] != int64(1) {
+		got.Kept = list[3] == holderMark
+		if list[3] != holderQueueAware && !got.Kept {
 			got.Deaf = true
 			s.unaware.Add(r.Key.Lock, unawareCause(list[3]), transport.LongRefusal)
 		}
@@ -86,10 +91,6 @@ func (s *Store) readEntered(
 	}
 	return got, err
 }
-
-// grantTTL caps the initial TTL of a key that is granted to a queued waiter,
-// and so the time for which a dead waiter blocks the lock.
-const grantTTL = 1600 * time.Millisecond
 
 // bypassQueue remembers that the server refused a queue script for a key.
 func (s *Store) bypassQueue(key string, cause error) {
@@ -118,10 +119,16 @@ var (
 	errOlderVersion = errors.New("locked by a version that has no queue")
 )
 
-// unawareCause decodes the kind of a queue-unaware holder, a HOLDER_ constant
-// of lua/lib/holder.lua.
+// Kinds of holder: see lua/lib/holder.lua.
+const (
+	holderQueueAware int64 = iota + 1
+	holderQueueUnaware
+	holderMark
+)
+
+// unawareCause decodes the kind of a queue-unaware holder.
 func unawareCause(holder any) error {
-	if holder == int64(2) {
+	if holder == holderQueueUnaware {
 		return errOlderVersion
 	}
 	return errOtherLibrary

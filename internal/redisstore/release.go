@@ -43,6 +43,9 @@ func (s *Store) release(ctx context.Context, r driver.ReleaseRequest) (driver.Re
 	reply, err = s.readReleased(r.Key.Lock, raw, rawErr)
 	if err == nil || errors.Is(err, driver.ErrLost) {
 		s.bypassQueue(r.Key.Lock, refusal)
+		if r.Place != "" && err != nil && !driver.IsPermanent(refusal) {
+			return reply, refusal // the entry remains, and could be granted a whole TTL
+		}
 	}
 	return reply, err
 }

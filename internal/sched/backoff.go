@@ -51,14 +51,15 @@ func (b *Backoff) Subscribed(remaining time.Duration) time.Duration {
 // Queued returns the delay before a queued waiter checks its entry, given the
 // number of waiters ahead. The server searches the queue from the front, so
 // waiters further back check less often. Only those near the front wake when
-// the lease expires, to recover the lock from a dead holder.
+// the lease expires, to recover the lock from a dead holder. They do so in
+// their order, because the first to find the lease expired takes the lock.
 func (b *Backoff) Queued(ahead int, remaining time.Duration) time.Duration {
 	delay := min(minQueuedDelay+time.Duration(ahead)*delayPerWaiter, maxQueuedDelay)
 	delay += rand.N(delay / 4)
-	if ahead >= frontWaiters {
+	if ahead >= frontWaiters || remaining <= 0 {
 		return delay
 	}
-	return capAtExpiry(delay, remaining)
+	return capAtExpiry(delay, remaining+time.Duration(ahead)*delayPerWaiter)
 }
 
 // Polling returns the delay for a waiter whose holder does not publish its

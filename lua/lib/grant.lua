@@ -6,6 +6,11 @@
 -- replicas deliver messages too, so a count of 0 does not prove that nobody
 -- received the grant. The count is only used beforehand, to skip dead waiters.
 -- The "+" marks the grant as final: see readGrant in package redisstore.
+--
+-- A waiter that has just joined is as surely alive as a new holder, and is
+-- granted its whole TTL. An older one may have gone silent, so its grant is
+-- short, and it claims the rest with enter.lua before it runs. The age comes from
+-- two clocks, but their skew only chooses between these two safe paths.
 
 --@include counter.lua
 --@include publish.lua
@@ -26,25 +31,32 @@ local NEED_COUNTER = 'need counter'
 -- Writes the grant for one waiter, and publishes it with command. Reports
 -- whether both succeeded. If not, the lock key is deleted.
 local function grant(lock_key, counter_key, waiter, command)
+  local MAX_NEW_AGE_S, SHORT_GRANT_MS = 2, '1600'
+
   local reserved, fence = true, NO_FENCE
   if waiter.fence_count ~= '0' then
     reserved, fence = pcall(reserve_fences, counter_key, waiter.fence_count, waiter.fence_mode)
   end
 
+  local now_s = redis.pcall('TIME')[1] -- nil if the server refuses
+  local ttl_ms = waiter.ttl_ms
+  local is_new = now_s and math.abs(now_s - waiter.since) < MAX_NEW_AGE_S
+  if not is_new and tonumber(ttl_ms) > tonumber(SHORT_GRANT_MS) then
+    ttl_ms = SHORT_GRANT_MS
+  end
+
   local value = waiter.token
   if waiter.owner ~= '' then
-    -- Without TIME, the grant is dated from when the wait began.
-    local acquired = redis.pcall('TIME')[1] or waiter.since
-    value = value .. ' ' .. acquired .. ' ' .. waiter.owner
+    value = value .. ' ' .. (now_s or waiter.since) .. ' ' .. waiter.owner
   end
-  local written = reserved and redis.pcall('SET', lock_key, value, 'PX', waiter.ttl_ms)
+  local written = reserved and redis.pcall('SET', lock_key, value, 'PX', ttl_ms)
   if not written or written.err then
     redis.call('DEL', lock_key)
     redis.pcall(command, waiter.channel, TRY_MESSAGE)
     return false
   end
 
-  local message = waiter.token .. ' +' .. waiter.ttl_ms .. ' ' .. fence
+  local message = waiter.token .. ' +' .. ttl_ms .. ' ' .. fence
   if type(redis.pcall(command, waiter.channel, message)) == 'table' then
     redis.call('DEL', lock_key) -- refused, so nothing was published
     return false

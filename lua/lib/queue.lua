@@ -2,7 +2,7 @@
 --
 --   <token> <ttl> <fence count> <fence mode> <since> <length> <owner><channel>
 --
---   ttl          of the grant, in ms
+--   ttl          the waiter's, in ms; a grant may be shorter (see grant.lua)
 --   fence count  how many fences to reserve; 0 without fencing
 --   fence mode   "counter", "clock" or ""
 --   since        when the wait began, in seconds since 1970

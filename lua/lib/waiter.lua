@@ -12,7 +12,7 @@ local function parse_entry(entry)
   local token, ttl_ms, fence_count, fence_mode, since, length, rest =
     string.match(entry, '^(%S+) (%d+) (%d+) (%a*) (%d+) (%d+) (.+)$')
   if not token then
-    return {token = '-', ttl_ms = '1', fence_count = '0', owner = '', channel = ''}
+    return {token = '-', ttl_ms = '1', fence_count = '0', since = '0', owner = '', channel = ''}
   end
   length = tonumber(length)
   return {
@@ -56,4 +56,20 @@ end
 local function wake_waiter(entry, message)
   local channel = parse_entry(entry).channel
   redis.pcall(publish_command(channel) or 'SPUBLISH', channel, message)
+end
+
+-- Drops all entries, and with them any number of silent waiters. Live waiters
+-- queue again: those at the front are woken in their order, and the others
+-- notice at their next check. head is an entry that the caller has popped.
+local function reset_queue(queue_key, head)
+  local MAX_WOKEN, SPACING_MS = 100, 2
+
+  for i = 1, MAX_WOKEN do
+    if not head then
+      return
+    end
+    wake_waiter(head, TRY_MESSAGE .. ' ' .. i * SPACING_MS)
+    head = redis.call('LPOP', queue_key)
+  end
+  redis.call('DEL', queue_key)
 end

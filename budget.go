@@ -1,0 +1,80 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/lock/lock/internal/coordinator"
+	"github.com/lock/lock/internal/sched"
+)
+
+// releaseBudget returns the context that bounds a release. detached means that
+// ctx had already ended, so the budget has a timeout of its own.
+func releaseBudget(
+	ctx context.Context, all ...*Lock,
+) (budget context.Context, detached bool, cancel context.CancelFunc) {
+	detached = ctx.Err() != nil
+	// A release cancels the lock's context. If ctx depends on that context, the
+	// release must not abort itself.
+	mayCancelCtx := func(lk *Lock) bool { return lk.endsGroup || lk.ctx.watched.Load() }
+	switch {
+	case detached:
+		budget, cancel = context.WithTimeout(context.WithoutCancel(ctx), coordinator.RetryBudget)
+	// Call Done first: if ctx is the lock's own context, that sets watched.
+	case ctx.Done() != nil && slices.ContainsFunc(all, mayCancelCtx):
+		budget, cancel = releaseContext(ctx)
+	default:
+		budget, cancel = ctx, func() {}
+	}
+	return budget, detached, cancel
+}
+
+// selfCancelWindow is the time after the start of a release in which a
+// cancellation is attributed to the release itself. See releaseContext.
+const selfCancelWindow = 20 * time.Millisecond
+
+// releaseContext returns a context that ends with ctx, unless the release
+// itself cancels ctx; the release then gets a second to finish. A release
+// cancels the lock's context, and ctx may be that context, derive from it, or
+// be canceled by a goroutine that watches it.
+func releaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	began := time.Now()
+	parent, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	deadline, hasDeadline := ctx.Deadline()
+	stop := context.AfterFunc(ctx, func() {
+		if hasDeadline && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			return // budget has the same deadline and reports the right error
+		}
+		if time.Since(began) < selfCancelWindow {
+			sched.Sleep(parent, coordinator.RetryBudget)
+		}
+		cancel(context.Cause(ctx))
+	})
+	budget, end := parent, context.CancelFunc(func() {})
+	if hasDeadline {
+		budget, end = context.WithDeadline(parent, deadline)
+	}
+	return budget, func() {
+		stop()
+		end()
+		cancel(nil)
+	}
+}
+
+// rollbackBudget returns a context for releasing locks that were never used.
+// The release continues in the background, so the caller waits at most maxWait,
+// if set, and only briefly if ctx has ended or the acquisition has failed.
+func rollbackBudget(
+	ctx context.Context, maxWait time.Duration, failed bool,
+) (context.Context, context.CancelFunc) {
+	switch {
+	case failed || ctx.Err() != nil:
+		return context.WithTimeout(context.WithoutCancel(ctx), 50*time.Millisecond)
+	case maxWait > 0:
+		return context.WithTimeout(ctx, maxWait)
+	default:
+		return ctx, func() {}
+	}
+}

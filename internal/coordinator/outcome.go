@@ -1,0 +1,117 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/errwrap"
+	"github.com/lock/lock/internal/lease"
+	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/transport"
+)
+
+// An outcome is what a try, or a grant message, means for the token.
+type outcome uint8
+
+const (
+	outcomeRefused   outcome = iota // the try failed and did not take the lock
+	outcomeInDoubt                  // no reply: it may have taken the lock, or may still
+	outcomeHeld                     // another token holds the lock
+	outcomeQueued                   // the same, and this token is in the wait queue
+	outcomeEntryLost                // the same, and this token's entry is gone
+	outcomeAbandoned                // the store cannot continue with this token
+	outcomeSpent                    // the same, but the store rolls it back itself
+	outcomeOffered                  // a message says that the key has the token
+	outcomeLate                     // the key has the token, too late to use the lease
+	outcomeGranted                  // the key has the token, for a whole TTL
+)
+
+// A result is a decoded reply or grant message.
+type result struct {
+	driver.AcquireReply
+	outcome  outcome
+	err      error         // nil with outcomeOffered and outcomeGranted
+	sent     lease.Instant // no later than when the server ran the command
+	received time.Time
+	reserved int                      // fences that the grant or the entry reserves for handoffs
+	offer    driver.Grant             // with outcomeOffered
+	grace    *driver.GracePeriodError // the period that refused the try, or nil
+
+	fromQueue  bool // a release granted the key
+	held       bool // err matches ErrHeld
+	unknown    bool // err matches ErrUnknown
+	final      bool // another try is of no use to this caller
+	cutOff     bool // the end of the caller's wait caused err
+	incidental bool // the try only failed to queue, or to learn who the holder is
+}
+
+// errLate means that too little of the TTL was left when the reply arrived. The
+// next try finds its own token in the key and resets the TTL.
+var errLate = fmt.Errorf("%w: granted too late to use the lease", driver.ErrUnknown)
+
+// decode interprets the store's reply to req, which was sent for p under ctx.
+func decode(
+	ctx context.Context, p *Params, req *driver.AcquireRequest,
+	sent lease.Instant, reply *driver.AcquireReply, err error,
+) result {
+	r := result{AcquireReply: *reply, sent: sent.OrAt(reply.Sent), received: time.Now(), reserved: req.Reserve}
+	switch {
+	case err != nil:
+		r.setError(ctx, p, schema.WithHolder(err, reply))
+		r.outcome = r.failure(req.Place != "")
+		noQueue := r.outcome == outcomeAbandoned && !r.final && r.grace == nil &&
+			!errors.Is(err, driver.ErrNotReplicated)
+		r.incidental = (noQueue || p.Try) && !r.held && !r.unknown
+	case ctx.Err() != nil:
+		r.outcome = outcomeLate
+		r.setError(ctx, p, errwrap.Context(ctx))
+	case !r.sent.Usable(req.TTL, r.received):
+		r.outcome = outcomeLate
+		r.setError(ctx, p, errLate)
+	default:
+		r.outcome = outcomeGranted
+		r.fromQueue = reply.AlreadyOurs && !reply.WasFree && req.Place != ""
+		if reply.AlreadyOurs {
+			r.reserved = 0 // this command reserved no fences
+		}
+	}
+	return r
+}
+
+// setError sets err and the fields that describe it.
+func (r *result) setError(ctx context.Context, p *Params, err error) {
+	_, panicked := transport.Panicked(err)
+	r.err = err
+	r.held = errors.Is(err, driver.ErrHeld)
+	r.unknown = errors.Is(err, driver.ErrUnknown)
+	r.final = panicked || driver.IsPermanent(err) || (p.Once && errors.Is(err, driver.ErrDone))
+	if errors.Is(err, driver.ErrGracePeriod) { // unlike As, this ignores a context's cause
+		r.grace, _ = errors.AsType[*driver.GracePeriodError](err)
+	}
+	// A socket can time out just before the context does.
+	timedOut := transport.Expired(ctx) && errors.Is(err, context.DeadlineExceeded)
+	r.cutOff = timedOut || errors.Is(err, ctx.Err())
+}
+
+// failure returns the outcome of a failed try.
+func (r *result) failure(hadEntry bool) outcome {
+	switch {
+	case r.TokenSpent:
+		return outcomeSpent
+	case r.held && r.Place != "":
+		return outcomeQueued
+	case r.held && hadEntry:
+		return outcomeEntryLost
+	case r.held:
+		return outcomeHeld
+	case r.PlaceLost:
+		return outcomeAbandoned
+	case r.unknown:
+		return outcomeInDoubt
+	default:
+		return outcomeRefused
+	}
+}

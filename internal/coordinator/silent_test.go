@@ -1,0 +1,283 @@
+package coordinator_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/semaphore"
+)
+
+// A constructor returns a Locker that admits one holder.
+type constructor func(rdb redis.UniversalClient, opts ...lock.Option) *lock.Locker
+
+// onEachStore runs f in virtual time for locks and for semaphores. Its Lockers
+// are settled at the end, after the proxy has dropped what it held back.
+func onEachStore(t *testing.T, f func(t *testing.T, w *testenv.World, newLocker constructor)) {
+	t.Helper()
+	for name, open := range map[string]constructor{
+		"lock": lock.New,
+		"fenced semaphore": func(rdb redis.UniversalClient, opts ...lock.Option) *lock.Locker {
+			return semaphore.New(rdb, 1, append(opts, lock.WithFencing())...)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := testenv.NewWorld(t, true)
+				var all []*lock.Locker
+				f(t, w, func(rdb redis.UniversalClient, opts ...lock.Option) *lock.Locker {
+					all = append(all, open(rdb, opts...))
+					return all[len(all)-1]
+				})
+				w.Proxy.Cut()
+				w.Proxy.Heal()
+				for _, l := range all {
+					testenv.Settle(t, l)
+				}
+			})
+		})
+	}
+}
+
+func TestAcquireFromQueueProtectsPausedHolderForTTL(t *testing.T) {
+	const ttl = 30 * time.Second
+	for waited, wantClaims := range map[time.Duration]int{0: 0, 900 * time.Millisecond: 0, oldAge: 1, time.Minute: 1} {
+		t.Run(waited.String(), func(t *testing.T) {
+			onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
+				rival := newLocker(redistest.MiniClient(t, w.Mini))
+				lk := testenv.Acquire(t, rival, "n")
+				waiter := testenv.Wait(t, newLocker(w.Client, lock.WithTTL(ttl)), "n")
+				time.Sleep(waited)
+				start := testenv.SkipFairnessWindow()
+				before := w.Commands()
+				testenv.Release(t, lk)
+				paused := waiter.Lock(t)
+				w.Proxy.Silence()
+				require.Equal(t, wantClaims, w.Commands()-before)
+				require.Greater(t, time.Until(paused.Deadline()), ttl-testenv.Drift(ttl)-atCheck)
+
+				testenv.Release(t, testenv.Acquire(t, rival, "n"))
+				require.GreaterOrEqual(t, time.Since(start), ttl-time.Millisecond)
+				require.ErrorIs(t, paused.Release(t.Context()), lock.ErrLost)
+			})
+		})
+	}
+}
+
+func TestAcquireFromQueueGetsWholeTTLOnRedis(t *testing.T) {
+	t.Parallel()
+	rdb := redistest.Start(t, redistest.Redis7).Client(t)
+	for _, claims := range []bool{false, true} {
+		name := fmt.Sprint(claims)
+		key, queue := schema.LockAndQueueKeys("", name)
+		holder, waiter := lock.New(rdb), lock.New(rdb, lock.WithTTL(time.Hour))
+		lk, start := testenv.Acquire(t, holder, name), time.Now()
+		left := make(chan time.Duration, 1)
+		go func() {
+			defer close(left)
+			_ = waiter.Do(t.Context(), name, func(ctx context.Context) error {
+				left <- rdb.PTTL(ctx, key).Val()
+				return nil
+			})
+		}()
+		require.Eventually(t, func() bool {
+			return rdb.LLen(t.Context(), queue).Val() == 1 && (!claims || time.Since(start) > oldAge+time.Second)
+		}, time.Minute, 5*time.Millisecond)
+		testenv.Release(t, lk)
+		require.Greater(t, <-left, 59*time.Minute)
+		testenv.Settle(t, waiter)
+	}
+}
+
+func TestAcquireClaimsGrantDespiteClockSkew(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		for _, skew := range []time.Duration{-time.Hour, time.Hour} {
+			lk := testenv.Acquire(t, w.Direct(t), "n")
+			waiter := testenv.Wait(t, w.Locker(t), "n")
+			claim := w.Proxy.On(testenv.Runs("enter"), redistest.HoldRequest())
+			entry := testenv.Must(w.Mini.Pop("queue:{lock:n}"))
+			since, skewed := fmt.Sprint(time.Now().Unix()), fmt.Sprint(time.Now().Add(skew).Unix())
+			testenv.Must(w.Mini.Push("queue:{lock:n}", strings.Replace(entry, since, skewed, 1)))
+			require.NoError(t, lk.Release(t.Context()))
+			synctest.Wait()
+			require.Equal(t, given, w.Mini.TTL("lock:n"))
+			require.False(t, waiter.Served())
+			claim.Off()
+			lk = waiter.Lock(t)
+			require.Equal(t, testenv.TTL, w.Mini.TTL("lock:n"))
+			require.NoError(t, lk.Release(t.Context()))
+		}
+	})
+}
+
+// queueUp starts a waiter for each letter: "s" behind the proxy, where it can be
+// silenced, and "l" for one that stays live. It returns the live ones.
+func queueUp(t *testing.T, w *testenv.World, newLocker constructor, order string, ttl time.Duration) (
+	live []*testenv.Waiter, cancelSilent func(),
+) {
+	t.Helper()
+	var silent []*testenv.Waiter
+	for _, kind := range order {
+		if kind == 's' {
+			silent = append(silent, testenv.Wait(t, newLocker(w.Proxy.Client(t), lock.WithTTL(ttl)), "n"))
+		} else {
+			live = append(live, testenv.Wait(t, newLocker(redistest.MiniClient(t, w.Mini), lock.WithTTL(ttl)), "n"))
+		}
+	}
+	return live, func() {
+		for _, waiter := range silent {
+			waiter.Cancel()
+		}
+		for _, waiter := range silent {
+			require.Nil(t, <-waiter.Result)
+		}
+	}
+}
+
+// serveAll releases the lock for each waiter, and returns their indexes in the
+// order in which they got it.
+func serveAll(t *testing.T, waiters []*testenv.Waiter) (order []int) {
+	t.Helper()
+	served := make(chan int)
+	for i, waiter := range waiters {
+		go func() {
+			lk := <-waiter.Result
+			served <- i
+			_ = lk.Release(t.Context())
+		}()
+	}
+	for range waiters {
+		order = append(order, <-served)
+	}
+	return order
+}
+
+func TestSilentWaitersCostOneTTLInAll(t *testing.T) {
+	for name, c := range map[string]struct {
+		order        string
+		ttl, age     time.Duration
+		silentHolder bool
+		want         time.Duration // besides one check interval
+	}{
+		"with the holder":       {"ssssssssl", 2 * time.Second, 0, true, 2 * time.Second},
+		"old, with the holder":  {"ssssssssl", 2 * time.Second, 3 * time.Second, true, 2 * time.Second},
+		"new":                   {"ssssssssssl", 2 * time.Second, 0, false, 2 * time.Second},
+		"old":                   {"ssssssssssl", 30 * time.Second, 3 * time.Second, false, given},
+		"between live ones":     {"slslslsl", 30 * time.Second, 3 * time.Second, false, given},
+		"behind the first":      {"lslssl", 2 * time.Second, 0, true, 2 * time.Second},
+		"TTL below the checks":  {"ssssssssssssl", 200 * time.Millisecond, 0, false, 200 * time.Millisecond},
+		"expiry in a window":    {"ssssl", 1980 * time.Millisecond, 0, false, 2 * time.Second},
+		"more than those woken": {strings.Repeat("s", 110) + "lsl", 3 * time.Second, 0, false, 3300 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
+				rdb := redistest.MiniClient(t, w.Mini)
+				if c.silentHolder {
+					rdb = w.Client
+				}
+				lk := testenv.Acquire(t, newLocker(rdb, lock.WithTTL(c.ttl)), "n")
+				live, cancelSilent := queueUp(t, w, newLocker, c.order, c.ttl)
+				time.Sleep(c.age)
+				start := testenv.SkipFairnessWindow()
+				w.Proxy.Silence()
+				if !c.silentHolder {
+					testenv.Release(t, lk)
+				}
+				serveAll(t, live)
+				require.LessOrEqual(t, time.Since(start), c.want+atCheck)
+				cancelSilent()
+			})
+		})
+	}
+}
+
+// No live waiter is there to see a grant expire.
+func TestSilentWaitersCostTryAcquireOneGrant(t *testing.T) {
+	onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
+		l := newLocker(redistest.MiniClient(t, w.Mini))
+		lk := testenv.Acquire(t, l, "n")
+		_, cancelSilent := queueUp(t, w, newLocker, "ssssssss", testenv.TTL)
+		time.Sleep(oldAge)
+		w.Proxy.Silence()
+		testenv.Release(t, lk)
+		time.Sleep(given + time.Millisecond)
+		for range 8 {
+			lk, err := l.TryAcquire(t.Context(), "n")
+			require.NoError(t, err)
+			testenv.Release(t, lk)
+		}
+		cancelSilent()
+	})
+}
+
+func TestQueueKeepsOrderAfterHolderExpires(t *testing.T) {
+	onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
+		// The lease ends outside a fairness window, and before the first periodic check.
+		testenv.Acquire(t, newLocker(w.Client, lock.WithTTL(400*time.Millisecond)), "n")
+		live, _ := queueUp(t, w, newLocker, strings.Repeat("l", 14), testenv.TTL)
+		w.Proxy.Silence()
+		order := serveAll(t, live)
+		require.IsIncreasing(t, order)
+		require.Less(t, w.Elapsed(), 450*time.Millisecond, "none waits for its next check")
+	})
+}
+
+// The key is also free after a minimum hold and after a fairness window.
+func TestQueueNotResetWhenKeyFreedOnPurpose(t *testing.T) {
+	for name, c := range map[string]struct {
+		opts             []lock.Option
+		release, latency time.Duration
+	}{
+		"minimum hold":    {[]lock.Option{lock.WithMinHold(time.Second)}, 0, 100 * time.Millisecond},
+		"fairness window": {nil, 1970 * time.Millisecond, 100 * time.Millisecond},
+		"window, short TTL": {
+			[]lock.Option{lock.WithTTL(30 * time.Millisecond)}, 1961 * time.Millisecond, 0,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				lk := testenv.Acquire(t, w.Direct(t, c.opts...), "n")
+				first := testenv.Wait(t, w.Locker(t), "n")
+				rest, _ := queueUp(t, w, lock.New, "lll", testenv.TTL)
+				entries := testenv.Must(w.Mini.List("queue:{lock:n}"))
+				w.Proxy.Latency(c.latency) // the others find the key free first
+				time.Sleep(c.release)
+				require.NoError(t, lk.Release(t.Context()))
+				lk = first.Lock(t)
+				require.Equal(t, entries[1:], testenv.Must(w.Mini.List("queue:{lock:n}")))
+				testenv.Release(t, lk)
+				require.Equal(t, []int{0, 1, 2}, serveAll(t, rest))
+			})
+		})
+	}
+}
+
+// A waiter far back checks so seldom that the lease it saw is always overdue.
+func TestQueueNotResetAfterItMoved(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Direct(t, lock.WithTTL(100*time.Millisecond)), "n")
+		ahead, _ := queueUp(t, w, lock.New, "llll", testenv.TTL)
+		last := testenv.Wait(t, w.Locker(t), "n")
+		checks := w.Proxy.On(testenv.Runs("enter"), redistest.HoldRequest())
+		<-checks.Hit(1)
+		for _, next := range ahead[:2] {
+			testenv.Release(t, lk)
+			lk = next.Lock(t)
+		}
+		w.Mini.Del("lock:n") // as at the end of a fairness window
+		checks.Off()
+		require.Equal(t, []int{0, 1, 2}, serveAll(t, append(ahead[2:], last)))
+		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
+	})
+}
