@@ -78,7 +78,8 @@ func (q *quorum) acquireOnce(
 	ctx context.Context, r request,
 ) (reply driver.AcquireReply, again bool, err error) {
 	check, rollbacks := !r.resent && !q.ids.known.Load(), q.pendingRollbacks(r.key)
-	r.wantHolder = r.wantHolder || check || rollbacks != nil // both need the holder's ID
+	// The first two need the holder's ID, and vote.racing the age of its key.
+	r.wantHolder = r.wantHolder || check || rollbacks != nil || q.slow() != 0
 	q.beginAcquire(r.token, q.all)
 	v := q.prepare(ctx, opAcquire, r, q.all)
 	defer v.free()

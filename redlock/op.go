@@ -28,6 +28,8 @@ type request struct {
 	overdue    bool
 	ahead      int
 
+	afterRelease bool // the previous holder's release may still be in flight
+
 	held func() bool
 
 	keep    time.Duration
@@ -40,6 +42,7 @@ type request struct {
 type result struct {
 	driver.AcquireReply // of an acquire or enqueue; a renewal sets Fence
 
+	waiting        int // of a survey
 	listeners      int
 	passed         bool
 	fairnessWindow time.Duration
@@ -62,6 +65,7 @@ var (
 	opRollback = &op{release, func(v *vote, i int, _ result, err error) { v.ensureReleased(i, err) }}
 	opRelease  = &op{release, func(v *vote, i int, _ result, err error) { v.afterRelease(i, err) }}
 	opRaise    = &op{raise, nil}
+	opSurvey   = &op{queueLength, nil}
 )
 
 func acquire(s driver.Store, ctx context.Context, r request) (result, error) {
@@ -116,4 +120,9 @@ func raise(s driver.Store, ctx context.Context, r request) (result, error) {
 	return result{}, raiser.RaiseFence(ctx, driver.RaiseRequest{
 		Key: r.key, TTL: r.ttl, AtLeast: r.floor, Unanswered: r.unanswered,
 	})
+}
+
+func queueLength(s driver.Store, ctx context.Context, r request) (result, error) {
+	n, err := s.(queueCounter).QueueLength(ctx, r.key, r.limit)
+	return result{waiting: n}, err
 }

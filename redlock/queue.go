@@ -4,23 +4,25 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/transport"
 )
 
-// Waiting processes queue on the first responsive node. A release there grants
+// Waiting processes queue on one node (see survey.go). A release there grants
 // that node's key to the queue head, which then runs a normal vote with one
 // node already won. The queue decides only who votes first; votes alone decide
 // who holds the lock.
 //
 // Processes may reach different nodes, so the queue head can find the lock held
 // by a process that did not use this queue, and whose release would grant it
-// nothing. It then falls back to subscribing to releases on all nodes.
+// nothing. It then joins the waiters on another node, if there are any, and
+// otherwise falls back to subscribing to releases on all nodes.
 
 const (
 	// longestPause caps the backoff between the queue head's votes, unless node
@@ -31,34 +33,76 @@ const (
 	bypassInterval = time.Second
 )
 
-// waitQueue records the node on which this process queues for a key.
+// waitQueue records the node on which this process queues for a key. It is kept
+// for surveyInterval after the last wait, so that the next needs no survey.
 type waitQueue struct {
 	node        int
-	subscribers int    // active Attend calls
-	holder      string // the last seen holder of that node's key
+	subscribers int         // active Attend calls
+	idle        *time.Timer // forgets the waitQueue; nil before the first wait has ended
+	holder      string      // the last seen holder of that node's key
 
-	bypassed time.Time // when a stalled queue was last bypassed
+	surveyed   time.Time // when the last survey began
+	superseded bool      // that survey preferred another node
+	bypassed   time.Time // when a stalled queue was last bypassed
 }
 
-// Attend subscribes to grants on the first responsive node. If there is none,
-// it returns the joined errors of the nodes.
+// Attend subscribes to grants on the best node that accepts. The error matches
+// errors.ErrUnsupported only if no node can have a wait queue for now.
 func (q *quorum) Attend(
 	ctx context.Context, key driver.Key, ready bool, notify func(driver.Grant),
 ) (stop func(), err error) {
-	var errs []error
-	unusable := q.withoutQueue(key)
-	for i := range q.nodes {
-		if unusable.has(i) {
-			continue
+	if ready {
+		i, ok := q.lastQueueNode(key)
+		if !ok {
+			return nil, errNeedsSurvey
 		}
-		if stop, err = q.subscribeAt(ctx, i, key, ready, notify); err == nil {
+		return q.subscribeAt(ctx, i, key, true, notify)
+	}
+	var errs []error
+	nodes, _ := q.survey(ctx, key)
+	for _, i := range nodes {
+		if stop, err = q.subscribeAt(ctx, i, key, false, notify); err == nil {
 			return stop, nil
 		}
-		if errs = append(errs, &NodeError{i, err}); ready || ctx.Err() != nil {
-			break
+		if errs = append(errs, &NodeError{i, err}); ctx.Err() != nil {
+			return nil, ctx.Err()
 		}
 	}
-	return nil, fmt.Errorf("no node has a usable wait queue: %w", errors.Join(errs...))
+	for i, n := range q.nodes {
+		if !slices.Contains(nodes, i) {
+			errs = append(errs, &NodeError{i, cmp.Or(n.noQueue.Get(key.Lock), errUnresponsive)})
+		}
+	}
+	return nil, joinRefusals("no node has a usable wait queue", errs)
+}
+
+var (
+	errNeedsSurvey  = errors.New("no queue node has been chosen")
+	errUnresponsive = errors.New("not responding")
+)
+
+// lastQueueNode returns the node of the previous wait, unless another is known to
+// be better. If that knowledge is old, it starts a survey for the next wait.
+func (q *quorum) lastQueueNode(key driver.Key) (node int, ok bool) {
+	avoid := q.withoutQueue(key) | q.slow()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := q.queues[key.Lock]
+	if l == nil || l.superseded || avoid.has(l.node) {
+		return 0, false
+	}
+	if time.Since(l.surveyed) >= surveyInterval {
+		l.surveyed = time.Now()
+		q.addBusyLocked(1)
+		go func() {
+			defer q.addBusy(-1)
+			superseded := q.hasBetterQueue(transport.SubscriptionContext, key, l.node)
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			l.superseded = superseded
+		}()
+	}
+	return l.node, true
 }
 
 // subscribeAt subscribes to grants on node i. One node's grant is not the lock,
@@ -91,15 +135,32 @@ func (q *quorum) subscribeAt(
 		l = &waitQueue{node: i}
 		q.queues[key.Lock] = l
 	}
+	if !ready {
+		l.surveyed, l.superseded = time.Now(), false
+	}
 	l.subscribers++
 	return func() {
 		stop()
+		q.endWait(key.Lock, l)
+	}, nil
+}
+
+// endWait records the end of a subscription, and forgets l once it is idle.
+func (q *quorum) endWait(key string, l *waitQueue) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l.subscribers--
+	if l.idle != nil {
+		l.idle.Reset(surveyInterval)
+		return
+	}
+	l.idle = time.AfterFunc(surveyInterval, func() {
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		if l.subscribers--; l.subscribers == 0 && q.queues[key.Lock] == l {
-			delete(q.queues, key.Lock)
+		if l.subscribers == 0 && q.queues[key] == l {
+			delete(q.queues, key)
 		}
-	}, nil
+	})
 }
 
 // queueNode returns the node on which this process queues for key, if usable.
@@ -179,10 +240,11 @@ func (q *quorum) voteAsHead(
 	ctx context.Context, r request, i int,
 ) (reply driver.AcquireReply, fallBack bool, err error) {
 	r.queueNode.add(i)
-	longest, _ := q.slowest(q.all)
+	longest, _ := q.slowest(q.all &^ q.slow())
 	longest = max(longest, longestPause)
 	r.resent, r.wantHolder = false, false // the other nodes have not seen the token
 	for pause := minJitter; ; pause *= 2 {
+		r.afterRelease = pause <= longest
 		got, again, err := q.acquireOnce(ctx, r)
 		switch {
 		case err == nil:
@@ -192,8 +254,9 @@ func (q *quorum) voteAsHead(
 		case pause > longest || !sched.Sleep(ctx, pause/2+rand.N(pause/2)):
 			q.leaveQueue(ctx, r)
 			held := errors.Is(err, driver.ErrHeld)
+			deaf := held && !q.hasBetterQueue(ctx, r.key, i)
 			return driver.AcquireReply{
-				TokenSpent: true, Deaf: held, Remaining: got.Remaining, Holder: got.Holder,
+				TokenSpent: true, Deaf: deaf, Remaining: got.Remaining, Holder: got.Holder,
 			}, !held, err
 		}
 		r.resent, r.wantHolder = true, true

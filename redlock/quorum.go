@@ -38,6 +38,8 @@ type node struct {
 	began     time.Time
 	lastReply atomic.Int64 // in nanoseconds since began
 	latency   atomic.Int64 // decaying maximum in nanoseconds; zero if unknown
+	roundTrip atomic.Int64 // in nanoseconds: see recordRoundTrip
+	samples   atomic.Int64 // replies that roundTrip is based on
 	failed    atomic.Int32 // consecutive commands without a reply, sent or not
 	missed    atomic.Int64 // consecutive commands sent without a reply
 	sweeper   *sched.Sweeper
@@ -51,6 +53,7 @@ func (n *node) recordLatency(d time.Duration, err error) {
 	case err == nil, errors.Is(err, driver.ErrHeld), errors.Is(err, driver.ErrLost):
 		before := n.latency.Load()
 		n.latency.Store(max(int64(d), before-before/8, 1))
+		n.recordRoundTrip(d)
 		n.failed.Store(0)
 	case !errors.Is(err, driver.ErrUnknown) && errors.As(err, new(redis.Error)):
 		// Responsive; the error may be specific to the key.
@@ -165,6 +168,8 @@ type quorum struct {
 	votes sync.Pool
 	ids   identities
 
+	lastQueued atomic.Int32 // the node on which a survey last found waiters, or -1
+
 	mu        sync.Mutex                // guards all below
 	tokens    map[string]*tokenState    // tokens with acquires in flight or in doubt
 	rollbacks map[string]map[string]set // nodes with a rollback pending, by key and token hash
@@ -186,6 +191,7 @@ func newQuorum(stores []driver.Store) *quorum {
 			sweeper: sched.NewSweeper(transport.CleanupContext, sweeps, maxNodeTimeout),
 		})
 	}
+	q.lastQueued.Store(-1)
 	q.votes.New = func() any { return newVote(q) }
 	return q
 }

@@ -29,11 +29,14 @@
 //
 // # Waiting
 //
-// Waiting processes queue on the first responsive node. After a release the
-// queue head votes first, so waiters are normally served in order of arrival.
-// The order is best effort: only votes decide who holds the lock. Under
-// constant contention, a process that cannot reach that node acquires about
-// once a second.
+// Waiting processes queue on one node. After a release the queue head votes
+// first, so waiters are normally served in order of arrival. The order is best
+// effort: only votes decide who holds the lock. Under constant contention, a
+// process that cannot reach that node acquires about once a second.
+//
+// A waiter joins the longest queue on a node that is about as fast as the quorum.
+// A new queue begins on the node with the lowest address. Processes that know the
+// nodes by different addresses may need a second or two to agree on one.
 //
 // # Votes
 //
@@ -44,10 +47,10 @@
 // random delay, so one wins even if each makes a single attempt. Two contenders
 // need about three votes in total, and twenty need about six each.
 //
-// A contested vote is abandoned early to let another contender win. But while a
-// consistently slow node could decide the vote, it is given time in proportion
-// to its recent latency, up to the timeout. A lock is thus not refused just
-// because a free node is far away.
+// A contested vote is abandoned early to let another contender win. But if the
+// other token stays and a slow node could decide the vote, that node gets time in
+// proportion to its recent latency, up to the timeout. A lock is thus not refused
+// just because a free node is far away.
 //
 // A server listed under two addresses would vote twice. To detect that, votes
 // use a script instead of SET until all nodes are known to be distinct. Up to
@@ -110,6 +113,7 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/redisstore"
+	"github.com/lock/lock/internal/transport"
 )
 
 // New returns a Locker on a quorum of independent nodes. It accepts the same
@@ -135,7 +139,7 @@ func New(nodes []redis.UniversalClient, opts ...lock.Option) *lock.Locker {
 	redisstore.ShareID(stores)
 	q := newQuorum(stores)
 	for i, n := range nodes {
-		if c, ok := n.(*redis.Client); ok {
+		if c, ok := transport.Unwrap(n).(*redis.Client); ok {
 			q.ids.names[i] = c.Options().Addr
 		}
 	}

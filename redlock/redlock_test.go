@@ -51,11 +51,14 @@ func backend(t *testing.T, direct []*redis.Client, open func(t *testing.T) []red
 				return c.Set(t.Context(), schema.LockKey("", name), "another", time.Minute).Err()
 			})
 		},
-		Waiting: func(t *testing.T, name string) int { // at the first node, as all answer
+		Waiting: func(t *testing.T, name string) (waiting int) {
 			_, queue := schema.LockAndQueueKeys("", name)
-			n, err := direct[0].LLen(t.Context(), queue).Result()
-			require.NoError(t, err)
-			return int(n)
+			for _, c := range direct {
+				n, err := c.LLen(t.Context(), queue).Result()
+				require.NoError(t, err)
+				waiting += int(n)
+			}
+			return waiting
 		},
 	}
 }

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/errwrap"
 )
 
 // maxWakeDelay bounds the random delay before a release published by less than
@@ -93,11 +95,15 @@ func (e *subscription) err() error {
 	if len(e.stops) > 0 {
 		return nil
 	}
-	all := errors.Join(e.errs...)
-	for _, err := range e.errs {
-		if !errors.Is(err, errors.ErrUnsupported) {
-			return fmt.Errorf("cannot subscribe on any node: %w", all)
-		}
+	return joinRefusals("cannot subscribe on any node", e.errs)
+}
+
+// joinRefusals combines the errors of all nodes. The result matches
+// errors.ErrUnsupported, which tells the caller to stop trying, only if each does.
+func joinRefusals(text string, errs []error) error {
+	all := fmt.Errorf("%s: %w", text, errors.Join(errs...))
+	if slices.ContainsFunc(errs, func(err error) bool { return !errors.Is(err, errors.ErrUnsupported) }) {
+		return errwrap.Hide(all, errors.ErrUnsupported)
 	}
 	return all
 }

@@ -125,13 +125,13 @@ const (
 	undecided  stage = iota
 	contested        // others have votes too, and pending nodes may decide
 	unwinnable       // lost; pending replies only determine the error
-	verifying        // won, but an identity check or reservation wants all replies
+	verifying        // won, but see wantsAllReplies
 	decided
 )
 
 func (v *vote) stageLocked() stage {
 	switch {
-	case (v.check || v.op == opRenew && v.req.fences > 0) && v.won() && v.pending&^v.q.unresponsive() != 0:
+	case v.won() && v.wantsAllReplies() && v.pending&^v.q.unresponsive() != 0:
 		return verifying
 	case v.op == opRelease && v.refusedForNow() && v.pending != 0: // pending nodes may still delete the key
 		return unwinnable
@@ -148,19 +148,44 @@ func (v *vote) stageLocked() stage {
 	}
 }
 
+// wantsAllReplies reports whether a won vote waits for the remaining nodes. An
+// identity check does not if it would hold up a queue.
+func (v *vote) wantsAllReplies() bool {
+	reserves := v.op == opRenew && v.req.fences > 0
+	return reserves || v.op == opSurvey || (v.check && v.req.queueNode == 0)
+}
+
+// racing reports whether the keys in the way will soon be gone: they are new, like
+// those of a competing vote, or a release is under way. Contenders then vote again
+// rather than let a slow node break the tie. Its winner would need that node for
+// the release too, and others would meanwhile split the rest again.
+func (v *vote) racing() bool {
+	for i, a := range v.responses {
+		age := (v.req.ttl - a.reply.Remaining).Abs() // if the TTLs are the same
+		if v.held.has(i) && age > min(grace, v.req.ttl/4) {
+			return v.req.afterRelease
+		}
+	}
+	return true
+}
+
 // grace is the minimum wait for slow nodes in a contested or lost vote.
 const grace = 50 * time.Millisecond
 
 // maxWaitLocked returns how long to wait for slow nodes: twice their recent
 // latency, or else a consistently slow node would cause endless rollbacks. A
 // node of unknown latency gets the full timeout, but only if the vote can still
-// be won.
+// be won. A vote that is racing another waits only for fast nodes.
 func (v *vote) maxWaitLocked(s stage) time.Duration {
 	latency, known := v.q.slowest(v.pending)
 	least := grace
 	switch {
+	case s != verifying && v.contested() && v.racing() && v.pending&v.q.fast() == 0:
+		return min(time.Since(v.began)+slowMargin/2, v.req.limit)
 	case s == contested && !known:
 		return v.req.limit
+	case v.op == opSurvey:
+		return min(max(grace, time.Since(v.began)), v.req.limit)
 	case s == verifying:
 		least = max(time.Since(v.began), time.Millisecond) // double the time spent so far
 	}

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/transport"
@@ -186,6 +188,15 @@ func (s *Store) Attend(
 	ctx, cancel := context.WithTimeout(ctx, transport.Timeout)
 	defer cancel()
 	return s.hub.SubscribeGrants(ctx, channel, onMessage)
+}
+
+// QueueLength returns the number of entries in key's wait queue.
+func (s *Store) QueueLength(ctx context.Context, key driver.Key, limit time.Duration) (int, error) {
+	cmd := redis.NewIntCmd(ctx, "llen", key.Queue)
+	if err := s.client.Process(ctx, &transport.Message{Cmder: cmd}, limit); err != nil {
+		return 0, s.outcome(err)
+	}
+	return int(cmd.Val()), nil
 }
 
 // ShareID gives all stores the same grant channel names, so that a token has

@@ -1,0 +1,113 @@
+package redlock_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/redlock"
+)
+
+// silence cuts off the Lockers behind the proxies until the test ends.
+func (w *world) silence(t *testing.T) {
+	for _, p := range w.proxies {
+		p.Silence()
+		t.Cleanup(func() {
+			p.Cut()
+			p.Heal()
+		})
+	}
+}
+
+func TestAcquireFromQueueSetsWholeTTLOnEveryNode(t *testing.T) {
+	for _, waited := range []time.Duration{0, 3 * time.Second} {
+		inVirtualTime(t, 3, func(t *testing.T, w *world) {
+			lk := testenv.Acquire(t, w.direct(t), "n")
+			waiter := testenv.Wait(t, w.locker(t, lock.WithTTL(time.Minute)), "n")
+			for _, p := range w.proxies {
+				p.Latency(time.Millisecond)
+			}
+			time.Sleep(waited)
+			testenv.Release(t, lk)
+			lk = waiter.Lock(t)
+			for i, m := range w.minis {
+				require.Greater(t, m.TTL("lock:n"), 59*time.Second, "node %d after %v", i, waited)
+			}
+			testenv.Release(t, lk)
+		})
+	}
+}
+
+func TestSilentWaitersCostOneTTLInAll(t *testing.T) {
+	const ttl, checkInterval = 2 * time.Second, 700 * time.Millisecond
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		testenv.Acquire(t, w.locker(t, lock.WithTTL(ttl)), "n")
+		for range 8 {
+			testenv.Wait(t, w.locker(t, lock.WithTTL(ttl)), "n")
+		}
+		live := testenv.Wait(t, w.direct(t), "n")
+		start := time.Now()
+		w.silence(t)
+		lk := live.Lock(t)
+		require.LessOrEqual(t, time.Since(start), ttl+checkInterval)
+		require.Zero(t, w.inLine(0, "n"), "no release may grant the queue node to a silent waiter")
+		testenv.Release(t, lk)
+	})
+}
+
+// stores returns a Store for each node, through the proxies.
+func (w *world) stores(t *testing.T) (stores []driver.Store) {
+	for i, p := range w.proxies {
+		stores = append(stores, lock.NewStore(p.Client(t, at(i))))
+	}
+	return stores
+}
+
+func TestSubscribeUnsupportedOnlyIfAllNodesRefuse(t *testing.T) {
+	const denied = "NOPERM this user has no permissions to access one of the channels used as arguments"
+	key := driver.Key{Lock: "lock:n", Queue: "queue"}
+	for refusing := range 4 { // the other nodes are down
+		inVirtualTime(t, 3, func(t *testing.T, w *world) {
+			for i, p := range w.proxies {
+				if i < refusing {
+					p.On(redistest.Cmd("SSUBSCRIBE", "SUBSCRIBE"), redistest.ReplyError(denied))
+				} else {
+					p.RefuseAll()
+				}
+			}
+			q := redlock.Quorum(w.stores(t))
+			_, listen := q.Listen(t.Context(), key, func(string) {})
+			_, attend := q.(driver.Queuer).Attend(t.Context(), key, false, func(driver.Grant) {})
+			for _, err := range []error{listen, attend} {
+				require.Error(t, err)
+				require.Equal(t, refusing == 3, errors.Is(err, errors.ErrUnsupported), "%d refuse: %v", refusing, err)
+			}
+			require.NoError(t, q.Wait(context.Background()))
+		})
+	}
+}
+
+func TestAcquireSubscribesToReleasesWhenEveryQueueIsRefused(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		for _, m := range w.minis {
+			require.NoError(t, m.Set("queue:{lock:n}", "not a list"))
+		}
+		lk := testenv.Acquire(t, w.direct(t), "n")
+		var logs testenv.LogBuffer
+		waiter := testenv.Wait(t, w.locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&logs, nil)))), "n")
+		time.Sleep(500 * time.Millisecond)
+		require.Contains(t, logs.String(), "WRONGTYPE")
+		require.NotContains(t, logs.String(), "%!")
+		require.Equal(t, 1, w.minis[0].PubSubNumSub("lock:n")["lock:n"])
+		testenv.Release(t, lk)
+		testenv.Release(t, waiter.Lock(t))
+	})
+}
