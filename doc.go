@@ -54,9 +54,9 @@
 // The goroutines of a Locker wait in a local queue, whose head joins a queue in
 // Redis. The release script grants the lock to the first queued process and
 // notifies it by pub/sub. Waiters also recheck periodically, because expiry and
-// other libraries send no notification. A grant from the queue lasts at most
-// 1.6 s until its first renewal, 10 ms later, which bounds the delay that a
-// dead waiter causes.
+// other libraries send no notification. A holder that waited has its whole TTL,
+// like any other. Waiters that go silent together delay the rest by one TTL and
+// one check interval in all.
 //
 // The order is not strictly first come, first served. A release may hand the
 // lease to a local waiter without contacting Redis (a handoff, see

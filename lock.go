@@ -83,8 +83,9 @@ func NewWithStore(s Store, opts ...Option) *Locker {
 }
 
 // With returns a variant of l with opts applied. The two share their renewal
-// timers and local wait queues, and exclude each other like any two Lockers on
-// one Redis. With panics if an option is invalid.
+// timers and, unless their grace periods or replicas differ, their local wait
+// queues. They exclude each other like any two Lockers on one Redis. With panics
+// if an option is invalid.
 func (l *Locker) With(opts ...Option) *Locker {
 	v := &Locker{core: l.core, opts: l.opts}
 	for _, opt := range opts {
@@ -113,7 +114,7 @@ func (l *Locker) With(opts ...Option) *Locker {
 //   - [ErrHeld] if the lock was still held when the wait ended;
 //   - [ErrGracePeriod] or [ErrNotReplicated] if that prevented the grant;
 //   - ctx's error if ctx ended the wait;
-//   - [ErrUnknown] if the last command got no reply;
+//   - [ErrUnknown] if the last command got no reply in good time;
 //   - [ErrReentrant], at once, if ctx belongs to a holder of this lock;
 //   - otherwise the client's error: Redis was unreachable or refused the
 //     command.

@@ -187,7 +187,7 @@ type AcquireRequest struct {
 	Place   string // the queue entry that the token may have, from an earlier reply
 	Granted bool   // this request confirms a Grant that the caller received
 
-	// Overdue means that the lease which an earlier reply described has had time
+	// Overdue means that the lease which the previous reply described has had time
 	// to expire; Ahead is that reply's. If the key is free and the queue has not
 	// moved, a process has gone silent, and waiters may have too. The Store may
 	// then take the key out of turn and drop all entries.

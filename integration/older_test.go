@@ -16,7 +16,7 @@ import (
 
 // older lists the commits whose processes must interoperate with this version.
 // One is removed when the changelog says that it may no longer run beside it.
-var older = []string{"677ee71", "aeeb604"}
+var older = []string{"677ee71", "aeeb604", "ffd54d9"}
 
 // programOf builds the test program of this module as it was at a commit.
 func programOf(t *testing.T, commit string) string {

@@ -144,9 +144,10 @@ func (t *tracker) isLongLived(e lock.Event) bool {
 }
 
 // slack returns the fraction of the TTL that was left at a renewal, and whether
-// to record it. A grant from the Redis queue has a short lease, which a handoff
-// can inherit. Its first renewal has little time left without being late, and
-// is recognized by finishing before a regular one would be due.
+// to record it. With versions of the library up to ffd54d9, a grant from the Redis
+// queue has a short lease, which a handoff can inherit. Its first renewal has
+// little time left without being late, and is recognized by finishing before a
+// regular one would be due.
 func (t *tracker) slack(e lock.Event) (fraction float64, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -13,7 +13,7 @@
 --   6  how many fences to reserve
 --   7  queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua)
 --   8  owner suffix (see lib/value.lua), or ""
---   9  optional: if the lease that an earlier reply described has had time to
+--   9  optional: if the lease that the previous reply described has had time to
 --      expire, the position in that reply; else 0
 -- Replies:
 --   fence           acquired; the last fence reserved, "0" without fencing
@@ -59,7 +59,9 @@ local value = redis.call('GET', lock_key)
 local already_held = is_held_by(value, token)
 if attempt == 'new' and value and not already_held and fence_mode ~= 'clock' then
   local position = enqueue(queue_key, entry)
-  redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
+  if position == 1 then
+    redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
+  end
   local holder, kind = describe_holder(value)
   return {redis.call('PTTL', lock_key), holder, position, kind, SUBSCRIPTION_OK}
 end
@@ -114,7 +116,9 @@ if attempt == 'new' then
     position = enqueue(queue_key, entry)
   end
 end
-redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
+if position == 1 then
+  redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
+end
 
 -- A free lock goes to the first waiter, which may be the caller.
 if not value then
@@ -122,9 +126,9 @@ if not value then
   if window_ms > 0 then
     return {window_ms, '', position, HOLDER_QUEUE_AWARE, subscription}
   end
-  -- Unless the lease has expired: it was overdue, and the queue has since moved
-  -- by one grant at most. What silenced its holder may have silenced waiters too,
-  -- and each would cost a grant. So the caller, which is alive, takes the lock.
+  -- The lease has expired if it was overdue and the queue has since moved by one
+  -- grant at most. What silenced its holder may have silenced waiters too, and
+  -- each would cost a grant. So the caller, which is alive, becomes the first.
   if overdue_position > 0 and position ~= NOT_QUEUED and position >= overdue_position - 1 then
     redis.call('LREM', queue_key, 1, entry)
     reset_queue(queue_key, redis.call('LPOP', queue_key))

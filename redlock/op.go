@@ -76,9 +76,13 @@ func acquire(s driver.Store, ctx context.Context, r request) (result, error) {
 	return result{AcquireReply: a}, err
 }
 
+// maxQueuedTTL caps the key that a queue grants. The vote that follows raises it,
+// so a longer one would only let a dead waiter stall the queue for longer.
+const maxQueuedTTL = 1600 * time.Millisecond
+
 func enqueue(s driver.Store, ctx context.Context, r request) (result, error) {
 	a, err := s.Acquire(ctx, driver.AcquireRequest{
-		Key: r.key, Token: r.token, TTL: r.ttl, Fence: r.fence, Reserve: r.fences,
+		Key: r.key, Token: r.token, TTL: min(r.ttl, maxQueuedTTL), Fence: r.fence, Reserve: r.fences,
 		Owner: r.owner, Wait: true, Place: r.entry, Overdue: r.overdue, Ahead: r.ahead,
 		WantHolder: true, Resent: r.resent, Limit: r.limit, Unanswered: r.unanswered,
 	})

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/lock/lock/driver"
@@ -47,7 +46,7 @@ type waitQueue struct {
 }
 
 // Attend subscribes to grants on the best node that accepts. The error matches
-// errors.ErrUnsupported only if no node can have a wait queue for now.
+// errors.ErrUnsupported only if every responsive node refuses.
 func (q *quorum) Attend(
 	ctx context.Context, key driver.Key, ready bool, notify func(driver.Grant),
 ) (stop func(), err error) {
@@ -64,21 +63,26 @@ func (q *quorum) Attend(
 		if stop, err = q.subscribeAt(ctx, i, key, false, notify); err == nil {
 			return stop, nil
 		}
-		if errs = append(errs, &NodeError{i, err}); ctx.Err() != nil {
+		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
+		errs = append(errs, &NodeError{i, err})
+		q.nodes[i].noGrants.Add(key.Lock, err, noQueueFor)
 	}
 	for i, n := range q.nodes {
-		if !slices.Contains(nodes, i) {
-			errs = append(errs, &NodeError{i, cmp.Or(n.noQueue.Get(key.Lock), errUnresponsive)})
+		if refusal := n.noQueue.Get(key.Lock); refusal != nil {
+			errs = append(errs, &NodeError{i, refusal})
 		}
+	}
+	if errs == nil {
+		return nil, errUnresponsive
 	}
 	return nil, joinRefusals("no node has a usable wait queue", errs)
 }
 
 var (
 	errNeedsSurvey  = errors.New("no queue node has been chosen")
-	errUnresponsive = errors.New("not responding")
+	errUnresponsive = errors.New("no node is responding")
 )
 
 // lastQueueNode returns the node of the previous wait, unless another is known to
@@ -136,6 +140,7 @@ func (q *quorum) subscribeAt(
 		q.queues[key.Lock] = l
 	}
 	if !ready {
+		n.noGrants.Delete(key.Lock)
 		l.surveyed, l.superseded = time.Now(), false
 	}
 	l.subscribers++

@@ -44,7 +44,8 @@ type node struct {
 	missed    atomic.Int64 // consecutive commands sent without a reply
 	sweeper   *sched.Sweeper
 
-	noQueue transport.RefusalCache[string] // lock keys for which it has refused an enqueue
+	noQueue  transport.RefusalCache[string] // lock keys for which it has refused an enqueue
+	noGrants transport.RefusalCache[string] // and for which subscribing to grants has failed
 }
 
 // recordLatency updates the node's latency and failure count.

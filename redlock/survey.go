@@ -11,9 +11,10 @@ import (
 
 // The waiters of a key should all queue on one node, and not on a slow one. So a
 // waiter surveys the nodes, and joins the longest queue among those that are about
-// as fast as the quorum. If all are empty, the lowest address wins, which does not
-// depend on the order of a process's list. Queues that still begin on different
-// nodes merge, because a process surveys again while it keeps waiting.
+// as fast as the quorum. If all are empty, it takes the node where it last found
+// waiters for any key, or else the lowest address, which does not depend on the
+// order of its list. Queues that still begin on different nodes merge, because a
+// process surveys again while it keeps waiting.
 
 const (
 	surveyInterval = 200 * time.Millisecond // how long a survey's result is used
@@ -30,8 +31,7 @@ type queueCounter interface {
 }
 
 // survey returns the nodes on which to queue for key, best first, and a rank for
-// every node: the length of its queue, or -1 if it is slow. Among equals, the
-// node that last had waiters comes first.
+// every node: the length of its queue, or -1 if it is slow.
 func (q *quorum) survey(ctx context.Context, key driver.Key) (nodes []int, rank [maxNodes]int) {
 	unusable, slow := q.withoutQueue(key), q.slow()
 	var asked set
@@ -73,10 +73,11 @@ func (q *quorum) survey(ctx context.Context, key driver.Key) (nodes []int, rank 
 	return nodes, rank
 }
 
-// hasBetterQueue reports whether a survey ranks another node higher.
+// hasBetterQueue reports whether a survey ranks another node higher, on which
+// this process can expect to receive grants.
 func (q *quorum) hasBetterQueue(ctx context.Context, key driver.Key, node int) bool {
 	nodes, rank := q.survey(ctx, key)
-	return len(nodes) > 0 && rank[nodes[0]] > rank[node]
+	return len(nodes) > 0 && rank[nodes[0]] > rank[node] && !q.nodes[nodes[0]].noGrants.Has(key.Lock)
 }
 
 // recordRoundTrip updates the estimate of the node's round trip. It falls at once

@@ -161,7 +161,9 @@ func (v *vote) wantsAllReplies() bool {
 // the release too, and others would meanwhile split the rest again.
 func (v *vote) racing() bool {
 	for i, a := range v.responses {
-		age := (v.req.ttl - a.reply.Remaining).Abs() // if the TTLs are the same
+		// A key's age shows only if its TTL is known: this vote's, or that of a grant.
+		left := a.reply.Remaining
+		age := min((v.req.ttl - left).Abs(), (maxQueuedTTL - left).Abs())
 		if v.held.has(i) && age > min(grace, v.req.ttl/4) {
 			return v.req.afterRelease
 		}

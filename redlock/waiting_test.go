@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -15,6 +16,8 @@ import (
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/redlock"
 )
+
+const denied = "NOPERM this user has no permissions to access one of the channels used as arguments"
 
 // silence cuts off the Lockers behind the proxies until the test ends.
 func (w *world) silence(t *testing.T) {
@@ -72,7 +75,6 @@ func (w *world) stores(t *testing.T) (stores []driver.Store) {
 }
 
 func TestSubscribeUnsupportedOnlyIfAllNodesRefuse(t *testing.T) {
-	const denied = "NOPERM this user has no permissions to access one of the channels used as arguments"
 	key := driver.Key{Lock: "lock:n", Queue: "queue"}
 	for refusing := range 4 { // the other nodes are down
 		inVirtualTime(t, 3, func(t *testing.T, w *world) {
@@ -96,18 +98,50 @@ func TestSubscribeUnsupportedOnlyIfAllNodesRefuse(t *testing.T) {
 }
 
 func TestAcquireSubscribesToReleasesWhenEveryQueueIsRefused(t *testing.T) {
+	for _, oneDown := range []bool{false, true} {
+		inVirtualTime(t, 3, func(t *testing.T, w *world) {
+			for _, m := range w.minis {
+				require.NoError(t, m.Set("queue:{lock:n}", "not a list"))
+			}
+			lk := testenv.Acquire(t, w.direct(t), "n")
+			if oneDown {
+				w.proxies[2].RefuseAll()
+			}
+			var logs testenv.LogBuffer
+			waiter := testenv.Wait(t, w.locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&logs, nil)))), "n")
+			time.Sleep(4 * time.Second)
+			require.Contains(t, logs.String(), "WRONGTYPE")
+			require.NotContains(t, logs.String(), "%!")
+			require.Equal(t, 1, w.minis[0].PubSubNumSub("lock:n")["lock:n"])
+			w.proxies[2].Heal()
+			testenv.Release(t, lk)
+			testenv.Release(t, waiter.Lock(t))
+		})
+	}
+}
+
+// The waiter can queue only on a node that the holder lacks.
+func TestAcquireLimitsCommandsWhenLongestQueueIsDenied(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
-		for _, m := range w.minis {
-			require.NoError(t, m.Set("queue:{lock:n}", "not a list"))
-		}
 		lk := testenv.Acquire(t, w.direct(t), "n")
-		var logs testenv.LogBuffer
-		waiter := testenv.Wait(t, w.locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&logs, nil)))), "n")
-		time.Sleep(500 * time.Millisecond)
-		require.Contains(t, logs.String(), "WRONGTYPE")
-		require.NotContains(t, logs.String(), "%!")
-		require.Equal(t, 1, w.minis[0].PubSubNumSub("lock:n")["lock:n"])
+		other := testenv.Wait(t, w.direct(t), "n")
+		w.minis[1].Del("lock:n")
+		w.proxies[0].On(redistest.Cmd("SSUBSCRIBE", "SUBSCRIBE"), redistest.ReplyError(denied))
+		waiter := testenv.Wait(t, w.locker(t), "n")
+		time.Sleep(3 * time.Second)
+		require.Less(t, w.commands("n"), 100)
 		testenv.Release(t, lk)
-		testenv.Release(t, waiter.Lock(t))
+		serve(t, other, waiter)
+	})
+}
+
+func TestQueueGrantToSilentWaiterIsShort(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		lk := testenv.Acquire(t, w.direct(t), "n")
+		testenv.Wait(t, w.locker(t), "n")
+		w.silence(t)
+		testenv.Release(t, lk)
+		synctest.Wait()
+		require.Equal(t, 1600*time.Millisecond, w.minis[0].TTL("lock:n"))
 	})
 }

@@ -55,7 +55,7 @@ func run(ctx context.Context, o *options) error {
 	default:
 		return exitf(o.conflictStatus, "%v", err)
 	}
-	if time.Until(lk.Deadline()) < o.ttl-o.ttl/10 { // a grant from the queue starts short
+	if time.Until(lk.Deadline()) < o.ttl-o.ttl/10 { // a queued grant counts from an earlier check
 		if err = lk.Extend(ctx, o.ttl); err != nil {
 			err = fmt.Errorf("command not started: %v", err)
 		}

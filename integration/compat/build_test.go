@@ -16,7 +16,8 @@ const (
 	repoRoot   = "../.."
 
 	basicRelease    = "9b5a38d" // locks, fences, MinHold and Redlock
-	extendedRelease = "aeeb604" // every kind of stored data
+	extendedRelease = "aeeb604" // queues, done marks, semaphores and tickets
+	durableRelease  = "ffd54d9" // epochs, kept marks and final grants
 	current         = "current"
 )
 

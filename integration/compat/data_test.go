@@ -3,7 +3,9 @@ package compat
 import (
 	"os"
 	"slices"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -16,6 +18,7 @@ var scenarios = []struct {
 	name     string
 	run      func(t *testing.T, a, b version)
 	extended bool // both versions must be extended
+	durable  bool // and durable
 	permits  int  // positive selects a semaphore
 	redlock  bool
 }{
@@ -24,6 +27,9 @@ var scenarios = []struct {
 	{name: "AcquireWaiting", run: acquireWaiting},
 	{name: "AcquireQueued", run: acquireQueued, extended: true},
 	{name: "AcquireQueuedSemaphore", run: acquireQueued, extended: true, permits: 1},
+	{name: "AcquireQueuedWholeTTL", run: acquireWholeTTL, extended: true},
+	{name: "AcquireBehindFrozenWaiters", run: acquireBehindFrozen, extended: true},
+	{name: "GracePeriodEpoch", run: gracePeriodEpoch, durable: true},
 	{name: "AcquireKept", run: acquireKept},
 	{name: "AcquireKeptSemaphore", run: acquireKept, extended: true, permits: 1},
 	{name: "AcquireFullSemaphore", run: acquireFull, extended: true, permits: 2},
@@ -47,7 +53,7 @@ var scenarios = []struct {
 func TestStoredDataSharedWithReleases(t *testing.T) {
 	self, err := os.Executable()
 	require.NoError(t, err)
-	for _, commit := range []string{basicRelease, extendedRelease} {
+	for _, commit := range []string{basicRelease, extendedRelease, durableRelease} {
 		t.Run(commit, func(t *testing.T) {
 			this := version{name: current, program: self}
 			old := version{name: commit, program: buildPeer(t, commit)}
@@ -60,6 +66,9 @@ func TestStoredDataSharedWithReleases(t *testing.T) {
 func runScenarios(t *testing.T, a, b version) {
 	for _, s := range scenarios {
 		if s.extended && (!a.extended() || !b.extended()) {
+			continue
+		}
+		if s.durable && (!a.durable() || !b.durable()) {
 			continue
 		}
 		t.Run(s.name, func(t *testing.T) {
@@ -131,6 +140,63 @@ func acquireQueued(t *testing.T, a, b version) {
 	require.Zero(t, holder.do("Inspect").Info)
 }
 
+// enqueue starts a waiter, and returns once it is the nth in holder's queue.
+func enqueue(t *testing.T, v version, holder *process, n int) *process {
+	t.Helper()
+	waiter := v.start(t, config{})
+	waiter.send(request{Op: "Acquire"})
+	await(t, "a queue entry", func() bool { return len(holder.do("Inspect").Info.Waiters) == n })
+	return waiter
+}
+
+// A waiter of this version starts with its whole TTL. An earlier one soon renews
+// to it.
+func acquireWholeTTL(t *testing.T, a, b version) {
+	holder, rdb := a.start(t, config{}), a.servers[0].Client(t)
+	holder.do("Acquire")
+	waiter := enqueue(t, b, holder, 1)
+	holder.do("Release")
+	waiter.receive()
+	whole := func() bool { return rdb.PTTL(t.Context(), "lock:"+lockName).Val() > ttl-timeout }
+	if b.name == current {
+		require.True(t, whole())
+	}
+	await(t, "the whole TTL", whole)
+}
+
+// This version resets the queue, in which a release's waiters are frozen or live.
+func acquireBehindFrozen(t *testing.T, a, b version) {
+	this, release := a, b
+	if b.name == current {
+		this, release = b, a
+	}
+	holder := a.start(t, config{})
+	holder.do("Acquire")
+	frozen := []*process{enqueue(t, release, holder, 1)}
+	first := enqueue(t, this, holder, 2)
+	frozen = append(frozen, enqueue(t, release, holder, 3))
+	second := enqueue(t, release, holder, 4)
+	for _, p := range frozen {
+		require.NoError(t, p.os.Signal(syscall.SIGSTOP))
+	}
+	holder.do("Release")
+	first.receive()
+	await(t, "the live waiter alone in the queue", func() bool { return len(holder.do("Inspect").Info.Waiters) == 1 })
+	first.do("Release")
+	second.receive()
+}
+
+func gracePeriodEpoch(t *testing.T, a, b version) {
+	cfg := config{GracePeriod: time.Second}
+	first, second := a.start(t, cfg), b.start(t, cfg)
+	first.do("Acquire") // waits out the period
+	first.do("Release")
+	second.do("TryAcquire")
+	second.do("Release")
+	require.NoError(t, a.servers[0].Client(t).FlushAll(t.Context()).Err())
+	second.do("TryAcquire", "ErrGracePeriod")
+}
+
 func acquireKept(t *testing.T, a, b version) {
 	// With an owner, a refused TryAcquire always reads the key's value.
 	holder, other := a.start(t, config{MinHold: ttl}), b.start(t, config{Owner: "host 2"})
@@ -140,16 +206,16 @@ func acquireKept(t *testing.T, a, b version) {
 		other.do("TryAcquire", "ErrHeld")
 		return
 	}
-	if a.name == current {
-		// The release does not know ":kept", and takes it for another library's.
-		other.do("TryAcquire", "ErrHeld")
-		require.False(t, other.do("TryOnce", "ErrHeld").Ran)
-		require.Equal(t, info{Held: true, Foreign: true}, other.do("Inspect").Info)
-	} else {
-		// The releases write ":done", which is also the done mark of Once.
+	switch {
+	case !a.durable(): // it writes ":done", which is also the done mark of Once
 		other.do("TryAcquire", "ErrHeld", "ErrDone")
 		require.False(t, other.do("TryOnce", "ErrHeld", "ErrDone").Ran)
 		require.Equal(t, info{Kept: true}, other.do("Inspect").Info)
+	default: // a release that does not know ":kept" takes it for another library's
+		other.do("TryAcquire", "ErrHeld")
+		require.False(t, other.do("TryOnce", "ErrHeld").Ran)
+		foreign := !b.durable()
+		require.Equal(t, info{Kept: !foreign, Held: foreign, Foreign: foreign}, other.do("Inspect").Info)
 	}
 	other.do("BreakNow")
 	other.do("TryAcquire")

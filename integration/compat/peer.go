@@ -36,7 +36,11 @@ type config struct {
 	Fencing      bool
 	ClockFencing bool
 	MinHold      time.Duration
+	GracePeriod  time.Duration
 }
+
+// withGracePeriod is nil in releases that lack the option.
+var withGracePeriod func(time.Duration) lock.Option
 
 // request is a library call. Op is the name of the method or function.
 type request struct {
@@ -104,6 +108,9 @@ func newPeer(cfg config) *peer {
 	}
 	if cfg.ClockFencing {
 		opts = append(opts, lock.WithClockFencing())
+	}
+	if cfg.GracePeriod > 0 {
+		opts = append(opts, withGracePeriod(cfg.GracePeriod))
 	}
 	if len(p.nodes) > 1 {
 		p.locker = redlock.New(p.nodes, opts...)

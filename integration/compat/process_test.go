@@ -38,6 +38,9 @@ type version struct {
 // extended reports whether the version has the calls of peer_extended.go.
 func (v version) extended() bool { return v.name != basicRelease }
 
+// durable reports whether the version has grace periods and kept marks.
+func (v version) durable() bool { return v.extended() && v.name != extendedRelease }
+
 // start runs a peer until the test ends.
 func (v version) start(t *testing.T, cfg config) *process {
 	t.Helper()
@@ -55,7 +58,7 @@ func (v version) start(t *testing.T, cfg config) *process {
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() }) // the context has killed it
-	p := &process{t: t, in: json.NewEncoder(stdin), out: json.NewDecoder(stdout)}
+	p := &process{t: t, os: cmd.Process, in: json.NewEncoder(stdin), out: json.NewDecoder(stdout)}
 	require.NoError(t, p.in.Encode(cfg))
 	return p
 }
@@ -63,6 +66,7 @@ func (v version) start(t *testing.T, cfg config) *process {
 // process is a running peer.
 type process struct {
 	t   *testing.T
+	os  *os.Process
 	in  *json.Encoder
 	out *json.Decoder
 }

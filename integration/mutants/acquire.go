@@ -13,8 +13,8 @@ var acquireMutants = []Mutant{
 	{
 		Name: "waiter receives another waiter's context error",
 		File: "internal/coordinator/errors.go",
-		Old:  "\tcase err == nil || !panicked && !errors.Is(err, ctx.Err()):\n",
-		New:  "\tcase err == nil || !panicked:\n",
+		Old:  "private := panicked || r.cutOff ||",
+		New:  "private := panicked ||",
 
 		Package: coordinator, Run: "TestAcquireHidesContextErrorOfOtherWaiter",
 	},
@@ -29,16 +29,16 @@ var acquireMutants = []Mutant{
 	{
 		Name: "repeated acquire failures not logged",
 		File: "internal/coordinator/wait.go",
-		Old:  "\ta.logFailures()\n",
-		New:  "",
+		Old:  ">= logFailuresAfter {",
+		New:  "< 0 {",
 
 		Package: clienttest, Run: "TestAcquireLogsFailuresOncePerMinute",
 	},
 	{
 		Name: "token shared by two leases",
 		File: "internal/coordinator/attempt.go",
-		Old:  "\t\tr.Token = a.tokenFor(r.Key.Lock)\n",
-		New:  "\t\tr.Token = a.id\n",
+		Old:  "t.value = schema.NewToken()",
+		New:  "t.value = a.id",
 
 		Package: coordinator, Run: "TestReleaseDelayedDeleteKeepsNextLease",
 	},
@@ -57,41 +57,41 @@ var acquireMutants = []Mutant{
 	},
 	{
 		Name: "waiter with different terms reuses a rolled-back token",
-		File: "internal/coordinator/wait.go",
-		Old:  "\t\tfresh := a.newAttempt(p)\n",
-		New:  "\t\tfresh := a.newAttempt(p)\n\t\tfresh.request.Token = a.request.Token\n",
+		File: "internal/coordinator/attempt.go",
+		Old:  "\t\ta.replaceToken()\n\t\ta.errs",
+		New:  "\t\tused := a.token.value\n\t\ta.replaceToken()\n\t\ta.token.value = used\n\t\ta.errs",
 
 		Package: coordinator, Run: "TestAcquireDoesNotInheritIncompatibleAttempt",
 	},
 	{
 		Name: "grant after cancellation reported as ErrHeld",
-		File: "internal/coordinator/attempt.go",
-		Old:  "a.inDoubt.Add()\n\t\ta.lastErr = nil",
-		New:  "a.inDoubt.Add()",
+		File: "internal/coordinator/errors.go",
+		Old:  "if r.outcome == outcomeLate {",
+		New:  "if false {",
 
 		Package: coordinator, Run: "TestAcquireLateGrantIsNotErrHeld",
 	},
 	{
 		Name: "grant after cancellation not rolled back",
-		File: "internal/coordinator/attempt.go",
-		Old:  "\t\ta.inDoubt.Add()\n\t\ta.lastErr = nil",
-		New:  "\t\ta.lastErr = nil",
+		File: "internal/coordinator/token.go",
+		Old:  "if r.outcome == outcomeLate {",
+		New:  "if r.outcome == outcomeLate && r.unknown {",
 
 		Package: coordinator, Run: "TestAcquireRollsBackWhenReplyFollowsDeadline",
 	},
 	{
 		Name: "nearly expired grant not rolled back",
-		File: "internal/coordinator/attempt.go",
-		Old:  "\t\ta.inDoubt.Add()\n\t\ta.lastUnknown = errLate\n",
-		New:  "\t\ta.lastUnknown = errLate\n",
+		File: "internal/coordinator/token.go",
+		Old:  "if r.outcome == outcomeLate {",
+		New:  "if r.outcome == outcomeLate && !r.unknown {",
 
 		Package: redlock, Run: "TestHeldNoQuorumAndLateAreThreeErrors",
 	},
 	{
 		Name: "nearly expired grant returned",
-		File: "internal/coordinator/attempt.go",
-		Old:  "<= r.TTL/4 {",
-		New:  "<= -r.TTL {",
+		File: "internal/coordinator/outcome.go",
+		Old:  "case !r.sent.Usable(req.TTL, r.received):",
+		New:  "case false:",
 
 		Package: coordinator, Run: "TestTryAcquireRenewsNearlyExpiredGrant",
 	},
@@ -110,5 +110,37 @@ var acquireMutants = []Mutant{
 		New:  "key == fence && key == queue",
 
 		Package: schema, Run: "TestReservedFindsDerivedKeys",
+	},
+	{
+		Name: "interrupted check hides ErrHeld",
+		File: "internal/coordinator/errors.go",
+		Old:  "took < 2*h.roundTrip+replyJitter",
+		New:  "took < 0",
+
+		Package: coordinator, Run: "TestAcquireReportsHeldWhenWaitEndsDuringCheck",
+	},
+	{
+		Name: "overdue reply reported as ErrHeld",
+		File: "internal/coordinator/errors.go",
+		Old:  "took < 2*h.roundTrip+replyJitter",
+		New:  "took > 0",
+
+		Package: coordinator, Run: "TestAcquireReportsUnknownWhenLastReplyLost",
+	},
+	{
+		Name: "claim cut off by WithMaxWait",
+		File: "internal/coordinator/wait.go",
+		Old:  "a.errs.own, a.errs.shared = nil, nil",
+		New:  "",
+
+		Package: coordinator, Run: "TestAcquireCompletesClaimAfterMaxWait",
+	},
+	{
+		Name: "waiter receives the refusal of another's options",
+		File: "internal/coordinator/errors.go",
+		Old:  " || driver.IsPermanent(r.err)",
+		New:  "",
+
+		Package: coordinator, Run: "TestAcquireHidesPermanentErrorOfOtherWaiter",
 	},
 }

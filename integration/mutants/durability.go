@@ -53,8 +53,8 @@ var durabilityMutants = []Mutant{
 	{
 		Name: "grant message trusted in a grace period",
 		File: "internal/coordinator/attempt.go",
-		Old:  "case a.request.Key.Durability != nil:",
-		New:  "case false:",
+		Old:  "a.params.Key.Durability != nil ||",
+		New:  "",
 
 		Package: redisstore, Run: "TestGracePeriodRefusesGrantFromStaleRelease",
 	},
@@ -91,11 +91,27 @@ var durabilityMutants = []Mutant{
 		Package: clienttest, Run: "TestReplicasStalledRetryFindsOwnToken",
 	},
 	{
-		Name: "inherited attempt ignores replicas",
-		File: "internal/coordinator/wait.go",
-		Old:  " || t.Replicas != p.Terms.Replicas",
-		New:  "",
+		Name: "callers with different replica counts share a local queue",
+		File: "internal/coordinator/coordinator.go",
+		Old:  ", Replicas: key.Durability.Replicas}",
+		New:  "}",
 
-		Package: redisstore, Run: "TestReplicasApplyToInheritedAttempt",
+		Package: coordinator, Run: "TestAcquireAnsweredByOwnReplicas",
+	},
+	{
+		Name: "caller waits out another's grace period",
+		File: "internal/coordinator/coordinator.go",
+		Old:  "if key.Durability == nil {",
+		New:  "if true {",
+
+		Package: coordinator, Run: "TestAcquireAnsweredByOwnOptions",
+	},
+	{
+		Name: "loss advances the local queue of other options",
+		File: "internal/coordinator/head.go",
+		Old:  "c.forKey(&l.Key).queue",
+		New:  "c.queue",
+
+		Package: coordinator, Run: "TestAcquireAnsweredByOwnGracePeriod",
 	},
 }

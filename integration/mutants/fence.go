@@ -4,9 +4,9 @@ package mutants
 var fenceMutants = []Mutant{
 	{
 		Name: "retry that finds its own token assumes reserved fences",
-		File: "internal/coordinator/attempt.go",
-		Old:  "if !reply.AlreadyOurs {",
-		New:  "if reply.AlreadyOurs || !reply.AlreadyOurs {",
+		File: "internal/coordinator/outcome.go",
+		Old:  "if reply.AlreadyOurs {",
+		New:  "if false {",
 
 		Package: root, Run: "TestFenceNotLoweredByRetryWithWaiters",
 	},

@@ -55,7 +55,7 @@ var handoffMutants = []Mutant{
 	{
 		Name: "handoff near the deadline",
 		File: "internal/lease/handoff.go",
-		Old:  "case now.Add(l.currentTTL / 3).After(l.deadline):",
+		Old:  "case now.Add(l.Terms.TTL / 3).After(l.deadline):",
 		New:  "case false:",
 
 		Package: coordinator, Run: "TestHandoffSkippedNearExpiry",
@@ -70,7 +70,7 @@ var handoffMutants = []Mutant{
 			},
 			{
 				File: "internal/lease/grant.go",
-				Old:  "return g.ended == nil && time.Until(g.Lease.deadline) > g.Lease.currentTTL/4",
+				Old:  "return g.ended == nil && time.Until(g.Lease.deadline) > g.Lease.Terms.TTL/4",
 				New:  "return g.ended == nil",
 			},
 		},

@@ -28,9 +28,9 @@ var leaseMutants = []Mutant{
 	},
 	{
 		Name: "deadline counted from the acquire reply",
-		File: "internal/coordinator/attempt.go",
-		Old:  "sent = sent.OrAt(reply.Sent)",
-		New:  "sent = lease.Now()",
+		File: "internal/coordinator/outcome.go",
+		Old:  "sent: sent.OrAt(reply.Sent),",
+		New:  "sent: lease.Now(),",
 
 		Package: root, Run: "TestDeadlineCountsFromAcquireSend",
 	},
@@ -71,8 +71,8 @@ var leaseMutants = []Mutant{
 		Edits: []Edit{
 			{
 				File: "internal/lease/renewal.go",
-				Old:  "l.scheduleRenewalLocked(at.Add(l.currentTTL / resendDivisor))\n",
-				New: "l.scheduleRenewalLocked(at.Add(l.currentTTL / resendDivisor))\n" +
+				Old:  "l.scheduleRenewalLocked(at.Add(l.Terms.TTL / resendDivisor))\n",
+				New: "l.scheduleRenewalLocked(at.Add(l.Terms.TTL / resendDivisor))\n" +
 					"\tl.schedule.Alarms.Remove(&l.alarm)\n",
 			},
 			{
@@ -174,13 +174,5 @@ var leaseMutants = []Mutant{
 
 		Package: clienttest,
 		Run:     "TestAcquireBehavesTheSameOnEveryRoute/single/queue/MaxHoldBelowTTL",
-	},
-	{
-		Name: "short queue grant not renewed promptly",
-		File: "internal/lease/renewal.go",
-		Old:  "time.Now().Add(raiseAfter)",
-		New:  "sent.Add(l.currentTTL / renewDivisor)",
-
-		Package: coordinator, Run: "TestQueueGrantSurvivesStall",
 	},
 }

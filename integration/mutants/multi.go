@@ -36,7 +36,7 @@ var multiMutants = []Mutant{
 	},
 	{
 		Name: "group release canceled by its own context",
-		File: "lock.go",
+		File: "budget.go",
 		Old:  "slices.ContainsFunc(all, mayCancelCtx)",
 		New:  "slices.ContainsFunc(all[:0], mayCancelCtx)",
 

@@ -4,8 +4,8 @@ package mutants
 var onceMutants = []Mutant{
 	{
 		Name: "Once keeps waiting at a done mark",
-		File: "internal/coordinator/wait.go",
-		Old:  "a.params.Once && errors.Is(err, driver.ErrDone)",
+		File: "internal/coordinator/outcome.go",
+		Old:  "p.Once && errors.Is(err, driver.ErrDone)",
 		New:  "false",
 
 		Package: clienttest, Run: conformanceWithTimeouts + "Once_succeeds_once_and_notifies_all_waiters",

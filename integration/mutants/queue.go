@@ -54,16 +54,16 @@ var queueMutants = []Mutant{
 	{
 		Name: "grant to an unreachable queue entry not rolled back",
 		File: "internal/coordinator/token.go",
-		Old:  "reply.Place)\n\t\ta.rollBack()",
-		New:  "reply.Place)",
+		Old:  "return token{}, t.afterFailure(r)",
+		New:  "return token{}, token{}",
 
 		Package: coordinator, Run: "TestAcquireIgnoresGrantFromBeforeMigration",
 	},
 	{
 		Name: "grant trusted after a gap between checks",
-		File: "internal/coordinator/attempt.go",
-		Old:  "case a.maxCheckGap >= g.Lasts-lease.Drift(g.Lasts):",
-		New:  "case false:",
+		File: "internal/coordinator/token.go",
+		Old:  " && t.maxGap < ttl-lease.Drift(ttl)",
+		New:  "",
 
 		Package: coordinator, Run: "TestAcquireIgnoresExpiredGrantAfterDuplicate",
 	},
@@ -86,18 +86,18 @@ var queueMutants = []Mutant{
 	{
 		Name: "queue grant deadline counted from receipt of the message",
 		File: "internal/coordinator/attempt.go",
-		Old:  "Sent: a.seenQueued,",
-		New:  "Sent: lease.Now(),",
+		Old:  "sent: t.checked,",
+		New:  "sent: lease.Now(),",
 
 		Package: coordinator, Run: "TestQueueGrantDeadlineCountsFromLastCheck",
 	},
 	{
-		Name: "queue grant trusted for the full TTL",
-		File: "internal/coordinator/attempt.go",
-		Old:  "Sent: a.seenQueued, InitialTTL: g.Lasts,",
-		New:  "Sent: a.seenQueued,",
+		Name: "caller runs on a short grant",
+		File: "internal/coordinator/token.go",
+		Old:  "t.offer.Lasts >= ttl",
+		New:  "t.offer.Lasts > 0",
 
-		Package: coordinator, Run: "TestQueueGrantDeadlineCountsFromLastCheck",
+		Package: coordinator, Run: "TestAcquireFromQueueProtectsPausedHolderForTTL",
 	},
 	{
 		Name: "token enqueued again on every check",
@@ -110,16 +110,16 @@ var queueMutants = []Mutant{
 	{
 		Name: "queue entry outlives its waiter",
 		File: "internal/coordinator/rollback.go",
-		Old:  "Unanswered: r.Unanswered, Place: r.Place,",
-		New:  "Unanswered: r.Unanswered,",
+		Old:  "Token: t.value, Place: t.entry,",
+		New:  "Token: t.value,",
 
 		Package: coordinator, Run: "TestQueueSkipsCancelledAndDeadWaiters",
 	},
 	{
-		Name: "grant to a dead waiter lasts the full TTL",
-		File: "internal/redisstore/queue.go",
-		Old:  "min(r.TTL, grantTTL)",
-		New:  "r.TTL",
+		Name: "grant to an old waiter lasts its whole TTL",
+		File: "lua/lib/grant.lua",
+		Old:  "if not is_new and",
+		New:  "if false and",
 
 		Package: coordinator, Run: "TestQueueSkipsCancelledAndDeadWaiters",
 	},
@@ -150,10 +150,10 @@ var queueMutants = []Mutant{
 	{
 		Name: "granted token enqueued again",
 		File: "internal/coordinator/token.go",
-		Old:  `if err == nil && reply.Token == "" && r.Place != "" {`,
-		New:  "if err != nil && err == nil {",
+		Old:  "\tt.state = stateGranted\n",
+		New:  "\tt.state, t.entry = stateGranted, \"\"\n",
 
-		Package: coordinator, Run: "TestAcquireNeverRequeuesGrantedToken",
+		Package: coordinator, Run: "TestStepTable",
 	},
 	{
 		Name: "fenced waiter dequeued by an unfenced client",
@@ -162,5 +162,165 @@ var queueMutants = []Mutant{
 		New:  "if false then",
 
 		Package: coordinator, Run: "TestFencedWaiterKeepsPosition",
+	},
+	{
+		Name: "new waiter has to claim its grant",
+		File: "lua/lib/grant.lua",
+		Old:  "if not is_new and",
+		New:  "if",
+
+		Package: coordinator, Run: "TestAcquireFromQueueProtectsPausedHolderForTTL",
+	},
+	{
+		Name: "waiter whose clock is ahead counts as new",
+		File: "lua/lib/grant.lua",
+		Old:  "math.abs(now_s - waiter.since)",
+		New:  "now_s - waiter.since",
+
+		Package: coordinator, Run: "TestAcquireClaimsGrantDespiteClockSkew",
+	},
+	{
+		Name: "claim leaves the short TTL",
+		File: "lua/enter.lua",
+		Old:  "  raise_ttl(lock_key, ttl_ms, ARGV.must_write)\n",
+		New:  "",
+
+		Package: coordinator, Run: "TestAcquireFromQueueProtectsPausedHolderForTTL",
+	},
+	{
+		Name: "each silent waiter costs a grant",
+		File: "internal/redisstore/queue.go",
+		Old:  "if r.Overdue {",
+		New:  "if false {",
+
+		Package: coordinator, Run: "TestSilentWaitersCostOneTTLInAll",
+	},
+	{
+		Name: "first waiter leaves silent ones behind it",
+		File: "lua/enter.lua",
+		Old:  "position ~= NOT_QUEUED and position >=",
+		New:  "position > 1 and position >=",
+
+		Package: coordinator, Run: "TestSilentWaitersCostOneTTLInAll",
+	},
+	{
+		Name: "expiry missed after a grant that the waiter did not see",
+		File: "lua/enter.lua",
+		Old:  "overdue_position - 1 then",
+		New:  "overdue_position then",
+
+		Package: coordinator, Run: "TestSilentWaitersCostOneTTLInAll",
+	},
+	{
+		Name: "reset keeps the end of a long queue",
+		File: "lua/lib/waiter.lua",
+		Old:  "  redis.call('DEL', queue_key)\n",
+		New:  "",
+
+		Package: coordinator, Run: "TestSilentWaitersCostOneTTLInAll",
+	},
+	{
+		Name: "reset wakes no waiter",
+		File: "lua/lib/waiter.lua",
+		Old:  "    wake_waiter(head, TRY_MESSAGE .. ' ' .. i * SPACING_MS)\n",
+		New:  "",
+
+		Package: coordinator, Run: "TestQueueKeepsOrderAfterHolderExpires",
+	},
+	{
+		Name: "waiters race for an expired lease",
+		File: "internal/sched/backoff.go",
+		Old:  "remaining+time.Duration(ahead)*delayPerWaiter",
+		New:  "remaining",
+
+		Package: coordinator, Run: "TestQueueKeepsOrderAfterHolderExpires",
+	},
+	{
+		Name: "queue reset at the end of a minimum hold",
+		File: "internal/coordinator/wait.go",
+		Old:  " && !r.Kept",
+		New:  "",
+
+		Package: coordinator, Run: "TestQueueNotResetWhenKeyFreedOnPurpose",
+	},
+	{
+		Name: "queue reset after a release in a fairness window",
+		File: "internal/coordinator/wait.go",
+		Old:  "a.holder.expiry = time.Time{} // it has released",
+		New:  "",
+
+		Package: coordinator, Run: "TestQueueNotResetWhenKeyFreedOnPurpose",
+	},
+	{
+		Name: "queue reset although it has moved",
+		File: "lua/enter.lua",
+		Old:  " and position >= overdue_position - 1",
+		New:  "",
+
+		Package: coordinator, Run: "TestQueueNotResetAfterItMoved",
+	},
+	{
+		Name: "queue entry left behind in a slot migration",
+		File: "internal/redisstore/release.go",
+		Old:  "if r.Place != \"\" && err != nil &&",
+		New:  "if false &&",
+
+		Package: coordinator, Run: "TestRollbackRemovesEntryAfterMigration",
+	},
+	{
+		Name: "grant to a first waiter that has stopped checking",
+		File: "lua/lib/grant.lua",
+		Old:  "if queue_left_ms > 0 and",
+		New:  "if false and",
+
+		Package: coordinator, Run: "TestSilentWaitersCostOneGrantUnderTraffic",
+	},
+	{
+		Name: "any check passes for the first waiter's",
+		File: "lua/enter.lua",
+		Old:  "end\nif position == 1 then",
+		New:  "end\nif true then",
+
+		Package: coordinator, Run: "TestSilentWaitersCostOneGrantUnderTraffic",
+	},
+	{
+		Name: "any new waiter passes for the first",
+		File: "lua/enter.lua",
+		Old:  "entry)\n  if position == 1 then",
+		New:  "entry)\n  if true then",
+
+		Package: coordinator, Run: "TestSilentWaitersCostOneGrantUnderTraffic",
+	},
+	{
+		Name: "first waiter's checks go unrecorded",
+		File: "lua/enter.lua",
+		Old:  "end\nif position == 1 then",
+		New:  "end\nif false then",
+
+		Package: coordinator, Run: "TestQueueNotResetWhenKeyFreedOnPurpose",
+	},
+	{
+		Name: "moving queue taken for a silent one",
+		File: "lua/lib/grant.lua",
+		Old:  "    redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)\n",
+		New:  "",
+
+		Package: coordinator, Run: "TestQueueNotResetWhileItMoves",
+	},
+	{
+		Name: "free permit taken for an expired lease",
+		File: "internal/coordinator/wait.go",
+		Old:  "r.Remaining > time.Millisecond",
+		New:  "r.Remaining > 0",
+
+		Package: coordinator, Run: "TestQueueNotResetBySemaphoreResize",
+	},
+	{
+		Name: "fairness window taken for a lease",
+		File: "internal/coordinator/wait.go",
+		Old:  "r.Holder != \"\" && ",
+		New:  "",
+
+		Package: coordinator, Run: "TestQueueNotResetWhenKeyFreedOnPurpose",
 	},
 }

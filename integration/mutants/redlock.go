@@ -124,8 +124,8 @@ var redlockMutants = []Mutant{
 	{
 		Name: "Redlock reuses a rolled-back token in the next attempt",
 		File: "internal/coordinator/token.go",
-		Old:  "r.Token, r.Resent, a.inDoubt = a.tokenFor(r.Key.Lock), false, lease.InDoubt{}",
-		New:  "r.Resent, a.inDoubt = false, lease.InDoubt{}",
+		Old:  "case outcomeSpent:\n\t\treturn token{},",
+		New:  "case outcomeSpent:\n\t\treturn token{value: t.value},",
 
 		Package: redlock, Run: "TestNoVoteHasATokenThatWasGivenBack",
 	},
@@ -244,8 +244,8 @@ var redlockMutants = []Mutant{
 	{
 		Name: "Redlock waiter stays in a queue that the holder does not serve",
 		File: "redlock/queue.go",
-		Old:  "TokenSpent: true, Deaf: held,",
-		New:  "TokenSpent: true, Deaf: held && false,",
+		Old:  "Deaf: deaf,",
+		New:  "Deaf: deaf && false,",
 
 		Package: redlock, Run: "TestAProcessThatStandsInAnotherLineIsNotStarved",
 	},
@@ -290,5 +290,93 @@ var redlockMutants = []Mutant{
 		},
 
 		Package: redlock, Run: "TestRefusedEnqueueAffectsOnlyItsKey",
+	},
+	{
+		Name: "Redlock queues on a slow node",
+		File: "redlock/survey.go",
+		Old:  "\t\t\trank[i] = -1\n",
+		New:  "\t\t\trank[i] = v.responses[i].reply.waiting\n",
+
+		Package: redlock, Run: "TestContendedRunsAtSpeedOfQuorum/far_node_first",
+	},
+	{
+		Name: "Redlock queue stays on a node that has become slow",
+		File: "redlock/survey.go",
+		Old:  "\t\t\tnodes.add(i)\n\t\t}\n\t}\n\treturn nodes\n}",
+		New:  "\t\t\tnodes.add(i)\n\t\t}\n\t}\n\treturn 0\n}",
+
+		Package: redlock, Run: "TestContendedRunsAtSpeedOfQuorum/first_node_less_far",
+	},
+	{
+		Name: "Redlock queue begins on the first node of the list",
+		File: "redlock/survey.go",
+		Old:  "cmp.Compare(q.ids.names[i], q.ids.names[j])",
+		New:  "0",
+
+		Package: redlock, Run: "TestQueueSharedDespiteOrderAndAddresses",
+	},
+	{
+		Name: "Redlock waiter ignores the others' queue",
+		File: "redlock/survey.go",
+		Old:  "rank[i] = v.responses[i].reply.waiting",
+		New:  "rank[i] = 0",
+
+		Package: redlock, Run: "TestQueueSharedDespiteOrderAndAddresses",
+	},
+	{
+		Name: "slow node decides between competing votes",
+		File: "redlock/vote.go",
+		Old:  " && v.racing()",
+		New:  " && false",
+
+		Package: redlock, Run: "TestContendedRunsAtSpeedOfQuorum/release_reaches_a_node_late",
+	},
+	{
+		Name: "stale key taken for a competing vote",
+		File: "redlock/vote.go",
+		Old:  "return v.req.afterRelease",
+		New:  "return true",
+
+		Package: redlock, Run: "TestAFreeNodeThatIsFarAwayIsWaitedFor",
+	},
+	{
+		Name: "silent waiters stay in a Redlock queue",
+		File: "redlock/op.go",
+		Old:  "Overdue: r.overdue, ",
+		New:  "",
+
+		Package: redlock, Run: "TestSilentWaitersCostOneTTLInAll",
+	},
+	{
+		Name: "one node's refusal makes subscribing unsupported",
+		File: "redlock/subscribe.go",
+		Old:  "errwrap.Hide(all, errors.ErrUnsupported)",
+		New:  "errwrap.Hide(all)",
+
+		Package: redlock, Run: "TestSubscribeUnsupportedOnlyIfAllNodesRefuse",
+	},
+	{
+		Name: "Redlock waiter polls when every queue is refused",
+		File: "redlock/queue.go",
+		Old:  "refusal != nil {",
+		New:  "refusal != nil && false {",
+
+		Package: redlock, Run: "TestAcquireSubscribesToReleasesWhenEveryQueueIsRefused",
+	},
+	{
+		Name: "Redlock waiter keeps heading for a queue that it cannot join",
+		File: "redlock/survey.go",
+		Old:  " && !q.nodes[nodes[0]].noGrants.Has(key.Lock)",
+		New:  "",
+
+		Package: redlock, Run: "TestAcquireLimitsCommandsWhenLongestQueueIsDenied",
+	},
+	{
+		Name: "Redlock queue grants a whole TTL",
+		File: "redlock/op.go",
+		Old:  "min(r.ttl, maxQueuedTTL)",
+		New:  "r.ttl",
+
+		Package: redlock, Run: "TestQueueGrantToSilentWaiterIsShort",
 	},
 }

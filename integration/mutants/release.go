@@ -21,7 +21,7 @@ var releaseMutants = []Mutant{
 	},
 	{
 		Name: "release canceled by a context linked to the lock's",
-		File: "internal/coordinator/retry.go",
+		File: "budget.go",
 		Old:  "if time.Since(began) < selfCancelWindow {",
 		New:  "if time.Since(began) < 0 {",
 
@@ -79,7 +79,7 @@ var releaseMutants = []Mutant{
 	},
 	{
 		Name: "release canceled by the lock's own context",
-		File: "lock.go",
+		File: "budget.go",
 		Old:  "case ctx.Done() != nil && slices.ContainsFunc(all, mayCancelCtx):",
 		New:  "case ctx.Done() != nil && slices.ContainsFunc(all, mayCancelCtx) && detached:",
 
@@ -127,9 +127,9 @@ var releaseMutants = []Mutant{
 	},
 	{
 		Name: "log handler blocks a release whose publish is denied",
-		File: "internal/coordinator/release.go",
-		Old:  "\t\tgo observe.Warn(g.Logger, \"lock: cannot publish releases",
-		New:  "\t\tobserve.Warn(g.Logger, \"lock: cannot publish releases",
+		File: "internal/coordinator/subscribe.go",
+		Old:  "go observe.Warn(",
+		New:  "observe.Warn(",
 
 		Package: clienttest, Run: "TestLogHandlerMayLockBlockOrPanicOnPubSubDenial",
 	},

@@ -364,3 +364,15 @@ func TestAcquireHidesPermanentErrorOfOtherWaiter(t *testing.T) {
 		require.NotContains(t, fmt.Sprint(plain[1].Err), "WRONGTYPE")
 	})
 }
+
+func TestAcquireAnsweredByOwnReplicas(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Replicate(t)
+		l := w.Locker(t, lock.WithMaxWait(time.Second))
+		two := testenv.Wait(t, l.With(lock.WithReplicas(2), lock.WithMaxWait(5*time.Second)), "n")
+		testenv.Release(t, testenv.Acquire(t, l.With(lock.WithReplicas(1)), "n"))
+		require.Less(t, w.Elapsed(), 100*time.Millisecond)
+		<-two.Result
+		require.ErrorIs(t, two.Err, lock.ErrNotReplicated)
+	})
+}

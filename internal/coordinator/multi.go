@@ -137,7 +137,7 @@ func (c *Coordinator) BeginReleases(ctx context.Context, all []*Releaser) {
 	for i, rel := range all {
 		starts[i] = rel.begin()
 		if rel.started = &starts[i]; starts[i].wasHeld && starts[i].reason == lease.ErrReleased {
-			reqs, sent = append(reqs, c.keepRequest(rel.grant)), append(sent, rel.started)
+			reqs, sent = append(reqs, rel.coordinator.keepRequest(rel.grant)), append(sent, rel.started)
 			// This result stands if the store panics.
 			rel.started.hasReply, rel.started.err = true, driver.ErrUnknown
 		}

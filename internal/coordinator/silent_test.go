@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -149,17 +151,18 @@ func queueUp(t *testing.T, w *testenv.World, newLocker constructor, order string
 // order in which they got it.
 func serveAll(t *testing.T, waiters []*testenv.Waiter) (order []int) {
 	t.Helper()
-	served := make(chan int)
+	var all sync.WaitGroup
+	var mu sync.Mutex // guards order
 	for i, waiter := range waiters {
-		go func() {
+		all.Go(func() {
 			lk := <-waiter.Result
-			served <- i
-			_ = lk.Release(t.Context())
-		}()
+			mu.Lock()
+			order = append(order, i)
+			mu.Unlock()
+			assert.NoError(t, lk.Release(t.Context()))
+		})
 	}
-	for range waiters {
-		order = append(order, <-served)
-	}
+	all.Wait()
 	return order
 }
 
@@ -202,23 +205,40 @@ func TestSilentWaitersCostOneTTLInAll(t *testing.T) {
 	}
 }
 
-// No live waiter is there to see a grant expire.
-func TestSilentWaitersCostTryAcquireOneGrant(t *testing.T) {
-	onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
-		l := newLocker(redistest.MiniClient(t, w.Mini))
-		lk := testenv.Acquire(t, l, "n")
-		_, cancelSilent := queueUp(t, w, newLocker, "ssssssss", testenv.TTL)
-		time.Sleep(oldAge)
-		w.Proxy.Silence()
-		testenv.Release(t, lk)
-		time.Sleep(given + time.Millisecond)
-		for range 8 {
-			lk, err := l.TryAcquire(t.Context(), "n")
-			require.NoError(t, err)
-			testenv.Release(t, lk)
-		}
-		cancelSilent()
-	})
+// Other callers take the lock after each expiry, before a waiter sees it free.
+func TestSilentWaitersCostOneGrantUnderTraffic(t *testing.T) {
+	nothing := func(context.Context) error { return nil }
+	for name, c := range map[string]struct {
+		order string
+		try   bool
+		pause time.Duration
+	}{
+		"only TryDo":               {strings.Repeat("s", 10), true, 23 * time.Millisecond},
+		"TryDo and a waiter":       {strings.Repeat("s", 30) + "l", true, 23 * time.Millisecond},
+		"callers that wait little": {strings.Repeat("s", 10), false, 300 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
+				l := newLocker(redistest.MiniClient(t, w.Mini), lock.WithMaxWait(100*time.Millisecond))
+				lk := testenv.Acquire(t, l, "n")
+				live, cancelSilent := queueUp(t, w, newLocker, c.order, testenv.TTL)
+				time.Sleep(oldAge + 100*time.Millisecond)
+				w.Proxy.Silence()
+				testenv.Release(t, lk)
+				start, do := time.Now(), l.Do
+				if c.try {
+					do = l.TryDo
+				}
+				for do(t.Context(), "n", nothing) != nil && (live == nil || !live[0].Served()) {
+					time.Sleep(c.pause)
+				}
+				serveAll(t, live)
+				require.NoError(t, do(t.Context(), "n", nothing))
+				require.LessOrEqual(t, time.Since(start), given+atCheck)
+				cancelSilent()
+			})
+		})
+	}
 }
 
 func TestQueueKeepsOrderAfterHolderExpires(t *testing.T) {
@@ -242,8 +262,9 @@ func TestQueueNotResetWhenKeyFreedOnPurpose(t *testing.T) {
 		"minimum hold":    {[]lock.Option{lock.WithMinHold(time.Second)}, 0, 100 * time.Millisecond},
 		"fairness window": {nil, 1970 * time.Millisecond, 100 * time.Millisecond},
 		"window, short TTL": {
-			[]lock.Option{lock.WithTTL(30 * time.Millisecond)}, 1961 * time.Millisecond, 0,
+			[]lock.Option{lock.WithTTL(45 * time.Millisecond)}, 1961 * time.Millisecond, 30 * time.Millisecond,
 		},
+		"long section": {nil, 15 * time.Second, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
@@ -279,5 +300,43 @@ func TestQueueNotResetAfterItMoved(t *testing.T) {
 		checks.Off()
 		require.Equal(t, []int{0, 1, 2}, serveAll(t, append(ahead[2:], last)))
 		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
+	})
+}
+
+// Each waiter is served before it has been first for a check interval.
+func TestQueueNotResetWhileItMoves(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Direct(t), "n")
+		waiters, _ := queueUp(t, w, lock.New, strings.Repeat("l", 9), testenv.TTL)
+		entries := testenv.Must(w.Mini.List("queue:{lock:n}"))
+		for i, next := range waiters[:8] {
+			if i == 1 {
+				w.Mini.SetTTL("queue:{lock:n}", 8700*time.Millisecond) // as if nobody had checked since
+			}
+			time.Sleep(50 * time.Millisecond)
+			testenv.Release(t, lk)
+			lk = next.Lock(t)
+		}
+		require.Equal(t, entries[8:], testenv.Must(w.Mini.List("queue:{lock:n}")))
+		testenv.Release(t, lk)
+		serveAll(t, waiters[8:])
+	})
+}
+
+func TestQueueNotResetBySemaphoreResize(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		newLocker := func(rdb redis.UniversalClient, opts ...lock.Option) *lock.Locker {
+			return semaphore.New(rdb, 1, opts...)
+		}
+		l := newLocker(w.Client)
+		lk := testenv.Acquire(t, l, "n")
+		waiters, _ := queueUp(t, w, newLocker, "llllllll", testenv.TTL)
+		_, queue := schema.LockAndQueueKeys("semaphore:", "n")
+		entries := testenv.Must(w.Mini.List(queue))
+		require.NoError(t, semaphore.Resize(t.Context(), w.Client, l.Key("n"), 5))
+		time.Sleep(atCheck)
+		require.Equal(t, entries[4:], testenv.Must(w.Mini.List(queue)))
+		testenv.Release(t, lk)
+		serveAll(t, waiters)
 	})
 }

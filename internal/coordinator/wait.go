@@ -30,15 +30,12 @@ type holderInfo struct {
 	ahead   int       // waiters ahead of this one when expiry was read
 }
 
-// record adds a failed try. One that finds no holder, as in a fairness window,
-// leaves the expiry as it was.
+// record adds a failed try. A store may report a millisecond to mean "try again".
 func (h *holderInfo) record(r *result) {
 	h.changed, h.id = r.Holder != h.id, r.Holder
-	if r.Holder == "" {
-		return
-	}
 	h.expiry, h.ahead = time.Time{}, r.Ahead
-	if r.outcome == outcomeQueued && r.Remaining > 0 && !r.Deaf && !r.Kept {
+	releases := r.Holder != "" && !r.Deaf && !r.Kept
+	if r.outcome == outcomeQueued && releases && r.Remaining > time.Millisecond {
 		h.expiry = r.sent.Time.Add(r.Remaining)
 	}
 }

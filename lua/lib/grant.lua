@@ -65,14 +65,23 @@ local function grant(lock_key, counter_key, waiter, command)
 end
 
 -- Grants the lock to the first subscribed waiter, and drops the entries before
--- it. Returns the outcome and, with GRANTED, the new holder's token.
+-- it. Returns the outcome and, with GRANTED, the new holder's token. If the first
+-- waiter has stopped checking, it resets the queue instead.
 --
 -- head is the entry that the caller has popped, or false if the queue is empty.
 -- An entry with own_token ends the search without a grant: the caller takes the
 -- lock itself. counter_key and own_token may be nil.
 local function grant_next(lock_key, queue_key, counter_key, head, own_token)
+  local MAX_SILENCE_MS = 1500 -- over two of its check intervals; under a short grant
+
+  local queue_left_ms = head and redis.call('PTTL', queue_key) or 0
+  if queue_left_ms > 0 and QUEUE_TTL_MS - queue_left_ms > MAX_SILENCE_MS then
+    reset_queue(queue_key, head)
+    return NOBODY_AHEAD
+  end
   while head do
     local waiter = parse_entry(head)
+    redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
     if waiter.token == own_token then
       return NOBODY_AHEAD
     end

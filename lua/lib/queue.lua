@@ -9,6 +9,8 @@
 --   length       of owner, which is the text of WithOwner
 --   channel      where the waiter receives messages
 
+-- The queue's TTL starts again whenever its first waiter checks or is granted the
+-- lock. So it also tells for how long the front of the queue has been silent.
 local QUEUE_TTL_MS = '10000' -- a string, which Redis need not format
 
 -- Puts a popped entry back. Popping the last entry deletes the list, so the TTL

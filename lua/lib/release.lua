@@ -11,14 +11,6 @@
 -- The other parameters and the reply are those of pass.lua.
 local function release_to_queue(lock_key, queue_key, counter_key, head, channel, message, unaware)
   local REPLY_GRANTED = -1
-  local MAX_SILENCE_MS = 1500 -- over two check intervals, and less than a short grant
-
-  -- Every check resets the queue's TTL, which so tells if all waiters are silent.
-  local queue_left_ms = head and redis.call('PTTL', queue_key) or 0
-  if queue_left_ms > 0 and QUEUE_TTL_MS - queue_left_ms > MAX_SILENCE_MS then
-    reset_queue(queue_key, head)
-    head = false
-  end
 
   local window_ms = (head or unaware ~= '') and fairness_window_ms(unaware) or 0
   if window_ms > 0 then

@@ -14,7 +14,8 @@ const (
 	perPlace   = 2 * time.Millisecond    // how much longer it is for each before it
 	mostPause  = 5 * time.Second         // up to this
 	inFront    = 10                      // who sees to it that the lock of a holder who has died goes on
-	givenFor   = 1600 * time.Millisecond // how long a lock is given to the next in line, who may be dead, until a renewal
+	givenFor   = 1600 * time.Millisecond // how long a lock is given to the next in line, who may be dead, until it claims the rest
+	newFor     = 2 * time.Second         // how long a waiter is given its whole TTL instead
 	hearsFor   = time.Second             // how long a subscription outlives its use
 	openEvery  = 2 * time.Second         // how often a lock with a line is left free, for clients of other libraries,
 	openFor    = 40 * time.Millisecond   // and how long
@@ -114,7 +115,11 @@ func (r *run) serve(n *name) {
 		r.after(left, func() { r.send(Look, n, func() { r.serve(n) }, func() {}) })
 		return
 	}
-	p, lasts := n.line[0], min(givenFor, r.TTL)
+	p, lasts := n.line[0], r.TTL
+	renewal := p.seen + lasts/3
+	if r.now-p.since >= newFor && lasts > givenFor {
+		lasts, renewal = givenFor, r.now // a renewal stands in for the claim
+	}
 	n.line = n.line[1:]
 	grant := n.grant(r.now + lasts)
 	if r.dice.Float64() < r.DieInLine {
@@ -122,7 +127,7 @@ func (r *run) serve(n *name) {
 		r.rest(p)
 		return
 	}
-	r.after(r.Trip/2+r.Wake, func() { r.work(p, grant, p.seen+lasts/3) })
+	r.after(r.Trip/2+r.Wake, func() { r.work(p, grant, renewal) })
 }
 
 func (n *name) grant(until time.Duration) int {
