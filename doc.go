@@ -54,9 +54,9 @@
 // The goroutines of a Locker wait in a local queue, whose head joins a queue in
 // Redis. The release script grants the lock to the first queued process and
 // notifies it by pub/sub. Waiters also recheck periodically, because expiry and
-// other libraries send no notification. A holder that waited has its whole TTL,
-// like any other. Waiters that go silent together delay the rest by one TTL and
-// one check interval in all.
+// other libraries send no notification. A key granted from the queue has its
+// whole TTL before the caller runs. Waiters that go silent together normally
+// delay the rest by at most one TTL and one recheck in all.
 //
 // The order is not strictly first come, first served. A release may hand the
 // lease to a local waiter without contacting Redis (a handoff, see

@@ -114,7 +114,7 @@ func (l *Locker) With(opts ...Option) *Locker {
 //   - [ErrHeld] if the lock was still held when the wait ended;
 //   - [ErrGracePeriod] or [ErrNotReplicated] if that prevented the grant;
 //   - ctx's error if ctx ended the wait;
-//   - [ErrUnknown] if the last command got no reply in good time;
+//   - [ErrUnknown] if the last command got no reply, or that was overdue;
 //   - [ErrReentrant], at once, if ctx belongs to a holder of this lock;
 //   - otherwise the client's error: Redis was unreachable or refused the
 //     command.

@@ -138,7 +138,7 @@ func WithLogger(logger *slog.Logger) Option {
 // limit.
 //
 // One full attempt is always made, so a free lock is granted however short d
-// is. The same goes for claiming a lock that was granted just in time. If Redis
+// is. So is one to confirm a lock that is granted just before d ends. If Redis
 // does not reply, that attempt adds up to a second. Use a context deadline for
 // an exact limit.
 func WithMaxWait(d time.Duration) Option {

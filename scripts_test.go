@@ -449,6 +449,25 @@ func TestReleasePublishesOnlyFinalGrant(t *testing.T) {
 	}
 }
 
+// A replica may lag behind a grant, whose deadline counts from the last check.
+func TestEnterRefusedByReplica(t *testing.T) {
+	t.Parallel()
+	ctx, primary := t.Context(), redistest.Start(t, redistest.Redis7)
+	follower, admin := replica(t, primary), primary.Client(t)
+	key := driver.Key{Lock: "lock:n", Queue: "queue"}
+	entries := []string{"first 1000 0  0 0 channel", "second 1000 0  0 0 channel"}
+	require.NoError(t, admin.Set(ctx, key.Lock, "holder", time.Hour).Err())
+	require.NoError(t, admin.RPush(ctx, key.Queue, entries).Err())
+	rdb := follower.Client(t)
+	require.Eventually(t, func() bool { return rdb.LLen(ctx, key.Queue).Val() == 2 }, time.Minute, 5*time.Millisecond)
+	for _, entry := range append(entries, "lost 1000 0  0 0 channel") {
+		_, err := lock.NewStore(rdb).Acquire(ctx, driver.AcquireRequest{
+			Key: key, Token: strings.Fields(entry)[0], TTL: time.Second, Wait: true, Place: entry,
+		})
+		require.ErrorContains(t, err, "READONLY", entry)
+	}
+}
+
 // A holder that passes for another library's makes its waiters poll.
 func TestEnterClassifiesHolder(t *testing.T) {
 	const token = "0b9d3c52-7a41-8e06-9f2d-5c8e1a7b4d30"

@@ -71,6 +71,7 @@ end
 --@include lib/counter.lua
 --@include lib/fairness.lua
 --@include lib/grant.lua
+--@include lib/replica.lua
 --@include lib/ttl.lua
 --@include lib/waiter.lua
 
@@ -116,8 +117,16 @@ if attempt == 'new' then
     position = enqueue(queue_key, entry)
   end
 end
+
+-- Either branch fails on a replica, which may still list an entry that the
+-- primary has granted. The grant's deadline must not count from such a check.
 if position == 1 then
   redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
+else
+  local refusal = replica_error(lock_key, value)
+  if refusal then
+    return refusal
+  end
 end
 
 -- A free lock goes to the first waiter, which may be the caller.
@@ -131,10 +140,9 @@ if not value then
   -- each would cost a grant. So the caller, which is alive, becomes the first.
   if overdue_position > 0 and position ~= NOT_QUEUED and position >= overdue_position - 1 then
     redis.call('LREM', queue_key, 1, entry)
-    reset_queue(queue_key, redis.call('LPOP', queue_key))
+    reset_queue(queue_key)
   end
-  local head = redis.call('LPOP', queue_key)
-  local outcome, granted_token = grant_next(lock_key, queue_key, counter_key, head, token)
+  local outcome, granted_token = grant_next(lock_key, queue_key, counter_key, token)
   if outcome == NEED_COUNTER then
     if attempt == 'new' then
       redis.call('LREM', queue_key, -1, entry) -- the repeat enqueues it again

@@ -38,8 +38,8 @@ end
 
 --@include lib/publish.lua
 
-local head = may_release and redis.call('LPOP', queue_key)
-if may_release and not head and unaware == '' then
+local queued = may_release and redis.call('LLEN', queue_key) > 0
+if may_release and not queued and unaware == '' then
   redis.call('DEL', lock_key)
   return announce_release(channel, message)
 end
@@ -48,9 +48,15 @@ end
 --@include lib/replica.lua
 
 if may_release then
-  return release_to_queue(lock_key, queue_key, counter_key, head, channel, message, unaware)
+  return release_to_queue(lock_key, queue_key, counter_key, queued, channel, message, unaware)
 end
-if entry ~= '' and redis.call('LREM', queue_key, 1, entry) == 1 then
-  return 1
+if entry ~= '' then
+  local was_first = redis.call('LPOS', queue_key, entry, 'MAXLEN', 1)
+  if redis.call('LREM', queue_key, 1, entry) == 1 then
+    if was_first then
+      redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
+    end
+    return 1
+  end
 end
 return replica_error(lock_key, value) or 0

@@ -28,9 +28,9 @@ local NO_UNAWARE_CLIENTS = ''
 local function release_one(lock_key, queue_key, counter_key, token, channel, message)
   local value = redis.call('GET', lock_key)
   if is_held_by(value, token) or has_mark(value, token, MARK_BROKEN) then
-    local head = redis.call('LPOP', queue_key)
+    local queued = redis.call('LLEN', queue_key) > 0
     return release_to_queue(
-      lock_key, queue_key, counter_key, head, channel, message, NO_UNAWARE_CLIENTS)
+      lock_key, queue_key, counter_key, queued, channel, message, NO_UNAWARE_CLIENTS)
   end
   return replica_error(lock_key, value) or 0
 end

@@ -174,7 +174,7 @@ proctype client(byte x; byte last) {
 		printf("%d  %c: once sends acquire, token %d\n", instant, NAME(x), c[x].token);
 		ask(x, ACQUIRE) }
 
-	/* attempt.handleReply: granted, but only before the deadline (the code wants a quarter of the TTL); else errLate */
+	/* decode: granted, but only before the deadline (the code wants a quarter of the TTL); else errLate */
 	:: d_step { c[x].asked == ACQUIRE && (c[x].answer == granted || c[x].answer == own) ->
 		c[x].left = rest(x); f = c[x].answerFence; i = (c[x].answer == granted && x == A -> f + 1 : 0);
 #ifdef FENCE_BEFORE_SET

@@ -35,8 +35,8 @@
 // process that cannot reach that node acquires about once a second.
 //
 // A waiter joins the longest queue on a node that is about as fast as the quorum.
-// A new queue begins where the process last found one, at first on the node with
-// the lowest address. Processes that know the nodes by different addresses may
+// A new queue begins where the process last found one, or else on the node whose
+// address sorts first. Processes that know the nodes by different addresses may
 // need a second or two to agree on one.
 //
 // # Votes

@@ -66,6 +66,7 @@ func TestContendedRunsAtSpeedOfQuorum(t *testing.T) {
 		"first node less far":         {latencies: latencies{far / 5, near, near}},
 		"release reaches a node late": {latencies: latencies{near / 2, near * 3 / 2, far}},
 		"first node becomes far":      {latencies: latencies{far, near, near}, before: latencies{near, near, near}},
+		"first node becomes less far": {latencies: latencies{far / 5, near, near}, before: latencies{near, near, near}},
 		"different orders":            {latencies: latencies{near, near, near}, rotated: true},
 		"different orders, far node":  {latencies: latencies{far, near, near}, rotated: true},
 		"different addresses": {

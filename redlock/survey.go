@@ -12,8 +12,8 @@ import (
 // The waiters of a key should all queue on one node, and not on a slow one. So a
 // waiter surveys the nodes, and joins the longest queue among those that are about
 // as fast as the quorum. If all are empty, it takes the node where it last found
-// waiters for any key, or else the lowest address, which does not depend on the
-// order of its list. Queues that still begin on different nodes merge, because a
+// waiters for any key, or else the address that sorts first, whatever the order
+// of its list. Queues that still begin on different nodes merge, because a
 // process surveys again while it keeps waiting.
 
 const (

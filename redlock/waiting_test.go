@@ -52,17 +52,18 @@ func TestAcquireFromQueueSetsWholeTTLOnEveryNode(t *testing.T) {
 func TestSilentWaitersCostOneTTLInAll(t *testing.T) {
 	const ttl, checkInterval = 2 * time.Second, 700 * time.Millisecond
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		time.Sleep(100 * time.Millisecond) // the lease will end outside a fairness window
 		testenv.Acquire(t, w.locker(t, lock.WithTTL(ttl)), "n")
+		first := testenv.Wait(t, w.direct(t), "n")
 		for range 8 {
 			testenv.Wait(t, w.locker(t, lock.WithTTL(ttl)), "n")
 		}
-		live := testenv.Wait(t, w.direct(t), "n")
+		last := testenv.Wait(t, w.direct(t), "n")
 		start := time.Now()
 		w.silence(t)
-		lk := live.Lock(t)
+		serve(t, first, last)
 		require.LessOrEqual(t, time.Since(start), ttl+checkInterval)
 		require.Zero(t, w.inLine(0, "n"), "no release may grant the queue node to a silent waiter")
-		testenv.Release(t, lk)
 	})
 }
 

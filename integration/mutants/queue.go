@@ -126,7 +126,7 @@ var queueMutants = []Mutant{
 	{
 		Name: "no fairness window for polling clients",
 		File: "lua/lib/release.lua",
-		Old:  "window_ms = (head or unaware ~= '') and fairness_window_ms(unaware) or 0",
+		Old:  "window_ms = (queued or unaware ~= '') and fairness_window_ms(unaware) or 0",
 		New:  "window_ms = 0",
 
 		Package: coordinator, Run: "TestFairnessWindowAdmitsPollingClient",
@@ -217,7 +217,7 @@ var queueMutants = []Mutant{
 		Old:  "  redis.call('DEL', queue_key)\n",
 		New:  "",
 
-		Package: coordinator, Run: "TestSilentWaitersCostOneTTLInAll",
+		Package: coordinator, Run: "TestQueueResetDropsMoreThanItWakes",
 	},
 	{
 		Name: "reset wakes no waiter",
@@ -239,14 +239,6 @@ var queueMutants = []Mutant{
 		Name: "queue reset at the end of a minimum hold",
 		File: "internal/coordinator/wait.go",
 		Old:  " && !r.Kept",
-		New:  "",
-
-		Package: coordinator, Run: "TestQueueNotResetWhenKeyFreedOnPurpose",
-	},
-	{
-		Name: "queue reset after a release in a fairness window",
-		File: "internal/coordinator/wait.go",
-		Old:  "a.holder.expiry = time.Time{} // it has released",
 		New:  "",
 
 		Package: coordinator, Run: "TestQueueNotResetWhenKeyFreedOnPurpose",
@@ -278,8 +270,8 @@ var queueMutants = []Mutant{
 	{
 		Name: "any check passes for the first waiter's",
 		File: "lua/enter.lua",
-		Old:  "end\nif position == 1 then",
-		New:  "end\nif true then",
+		Old:  "check.\nif position == 1 then",
+		New:  "check.\nif true then",
 
 		Package: coordinator, Run: "TestSilentWaitersCostOneGrantUnderTraffic",
 	},
@@ -294,8 +286,8 @@ var queueMutants = []Mutant{
 	{
 		Name: "first waiter's checks go unrecorded",
 		File: "lua/enter.lua",
-		Old:  "end\nif position == 1 then",
-		New:  "end\nif false then",
+		Old:  "check.\nif position == 1 then",
+		New:  "check.\nif false then",
 
 		Package: coordinator, Run: "TestQueueNotResetWhenKeyFreedOnPurpose",
 	},
@@ -322,5 +314,21 @@ var queueMutants = []Mutant{
 		New:  "",
 
 		Package: coordinator, Run: "TestQueueNotResetWhenKeyFreedOnPurpose",
+	},
+	{
+		Name: "queue reset because its first waiters gave up",
+		File: "lua/pass.lua",
+		Old:  "if was_first then",
+		New:  "if false then",
+
+		Package: coordinator, Run: "TestQueueNotResetWhileWaitersLeave",
+	},
+	{
+		Name: "replica confirms a queue entry",
+		File: "lua/enter.lua",
+		Old:  "if refusal then",
+		New:  "if false then",
+
+		Package: root, Run: "TestEnterRefusedByReplica",
 	},
 }

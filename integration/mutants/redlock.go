@@ -305,7 +305,7 @@ var redlockMutants = []Mutant{
 		Old:  "\t\t\tnodes.add(i)\n\t\t}\n\t}\n\treturn nodes\n}",
 		New:  "\t\t\tnodes.add(i)\n\t\t}\n\t}\n\treturn 0\n}",
 
-		Package: redlock, Run: "TestContendedRunsAtSpeedOfQuorum/first_node_less_far",
+		Package: redlock, Run: "TestContendedRunsAtSpeedOfQuorum/first_node_becomes_less_far",
 	},
 	{
 		Name: "Redlock queue begins on the first node of the list",

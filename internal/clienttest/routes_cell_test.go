@@ -20,8 +20,7 @@ import (
 	"github.com/lock/lock/locktest"
 )
 
-// routeSlack bounds what should happen promptly: a grant once the name is free,
-// and the first renewal of a grant from the queue.
+// routeSlack bounds what should happen promptly: a grant once the name is free.
 const routeSlack = 25 * time.Millisecond
 
 // leaseTerms must be equal on both sides for a local handoff.

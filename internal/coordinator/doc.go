@@ -26,8 +26,8 @@
 //
 // # The token
 //
-// Each reply is decoded once into an outcome (outcome.go). token.step maps a
-// state and an outcome to the next state (token.go):
+// Each reply is decoded once into an outcome (outcome.go, and package driver for
+// the reply's fields). token.step maps a state and an outcome to the next state:
 //
 //	         held               queued            offered
 //	unsent --------> unqueued --------> queued ------------> offered
@@ -43,8 +43,8 @@
 // still do so, and the next finds out by resending the token. What remains in
 // doubt when a token is given up is rolled back in the background (rollback.go).
 //
-// No caller runs on less than its TTL. An offer is accepted without a command
-// only if it is for the whole TTL; otherwise a try claims it (attempt.mustClaim).
+// An offer is a grant message that is not yet accepted. Unless it is for the
+// whole TTL, a try claims it before the caller runs (attempt.mustClaim).
 //
 // # Releasing
 //

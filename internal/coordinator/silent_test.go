@@ -173,15 +173,15 @@ func TestSilentWaitersCostOneTTLInAll(t *testing.T) {
 		silentHolder bool
 		want         time.Duration // besides one check interval
 	}{
-		"with the holder":       {"ssssssssl", 2 * time.Second, 0, true, 2 * time.Second},
-		"old, with the holder":  {"ssssssssl", 2 * time.Second, 3 * time.Second, true, 2 * time.Second},
-		"new":                   {"ssssssssssl", 2 * time.Second, 0, false, 2 * time.Second},
-		"old":                   {"ssssssssssl", 30 * time.Second, 3 * time.Second, false, given},
-		"between live ones":     {"slslslsl", 30 * time.Second, 3 * time.Second, false, given},
-		"behind the first":      {"lslssl", 2 * time.Second, 0, true, 2 * time.Second},
-		"TTL below the checks":  {"ssssssssssssl", 200 * time.Millisecond, 0, false, 200 * time.Millisecond},
-		"expiry in a window":    {"ssssl", 1980 * time.Millisecond, 0, false, 2 * time.Second},
-		"more than those woken": {strings.Repeat("s", 110) + "lsl", 3 * time.Second, 0, false, 3300 * time.Millisecond},
+		"with the holder":      {"ssssssssl", 2 * time.Second, 0, true, 2 * time.Second},
+		"old, with the holder": {"ssssssssl", 2 * time.Second, 3 * time.Second, true, 2 * time.Second},
+		"new":                  {"ssssssssssl", 2 * time.Second, 0, false, 2 * time.Second},
+		"old":                  {"ssssssssssl", 30 * time.Second, 3 * time.Second, false, given},
+		"between live ones":    {"slslslsl", 30 * time.Second, 3 * time.Second, false, given},
+		"behind the first":     {"lslssl", 2 * time.Second, 0, true, 2 * time.Second},
+		"TTL below the checks": {"ssssssssssssl", 200 * time.Millisecond, 0, false, 200 * time.Millisecond},
+		"expiry in a window":   {"ssssl", 1980 * time.Millisecond, 0, false, 2 * time.Second},
+		"far back":             {strings.Repeat("s", 60) + "lsl", 3 * time.Second, 0, false, 3100 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
@@ -214,6 +214,7 @@ func TestSilentWaitersCostOneGrantUnderTraffic(t *testing.T) {
 		pause time.Duration
 	}{
 		"only TryDo":               {strings.Repeat("s", 10), true, 23 * time.Millisecond},
+		"only TryDo, two silent":   {"ss", true, 23 * time.Millisecond},
 		"TryDo and a waiter":       {strings.Repeat("s", 30) + "l", true, 23 * time.Millisecond},
 		"callers that wait little": {strings.Repeat("s", 10), false, 300 * time.Millisecond},
 	} {
@@ -338,5 +339,36 @@ func TestQueueNotResetBySemaphoreResize(t *testing.T) {
 		require.Equal(t, entries[4:], testenv.Must(w.Mini.List(queue)))
 		testenv.Release(t, lk)
 		serveAll(t, waiters)
+	})
+}
+
+// Each waiter gives up before its first check.
+func TestQueueNotResetWhileWaitersLeave(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Direct(t), "n")
+		first := testenv.Wait(t, w.Direct(t), "n")
+		for range 12 {
+			next := testenv.Wait(t, w.Direct(t), "n")
+			time.Sleep(200 * time.Millisecond)
+			first.Cancel()
+			first = next
+		}
+		synctest.Wait()
+		start := time.Now()
+		testenv.Release(t, lk)
+		testenv.Release(t, first.Lock(t))
+		require.Zero(t, time.Since(start), "granted, rather than told to queue again")
+	})
+}
+
+func TestQueueResetDropsMoreThanItWakes(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Direct(t), "n")
+		for i := range 150 {
+			testenv.Must(w.Mini.Push("queue:{lock:n}", fmt.Sprintf("token%d 1600 0  0 0 channel", i)))
+		}
+		w.Mini.SetTTL("queue:{lock:n}", 8*time.Second) // last checked two seconds ago
+		testenv.Release(t, lk)
+		require.Empty(t, w.Mini.Keys())
 	})
 }

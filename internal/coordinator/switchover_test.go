@@ -140,7 +140,7 @@ func TestAcquireConfirmsGrantNotMarkedFinal(t *testing.T) {
 		key, queue := schema.LockAndQueueKeys("", "n")
 		const other = "00000000-0000-8000-8000-000000000000"
 		require.NoError(t, w.Mini.Set(key, other))
-		waiter := testenv.Wait(t, w.Locker(t), "n")
+		waiter := testenv.Wait(t, w.Locker(t, lock.WithTTL(given)), "n")
 		for _, revoked := range []bool{true, false} {
 			token, channel := queueHead(t, w.Mini)
 			w.Mini.Del(queue)

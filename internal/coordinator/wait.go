@@ -165,7 +165,6 @@ func (a *attempt) sleep(ctx context.Context) bool {
 		a.errs.own, a.errs.shared = nil, nil // the lock is no longer held by another
 	case <-a.sub.woken:
 		a.nextTry = time.Time{}
-		a.holder.expiry = time.Time{} // it has released
 		a.contention.yields = 0
 	case <-t.C:
 	case <-ctx.Done():

@@ -68,17 +68,19 @@ end
 -- it. Returns the outcome and, with GRANTED, the new holder's token. If the first
 -- waiter has stopped checking, it resets the queue instead.
 --
--- head is the entry that the caller has popped, or false if the queue is empty.
 -- An entry with own_token ends the search without a grant: the caller takes the
 -- lock itself. counter_key and own_token may be nil.
-local function grant_next(lock_key, queue_key, counter_key, head, own_token)
-  local MAX_SILENCE_MS = 1500 -- over two of its check intervals; under a short grant
+local function grant_next(lock_key, queue_key, counter_key, own_token)
+  -- Over two check intervals at the front, and less than a short grant. A waiter
+  -- that has just come from far back may be slower, and then has to queue again.
+  local MAX_SILENCE_MS = 1500
 
-  local queue_left_ms = head and redis.call('PTTL', queue_key) or 0
+  local queue_left_ms = redis.call('PTTL', queue_key)
   if queue_left_ms > 0 and QUEUE_TTL_MS - queue_left_ms > MAX_SILENCE_MS then
-    reset_queue(queue_key, head)
+    reset_queue(queue_key)
     return NOBODY_AHEAD
   end
+  local head = redis.call('LPOP', queue_key)
   while head do
     local waiter = parse_entry(head)
     redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)

@@ -5,12 +5,12 @@
 --   ttl          the waiter's, in ms; a grant may be shorter (see grant.lua)
 --   fence count  how many fences to reserve; 0 without fencing
 --   fence mode   "counter", "clock" or ""
---   since        when the wait began, in seconds since 1970
+--   since        when the entry was made, in seconds since 1970
 --   length       of owner, which is the text of WithOwner
 --   channel      where the waiter receives messages
 
--- The queue's TTL starts again whenever its first waiter checks or is granted the
--- lock. So it also tells for how long the front of the queue has been silent.
+-- The queue's TTL starts again whenever its first waiter checks, leaves, is
+-- granted the lock or is put back. So it tells how long the front has been silent.
 local QUEUE_TTL_MS = '10000' -- a string, which Redis need not format
 
 -- Puts a popped entry back. Popping the last entry deletes the list, so the TTL

@@ -7,13 +7,14 @@
 -- Releases a lock whose token the caller has checked, and grants it to the next
 -- waiter unless a fairness window is open.
 --
--- head is the entry that the caller has popped, or false if the queue is empty.
--- The other parameters and the reply are those of pass.lua.
-local function release_to_queue(lock_key, queue_key, counter_key, head, channel, message, unaware)
+-- queued says whether the queue has entries. The other parameters and the reply
+-- are those of pass.lua.
+local function release_to_queue(lock_key, queue_key, counter_key, queued, channel, message, unaware)
   local REPLY_GRANTED = -1
 
-  local window_ms = (head or unaware ~= '') and fairness_window_ms(unaware) or 0
+  local window_ms = (queued or unaware ~= '') and fairness_window_ms(unaware) or 0
   if window_ms > 0 then
+    local head = redis.call('LPOP', queue_key)
     if head then
       restore_head(queue_key, head)
       wake_waiter(head, TRY_MESSAGE .. ' ' .. window_ms)
@@ -23,7 +24,7 @@ local function release_to_queue(lock_key, queue_key, counter_key, head, channel,
     return -1 - window_ms
   end
 
-  local outcome = grant_next(lock_key, queue_key, counter_key, head)
+  local outcome = grant_next(lock_key, queue_key, counter_key)
   if outcome == GRANTED then
     return REPLY_GRANTED
   elseif outcome == NEED_COUNTER then

@@ -60,16 +60,16 @@ end
 
 -- Drops all entries, and with them any number of silent waiters. Live waiters
 -- queue again: those at the front are woken in their order, and the others
--- notice at their next check. head is an entry that the caller has popped.
-local function reset_queue(queue_key, head)
+-- notice at their next check.
+local function reset_queue(queue_key)
   local MAX_WOKEN, SPACING_MS = 100, 2
 
   for i = 1, MAX_WOKEN do
+    local head = redis.call('LPOP', queue_key)
     if not head then
       return
     end
     wake_waiter(head, TRY_MESSAGE .. ' ' .. i * SPACING_MS)
-    head = redis.call('LPOP', queue_key)
   end
   redis.call('DEL', queue_key)
 end
