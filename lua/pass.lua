@@ -44,6 +44,7 @@ if may_release and not queued and unaware == '' then
   return announce_release(channel, message)
 end
 
+--@include lib/queue.lua
 --@include lib/release.lua
 --@include lib/replica.lua
 
