@@ -200,8 +200,8 @@ func TestWhoseTurnItIsButFindsTheLockHeldIsToldOfItsRelease(t *testing.T) {
 	}
 }
 
-// One process does not reach the queue's node, so it stands in line at the second. That is as for a client that only asks now and then: it
-// gets in about once a second, and does not hold up those who stand in the line of all others.
+// One process cannot reach the queue's node, so it queues on the second. Like a
+// client that polls, it acquires about once a second, and does not delay the others.
 func TestAProcessThatStandsInAnotherLineIsNotStarved(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		w.proxies[0].RefuseAll()

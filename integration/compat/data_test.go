@@ -164,7 +164,7 @@ func acquireWholeTTL(t *testing.T, a, b version) {
 	await(t, "the whole TTL", whole)
 }
 
-// This version resets the queue, in which a release's waiters are frozen or live.
+// This version gets past a release's frozen waiters, and one that resumes is served.
 func acquireBehindFrozen(t *testing.T, a, b version) {
 	this, release := a, b
 	if b.name == current {
@@ -172,16 +172,15 @@ func acquireBehindFrozen(t *testing.T, a, b version) {
 	}
 	holder := a.start(t, config{})
 	holder.do("Acquire")
-	frozen := []*process{enqueue(t, release, holder, 1)}
+	frozen := enqueue(t, release, holder, 1)
 	first := enqueue(t, this, holder, 2)
-	frozen = append(frozen, enqueue(t, release, holder, 3))
-	second := enqueue(t, release, holder, 4)
-	for _, p := range frozen {
-		require.NoError(t, p.os.Signal(syscall.SIGSTOP))
-	}
+	second := enqueue(t, release, holder, 3)
+	require.NoError(t, frozen.os.Signal(syscall.SIGSTOP))
+	require.NoError(t, second.os.Signal(syscall.SIGSTOP))
 	holder.do("Release")
 	first.receive()
-	await(t, "the live waiter alone in the queue", func() bool { return len(holder.do("Inspect").Info.Waiters) == 1 })
+	require.NoError(t, second.os.Signal(syscall.SIGCONT))
+	await(t, "the resumed waiter's entry", func() bool { return len(holder.do("Inspect").Info.Waiters) == 1 })
 	first.do("Release")
 	second.receive()
 }

@@ -263,7 +263,7 @@ func TestQueueNotResetWhenKeyFreedOnPurpose(t *testing.T) {
 		"minimum hold":    {[]lock.Option{lock.WithMinHold(time.Second)}, 0, 100 * time.Millisecond},
 		"fairness window": {nil, 1970 * time.Millisecond, 100 * time.Millisecond},
 		"window, short TTL": {
-			[]lock.Option{lock.WithTTL(45 * time.Millisecond)}, 1961 * time.Millisecond, 30 * time.Millisecond,
+			[]lock.Option{lock.WithTTL(30 * time.Millisecond)}, 1961 * time.Millisecond, 30 * time.Millisecond,
 		},
 		"long section": {nil, 15 * time.Second, 0},
 	} {

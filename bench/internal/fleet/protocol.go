@@ -14,7 +14,7 @@ const (
 	perPlace   = 2 * time.Millisecond    // how much longer it is for each before it
 	mostPause  = 5 * time.Second         // up to this
 	inFront    = 10                      // who sees to it that the lock of a holder who has died goes on
-	givenFor   = 1600 * time.Millisecond // how long a lock is given to the next in line, who may be dead, until it claims the rest
+	givenFor   = 1600 * time.Millisecond // the grant to an older waiter, until it claims the rest
 	newFor     = 2 * time.Second         // how long a waiter is given its whole TTL instead
 	hearsFor   = time.Second             // how long a subscription outlives its use
 	openEvery  = 2 * time.Second         // how often a lock with a line is left free, for clients of other libraries,
