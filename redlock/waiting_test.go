@@ -31,18 +31,20 @@ func (w *world) silence(t *testing.T) {
 }
 
 func TestAcquireFromQueueSetsWholeTTLOnEveryNode(t *testing.T) {
-	for _, waited := range []time.Duration{0, 3 * time.Second} {
+	// A node grants the shortest of these TTLs in full, but is no quorum.
+	for ttl, waited := range map[time.Duration]time.Duration{time.Second: 0, time.Minute: 0, time.Hour: 3 * time.Second} {
 		inVirtualTime(t, 3, func(t *testing.T, w *world) {
 			lk := testenv.Acquire(t, w.direct(t), "n")
-			waiter := testenv.Wait(t, w.locker(t, lock.WithTTL(time.Minute)), "n")
+			waiter := testenv.Wait(t, w.locker(t, lock.WithTTL(ttl)), "n")
 			for _, p := range w.proxies {
 				p.Latency(time.Millisecond)
 			}
 			time.Sleep(waited)
 			testenv.Release(t, lk)
 			lk = waiter.Lock(t)
+			synctest.Wait()
 			for i, m := range w.minis {
-				require.Greater(t, m.TTL("lock:n"), 59*time.Second, "node %d after %v", i, waited)
+				require.Greater(t, m.TTL("lock:n"), ttl-100*time.Millisecond, "node %d, TTL %v", i, ttl)
 			}
 			testenv.Release(t, lk)
 		})

@@ -231,7 +231,7 @@ var redlockMutants = []Mutant{
 		Old:  "g.Lasts = 0\n",
 		New:  "g.Lasts += 0\n",
 
-		Package: redlock, Run: "TestTheNextInLineCostsOneCommandMoreThanAFreeLock",
+		Package: redlock, Run: "TestAcquireFromQueueSetsWholeTTLOnEveryNode",
 	},
 	{
 		Name: "Redlock queue stalls behind a stale key on one node",
