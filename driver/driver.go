@@ -291,11 +291,27 @@ type RaiseRequest struct {
 // request's Unanswered field and error, it returns the field for the next. Such
 // commands may have hit dead connections, so a Store should try a different
 // one.
+//
+// An error counts if it matches [ErrUnknown], or as its method Unanswered() bool
+// says if it has one. That lets a Store leave out a proxy's error reply and a
+// command that its caller did not wait for.
 func Unanswered(before int, err error) int {
-	if errors.Is(err, ErrUnknown) {
-		return before + 1
+	if err == nil {
+		return 0
 	}
-	return 0
+	counts := errors.Is(err, ErrUnknown)
+	if e, ok := errors.AsType[unansweredError](err); ok {
+		counts = e.Unanswered()
+	}
+	if !counts {
+		return 0
+	}
+	return before + 1
+}
+
+type unansweredError interface {
+	error
+	Unanswered() bool
 }
 
 // Permanent marks err as not retryable, so that a waiting Acquire fails at

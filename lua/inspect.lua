@@ -5,7 +5,7 @@
 --   2  fence counter; optional
 --   3  wait queue; optional
 -- Arguments:
---   none of its own; a semaphore reads one (see semaphore/lua/prelude.lua)
+--   1  read only by a semaphore (see semaphore/lua/prelude.lua)
 -- Replies:
 --   {value, PTTL, counter, queue length, the first 100 queue entries}
 --   value is {type} if the key is not a string. Each of the last three is nil

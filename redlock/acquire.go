@@ -2,6 +2,7 @@ package redlock
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -44,9 +45,9 @@ func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.A
 		}
 		r.token, r.resent, r.entry = schema.NewToken(), false, ""
 	}
-	end := time.Now().Add(min(r.ttl/4, maxSplit))
+	end, connected := time.Now().Add(min(r.ttl/4, maxSplit)), time.Now().Add(setupTimeouts*r.limit)
 	var since time.Time // when the holder was first seen
-	holder := ""
+	holder, connecting := "", false
 	for jitter := minJitter; ; jitter = min(2*jitter, maxJitter) {
 		got, again, err := q.acquireOnce(ctx, r)
 		if err == nil {
@@ -64,11 +65,31 @@ func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.A
 		} else if holder != "" && again && now.Sub(since) > holderThreshold {
 			return refused, fmt.Errorf("%w: %w", driver.ErrHeld, nodeErrors(NodeErrors(err)))
 		}
-		if !again || r.wantHolder && !time.Now().Before(end) || !sched.Sleep(ctx, rand.N(jitter)) {
+		again = again && (!r.wantHolder || time.Now().Before(end))
+		connecting = (connecting || !errors.Is(err, driver.ErrUnknown)) && q.connecting() && time.Now().Before(connected)
+		if !again && !connecting || !sched.Sleep(ctx, rand.N(jitter)) {
 			return refused, err
 		}
 		r.token, r.wantHolder, r.resent = schema.NewToken(), true, false
 	}
+}
+
+// setupTimeouts is how many node timeouts a new process allows for connecting,
+// which takes up to seven round trips.
+const setupTimeouts = 8
+
+// connecting reports whether a quorum has yet to reply for the first time, and
+// the nodes that it lacks have only timed out.
+func (q *quorum) connecting() bool {
+	replied, timedOut := 0, 0
+	for _, n := range q.nodes {
+		if n.latency.Load() > 0 {
+			replied++
+		} else if n.unanswered() > 0 {
+			timedOut++
+		}
+	}
+	return replied < q.need && replied+timedOut >= q.need
 }
 
 // acquireOnce runs one vote. On failure, again reports whether another is

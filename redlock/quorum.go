@@ -147,16 +147,19 @@ func (q *quorum) cleanUp(i int, r request, until time.Time, inDoubt bool) {
 	}
 	time.AfterFunc(time.Until(until), func() { q.endRollback(r.key, r.token, i) })
 	keep := time.Now().Add(r.keep)
-	n.sweeper.Add(sched.Task{Until: until, Do: func(ctx context.Context) bool {
+	n.sweeper.Add(sched.Task{Until: until, Do: func(ctx context.Context) sched.Progress {
 		if r.keep > 0 {
 			r.keep = max(time.Until(keep), time.Millisecond)
 		}
 		_, err := release(n.Store, ctx, r)
-		if inDoubt || !releaseIsFinal(err) {
-			return false
+		switch {
+		case !releaseIsFinal(err):
+			return sched.Failed
+		case inDoubt:
+			return sched.Incomplete
 		}
 		q.endRollback(r.key, r.token, i)
-		return true
+		return sched.Complete
 	}})
 }
 

@@ -86,7 +86,7 @@ func (v *vote) call(i int) {
 	reply, err := result{}, driver.ErrUnknown
 	defer func() { // runs even if a hook calls runtime.Goexit
 		n.finish(err)
-		n.recordReply(!errors.Is(err, driver.ErrUnknown))
+		n.recordReply(driver.Unanswered(0, err) == 0)
 		n.recordLatency(time.Since(sent), err)
 		v.record(i, reply, err)
 	}()

@@ -59,6 +59,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -126,12 +127,13 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 	if err := checkPermits(n); err != nil {
 		return fmt.Errorf("semaphore: resize: %w", err)
 	}
-	now, err := rdb.Time(ctx).Result()
+	s := lock.NewStore(rdb).(*redisstore.Store).WithPermits(n, prelude, acquirePrelude)
+	now, err := s.Time(ctx)
 	if err == nil {
-		s := lock.NewStore(rdb).(*redisstore.Store).WithPermits(n, prelude, acquirePrelude)
 		mayCreate := !strings.Contains(key, "lock:") || strings.Contains(key, "semaphore:lock:")
+		until := strconv.FormatInt(now.Add(24*time.Hour).UnixMilli(), 10)
 		var reply any
-		reply, err = s.Run(ctx, resizeScript, 1, key, now.Add(24*time.Hour).UnixMilli(), mayCreate)
+		reply, err = s.Run(ctx, resizeScript, key, until, mayCreate)
 		if reply == int64(0) {
 			err = errNoSemaphore
 		}

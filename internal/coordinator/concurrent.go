@@ -6,19 +6,19 @@ import (
 	"time"
 )
 
-// maxConcurrent is the initial limit of Concurrently and the largest batch of
+// maxConcurrent is the limit of Concurrently and the largest batch of
 // AcquireInOrder.
 const maxConcurrent = 256
 
 // stallTimeout is how long Concurrently waits for any call to return before it
-// doubles its limit.
+// lifts its limit.
 const stallTimeout = 250 * time.Millisecond
 
 // Concurrently calls f(0) to f(n-1) concurrently and waits for all of them. It
 // then propagates any panic or runtime.Goexit to the caller.
 //
 // At most maxConcurrent calls run at a time, so that they do not overload a
-// server. The limit doubles whenever all of them stall: otherwise the timeouts
+// server. The limit is lifted once all of them stall: otherwise the timeouts
 // of a server that is down would add up.
 func Concurrently(n int, f func(i int)) {
 	if n == 0 {
@@ -26,14 +26,14 @@ func Concurrently(n int, f func(i int)) {
 	}
 	var all sync.WaitGroup
 	panics := make(chan any, n) // nil stands for Goexit
-	returned, allowed, limit := make(chan struct{}, n), maxConcurrent, maxConcurrent
+	returned, allowed := make(chan struct{}, n), maxConcurrent
 	for i := range n {
 		if i == allowed {
 			select {
 			case <-returned:
 				allowed++
 			case <-time.After(stallTimeout):
-				allowed, limit = allowed+limit, 2*limit
+				allowed = n
 			}
 		}
 		all.Go(func() {

@@ -20,6 +20,6 @@ func TestConcurrentlyOverlapsTimeouts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		Concurrently(16*maxConcurrent, func(int) { time.Sleep(2 * time.Second) })
-		require.Equal(t, 2*time.Second+4*stallTimeout, time.Since(start))
+		require.Equal(t, 2*time.Second+stallTimeout, time.Since(start))
 	})
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-const maxCleanups = 8 // limit on concurrent background cleanups
+const maxCleanups = 8 // limit on concurrent background cleanups per primary
 
 // A Coordinator acquires and releases the locks of a Locker and of the Lockers
 // derived from it. It is safe for concurrent use. Create one with [New].
@@ -67,6 +67,14 @@ func (c *Coordinator) forKey(key *driver.Key) *Coordinator {
 		found, _ = c.variants.LoadOrStore(options, v)
 	}
 	return found.(*Coordinator)
+}
+
+// primaryOf names the server of a lock key, if the store can tell.
+func (c *Coordinator) primaryOf(key string) string {
+	if s, ok := c.store.(interface{ Primary(key string) string }); ok {
+		return s.Primary(key)
+	}
+	return ""
 }
 
 // Waiting returns the number of goroutines queued behind the head for key.

@@ -213,7 +213,7 @@ func (c *Coordinator) deleteInBackground(g *lease.Grant) {
 			g.Observer.CleanedUp(time.Since(began), last)
 		}
 	}
-	step := func(ctx context.Context) bool {
+	step := func(ctx context.Context) sched.Progress {
 		req := c.keepRequest(g)
 		req.From, req.Unanswered = "", unanswered
 		knownLoss := g.Check() != lease.ErrReleased
@@ -227,14 +227,14 @@ func (c *Coordinator) deleteInBackground(g *lease.Grant) {
 			if keep, minHold := g.Keep(); minHold && keep > 0 && !time.Now().Before(l.LatestExpiry()) {
 				logMinHoldMissed(g)
 			}
-			return driver.IsPermanent(result)
+			return failedCleanup(result)
 		}
 		c.rollBackLeaseInDoubt(l)
 		if result != nil && !knownLoss {
 			// A blocked log handler must not hold up other cleanups.
 			go observe.Warn(g.Logger, "lock: lost", "name", l.Terms.Name, "error", result)
 		}
-		return true
+		return sched.Complete
 	}
-	c.cleanup.Add(sched.Task{Until: l.LatestExpiry(), OnFinish: finish, Do: step})
+	c.cleanup.Add(sched.Task{Server: c.primaryOf(l.Key.Lock), Until: l.LatestExpiry(), OnFinish: finish, Do: step})
 }

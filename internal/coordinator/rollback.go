@@ -8,6 +8,7 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/transport"
 )
 
 // rollBack removes t's wait queue entry, and any key that it may hold, in the
@@ -22,7 +23,7 @@ func (a *attempt) rollBack(t *token) {
 	if t.entry != "" {
 		t.inDoubt.Last = time.Now() // the token can be granted until it leaves the queue
 	}
-	a.startRollback(req, t.inDoubt, !t.checked.Time.IsZero(), a.params.Observer)
+	a.startRollback(req, *t, a.params.Observer)
 }
 
 // rollBackLeaseInDoubt rolls back in-doubt acquires of l's token, which could
@@ -30,18 +31,17 @@ func (a *attempt) rollBack(t *token) {
 func (c *Coordinator) rollBackLeaseInDoubt(l *lease.Lease) {
 	if l.InDoubt.Sends > 0 {
 		req := driver.ReleaseRequest{Key: l.Key, Token: l.Token, TTL: l.Terms.TTL}
-		c.startRollback(req, l.InDoubt, false, nil)
+		c.startRollback(req, token{inDoubt: l.InDoubt}, nil)
 	}
 }
 
-// startRollback repeats req in the background until it has deleted the key once
-// per in-doubt send, a TTL has passed since the last send, or an error is
-// permanent. queued means that the token is known to have joined the wait
-// queue; the first definite reply then accounts for that entry. observer, if not
-// nil, receives the result.
-func (c *Coordinator) startRollback(
-	req driver.ReleaseRequest, inDoubt lease.InDoubt, queued bool, observer lease.Observer,
-) {
+// startRollback repeats req in the background until each in-doubt send of t is
+// accounted for, a TTL has passed since the last, or an error is permanent. Each
+// deleted key accounts for one send, and a late reply for an only send. If t is
+// known to have joined the wait queue, the first definite reply accounts for that
+// entry. observer, if not nil, receives the result.
+func (c *Coordinator) startRollback(req driver.ReleaseRequest, t token, observer lease.Observer) {
+	inDoubt, queued := t.inDoubt, !t.checked.Time.IsZero()
 	if time.Since(inDoubt.Last) >= req.TTL {
 		return
 	}
@@ -54,19 +54,34 @@ func (c *Coordinator) startRollback(
 			observer.CleanedUp(time.Since(began), err)
 		}
 	}
-	step := func(ctx context.Context) bool {
+	step := func(ctx context.Context) sched.Progress {
+		settled := transport.Executed(t.doubt) // nothing can follow this delete
 		var reply driver.ReleaseReply
 		reply, err = c.store.Release(ctx, req)
 		req.Unanswered = driver.Unanswered(req.Unanswered, err)
 		c.panics.Record(nil, req.Key.Lock, err)
 		c.panics.Record(nil, req.Key.Lock, reply.Partial)
 		switch {
-		case queued && (err == nil || errors.Is(err, driver.ErrLost)):
+		case err != nil && !errors.Is(err, driver.ErrLost):
+			return failedCleanup(err)
+		case queued:
 			queued = false
 		case err == nil:
 			inDoubt.Sends--
 		}
-		return !queued && inDoubt.Sends <= 0 || driver.IsPermanent(err)
+		if settled || inDoubt.Sends <= 0 {
+			return sched.Complete
+		}
+		return sched.Incomplete
 	}
-	c.cleanup.Add(sched.Task{Until: inDoubt.Last.Add(req.TTL), OnFinish: finish, Do: step})
+	until := inDoubt.Last.Add(req.TTL)
+	c.cleanup.Add(sched.Task{Server: c.primaryOf(req.Key.Lock), Until: until, OnFinish: finish, Do: step})
+}
+
+// failedCleanup returns the progress of a background delete that failed with err.
+func failedCleanup(err error) sched.Progress {
+	if driver.IsPermanent(err) {
+		return sched.Complete
+	}
+	return sched.Failed
 }

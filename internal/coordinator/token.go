@@ -25,6 +25,7 @@ type token struct {
 	state   tokenState
 	value   string
 	inDoubt lease.InDoubt
+	doubt   error // of the only send in doubt, or nil
 
 	// entry is the wait queue entry. It never changes once set, so a token is
 	// queued only once. Otherwise a late message about an expired grant could
@@ -76,6 +77,9 @@ func (t token) afterFailure(r *result) token {
 		t.state = stateQueued
 	}
 	if r.unknown {
+		if t.doubt = nil; t.inDoubt.Sends == 0 {
+			t.doubt = r.err
+		}
 		t.inDoubt.Add(r.received)
 	}
 	if r.outcome == outcomeQueued {
@@ -94,7 +98,7 @@ func (t token) afterGrant(r *result) token {
 	case r.AlreadyOurs && t.inDoubt.Sends > 0: // an in-doubt send took the lock
 		t.inDoubt.Sends--
 	}
-	t.state = stateGranted
+	t.state, t.doubt = stateGranted, nil
 	if r.outcome == outcomeLate {
 		t.inDoubt.Add(r.received)
 	}

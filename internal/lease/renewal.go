@@ -145,7 +145,7 @@ func (l *Lease) renewalFailed(sent Instant, err error) {
 	if l.confirmed.After(sent.Time) { // a later renewal succeeded
 		return
 	}
-	if !errors.Is(err, driver.ErrUnknown) {
+	if driver.Unanswered(0, err) == 0 {
 		l.unanswered = 0
 	}
 	l.failure = errwrap.Background(err)

@@ -46,7 +46,7 @@ type Hub struct {
 	classic transport.RefusalCache[node]   // servers that refuse sharded pub/sub
 	denied  transport.RefusalCache[string] // channels that cannot be subscribed to
 
-	running       sched.Counter // subscriber goroutines
+	closing       sched.Counter // goroutines of closed subscribers
 	grantChannels atomic.Int64  // channels with forGrants set
 }
 
@@ -220,7 +220,6 @@ func (h *Hub) assignLocked(n node, ch *channel) {
 	if s == nil {
 		s = &subscriber{hub: h, node: n, channels: map[string]*channel{}, quit: make(chan struct{})}
 		h.subscribers[n] = s
-		h.running.Add(1)
 		go s.run()
 	}
 	ch.subscriber = s
@@ -264,15 +263,11 @@ func (h *Hub) dropIfUnusedLocked(ch *channel) {
 	ch.subscriber.removeLocked(ch)
 }
 
-// Wait blocks until all connections are closed or ctx ends. It closes unused
-// connections immediately instead of letting them linger.
+// Wait closes the connections that have no listeners, instead of letting them
+// linger, and blocks until that is done or ctx ends.
 func (h *Hub) Wait(ctx context.Context) error {
-	for h.closeUnused(); h.running.Count() > 0; h.closeUnused() {
-		if err := h.running.Wait(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
+	h.closeUnused()
+	return h.closing.Wait(ctx)
 }
 
 func (h *Hub) closeUnused() {

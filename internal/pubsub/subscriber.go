@@ -68,7 +68,7 @@ var errResubscribe = errors.New("resubscribe required")
 
 // run connects, and reconnects with backoff, until the subscriber is closed.
 func (s *subscriber) run() {
-	defer s.hub.running.Add(-1)
+	defer s.hub.closing.Add(-1)
 	backoff, resubscribed := minBackoff, false
 	for {
 		c := s.open()
@@ -222,6 +222,7 @@ func (s *subscriber) closeLocked() {
 		return
 	}
 	s.closed = true
+	s.hub.closing.Add(1)
 	close(s.quit)
 	delete(s.hub.subscribers, s.node)
 	if s.conn != nil && s.conn.dialed {

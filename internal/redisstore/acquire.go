@@ -54,12 +54,22 @@ func (s *Store) acquire(ctx context.Context, r *driver.AcquireRequest) (res acqu
 	case s.needsScript(r):
 		res = s.acquireByScript(ctx, r)
 	default:
-		m := new(setMessage)
-		s.buildSet(ctx, m, r)
-		res.message = &m.Message
-		res.reply, res.err = s.readSet(m, s.acquireClient(&r.Key).Process(ctx, &m.Message, r.Limit))
+		res = s.acquireBySet(ctx, r)
 	}
 	return res
+}
+
+func (s *Store) acquireBySet(ctx context.Context, r *driver.AcquireRequest) (res acquireResult) {
+	client := s.acquireClient(&r.Key)
+	for resender := (transport.Resender{}); ; {
+		m := new(setMessage)
+		s.buildSet(ctx, m, r)
+		if err := client.Process(ctx, &m.Message, r.Limit); !resender.Again(client.Client, err) {
+			res.message = &m.Message
+			res.reply, res.err = s.readSet(m, err)
+			return res
+		}
+	}
 }
 
 // abandonEntry makes a waiter start over with a new token when it can no longer

@@ -28,9 +28,9 @@ func brokenError(reason string) error {
 // during a slot migration or under an ACL, it reads them one by one, and leaves
 // out a fence counter or queue that cannot be read.
 func (s *Store) Inspect(ctx context.Context, key driver.Key) (driver.Info, error) {
-	reply, err := s.runInspect(ctx, 3, key.Lock, key.Fence, key.Queue)
+	reply, err := s.runInspect(ctx, "", key.Lock, key.Fence, key.Queue)
 	if transport.AllowsFallback(err) {
-		reply, err = s.runInspect(ctx, 1, key.Lock)
+		reply, err = s.runInspect(ctx, "", key.Lock)
 		if list, ok := reply.([]any); ok && len(list) == 5 {
 			list[2], list[3] = s.tryRead(ctx, "get", key.Fence), s.tryRead(ctx, "llen", key.Queue)
 			if waiting, _ := list[3].(int64); waiting > 0 {
@@ -44,9 +44,13 @@ func (s *Store) Inspect(ctx context.Context, key driver.Key) (driver.Info, error
 
 // runInspect runs Scripts.Inspect and returns the transport's last error. The
 // script takes no lock, so the outcome of an earlier send does not matter.
-func (s *Store) runInspect(ctx context.Context, args ...any) (reply any, err error) {
+func (s *Store) runInspect(ctx context.Context, purpose string, keys ...any) (reply any, err error) {
+	fill := func(m *transport.Message, args []any) []any {
+		args = append(append(args, len(keys)), keys...)
+		return s.appendPermits(append(args, m.Marker(purpose)))
+	}
 	_ = resendOnce(ctx, func(unanswered int) error {
-		reply, err = s.runRaw(ctx, s.scripts.Inspect, unanswered, args)
+		reply, _, err = s.client.Run(ctx, s.scripts.Inspect, unanswered, 0, fill)
 		return s.outcome(err)
 	})
 	return reply, err
@@ -123,11 +127,11 @@ func (s *Store) Break(ctx context.Context, r driver.BreakRequest) error {
 func (s *Store) BreakIf(
 	ctx context.Context, r driver.BreakRequest, match func(driver.Info) bool,
 ) error {
-	args := []any{1, r.Key.Lock}
+	purpose := ""
 	if r.Now && s.permits != nil {
-		args = append(args, "break:now") // selects the permit: see package semaphore
+		purpose = "break:now" // selects the permit: see package semaphore
 	}
-	info, token, err := s.readInspected(s.runInspect(ctx, args...))
+	info, token, err := s.readInspected(s.runInspect(ctx, purpose, r.Key.Lock))
 	switch {
 	case err != nil:
 		return err
@@ -187,6 +191,11 @@ func (s *Store) Keys(ctx context.Context, pattern string) iter.Seq2[string, erro
 			return
 		}
 		for _, c := range clients {
+			var limit time.Duration
+			replaced := !s.ownsSlot(ctx, c)
+			if replaced { // probably dead, so do not wait for a connection
+				limit = transport.Timeout
+			}
 			for cursor := uint64(0); ; {
 				var cmd *redis.ScanCmd
 				err := resendOnce(ctx, func(int) error {
@@ -194,9 +203,9 @@ func (s *Store) Keys(ctx context.Context, pattern string) iter.Seq2[string, erro
 					cmd = redis.NewScanCmd(ctx, nil,
 						"scan", cursor, "match", m.Marker(pattern), "count", pageSize)
 					m.Cmder = cmd
-					return s.outcome(c.Process(ctx, m, 0))
+					return s.outcome(c.Process(ctx, m, limit))
 				})
-				if err != nil && !s.ownsSlot(ctx, c) {
+				if err != nil && replaced {
 					break
 				}
 				if err != nil {
@@ -222,7 +231,7 @@ func (s *Store) Keys(ctx context.Context, pattern string) iter.Seq2[string, erro
 // dead primary after its replica has taken over.
 func (s *Store) ownsSlot(ctx context.Context, primary *transport.Client) bool {
 	for slot := range schema.Slots {
-		if owner := s.client.Node(ctx, schema.InSlot(slot)); owner == "" || owner == primary.Addr() {
+		if owner := s.client.Node(ctx, schema.InSlot(slot)); owner == nil || owner.Options().Addr == primary.Addr() {
 			return true
 		}
 	}

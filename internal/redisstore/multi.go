@@ -32,7 +32,7 @@ func (s *Store) AcquireEach(
 	for i := range rs {
 		res := &results[i]
 		res.message, res.err = &sets[i].Message, errSendSeparately
-		if errs != nil && !transport.HasCode(errs[i], "NOSCRIPT") {
+		if errs != nil && !transport.HasCode(errs[i], "NOSCRIPT") && !transport.HasCode(errs[i], "READONLY") {
 			res.reply, res.err = s.readPipelined(&sets[i], errs[i], &rs[i])
 		}
 	}
@@ -137,7 +137,7 @@ func (s *Store) releaseGroup(
 	ctx context.Context, rs []driver.ReleaseRequest, group []int,
 	done func(int, driver.ReleaseReply, error),
 ) error {
-	reply, _, err := s.client.Run(ctx, s.scripts.PassEach, 0, 0,
+	reply, _, err := s.client.Run(ctx, s.scripts.PassEach, 0, transport.Timeout,
 		func(m *transport.Message, args []any) []any {
 			return appendGroupArgs(m, args, rs, group)
 		})

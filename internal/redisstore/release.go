@@ -1,6 +1,7 @@
 package redisstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -92,7 +93,7 @@ func (s *Store) runRelease(
 		}
 		return s.appendPermits(args)
 	}
-	reply, _, err := s.client.Run(ctx, script, r.Unanswered, r.Limit, fill)
+	reply, _, err := s.client.Run(ctx, script, r.Unanswered, cmp.Or(r.Limit, transport.Timeout), fill)
 	if useQueue && addCounter(&r.Key, reply) {
 		return s.runRelease(ctx, r, useQueue)
 	}

@@ -20,7 +20,7 @@ func (s *Store) Renew(
 	groups := map[renewalPipeline][]int{}
 	for i, r := range rs {
 		p := renewalPipeline{
-			node:     s.client.Node(ctx, r.Key.Lock),
+			primary:  s.client.Primary(r.Key.Lock),
 			route:    transport.RenewalRoute(r.Unanswered),
 			replicas: replicasOf(&r.Key),
 		}
@@ -35,19 +35,20 @@ func (s *Store) Renew(
 
 // renewalPipeline is what the renewals in one pipeline have in common.
 type renewalPipeline struct {
-	node      string
+	primary   *transport.Batcher
 	route     transport.Route
 	replicas  int
 	forceEval bool
 	restore   bool // the scripts run behind lua/restore.lua
+	resender  transport.Resender
 }
 
 // renewGroup renews rs[i] for each i in group. It uses EVALSHA, and repeats
 // with EVAL the requests that fail with NOSCRIPT. It starts with EVAL where a
 // second round trip might come too late: until a Store's first renewal has run,
 // and after an unanswered one. Requests that find the main pool exhausted are
-// repeated on the pipeline pool, and those whose key may be restored are
-// repeated to do so.
+// repeated on the pipeline pool, those that reach a former primary on the next
+// connection, and those whose key may be restored are repeated to do so.
 func (s *Store) renewGroup(
 	ctx context.Context, rs []driver.RenewRequest, group []int, p renewalPipeline,
 	done func(int, driver.RenewReply, error),
@@ -59,7 +60,9 @@ func (s *Store) renewGroup(
 	var retry, missing []int
 	again := p
 	again.forceEval = true
-	for k, err := range s.client.WithReplicas(p.replicas).Pipeline(ctx, ms) {
+	errs := p.primary.WithReplicas(p.replicas).Pipeline(ctx, ms)
+	demoted := again.resender.Again(p.primary.Client, errs[0])
+	for k, err := range errs {
 		r := &rs[group[k]]
 		exhausted := errors.Is(err, redis.ErrPoolTimeout) || errors.Is(err, redis.ErrPoolExhausted)
 		// err may wrap the cause of ctx, so only its class proves it unsent.
@@ -67,7 +70,7 @@ func (s *Store) renewGroup(
 			retry, again.route = append(retry, group[k]), transport.Piped
 			continue
 		}
-		if !p.forceEval && transport.HasCode(err, "NOSCRIPT") {
+		if !p.forceEval && transport.HasCode(err, "NOSCRIPT") || demoted && transport.HasCode(err, "READONLY") {
 			retry = append(retry, group[k])
 			continue
 		}

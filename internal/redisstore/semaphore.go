@@ -3,6 +3,9 @@ package redisstore
 import (
 	"context"
 	"fmt"
+	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/transport"
@@ -28,21 +31,27 @@ func (s *Store) WithPermits(n int, prelude, acquirePrelude string) *Store {
 	}}
 }
 
-// Run runs a script that is not one of [Scripts]. args are the number of keys,
-// the keys and the arguments. A semaphore's Store appends its number of
-// permits.
-func (s *Store) Run(ctx context.Context, script *transport.Script, args ...any) (any, error) {
-	reply, err := s.runRaw(ctx, script, 0, args)
+// Run runs a script that is not one of [Scripts], with one key and at least one
+// argument. A semaphore's Store appends its number of permits.
+func (s *Store) Run(ctx context.Context, script *transport.Script, key, arg string, rest ...any) (any, error) {
+	reply, _, err := s.client.Run(ctx, script, 0, 0, func(m *transport.Message, args []any) []any {
+		return s.appendPermits(append(append(args, 1, key, m.Marker(arg)), rest...))
+	})
 	return reply, s.outcome(err)
 }
 
-// runRaw is like Run, but returns the transport's error untranslated.
-func (s *Store) runRaw(
-	ctx context.Context, script *transport.Script, unanswered int, args []any,
-) (any, error) {
-	fill := func(_ *transport.Message, cmd []any) []any { return s.appendPermits(append(cmd, args...)) }
-	reply, _, err := s.client.Run(ctx, script, unanswered, 0, fill)
-	return reply, err
+// Time returns the server's time. Only ctx and the client's own timeouts bound
+// the wait, because a command without arguments has no write marker.
+func (s *Store) Time(ctx context.Context) (time.Time, error) {
+	var cmd *redis.TimeCmd
+	err := resendOnce(ctx, func(int) error {
+		cmd = redis.NewTimeCmd(ctx, "time")
+		return s.outcome(s.client.Process(ctx, &transport.Message{Cmder: cmd}, time.Minute))
+	})
+	if err != nil {
+		return time.Time{}, err // a worker may still be writing to cmd
+	}
+	return cmd.Val(), nil
 }
 
 // appendAcquirePermits is appendPermits for the scripts that acquire, whose

@@ -76,7 +76,7 @@ func New(rdb redis.UniversalClient, scripts *Scripts) *Store {
 	return &Store{
 		client:  transport.NewBatcher(transport.New(rdb)),
 		scripts: scripts,
-		hub:     pubsub.New(transport.Unwrap(rdb)),
+		hub:     pubsub.For(transport.Unwrap(rdb)),
 		id:      uuid.NewString()[:8],
 	}
 }
@@ -131,6 +131,10 @@ func (s *Store) Wait(ctx context.Context) error {
 	}
 	return s.client.Wait(ctx)
 }
+
+// Primary returns the address of the server that has key, or "" if it is unknown.
+// It does no I/O.
+func (s *Store) Primary(key string) string { return s.client.Primary(key).Addr() }
 
 // PipelinePoolDisabled reports whether renewals depend on the main pool alone.
 func (s *Store) PipelinePoolDisabled() bool { return s.client.PipelinePoolDisabled() }

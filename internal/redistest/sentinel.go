@@ -16,10 +16,12 @@ import (
 // SentinelName is what the sentinel of [StartSentinel] calls what it watches.
 const SentinelName = "main"
 
-// Sentinel is a primary with one replica, and one sentinel that decides alone which is which.
+// Sentinel is a primary with one replica, and the sentinels that decide which is which.
 type Sentinel struct {
-	// Sentinel is the sentinel itself.
+	// Sentinel is the sentinel that the methods ask.
 	Sentinel *Server
+	// All holds every sentinel.
+	All []*Server
 
 	data []*Server
 }
@@ -27,6 +29,12 @@ type Sentinel struct {
 // StartSentinel runs a sentinel and what it watches, of kind [Redis7], until the test ends. The sentinel takes a primary
 // for dead after one second without an answer.
 func StartSentinel(tb testing.TB) *Sentinel {
+	tb.Helper()
+	return StartSentinels(tb, 1)
+}
+
+// StartSentinels is StartSentinel with n sentinels, a majority of which decides.
+func StartSentinels(tb testing.TB, n int) *Sentinel {
 	tb.Helper()
 	primary := Start(tb, Redis7)
 	host, port, _ := net.SplitHostPort(primary.addr)
@@ -40,21 +48,26 @@ func StartSentinel(tb testing.TB) *Sentinel {
 	if err := poll(ctx, func() error { return primary.sees(ctx, "state=online") }); err != nil {
 		tb.Fatal("redistest: primary:", err)
 	}
-	s := &Sentinel{Sentinel: startSentinel(tb, host, port), data: []*Server{primary, replica}}
-	if err := poll(ctx, func() error { return s.knowsReplica(ctx) }); err != nil {
-		tb.Fatal("redistest: sentinel:", err)
+	s := &Sentinel{data: []*Server{primary, replica}}
+	for range n {
+		s.All = append(s.All, startSentinel(tb, host, port, n/2+1))
+	}
+	s.Sentinel = s.All[0]
+	for _, sentinel := range s.All {
+		await(tb, func(ctx context.Context) error { return sentinel.knows(ctx, "REPLICAS", 1) })
+		await(tb, func(ctx context.Context) error { return sentinel.knows(ctx, "SENTINELS", n-1) })
 	}
 	return s
 }
 
-func startSentinel(tb testing.TB, host, port string) *Server {
+func startSentinel(tb testing.TB, host, port string, quorum int) *Server {
 	tb.Helper()
 	dir := tb.TempDir()
 	conf := filepath.Join(dir, confFile) // it writes what it learns into it
-	text := fmt.Sprintf(`sentinel monitor %[1]s %[2]s %[3]s 1
+	text := fmt.Sprintf(`sentinel monitor %[1]s %[2]s %[3]s %[4]d
 sentinel down-after-milliseconds %[1]s 1000
 sentinel failover-timeout %[1]s 5000
-`, SentinelName, host, port)
+`, SentinelName, host, port, quorum)
 	if err := os.WriteFile(conf, []byte(text), 0o600); err != nil {
 		tb.Fatal("redistest:", err)
 	}
@@ -69,18 +82,28 @@ func (s *Server) sees(ctx context.Context, text string) error {
 	return err
 }
 
-func (s *Sentinel) knowsReplica(ctx context.Context) error {
-	list, err := s.Sentinel.command(ctx, "SENTINEL", "REPLICAS", SentinelName).Slice()
-	if err == nil && len(list) == 0 {
-		err = errors.New("it has not found the replica")
+// knows returns nil once the sentinel s has found n replicas or other sentinels.
+func (s *Server) knows(ctx context.Context, what string, n int) error {
+	list, err := s.command(ctx, "SENTINEL", what, SentinelName).Slice()
+	if err == nil && len(list) < n {
+		err = fmt.Errorf("sentinel %s has found %d of %d %s", s.addr, len(list), n, what)
 	}
 	return err
+}
+
+// Addrs returns the addresses of all sentinels.
+func (s *Sentinel) Addrs() []string {
+	addrs := make([]string, len(s.All))
+	for i, sentinel := range s.All {
+		addrs[i] = sentinel.addr
+	}
+	return addrs
 }
 
 // Client returns a client that asks the sentinel where the primary is, and that the test closes.
 func (s *Sentinel) Client(tb testing.TB, opts ...func(*redis.FailoverOptions)) *redis.Client {
 	tb.Helper()
-	o := &redis.FailoverOptions{MasterName: SentinelName, SentinelAddrs: []string{s.Sentinel.addr}}
+	o := &redis.FailoverOptions{MasterName: SentinelName, SentinelAddrs: s.Addrs()}
 	for _, opt := range opts {
 		opt(o)
 	}

@@ -156,6 +156,23 @@ func (s *Server) Client(tb testing.TB, opts ...func(*redis.Options)) *redis.Clie
 // Pause stops the process without ending it. Its connections stay open, and the kernel makes new ones on its behalf.
 func (s *Server) Pause() { s.signal(syscall.SIGSTOP) }
 
+// Silence makes the server look like a machine that has lost power: neither old nor new connections get an answer. It
+// pauses the process and fills its accept queue, after which the kernel drops connection requests. Resume ends it.
+func (s *Server) Silence(tb testing.TB) {
+	tb.Helper()
+	s.Pause()
+	for range 10_000 {
+		conn, err := net.DialTimeout("tcp", s.addr, 300*time.Millisecond)
+		if timeout, ok := errors.AsType[net.Error](err); ok && timeout.Timeout() {
+			return
+		} else if err != nil {
+			tb.Fatal("redistest: filling the accept queue:", err)
+		}
+		_ = conn.Close() // it stays in the queue
+	}
+	tb.Fatal("redistest: the accept queue does not fill up")
+}
+
 // Resume lets a paused process go on, with all that has come in since.
 func (s *Server) Resume() { s.signal(syscall.SIGCONT) }
 

@@ -11,11 +11,21 @@ const (
 	maxSweepDelay = 2 * time.Second
 )
 
+// Progress is the result of one attempt at a Task.
+type Progress int
+
+const (
+	Failed     Progress = iota // the server did not serve the attempt
+	Incomplete                 // it did, but the task needs another
+	Complete
+)
+
 // Task is a cleanup operation that can be retried.
 type Task struct {
-	// Do makes one attempt and reports whether the task is complete. It must
-	// return when ctx ends.
-	Do func(ctx context.Context) (done bool)
+	// Do makes one attempt. It must return when ctx ends.
+	Do func(ctx context.Context) Progress
+	// Server names the server that the task needs. Each has its own limit.
+	Server string
 	// Until is when retries stop. The last attempt is scheduled for that time,
 	// but one that the concurrency limit delays beyond it is skipped.
 	Until time.Time
@@ -25,6 +35,9 @@ type Task struct {
 
 // Sweeper retries tasks with exponential backoff until they complete or expire.
 // It runs no goroutine between attempts, and is safe for concurrent use.
+//
+// A failed attempt counts against the concurrency limit for its whole timeout. So
+// a server that fails at once gets no more attempts than one that is silent.
 type Sweeper struct {
 	ctx     context.Context // parent of each attempt's context
 	limit   int
@@ -33,19 +46,24 @@ type Sweeper struct {
 
 	pending Counter // tasks that are not finished
 
-	mu      sync.Mutex // guards the fields below
+	mu      sync.Mutex // guards servers
+	servers map[string]*server
+}
+
+// server holds the attempts on one server. It exists while there are any.
+type server struct {
 	running int
-	ready   []*job // due, but held back by limit
+	ready   []*job // due, but held back by the limit
 }
 
 type job struct {
 	Task
-	delay time.Duration
+	added time.Time
 	TimerItem[*job]
 }
 
-// NewSweeper returns a Sweeper that runs at most limit attempts at a time, each
-// with the given timeout.
+// NewSweeper returns a Sweeper that runs at most limit attempts at a time on each
+// server, with the given timeout.
 func NewSweeper(ctx context.Context, limit int, timeout time.Duration) *Sweeper {
 	s := &Sweeper{ctx: ctx, limit: limit, timeout: timeout}
 	s.queue = NewTimerQueue(s.start)
@@ -54,7 +72,7 @@ func NewSweeper(ctx context.Context, limit int, timeout time.Duration) *Sweeper 
 
 // Add starts t in the background, as soon as the concurrency limit allows.
 func (s *Sweeper) Add(t Task) {
-	j := &job{Task: t, delay: minSweepDelay}
+	j := &job{Task: t, added: time.Now()}
 	j.Value = j
 	s.pending.Add(1)
 	s.start([]*job{j})
@@ -64,90 +82,80 @@ func (s *Sweeper) Add(t Task) {
 func (s *Sweeper) start(jobs []*job) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.servers == nil {
+		s.servers = map[string]*server{}
+	}
 	for _, j := range jobs {
-		if s.running >= s.limit {
-			s.ready = append(s.ready, j)
-			continue
+		if s.servers[j.Server] == nil {
+			s.servers[j.Server] = new(server)
 		}
-		s.running++
-		go s.work(j)
+		if on := s.servers[j.Server]; on.running < s.limit {
+			on.running++
+			go s.try(j)
+		} else {
+			on.ready = append(on.ready, j)
+		}
 	}
 }
 
-// work runs j and then whatever has become due meanwhile.
-func (s *Sweeper) work(j *job) {
-	defer func() {
-		if j == nil {
-			return
-		}
-		// A client hook called runtime.Goexit. Continue in a new goroutine, so
-		// that the queued jobs still run.
-		if j = s.finish(j, !time.Now().Before(j.Until)); j != nil {
-			go s.work(j)
-		}
-	}()
-	for j != nil {
-		j = s.finish(j, s.try(j))
-	}
-}
-
-// finish schedules a retry of j unless it is done, and returns the next queued
-// job, if any.
-func (s *Sweeper) finish(j *job, done bool) *job {
-	if !done {
-		s.scheduleRetry(j)
-	}
-	return s.next(done)
-}
-
-// try makes one attempt. A panic counts as a failure, because there is no
-// caller to propagate it to.
-func (s *Sweeper) try(j *job) (done bool) {
-	ctx, cancel := context.WithTimeout(s.ctx, s.timeout)
+// try makes one attempt. A panic or runtime.Goexit counts as a failure, because
+// there is no caller to propagate it to.
+func (s *Sweeper) try(j *job) {
+	end, progress := time.Now().Add(s.timeout), Failed
+	ctx, cancel := context.WithDeadline(s.ctx, end)
 	defer cancel()
 	defer func() {
 		_ = recover()
-		if done = done || !time.Now().Before(j.Until); done && j.OnFinish != nil {
-			j.OnFinish()
+		if progress == Failed {
+			time.AfterFunc(time.Until(end), func() { s.next(j.Server) })
+		} else {
+			s.next(j.Server)
+		}
+		if progress == Complete || !time.Now().Before(j.Until) {
+			s.finish(j)
+		} else {
+			s.scheduleRetry(j)
 		}
 	}()
-	return j.Do(ctx)
+	progress = j.Do(ctx)
 }
 
-// scheduleRetry schedules the next attempt, no later than j.Until.
+func (s *Sweeper) finish(j *job) {
+	defer s.pending.Add(-1)
+	if j.OnFinish != nil {
+		j.OnFinish()
+	}
+}
+
+// scheduleRetry schedules the next attempt, no later than j.Until. The delay grows
+// with the job's age, so one that waited out an outage does not start over.
 func (s *Sweeper) scheduleRetry(j *job) {
-	at := time.Now().Add(j.delay)
+	at := time.Now().Add(min(time.Since(j.added)+minSweepDelay, maxSweepDelay))
 	if at.After(j.Until) {
 		at = j.Until
 	}
-	j.delay = min(2*j.delay, maxSweepDelay)
 	s.queue.Put(&j.TimerItem, at)
 }
 
-// next records the end of an attempt and returns the next job for the same
-// goroutine, if any. It finishes expired jobs without running them.
-func (s *Sweeper) next(done bool) *job {
+// next starts the next queued job of a server in place of an attempt that has
+// ended. It finishes expired jobs without running them.
+func (s *Sweeper) next(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if done {
-		s.pending.Add(-1)
-	}
-	for len(s.ready) > 0 {
-		j := s.ready[0]
-		s.ready[0] = nil
-		s.ready = s.ready[1:]
+	on := s.servers[name]
+	for len(on.ready) > 0 {
+		j := on.ready[0]
+		on.ready[0] = nil
+		on.ready = on.ready[1:]
 		if time.Now().Before(j.Until) {
-			return j
+			go s.try(j)
+			return
 		}
-		go func() {
-			defer s.pending.Add(-1)
-			if j.OnFinish != nil {
-				j.OnFinish()
-			}
-		}()
+		go s.finish(j)
 	}
-	s.running--
-	return nil
+	if on.running--; on.running == 0 {
+		delete(s.servers, name)
+	}
 }
 
 // Pending returns how many tasks are not finished.

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 )
 
 // Batcher combines the commands of concurrent goroutines. At low concurrency
@@ -20,9 +22,8 @@ import (
 // primaries waits for the slowest.
 type Batcher struct {
 	*Client
-	maxDirect int           // active commands above this number are batched
-	permits   chan struct{} // see acquirePermit; nil outside a cluster
-	primaries *primaries    // set only on a cluster's top-level Batcher
+	maxDirect int        // active commands above this number are batched
+	primaries *primaries // set only on a cluster's top-level Batcher
 
 	mu       sync.Mutex // guards the fields below, and all requests and batches
 	active   int        // commands queued or in flight
@@ -42,132 +43,93 @@ const (
 
 // primaries holds the Batcher of each primary of a cluster.
 type primaries struct {
-	routable atomic.Bool         // see processDirect
-	mu       sync.Mutex          // guards byAddr
-	byAddr   map[string]*Batcher // filled on demand
+	routable atomic.Bool // see Process
+	mu       sync.Mutex  // guards byNode
+	byNode   map[*redis.Client]*Batcher
 }
 
-// maxPrimaries bounds byAddr, which each failover may add to.
+// maxPrimaries bounds byNode, which each failover may add to.
 const maxPrimaries = 1024
-
-// forPrimary returns the Batcher of the primary that owns m's key, or nil if b
-// should send m itself.
-func (b *Batcher) forPrimary(ctx context.Context, m *Message) *Batcher {
-	if b.primaries == nil || !b.primaries.routable.Load() {
-		return nil
-	}
-	key, ok := firstKey(m.Cmder.Args()).(string)
-	if !ok {
-		return nil
-	}
-	node := b.Node(ctx, key)
-	if node == "" {
-		return nil
-	}
-	b.primaries.mu.Lock()
-	defer b.primaries.mu.Unlock()
-	primary := b.primaries.byAddr[node]
-	if primary == nil {
-		if len(b.primaries.byAddr) >= maxPrimaries {
-			clear(b.primaries.byAddr)
-		}
-		primary = &Batcher{Client: b.Client, maxDirect: defaultMaxDirect(), permits: b.permits}
-		b.primaries.byAddr[node] = primary
-	}
-	return primary
-}
-
-func defaultMaxDirect() int { return 2 * runtime.GOMAXPROCS(0) }
 
 // request is a command that is sent as part of a batch.
 type request struct {
 	budget
-	m         *Message
-	element   *list.Element // nil once removed from the queue
-	batch     *batch        // nil while queued
-	done      chan error    // receives the result
-	completed bool          // the result was sent on done
+	m       *Message
+	element *list.Element // its place in the queue
+	batch   *batch        // nil while queued
+	done    chan error    // receives the result
 }
 
 // batch is a pipeline in flight.
 type batch struct {
 	requests []*request
-	started  time.Time
-	expiry   *time.Timer // fires when the earliest limit expires
 	cancel   context.CancelFunc
-	pending  int  // requests not yet completed
+	pending  int  // requests that are not abandoned
 	recent   bool // this batch is counted in Batcher.recent
 	slow     bool // this batch is counted in Batcher.slow
 }
 
 // NewBatcher returns a Batcher that sends through c.
 func NewBatcher(c *Client) *Batcher {
-	b := &Batcher{Client: c, maxDirect: math.MaxInt}
-	if !c.IsCluster() {
-		b.maxDirect = defaultMaxDirect()
+	if c.Addr() == "" {
+		return &Batcher{Client: c, maxDirect: math.MaxInt, primaries: new(primaries)}
 	}
-	if cluster, ok := c.inner.(clusterClient); ok {
-		b.permits = make(chan struct{}, 4*cluster.Options().PoolSize)
-		b.primaries = &primaries{byAddr: map[string]*Batcher{}}
-	}
-	return b
+	return &Batcher{Client: c, maxDirect: 2 * runtime.GOMAXPROCS(0)}
 }
 
-// acquirePermit limits the direct commands on a cluster, and returns false if
-// ctx ends first. Otherwise excess commands would spend their time limit
-// waiting for a connection inside go-redis.
-func (b *Batcher) acquirePermit(ctx context.Context) bool {
-	if b.permits == nil {
-		return true
+// Primary returns the Batcher of the primary that owns key. That is b itself
+// outside a cluster, or if the primary is unknown. It does no I/O.
+func (b *Batcher) Primary(key string) *Batcher {
+	ps := b.primaries
+	if ps == nil || key == "" || !ps.routable.Load() {
+		return b
 	}
-	select {
-	case b.permits <- struct{}{}:
-		return true
-	case <-ctx.Done():
-		return false
+	node := b.Node(context.Background(), key)
+	if node == nil {
+		return b
 	}
-}
-
-func (b *Batcher) releasePermit() {
-	if b.permits != nil {
-		<-b.permits
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if ps.byNode[node] == nil {
+		if ps.byNode == nil || len(ps.byNode) >= maxPrimaries {
+			ps.byNode = map[*redis.Client]*Batcher{}
+		}
+		c := *b.Client
+		c.primary = newPrimary(node)
+		ps.byNode[node] = NewBatcher(&c)
 	}
+	return ps.byNode[node]
 }
 
 // Process is like [Client.Process], but may send m in a batch. Hooks then see a
-// context without the caller's values, and cancellation takes effect within the
-// grace period. The limit starts when m leaves the queue; only ctx bounds the
-// time in the queue.
+// context without the caller's values. Time in the queue counts as time spent
+// waiting for a connection.
+//
+// A cluster's commands are told apart by primary once a reply has shown that the
+// slot map is loaded and no hook rewrites keys. Until then none is batched.
 func (b *Batcher) Process(ctx context.Context, m *Message, limit time.Duration) error {
-	if primary := b.forPrimary(ctx, m); primary != nil {
-		return primary.Process(ctx, m, limit)
-	}
-	direct := b.begin() || m.Route == Probed
-	defer b.end()
-	if direct {
-		if !b.acquirePermit(ctx) {
-			return b.newBudget(ctx, Timeout).notSent()
+	if b.primaries != nil {
+		key := m.Key()
+		if primary := b.Primary(key); primary != b {
+			return primary.Process(ctx, m, limit)
 		}
-		defer b.releasePermit()
-		return b.processDirect(ctx, m, limit)
+		err := b.Client.Process(ctx, m, limit)
+		if ClassOf(err) == Done && key != "" && m.Key() == key {
+			b.primaries.routable.Store(true)
+		}
+		return err
 	}
-	r := &request{budget: b.newBudget(ctx, limit), m: m, done: make(chan error, 1)}
-	if ctx.Err() != nil {
-		return r.notSent()
-	}
-	return b.processBatched(r)
-}
-
-// processDirect sends m without batching. In a cluster it enables batching once
-// a reply shows that the slot map is loaded and no hook rewrites keys.
-func (b *Batcher) processDirect(ctx context.Context, m *Message, limit time.Duration) error {
-	if b.primaries == nil {
+	direct := b.begin()
+	defer b.end()
+	if direct || m.Route == Probed || ctx.Err() != nil {
 		return b.Client.Process(ctx, m, limit)
 	}
-	key := firstKey(m.Cmder.Args())
-	err := b.Client.Process(ctx, m, limit)
-	if ClassOf(err) == Done && firstKey(m.Cmder.Args()) == key {
-		b.primaries.routable.Store(true)
+	r := &request{budget: b.newBudget(ctx, limit), m: m, done: make(chan error, 1)}
+	b.enqueue(r)
+	err, ok := await(r.budget, m, r.done)
+	if !ok {
+		err = b.abandon(r)
+		b.record(r.budget, err)
 	}
 	return err
 }
@@ -187,25 +149,6 @@ func (b *Batcher) end() {
 	b.active--
 }
 
-// processBatched queues r and waits for its reply or the end of its budget.
-func (b *Batcher) processBatched(r *request) error {
-	b.enqueue(r)
-	select {
-	case err := <-r.done:
-		return err
-	case <-r.ctx.Done():
-		if b.dequeue(r) {
-			return r.notSent()
-		}
-	}
-	select {
-	case err := <-r.done:
-		return err
-	case <-time.After(grace):
-		return b.abandon(r)
-	}
-}
-
 // enqueue adds r to the queue.
 func (b *Batcher) enqueue(r *request) {
 	b.mu.Lock()
@@ -214,73 +157,21 @@ func (b *Batcher) enqueue(r *request) {
 	b.dispatchLocked()
 }
 
-// dequeue removes r from the queue. It returns false if r is already in a
-// batch.
-func (b *Batcher) dequeue(r *request) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if r.element == nil {
-		return false
-	}
-	b.queue.Remove(r.element)
-	r.element = nil
-	return true
-}
-
-// abandon stops waiting for a request in a batch and returns its error.
+// abandon stops waiting for r and returns its error. It cancels a batch that
+// nobody waits for.
 func (b *Batcher) abandon(r *request) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if r.completed {
-		return <-r.done
+	if r.batch == nil {
+		b.queue.Remove(r.element)
+		return r.notSent()
 	}
-	b.abandonLocked(r.batch, []*request{r})
-	return <-r.done
-}
-
-// abandonLocked fails the pending requests rs, and cancels their batch if no
-// others are pending.
-func (b *Batcher) abandonLocked(bt *batch, rs []*request) {
-	all := len(rs) == bt.pending
-	for _, r := range rs {
-		bt.completeLocked(r, r.abandon(r.m))
+	err := r.abandon(r.m)
+	if r.batch.pending--; r.batch.pending == 0 {
+		r.batch.cancel()
+		b.clearSlowLocked(r.batch)
 	}
-	if all {
-		bt.cancel()
-		b.clearSlowLocked(bt)
-	}
-}
-
-// completeLocked delivers r's result, at most once.
-func (bt *batch) completeLocked(r *request, err error) {
-	if r.completed {
-		return
-	}
-	r.completed = true
-	bt.pending--
-	r.done <- err
-}
-
-// expire abandons the requests whose limit has passed and resets the timer for
-// the rest.
-func (b *Batcher) expire(bt *batch) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	var expired []*request
-	next := noLimit
-	for _, r := range bt.requests {
-		if left := r.limit - time.Since(bt.started); r.completed {
-			continue
-		} else if left > 0 {
-			next = min(next, left)
-		} else {
-			expired = append(expired, r)
-		}
-	}
-	b.abandonLocked(bt, expired)
-	if bt.pending > 0 {
-		bt.expiry.Reset(next)
-	}
+	return err
 }
 
 // clearSlowLocked stops counting bt against maxInFlight.
@@ -307,14 +198,14 @@ func (b *Batcher) flush() {
 	if bt == nil {
 		return
 	}
-	res := result{err: errGoexit}
-	defer func() { b.finish(ctx, bt, res) }() // runs even if a hook calls runtime.Goexit
+	res, sent := result{err: errGoexit}, b.newBudget(ctx, noLimit)
+	defer func() { b.deliver(sent, bt, res) }() // runs even if a hook calls runtime.Goexit
 	defer time.AfterFunc(slowAfter, func() { b.markSlow(bt) }).Stop()
 	ms := make([]*Message, len(bt.requests))
 	for i, r := range bt.requests {
 		ms[i] = r.m
 	}
-	res = b.sendPipeline(ctx, ms, noLimit) // expire enforces the limits
+	res = b.sendPipeline(ctx, ms, noLimit) // each caller enforces its own limit
 }
 
 // nextBatch moves queued requests into a new batch. It returns nil if there are
@@ -330,23 +221,20 @@ func (b *Batcher) nextBatch() (context.Context, *batch) {
 	if size >= minSplit && b.recent+b.slow == 0 {
 		size /= 2 // leaves half to a second pipeline
 	}
-	bt := &batch{recent: true, started: time.Now(), pending: min(size, maxBatch)}
-	shortest, longest := noLimit, time.Duration(0)
+	bt := &batch{recent: true, pending: min(size, maxBatch)}
 	for range bt.pending {
 		r := b.queue.Remove(b.queue.Front()).(*request)
-		r.element, r.batch = nil, bt
+		r.batch = bt
 		bt.requests = append(bt.requests, r)
-		shortest, longest = min(shortest, r.limit), max(longest, r.limit)
 	}
 	b.recent++
 	b.dispatchLocked()
 	parent := batchContext // keeps other callers' commands out of one caller's trace
 	if len(bt.requests) == 1 {
-		parent = context.WithoutCancel(bt.requests[0].ctx)
+		parent = bt.requests[0].ctx
 	}
-	ctx, cancel := context.WithTimeout(parent, longest)
+	ctx, cancel := b.workerContext(parent)
 	bt.cancel = cancel
-	bt.expiry = time.AfterFunc(shortest, func() { b.expire(bt) })
 	return ctx, bt
 }
 
@@ -367,16 +255,17 @@ func (b *Batcher) markSlow(bt *batch) {
 	b.dispatchLocked()
 }
 
-// finish delivers each command's result to its caller.
-func (b *Batcher) finish(ctx context.Context, bt *batch, res result) {
+// deliver passes each command's result to its caller. sent is the batch's budget.
+func (b *Batcher) deliver(sent budget, bt *batch, res result) {
+	for i, r := range bt.requests {
+		err := r.pipelinedError(sent.ctx, r.m, res, len(bt.requests) == 1)
+		if i == 0 {
+			b.record(sent, err)
+		}
+		r.done <- err
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	bt.expiry.Stop()
-	for _, r := range bt.requests {
-		if !r.completed {
-			bt.completeLocked(r, r.pipelinedError(ctx, r.m, res, len(bt.requests) == 1))
-		}
-	}
 	bt.cancel()
 	b.clearSlowLocked(bt)
 	if bt.recent {

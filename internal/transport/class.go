@@ -37,8 +37,21 @@ type Failure struct {
 	Class    Class
 	Panicked any // the value of a hook's panic, or nil
 
-	err   error
-	reply string // the server's error reply, or ""
+	err        error
+	reply      string   // the server's error reply, or ""
+	unanswered bool     // see Unanswered
+	abandoned  *Message // the command, if a worker went on waiting for its reply
+}
+
+// Unanswered reports whether the command's connection may be dead: it broke, or
+// a whole time limit passed in silence. driver.Unanswered calls it.
+func (f *Failure) Unanswered() bool { return f.unanswered }
+
+// Executed reports whether the reply to the command that failed with err has
+// arrived since, so that the command cannot run any later.
+func Executed(err error) bool {
+	f := failureOf(err)
+	return f != nil && f.abandoned != nil && f.abandoned.executed.Load()
 }
 
 // Error returns the client's error text, or why the caller stopped waiting.
@@ -61,7 +74,7 @@ func ClassOf(err error) Class {
 
 // failureOf returns the Failure in err, or nil.
 func failureOf(err error) *Failure {
-	if err == nil {
+	if err == nil || err == redis.Nil {
 		return nil
 	}
 	var f *Failure // escapes to the heap, hence the early return

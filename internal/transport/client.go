@@ -1,30 +1,14 @@
-// Package transport sends commands through go-redis and adds two guarantees: a
-// command is sent at most once, and the caller's wait is bounded.
-//
-// By default go-redis ignores the context while it reads a reply, so a command
-// runs in one of three modes:
-//
-//   - With ContextTimeoutEnabled, it runs in the caller's goroutine under a
-//     context deadline.
-//   - On any other *redis.Client, it runs in the caller's goroutine on a
-//     WithTimeout clone, if a socket timeout is a good enough bound.
-//   - Otherwise it runs on a worker goroutine, which the caller abandons when
-//     its context ends or the time limit expires.
-//
-// Under load, a [Batcher] combines concurrent commands into pipelines. All
-// commands use the pools and hooks of the application's client. The [Class] of
-// a failure states whether the command may have taken effect, and a
-// [RefusalCache] lets callers avoid commands that the server keeps refusing.
 package transport
 
 import (
 	"context"
-	"errors"
 	"reflect"
 	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/sched"
 )
 
 const (
@@ -35,6 +19,13 @@ const (
 	// grace is how long a caller keeps waiting for a worker after its context
 	// has ended. A reply in that time settles the outcome and saves a cleanup.
 	grace = 20 * time.Millisecond
+
+	// setupLimit is how long a command waits for a handshake or its turn.
+	setupLimit = 6 * Timeout
+
+	// searchLimit is how long it waits for a client that has several addresses to
+	// try. By default go-redis needs 25 s to give up on a dead one.
+	searchLimit = 30 * time.Second
 )
 
 // Client sends commands. It is safe for concurrent use.
@@ -43,13 +34,12 @@ type Client struct {
 	inner     redis.UniversalClient // rdb without the application's wrappers
 	cloneable *redis.Client         // rdb if WithTimeout may be used on it, else nil
 
-	obeysDeadlines      bool // socket deadlines follow the context
-	rotatingCredentials bool // a provider may return new credentials on a retry
-	blockingCredentials bool // the provider takes no context
+	settings
 
 	replicas int // see WithReplicas
 
-	prober   *prober
+	primary  *primary       // for a cluster as a whole, see Batcher.Primary
+	probes   *sched.Counter // rounds with probes in flight
 	deadline *sharedDeadline
 }
 
@@ -64,131 +54,108 @@ func New(rdb redis.UniversalClient) *Client {
 		panic("lock: a Redis client must be comparable; use a pointer")
 	}
 	rejectUnsupported(rdb)
-	inner := Unwrap(rdb)
-	return &Client{
-		rdb:                 rdb,
-		inner:               inner,
-		cloneable:           asCloneable(rdb),
-		obeysDeadlines:      obeysDeadlines(rdb),
-		rotatingCredentials: hasRotatingCredentials(inner),
-		blockingCredentials: hasBlockingCredentials(inner),
-		prober:              new(prober),
-		deadline:            new(sharedDeadline),
-	}
+	c := &Client{rdb: rdb, inner: Unwrap(rdb), cloneable: asCloneable(rdb), probes: new(sched.Counter)}
+	c.settings, c.primary = settingsOf(c.inner), newPrimary(c.inner)
+	c.obeysDeadlines = c.obeysDeadlines && c.inner == rdb // a wrapper may replace the context
+	c.deadline = new(sharedDeadline)
+	return c
 }
 
-// Process sends m and waits for the reply for up to limit, or [Timeout] if
-// limit is zero. It returns nil or redis.Nil if the server executed the
-// command, and a [*Failure] otherwise.
+// Process sends m and waits for the reply. It returns nil or redis.Nil if the
+// server executed the command, and a [*Failure] otherwise.
+//
+// It waits for up to limit in all. If limit is zero, it waits for a connection
+// as long as go-redis does, and then for [Timeout].
 func (c *Client) Process(ctx context.Context, m *Message, limit time.Duration) error {
-	err := c.process(c.newBudget(ctx, limit), m)
-	c.refreshTopology(ctx, err)
+	b := c.newBudget(ctx, limit)
+	if m.Route == Probed {
+		if !c.probe(b, m, c.poolOf(mainPool)) {
+			return b.notSent()
+		}
+		// With the remainder of the limit the command could time out, which would
+		// close the connection that was just found.
+		b.start = time.Now()
+	}
+	err := c.process(b, m)
+	c.record(b, err)
 	return err
 }
 
 func (c *Client) process(b budget, m *Message) error {
-	if b.ctx.Err() != nil {
+	switch {
+	case b.ctx.Err() != nil:
 		return b.notSent()
-	}
-	pool := mainPool
-	if c.replicas > 0 {
-		pool = pipelinePool
-	}
-	if m.Route == Probed {
-		// Probing has its own limit. A command sent with the remainder could
-		// time out, which would close the connection that was just found.
-		probeCtx, cancel := context.WithTimeout(b.ctx, b.limit)
-		defer cancel()
-		if c.probe(probeCtx, m, pool); probeCtx.Err() != nil {
-			return b.notSent()
-		}
-	}
-	if c.replicas > 0 {
+	case c.replicas > 0:
 		return c.processPipeline(b, []*Message{m})[0]
+	case c.canRunInline(b, mainPool):
+		ctx, cancel := c.inlineContext(b, m)
+		defer cancel()
+		return b.commandError(ctx, m, c.send(ctx, m, b.limit), true)
 	}
-	if !c.canRunInline(b, mainPool) {
-		return c.processOnWorker(b, m)
-	}
-	ctx, cancel := c.inlineContext(b, m)
-	defer cancel()
-	return b.commandError(ctx, m, c.send(ctx, m, b.limit), true)
+	return c.processOnWorker(b, m)
 }
 
-// canRunInline reports whether a command stays within b without a worker.
+// canRunInline reports whether a command stays within b without a worker, and is
+// unlikely to be cut off, which would close its connection.
 func (c *Client) canRunInline(b budget, pool poolKind) bool {
-	if c.obeysDeadlines {
-		return true
+	left := noLimit
+	if deadline, ok := b.ctx.Deadline(); ok {
+		left = deadline.Sub(b.start)
 	}
-	if c.cloneable == nil || c.blockingCredentials && b.ctx.Done() != nil {
+	switch {
+	case left < quick || !c.primary.isQuick(b.start):
+		return false
+	case c.obeysDeadlines:
+		return true
+	case c.cloneable == nil, c.blockingCredentials && b.ctx.Done() != nil:
 		return false
 	}
 	// A clone's timeout restarts for each write and read. The caller's deadline
 	// must leave room for one of each, and there must be an idle connection, so
 	// that no pool wait or handshake comes first.
-	if deadline, ok := b.ctx.Deadline(); ok && time.Until(deadline) < 2*b.limit {
-		return false
-	}
-	return c.idleConns(pool) > 0
+	return left >= 2*b.limit && c.idleConns(pool) > 0
 }
 
 // processOnWorker sends m from a new goroutine and abandons it when b runs out.
 // A command that has not been written by then never will be.
 func (c *Client) processOnWorker(b budget, m *Message) error {
-	ctx, cancel := context.WithTimeout(b.ctx, b.limit)
+	ctx, cancel := c.workerContext(b.ctx)
 	defer cancel()
-	done := startWorker(func() result { return c.send(ctx, m, b.limit) })
-	select {
-	case res := <-done:
-		return b.commandError(ctx, m, res, true)
-	case <-ctx.Done():
+	res, ok := await(b, m, startWorker(func() result { return c.send(ctx, m, noLimit) }))
+	if !ok {
+		return b.abandon(m)
 	}
-	if !m.withdraw() {
-		if res, ok := b.awaitGrace(done); ok {
-			return b.commandError(ctx, m, res, true)
-		}
+	return b.commandError(ctx, m, res, true)
+}
+
+// workerContext returns a context with only the values of ctx. Cancelling it ends
+// a wait for the pool, but unlike a deadline it does not interrupt a handshake or
+// the reading of a reply.
+func (c *Client) workerContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	if c.readTimeout <= setupLimit {
+		return context.WithCancel(context.WithoutCancel(ctx))
 	}
-	return b.abandon(m)
+	// Only a deadline can close a half-open connection in good time.
+	return context.WithTimeout(context.WithoutCancel(ctx), max(c.primary.dialLimit, setupLimit)+Timeout)
 }
 
 // send passes m to go-redis in the current goroutine.
 func (c *Client) send(ctx context.Context, m *Message, limit time.Duration) (res result) {
 	defer res.capturePanic()
-	return c.checkClosed(ctx, result{err: c.withTimeout(limit).Process(ctx, m)}, m)
+	return c.finish(ctx, result{err: c.withTimeout(limit).Process(ctx, m)}, m)
 }
 
 // withTimeout returns a clone whose reads and writes time out after limit. It
-// returns the application's client if that needs no clone or allows none.
+// returns the application's client if that needs no clone or allows none. Do not
+// cache a clone: it misses hooks that are added later.
 func (c *Client) withTimeout(limit time.Duration) redis.UniversalClient {
-	if limit == noLimit || c.obeysDeadlines || c.cloneable == nil {
+	if c.readTimeout == noLimit {
+		limit = min(limit, setupLimit) // or a half-open connection would never be closed
+	}
+	if c.obeysDeadlines || c.cloneable == nil || c.readTimeout <= limit {
 		return c.rdb
 	}
-	return c.clone(limit)
-}
-
-// clone returns a client with the same pools and hooks and a socket timeout of
-// at most limit. Do not cache it: it misses hooks that are added later.
-func (c *Client) clone(limit time.Duration) *redis.Client {
-	if configured := c.cloneable.Options().ReadTimeout; configured > 0 {
-		limit = min(limit, configured)
-	}
 	return c.cloneable.WithTimeout(limit)
-}
-
-// refreshTopology makes a cluster client reload its slot map after a network
-// error. By itself go-redis reloads only on a redirect or once a minute, and
-// would keep using a dead primary until then.
-func (c *Client) refreshTopology(ctx context.Context, err error) {
-	if err == nil || err == redis.Nil || errors.Is(ctx.Err(), context.Canceled) {
-		return
-	}
-	f := failureOf(err)
-	replied := f != nil && f.reply != "" || replyText(err) != ""
-	if c.replicas > 0 && redis.HasErrorPrefix(err, "MOVED") {
-		replied = false // the cluster client has not seen this redirect
-	}
-	if cluster, ok := c.inner.(interface{ ReloadState(context.Context) }); ok && !replied {
-		cluster.ReloadState(context.WithoutCancel(ctx)) // asynchronous and rate-limited
-	}
 }
 
 // IsCluster reports whether the client follows cluster redirects.
@@ -199,7 +166,7 @@ func (c *Client) IsCluster() bool {
 
 // Primaries returns a Client for each primary of a cluster, or just c for a
 // single server.
-func (c *Client) Primaries(ctx context.Context) (all []*Client, err error) {
+func (c *Client) Primaries(ctx context.Context) ([]*Client, error) {
 	cluster, ok := c.inner.(interface {
 		ForEachMaster(context.Context, func(context.Context, *redis.Client) error) error
 	})
@@ -207,36 +174,35 @@ func (c *Client) Primaries(ctx context.Context) (all []*Client, err error) {
 		return []*Client{c}, nil
 	}
 	var mu sync.Mutex // guards all
-	err = cluster.ForEachMaster(ctx, func(_ context.Context, primary *redis.Client) error {
+	var all []*Client
+	add := func(_ context.Context, primary *redis.Client) error {
 		mu.Lock()
 		defer mu.Unlock()
 		all = append(all, New(primary))
 		return nil
-	})
-	return all, err
+	}
+	// This reloads the slot map, and may wait for a silent node despite ctx.
+	b, m := c.newBudget(ctx, noLimit), &Message{marker: WriteMarker{used: true}}
+	res, ok := await(b, m, startWorker(func() result { return result{err: cluster.ForEachMaster(ctx, add)} }))
+	if !ok {
+		return nil, b.notSent()
+	}
+	return all, b.commandError(ctx, m, res, true)
 }
 
-// Node returns the address of the primary that owns key, or "" if it is
-// unknown. The address may be stale: use it for grouping, not for routing.
-func (c *Client) Node(ctx context.Context, key string) (address string) {
-	cluster, ok := c.inner.(primaryFinder)
-	if !ok {
-		return ""
+// Node returns the client of the primary that owns key, or nil if it is unknown.
+// That may be stale: use it for grouping, not for routing.
+func (c *Client) Node(ctx context.Context, key string) (node *redis.Client) {
+	defer func() { _ = recover() }() // loading the slot map runs hooks, which may panic
+	if cluster, ok := c.inner.(primaryFinder); ok {
+		node, _ = cluster.MasterForKey(ctx, key)
 	}
-	defer func() {
-		if recover() != nil { // loading the slot map runs hooks, which may panic
-			address = ""
-		}
-	}()
-	if primary, err := cluster.MasterForKey(ctx, key); err == nil {
-		address = primary.Options().Addr
-	}
-	return address
+	return node
 }
 
 // Addr returns the server's address, or "" for a cluster.
 func (c *Client) Addr() string {
-	if single, ok := c.inner.(singleClient); ok {
+	if single, ok := c.primary.rdb.(singleClient); ok {
 		return single.Options().Addr
 	}
 	return ""

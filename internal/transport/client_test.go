@@ -72,10 +72,12 @@ func goroutine() []byte {
 // embeddingClient is a wrapper, so it is never cloned.
 type embeddingClient struct{ *redis.Client }
 
-func TestProcessInlineOrOnWorker(t *testing.T) {
+func TestProcessInlineOrOnWorker(t *testing.T) { synctest.Test(t, processInlineOrOnWorker) }
+
+func processInlineOrOnWorker(t *testing.T) {
 	cancellable, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	near, cancel := context.WithTimeout(t.Context(), 2*transport.Timeout)
+	near, cancel := context.WithTimeout(t.Context(), 2*transport.Timeout-time.Millisecond)
 	defer cancel()
 	for _, c := range []struct {
 		inline, wrapped bool
@@ -95,7 +97,10 @@ func TestProcessInlineOrOnWorker(t *testing.T) {
 		if c.wrapped {
 			client = &embeddingClient{rdb}
 		}
-		require.ErrorIs(t, get(c.ctx, transport.New(client)), redis.Nil)
+		sender := transport.New(client)
+		require.ErrorIs(t, get(c.ctx, sender), redis.Nil)
+		require.NotEqual(t, goroutine(), w.last, "the first command may have to connect")
+		require.ErrorIs(t, get(c.ctx, sender), redis.Nil)
 		require.Equal(t, c.stays, bytes.Equal(w.last, goroutine()), "%+v", c)
 	}
 }

@@ -9,11 +9,17 @@ import (
 
 var errConnClosed = errors.New("go-redis closed the connection, as it does after a failover")
 
-// checkClosed returns res, the result of sending ms, without a misleading
-// redis.ErrClosed. That error is permanent, but an open client also returns it
-// if a Sentinel failover interrupts a handshake. A probe tells the two apart,
-// because a closed client refuses every command.
-func (c *Client) checkClosed(ctx context.Context, res result, ms ...*Message) result {
+// finish marks those of ms that got a reply, and returns res, the result of
+// sending them, without a misleading redis.ErrClosed. That error is permanent,
+// but an open client also returns it if a Sentinel failover interrupts a
+// handshake. A probe tells the two apart, because a closed client refuses every
+// command.
+func (c *Client) finish(ctx context.Context, res result, ms ...*Message) result {
+	if res.err == nil || res.err == redis.Nil {
+		for _, m := range ms {
+			m.executed.Store(m.maybeSent())
+		}
+	}
 	if !errors.Is(res.err, redis.ErrClosed) {
 		return res
 	}

@@ -18,6 +18,8 @@ type Message struct {
 	marker WriteMarker
 	ctx    mergedContext // storage for inlineContext, which saves an allocation
 	wait   *replicaWait  // see Client.WithReplicas
+
+	executed atomic.Bool // see Executed
 }
 
 // Route selects the connection that a message is sent on.
@@ -45,7 +47,7 @@ func (m *Message) Marker(text string) *WriteMarker {
 }
 
 // Sent returns when go-redis began to write the command, after any wait for a
-// connection, or zero if that is unknown. Call it only after a reply.
+// connection, or zero if it has not or that is unknown.
 func (m *Message) Sent() time.Time {
 	if m.marker.state.Load() != written {
 		return time.Time{}
@@ -81,7 +83,7 @@ func (m *Message) Args() []any {
 var withdrawnArgs = []any{"ping"}
 
 // maybeSent reports whether the command may have been written.
-func (m *Message) maybeSent() bool { return !m.marker.used || m.marker.state.Load() == written }
+func (m *Message) maybeSent() bool { return !m.marker.used || m.marker.state.Load() >= writing }
 
 // withdraw prevents the command from being written. It returns false if the
 // command may have been written already.
@@ -96,25 +98,26 @@ func (m *Message) withdraw() bool {
 type WriteMarker struct {
 	text      string
 	used      bool
-	state     atomic.Int32 // unwritten, written or withdrawn
+	state     atomic.Int32 // one of the constants below
 	writtenAt time.Time    // set by MarshalBinary
 	buf       [36]byte     // holds a UUID without allocating
 }
 
 const (
 	unwritten int32 = iota
+	withdrawn       // must never be written
+	writing         // written, but writtenAt is not set yet
 	written
-	withdrawn // must never be written
 )
 
 var errWithdrawn = errors.New("request withdrawn by the caller")
 
 // MarshalBinary is called by go-redis when it writes the command.
 func (p *WriteMarker) MarshalBinary() ([]byte, error) {
-	writtenAt := time.Now()
 	switch {
-	case p.state.CompareAndSwap(unwritten, written):
-		p.writtenAt = writtenAt
+	case p.state.CompareAndSwap(unwritten, writing):
+		p.writtenAt = time.Now()
+		p.state.Store(written)
 	case p.state.Load() == withdrawn:
 		return nil, errWithdrawn
 	}

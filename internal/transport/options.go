@@ -1,9 +1,11 @@
 package transport
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -39,48 +41,47 @@ func asCloneable(rdb redis.UniversalClient) *redis.Client {
 	return client
 }
 
-// obeysDeadlines reports whether rdb takes socket deadlines from the context.
-func obeysDeadlines(rdb redis.UniversalClient) bool {
+// settings is what matters here of a client's options.
+type settings struct {
+	obeysDeadlines      bool // socket deadlines follow the context
+	rotatingCredentials bool // a provider may return new credentials on a retry
+	blockingCredentials bool // the provider takes no context
+	noPipelinePool      bool
+	readTimeout         time.Duration // noLimit if there is none
+	dialLimit           time.Duration // how long a dial that succeeds may take
+}
+
+// settingsOf reads the options of rdb, which must be unwrapped.
+func settingsOf(rdb redis.UniversalClient) (s settings) {
+	s.dialLimit = searchLimit
 	switch c := rdb.(type) {
 	case singleClient:
 		o := c.Options()
-		return o.ContextTimeoutEnabled && o.ReadTimeout >= 0 && o.WriteTimeout >= 0
+		s.obeysDeadlines = o.ContextTimeoutEnabled && o.ReadTimeout >= 0 && o.WriteTimeout >= 0
+		s.blockingCredentials = o.CredentialsProvider != nil || o.StreamingCredentialsProvider != nil
+		s.rotatingCredentials = s.blockingCredentials || o.CredentialsProviderContext != nil
+		s.noPipelinePool, s.readTimeout = o.PipelinePoolSize < 0, o.ReadTimeout
+		switch {
+		case o.Addr == "FailoverClient": // go-redis's name for a Sentinel client
+		case o.TLSConfig != nil:
+			s.dialLimit = 3 * Timeout // TLS adds up to two round trips
+		default:
+			s.dialLimit = Timeout
+		}
 	case clusterClient:
 		o := c.Options()
-		return o.ContextTimeoutEnabled && o.ReadTimeout >= 0 && o.WriteTimeout >= 0
-	}
-	return false
-}
-
-func hasBlockingCredentials(rdb redis.UniversalClient) bool {
-	c, ok := rdb.(singleClient)
-	return ok && (c.Options().CredentialsProvider != nil ||
-		c.Options().StreamingCredentialsProvider != nil)
-}
-
-func hasRotatingCredentials(rdb redis.UniversalClient) bool {
-	switch c := rdb.(type) {
-	case singleClient:
-		return hasBlockingCredentials(rdb) || c.Options().CredentialsProviderContext != nil
-	case clusterClient:
-		o := c.Options()
-		return o.CredentialsProvider != nil || o.CredentialsProviderContext != nil ||
+		s.obeysDeadlines = o.ContextTimeoutEnabled && o.ReadTimeout >= 0 && o.WriteTimeout >= 0
+		s.rotatingCredentials = o.CredentialsProvider != nil || o.CredentialsProviderContext != nil ||
 			o.StreamingCredentialsProvider != nil
+		s.noPipelinePool, s.readTimeout = o.PipelinePoolSize < 0, o.ReadTimeout
 	}
-	return false
+	s.readTimeout = cmp.Or(s.readTimeout, noLimit)
+	return s
 }
 
 // PipelinePoolDisabled reports whether the client has no separate pool for
 // pipelines, so that renewals have no fallback when the main pool is exhausted.
-func (c *Client) PipelinePoolDisabled() bool {
-	switch inner := c.inner.(type) {
-	case singleClient:
-		return inner.Options().PipelinePoolSize < 0
-	case clusterClient:
-		return inner.Options().PipelinePoolSize < 0
-	}
-	return false
-}
+func (c *Client) PipelinePoolDisabled() bool { return c.noPipelinePool }
 
 // SharesPool reports whether c and other use the same go-redis client or
 // WithTimeout clones of it.

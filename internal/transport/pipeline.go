@@ -15,10 +15,13 @@ const maxParallel = 64
 // ends. It returns for each message what Process would. Renewals use it: there
 // is no time limit, because a late reply still extends a lease.
 func (c *Client) Pipeline(ctx context.Context, ms []*Message) []error {
+	defer time.AfterFunc(Timeout, c.reloadSlots).Stop() // the resend may need a new primary
 	sendCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	done := startWorker(func() result { return c.route(sendCtx, ms) })
-	return c.awaitPipeline(sendCtx, c.newBudget(ctx, noLimit), ms, done)
+	b := c.newBudget(ctx, noLimit)
+	errs := b.awaitPipeline(sendCtx, ms, startWorker(func() result { return c.route(sendCtx, ms) }))
+	c.record(b, errs[0])
+	return errs
 }
 
 // ProcessEach sends ms as one pipeline and returns for each what Process would.
@@ -28,24 +31,21 @@ func (c *Client) Pipeline(ctx context.Context, ms []*Message) []error {
 // under load, when commands are batched anyway, and on a wrapper, which may
 // override Process.
 func (b *Batcher) ProcessEach(ctx context.Context, ms []*Message) []error {
-	if b.primaries != nil {
-		if primary := b.forPrimary(ctx, ms[0]); primary != nil {
-			return primary.ProcessEach(ctx, ms)
-		}
-		return nil
-	}
 	switch b.rdb.(type) {
 	case *redis.Client, *redis.ClusterClient:
 	default:
 		return nil
 	}
+	b = b.Primary(ms[0].Key())
 	direct := b.begin()
 	defer b.end()
-	if !direct || !b.acquirePermit(ctx) {
+	if !direct || b.primaries != nil {
 		return nil
 	}
-	defer b.releasePermit()
-	return b.processPipeline(b.newBudget(ctx, Timeout), ms)
+	budget := b.newBudget(ctx, 0)
+	errs := b.processPipeline(budget, ms)
+	b.record(budget, errs[0])
+	return errs
 }
 
 // processPipeline is process for several commands.
@@ -56,34 +56,28 @@ func (c *Client) processPipeline(b budget, ms []*Message) []error {
 	if c.canRunInline(b, pipelinePool) {
 		ctx, cancel := c.inlineContext(b, ms[0])
 		defer cancel()
-		return c.pipelineErrors(ctx, b, ms, c.sendPipeline(ctx, ms, b.limit))
+		return b.pipelineErrors(ctx, ms, c.sendPipeline(ctx, ms, b.limit))
 	}
-	ctx, cancel := context.WithTimeout(b.ctx, b.limit)
+	ctx, cancel := c.workerContext(b.ctx)
 	defer cancel()
-	done := startWorker(func() result { return c.sendPipeline(ctx, ms, b.limit) })
-	return c.awaitPipeline(ctx, b, ms, done)
+	if deadline, ok := b.ctx.Deadline(); ok && c.replicas > 0 { // WAIT has to end before it
+		ctx, cancel = context.WithDeadline(ctx, deadline)
+		defer cancel()
+	}
+	return b.awaitPipeline(ctx, ms, startWorker(func() result { return c.sendPipeline(ctx, ms, noLimit) }))
 }
 
-// awaitPipeline waits for the worker that sends ms, and abandons it if ctx
-// ends.
-func (c *Client) awaitPipeline(
-	ctx context.Context, b budget, ms []*Message, done <-chan result,
-) []error {
-	select {
-	case res := <-done:
-		return c.pipelineErrors(ctx, b, ms, res)
-	case <-ctx.Done():
+// awaitPipeline waits for the worker that sends ms under ctx, and abandons it
+// when b runs out.
+func (b budget) awaitPipeline(ctx context.Context, ms []*Message, done <-chan result) []error {
+	if res, ok := await(b, ms[0], done); ok {
+		return b.pipelineErrors(ctx, ms, res)
 	}
-	if res, ok := b.awaitGrace(done); ok {
-		return c.pipelineErrors(ctx, b, ms, res)
-	}
-	c.refreshTopology(b.ctx, ctx.Err())
 	return mapErrors(ms, b.abandon)
 }
 
 // pipelineErrors returns the error of each command of a finished pipeline.
-func (c *Client) pipelineErrors(ctx context.Context, b budget, ms []*Message, res result) []error {
-	c.refreshTopology(b.ctx, res.err)
+func (b budget) pipelineErrors(ctx context.Context, ms []*Message, res result) []error {
 	return mapErrors(ms, func(m *Message) error {
 		return b.pipelinedError(ctx, m, res, len(ms) == 1)
 	})
@@ -108,34 +102,30 @@ func (c *Client) route(ctx context.Context, ms []*Message) result {
 		pool = mainPool
 	}
 	if route == Probed {
-		c.probe(ctx, ms[0], pool)
-	}
-	limit := noLimit
-	if c.cloneable != nil && c.cloneable.Options().ReadTimeout == 0 {
-		limit = connectLimit // or a half-open connection would never be closed
+		c.probe(c.newBudget(ctx, 0), ms[0], pool)
 	}
 	switch {
 	case pool == pipelinePool:
-		return c.sendPipeline(ctx, ms, limit)
+		return c.sendPipeline(ctx, ms, noLimit)
 	case len(ms) == 1:
-		return c.send(ctx, ms[0], limit)
+		return c.send(ctx, ms[0], noLimit)
 	case c.cloneable == nil:
 		return c.sendParallel(ctx, ms)
 	}
 	// Only a Conn can pipeline on the main pool. Its handshake writes to the
 	// options of its client without a shared lock, so each Conn gets a clone.
-	conn := c.clone(cmp.Or(c.cloneable.Options().ReadTimeout, connectLimit)).Conn()
+	conn := c.cloneable.WithTimeout(cmp.Or(c.cloneable.Options().ReadTimeout, setupLimit)).Conn()
 	defer conn.Close()
-	return c.checkClosed(ctx, exec(ctx, conn.Pipeline(), ms), ms...)
+	return c.finish(ctx, exec(ctx, conn.Pipeline(), ms), ms...)
 }
 
 // sendPipeline sends ms on the pipeline pool, in the current goroutine.
 func (c *Client) sendPipeline(ctx context.Context, ms []*Message, limit time.Duration) (res result) {
 	defer res.capturePanic()
 	if c.replicas > 0 {
-		return c.checkClosed(ctx, c.sendAndWait(ctx, ms, limit), ms...)
+		return c.finish(ctx, c.sendAndWait(ctx, ms, limit), ms...)
 	}
-	return c.checkClosed(ctx, exec(ctx, c.withTimeout(limit).Pipeline(), ms), ms...)
+	return c.finish(ctx, exec(ctx, c.withTimeout(limit).Pipeline(), ms), ms...)
 }
 
 func exec(ctx context.Context, pipe redis.Pipeliner, ms []*Message) result {

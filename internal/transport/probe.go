@@ -2,27 +2,20 @@ package transport
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
-
-	"github.com/lock/lock/internal/sched"
 )
 
 const (
-	// maxClusterProbes caps a round of probes in a cluster, where the count of
-	// idle connections covers all nodes.
-	maxClusterProbes = 64
+	// maxProbes caps a round in a cluster whose keys a hook rewrites, where the
+	// count of idle connections covers all nodes.
+	maxProbes = 64
 
-	// evictAfter is the timeout of one probe in each round. If half-open
-	// connections fill the pool, it makes room for a new one. The other probes
-	// wait as long as a command would, because a timeout closes the connection.
+	// evictAfter is the timeout of one probe in a round. If half-open connections
+	// fill the pool, it makes room for a new one. The other probes wait as long as
+	// a command would, because a timeout closes the connection.
 	evictAfter = Timeout / 4
-
-	// connectLimit is the timeout of a probe's second attempt. That one usually
-	// opens a connection, which takes several round trips.
-	connectLimit = 5 * Timeout
 )
 
 // poolKind selects one of the two connection pools of a go-redis client.
@@ -36,93 +29,84 @@ const (
 // idleConns returns the number of idle connections in a pool.
 func (c *Client) idleConns(pool poolKind) int {
 	defer func() { _ = recover() }() // a cluster client may run hooks to load its slot map
-	stats := c.rdb.PoolStats()
+	stats := c.primary.rdb.PoolStats()
 	if pool == pipelinePool && stats.PipelineStats != nil {
 		return int(stats.PipelineStats.IdleConns)
 	}
 	return int(stats.IdleConns)
 }
 
-// prober clears half-open connections out of a pool.
+// A round of probes finds a working connection for the retries of all callers.
 //
 // A NAT or load balancer that drops one idle connection has often dropped them
-// all, and trying them in turn costs a timeout each. A round of probes sends
-// PTTL on every idle connection and one new one at once. Half-open connections
-// stay checked out until they time out, so the next command gets a working one.
-type prober struct {
-	running sched.Counter // rounds with probes in flight
-
-	mu     sync.Mutex                    // guards rounds
-	rounds map[probeTarget]chan struct{} // closed on the first reply, or when all probes fail
-}
-
-type probeTarget struct {
-	node string // empty outside a cluster
-	pool poolKind
+// all, and trying them in turn costs a timeout each. A round sends PTTL on every
+// idle connection and one new one at once. Half-open connections stay checked
+// out until they time out, so the next command gets a working one. In an outage
+// the pool is empty, and a round is a single attempt to connect.
+type round struct {
+	next time.Time       // when another may begin
+	over <-chan struct{} // closed on the first reply, or if all probes fail fast
 }
 
 // Wait blocks until background probes have finished or ctx ends.
-func (c *Client) Wait(ctx context.Context) error { return c.prober.running.Wait(ctx) }
+func (c *Client) Wait(ctx context.Context) error { return c.probes.Wait(ctx) }
 
-// probe blocks until a connection to the node of m's key replies, all probes
-// fail, or ctx ends. Concurrent callers share one round.
-func (c *Client) probe(ctx context.Context, m *Message, pool poolKind) {
-	key, ok := firstKey(m.Cmder.Args()).(string)
-	if !ok {
-		return
-	}
-	p, target := c.prober, probeTarget{c.Node(ctx, key), pool}
+// probe starts a round for m's key, unless one is under way or began within the
+// last second. It reports whether that round was over within b.
+func (c *Client) probe(b budget, m *Message, pool poolKind) bool {
+	p, r := c.primary, &c.primary.rounds[pool]
 	p.mu.Lock()
-	ready, started := p.rounds[target]
-	if !started {
-		ready = make(chan struct{})
-		if p.rounds == nil {
-			p.rounds = map[probeTarget]chan struct{}{}
-		}
-		p.rounds[target] = ready
-		p.running.Add(1)
-		go c.WithReplicas(0).runRound(context.WithoutCancel(ctx), key, target, ready)
+	if !b.start.Before(r.next) && b.ctx.Err() == nil {
+		over := make(chan struct{})
+		*r = round{b.start.Add(setupLimit), over}
+		c.probes.Add(1)
+		go c.WithReplicas(0).runRound(context.WithoutCancel(b.ctx), m.Key(), pool, over)
 	}
+	over := r.over
 	p.mu.Unlock()
 	select {
-	case <-ready:
-	case <-ctx.Done():
+	case <-over:
+		return true
+	case <-b.ctx.Done():
+	case <-time.After(min(b.limit, Timeout)):
 	}
+	return false
 }
 
-// runRound sends one round of probes, closes ready, and waits for the rest.
-func (c *Client) runRound(ctx context.Context, key string, target probeTarget, ready chan struct{}) {
-	defer c.prober.running.Add(-1)
-	markReady := sync.OnceFunc(func() {
-		c.prober.mu.Lock()
-		defer c.prober.mu.Unlock()
-		delete(c.prober.rounds, target)
-		close(ready)
-	})
-	defer markReady()
-
-	n := c.idleConns(target.pool) + 1
-	if c.IsCluster() {
-		n = min(n, maxClusterProbes)
+// runRound sends one round of probes and waits for them.
+func (c *Client) runRound(ctx context.Context, key string, pool poolKind, over chan struct{}) {
+	defer c.probes.Add(-1)
+	b, n := c.newBudget(ctx, Timeout), c.idleConns(pool)+1
+	if c.Addr() == "" {
+		n = min(n, maxProbes)
 	}
-	workers := make([]<-chan result, n)
-	for i := range workers {
-		timeout := Timeout
-		if i == 0 {
-			timeout = evictAfter
+	replied := make(chan bool, n)
+	for i := range n {
+		limit := Timeout
+		if n == 1 {
+			limit = setupLimit
+		} else if i == 0 && n > 2 {
+			limit = evictAfter
 		}
-		workers[i] = startWorker(func() result {
-			if c.sendProbe(ctx, key, target.pool, timeout) ||
-				!isClosed(ready) && c.sendProbe(ctx, key, target.pool, connectLimit) {
-				markReady()
-			}
-			return result{}
-		})
+		go func() {
+			ok := false
+			defer func() { replied <- ok }() // also if a hook calls runtime.Goexit
+			ok = c.sendProbe(ctx, key, pool, limit)
+		}()
 	}
-	giveUp := time.After(Timeout + connectLimit) // a client without timeouts may never return
-	for _, done := range workers {
+	giveUp := time.After(setupLimit) // a client without timeouts may never return
+	for ended := false; n > 0; n-- {
 		select {
-		case <-done:
+		case ok := <-replied:
+			if ended || !ok && n > 1 {
+				continue
+			}
+			if ended = true; ok || !b.overdue() { // after silence, no command may follow
+				close(over)
+			}
+			c.primary.mu.Lock()
+			c.primary.rounds[pool].next = b.start.Add(Timeout)
+			c.primary.mu.Unlock()
 		case <-giveUp:
 			return
 		}
@@ -143,15 +127,6 @@ func (c *Client) sendProbe(
 		res = c.send(ctx, m, limit)
 	}
 	return res.err == nil || replyText(res.err) != ""
-}
-
-func isClosed(ch <-chan struct{}) bool {
-	select {
-	case <-ch:
-		return true
-	default:
-		return false
-	}
 }
 
 // firstKey returns the first key of a SET or a script call, or nil.

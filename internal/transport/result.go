@@ -51,25 +51,56 @@ const noLimit = time.Duration(math.MaxInt64)
 // limit. Its methods build the errors that the caller sees.
 type budget struct {
 	ctx       context.Context
+	start     time.Time
 	limit     time.Duration
-	retryAuth bool // authentication failures are retryable
+	setup     *primary // if not nil, the limit counts from the write: see left
+	retryAuth bool     // authentication failures are retryable
 }
 
 func (c *Client) newBudget(ctx context.Context, limit time.Duration) budget {
-	return budget{ctx: ctx, limit: cmp.Or(limit, Timeout), retryAuth: c.rotatingCredentials}
+	b := budget{ctx: ctx, start: time.Now(), limit: limit, retryAuth: c.rotatingCredentials}
+	if limit == 0 {
+		b.limit, b.setup = Timeout, c.primary
+	}
+	return b
 }
 
-// awaitGrace gives a worker the grace period if the caller's context has ended.
-// An expired limit gets no grace.
-func (b budget) awaitGrace(done <-chan result) (res result, ok bool) {
-	if b.ctx.Err() == nil {
-		return res, false
+// left returns how much longer to wait for m, once the limit has passed.
+func (b budget) left(m *Message) time.Duration {
+	switch {
+	case b.setup == nil:
+		return 0
+	case m.maybeSent():
+		return time.Until(cmp.Or(m.Sent(), b.start).Add(b.limit))
+	case b.setup.worthWaiting(time.Since(b.start)):
+		return quick
 	}
-	select {
-	case res = <-done:
-		return res, true
-	case <-time.After(grace):
-		return res, false
+	return 0
+}
+
+// overdue reports whether about a whole time limit has passed.
+func (b budget) overdue() bool { return time.Since(b.start) >= min(b.limit, Timeout)*9/10 }
+
+// await receives the result of m from done, unless b runs out first. If the
+// caller's context ends after m was written, the reply gets the grace period.
+func await[T any](b budget, m *Message, done <-chan T) (res T, ok bool) {
+	timer, ended := time.NewTimer(b.limit), b.ctx.Done()
+	defer timer.Stop()
+	for {
+		wait := grace
+		select {
+		case res = <-done:
+			return res, true
+		case <-ended:
+			if ended = nil; m.withdraw() {
+				return res, false
+			}
+		case <-timer.C:
+			if wait = b.left(m); wait <= 0 || b.ctx.Err() != nil {
+				return res, false
+			}
+		}
+		timer.Reset(wait)
 	}
 }
 
@@ -79,17 +110,19 @@ func (b budget) abandon(m *Message) error {
 	if m.withdraw() {
 		return b.notSent()
 	}
-	return &Failure{Class: Unknown, err: b.reason()}
+	return &Failure{Class: Unknown, err: b.reason(), unanswered: b.overdue(), abandoned: m}
 }
 
 // notSent returns the failure of a command that was not written in time.
-func (b budget) notSent() error { return &Failure{Class: Retryable, err: b.notSentReason()} }
+func (b budget) notSent() error {
+	return &Failure{Class: Retryable, err: b.notSentReason(), unanswered: b.overdue()}
+}
 
 func (b budget) notSentReason() error {
 	if Expired(b.ctx) {
 		return fmt.Errorf("not sent to Redis in time: %w", b.reason())
 	}
-	return fmt.Errorf("not sent to Redis within %v", b.limit)
+	return fmt.Errorf("not sent to Redis within %v", max(b.limit, time.Since(b.start).Truncate(Timeout)))
 }
 
 // reason returns the error of the caller's context, or else a timeout error.
@@ -130,7 +163,7 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 	if b.retryAuth && hasCode(replyText(err), authCodes) {
 		class = Retryable
 	}
-	interrupted := Expired(sendCtx) || b.ctx.Err() != nil
+	interrupted := Expired(sendCtx) || Expired(b.ctx)
 	if interrupted && classifySent(err, alone) == Unknown && res.panicked == nil {
 		switch {
 		case !isContextError(err):
@@ -145,7 +178,8 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 	if !Expired(b.ctx) && isContextError(err) {
 		err = errwrap.Background(err) // go-redis may return the error of another caller's dial
 	}
-	return &Failure{Class: class, Panicked: res.panicked, err: err, reply: reply}
+	unanswered := reply == "" && (b.overdue() || class == Unknown && !interrupted)
+	return &Failure{Class: class, Panicked: res.panicked, err: err, reply: reply, unanswered: unanswered}
 }
 
 // pipelinedError is commandError for one command of a finished pipeline. The

@@ -64,22 +64,26 @@ type scriptCall struct {
 	args [11]any
 }
 
-// Run runs s with EVALSHA and falls back to EVAL. After unanswered attempts it
-// starts with EVAL to save a round trip. fill appends the key count, keys and
-// arguments; it is called for each send, because hooks may change them.
-//
-// Run returns the reply and [Message.Sent], or the error from Process.
+// Run runs s with EVALSHA, falls back to EVAL, and uses a [Resender]. After
+// unanswered attempts it starts with EVAL to save a round trip. fill appends the
+// key count, keys and arguments; it is called for each send, because hooks may
+// change them. Run returns the reply and [Message.Sent], or the error of Process.
 func (b *Batcher) Run(
 	ctx context.Context, s *Script, unanswered int, limit time.Duration,
 	fill func(m *Message, args []any) []any,
 ) (reply any, sent time.Time, err error) {
-	for byText := unanswered > 0; ; byText = true {
+	var resender Resender
+	for byText := unanswered > 0; ; {
 		m := new(scriptCall)
 		name, script := s.Command(byText)
 		m.cmd = *redis.NewCmd(ctx, fill(&m.Message, append(m.args[:0], name, script))...)
 		m.Cmder, m.Route = &m.cmd, CommandRoute(unanswered)
 		err = b.Process(ctx, &m.Message, limit)
 		if !byText && HasCode(err, "NOSCRIPT") {
+			byText = true
+			continue
+		}
+		if resender.Again(b.Client, err) {
 			continue
 		}
 		if err != nil && err != redis.Nil { // redis.Nil is a reply
@@ -90,13 +94,13 @@ func (b *Batcher) Run(
 }
 
 // CommandRoute routes a single command after the given number of consecutive
-// unanswered attempts. Only every other attempt probes, because probing takes
-// time.
+// unanswered attempts. Every sixth goes without a probe, because callers share
+// one, and behind a proxy its key may be on another server.
 func CommandRoute(unanswered int) Route {
-	if unanswered%2 == 1 {
-		return Probed
+	if unanswered%6 == 0 {
+		return Pooled
 	}
-	return Pooled
+	return Probed
 }
 
 // RenewalRoute routes a renewal after the given number of consecutive

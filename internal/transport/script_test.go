@@ -8,11 +8,12 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// Probing takes time, so retries alternate between probing and not.
-func TestCommandRouteAlternates(t *testing.T) {
-	var routes []transport.Route
-	for unanswered := range 4 {
-		routes = append(routes, transport.CommandRoute(unanswered))
+func TestCommandRouteProbesForMostRetries(t *testing.T) {
+	var unprobed []int
+	for unanswered := range 13 {
+		if transport.CommandRoute(unanswered) != transport.Probed {
+			unprobed = append(unprobed, unanswered)
+		}
 	}
-	require.Equal(t, []transport.Route{transport.Pooled, transport.Probed, transport.Pooled, transport.Probed}, routes)
+	require.Equal(t, []int{0, 6, 12}, unprobed)
 }

@@ -119,7 +119,9 @@ func TestProcessOnConnWithoutDeadlines(t *testing.T) {
 		for _, route := range []transport.Route{transport.Pooled, transport.Probed} {
 			m := ping()
 			m.Route = route
-			require.NoError(t, transport.New(rdb).Process(ctx, m, 0))
+			c := transport.New(rdb)
+			require.NoError(t, c.Process(ctx, m, 0))
+			require.NoError(t, c.Wait(ctx))
 		}
 	})
 }
@@ -187,9 +189,44 @@ func TestProcessWithStatefulHook(t *testing.T) {
 func TestProcessLimitCoversHandshake(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Proxy.Latency(transport.Timeout * 9 / 10)
-		err := get(context.Background(), transport.New(w.Client))
-		require.Equal(t, transport.Retryable, transport.ClassOf(err))
+		c := transport.New(w.Client)
+		send := func() error { return c.Process(t.Context(), message(t.Context(), "get", "k"), transport.Timeout) }
+		require.Equal(t, transport.Retryable, transport.ClassOf(send()))
 		require.LessOrEqual(t, w.Elapsed(), transport.Timeout)
+
+		time.Sleep(5 * time.Second)
+		require.ErrorIs(t, send(), redis.Nil)
+		require.Equal(t, 1, w.Proxy.Connections(), "the handshake outlived its caller")
+	})
+}
+
+func TestProcessDefaultLimitCountsFromWrite(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		const handshake = 2500 * time.Millisecond
+		w.Proxy.On(redistest.Cmd("HELLO"), redistest.DelayReply(handshake))
+		w.Proxy.On(redistest.Cmd("GET"), redistest.SwallowReply())
+		require.Equal(t, transport.Unknown, transport.ClassOf(get(t.Context(), transport.New(w.Client))))
+		require.Equal(t, handshake+transport.Timeout, w.Elapsed())
+	})
+}
+
+func TestProcessDoesNotWaitForHandshakeOfSilentServer(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		c := transport.New(w.Client)
+		require.ErrorIs(t, get(t.Context(), c), redis.Nil)
+		frozen := w.Proxy.On(func([]string) bool { return true }, redistest.HoldRequest())
+		for range 10 {
+			start := time.Now()
+			require.NotEqual(t, transport.Done, transport.ClassOf(get(t.Context(), c)))
+			require.LessOrEqual(t, time.Since(start), transport.Timeout)
+		}
+		frozen.Off()
+		w.Proxy.Cut()
+		_ = w.Client.Ping(t.Context()) // discards the closed connections
+
+		time.Sleep(time.Hour)
+		w.Proxy.Latency(transport.Timeout * 9 / 10)
+		require.ErrorIs(t, get(t.Context(), c), redis.Nil, "the silence is long past")
 	})
 }
 

@@ -8,7 +8,7 @@
 -- Arguments:
 --   those of the lock script, and one more at the end. These are read here, so
 --   their positions must not change:
---   1     token; for inspect.lua, absent or "break:now"
+--   1     token; for inspect.lua, empty or "break:now"
 --   6     for acquire.lua, the token that hands the permit over; in other
 --         scripts it must not be a token
 --   last  the number of permits

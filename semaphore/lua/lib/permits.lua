@@ -110,7 +110,7 @@ end
 -- that of handover_token. Inspect has no token, and gets the permit that Break
 -- acts on or, with "break:now", the one that BreakNow frees.
 local function select_permit(sem, token, handover_token)
-  if not token then
+  if token == '' then
     local _, first = sweep(sem)
     return first.held or first.kept or first.broken
   elseif token == 'break:now' then

@@ -1,0 +1,211 @@
+package clienttest_test
+
+// This file checks that the documented time bounds hold under load and while a
+// client sets up.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/redlock"
+	"github.com/lock/lock/semaphore"
+)
+
+// slowest runs n calls at once and returns how long the slowest took.
+func slowest(n int, call func(i int)) time.Duration {
+	start := time.Now()
+	var all sync.WaitGroup
+	for i := range n {
+		all.Go(func() { call(i) })
+	}
+	all.Wait()
+	return time.Since(start)
+}
+
+func manyNames(n int) []string {
+	names := make([]string, n)
+	for i := range names {
+		names[i] = distinct(i)
+	}
+	return names
+}
+
+func TestCallsOnFrozenServerEndInTimeAtAnyLoad(t *testing.T) {
+	const aboutTwoSeconds = 2300 * time.Millisecond
+	for name, call := range map[string]func(l *lock.Locker, held lock.Locks, i int) error{
+		"Release": func(_ *lock.Locker, held lock.Locks, i int) error { return held[i].Release(context.Background()) },
+		"Extend": func(_ *lock.Locker, held lock.Locks, i int) error {
+			return held[i].Extend(context.Background(), time.Hour)
+		},
+		"TryAcquire": func(l *lock.Locker, _ lock.Locks, i int) error {
+			_, err := l.TryAcquire(context.Background(), fmt.Sprint("other", i))
+			return err
+		},
+		"Break": func(l *lock.Locker, _ lock.Locks, i int) error { return l.Break(context.Background(), distinct(i), "") },
+		"RaiseFence": func(l *lock.Locker, _ lock.Locks, i int) error {
+			return l.RaiseFence(context.Background(), distinct(i), 1)
+		},
+		"Locks.Release": func(_ *lock.Locker, held lock.Locks, i int) error {
+			if i > 0 {
+				return lock.ErrReleased
+			}
+			return held.Release(context.Background())
+		},
+	} {
+		for _, n := range []int{500, 5000} {
+			if n > 500 && (redistest.Race || name == "Extend") {
+				continue // too slow, or more callers than a pool serves in virtual time
+			}
+			t.Run(fmt.Sprint(name, "/", n), func(t *testing.T) {
+				testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+					l := lock.New(w.Client, lock.WithTTL(time.Minute))
+					held := acquireAll(t, l, manyNames(n)...)
+					w.Proxy.On(everything, redistest.HoldRequest())
+					took := slowest(n, func(i int) { assert.Error(t, call(l, held, i)) })
+					require.LessOrEqual(t, took, aboutTwoSeconds)
+					require.NoError(t, w.Client.Close()) // ends the cleanup
+					w.Proxy.Cut()
+					_ = held.Release(t.Context())
+					testenv.Settle(t, l)
+				})
+			})
+		}
+	}
+}
+
+// calls returns the calls that a new process may begin with.
+func calls(rdb redis.UniversalClient) map[string]func(context.Context) error {
+	l := lock.New(rdb)
+	return map[string]func(context.Context) error{
+		"TryDo":      func(ctx context.Context) error { return l.TryDo(ctx, "a", noWork) },
+		"Do":         func(ctx context.Context) error { return l.Do(ctx, "b", noWork) },
+		"DoAll":      func(ctx context.Context) error { return l.DoAll(ctx, []string{"c", "d"}, noWork) },
+		"RaiseFence": func(ctx context.Context) error { return l.RaiseFence(ctx, "e", 1) },
+		"Fence.Set":  func(ctx context.Context) error { return lock.Fence(1).Set(ctx, rdb, "f", "v") },
+		"Resize":     func(ctx context.Context) error { return semaphore.Resize(ctx, rdb, "g", 2) },
+		"Inspect": func(ctx context.Context) error {
+			_, err := l.Inspect(ctx, "h")
+			return err
+		},
+		"List": func(ctx context.Context) error {
+			for _, err := range l.List(ctx, "none") {
+				return err
+			}
+			return nil
+		},
+	}
+}
+
+func TestFirstCallWaitsForSlowHandshake(t *testing.T) {
+	for fault, begin := range map[string]func(*redistest.Proxy){
+		"550 ms round trips": func(p *redistest.Proxy) { p.Latency(550 * time.Millisecond) },
+		"900 ms round trips": func(p *redistest.Proxy) { p.Latency(900 * time.Millisecond) },
+		"slow authentication": func(p *redistest.Proxy) {
+			p.On(redistest.Cmd("HELLO"), redistest.DelayReply(3*time.Second))
+		},
+	} {
+		for name := range calls(redistest.MiniClient(t, redistest.Mini(t))) {
+			t.Run(fault+"/"+name, func(t *testing.T) {
+				testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+					begin(w.Proxy)
+					require.NoError(t, calls(w.Client)[name](context.Background()))
+					if name != "DoAll" { // its release uses the other pool
+						require.Equal(t, 1, w.Proxy.Connections())
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestBurstOfFirstCallsWaitsForSlowHandshake(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Proxy.Latency(550 * time.Millisecond)
+		l := w.Locker(t)
+		slowest(200, func(i int) { assert.NoError(t, l.TryDo(t.Context(), distinct(i), noWork)) })
+	})
+}
+
+// WithMaxWait bounds the first call. The handshake goes on, and serves the next.
+func TestHandshakeOutlivesCallWithMaxWait(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Proxy.Latency(550 * time.Millisecond)
+		l := w.Locker(t, lock.WithMaxWait(100*time.Millisecond))
+		require.Error(t, l.Do(t.Context(), "n", noWork))
+		require.LessOrEqual(t, w.Elapsed(), time.Second)
+		time.Sleep(time.Minute)
+		require.NoError(t, l.Do(t.Context(), "n", noWork))
+	})
+}
+
+func TestRedlockFirstCallWaitsForSlowHandshake(t *testing.T) {
+	for _, inline := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			var nodes []redis.UniversalClient
+			for i := range 3 {
+				p := redistest.ProxyMini(t, redistest.Mini(t))
+				p.Latency(300 * time.Millisecond) // a node has 500 ms
+				nodes = append(nodes, p.Client(t, func(o *redis.Options) {
+					o.Addr, o.ContextTimeoutEnabled = fmt.Sprint("127.0.0.1:", i+1), inline
+				}))
+			}
+			l := redlock.New(nodes)
+			require.NoError(t, l.TryDo(t.Context(), "n", noWork))
+			testenv.Settle(t, l)
+			time.Sleep(time.Minute)
+		})
+	}
+}
+
+// seeded returns a cluster client that tries the hung address first.
+func seeded(t *testing.T, cluster *redistest.Cluster, hung string, inline bool) *redis.ClusterClient {
+	m, dials := newMeter(t, append(cluster.Addrs(), hung)...), 0
+	var mu sync.Mutex // guards dials
+	return cluster.Client(t, func(o *redis.ClusterOptions) {
+		o.ContextTimeoutEnabled, o.ReadTimeout = inline, 2*time.Second
+		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			mu.Lock()
+			if dials++; dials == 1 {
+				addr = hung
+			}
+			mu.Unlock()
+			return m.dial(ctx, network, addr)
+		}
+	})
+}
+
+func TestFirstCallOnClusterWithHungSeed(t *testing.T) {
+	t.Parallel()
+	cluster, hung := redistest.StartCluster(t, redistest.Redis7, 3), redistest.Start(t, redistest.Redis7)
+	hung.Pause()
+	for name := range calls(cluster.Client(t)) {
+		for _, inline := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s/ContextTimeoutEnabled=%v", name, inline), func(t *testing.T) {
+				t.Parallel()
+				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+				defer cancel()
+				start := time.Now()
+				require.ErrorIs(t, calls(seeded(t, cluster, hung.Addr(), inline))[name](ctx), context.DeadlineExceeded)
+				require.Less(t, time.Since(start), 1500*time.Millisecond, "go-redis waits 2 s for the seed")
+
+				err := calls(seeded(t, cluster, hung.Addr(), inline))[name](context.Background())
+				if !errors.Is(err, lock.ErrHeld) { // by the test for the other client
+					require.NoError(t, err)
+				}
+			})
+		}
+	}
+}

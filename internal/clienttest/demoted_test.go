@@ -1,0 +1,106 @@
+package clienttest_test
+
+import (
+	"context"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/semaphore"
+)
+
+// fillPools leaves twenty idle connections in the main pool and ten in the other.
+func fillPools(t *testing.T, rdb *redis.Client) {
+	block := []any{"blpop", "nothing", 0.2}
+	slowest(30, func(i int) {
+		var err error
+		if i < 20 {
+			err = rdb.Do(t.Context(), block...).Err()
+		} else {
+			_, err = rdb.Pipelined(t.Context(), func(p redis.Pipeliner) error { return p.Do(t.Context(), block...).Err() })
+		}
+		assert.ErrorIs(t, err, redis.Nil)
+	})
+}
+
+// The operator runs FAILOVER and moves the address. Idle connections stay on the
+// former primary.
+func TestCallsLeaveFormerPrimary(t *testing.T) {
+	for _, kind := range redistest.Kinds() {
+		t.Run(string(kind), func(t *testing.T) {
+			t.Parallel()
+			const ttl = 6 * time.Second
+			old := redistest.Start(t, kind)
+			host, port, _ := net.SplitHostPort(old.Addr())
+			next := redistest.Start(t, kind)
+			require.NoError(t, next.Client(t).Do(t.Context(), "REPLICAOF", host, port).Err())
+			awaitReplication := func(s *redistest.Server, text string) {
+				rdb := s.Client(t)
+				require.Eventually(t, func() bool { return strings.Contains(rdb.Info(t.Context(), "replication").Val(), text) },
+					30*time.Second, 20*time.Millisecond, text)
+			}
+			awaitReplication(old, "state=online")
+
+			var address atomic.Pointer[redistest.Server]
+			address.Store(old)
+			connect := func() *redis.Client {
+				rdb := old.Client(t, func(o *redis.Options) {
+					o.Dialer = func(ctx context.Context, network, _ string) (net.Conn, error) {
+						return new(net.Dialer).DialContext(ctx, network, address.Load().Addr())
+					}
+				})
+				fillPools(t, rdb)
+				return rdb
+			}
+			plain, fenced, several := lock.New(connect()), lock.New(connect(), lock.WithFencing()), lock.New(connect())
+			replicated, wrapped := lock.New(connect()), lock.New(&houseClient{connect()})
+			permits := semaphore.New(connect(), 2)
+			released := testenv.Acquire(t, lock.New(connect(), lock.WithTTL(time.Minute)), "released")
+			extended := testenv.Acquire(t, lock.New(connect(), lock.WithTTL(time.Minute)), "extended")
+			renewed := testenv.Acquire(t, lock.New(connect(), lock.WithTTL(ttl)), "renewed")
+
+			require.NoError(t, old.Client(t).Do(t.Context(), "FAILOVER").Err())
+			awaitReplication(next, "role:master")
+			address.Store(next)
+			awaitReplication(old, "master_failover_state:no-failover")
+			deadline := renewed.Deadline()
+			awaitReplication(next, "state=online")
+
+			ctx := t.Context()
+			assert.NoError(t, plain.TryDo(ctx, "a", noWork))
+			assert.NoError(t, fenced.TryDo(ctx, "b", noWork))
+			assert.NoError(t, several.DoAll(ctx, []string{"c", "d"}, noWork))
+			assert.NoError(t, permits.TryDo(ctx, "e", noWork))
+			assert.NoError(t, replicated.With(lock.WithReplicas(1)).TryDo(ctx, "f", noWork))
+			assert.NoError(t, wrapped.With(lock.WithReplicas(1)).TryDo(ctx, "g", noWork))
+			assert.NoError(t, released.Release(ctx))
+			assert.NoError(t, extended.Extend(ctx, time.Hour))
+			assert.NoError(t, extended.Release(ctx))
+			require.Eventually(t, func() bool { return renewed.Deadline().After(deadline) }, ttl, 10*time.Millisecond)
+			assert.NoError(t, renewed.Release(ctx))
+		})
+	}
+}
+
+// The first renewal gets through all stale connections, without a backoff.
+func TestRenewLeavesFormerPrimaryAtOnce(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t), "n")
+		warm(t, w, 20)
+		deadline := lk.Deadline()
+		stale := w.Proxy.On(redistest.Any(), redistest.ReplyError(readOnly)).Times(20) // go-redis closes each
+		<-stale.Hit(1)
+		time.Sleep(time.Millisecond)
+		require.True(t, lk.Deadline().After(deadline))
+		testenv.Release(t, lk)
+	})
+}
