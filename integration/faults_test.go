@@ -318,6 +318,7 @@ func TestFaults(t *testing.T) {
 	}
 	results = append(results, clusterFaults(t)...)
 	results = append(results, sentinelFaults(t)...)
+	results = append(results, silentFaults(t)...)
 	writeTable(t, results)
 }
 

@@ -133,3 +133,53 @@ func TestConnectRedlockWithSilentNode(t *testing.T) {
 	cmd := "lock -u $REDIS_URL -u $ADDR -u " + redistest.Start(t, redistest.Redis7).Addr()
 	s.expect(cmd+" run j "+cmd+" show j", 0, "j is held", "node 2: held")
 }
+
+// outages are the ways in which one node of several can fail to answer.
+var outages = map[string]func(*redistest.Server, testing.TB){
+	"hung":   func(s *redistest.Server, _ testing.TB) { s.Pause() },
+	"silent": (*redistest.Server).Silence,
+}
+
+func TestConnectSkipsDeadSentinel(t *testing.T) {
+	for name, begin := range outages {
+		t.Run(name, func(t *testing.T) {
+			s := newShell(t)
+			sentinels := redistest.StartSentinels(t, 3)
+			begin(sentinels.All[0], t)
+			addrs := sentinels.Addrs()
+			cmd := "lock -u '" + addrs[0] + "?master_name=main&addr=" + addrs[1] + "&addr=" + addrs[2] + "'"
+			s.expect(cmd+" run -n j true", 0)
+			s.expect(cmd+" run --wait 15s j "+cmd+" ls", 0, "held")
+		})
+	}
+}
+
+func TestConnectSkipsDeadSeeds(t *testing.T) {
+	for name, begin := range outages {
+		t.Run(name, func(t *testing.T) {
+			s := newShell(t)
+			dead := []*redistest.Server{redistest.Start(t, redistest.Redis7), redistest.Start(t, redistest.Redis7)}
+			for _, server := range dead {
+				begin(server, t)
+			}
+			live := redistest.SharedCluster(t).Addrs()[0]
+			cmd := "lock --cluster -u '" + dead[0].Addr() + "?addr=" + dead[1].Addr() + "&addr=" + live + "'"
+			s.expect(cmd+" run -n j "+cmd+" show j", 0, "j is held")
+		})
+	}
+}
+
+// The Sentinel in the URL is on the primary's machine.
+func TestRunSurvivesSilentMachine(t *testing.T) {
+	s := newShell(t)
+	sentinels := redistest.StartSentinels(t, 3)
+	primary, used := sentinels.Primary(t), sentinels.All[1]
+	quorum := []any{"SENTINEL", "SET", redistest.SentinelName, "quorum", 3} // one candidate, so no split vote
+	require.NoError(t, sentinels.All[2].Client(t).Do(t.Context(), quorum...).Err())
+	job := s.start("lock -u " + used.Addr() + "?master_name=main run j sh -c 'echo ready > started; sleep 11'")
+	s.await("started", "ready")
+	primary.AwaitReplica(t)
+	used.Silence(t)
+	primary.Silence(t)
+	job.exits(0)
+}

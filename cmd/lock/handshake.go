@@ -12,13 +12,20 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-const handshakeTimeout = 5 * time.Second
+const (
+	handshakeTimeout = 5 * time.Second
+	searchTimeout    = 15 * time.Second // for a client that may have to skip dead nodes
+)
 
 // handshake finds the configuration mistakes that the library would take for an
 // outage and retry forever. Those are returned as an exitError; any other error
 // may be temporary. It also reports whether the server is a cluster node.
 func (e endpoint) handshake(ctx context.Context) (clusterNode bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	timeout := searchTimeout
+	if e.single != nil {
+		timeout = handshakeTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	mode, err := e.serverMode(ctx)
 	switch {
@@ -38,8 +45,6 @@ func (e endpoint) serverMode(ctx context.Context) (string, error) {
 	case e.cluster != nil:
 		o := *e.cluster
 		o.DialerRetries, o.ContextTimeoutEnabled = 1, true
-		o.DialTimeout = handshakeTimeout / time.Duration(len(o.Addrs)) // they are tried in turn
-		o.ReadTimeout = o.DialTimeout
 		cluster := redis.NewClusterClient(&o)
 		defer cluster.Close()
 		_, err := cluster.MasterForKey(ctx, "lock")
@@ -47,8 +52,6 @@ func (e endpoint) serverMode(ctx context.Context) (string, error) {
 	case e.sentinel != nil:
 		o := *e.sentinel
 		o.Protocol, o.MaxRetries, o.DialerRetries, o.ContextTimeoutEnabled = 2, -1, 1, true
-		o.DialTimeout = handshakeTimeout / 2 // go-redis waits for every Sentinel
-		o.ReadTimeout = o.DialTimeout
 		c = redis.NewFailoverClient(&o)
 	default:
 		o := *e.single

@@ -10,9 +10,11 @@ import (
 	"io"
 	"log/slog"
 	"math/rand/v2"
+	"net"
 	"os"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,7 +42,7 @@ type Config struct {
 	Several    int           // two goroutines more take up to so many of Names at once; 0: none does
 	Places     int           // the locks are semaphores with so many; 0: they are locks
 	Cluster    bool          // Addr is a node of a Redis Cluster
-	Sentinel   string        // Addr is a Sentinel's; this is the name of the primary
+	Sentinel   string        // Addr lists Sentinels, with commas; this is the name of the primary
 	Handoffs   int           // see lock.WithMaxHandoffs; -1: the default
 	Goroutines int           // that take locks
 	Stay       time.Duration // the longest that one of Names is held
@@ -188,8 +190,12 @@ func (w *worker) watchStalls(ctx context.Context) {
 
 func (c *Config) client(rec *history.Recorder) redis.UniversalClient {
 	o := &redis.UniversalOptions{
-		Addrs: []string{c.Addr}, ContextTimeoutEnabled: !c.Plain, DialTimeout: 500 * time.Millisecond, MinRetryBackoff: -1,
+		Addrs: strings.Split(c.Addr, ","), ContextTimeoutEnabled: !c.Plain, DialTimeout: 500 * time.Millisecond, MinRetryBackoff: -1,
 		PoolSize: c.Pool, MaxActiveConns: c.Pool, PoolTimeout: 100 * time.Millisecond, DB: c.DB,
+	}
+	if c.Cluster || c.Sentinel != "" { // as docs/clients.md advises, for a silent machine
+		o.Dialer, o.DialTimeout = (&net.Dialer{Timeout: o.DialTimeout}).DialContext, 0
+		o.ReadTimeout, o.DialerRetries, o.MaxRetries = time.Second, 1, -1
 	}
 	switch {
 	case c.Cluster:

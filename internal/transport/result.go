@@ -163,7 +163,7 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 	if b.retryAuth && hasCode(replyText(err), authCodes) {
 		class = Retryable
 	}
-	interrupted := Expired(sendCtx) || Expired(b.ctx)
+	interrupted := Expired(sendCtx) || Expired(b.ctx) || b.overdue() && isContextError(err)
 	if interrupted && classifySent(err, alone) == Unknown && res.panicked == nil {
 		switch {
 		case !isContextError(err):

@@ -1,0 +1,274 @@
+package integration
+
+// This file silences the machine of a primary: neither old nor new connections
+// get an answer.
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/integration/history"
+	"github.com/lock/lock/integration/worker"
+	"github.com/lock/lock/internal/redistest"
+)
+
+var defaultClients = flag.Bool("default-clients", false, "use go-redis's defaults, with which holders lose locks")
+
+// A replicated is a primary that owns the keys tagged {k}, its replica, and what
+// fails over between them.
+type replicated struct {
+	primary, replica *redistest.Server
+	beside           []*redistest.Server // on the primary's machine
+	// client returns a client with the settings of docs/clients.md.
+	client func(t *testing.T) redis.UniversalClient
+	// connect tells workers where the servers are.
+	connect func(c *worker.Config)
+	// demote makes a former primary a replica again.
+	demote func(old, next *redistest.Server)
+}
+
+// topologies start servers that fail over in about three seconds.
+var topologies = map[string]func(t *testing.T) *replicated{"cluster": replicatedCluster, "Sentinel": replicatedSentinel}
+
+func replicatedCluster(t *testing.T) *replicated {
+	c := redistest.StartCluster(t, redistest.Redis7, 3)
+	primary := serverOf(t, c, "{k}")
+	replica := addReplica(t, c, primary)
+	for _, s := range append([]*redistest.Server{replica}, c.Servers...) {
+		ask(t, s, "CONFIG", "SET", "cluster-node-timeout", "1200", "cluster-replica-validity-factor", "0")
+	}
+	seed := c.Servers[(slices.Index(c.Servers, primary)+1)%len(c.Servers)]
+	return &replicated{
+		primary: primary, replica: replica,
+		client: func(t *testing.T) redis.UniversalClient {
+			return c.Client(t, func(o *redis.ClusterOptions) {
+				if !*defaultClients {
+					o.DialTimeout, o.ReadTimeout, o.DialerRetries = time.Second, time.Second, 1
+				}
+			})
+		},
+		connect: func(config *worker.Config) { config.Addr, config.Cluster = seed.Addr(), true },
+		demote:  func(_, _ *redistest.Server) {}, // the node learns it from the others
+	}
+}
+
+func replicatedSentinel(t *testing.T) *replicated {
+	s := redistest.StartSentinels(t, 3)
+	for _, sentinel := range s.All { // one failover can follow another after twice that time
+		ask(t, sentinel, "SENTINEL", "SET", redistest.SentinelName, "failover-timeout", "2000")
+	}
+	// That leaves one candidate, so that no split vote delays a failover.
+	ask(t, s.All[2], "SENTINEL", "SET", redistest.SentinelName, "quorum", "3")
+	used := s.All[1]
+	return &replicated{
+		primary: s.Primary(t), replica: s.Replica(t), beside: []*redistest.Server{used},
+		client: func(t *testing.T) redis.UniversalClient {
+			return s.Client(t, func(o *redis.FailoverOptions) {
+				o.SentinelAddrs = []string{used.Addr()} // it learns of the others from this one
+				if !*defaultClients {
+					o.Dialer = (&net.Dialer{Timeout: time.Second}).DialContext
+					o.ReadTimeout, o.DialerRetries, o.MaxRetries = time.Second, 1, -1
+				}
+			})
+		},
+		connect: func(config *worker.Config) {
+			config.Addr, config.Sentinel = strings.Join(s.Addrs(), ","), redistest.SentinelName
+		},
+		demote: func(old, next *redistest.Server) { replicate(t, next, old) }, // Sentinel would take ten seconds
+	}
+}
+
+// silence silences the primary's machine, and returns what brings it back.
+func (r *replicated) silence(t *testing.T) (resume func()) {
+	machine := append([]*redistest.Server{r.primary}, r.beside...)
+	var all sync.WaitGroup
+	for _, s := range machine {
+		all.Go(func() { s.Silence(t) })
+	}
+	all.Wait()
+	return func() {
+		for _, s := range machine {
+			s.Resume()
+		}
+	}
+}
+
+// interrupt silences the primary's machine for about d, and reports whether the
+// replica has taken over. If that may have begun, the silence lasts until it has,
+// and interrupt returns when the former primary is a replica with all data.
+func (r *replicated) interrupt(t *testing.T, d time.Duration) (failedOver bool) {
+	awaitSync(t, r.primary, r.replica)
+	began := time.Now()
+	resume := r.silence(t)
+	if sleep(d - time.Since(began)); time.Since(began) < untilFailover {
+		resume()
+		return false
+	}
+	awaitField(t, r.replica, "role", "master")
+	sleep(time.Second) // clients find the new primary while the old one is silent
+	resume()
+	r.primary, r.replica = r.replica, r.primary
+	r.demote(r.replica, r.primary)
+	awaitField(t, r.replica, "role", "slave")
+	awaitSync(t, r.primary, r.replica)
+	return true
+}
+
+// untilFailover is a little less than the silence after which a failover may begin.
+const untilFailover = 800 * time.Millisecond
+
+// Thirty processes hold a lock each, at all phases of their renewal cycles.
+func TestHoldersSurviveSilentMachine(t *testing.T) {
+	const holders, ttl = 30, 10 * time.Second
+	for name, start := range topologies {
+		t.Run(name, func(t *testing.T) {
+			r := start(t)
+			var held []*lock.Lock
+			var lockers []*lock.Locker
+			for i := range holders {
+				rdb := r.client(t)
+				var busy sync.WaitGroup
+				for range i % 5 { // some have idle connections
+					busy.Go(func() { _ = rdb.Do(t.Context(), "blpop", "{k}none", 0.02).Err() })
+				}
+				busy.Wait()
+				l := lock.New(rdb, lock.WithTTL(ttl))
+				lk, err := l.Acquire(t.Context(), fmt.Sprint("{k}", i))
+				require.NoError(t, err)
+				held, lockers = append(held, lk), append(lockers, l)
+				sleep(ttl / 3 / holders)
+			}
+			awaitSync(t, r.primary, r.replica)
+			began := time.Now()
+			defer r.silence(t)()
+
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			var waiters sync.WaitGroup
+			var longest atomic.Int64
+			for i, l := range lockers[:holders/3] { // the others send only renewals
+				waiters.Go(func() {
+					assert.NoError(t, l.Do(ctx, fmt.Sprint("{k}free", i), func(context.Context) error { return nil }))
+					longest.Store(int64(time.Since(began)))
+				})
+			}
+			awaitField(t, r.replica, "role", "master")
+			failover := time.Since(began)
+			waiters.Wait()
+			sleep(ttl - time.Since(began))
+
+			lost := 0
+			for _, lk := range held {
+				if lk.Release(t.Context()) != nil {
+					lost++
+				}
+			}
+			wait := time.Duration(longest.Load())
+			t.Logf("failover after %.1f s; %d of %d locks lost; free locks acquired within %.1f s",
+				failover.Seconds(), lost, holders, wait.Seconds())
+			require.Zero(t, lost)
+			require.Less(t, wait, failover+5*time.Second)
+		})
+	}
+}
+
+// silentWorld starts a topology and returns a world around it. All names are on
+// the primary.
+func silentWorld(t *testing.T, start func(*testing.T) *replicated, config worker.Config) (*nemesis, *replicated) {
+	r := start(t)
+	r.connect(&config)
+	config.Names, config.Kept = strings.Fields("{k}a {k}b {k}c {k}d"), []string{"{k}1", "{k}2"}
+	n := &nemesis{world: worldOf(t, config, nil), counts: map[string]int{}}
+	n.keys = func(ctx context.Context) ([]string, error) { return keysOf(ctx, r.primary.Client(t)) }
+	return n, r
+}
+
+// silentFaults are the rows in which a silent primary is replaced.
+func silentFaults(t *testing.T) (results []result) {
+	for _, name := range []string{"cluster", "Sentinel"} {
+		row := row{fault: name + ": the machine of a primary goes silent", overlap: true}
+		t.Run(row.fault, func(t *testing.T) {
+			n, r := silentWorld(t, topologies[name], row.config())
+			row.make = func(*nemesis) {
+				require.True(t, r.interrupt(t, untilFailover))
+				n.endLoss()
+				n.awaitGrants()
+			}
+			results = append(results, n.suffer(row))
+		})
+	}
+	return results
+}
+
+// awaitGrants waits until workers are granted locks again.
+func (n *nemesis) awaitGrants() {
+	before := n.grantCount()
+	assert.True(n.t, pollUntil(recoveryTimeout, func() bool { return n.grantCount() > before+100 }), "no progress")
+}
+
+// Machines go silent, briefly or until they are replaced, while workers are
+// stopped and killed. Only a failover may lose a lock.
+func TestNemesisOfSilentMachines(t *testing.T) {
+	for name, start := range topologies {
+		t.Run(name, func(t *testing.T) {
+			seed := *nemesisSeed
+			if seed == 0 {
+				seed = uint64(time.Now().UnixNano())
+			}
+			t.Logf("-seed %d", seed)
+			n, r := silentWorld(t, start, worker.Config{
+				TTL: 2 * time.Second, Goroutines: 8, Stay: time.Millisecond, Clock: true, Several: 3, Seed: seed,
+			})
+			n.ttls = []time.Duration{500 * time.Millisecond, time.Second, 2 * time.Second}
+			for range workers {
+				n.spawn()
+			}
+			n.awaitWorkers()
+
+			var failovers []history.Window
+			ofMachines := map[string]time.Duration{"machine silent": untilFailover / 3, "machine replaced": untilFailover}
+			ofWorkers := map[string]func(*nemesis, *process, time.Duration){
+				"client stopped": ofClients["client stopped"], "client killed": ofClients["client killed"],
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), max(*nemesisTime/6, 20*time.Second))
+			defer cancel()
+			var all sync.WaitGroup
+			all.Go(func() {
+				rnd := rand.New(rand.NewPCG(seed, 1))
+				rage(n, ctx, rnd, ofWorkers, func(f func(*nemesis, *process, time.Duration), d time.Duration) {
+					f(n, n.alive(rnd), 2*d)
+					sleep(10 * d)
+				})
+			})
+			rage(n, ctx, rand.New(rand.NewPCG(seed, 0)), ofMachines, func(least, d time.Duration) {
+				if from := history.Now(); r.interrupt(t, least+d) {
+					failovers = append(failovers, history.Window{From: from, To: history.Now()})
+				}
+				n.awaitGrants()
+			})
+			all.Wait()
+
+			events, conditions := n.finish(), n.conditions()
+			conditions.Lossy = append(conditions.Lossy, failovers...)
+			report := history.Check(events, conditions)
+			t.Logf("%v\n%v", report, n.counts)
+			n.requireNoViolations(report, events)
+			require.NotEmpty(t, failovers)
+			n.requireNoKeys()
+		})
+	}
+}
