@@ -41,6 +41,10 @@ func nodeDialer(timeout time.Duration, config *tls.Config) (dialer, time.Duratio
 		}
 		ctx, cancel := context.WithTimeout(ctx, 2*timeout)
 		defer cancel()
+		config := config.Clone()
+		if config.ServerName == "" { // tls_verify_node_host
+			config.ServerName, _, _ = net.SplitHostPort(addr)
+		}
 		secure := tls.Client(conn, config)
 		if err := secure.HandshakeContext(ctx); err != nil {
 			_ = conn.Close()

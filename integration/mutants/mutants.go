@@ -58,6 +58,7 @@ var All = slices.Concat(
 	leaseMutants,
 	multiMutants,
 	onceMutants,
+	outageMutants,
 	queueMutants,
 	redlockMutants,
 	releaseMutants,

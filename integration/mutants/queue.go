@@ -150,8 +150,8 @@ var queueMutants = []Mutant{
 	{
 		Name: "granted token enqueued again",
 		File: "internal/coordinator/token.go",
-		Old:  "\tt.state = stateGranted\n",
-		New:  "\tt.state, t.entry = stateGranted, \"\"\n",
+		Old:  "t.state, t.doubt = stateGranted, nil",
+		New:  `t.state, t.doubt, t.entry = stateGranted, nil, ""`,
 
 		Package: coordinator, Run: "TestStepTable",
 	},

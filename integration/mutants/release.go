@@ -150,10 +150,10 @@ var releaseMutants = []Mutant{
 		Package: lease, Run: "TestReleaseReportsSuspensionDetectedInFlight",
 	},
 	{
-		Name: "Goexit in one cleanup blocks the others",
+		Name: "a failed cleanup blocks the others",
 		File: "internal/sched/sweeper.go",
-		Old:  "if j = s.finish(j, !time.Now().Before(j.Until)); j != nil {",
-		New:  "if false {",
+		Old:  "time.AfterFunc(time.Until(end), func() { s.next(j.Server) })",
+		New:  "_ = end",
 
 		Package: sched, Run: "TestSweeperRetriesAfterPanicOrGoexit",
 	},

@@ -31,8 +31,8 @@ var transportMutants = []Mutant{
 	{
 		Name: "retry does not probe the pool",
 		File: "internal/transport/client.go",
-		Old:  "if c.probe(probeCtx, m, pool); probeCtx.Err() != nil {",
-		New:  "if _ = pool; probeCtx.Err() != nil {",
+		Old:  "if !c.probe(b, m, pool) {",
+		New:  "if false {",
 
 		Package: clienttest, Run: "TestLeaseSurvivesHalfOpenClusterAndWrapperConnections",
 	},
@@ -62,20 +62,22 @@ var transportMutants = []Mutant{
 	},
 	{
 		Name: "resend reuses arguments that a hook has rewritten",
-		File: "internal/transport/script.go",
-		Old: "\tfor byText := unanswered > 0; ; byText = true {\n" +
-			"\t\tm := new(scriptCall)\n" +
-			"\t\tname, script := s.Command(byText)\n" +
-			"\t\tm.cmd = *redis.NewCmd(ctx, fill(&m.Message, append(m.args[:0], name, script))...)\n",
-		New: "\tvar args []any\n" +
-			"\tfor byText := unanswered > 0; ; byText = true {\n" +
-			"\t\tm := new(scriptCall)\n" +
-			"\t\tname, script := s.Command(byText)\n" +
-			"\t\tif args == nil {\n" +
-			"\t\t\targs = fill(&m.Message, append(m.args[:0], name, script))\n" +
-			"\t\t}\n" +
-			"\t\targs[0], args[1] = name, script\n" +
-			"\t\tm.cmd = *redis.NewCmd(ctx, args...)\n",
+		Edits: []Edit{
+			{
+				File: "internal/transport/script.go",
+				Old:  "\tvar resender Resender\n",
+				New:  "\tvar resender Resender\n\tvar args []any\n",
+			},
+			{
+				File: "internal/transport/script.go",
+				Old:  "\t\tm.cmd = *redis.NewCmd(ctx, fill(&m.Message, append(m.args[:0], name, script))...)\n",
+				New: "\t\tif args == nil {\n" +
+					"\t\t\targs = fill(&m.Message, append(m.args[:0], name, script))\n" +
+					"\t\t}\n" +
+					"\t\targs[0], args[1] = name, script\n" +
+					"\t\tm.cmd = *redis.NewCmd(ctx, args...)\n",
+			},
+		},
 
 		Package: clienttest, Run: "TestHookRewritesArgumentsOnce",
 	},
@@ -181,8 +183,8 @@ var transportMutants = []Mutant{
 	{
 		Name: "wrapped cluster client treated as a single server",
 		File: "internal/redisstore/store.go",
-		Old:  "pubsub.New(transport.Unwrap(rdb))",
-		New:  "pubsub.New(rdb)",
+		Old:  "pubsub.For(transport.Unwrap(rdb))",
+		New:  "pubsub.For(rdb)",
 
 		Package: clienttest, Run: "TestReleaseWakesWaitersOnWrappedClusterClient",
 	},
@@ -197,16 +199,16 @@ var transportMutants = []Mutant{
 	{
 		Name: "every retry probes the pool",
 		File: "internal/transport/script.go",
-		Old:  "if unanswered%2 == 1 {",
-		New:  "if unanswered > 0 {",
+		Old:  "if unanswered%6 == 0 {",
+		New:  "if unanswered == 0 {",
 
-		Package: transport, Run: "TestCommandRouteAlternates",
+		Package: transport, Run: "TestCommandRouteProbesForMostRetries",
 	},
 	{
 		Name: "batched command in flight reported as unsent",
 		File: "internal/transport/batch.go",
-		Old:  "\tif r.element == nil {\n\t\treturn false\n\t}\n",
-		New:  "\tif r.element == nil {\n\t\treturn true\n\t}\n",
+		Old:  "if r.batch == nil {",
+		New:  "if true {",
 
 		Package: transport, Run: "TestBatchLostReplyIsUnknown",
 	},
@@ -220,8 +222,13 @@ var transportMutants = []Mutant{
 			},
 			{
 				File: "internal/transport/batch.go",
-				Old:  "\t\tbt.cancel()\n\t\tb.clearSlowLocked(bt)\n",
-				New:  "\t\tb.clearSlowLocked(bt)\n",
+				Old:  "\t\tr.batch.cancel()\n",
+				New:  "",
+			},
+			{
+				File: "internal/transport/result.go",
+				Old:  "ended = nil; m.withdraw() {",
+				New:  "ended = nil; !m.maybeSent() {",
 			},
 		},
 
@@ -254,7 +261,7 @@ var transportMutants = []Mutant{
 	{
 		Name: "caller blocked by a credentials provider",
 		File: "internal/transport/client.go",
-		Old:  " || c.blockingCredentials && b.ctx.Done() != nil",
+		Old:  ", c.blockingCredentials && b.ctx.Done() != nil",
 		New:  "",
 
 		Package: transport, Run: "TestProcessWithSlowCredentialsProvider",
@@ -262,7 +269,7 @@ var transportMutants = []Mutant{
 	{
 		Name: "caller blocked while the slot map loads",
 		File: "internal/transport/batch.go",
-		Old:  " || !b.primaries.routable.Load()",
+		Old:  " || !ps.routable.Load()",
 		New:  "",
 
 		Package: transport, Run: "TestBatchDeadlineBeforeSlotMapLoads",
@@ -270,8 +277,8 @@ var transportMutants = []Mutant{
 	{
 		Name: "batches routed by keys that a hook rewrites",
 		File: "internal/transport/batch.go",
-		Old:  "if ClassOf(err) == Done && firstKey(m.Cmder.Args()) == key {",
-		New:  "if key != nil && ClassOf(err) == Done {",
+		Old:  " && m.Key() == key {",
+		New:  " {",
 
 		Package: transport, Run: "TestBatchDisabledByKeyHookInCluster",
 	},

@@ -209,3 +209,20 @@ func TestFirstCallOnClusterWithHungSeed(t *testing.T) {
 		}
 	}
 }
+
+func TestReleaseDoesNotWaitForSlowHandshake(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t, lock.WithTTL(time.Minute)), "n")
+		w.Proxy.On(redistest.Cmd("HELLO"), redistest.DelayReply(4*time.Second))
+		busy := w.Client.Conn() // takes the only connection
+		defer busy.Close()
+		require.NoError(t, busy.Ping(t.Context()).Err())
+		time.Sleep(time.Second)
+
+		start := time.Now()
+		require.Error(t, lk.Release(t.Context()))
+		require.Less(t, time.Since(start), 2100*time.Millisecond)
+		time.Sleep(10 * time.Second)
+		require.Empty(t, w.Mini.Keys(), "it went on in the background")
+	})
+}

@@ -200,3 +200,25 @@ func TestTryAcquireHidesContextErrorOfEarlierDial(t *testing.T) {
 		require.NoError(t, rdb.Close())
 	}
 }
+
+func TestRetryAfterReplyOrDeadlineDoesNotProbe(t *testing.T) {
+	for name, fault := range map[string]redistest.Action{
+		"error reply": redistest.ReplaceReply("ERR upstream request timeout"),
+		"deadline":    redistest.DelayReply(100 * time.Millisecond),
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				l := w.Locker(t)
+				warm(t, w, 10)
+				faulty := w.Proxy.On(redistest.Any(), fault).Times(2)
+				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+				defer cancel()
+				require.ErrorIs(t, l.TryDo(ctx, "n", noWork), lock.ErrUnknown)
+				testenv.Settle(t, l)
+				require.Equal(t, 2, faulty.Hits())
+				require.Zero(t, w.Proxy.Count(redistest.Cmd("PTTL")))
+				require.Empty(t, w.Mini.Keys())
+			})
+		})
+	}
+}

@@ -104,3 +104,17 @@ func TestRenewLeavesFormerPrimaryAtOnce(t *testing.T) {
 		testenv.Release(t, lk)
 	})
 }
+
+// The address still leads to the replica.
+func TestResendsToReplicaAreBounded(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		warm(t, w, 5)
+		w.Proxy.Latency(time.Millisecond)
+		refused := w.Proxy.On(redistest.Any(), redistest.ReplyError(readOnly))
+		for range 10 {
+			require.ErrorContains(t, l.TryDo(t.Context(), "n", noWork), "READONLY")
+		}
+		require.LessOrEqual(t, refused.Hits(), 10+2*5+1, "one for each call and idle connection, and one more")
+	})
+}

@@ -345,3 +345,25 @@ func TestOutageOfSentinelCostsLikePlainLoop(t *testing.T) {
 		})
 	}
 }
+
+func TestCleanupOnHealthyShardIgnoresFrozenOne(t *testing.T) {
+	t.Parallel()
+	cluster := redistest.StartCluster(t, redistest.Redis7, 2)
+	frozen, healthy := cluster.Servers[0], cluster.Servers[1]
+	m := newMeter(t, cluster.Addrs()...)
+	rdb := cluster.Client(t, func(o *redis.ClusterOptions) { o.Dialer = m.dial })
+	l := lock.New(rdb, lock.WithTTL(time.Minute))
+	stuck := acquireAll(t, l, namesOn(t, rdb, frozen, "a", 500)...)
+	name := namesOn(t, rdb, healthy, "b", 1)[0]
+	lk := testenv.Acquire(t, l, name)
+
+	held := m.proxies[frozen.Addr()].On(everything, redistest.HoldRequest())
+	require.Error(t, stuck.Release(t.Context()))
+	failing := m.proxies[healthy.Addr()].On(redistest.Arg("lock:"+name), redistest.ReplyError("ERR no upstream host"))
+	require.ErrorIs(t, lk.Release(t.Context()), lock.ErrUnknown)
+	failing.Off()
+	require.Eventually(t, func() bool { return rdb.Exists(t.Context(), "lock:"+name).Val() == 0 },
+		10*time.Second, 10*time.Millisecond, "the frozen shard's cleanups would take a minute")
+	held.Off()
+	testenv.Settle(t, l)
+}

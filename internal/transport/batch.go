@@ -3,7 +3,6 @@ package transport
 import (
 	"container/list"
 	"context"
-	"math"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -22,11 +21,11 @@ import (
 // primaries waits for the slowest.
 type Batcher struct {
 	*Client
-	maxDirect int        // active commands above this number are batched
-	primaries *primaries // set only on a cluster's top-level Batcher
+	active    atomic.Int64 // commands queued or in flight
+	maxDirect int64        // active commands above this number are batched
+	primaries *primaries   // set only on a cluster's top-level Batcher
 
 	mu       sync.Mutex // guards the fields below, and all requests and batches
-	active   int        // commands queued or in flight
 	queue    list.List  // of *request
 	starting bool       // a goroutine is about to take the next batch
 	recent   int        // batches in flight for less than slowAfter
@@ -72,9 +71,9 @@ type batch struct {
 // NewBatcher returns a Batcher that sends through c.
 func NewBatcher(c *Client) *Batcher {
 	if c.Addr() == "" {
-		return &Batcher{Client: c, maxDirect: math.MaxInt, primaries: new(primaries)}
+		return &Batcher{Client: c, primaries: new(primaries)}
 	}
-	return &Batcher{Client: c, maxDirect: 2 * runtime.GOMAXPROCS(0)}
+	return &Batcher{Client: c, maxDirect: 2 * int64(runtime.GOMAXPROCS(0))}
 }
 
 // Primary returns the Batcher of the primary that owns key. That is b itself
@@ -119,42 +118,21 @@ func (b *Batcher) Process(ctx context.Context, m *Message, limit time.Duration) 
 		}
 		return err
 	}
-	direct := b.begin()
-	defer b.end()
-	if direct || m.Route == Probed || ctx.Err() != nil {
+	defer b.active.Add(-1)
+	if b.active.Add(1) <= b.maxDirect || m.Route == Probed || ctx.Err() != nil {
 		return b.Client.Process(ctx, m, limit)
 	}
 	r := &request{budget: b.newBudget(ctx, limit), m: m, done: make(chan error, 1)}
-	b.enqueue(r)
+	b.mu.Lock()
+	r.element = b.queue.PushBack(r)
+	b.dispatchLocked()
+	b.mu.Unlock()
 	err, ok := await(r.budget, m, r.done)
 	if !ok {
 		err = b.abandon(r)
 		b.record(r.budget, err)
 	}
 	return err
-}
-
-// begin counts a command as active and reports whether to send it directly. The
-// caller must call end.
-func (b *Batcher) begin() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.active++
-	return b.active <= b.maxDirect
-}
-
-func (b *Batcher) end() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.active--
-}
-
-// enqueue adds r to the queue.
-func (b *Batcher) enqueue(r *request) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	r.element = b.queue.PushBack(r)
-	b.dispatchLocked()
 }
 
 // abandon stops waiting for r and returns its error. It cancels a batch that

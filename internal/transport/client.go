@@ -64,35 +64,38 @@ func New(rdb redis.UniversalClient) *Client {
 // Process sends m and waits for the reply. It returns nil or redis.Nil if the
 // server executed the command, and a [*Failure] otherwise.
 //
-// It waits for up to limit in all. If limit is zero, it waits for a connection
-// as long as go-redis does, and then for [Timeout].
-func (c *Client) Process(ctx context.Context, m *Message, limit time.Duration) error {
-	b := c.newBudget(ctx, limit)
+// It waits for up to limit in all, and as long again for a probe. If limit is zero,
+// it waits for a connection while one may still come, and then for [Timeout].
+func (c *Client) Process(ctx context.Context, m *Message, limit time.Duration) (err error) {
+	b, pool := c.newBudget(ctx, limit), mainPool
+	defer func() { c.record(b, err) }()
+	if c.replicas > 0 {
+		pool = pipelinePool
+	}
 	if m.Route == Probed {
-		if !c.probe(b, m, c.poolOf(mainPool)) {
+		if !c.probe(b, m, pool) {
 			return b.notSent()
 		}
 		// With the remainder of the limit the command could time out, which would
 		// close the connection that was just found.
 		b.start = time.Now()
 	}
-	err := c.process(b, m)
-	c.record(b, err)
-	return err
-}
-
-func (c *Client) process(b budget, m *Message) error {
 	switch {
-	case b.ctx.Err() != nil:
+	case ctx.Err() != nil:
 		return b.notSent()
-	case c.replicas > 0:
+	case pool == pipelinePool:
 		return c.processPipeline(b, []*Message{m})[0]
-	case c.canRunInline(b, mainPool):
+	case c.canRunInline(b, pool):
 		ctx, cancel := c.inlineContext(b, m)
 		defer cancel()
 		return b.commandError(ctx, m, c.send(ctx, m, b.limit), true)
 	}
-	return c.processOnWorker(b, m)
+	work, cancel := c.workerContext(ctx)
+	defer cancel()
+	if res, ok := await(b, m, startWorker(func() result { return c.send(work, m, noLimit) })); ok {
+		return b.commandError(work, m, res, true)
+	}
+	return b.abandon(m)
 }
 
 // canRunInline reports whether a command stays within b without a worker, and is
@@ -114,18 +117,6 @@ func (c *Client) canRunInline(b budget, pool poolKind) bool {
 	// must leave room for one of each, and there must be an idle connection, so
 	// that no pool wait or handshake comes first.
 	return left >= 2*b.limit && c.idleConns(pool) > 0
-}
-
-// processOnWorker sends m from a new goroutine and abandons it when b runs out.
-// A command that has not been written by then never will be.
-func (c *Client) processOnWorker(b budget, m *Message) error {
-	ctx, cancel := c.workerContext(b.ctx)
-	defer cancel()
-	res, ok := await(b, m, startWorker(func() result { return c.send(ctx, m, noLimit) }))
-	if !ok {
-		return b.abandon(m)
-	}
-	return b.commandError(ctx, m, res, true)
 }
 
 // workerContext returns a context with only the values of ctx. Cancelling it ends

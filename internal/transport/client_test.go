@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -241,4 +242,20 @@ func TestProcessRefreshesTopologyAfterTimeout(t *testing.T) {
 			require.NotZero(t, r.n.Load())
 		})
 	}
+}
+
+// A renewal has no time limit, so on a silent machine it does not fail.
+func TestPipelineRefreshesTopologyWhileWaiting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := redistest.ProxyMini(t, redistest.Mini(t))
+		r := &fakeCluster{Client: p.Client(t)}
+		p.On(redistest.Any(), redistest.DelayReply(2*transport.Timeout))
+		c, ctx := transport.New(r), t.Context()
+		var all sync.WaitGroup
+		for range 10 {
+			all.Go(func() { _ = c.Pipeline(ctx, []*transport.Message{message(ctx, "get", "k")}) })
+		}
+		all.Wait()
+		require.EqualValues(t, 1, r.n.Load(), "once for all")
+	})
 }

@@ -55,9 +55,15 @@ func (m *Message) Sent() time.Time {
 	return m.marker.writtenAt
 }
 
-// Key returns the command's first key, with any changes made by hooks.
-func (m *Message) Key() string {
-	key, _ := firstKey(m.Cmder.Args()).(string)
+// Key returns the first key of a SET or a script call, with any changes made by
+// hooks, or "".
+func (m *Message) Key() (key string) {
+	switch args := m.Cmder.Args(); {
+	case len(args) > 1 && args[0] == "set":
+		key, _ = args[1].(string)
+	case len(args) > 3 && args[2] != 0:
+		key, _ = args[3].(string)
+	}
 	return key
 }
 

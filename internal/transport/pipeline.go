@@ -37,9 +37,8 @@ func (b *Batcher) ProcessEach(ctx context.Context, ms []*Message) []error {
 		return nil
 	}
 	b = b.Primary(ms[0].Key())
-	direct := b.begin()
-	defer b.end()
-	if !direct || b.primaries != nil {
+	defer b.active.Add(-1)
+	if b.active.Add(1) > b.maxDirect { // always, if a cluster's primary is unknown
 		return nil
 	}
 	budget := b.newBudget(ctx, 0)
@@ -48,7 +47,7 @@ func (b *Batcher) ProcessEach(ctx context.Context, ms []*Message) []error {
 	return errs
 }
 
-// processPipeline is process for several commands.
+// processPipeline is Process for several commands.
 func (c *Client) processPipeline(b budget, ms []*Message) []error {
 	if b.ctx.Err() != nil {
 		return mapErrors(ms, func(*Message) error { return b.notSent() })

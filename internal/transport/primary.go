@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -24,13 +25,13 @@ const (
 type primary struct {
 	rdb       redis.UniversalClient // the client whose pools connect to the server
 	dialLimit time.Duration
+	reloaded  atomic.Bool // the slot map, within reloadInterval
 
 	mu       sync.Mutex // guards the fields below
 	answered time.Time  // when the last command that got a reply began
 	timedOut time.Time  // when a time limit last passed without any reply
 	readOnly time.Time  // when a Resender last found only a replica
-	reloaded time.Time
-	rounds   [2]round // the last round of probes, by poolKind
+	rounds   [2]round   // the last round of probes, by poolKind
 }
 
 func newPrimary(rdb redis.UniversalClient) *primary {
@@ -90,13 +91,8 @@ func (c *Client) record(b budget, err error) {
 // reloadSlots makes a cluster client reload its slot map in the background.
 func (c *Client) reloadSlots() {
 	cluster, ok := c.inner.(interface{ ReloadState(context.Context) })
-	c.primary.mu.Lock()
-	due := ok && time.Since(c.primary.reloaded) >= reloadInterval
-	if due {
-		c.primary.reloaded = time.Now()
-	}
-	c.primary.mu.Unlock()
-	if due {
+	if ok && c.primary.reloaded.CompareAndSwap(false, true) {
+		time.AfterFunc(reloadInterval, func() { c.primary.reloaded.Store(false) })
 		cluster.ReloadState(context.Background())
 	}
 }

@@ -7,16 +7,10 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-const (
-	// maxProbes caps a round in a cluster whose keys a hook rewrites, where the
-	// count of idle connections covers all nodes.
-	maxProbes = 64
-
-	// evictAfter is the timeout of one probe in a round. If half-open connections
-	// fill the pool, it makes room for a new one. The other probes wait as long as
-	// a command would, because a timeout closes the connection.
-	evictAfter = Timeout / 4
-)
+// evictAfter is the timeout of one probe in a round. If half-open connections fill
+// the pool, it makes room and tries a new one. The others wait as long as a command
+// would, because a timeout closes the connection.
+const evictAfter = Timeout / 4
 
 // poolKind selects one of the two connection pools of a go-redis client.
 type poolKind int
@@ -77,9 +71,6 @@ func (c *Client) probe(b budget, m *Message, pool poolKind) bool {
 func (c *Client) runRound(ctx context.Context, key string, pool poolKind, over chan struct{}) {
 	defer c.probes.Add(-1)
 	b, n := c.newBudget(ctx, Timeout), c.idleConns(pool)+1
-	if c.Addr() == "" {
-		n = min(n, maxProbes)
-	}
 	replied := make(chan bool, n)
 	for i := range n {
 		limit := Timeout
@@ -91,7 +82,7 @@ func (c *Client) runRound(ctx context.Context, key string, pool poolKind, over c
 		go func() {
 			ok := false
 			defer func() { replied <- ok }() // also if a hook calls runtime.Goexit
-			ok = c.sendProbe(ctx, key, pool, limit)
+			ok = c.sendProbe(ctx, key, pool, limit) || limit == evictAfter && c.sendProbe(ctx, key, pool, Timeout-limit)
 		}()
 	}
 	giveUp := time.After(setupLimit) // a client without timeouts may never return
@@ -127,15 +118,4 @@ func (c *Client) sendProbe(
 		res = c.send(ctx, m, limit)
 	}
 	return res.err == nil || replyText(res.err) != ""
-}
-
-// firstKey returns the first key of a SET or a script call, or nil.
-func firstKey(args []any) any {
-	switch {
-	case len(args) > 1 && args[0] == "set":
-		return args[1]
-	case len(args) > 3 && args[2] != 0:
-		return args[3]
-	}
-	return nil
 }

@@ -23,14 +23,6 @@ func (c *Client) WithReplicas(n int) *Client {
 	return &waiting
 }
 
-// poolOf returns the pool that c uses for commands that prefer pool.
-func (c *Client) poolOf(pool poolKind) poolKind {
-	if c.replicas > 0 {
-		return pipelinePool
-	}
-	return pool
-}
-
 // primaryFinder is the part of a cluster client that maps keys to nodes.
 type primaryFinder interface {
 	MasterForKey(context.Context, string) (*redis.Client, error)
