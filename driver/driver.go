@@ -180,7 +180,7 @@ type AcquireRequest struct {
 	Resent     bool          // the token was sent before, so the key may have it already
 	WantHolder bool          // an earlier attempt failed: return Remaining, Holder and Owner
 	Owner      string        // identifies the holder to others; may be empty
-	Limit      time.Duration // the command's timeout; zero means one second
+	Limit      time.Duration // the command's timeout; zero means one second after connecting
 	Unanswered int           // preceding commands without a reply: see func Unanswered
 
 	Wait    bool   // join the queue if the key is held; the caller has called Attend

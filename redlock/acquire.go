@@ -45,7 +45,7 @@ func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.A
 		}
 		r.token, r.resent, r.entry = schema.NewToken(), false, ""
 	}
-	end, connected := time.Now().Add(min(r.ttl/4, maxSplit)), time.Now().Add(setupTimeouts*r.limit)
+	end := time.Now().Add(min(r.ttl/4, maxSplit))
 	var since time.Time // when the holder was first seen
 	holder, connecting := "", false
 	for jitter := minJitter; ; jitter = min(2*jitter, maxJitter) {
@@ -66,7 +66,7 @@ func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.A
 			return refused, fmt.Errorf("%w: %w", driver.ErrHeld, nodeErrors(NodeErrors(err)))
 		}
 		again = again && (!r.wantHolder || time.Now().Before(end))
-		connecting = (connecting || !errors.Is(err, driver.ErrUnknown)) && q.connecting() && time.Now().Before(connected)
+		connecting = (connecting || !errors.Is(err, driver.ErrUnknown)) && q.connecting(r.limit)
 		if !again && !connecting || !sched.Sleep(ctx, rand.N(jitter)) {
 			return refused, err
 		}
@@ -75,12 +75,15 @@ func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.A
 }
 
 // setupTimeouts is how many node timeouts a new process allows for connecting,
-// which takes up to seven round trips.
-const setupTimeouts = 8
+// after the first. With TLS it takes up to seven round trips.
+const setupTimeouts = 7
 
-// connecting reports whether a quorum has yet to reply for the first time, and
-// the nodes that it lacks have only timed out.
-func (q *quorum) connecting() bool {
+// connecting reports whether a quorum has yet to reply for the first time, and the
+// nodes that it lacks have only timed out, and not for long.
+func (q *quorum) connecting(timeout time.Duration) bool {
+	if time.Since(q.firstFailure()) >= setupTimeouts*timeout {
+		return false
+	}
 	replied, timedOut := 0, 0
 	for _, n := range q.nodes {
 		if n.latency.Load() > 0 {

@@ -172,6 +172,8 @@ type quorum struct {
 	votes sync.Pool
 	ids   identities
 
+	firstFailure func() time.Time // returns when it was first called: see connecting
+
 	lastQueued atomic.Int32 // the node on which a survey last found waiters, or -1
 
 	mu        sync.Mutex                // guards all below
@@ -188,6 +190,7 @@ func newQuorum(stores []driver.Store) *quorum {
 	q := &quorum{
 		need: len(stores)/2 + 1, all: 1<<len(stores) - 1, tokens: map[string]*tokenState{},
 		rollbacks: map[string]map[string]set{}, queues: map[string]*waitQueue{},
+		firstFailure: sync.OnceValue(time.Now),
 	}
 	for _, s := range stores {
 		q.nodes = append(q.nodes, &node{

@@ -43,7 +43,7 @@ func (o *options) endpoints() (all []endpoint, err error) {
 		if err := o.tls.apply(e.tlsConfig()); err != nil {
 			return nil, err
 		}
-		e.allowFailover()
+		e.allowFailover(o.ttl)
 		all = append(all, e)
 	}
 	return all, nil

@@ -8,20 +8,18 @@ import (
 	"time"
 )
 
-// nodeTimeout is how long a Sentinel or a cluster node gets to accept a connection
-// or to reply, unless the URL says otherwise.
-const nodeTimeout = time.Second
-
 // allowFailover gives e the settings with which go-redis leaves a silent machine
-// before a lease expires. docs/clients.md explains them.
-func (e endpoint) allowFailover() {
+// before a lease of ttl expires, unless the URL has its own. docs/clients.md
+// explains them.
+func (e endpoint) allowFailover(ttl time.Duration) {
+	timeout := min(max(ttl/10, time.Second), 5*time.Second)
 	if o := e.cluster; o != nil {
-		o.Dialer, o.DialTimeout = nodeDialer(o.DialTimeout, o.TLSConfig)
-		o.ReadTimeout, o.DialerRetries = cmp.Or(o.ReadTimeout, nodeTimeout), cmp.Or(o.DialerRetries, 1)
+		o.Dialer, o.DialTimeout = nodeDialer(cmp.Or(o.DialTimeout, timeout), o.TLSConfig)
+		o.ReadTimeout, o.DialerRetries = cmp.Or(o.ReadTimeout, timeout), cmp.Or(o.DialerRetries, 1)
 	}
 	if o := e.sentinel; o != nil {
-		o.Dialer, o.DialTimeout = nodeDialer(o.DialTimeout, o.TLSConfig)
-		o.ReadTimeout, o.DialerRetries = cmp.Or(o.ReadTimeout, nodeTimeout), cmp.Or(o.DialerRetries, 1)
+		o.Dialer, o.DialTimeout = nodeDialer(cmp.Or(o.DialTimeout, timeout), o.TLSConfig)
+		o.ReadTimeout, o.DialerRetries = cmp.Or(o.ReadTimeout, timeout), cmp.Or(o.DialerRetries, 1)
 		o.MaxRetries = cmp.Or(o.MaxRetries, -1)
 	}
 }
@@ -31,7 +29,7 @@ type dialer = func(ctx context.Context, network, addr string) (net.Conn, error)
 // nodeDialer returns a dialer that waits for timeout per round trip, and a
 // DialTimeout that leaves it time to ask Sentinels first.
 func nodeDialer(timeout time.Duration, config *tls.Config) (dialer, time.Duration) {
-	if timeout = cmp.Or(timeout, nodeTimeout); timeout < 0 { // the URL asks for none
+	if timeout < 0 { // the URL asks for none
 		timeout = time.Hour
 	}
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {

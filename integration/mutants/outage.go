@@ -13,7 +13,7 @@ var outageMutants = []Mutant{
 	{
 		Name: "caller's deadline taken for a dead connection",
 		File: "internal/transport/result.go",
-		Old:  "unanswered: b.overdue(), abandoned: m}",
+		Old:  "unanswered: b.overdue(b.start), abandoned: m}",
 		New:  "unanswered: true, abandoned: m}",
 
 		Package: clienttest, Run: "TestRetryAfterReplyOrDeadlineDoesNotProbe",
@@ -21,7 +21,7 @@ var outageMutants = []Mutant{
 	{
 		Name: "pool probed for every retry",
 		File: "internal/transport/probe.go",
-		Old:  "!b.start.Before(r.next) && ",
+		Old:  "!r.open && time.Since(r.began) >= Timeout && ",
 		New:  "",
 
 		Package: clienttest, Run: "TestOutageCostsLikePlainLoop",
@@ -69,16 +69,16 @@ var outageMutants = []Mutant{
 	{
 		Name: "calls wait for a silent server's handshake",
 		File: "internal/transport/primary.go",
-		Old:  "case silent, waited",
-		New:  "case silent && false, waited",
+		Old:  "case moving, !silent && (",
+		New:  "case moving, (silent || true) && (",
 
 		Package: transport, Run: "TestProcessDoesNotWaitForHandshakeOfSilentServer",
 	},
 	{
 		Name: "handshake counts against the first command",
 		File: "internal/transport/result.go",
-		Old:  "b.limit, b.setup = Timeout, c.primary",
-		New:  "b.limit = Timeout",
+		Old:  "patient: limit == 0",
+		New:  "patient: false",
 
 		Package: clienttest, Run: "TestFirstCallWaitsForSlowHandshake",
 	},
@@ -93,8 +93,8 @@ var outageMutants = []Mutant{
 	{
 		Name: "no resend after READONLY",
 		File: "internal/transport/primary.go",
-		Old:  "if r.left--; r.left < 0 {",
-		New:  "if r.left--; true {",
+		Old:  "if r.sent > r.limit {",
+		New:  "if true {",
 
 		Package: clienttest, Run: "TestRenewLeavesFormerPrimaryAtOnce",
 	},
@@ -125,9 +125,41 @@ var outageMutants = []Mutant{
 	{
 		Name: "new Redlock gives up during the handshake",
 		File: "redlock/acquire.go",
-		Old:  "const setupTimeouts = 8",
+		Old:  "const setupTimeouts = 7",
 		New:  "const setupTimeouts = 0",
 
 		Package: clienttest, Run: "TestRedlockFirstCallWaitsForSlowHandshake",
+	},
+	{
+		Name: "release fails in a queue that moves",
+		File: "internal/transport/batch.go",
+		Old:  "r.queued, r.element = true,",
+		New:  "r.queued, r.element = false,",
+
+		Package: clienttest, Run: "TestReleaseWaitsItsTurnOnHealthyServer",
+	},
+	{
+		Name: "dead connections keep a full pool",
+		File: "internal/transport/client.go",
+		Old:  "if c.primary.isFull() {",
+		New:  "if false {",
+
+		Package: clienttest, Run: "TestAbandonedCommandsMakeRoomInFullPool",
+	},
+	{
+		Name: "a hung probe holds up all retries",
+		File: "internal/transport/probe.go",
+		Old:  "forget(); p.isBusy() {",
+		New:  "forget(); false {",
+
+		Package: clienttest, Run: "TestWaiterLeavesConnectionOpenedDuringOutage",
+	},
+	{
+		Name: "renewals of all shards share a pipeline",
+		File: "internal/redisstore/renew.go",
+		Old:  "s.client.Node(ctx, r.Key.Lock)",
+		New:  "nil",
+
+		Package: clienttest, Run: "TestRenewOnHealthyShardWithKeyHook",
 	},
 }

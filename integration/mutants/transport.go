@@ -167,8 +167,8 @@ var transportMutants = []Mutant{
 	{
 		Name: "stale credentials treated as a permanent failure",
 		File: "internal/transport/result.go",
-		Old:  "if b.retryAuth && hasCode(",
-		New:  "if b.retryAuth && !b.retryAuth && hasCode(",
+		Old:  "b.client.rotatingCredentials && hasCode(",
+		New:  "false && hasCode(",
 
 		Package: clienttest, Run: "TestAcquireRetriesStaleProvidedCredentials",
 	},
@@ -195,14 +195,6 @@ var transportMutants = []Mutant{
 		New:  "\tif panicked || !panicked {\n",
 
 		Package: clienttest, Run: "TestHookPanicInBackgroundIsLogged",
-	},
-	{
-		Name: "every retry probes the pool",
-		File: "internal/transport/script.go",
-		Old:  "if unanswered%6 == 0 {",
-		New:  "if unanswered == 0 {",
-
-		Package: transport, Run: "TestCommandRouteProbesForMostRetries",
 	},
 	{
 		Name: "batched command in flight reported as unsent",

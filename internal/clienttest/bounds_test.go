@@ -226,3 +226,37 @@ func TestReleaseDoesNotWaitForSlowHandshake(t *testing.T) {
 		require.Empty(t, w.Mini.Keys(), "it went on in the background")
 	})
 }
+
+// The queue needs three seconds, but Redis keeps replying.
+func TestReleaseWaitsItsTurnOnHealthyServer(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		const n = 3000
+		l := w.Locker(t, lock.WithTTL(time.Hour))
+		testenv.Release(t, testenv.Acquire(t, l, "first")) // loads the script
+		held := acquireAll(t, l, manyNames(n)...)
+		warm(t, w, 10)
+		w.Proxy.Latency(750 * time.Millisecond)
+		before := w.Commands()
+		took := slowest(n, func(i int) { assert.NoError(t, held[i].Release(t.Context())) })
+		require.Greater(t, took, 2*time.Second)
+		require.Equal(t, n, w.Commands()-before)
+	})
+}
+
+func TestRedlockWaitsForSetupOnlyOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // lets dials finish
+		var nodes []redis.UniversalClient
+		for i := range 3 {
+			p := redistest.ProxyMini(t, redistest.Mini(t))
+			p.Silence()
+			nodes = append(nodes, p.Client(t, func(o *redis.Options) { o.Addr = fmt.Sprint("127.0.0.1:", i+1) }))
+		}
+		l := redlock.New(nodes)
+		for _, limit := range []time.Duration{5 * time.Second, time.Second} {
+			start := time.Now()
+			require.ErrorIs(t, l.TryDo(t.Context(), "n", noWork), redlock.ErrNoQuorum)
+			require.Less(t, time.Since(start), limit)
+		}
+	})
+}

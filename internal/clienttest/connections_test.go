@@ -222,3 +222,37 @@ func TestRetryAfterReplyOrDeadlineDoesNotProbe(t *testing.T) {
 		})
 	}
 }
+
+// Real time, because callers may have to wait for the pool.
+func TestAbandonedCommandsMakeRoomInFullPool(t *testing.T) {
+	for _, inline := range []bool{false, true} {
+		t.Run(fmt.Sprintf("ContextTimeoutEnabled=%v", inline), func(t *testing.T) {
+			t.Parallel()
+			p := redistest.ProxyMini(t, redistest.Mini(t))
+			rdb := p.Client(t, func(o *redis.Options) {
+				o.PoolSize, o.ReadTimeout, o.ContextTimeoutEnabled = 1, time.Minute, inline
+			})
+			require.NoError(t, rdb.Ping(t.Context()).Err())
+			p.Forget()
+			require.NoError(t, lock.New(rdb).TryDo(t.Context(), "n", noWork))
+		})
+	}
+}
+
+// The server freezes and is replaced behind its address. A connection that was
+// opened meanwhile stays dead.
+func TestWaiterLeavesConnectionOpenedDuringOutage(t *testing.T) {
+	for outage := 3100 * time.Millisecond; outage < 10*time.Second; outage += time.Second {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := w.Locker(t)
+			require.NoError(t, l.TryDo(t.Context(), "first", noWork))
+			frozen := w.Proxy.On(everything, redistest.HoldRequest())
+			time.AfterFunc(outage, func() {
+				w.Proxy.Forget()
+				frozen.Off()
+			})
+			require.NoError(t, l.Do(t.Context(), "n", noWork))
+			require.Less(t, w.Elapsed()-outage, 3500*time.Millisecond)
+		})
+	}
+}

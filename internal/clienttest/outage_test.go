@@ -8,6 +8,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -365,5 +366,35 @@ func TestCleanupOnHealthyShardIgnoresFrozenOne(t *testing.T) {
 	require.Eventually(t, func() bool { return rdb.Exists(t.Context(), "lock:"+name).Val() == 0 },
 		10*time.Second, 10*time.Millisecond, "the frozen shard's cleanups would take a minute")
 	held.Off()
+	testenv.Settle(t, l)
+}
+
+// The hook keeps hash tags, so renewals can still be grouped by primary.
+func TestRenewOnHealthyShardWithKeyHook(t *testing.T) {
+	t.Parallel()
+	const ttl = 3 * time.Second
+	cluster := redistest.StartCluster(t, redistest.Redis7, 2)
+	m := newMeter(t, cluster.Addrs()...)
+	rdb := cluster.Client(t, func(o *redis.ClusterOptions) { o.Dialer = m.dial })
+	rdb.AddHook(testenv.Hook(tenant))
+	l := lock.New(rdb, lock.WithTTL(ttl))
+	var names []string
+	for i := range 10 { // {b} is on the first primary, {a} on the second
+		names = append(names, fmt.Sprint(i, "{b}"), fmt.Sprint(i, "{a}"))
+	}
+	held := acquireAll(t, l, names...)
+	frozen := m.proxies[cluster.Servers[0].Addr()].On(everything, redistest.HoldRequest())
+	for _, lk := range held {
+		if strings.HasSuffix(lk.Name(), "{b}") {
+			<-lk.Context().Done()
+		}
+	}
+	for _, lk := range held {
+		if strings.HasSuffix(lk.Name(), "{a}") {
+			require.Greater(t, time.Until(lk.Deadline()), ttl/4)
+		}
+	}
+	frozen.Off()
+	require.ErrorIs(t, held.Release(t.Context()), lock.ErrLost)
 	testenv.Settle(t, l)
 }

@@ -13,8 +13,8 @@ import (
 var hubs sync.Map
 
 // For returns the Hub of rdb. All Lockers of a client share it, or a program that
-// makes a Locker per call would open a connection per wait. A wrapper gets a Hub
-// of its own.
+// makes a Locker per call would open a connection per wait. A wrapper that
+// transport.Unwrap leaves in place gets a Hub of its own.
 func For(rdb redis.UniversalClient) *Hub {
 	switch c := rdb.(type) {
 	case *redis.Client:

@@ -20,7 +20,7 @@ func (s *Store) Renew(
 	groups := map[renewalPipeline][]int{}
 	for i, r := range rs {
 		p := renewalPipeline{
-			primary:  s.client.Primary(r.Key.Lock),
+			node:     s.client.Node(ctx, r.Key.Lock),
 			route:    transport.RenewalRoute(r.Unanswered),
 			replicas: replicasOf(&r.Key),
 		}
@@ -35,7 +35,7 @@ func (s *Store) Renew(
 
 // renewalPipeline is what the renewals in one pipeline have in common.
 type renewalPipeline struct {
-	primary   *transport.Batcher
+	node      *redis.Client
 	route     transport.Route
 	replicas  int
 	forceEval bool
@@ -60,8 +60,9 @@ func (s *Store) renewGroup(
 	var retry, missing []int
 	again := p
 	again.forceEval = true
-	errs := p.primary.WithReplicas(p.replicas).Pipeline(ctx, ms)
-	demoted := again.resender.Again(p.primary.Client, errs[0])
+	client := s.client.Primary(rs[group[0]].Key.Lock).Client
+	errs := client.WithReplicas(p.replicas).Pipeline(ctx, ms)
+	demoted := again.resender.Again(client, errs[0])
 	for k, err := range errs {
 		r := &rs[group[k]]
 		exhausted := errors.Is(err, redis.ErrPoolTimeout) || errors.Is(err, redis.ErrPoolExhausted)

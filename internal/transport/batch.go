@@ -94,15 +94,15 @@ func (b *Batcher) Primary(key string) *Batcher {
 			ps.byNode = map[*redis.Client]*Batcher{}
 		}
 		c := *b.Client
-		c.primary = newPrimary(node)
+		c.primary = &primary{rdb: node, settings: settingsOf(node)}
 		ps.byNode[node] = NewBatcher(&c)
 	}
 	return ps.byNode[node]
 }
 
 // Process is like [Client.Process], but may send m in a batch. Hooks then see a
-// context without the caller's values. Time in the queue counts as time spent
-// waiting for a connection.
+// context without the caller's values. Time in the queue counts against the
+// limit unless the server keeps replying.
 //
 // A cluster's commands are told apart by primary once a reply has shown that the
 // slot map is loaded and no hook rewrites keys. Until then none is batched.
@@ -124,7 +124,7 @@ func (b *Batcher) Process(ctx context.Context, m *Message, limit time.Duration) 
 	}
 	r := &request{budget: b.newBudget(ctx, limit), m: m, done: make(chan error, 1)}
 	b.mu.Lock()
-	r.element = b.queue.PushBack(r)
+	r.queued, r.element = true, b.queue.PushBack(r)
 	b.dispatchLocked()
 	b.mu.Unlock()
 	err, ok := await(r.budget, m, r.done)
@@ -183,7 +183,7 @@ func (b *Batcher) flush() {
 	for i, r := range bt.requests {
 		ms[i] = r.m
 	}
-	res = b.sendPipeline(ctx, ms, noLimit) // each caller enforces its own limit
+	res = b.sendPipeline(ctx, ms, setupLimit) // each caller enforces its own limit
 }
 
 // nextBatch moves queued requests into a new batch. It returns nil if there are

@@ -197,7 +197,7 @@ func TestClassifyRealServerReplies(t *testing.T) {
 
 func TestHasCodeMatchesOnlyRefusals(t *testing.T) {
 	failed := func(err error) error {
-		return budget{t.Context(), time.Now(), Timeout, nil, false}.commandError(t.Context(), new(Message), result{err: err}, true)
+		return budget{new(Client), t.Context(), time.Now(), Timeout, false, false}.commandError(t.Context(), new(Message), result{err: err}, true)
 	}
 	const wrongType = "WRONGTYPE Operation against a key holding the wrong kind of value"
 	require.True(t, HasCode(failed(reply("NOSCRIPT No matching script.")), "NOSCRIPT"))
@@ -221,7 +221,7 @@ func TestClassifyIgnoresContextCause(t *testing.T) {
 	} {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(cause)
-		e, m := budget{ctx, time.Now(), Timeout, nil, false}, new(Message)
+		e, m := budget{new(Client), ctx, time.Now(), Timeout, false, false}, new(Message)
 		m.Marker("k")
 		err := e.commandError(ctx, m, result{err: cause}, true)
 		require.Equal(t, Retryable, ClassOf(err), "%v", cause)

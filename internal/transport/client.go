@@ -55,7 +55,7 @@ func New(rdb redis.UniversalClient) *Client {
 	}
 	rejectUnsupported(rdb)
 	c := &Client{rdb: rdb, inner: Unwrap(rdb), cloneable: asCloneable(rdb), probes: new(sched.Counter)}
-	c.settings, c.primary = settingsOf(c.inner), newPrimary(c.inner)
+	c.settings, c.primary = settingsOf(c.inner), &primary{rdb: c.inner, settings: settingsOf(c.inner)}
 	c.obeysDeadlines = c.obeysDeadlines && c.inner == rdb // a wrapper may replace the context
 	c.deadline = new(sharedDeadline)
 	return c
@@ -92,7 +92,13 @@ func (c *Client) Process(ctx context.Context, m *Message, limit time.Duration) (
 	}
 	work, cancel := c.workerContext(ctx)
 	defer cancel()
-	if res, ok := await(b, m, startWorker(func() result { return c.send(work, m, noLimit) })); ok {
+	socketLimit := setupLimit
+	if c.primary.isFull() { // no setup is due, and a dead connection has to make room
+		b.patient, socketLimit = false, b.limit
+		work, cancel = context.WithTimeout(work, b.limit)
+		defer cancel()
+	}
+	if res, ok := await(b, m, startWorker(func() result { return c.send(work, m, socketLimit) })); ok {
 		return b.commandError(work, m, res, true)
 	}
 	return b.abandon(m)

@@ -17,7 +17,7 @@ var errConnClosed = errors.New("go-redis closed the connection, as it does after
 func (c *Client) finish(ctx context.Context, res result, ms ...*Message) result {
 	if res.err == nil || res.err == redis.Nil {
 		for _, m := range ms {
-			m.executed.Store(m.maybeSent())
+			m.executed.Store(m.maybeSent() && (m.Err() == nil || m.Err() == redis.Nil))
 		}
 	}
 	if !errors.Is(res.err, redis.ErrClosed) {

@@ -8,17 +8,16 @@
 // A failure should cost no more than it would with a plain client:
 //
 //   - A failure stays on its primary. Each has its own queue, probes and record
-//     of timeouts. Background cleanups are limited per primary too.
+//     of timeouts, and its own limit on background cleanups.
 //   - Recovery is bounded. Only a broken connection, or silence for a whole time
 //     limit, makes a retry probe the pool; an error reply or a caller's deadline
-//     does not. A pool is probed at most once a second.
+//     does not. All retries share one round of probes, at most one a second.
 //   - A connection to a replica is left at once: see [Resender].
-//   - An explicit time limit covers everything, time in a queue included. The
-//     caller's context always does.
+//   - Time bounds hold at any load. The caller's context bounds everything. A
+//     queued command outlasts its limit only while the server keeps replying.
 //   - Setting up is not the command. The default limit counts from the write, so
 //     a slow handshake or a dead Sentinel delays a command without failing it,
-//     unless the primary has just been silent. A connection that is being set up
-//     outlives the caller that gives up on it.
+//     unless the primary has just been silent.
 //
 // # Bounding the wait
 //

@@ -63,7 +63,7 @@ func (c *Client) processPipeline(b budget, ms []*Message) []error {
 		ctx, cancel = context.WithDeadline(ctx, deadline)
 		defer cancel()
 	}
-	return b.awaitPipeline(ctx, ms, startWorker(func() result { return c.sendPipeline(ctx, ms, noLimit) }))
+	return b.awaitPipeline(ctx, ms, startWorker(func() result { return c.sendPipeline(ctx, ms, setupLimit) }))
 }
 
 // awaitPipeline waits for the worker that sends ms under ctx, and abandons it

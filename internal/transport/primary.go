@@ -21,21 +21,18 @@ const (
 )
 
 // primary is what recent commands have revealed about one server. It affects
-// only timing: safety does not depend on it.
+// only timeouts and retries: safety does not depend on it.
 type primary struct {
-	rdb       redis.UniversalClient // the client whose pools connect to the server
-	dialLimit time.Duration
-	reloaded  atomic.Bool // the slot map, within reloadInterval
+	rdb redis.UniversalClient // the client whose pools connect to the server
+	settings
+	reloaded atomic.Bool // the slot map, within reloadInterval
 
 	mu       sync.Mutex // guards the fields below
 	answered time.Time  // when the last command that got a reply began
+	replied  time.Time  // when the last reply arrived
 	timedOut time.Time  // when a time limit last passed without any reply
 	readOnly time.Time  // when a Resender last found only a replica
 	rounds   [2]round   // the last round of probes, by poolKind
-}
-
-func newPrimary(rdb redis.UniversalClient) *primary {
-	return &primary{rdb: rdb, dialLimit: settingsOf(rdb).dialLimit}
 }
 
 // isQuick reports whether a command began and got a reply just before now.
@@ -45,40 +42,47 @@ func (p *primary) isQuick(now time.Time) bool {
 	return now.Sub(p.answered) < quick
 }
 
-// worthWaiting reports whether a command that is unsent after waited may still get
-// a connection: a dial is not overdue, others get replies, or an open connection is
-// busy, as in a handshake. It may not if the server has just been silent.
-func (p *primary) worthWaiting(waited time.Duration) bool {
-	p.mu.Lock()
-	silent := p.timedOut.After(p.answered) && time.Since(p.timedOut) < silenceLasts
-	moving := time.Since(p.answered) < Timeout
-	p.mu.Unlock()
-	switch {
-	case silent, waited >= max(p.dialLimit, setupLimit):
-		return false
-	case moving, waited < p.dialLimit:
-		return true
-	}
-	all := p.rdb.PoolStats()
-	piped := cmp.Or((*redis.PoolStats)(all.PipelineStats), all)
+// isFull reports whether the main pool has no room for a new connection.
+func (p *primary) isFull() bool {
+	return p.poolSize > 0 && int(p.stats().TotalConns) >= p.poolSize
+}
+
+// isBusy reports whether an open connection is in use, as it is in a handshake.
+func (p *primary) isBusy() bool {
+	all := p.stats()
+	piped := cmp.Or((*redis.PoolStats)(all.PipelineStats), &all)
 	return all.TotalConns > all.IdleConns || piped.TotalConns > piped.IdleConns
+}
+
+// left returns how much longer to wait for m, once b's limit has passed.
+func (p *primary) left(b budget, m *Message) time.Duration {
+	p.mu.Lock()
+	silent := p.timedOut.After(p.replied) && time.Since(p.timedOut) < silenceLasts
+	moving := b.queued && time.Since(p.replied) < b.limit
+	p.mu.Unlock()
+	switch waited := time.Since(b.start); {
+	case !moving && !b.patient, waited >= searchLimit:
+	case m.maybeSent():
+		return min(quick, time.Until(cmp.Or(m.Sent(), b.start).Add(b.limit)))
+	case moving, !silent && (waited < p.dialLimit || waited < setupLimit && p.isBusy()):
+		return quick
+	}
+	return 0
 }
 
 // record notes the outcome of a command. If there was no reply, it makes a
 // cluster client reload its slot map. By itself go-redis reloads only on a
 // redirect or once a minute, and would keep using a dead primary until then.
 func (c *Client) record(b budget, err error) {
-	f, p := failureOf(err), c.primary
+	f, p, now := failureOf(err), c.primary, time.Now()
 	p.mu.Lock()
 	switch {
 	case f == nil || f.reply != "":
-		if b.start.After(p.answered) {
-			p.answered = b.start
-		}
-	case p.answered.After(b.start): // an unsent command was merely kept waiting
+		p.answered, p.replied = b.start, now
+	case !b.overdue(p.replied): // others get replies, so an unsent command met no silence
 		f.unanswered = f.unanswered && f.Class == Unknown
-	case b.overdue() && !Expired(b.ctx):
-		p.timedOut = time.Now()
+	case b.overdue(b.start) && !Expired(b.ctx):
+		p.timedOut = now
 	}
 	p.mu.Unlock()
 	// The cluster client does not see the redirect of a pipeline with WAIT.
@@ -100,10 +104,7 @@ func (c *Client) reloadSlots() {
 // A Resender gets one command past the connections that still lead to a former
 // primary. go-redis closes a connection that replies READONLY, so one resend per
 // idle connection reaches a new one. The zero value is ready to use.
-type Resender struct {
-	left  int
-	until time.Time
-}
+type Resender struct{ sent, limit int }
 
 // Again reports whether to send the command again at once, after c returned err.
 // If even a new connection leads to a replica, nobody resends for a second.
@@ -111,14 +112,14 @@ func (r *Resender) Again(c *Client, err error) bool {
 	if !HasCode(err, "READONLY") || c.IsCluster() { // a cluster client resends by itself
 		return false
 	}
-	if r.until.IsZero() {
-		r.left, r.until = c.idleConns(mainPool)+c.idleConns(pipelinePool)+1, time.Now().Add(Timeout)
+	if r.sent++; r.sent == 1 {
+		r.limit = c.idleConns(mainPool) + c.idleConns(pipelinePool) + 1
 	}
 	p := c.primary
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if r.left--; r.left < 0 {
+	if r.sent > r.limit {
 		p.readOnly = time.Now()
 	}
-	return time.Since(p.readOnly) >= Timeout && time.Now().Before(r.until)
+	return time.Since(p.readOnly) >= Timeout
 }

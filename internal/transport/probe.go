@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -20,10 +21,15 @@ const (
 	pipelinePool
 )
 
+// stats returns the state of the pools, or zeros if that is unknown.
+func (p *primary) stats() (stats redis.PoolStats) {
+	defer func() { _ = recover() }() // a cluster client may run hooks to load its slot map
+	return *p.rdb.PoolStats()
+}
+
 // idleConns returns the number of idle connections in a pool.
 func (c *Client) idleConns(pool poolKind) int {
-	defer func() { _ = recover() }() // a cluster client may run hooks to load its slot map
-	stats := c.primary.rdb.PoolStats()
+	stats := c.primary.stats()
 	if pool == pipelinePool && stats.PipelineStats != nil {
 		return int(stats.PipelineStats.IdleConns)
 	}
@@ -38,11 +44,12 @@ func (c *Client) idleConns(pool poolKind) int {
 // out until they time out, so the next command gets a working one. In an outage
 // the pool is empty, and a round is a single attempt to connect.
 type round struct {
-	next time.Time       // when another may begin
-	over <-chan struct{} // closed on the first reply, or if all probes fail fast
+	began time.Time
+	open  bool          // no other round may begin
+	over  chan struct{} // closed on the first reply, or if all probes fail fast
 }
 
-// Wait blocks until background probes have finished or ctx ends.
+// Wait blocks until background probes have finished or are overdue, or ctx ends.
 func (c *Client) Wait(ctx context.Context) error { return c.probes.Wait(ctx) }
 
 // probe starts a round for m's key, unless one is under way or began within the
@@ -50,11 +57,10 @@ func (c *Client) Wait(ctx context.Context) error { return c.probes.Wait(ctx) }
 func (c *Client) probe(b budget, m *Message, pool poolKind) bool {
 	p, r := c.primary, &c.primary.rounds[pool]
 	p.mu.Lock()
-	if !b.start.Before(r.next) && b.ctx.Err() == nil {
-		over := make(chan struct{})
-		*r = round{b.start.Add(setupLimit), over}
+	if !r.open && time.Since(r.began) >= Timeout && b.ctx.Err() == nil {
+		*r = round{b.start, true, make(chan struct{})}
 		c.probes.Add(1)
-		go c.WithReplicas(0).runRound(context.WithoutCancel(b.ctx), m.Key(), pool, over)
+		go c.WithReplicas(0).runRound(b.ctx, m.Key(), pool, r.over)
 	}
 	over := r.over
 	p.mu.Unlock()
@@ -67,15 +73,26 @@ func (c *Client) probe(b budget, m *Message, pool poolKind) bool {
 	return false
 }
 
-// runRound sends one round of probes and waits for them.
+// runRound sends one round of probes and waits for them. While go-redis retries a
+// dial, another round would only add to the connections that a recovering server
+// gets. But one that is open and silent may be dead, so it holds up no round.
 func (c *Client) runRound(ctx context.Context, key string, pool poolKind, over chan struct{}) {
-	defer c.probes.Add(-1)
-	b, n := c.newBudget(ctx, Timeout), c.idleConns(pool)+1
+	ctx, cancel := c.workerContext(ctx)
+	defer cancel()
+	b, n, p := c.newBudget(ctx, Timeout), c.idleConns(pool)+1, c.primary
+	forget := sync.OnceFunc(func() { c.probes.Add(-1) })
+	allowNext := sync.OnceFunc(func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.rounds[pool].open = false
+	})
+	defer forget()
+	defer allowNext()
 	replied := make(chan bool, n)
 	for i := range n {
 		limit := Timeout
 		if n == 1 {
-			limit = setupLimit
+			limit = searchLimit
 		} else if i == 0 && n > 2 {
 			limit = evictAfter
 		}
@@ -85,21 +102,17 @@ func (c *Client) runRound(ctx context.Context, key string, pool poolKind, over c
 			ok = c.sendProbe(ctx, key, pool, limit) || limit == evictAfter && c.sendProbe(ctx, key, pool, Timeout-limit)
 		}()
 	}
-	giveUp := time.After(setupLimit) // a client without timeouts may never return
-	for ended := false; n > 0; n-- {
+	for end := sync.OnceFunc(func() { close(over) }); n > 0 && time.Since(b.start) < searchLimit; {
 		select {
 		case ok := <-replied:
-			if ended || !ok && n > 1 {
-				continue
+			if n--; ok || n == 0 && !b.overdue(b.start) { // after silence, no command may follow
+				allowNext()
+				end()
 			}
-			if ended = true; ok || !b.overdue() { // after silence, no command may follow
-				close(over)
+		case <-time.After(2 * Timeout):
+			if forget(); p.isBusy() {
+				allowNext()
 			}
-			c.primary.mu.Lock()
-			c.primary.rounds[pool].next = b.start.Add(Timeout)
-			c.primary.mu.Unlock()
-		case <-giveUp:
-			return
 		}
 	}
 }
@@ -111,6 +124,7 @@ func (c *Client) sendProbe(
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	m := &Message{Cmder: redis.NewCmd(ctx, "pttl", key)}
+	limit = min(limit, setupLimit) // of each read
 	var res result
 	if pool == pipelinePool {
 		res = c.sendPipeline(ctx, []*Message{m}, limit)

@@ -50,36 +50,20 @@ const noLimit = time.Duration(math.MaxInt64)
 // budget bounds the wait for a command by the caller's context and a time
 // limit. Its methods build the errors that the caller sees.
 type budget struct {
-	ctx       context.Context
-	start     time.Time
-	limit     time.Duration
-	setup     *primary // if not nil, the limit counts from the write: see left
-	retryAuth bool     // authentication failures are retryable
+	client  *Client
+	ctx     context.Context
+	start   time.Time
+	limit   time.Duration
+	patient bool // the limit does not count the setup of a connection
+	queued  bool // nor a wait in a queue that moves
 }
 
 func (c *Client) newBudget(ctx context.Context, limit time.Duration) budget {
-	b := budget{ctx: ctx, start: time.Now(), limit: limit, retryAuth: c.rotatingCredentials}
-	if limit == 0 {
-		b.limit, b.setup = Timeout, c.primary
-	}
-	return b
+	return budget{client: c, ctx: ctx, start: time.Now(), limit: cmp.Or(limit, Timeout), patient: limit == 0}
 }
 
-// left returns how much longer to wait for m, once the limit has passed.
-func (b budget) left(m *Message) time.Duration {
-	switch {
-	case b.setup == nil:
-		return 0
-	case m.maybeSent():
-		return time.Until(cmp.Or(m.Sent(), b.start).Add(b.limit))
-	case b.setup.worthWaiting(time.Since(b.start)):
-		return quick
-	}
-	return 0
-}
-
-// overdue reports whether about a whole time limit has passed.
-func (b budget) overdue() bool { return time.Since(b.start) >= min(b.limit, Timeout)*9/10 }
+// overdue reports whether about a whole time limit has passed since t.
+func (b budget) overdue(t time.Time) bool { return time.Since(t) >= min(b.limit, Timeout)*9/10 }
 
 // await receives the result of m from done, unless b runs out first. If the
 // caller's context ends after m was written, the reply gets the grace period.
@@ -96,7 +80,7 @@ func await[T any](b budget, m *Message, done <-chan T) (res T, ok bool) {
 				return res, false
 			}
 		case <-timer.C:
-			if wait = b.left(m); wait <= 0 || b.ctx.Err() != nil {
+			if wait = b.client.primary.left(b, m); wait <= 0 || b.ctx.Err() != nil {
 				return res, false
 			}
 		}
@@ -110,12 +94,12 @@ func (b budget) abandon(m *Message) error {
 	if m.withdraw() {
 		return b.notSent()
 	}
-	return &Failure{Class: Unknown, err: b.reason(), unanswered: b.overdue(), abandoned: m}
+	return &Failure{Class: Unknown, err: b.reason(), unanswered: b.overdue(b.start), abandoned: m}
 }
 
 // notSent returns the failure of a command that was not written in time.
 func (b budget) notSent() error {
-	return &Failure{Class: Retryable, err: b.notSentReason(), unanswered: b.overdue()}
+	return &Failure{Class: Retryable, err: b.notSentReason(), unanswered: b.overdue(b.start)}
 }
 
 func (b budget) notSentReason() error {
@@ -160,10 +144,10 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 	// A hook may still be sending in the background. Withdrawing ensures that a
 	// command reported as not sent is never sent.
 	class := classify(err, !m.withdraw(), alone)
-	if b.retryAuth && hasCode(replyText(err), authCodes) {
+	if b.client.rotatingCredentials && hasCode(replyText(err), authCodes) {
 		class = Retryable
 	}
-	interrupted := Expired(sendCtx) || Expired(b.ctx) || b.overdue() && isContextError(err)
+	interrupted := Expired(sendCtx) || Expired(b.ctx) || b.overdue(b.start) && isContextError(err)
 	if interrupted && classifySent(err, alone) == Unknown && res.panicked == nil {
 		switch {
 		case !isContextError(err):
@@ -178,7 +162,7 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 	if !Expired(b.ctx) && isContextError(err) {
 		err = errwrap.Background(err) // go-redis may return the error of another caller's dial
 	}
-	unanswered := reply == "" && (b.overdue() || class == Unknown && !interrupted)
+	unanswered := reply == "" && (b.overdue(b.start) || class == Unknown && !interrupted)
 	return &Failure{Class: class, Panicked: res.panicked, err: err, reply: reply, unanswered: unanswered}
 }
 

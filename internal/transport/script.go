@@ -94,10 +94,9 @@ func (b *Batcher) Run(
 }
 
 // CommandRoute routes a single command after the given number of consecutive
-// unanswered attempts. Every sixth goes without a probe, because callers share
-// one, and behind a proxy its key may be on another server.
+// unanswered attempts.
 func CommandRoute(unanswered int) Route {
-	if unanswered%6 == 0 {
+	if unanswered == 0 {
 		return Pooled
 	}
 	return Probed
