@@ -38,6 +38,8 @@ const (
 	maxRecent   = 2                    // keeps both client and server busy
 	maxInFlight = 3                    // leaves part of the pipeline pool to renewals
 	slowAfter   = 2 * time.Millisecond // how long a batch holds back others
+
+	maxPrimaries = 1024 // bounds byNode, which each failover may add to
 )
 
 // primaries holds the Batcher of each primary of a cluster.
@@ -46,9 +48,6 @@ type primaries struct {
 	mu       sync.Mutex  // guards byNode
 	byNode   map[*redis.Client]*Batcher
 }
-
-// maxPrimaries bounds byNode, which each failover may add to.
-const maxPrimaries = 1024
 
 // request is a command that is sent as part of a batch.
 type request struct {

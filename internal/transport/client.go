@@ -35,9 +35,7 @@ type Client struct {
 	cloneable *redis.Client         // rdb if WithTimeout may be used on it, else nil
 
 	settings
-
-	replicas int // see WithReplicas
-
+	replicas int            // see WithReplicas
 	primary  *primary       // for a cluster as a whole, see Batcher.Primary
 	probes   *sched.Counter // rounds with probes in flight
 	deadline *sharedDeadline

@@ -31,9 +31,7 @@ func (c *Client) Pipeline(ctx context.Context, ms []*Message) []error {
 // under load, when commands are batched anyway, and on a wrapper, which may
 // override Process.
 func (b *Batcher) ProcessEach(ctx context.Context, ms []*Message) []error {
-	switch b.rdb.(type) {
-	case *redis.Client, *redis.ClusterClient:
-	default:
+	if _, cluster := b.rdb.(*redis.ClusterClient); !cluster && !b.IsPlain() {
 		return nil
 	}
 	b = b.Primary(ms[0].Key())

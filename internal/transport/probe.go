@@ -118,9 +118,7 @@ func (c *Client) runRound(ctx context.Context, key string, pool poolKind, over c
 }
 
 // sendProbe reports whether the server replies to a PTTL, even with an error.
-func (c *Client) sendProbe(
-	ctx context.Context, key string, pool poolKind, limit time.Duration,
-) bool {
+func (c *Client) sendProbe(ctx context.Context, key string, pool poolKind, limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	m := &Message{Cmder: redis.NewCmd(ctx, "pttl", key)}

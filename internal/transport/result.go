@@ -68,7 +68,15 @@ func (b budget) overdue(t time.Time) bool { return time.Since(t) >= min(b.limit,
 // await receives the result of m from done, unless b runs out first. If the
 // caller's context ends after m was written, the reply gets the grace period.
 func await[T any](b budget, m *Message, done <-chan T) (res T, ok bool) {
-	timer, ended := time.NewTimer(b.limit), b.ctx.Done()
+	if shared := b.client.deadline.get(); shared != nil && b.limit == Timeout { // saves a timer
+		select {
+		case res = <-done:
+			return res, true
+		case <-b.ctx.Done():
+		case <-shared.Done():
+		}
+	}
+	timer, ended := time.NewTimer(b.limit-time.Since(b.start)), b.ctx.Done()
 	defer timer.Stop()
 	for {
 		wait := grace
@@ -111,11 +119,8 @@ func (b budget) notSentReason() error {
 
 // reason returns the error of the caller's context, or else a timeout error.
 func (b budget) reason() error {
-	switch {
-	case b.ctx.Err() != nil:
-		return errwrap.Context(b.ctx)
-	case Expired(b.ctx):
-		return context.DeadlineExceeded
+	if Expired(b.ctx) {
+		return cmp.Or(errwrap.Context(b.ctx), context.DeadlineExceeded)
 	}
 	return fmt.Errorf("no reply within %v", b.limit)
 }
