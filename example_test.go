@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -48,6 +49,34 @@ func Example() {
 	// Output:
 	// moving money
 	// done
+}
+
+// With go-redis's default timeouts, a client keeps asking a silent machine for
+// longer than a lease lasts.
+func ExampleNew_cluster() {
+	rdb := redis.NewClusterClient(&redis.ClusterOptions{
+		Addrs:       []string{"node1:6379", "node2:6379", "node3:6379"},
+		DialTimeout: time.Second, ReadTimeout: time.Second, DialerRetries: 1,
+	})
+	defer rdb.Close()
+	locker := lock.New(rdb)
+	fmt.Println(locker.Key("account:42"))
+	// Output: lock:account:42
+}
+
+// The Dialer's timeout must be shorter than DialTimeout, which covers the whole
+// search for the primary. Otherwise the client stays with a silent Sentinel.
+func ExampleNew_sentinel() {
+	rdb := redis.NewFailoverClient(&redis.FailoverOptions{
+		MasterName:    "main",
+		SentinelAddrs: []string{"node1:26379", "node2:26379", "node3:26379"},
+		Dialer:        (&net.Dialer{Timeout: time.Second}).DialContext,
+		ReadTimeout:   time.Second, DialerRetries: 1, MaxRetries: -1,
+	})
+	defer rdb.Close()
+	locker := lock.New(rdb)
+	fmt.Println(locker.Key("account:42"))
+	// Output: lock:account:42
 }
 
 func ExampleDo() {

@@ -39,10 +39,12 @@ type core struct {
 // New returns a Locker on one Redis: a single server, a Sentinel-managed
 // primary, or a Cluster. It does no I/O.
 //
-// The client needs no special options, but ContextTimeoutEnabled makes commands
+// Exclusion needs no special options, but ContextTimeoutEnabled makes commands
 // cheaper. Without it, each command runs on a WithTimeout clone or in its own
 // goroutine. New logs a warning if PipelinePoolSize is negative, because
-// renewals use the pipeline pool when the main pool is exhausted.
+// renewals use the pipeline pool when the main pool is exhausted. With Cluster or
+// Sentinel, holders outlast the loss of a machine only with short timeouts: see
+// the examples.
 //
 // rdb must be a *redis.Client, a *redis.ClusterClient or a struct that embeds
 // one. New panics on any other go-redis client, because one that switches

@@ -2,7 +2,7 @@
 // across all processes that share a Redis. Use it to limit concurrent calls to
 // a service, to share licences, or to assign numbered partitions to workers.
 //
-//	four := semaphore.New(rdb, 4)
+//	four := semaphore.New(rdb, 4) // once; share it like any Locker
 //	err := four.Do(ctx, "thumbnails", func(ctx context.Context) error {
 //		return render(ctx)
 //	})

@@ -27,6 +27,7 @@ import (
 var packages = map[string]string{
 	"context": "context", "errors": "errors", "fmt": "fmt", "log": "log", "slog": "log/slog", "time": "time", "testing": "testing",
 	"synctest": "testing/synctest", "sql": "database/sql", "http": "net/http", "signal": "os/signal", "syscall": "syscall", "os": "os",
+	"net":       "net",
 	"redis":     "github.com/redis/go-redis/v9",
 	"lock":      "github.com/lock/lock",
 	"leader":    "github.com/lock/lock/leader",

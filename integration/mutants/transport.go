@@ -154,7 +154,7 @@ var transportMutants = []Mutant{
 		Old:  "c.idleConns(pool) > 0",
 		New:  "c.idleConns(pool) >= 0",
 
-		Package: transport, Run: "TestProcessLimitCoversHandshake",
+		Package: transport, Run: "TestProcessInlineLimitCoversHandshake",
 	},
 	{
 		Name: "batch runs in the context of one caller",
@@ -243,12 +243,12 @@ var transportMutants = []Mutant{
 		Package: transport, Run: "TestBatchOverlapsPipelines",
 	},
 	{
-		Name: "deadlines set on connections that do not support them",
+		Name: "command runs inline on a connection without deadlines",
 		File: "internal/transport/options.go",
 		Old:  "o.ReadTimeout < 0 || o.WriteTimeout < 0",
 		New:  "o == nil",
 
-		Package: transport, Run: "TestProcessOnConnWithoutDeadlines",
+		Package: transport, Run: "TestProcessTimesOutWithoutSocketDeadlines",
 	},
 	{
 		Name: "caller blocked by a credentials provider",

@@ -111,7 +111,7 @@ func TestResendsToReplicaAreBounded(t *testing.T) {
 		l := w.Locker(t)
 		warm(t, w, 5)
 		w.Proxy.Latency(time.Millisecond)
-		refused := w.Proxy.On(redistest.Any(), redistest.ReplyError(readOnly))
+		refused := w.Proxy.On(redistest.Any(), redistest.ReplyError(readOnly)).Times(1000)
 		for range 10 {
 			require.ErrorContains(t, l.TryDo(t.Context(), "n", noWork), "READONLY")
 		}

@@ -129,14 +129,18 @@ func TestProcessOnConnWithoutDeadlines(t *testing.T) {
 func TestProcessWithSlowCredentialsProvider(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // lets the provider return
+		var delay time.Duration
 		rdb := redistest.MiniClient(t, redistest.Mini(t), func(o *redis.Options) {
-			o.CredentialsProvider = func() (string, string) { time.Sleep(3 * time.Second); return "", "" }
-			o.MinIdleConns = 1 // idle, but not authenticated until its first use
+			o.CredentialsProvider = func() (string, string) { time.Sleep(delay); return "", "" }
+			o.MinIdleConns, o.PoolFIFO = 2, true // idle, but not authenticated until their first use
 		})
 		synctest.Wait()
+		c := transport.New(rdb)
+		require.NoError(t, c.Process(t.Context(), ping(), 0)) // the next may run inline
+		delay = 3 * time.Second
 		ctx := testenv.CancelAfter(t, 100*time.Millisecond, nil)
 		start := time.Now()
-		require.Error(t, transport.New(rdb).Process(ctx, ping(), 0))
+		require.Error(t, c.Process(ctx, ping(), 0))
 		require.Less(t, time.Since(start), 200*time.Millisecond)
 	})
 }
@@ -197,6 +201,21 @@ func TestProcessLimitCoversHandshake(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		require.ErrorIs(t, send(), redis.Nil)
 		require.Equal(t, 1, w.Proxy.Connections(), "the handshake outlived its caller")
+	})
+}
+
+// A clone's timeout restarts for each read, so it does not bound a handshake.
+func TestProcessInlineLimitCoversHandshake(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		c := transport.New(w.Client)
+		require.ErrorIs(t, get(t.Context(), c), redis.Nil)
+		busy := w.Client.Conn() // takes the only connection
+		defer busy.Close()
+		require.NoError(t, busy.Ping(t.Context()).Err())
+		w.Proxy.Latency(transport.Timeout * 9 / 10)
+		err := c.Process(t.Context(), message(t.Context(), "get", "k"), transport.Timeout)
+		require.Equal(t, transport.Retryable, transport.ClassOf(err))
+		require.LessOrEqual(t, w.Elapsed(), transport.Timeout)
 	})
 }
 

@@ -2,7 +2,9 @@
 package demo
 
 import (
+	"cmp"
 	"os"
+	"time"
 
 	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
@@ -22,5 +24,9 @@ func Redis() *redis.Client {
 	if err != nil {
 		panic(err)
 	}
+	// Short timeouts let a holder leave a silent machine. docs/clients.md has the settings for Cluster and Sentinel.
+	options.DialTimeout = cmp.Or(options.DialTimeout, time.Second)
+	options.ReadTimeout = cmp.Or(options.ReadTimeout, time.Second)
+	options.DialerRetries = 1
 	return redis.NewClient(options)
 }
