@@ -40,10 +40,10 @@ type Fence int64
 // fence. A process that has reserved fences for handoffs may issue lower ones
 // for one more second.
 //
-// RaiseFence retries for about a second. The error is an [*Error]. It matches
-// [ErrUnknown] if no reply came, and calling again is then safe. It matches
-// [ErrNoFence] if atLeast is not positive, and [errors.ErrUnsupported] if the
-// Store cannot raise fences.
+// RaiseFence retries for about a second, plus any time to connect. The error is
+// an [*Error]. It matches [ErrUnknown] if no reply came, and calling again is then
+// safe. It matches [ErrNoFence] if atLeast is not positive, and
+// [errors.ErrUnsupported] if the Store cannot raise fences.
 func (l *Locker) RaiseFence(ctx context.Context, name string, atLeast Fence) error {
 	if err := l.raiseFence(ctx, name, atLeast); err != nil {
 		return &Error{Op: "raise fence", Name: name, Err: err}

@@ -39,8 +39,8 @@ type core struct {
 // New returns a Locker on one Redis: a single server, a Sentinel-managed
 // primary, or a Cluster. It does no I/O.
 //
-// Exclusion needs no special options, but ContextTimeoutEnabled makes commands
-// cheaper. Without it, each command runs on a WithTimeout clone or in its own
+// Locks are exclusive with any client options. ContextTimeoutEnabled makes
+// commands cheaper: without it, each runs on a WithTimeout clone or in its own
 // goroutine. New logs a warning if PipelinePoolSize is negative, because
 // renewals use the pipeline pool when the main pool is exhausted. With Cluster or
 // Sentinel, holders outlast the loss of a machine only with short timeouts: see

@@ -93,16 +93,16 @@ var outageMutants = []Mutant{
 	{
 		Name: "no resend after READONLY",
 		File: "internal/transport/primary.go",
-		Old:  "if r.sent > r.limit {",
-		New:  "if true {",
+		Old:  "r.left < 0 {",
+		New:  "true {",
 
 		Package: clienttest, Run: "TestRenewLeavesFormerPrimaryAtOnce",
 	},
 	{
 		Name: "endless resends after READONLY",
 		File: "internal/transport/primary.go",
-		Old:  "p.readOnly = time.Now()",
-		New:  "_ = p",
+		Old:  "c.primary.readOnly = time.Now()",
+		New:  "",
 
 		Package: clienttest, Run: "TestResendsToReplicaAreBounded",
 	},
@@ -161,5 +161,29 @@ var outageMutants = []Mutant{
 		New:  "nil",
 
 		Package: clienttest, Run: "TestRenewOnHealthyShardWithKeyHook",
+	},
+	{
+		Name: "every retry waits for the shared probe",
+		File: "internal/transport/script.go",
+		Old:  "unanswered%6 == 0",
+		New:  "unanswered == 0",
+
+		Package: clienttest, Run: "TestRetryDoesNotDependOnProbeOfAnotherKey",
+	},
+	{
+		Name: "handshakes of a prefilled pool are cut off",
+		File: "internal/transport/options.go",
+		Old:  "o.MinIdleConns == 0",
+		New:  "true",
+
+		Package: clienttest, Run: "TestFirstCallWaitsForHandshakeInFullPool",
+	},
+	{
+		Name: "release is resent beyond its limit",
+		File: "internal/transport/primary.go",
+		Old:  "cmp.Or(limit, noLimit)",
+		New:  "noLimit",
+
+		Package: clienttest, Run: "TestReleaseOnReplicaEndsInTime",
 	},
 }

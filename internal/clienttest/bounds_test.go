@@ -44,7 +44,7 @@ func manyNames(n int) []string {
 }
 
 func TestCallsOnFrozenServerEndInTimeAtAnyLoad(t *testing.T) {
-	const aboutTwoSeconds = 2300 * time.Millisecond
+	const bound = 2300 * time.Millisecond // "about two seconds"
 	for name, call := range map[string]func(l *lock.Locker, held lock.Locks, i int) error{
 		"Release": func(_ *lock.Locker, held lock.Locks, i int) error { return held[i].Release(context.Background()) },
 		"Extend": func(_ *lock.Locker, held lock.Locks, i int) error {
@@ -75,7 +75,7 @@ func TestCallsOnFrozenServerEndInTimeAtAnyLoad(t *testing.T) {
 					held := acquireAll(t, l, manyNames(n)...)
 					w.Proxy.On(everything, redistest.HoldRequest())
 					took := slowest(n, func(i int) { assert.Error(t, call(l, held, i)) })
-					require.LessOrEqual(t, took, aboutTwoSeconds)
+					require.LessOrEqual(t, took, bound)
 					require.NoError(t, w.Client.Close()) // ends the cleanup
 					w.Proxy.Cut()
 					_ = held.Release(t.Context())
@@ -258,5 +258,17 @@ func TestRedlockWaitsForSetupOnlyOnce(t *testing.T) {
 			require.ErrorIs(t, l.TryDo(t.Context(), "n", noWork), redlock.ErrNoQuorum)
 			require.Less(t, time.Since(start), limit)
 		}
+	})
+}
+
+// go-redis dials these connections in advance, but shakes hands on first use.
+func TestFirstCallWaitsForHandshakeInFullPool(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Proxy.Latency(550 * time.Millisecond)
+		rdb := w.Proxy.Client(t, func(o *redis.Options) {
+			o.PoolSize, o.MinIdleConns, o.ContextTimeoutEnabled = 4, 4, w.Inline
+		})
+		synctest.Wait()
+		require.NoError(t, lock.New(rdb).TryDo(t.Context(), "n", noWork))
 	})
 }

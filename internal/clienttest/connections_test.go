@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -255,4 +256,20 @@ func TestWaiterLeavesConnectionOpenedDuringOutage(t *testing.T) {
 			require.Less(t, w.Elapsed()-outage, 3500*time.Millisecond)
 		})
 	}
+}
+
+// Behind a sharding proxy, the shared probe may hang on another server's key.
+func TestRetryDoesNotDependOnProbeOfAnotherKey(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		frozen := w.Proxy.On(redistest.Arg("lock:frozen"), redistest.HoldRequest())
+		w.Proxy.On(redistest.Cmd("PTTL"), redistest.HoldRequest()) // as if its waiter began every round
+		waiter := testenv.Wait(t, l, "frozen")
+		w.Proxy.On(redistest.Arg("lock:n"), redistest.HoldRequest()).Times(1)
+		ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
+		defer cancel()
+		assert.NoError(t, l.Do(ctx, "n", noWork))
+		waiter.Cancel()
+		frozen.Off()
+	})
 }

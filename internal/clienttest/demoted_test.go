@@ -118,3 +118,16 @@ func TestResendsToReplicaAreBounded(t *testing.T) {
 		require.LessOrEqual(t, refused.Hits(), 10+2*5+1, "one for each call and idle connection, and one more")
 	})
 }
+
+func TestReleaseOnReplicaEndsInTime(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t, lock.WithTTL(30*time.Second)), "n")
+		warm(t, w, 80)
+		w.Proxy.Latency(100 * time.Millisecond)
+		refused := w.Proxy.On(redistest.Any(), redistest.ReplyError(readOnly))
+		start := time.Now()
+		require.ErrorContains(t, lk.Release(t.Context()), "READONLY")
+		require.Less(t, time.Since(start), 2500*time.Millisecond)
+		refused.Off()
+	})
+}

@@ -62,7 +62,7 @@ func (s *Store) renewGroup(
 	again.forceEval = true
 	client := s.client.Primary(rs[group[0]].Key.Lock).Client
 	errs := client.WithReplicas(p.replicas).Pipeline(ctx, ms)
-	demoted := again.resender.Again(client, errs[0])
+	demoted := again.resender.Again(client, errs[0], 0)
 	for k, err := range errs {
 		r := &rs[group[k]]
 		exhausted := errors.Is(err, redis.ErrPoolTimeout) || errors.Is(err, redis.ErrPoolExhausted)

@@ -20,11 +20,11 @@ const (
 	// has ended. A reply in that time settles the outcome and saves a cleanup.
 	grace = 20 * time.Millisecond
 
-	// setupLimit is how long a command waits for a handshake or its turn.
+	// setupLimit is how long a command waits for a handshake.
 	setupLimit = 6 * Timeout
 
-	// searchLimit is how long it waits for a client that has several addresses to
-	// try. By default go-redis needs 25 s to give up on a dead one.
+	// searchLimit is how long it waits in a queue that moves, or for a client with
+	// several addresses to try. By default go-redis needs 25 s to give up on one.
 	searchLimit = 30 * time.Second
 )
 

@@ -5,19 +5,19 @@
 //
 // # Partial failures
 //
-// A failure should cost no more than it would with a plain client:
+// A failure should cost at most a small multiple of what a plain retry loop does:
 //
-//   - A failure stays on its primary. Each has its own queue, probes and record
-//     of timeouts, and its own limit on background cleanups.
+//   - A failure stays on its primary, unless a hook or proxy hides which that is.
+//     Each has its own queue, probes, record of timeouts and limit on cleanups.
 //   - Recovery is bounded. Only a broken connection, or silence for a whole time
 //     limit, makes a retry probe the pool; an error reply or a caller's deadline
-//     does not. All retries share one round of probes, at most one a second.
+//     does not. A Client's retries share at most one round of probes a second.
 //   - A connection to a replica is left at once: see [Resender].
-//   - Time bounds hold at any load. The caller's context bounds everything. A
-//     queued command outlasts its limit only while the server keeps replying.
+//   - Time bounds hold at any load. The caller's context bounds everything, and
+//     time in a queue counts against a limit unless the server keeps replying.
 //   - Setting up is not the command. The default limit counts from the write, so
 //     a slow handshake or a dead Sentinel delays a command without failing it,
-//     unless the primary has just been silent.
+//     unless the primary has just been silent or the pool is full.
 //
 // # Bounding the wait
 //

@@ -47,7 +47,7 @@ type settings struct {
 	rotatingCredentials bool // a provider may return new credentials on a retry
 	blockingCredentials bool // the provider takes no context
 	noPipelinePool      bool
-	poolSize            int           // of the main pool; zero for a cluster
+	poolSize            int           // of the main pool, or zero: see primary.isFull
 	readTimeout         time.Duration // noLimit if there is none
 	dialLimit           time.Duration // how long a dial that succeeds may take
 }
@@ -62,7 +62,9 @@ func settingsOf(rdb redis.UniversalClient) (s settings) {
 		s.blockingCredentials = o.CredentialsProvider != nil || o.StreamingCredentialsProvider != nil
 		s.rotatingCredentials = s.blockingCredentials || o.CredentialsProviderContext != nil
 		s.noPipelinePool, s.readTimeout = o.PipelinePoolSize < 0, o.ReadTimeout
-		s.poolSize = min(o.PoolSize, cmp.Or(o.MaxActiveConns, o.PoolSize))
+		if o.MinIdleConns == 0 { // or idle connections may have their handshake ahead
+			s.poolSize = min(o.PoolSize, cmp.Or(o.MaxActiveConns, o.PoolSize))
+		}
 		switch {
 		case o.Addr == "FailoverClient": // go-redis's name for a Sentinel client
 		case o.TLSConfig != nil:

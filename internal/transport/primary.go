@@ -43,9 +43,7 @@ func (p *primary) isQuick(now time.Time) bool {
 }
 
 // isFull reports whether the main pool has no room for a new connection.
-func (p *primary) isFull() bool {
-	return p.poolSize > 0 && int(p.stats().TotalConns) >= p.poolSize
-}
+func (p *primary) isFull() bool { return p.poolSize > 0 && int(p.stats().TotalConns) >= p.poolSize }
 
 // isBusy reports whether an open connection is in use, as it is in a handshake.
 func (p *primary) isBusy() bool {
@@ -70,9 +68,8 @@ func (p *primary) left(b budget, m *Message) time.Duration {
 	return 0
 }
 
-// record notes the outcome of a command. If there was no reply, it makes a
-// cluster client reload its slot map. By itself go-redis reloads only on a
-// redirect or once a minute, and would keep using a dead primary until then.
+// record notes the outcome of a command. Without a reply it reloads a cluster's slot
+// map, which go-redis itself does only on a redirect or once a minute.
 func (c *Client) record(b budget, err error) {
 	f, p, now := failureOf(err), c.primary, time.Now()
 	p.mu.Lock()
@@ -104,22 +101,24 @@ func (c *Client) reloadSlots() {
 // A Resender gets one command past the connections that still lead to a former
 // primary. go-redis closes a connection that replies READONLY, so one resend per
 // idle connection reaches a new one. The zero value is ready to use.
-type Resender struct{ sent, limit int }
+type Resender struct {
+	left  int
+	began time.Time
+}
 
-// Again reports whether to send the command again at once, after c returned err.
-// If even a new connection leads to a replica, nobody resends for a second.
-func (r *Resender) Again(c *Client, err error) bool {
+// Again reports whether to resend at once after c returned err, for up to limit if
+// that is set. If even a new connection leads to a replica, nobody resends for 1 s.
+func (r *Resender) Again(c *Client, err error, limit time.Duration) bool {
 	if !HasCode(err, "READONLY") || c.IsCluster() { // a cluster client resends by itself
 		return false
 	}
-	if r.sent++; r.sent == 1 {
-		r.limit = c.idleConns(mainPool) + c.idleConns(pipelinePool) + 1
+	if r.began.IsZero() {
+		*r = Resender{c.idleConns(mainPool) + c.idleConns(pipelinePool) + 1, time.Now()}
 	}
-	p := c.primary
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if r.sent > r.limit {
-		p.readOnly = time.Now()
+	c.primary.mu.Lock()
+	defer c.primary.mu.Unlock()
+	if r.left--; r.left < 0 {
+		c.primary.readOnly = time.Now()
 	}
-	return time.Since(p.readOnly) >= Timeout
+	return time.Since(c.primary.readOnly) >= Timeout && time.Since(r.began) < cmp.Or(limit, noLimit)
 }

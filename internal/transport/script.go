@@ -83,7 +83,7 @@ func (b *Batcher) Run(
 			byText = true
 			continue
 		}
-		if resender.Again(b.Client, err) {
+		if resender.Again(b.Client, err, limit) {
 			continue
 		}
 		if err != nil && err != redis.Nil { // redis.Nil is a reply
@@ -94,9 +94,10 @@ func (b *Batcher) Run(
 }
 
 // CommandRoute routes a single command after the given number of consecutive
-// unanswered attempts.
+// unanswered attempts. Every sixth skips the shared probe, which may hang on a dial,
+// or behind a proxy on another server's key.
 func CommandRoute(unanswered int) Route {
-	if unanswered == 0 {
+	if unanswered%6 == 0 {
 		return Pooled
 	}
 	return Probed
