@@ -281,8 +281,8 @@ func TestOutageOfShardCostsLikePlainLoop(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.StartCluster(t, redistest.Redis7, 3)
 	frozen, healthy := cluster.Servers[0], cluster.Servers[1]
-	for _, s := range cluster.Servers { // or the whole cluster would refuse commands
-		require.NoError(t, s.Client(t).ConfigSet(t.Context(), "cluster-require-full-coverage", "no").Err())
+	for _, s := range cluster.Servers { // or the cluster would declare the shard failed
+		require.NoError(t, s.Client(t).ConfigSet(t.Context(), "cluster-node-timeout", "60000").Err())
 	}
 	measure := func(prefix string, newSection func(redis.UniversalClient) section) cost {
 		m := newMeter(t, cluster.Addrs()...)
