@@ -121,8 +121,9 @@ func TestSweeperRetriesAfterPanicOrGoexit(t *testing.T) {
 // failing adds n tasks for a server that fails at once, and counts their attempts.
 func failing(s *sched.Sweeper, server string, n int) *atomic.Int32 {
 	var attempts atomic.Int32
+	until := time.Now().Add(9500 * time.Millisecond) // not when a slot becomes free
 	for range n {
-		s.Add(sched.Task{Server: server, Until: time.Now().Add(10 * time.Second), Do: func(context.Context) sched.Progress {
+		s.Add(sched.Task{Server: server, Until: until, Do: func(context.Context) sched.Progress {
 			attempts.Add(1)
 			return sched.Failed
 		}})
