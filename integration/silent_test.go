@@ -240,7 +240,9 @@ func TestNemesisOfSilentMachines(t *testing.T) {
 			n.awaitWorkers()
 
 			var failovers []history.Window
-			ofMachines := map[string]time.Duration{"machine silent": untilFailover / 3, "machine replaced": untilFailover}
+			ofMachines := map[string]time.Duration{
+				"machine silent": untilFailover / 3, "machine replaced": untilFailover,
+			}
 			ofWorkers := map[string]func(*nemesis, *process, time.Duration){
 				"client stopped": ofClients["client stopped"], "client killed": ofClients["client killed"],
 			}

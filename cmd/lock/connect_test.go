@@ -94,7 +94,8 @@ func TestConnectTLS(t *testing.T) {
 	s.expect(`lock --cacert ca/crt run j true`, exitUnreachable, "--cert and --key")
 	s.expect(`lock --cacert ca/crt --sni other run j true`, exitUnreachable, "--sni")
 	for _, url := range []string{"rediss://$REDIS_URL", "rediss://$REDIS_URL?tls_verify_node_host=true"} {
-		s.expect("lock --cluster -u "+url+" --cacert ca/crt --cert ca/crt --key key ls", exitUnreachable, "omit --cluster")
+		s.expect("lock --cluster -u "+url+" --cacert ca/crt --cert ca/crt --key key ls",
+			exitUnreachable, "omit --cluster")
 		s.expect("lock --cluster -u "+url+" ls", exitUnreachable, "--cacert")
 	}
 	s.expect(`lock --cacert key ls`, exitUsage, "no PEM certificate")

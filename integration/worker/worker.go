@@ -190,7 +190,8 @@ func (w *worker) watchStalls(ctx context.Context) {
 
 func (c *Config) client(rec *history.Recorder) redis.UniversalClient {
 	o := &redis.UniversalOptions{
-		Addrs: strings.Split(c.Addr, ","), ContextTimeoutEnabled: !c.Plain, DialTimeout: 500 * time.Millisecond, MinRetryBackoff: -1,
+		Addrs: strings.Split(c.Addr, ","), ContextTimeoutEnabled: !c.Plain,
+		DialTimeout: 500 * time.Millisecond, MinRetryBackoff: -1,
 		PoolSize: c.Pool, MaxActiveConns: c.Pool, PoolTimeout: 100 * time.Millisecond, DB: c.DB,
 	}
 	if c.Cluster || c.Sentinel != "" { // as docs/clients.md advises, for a silent machine

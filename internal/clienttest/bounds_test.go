@@ -54,7 +54,9 @@ func TestCallsOnFrozenServerEndInTimeAtAnyLoad(t *testing.T) {
 			_, err := l.TryAcquire(context.Background(), fmt.Sprint("other", i))
 			return err
 		},
-		"Break": func(l *lock.Locker, _ lock.Locks, i int) error { return l.Break(context.Background(), distinct(i), "") },
+		"Break": func(l *lock.Locker, _ lock.Locks, i int) error {
+			return l.Break(context.Background(), distinct(i), "")
+		},
 		"RaiseFence": func(l *lock.Locker, _ lock.Locks, i int) error {
 			return l.RaiseFence(context.Background(), distinct(i), 1)
 		},

@@ -26,7 +26,9 @@ func fillPools(t *testing.T, rdb *redis.Client) {
 		if i < 20 {
 			err = rdb.Do(t.Context(), block...).Err()
 		} else {
-			_, err = rdb.Pipelined(t.Context(), func(p redis.Pipeliner) error { return p.Do(t.Context(), block...).Err() })
+			_, err = rdb.Pipelined(t.Context(), func(p redis.Pipeliner) error {
+				return p.Do(t.Context(), block...).Err()
+			})
 		}
 		assert.ErrorIs(t, err, redis.Nil)
 	})
@@ -45,8 +47,9 @@ func TestCallsLeaveFormerPrimary(t *testing.T) {
 			require.NoError(t, next.Client(t).Do(t.Context(), "REPLICAOF", host, port).Err())
 			awaitReplication := func(s *redistest.Server, text string) {
 				rdb := s.Client(t)
-				require.Eventually(t, func() bool { return strings.Contains(rdb.Info(t.Context(), "replication").Val(), text) },
-					30*time.Second, 20*time.Millisecond, text)
+				require.Eventually(t, func() bool {
+					return strings.Contains(rdb.Info(t.Context(), "replication").Val(), text)
+				}, 30*time.Second, 20*time.Millisecond, text)
 			}
 			awaitReplication(old, "state=online")
 

@@ -336,7 +336,9 @@ func TestOutageOfSentinelCostsLikePlainLoop(t *testing.T) {
 			t.Parallel()
 			measure := func(newSection func(redis.UniversalClient) section) cost {
 				m := newMeter(t, addrs...)
-				rdb := s.Client(t, func(o *redis.FailoverOptions) { o.Dialer, o.ContextTimeoutEnabled = m.dial, inline })
+				rdb := s.Client(t, func(o *redis.FailoverOptions) {
+					o.Dialer, o.ContextTimeoutEnabled = m.dial, inline
+				})
 				require.NoError(t, newSection(rdb).TryDo(context.Background(), uuid.NewString(), noWork))
 				return m.cost(1)
 			}

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
@@ -197,7 +196,7 @@ func TestClassifyRealServerReplies(t *testing.T) {
 
 func TestHasCodeMatchesOnlyRefusals(t *testing.T) {
 	failed := func(err error) error {
-		return budget{new(Client), t.Context(), time.Now(), Timeout, false, false}.commandError(t.Context(), new(Message), result{err: err}, true)
+		return new(Client).newBudget(t.Context(), 0).commandError(t.Context(), new(Message), result{err: err}, true)
 	}
 	const wrongType = "WRONGTYPE Operation against a key holding the wrong kind of value"
 	require.True(t, HasCode(failed(reply("NOSCRIPT No matching script.")), "NOSCRIPT"))
@@ -221,7 +220,7 @@ func TestClassifyIgnoresContextCause(t *testing.T) {
 	} {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(cause)
-		e, m := budget{new(Client), ctx, time.Now(), Timeout, false, false}, new(Message)
+		e, m := new(Client).newBudget(ctx, 0), new(Message)
 		m.Marker("k")
 		err := e.commandError(ctx, m, result{err: cause}, true)
 		require.Equal(t, Retryable, ClassOf(err), "%v", cause)
