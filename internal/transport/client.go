@@ -176,9 +176,9 @@ func (c *Client) Primaries(ctx context.Context) ([]*Client, error) {
 		all = append(all, New(primary))
 		return nil
 	}
-	// This reloads the slot map, and may wait for a silent node despite ctx.
+	reload := func() result { return result{err: cluster.ForEachMaster(context.WithoutCancel(ctx), add)} }
 	b, m := c.newBudget(ctx, noLimit), &Message{marker: WriteMarker{used: true}}
-	res, ok := await(b, m, startWorker(func() result { return result{err: cluster.ForEachMaster(ctx, add)} }))
+	res, ok := await(b, m, startWorker(reload)) // it may wait for a silent node
 	if !ok {
 		return nil, b.notSent()
 	}
