@@ -28,7 +28,7 @@ var (
 var undeclared = []string{
 	// go-redis
 	"ContextTimeoutEnabled", "OnNewNode", "Options.Limiter", "ReadTimeout", "RelaxedTimeout",
-	"WithTimeout", "DialTimeout", "Dialer", "TLSConfig", "tls.Dialer",
+	"WithTimeout", "DialTimeout", "Dialer", "TLSConfig", "tls.Dialer", "MinIdleConns",
 	// other lock libraries
 	"ForceWithContext", "KeyPrefix", "NoLoopTracking", "TryNextAfter", "WithSetNXOnExtend",
 	// OpenTelemetry metrics

@@ -43,7 +43,8 @@ func (s *Store) Inspect(ctx context.Context, key driver.Key) (driver.Info, error
 }
 
 // runInspect runs Scripts.Inspect and returns the transport's last error. The
-// script takes no lock, so the outcome of an earlier send does not matter.
+// script takes no lock, so the outcome of an earlier send does not matter. purpose
+// is sent even if empty, because it carries the write marker.
 func (s *Store) runInspect(ctx context.Context, purpose string, keys ...any) (reply any, err error) {
 	fill := func(m *transport.Message, args []any) []any {
 		args = append(append(args, len(keys)), keys...)
