@@ -207,7 +207,7 @@ var rows = []row{
 	{fault: "requests that arrive late", make: some(commands, redistest.DelayRequest(faultTTL/2), 10)},
 	{fault: "requests that arrive after the TTL", make: some(commands, redistest.DelayRequest(faultTTL*3/2), 5)},
 	{fault: "connections that a balancer has forgotten, without a word", make: func(n *nemesis) {
-		all(func(p *redistest.Proxy) { p.Forget() })(n)
+		all(func(p *redistest.Proxy) { p.HalfOpen() })(n)
 		sleep(time.Second)
 	}},
 	{fault: "a proxy's error instead of the reply, after the effect", make: some(commands, redistest.ReplaceReply("ERR upstream request timeout"), 20)},

@@ -81,7 +81,7 @@ var ofClients = map[string]func(n *nemesis, p *process, d time.Duration){
 	},
 	"replies lost":          rule(redistest.Cmd("SET", "EVALSHA", "EVAL"), redistest.DropReply(), 3),
 	"replies gone":          rule(redistest.Cmd("SET", "EVALSHA", "EVAL"), redistest.SwallowReply(), 2),
-	"connections forgotten": func(_ *nemesis, p *process, _ time.Duration) { p.proxy.Forget() },
+	"connections forgotten": func(_ *nemesis, p *process, _ time.Duration) { p.proxy.HalfOpen() },
 	"errors of a proxy":     rule(redistest.Cmd("SET", "EVALSHA", "EVAL"), redistest.ReplaceReply("ERR upstream request timeout"), 3),
 	"refused by a proxy":    rule(redistest.Cmd("SET", "EVALSHA", "EVAL"), redistest.ReplyError("ERR no upstream host"), 3),
 	"requests late":         rule(redistest.Cmd("SET", "EVALSHA", "EVAL"), redistest.DelayRequest(300*time.Millisecond), 3),

@@ -41,7 +41,7 @@ func TestLeaseSurvivesHalfOpenConnections(t *testing.T) {
 				l := w.Locker(t, lock.WithTTL(lasts))
 				require.NoError(t, l.Do(t.Context(), "n", func(context.Context) error { return nil }))
 				warm(t, w, idle)
-				w.Proxy.Forget()
+				w.Proxy.HalfOpen()
 				start := time.Now()
 				lk := testenv.Acquire(t, l, "n")
 				require.LessOrEqual(t, time.Since(start), 1200*time.Millisecond, "one dead connection costs a second")
@@ -50,13 +50,13 @@ func TestLeaseSurvivesHalfOpenConnections(t *testing.T) {
 					require.True(t, lk.Valid(), "%d connections, TTL %v", idle, lasts)
 				}
 				warm(t, w, idle)
-				w.Proxy.Forget() // and again, in mid-lease
+				w.Proxy.HalfOpen() // and again, in mid-lease
 				for range 3 {
 					time.Sleep(lasts)
 					require.True(t, lk.Valid(), "%d connections, TTL %v", idle, lasts)
 				}
 				warm(t, w, idle)
-				w.Proxy.Forget()
+				w.Proxy.HalfOpen()
 				start = time.Now()
 				testenv.Release(t, lk)
 				require.LessOrEqual(t, time.Since(start), 1200*time.Millisecond)
@@ -150,7 +150,7 @@ func TestLeaseSurvivesHalfOpenClusterAndWrapperConnections(t *testing.T) {
 						}
 						all.Wait()
 						p.Latency(0)
-						p.Forget()
+						p.HalfOpen()
 					}
 					idle()
 					// Trying ten dead connections in sequence would take longer
@@ -234,7 +234,7 @@ func TestAbandonedCommandsMakeRoomInFullPool(t *testing.T) {
 				o.PoolSize, o.ReadTimeout, o.ContextTimeoutEnabled = 1, time.Minute, inline
 			})
 			require.NoError(t, rdb.Ping(t.Context()).Err())
-			p.Forget()
+			p.HalfOpen()
 			require.NoError(t, lock.New(rdb).TryDo(t.Context(), "n", noWork))
 		})
 	}
@@ -249,7 +249,7 @@ func TestWaiterLeavesConnectionOpenedDuringOutage(t *testing.T) {
 			require.NoError(t, l.TryDo(t.Context(), "first", noWork))
 			frozen := w.Proxy.On(everything, redistest.HoldRequest())
 			time.AfterFunc(outage, func() {
-				w.Proxy.Forget()
+				w.Proxy.HalfOpen()
 				frozen.Off()
 			})
 			require.NoError(t, l.Do(t.Context(), "n", noWork))

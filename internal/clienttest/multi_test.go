@@ -479,7 +479,7 @@ func TestAcquireAllWithHalfOpenConnections(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		require.NoError(t, acquireAll(t, l, several...).Release(t.Context()))
-		w.Proxy.Forget()
+		w.Proxy.HalfOpen()
 		start := time.Now()
 		all := acquireAll(t, l, several...)
 		require.Less(t, time.Since(start), 1500*time.Millisecond)

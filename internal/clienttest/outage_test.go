@@ -199,7 +199,7 @@ func TestOutageCostsLikePlainLoop(t *testing.T) {
 			o.wait(1, o.Proxy.On(redistest.Any(), redistest.ReplyError(readOnly)).Off)
 		}, 1},
 		{"20 half-open connections, 1 Try call", 20, func(o *outage) {
-			o.Proxy.Forget()
+			o.Proxy.HalfOpen()
 			o.try(1, distinct, time.Minute)
 		}, 1},
 		{"20 connections to a former primary, 1 Try call", 20, func(o *outage) {

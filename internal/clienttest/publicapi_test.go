@@ -77,7 +77,7 @@ func TestWaitIncludesProbes(t *testing.T) {
 		}))
 		l := w.Locker(t)
 		warm(t, w, 5)
-		w.Proxy.Forget()
+		w.Proxy.HalfOpen()
 		require.NoError(t, l.RaiseFence(t.Context(), "n", 1)) // leaves no cleanup to wait for
 		require.Positive(t, probes.Load())
 		testenv.Settle(t, l)

@@ -214,9 +214,9 @@ func (p *Proxy) Cut() {
 	}
 }
 
-// Forget makes all connections dead that there are, as a NAT does that has forgotten them: they stay open, and nothing
+// HalfOpen makes all connections dead that there are, as a NAT does that has forgotten them: they stay open, and nothing
 // passes any more. New ones work.
-func (p *Proxy) Forget() {
+func (p *Proxy) HalfOpen() {
 	p.mu.Lock()
 	links := slices.Collect(maps.Keys(p.links))
 	p.mu.Unlock() // a link locks its own mutex first, then this one

@@ -290,7 +290,7 @@ func TestProcessEachUsesOnePipeline(t *testing.T) {
 			require.Equal(t, []error{nil, nil}, send(timeout))
 			require.Equal(t, rtt, time.Since(start))
 		}
-		w.Proxy.Forget()
+		w.Proxy.HalfOpen()
 		start := time.Now()
 		require.Equal(t, transport.Unknown, transport.ClassOf(send(10 * rtt)[1]))
 		require.LessOrEqual(t, time.Since(start), 12*rtt)
