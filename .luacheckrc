@@ -15,10 +15,10 @@ local function declarations(path)
 end
 
 -- A file may use only the declarations of the files that it includes directly.
--- Library files may not use KEYS or ARGV.
+-- Included files may not use KEYS or ARGV.
 for path in io.popen('find lua semaphore/lua -name "*.lua"'):lines() do
   local visible, ignored = {}, {}
-  if path:find('/lib/') then
+  if path:find('/lib/') or path:find('/storage/') then
     for _, name in ipairs(declarations(path)) do
       table.insert(ignored, '211/' .. name) -- unused in its own file
     end

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/fstest"
 	"testing/synctest"
 	"time"
 
@@ -23,8 +22,8 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/script"
 	"github.com/lock/lock/internal/testenv"
-	"github.com/lock/lock/internal/transport"
 )
 
 func TestScriptsReloadAfterFlushOnEveryPath(t *testing.T) {
@@ -78,7 +77,7 @@ func TestACLDenialInScriptLeavesNoLock(t *testing.T) {
 func luaSources(t *testing.T) map[string]string {
 	t.Helper()
 	sources := map[string]string{}
-	for _, dir := range []string{"lua", "lua/lib", "semaphore/lua", "semaphore/lua/lib"} {
+	for _, dir := range []string{"lua", "lua/*", "semaphore/lua", "semaphore/lua/*"} {
 		files := testenv.Must(filepath.Glob(dir + "/*.lua"))
 		require.NotEmpty(t, files, dir)
 		for _, file := range files {
@@ -118,11 +117,11 @@ func TestLuaFilesFollowConventions(t *testing.T) {
 	rdb := redistest.Shared(t, redistest.Redis7).Client(t)
 	for file, text := range luaSources(t) {
 		require.NoError(t, rdb.ScriptLoad(t.Context(), text).Err(), "%s parses alone", file)
-		if !strings.Contains(file, "/lib/") {
-			require.Regexp(t, `(?s)-- Keys:.*-- Arguments:.*-- Replies:.*-- Retry:`, text, file)
+		if filepath.Base(filepath.Dir(file)) == "lua" { // a script, not an included file
+			require.Regexp(t, `(?s)-- Keys[:,].*-- Arguments[:,].*-- Replies:.*-- Retry:`, text, file)
 		}
 
-		// LoadLua removes comments without parsing. A "--" in a string would
+		// script.Load removes comments without parsing. A "--" in a string would
 		// leave that string unterminated.
 		require.NotRegexp(t, `\[=*\[`, text, "%s has a block comment or long string", file)
 		stripped := regexp.MustCompile(`--.*`).ReplaceAllString(text, "")
@@ -130,15 +129,63 @@ func TestLuaFilesFollowConventions(t *testing.T) {
 	}
 }
 
-func TestLoadLuaIncludesOnceAndKeepsLineNumbers(t *testing.T) {
-	files := fstest.MapFS{
-		"main.lua":  {Data: []byte("-- Doc\n--@include lib/a.lua\r\n--@include lib/b.lua\nf(a)\n")},
-		"lib/a.lua": {Data: []byte("--@include b.lua\n\nlocal a = -- why\n  b\n")},
-		"lib/b.lua": {Data: []byte("local b = 'x  y'\n")},
+// What a reader sees of redis, KEYS and ARGV must be what Redis provides.
+func TestScriptsLeaveTheirInputsAlone(t *testing.T) {
+	for file, text := range luaSources(t) {
+		require.NotRegexp(t, `local (\w+, )*(redis|KEYS|ARGV)\b`, text, "%s shadows a global", file)
+		require.NotRegexp(t, `(?m)^\s*(redis|KEYS|ARGV)\S* = `, text, "%s changes a global", file)
+		require.NotRegexp(t, `table\.(remove|insert)|ARGV\.\w`, text, file)
 	}
-	require.Equal(t, "\nlocal b = 'x  y' local a = b\n\nf(a)", transport.LoadLua(files, "main.lua"))
-	require.Equal(t, "local b = 'x  y' local a = b f(a) ", transport.LoadLuaPrelude(files, "main.lua"))
-	require.Panics(t, func() { transport.LoadLua(files, "missing.lua") })
+}
+
+func TestSemaphoreStorageDefinesSameFunctions(t *testing.T) {
+	sources := luaSources(t)
+	function := regexp.MustCompile(`(?m)^local function \w+\(`)
+	n := 0
+	for file, text := range sources {
+		if strings.HasPrefix(file, "lua/storage/") {
+			for _, declaration := range function.FindAllString(text, -1) {
+				require.Contains(t, sources["semaphore/"+file], declaration, file)
+				n++
+			}
+		}
+	}
+	require.Greater(t, n, 5)
+}
+
+// Clients in other languages send the calls of docs/protocol.md, and omit optional arguments.
+func TestScriptsAcceptDocumentedCalls(t *testing.T) {
+	onServers(t, func(t *testing.T, rdb redis.UniversalClient) {
+		const (
+			key, queue, counter = "lock:job", "queue:{lock:job}", "fence:{lock:job}:job"
+			token, owner        = "6f0b1c52-7d1e-8a43-9c55-0e2f4b7a9d10", " 1797555017 web-1"
+			entry               = token + " 10000 1 clock 1797555017 5 web-1lock:job:{lock:job}:3fa85f64"
+		)
+		ctx, one, all := t.Context(), []string{key}, []string{key, queue, counter}
+		run := func(name string, keys []string, args ...any) any {
+			text := script.Load(name, os.DirFS(".")).AppendCommand(nil, true)[1].(string)
+			return testenv.Must(rdb.Eval(ctx, text, keys, args...).Result())
+		}
+		requireHeldThenFreed := func(release string, keys []string, args ...any) {
+			t.Helper()
+			require.Equal(t, token+owner, rdb.Get(ctx, key).Val())
+			require.EqualValues(t, 1, run("renew", one, token, 10000))
+			require.NotEqual(t, int64(0), run(release, keys, append([]any{token, "3fa85f64", key}, args...)...))
+			require.Zero(t, rdb.Exists(ctx, key).Val())
+		}
+		defer rdb.Del(ctx, counter)
+
+		require.Equal(t, "0", run("acquire", one, token, 10000, owner))
+		requireHeldThenFreed("release", one)
+
+		require.Equal(t, "1", run("acquire", []string{key, counter}, token, 10000, owner, 1, "counter"))
+		requireHeldThenFreed("pass", all)
+
+		fence := run("enter", all, token, 10000, entry, "new", "clock", 1, "", owner)
+		require.Equal(t, rdb.Get(ctx, counter).Val(), fence)
+		require.Equal(t, []any{fence}, run("enter", all, token, 10000, entry, "again", "clock", 1, "", owner))
+		requireHeldThenFreed("pass", all, "", "")
+	})
 }
 
 func TestKeysShareClusterSlot(t *testing.T) {

@@ -1,60 +1,83 @@
 -- Acquires a free lock without queueing, or takes one over in a handover.
 --
 -- Keys:
---   1  lock
---   2  fence counter; only with fencing
--- Arguments:
+--   1     lock
+--   2     fence counter; only with fencing
+--   last  epoch key; only with a grace period
+-- Arguments, optional from 4 on:
 --   1  token
 --   2  TTL in ms
 --   3  owner suffix (see lib/value.lua), or ""
---   4  how many fences to reserve; optional without fencing
---   5  fence mode, "counter" or "clock"; optional without fencing
---   6  the token that hands the lock over; only in a handover
+--   4  how many fences to reserve
+--   5  fence mode: "counter", "clock" or ""
+--   6  the token that hands the lock over, or ""
+--   7  grace period in ms, or 0
+--   8  a semaphore's number of permits
+--   9  1 if that number must be 1 even after a Resize, else 0
 -- Replies:
 --   fence           acquired; the last fence reserved, "0" without fencing
---   {fence}         the token already held the lock; the current counter
+--   {fence}         the token already held the lock; the holder's last fence
 --   {PTTL, holder}  held by another token, or the handover is no longer on
 --                   offer; for holder, see lib/holder.lua
+--   {"grace", ms}   refused; see lib/grace.lua
+--   the error "PLACES are <n> now, and not <m>", from a semaphore
 -- Retry:
 --   A retry finds its own token, and only raises a TTL that is too short.
 
-local lock_key, counter_key = KEYS[1], KEYS[2]
 local token, ttl_ms, owner_suffix = ARGV[1], ARGV[2], ARGV[3]
-local fence_count, fence_mode, handover_token = ARGV[4], ARGV[5], ARGV[6]
+local fence_count, fence_mode = ARGV[4], ARGV[5] or ''
+local handover_token = ARGV[6] ~= '' and ARGV[6]
+local grace_ms, permits, exclusive = tonumber(ARGV[7]) or 0, tonumber(ARGV[8]), ARGV[9] == '1'
+
+local lock_key = KEYS[1]
+local counter_key = fence_mode ~= '' and KEYS[2]
+local epoch_key = grace_ms > 0 and KEYS[#KEYS]
 
 --@include lib/counter.lua
+--@include lib/holder.lua
+--@include lib/replica.lua
+--@include lib/ttl.lua
 --@include lib/value.lua
+--@include storage/counter.lua
+--@include storage/lock.lua
 
-local value = redis.call('GET', lock_key)
+if grace_ms > 0 then
+--@include lib/grace.lua
+  local refusal = grace_period_refusal(epoch_key, grace_ms)
+  if refusal then
+    return refusal
+  end
+end
+
+local lock, value, refusal = open_lock(lock_key, token, handover_token, permits, exclusive)
+if refusal then
+  return refusal
+end
+
 local available = not value
 if handover_token then
   available = is_held_by(value, handover_token)
 end
 
 if available then
-  -- The counter rises first. If it cannot, no lock is taken; if SET fails, the
-  -- reserved fences are merely skipped.
-  local fence = counter_key and reserve_fences(counter_key, fence_count, fence_mode) or NO_FENCE
-  redis.call('SET', lock_key, token .. owner_suffix, 'PX', ttl_ms)
-  return fence
+  -- The counter rises first. If it cannot, no lock is taken; if the write fails,
+  -- the reserved fences are merely skipped.
+  local fence = counter_key and reserve_fences(lock, counter_key, fence_count, fence_mode)
+  write_lock(lock, token .. owner_suffix, ttl_ms)
+  return fence or NO_FENCE
 end
 
--- Lua creates a script's functions on every run. These are included here so
--- that a free lock does not pay for them.
---@include lib/holder.lua
---@include lib/replica.lua
---@include lib/ttl.lua
-
 if is_held_by(value, token) then
-  raise_ttl(lock_key, ttl_ms, ARGV.must_write)
+  raise_ttl(lock, ttl_ms)
   if not counter_key then
     return {NO_FENCE}
   end
-  return {redis.call('GET', counter_key) or reserve_fences(counter_key, fence_count, fence_mode)}
+  local fence = holder_fence(lock, counter_key)
+  return {fence or reserve_fences(lock, counter_key, fence_count, fence_mode)}
 end
 
 if fence_mode == 'clock' then
   require_time() -- fail now, not after the wait
 end
 local holder = describe_holder(value or '')
-return replica_error(lock_key, value) or {redis.call('PTTL', lock_key), holder}
+return replica_error(lock, value) or {lock_ttl_ms(lock), holder}

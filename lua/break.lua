@@ -18,19 +18,20 @@ local token, reason = ARGV[1], ARGV[2]
 
 --@include lib/replica.lua
 --@include lib/value.lua
+--@include storage/lock.lua
 
-local value = redis.call('GET', lock_key)
+local lock, value = open_lock(lock_key, token)
 if is_held_by(value, token) then
   local owner_suffix = string.sub(value, #token + 1)
-  local ttl_ms = redis.call('PTTL', lock_key) + 1
+  local ttl_ms = lock_ttl_ms(lock) + 1
   if ttl_ms > 0 then
-    -- A server that is out of memory accepts SET only after another write.
-    redis.call('PEXPIRE', lock_key, ttl_ms)
+    -- A server that is out of memory accepts the value only after another write.
+    expire_lock(lock, ttl_ms)
   end
-  redis.call('SET', lock_key, token .. MARK_BROKEN .. owner_suffix .. '\n' .. reason, 'PX', ttl_ms)
+  write_lock(lock, token .. MARK_BROKEN .. owner_suffix .. '\n' .. reason, ttl_ms)
   return 1
 end
 if has_mark(value, token, MARK_BROKEN) then
   return 1
 end
-return replica_error(lock_key, value) or 0
+return replica_error(lock, value) or 0

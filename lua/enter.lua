@@ -1,44 +1,55 @@
 -- Acquires a lock, or joins its wait queue.
 --
 -- Keys:
---   1  lock
---   2  wait queue
---   3  fence counter; with fencing, or after "need counter"
--- Arguments:
---   1  token
---   2  TTL in ms
---   3  the caller's queue entry (see lib/queue.lua)
---   4  "new" to enqueue the entry, "again" to check on it
---   5  fence mode: "counter", "clock" or ""
---   6  how many fences to reserve
---   7  queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua)
---   8  owner suffix (see lib/value.lua), or ""
---   9  optional: if the lease that the previous reply described has had time to
---      expire, the position in that reply; else 0
+--   1     lock
+--   2     wait queue
+--   3     fence counter; with fencing, or after "need counter"
+--   last  epoch key; only with a grace period
+-- Arguments, optional from 9 on:
+--   1   token
+--   2   TTL in ms
+--   3   the caller's queue entry (see lib/queue.lua)
+--   4   "new" to enqueue the entry, "again" to check on it
+--   5   fence mode: "counter", "clock" or ""
+--   6   how many fences to reserve
+--   7   queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua)
+--   8   owner suffix (see lib/value.lua), or ""
+--   9   if the lease that the previous reply described has had time to expire,
+--       the position in that reply; else 0
+--   10  grace period in ms, or 0
+--   11  a semaphore's number of permits
+--   12  1 if that number must be 1 even after a Resize, else 0
 -- Replies:
 --   fence           acquired; the last fence reserved, "0" without fencing
---   {fence}         the token already held the lock; the current counter
+--   {fence}         the token already held the lock; the holder's last fence
 --   "need counter"  repeat with key 3 (see lib/grant.lua)
+--   {"grace", ms}   refused; see lib/grace.lua
 --   {ms, holder, position, kind, subscription}  not acquired:
 --     ms            the lock's PTTL, or what remains of a fairness window
 --     holder        see lib/holder.lua; "" in a fairness window
 --     position      in the queue, from 1; 0 if the caller is not queued
 --     kind          a HOLDER_ constant of lib/holder.lua
 --     subscription  a SUBSCRIPTION_ constant; only checked with "again"
+--   the error "PLACES are <n> now, and not <m>", from a semaphore
 -- Retry:
 --   A token that holds the lock only has its TTL raised, and "again" never
 --   enqueues. The client sends "new" once per token, and takes another token if
 --   the entry is lost. A repeat by a hook or proxy adds a second entry: see
---   token.trustsOffer (package coordinator) and LPOP in the semaphore's adapter.lua.
+--   token.trustsOffer (package coordinator) and the semaphore's pop_waiter.
 
-local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
 local token, ttl_ms, entry, attempt = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local fence_mode, fence_count, unaware, owner_suffix = ARGV[5], ARGV[6], ARGV[7], ARGV[8]
 local overdue_position = tonumber(ARGV[9]) or 0
+local grace_ms, permits, exclusive = tonumber(ARGV[10]) or 0, tonumber(ARGV[11]), ARGV[12] == '1'
+
+local lock_key, queue_key = KEYS[1], KEYS[2]
+local epoch_key = grace_ms > 0 and KEYS[#KEYS]
+local counter_key = KEYS[3] ~= epoch_key and KEYS[3]
 
 --@include lib/holder.lua
 --@include lib/queue.lua
 --@include lib/value.lua
+--@include storage/lock.lua
 
 local MAX_WAITERS = 10000
 local NOT_QUEUED = 0
@@ -55,7 +66,19 @@ local function enqueue(key, new_entry)
   return redis.call('RPUSH', key, new_entry)
 end
 
-local value = redis.call('GET', lock_key)
+if grace_ms > 0 then
+--@include lib/grace.lua
+  local refusal = grace_period_refusal(epoch_key, grace_ms)
+  if refusal then
+    return refusal
+  end
+end
+
+local lock, value, refusal = open_lock(lock_key, token, nil, permits, exclusive)
+if refusal then
+  return refusal
+end
+
 local already_held = is_held_by(value, token)
 if attempt == 'new' and value and not already_held and fence_mode ~= 'clock' then
   local position = enqueue(queue_key, entry)
@@ -63,7 +86,7 @@ if attempt == 'new' and value and not already_held and fence_mode ~= 'clock' the
     redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
   end
   local holder, kind = describe_holder(value)
-  return {redis.call('PTTL', lock_key), holder, position, kind, SUBSCRIPTION_OK}
+  return {lock_ttl_ms(lock), holder, position, kind, SUBSCRIPTION_OK}
 end
 
 -- Lua creates a script's functions on every run. These are included here so
@@ -74,14 +97,16 @@ end
 --@include lib/replica.lua
 --@include lib/ttl.lua
 --@include lib/waiter.lua
+--@include storage/counter.lua
 
 local fenced = fence_mode ~= ''
 if already_held then
-  raise_ttl(lock_key, ttl_ms, ARGV.must_write)
+  raise_ttl(lock, ttl_ms)
   if not fenced then
     return {NO_FENCE}
   end
-  return {redis.call('GET', counter_key) or reserve_fences(counter_key, fence_count, fence_mode)}
+  local fence = holder_fence(lock, counter_key)
+  return {fence or reserve_fences(lock, counter_key, fence_count, fence_mode)}
 end
 
 -- Returns the position of an entry, or NOT_QUEUED.
@@ -123,7 +148,7 @@ end
 if position == 1 then
   redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
 else
-  local refusal = replica_error(lock_key, value)
+  refusal = replica_error(lock, value)
   if refusal then
     return refusal
   end
@@ -140,18 +165,18 @@ if not value then
   -- each would cost a grant. So the caller, which is alive, becomes the first.
   if overdue_position > 0 and position ~= NOT_QUEUED and position >= overdue_position - 1 then
     redis.call('LREM', queue_key, 1, entry)
-    reset_queue(queue_key)
+    reset_queue(lock, queue_key)
   end
-  local outcome, granted_token = grant_next(lock_key, queue_key, counter_key, token)
+  local outcome, granted_token = grant_next(lock, queue_key, counter_key, token)
   if outcome == NEED_COUNTER then
     if attempt == 'new' then
       redis.call('LREM', queue_key, -1, entry) -- the repeat enqueues it again
     end
     return NEED_COUNTER
   elseif outcome == NOBODY_AHEAD then
-    local fence = fenced and reserve_fences(counter_key, fence_count, fence_mode) or NO_FENCE
-    redis.call('SET', lock_key, token .. owner_suffix, 'PX', ttl_ms)
-    return fence
+    local fence = fenced and reserve_fences(lock, counter_key, fence_count, fence_mode)
+    write_lock(lock, token .. owner_suffix, ttl_ms)
+    return fence or NO_FENCE
   end
   value = granted_token -- nil if the grant failed
   position = find_entry(queue_key, entry)
@@ -161,4 +186,4 @@ local holder, kind = describe_holder(value or '')
 if not value then
   kind = HOLDER_QUEUE_AWARE
 end
-return {redis.call('PTTL', lock_key), holder, position, kind, subscription}
+return {lock_ttl_ms(lock), holder, position, kind, subscription}

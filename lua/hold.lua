@@ -2,14 +2,17 @@
 -- that no late renewal matches. A broken lock is deleted instead.
 --
 -- Keys:
---   1  lock
---   2  wait queue; optional
+--   1     lock
+--   2     wait queue; optional
+--   last  epoch key; only with arguments 6 and 7
 -- Arguments:
 --   1  token
 --   2  message to publish, or "tell nobody"
 --   3  release channel
 --   4  how long to keep the key, in ms
 --   5  mark: ":done" for Once, ":kept" for WithMinHold
+--   6  grace period in ms; only to restore a lost key (see lib/restore.lua)
+--   7  with 6: TTL in ms
 -- Replies:
 --   n > 0, or a list  ended; see announce_release in lib/publish.lua
 --   0                 the key is gone or has another token, or a break
@@ -17,37 +20,51 @@
 -- Retry:
 --   A retry finds the mark, leaves the key as it is, and succeeds as well.
 
-local lock_key, queue_key = KEYS[1], KEYS[2]
 local token, message, channel, keep_ms, mark = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
+local grace_ms, ttl_ms = tonumber(ARGV[6]), ARGV[7]
+
+local lock_key = KEYS[1]
+local epoch_key = grace_ms and KEYS[#KEYS]
+local queue_key = KEYS[2] ~= epoch_key and KEYS[2]
 
 --@include lib/publish.lua
 --@include lib/queue.lua
 --@include lib/replica.lua
 --@include lib/value.lua
 --@include lib/waiter.lua
+--@include storage/lock.lua
+--@include storage/queue.lua
 
 local MARK_DONE = ':done'
 
-local value = redis.call('GET', lock_key)
+if grace_ms then
+--@include lib/restore.lua
+  local failure = restore_for_release(lock_key, epoch_key, grace_ms, token, ttl_ms)
+  if failure then
+    return failure
+  end
+end
+
+local lock, value = open_lock(lock_key, token)
 local broken = has_mark(value, token, MARK_BROKEN)
 if is_held_by(value, token) then
   local owner_suffix = string.sub(value, #token + 1)
-  -- A server that is out of memory accepts SET only after another write.
-  redis.call('PEXPIRE', lock_key, keep_ms)
-  redis.call('SET', lock_key, token .. mark .. owner_suffix, 'PX', keep_ms)
+  -- A server that is out of memory accepts the value only after another write.
+  expire_lock(lock, keep_ms)
+  write_lock(lock, token .. mark .. owner_suffix, keep_ms)
 elseif broken then
-  redis.call('DEL', lock_key)
+  delete_lock(lock)
 elseif not has_mark(value, token, mark) then
-  return replica_error(lock_key, value) or 0
+  return replica_error(lock, value) or 0
 end
 
 -- A done mark dequeues and wakes every waiter. Otherwise only the first has to
 -- learn when the key expires, and it stays queued.
-local head = queue_key and redis.call('LPOP', queue_key)
+local head = queue_key and pop_waiter(lock, queue_key)
 if mark == MARK_DONE then
   while head do
     wake_waiter(head, TRY_MESSAGE)
-    head = redis.call('LPOP', queue_key)
+    head = pop_waiter(lock, queue_key)
   end
 elseif head then
   wake_waiter(head, TRY_MESSAGE)

@@ -5,43 +5,38 @@
 --   2  fence counter; optional
 --   3  wait queue; optional
 -- Arguments:
---   1  read only by a semaphore (see semaphore/lua/prelude.lua)
+--   1  "", or "break:now" for the permit of a semaphore that BreakNow frees
 -- Replies:
---   {value, PTTL, counter, queue length, the first 100 queue entries}
+--   {value, PTTL, the holder's last fence, queue length, the first 100 queue entries}
 --   value is {type} if the key is not a string. Each of the last three is nil
 --   if its key was not sent or the server refuses to read it.
 -- Retry:
---   The script changes nothing.
+--   The script changes nothing, except that a semaphore frees expired permits.
 
 local lock_key, counter_key, queue_key = KEYS[1], KEYS[2], KEYS[3]
+local purpose = ARGV[1]
 
 --@include lib/replica.lua
+--@include storage/counter.lua
+--@include storage/inspect.lua
+--@include storage/lock.lua
 
 local MAX_ENTRIES = 100
 
--- Returns the command's reply, or false if key is nil or the command fails.
-local function try_read(command, key, ...)
+-- Returns the result of read, or false if key is nil or the read fails.
+local function try_read(key, read)
   if not key then
     return false
   end
-  local reply = redis.pcall(command, key, ...)
-  if type(reply) == 'table' and reply.err then
-    return false
-  end
-  return reply
+  local ok, reply = pcall(read)
+  return ok and reply
 end
 
-local value = redis.pcall('GET', lock_key)
-if type(value) == 'table' then
-  if not string.find(value.err, 'WRONGTYPE', 1, true) then
-    return value
-  end
-  value = {redis.call('TYPE', lock_key).ok}
-end
-return replica_error(lock_key, value) or {
+local lock, value, failure = inspect_lock(lock_key, purpose)
+return failure or replica_error(lock, value) or {
   value,
-  redis.call('PTTL', lock_key),
-  try_read('GET', counter_key),
-  try_read('LLEN', queue_key),
-  try_read('LRANGE', queue_key, 0, MAX_ENTRIES - 1),
+  lock_ttl_ms(lock),
+  try_read(counter_key, function() return holder_fence(lock, counter_key) end),
+  try_read(queue_key, function() return redis.call('LLEN', queue_key) end),
+  try_read(queue_key, function() return redis.call('LRANGE', queue_key, 0, MAX_ENTRIES - 1) end),
 }

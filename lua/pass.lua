@@ -2,16 +2,18 @@
 -- token is still waiting, it leaves the queue instead.
 --
 -- Keys:
---   1  lock
---   2  wait queue
---   3  fence counter; with fencing, or after "need counter"
--- Arguments:
+--   1     lock
+--   2     wait queue
+--   3     fence counter; with fencing, or after "need counter"
+--   last  epoch key; only with arguments 6 and 7
+-- Arguments, optional from 4 on:
 --   1  token
 --   2  message to publish, or "tell nobody"
 --   3  release channel
 --   4  the caller's queue entry, or ""
 --   5  queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua)
---   4 and 5 may be omitted if both are "".
+--   6  grace period in ms; only to restore a lost key (see lib/restore.lua)
+--   7  with 6: TTL in ms
 -- Replies:
 --   n > 0, or a list  released; see announce_release in lib/publish.lua
 --   1                 also: the caller's entry was removed
@@ -23,15 +25,29 @@
 --   A retry changes nothing and returns 0 if the first attempt succeeded, so 0
 --   after a timeout does not prove that the lease was lost.
 
-local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
 local token, message, channel = ARGV[1], ARGV[2], ARGV[3]
 local entry, unaware = ARGV[4] or '', ARGV[5] or ''
+local grace_ms, ttl_ms = tonumber(ARGV[6]), ARGV[7]
 
-local value = redis.call('GET', lock_key)
+local lock_key, queue_key = KEYS[1], KEYS[2]
+local epoch_key = grace_ms and KEYS[#KEYS]
+local counter_key = KEYS[3] ~= epoch_key and KEYS[3]
+
+-- Lua creates a script's functions on every run, so files are included only
+-- where they are needed. One that is included in a block is visible there alone.
+--@include storage/lock.lua
+
+if grace_ms then
+--@include lib/restore.lua
+  local failure = restore_for_release(lock_key, epoch_key, grace_ms, token, ttl_ms)
+  if failure then
+    return failure
+  end
+end
+
+local lock, value = open_lock(lock_key, token)
 local may_release = value == token
 if not may_release then
-  -- Lua creates a script's functions on every run, so files are included only
-  -- where they are needed. This one is visible in this block alone.
 --@include lib/value.lua
   may_release = is_held_by(value, token) or has_mark(value, token, MARK_BROKEN)
 end
@@ -40,7 +56,7 @@ end
 
 local queued = may_release and redis.call('LLEN', queue_key) > 0
 if may_release and not queued and unaware == '' then
-  redis.call('DEL', lock_key)
+  delete_lock(lock)
   return announce_release(channel, message)
 end
 
@@ -49,7 +65,7 @@ end
 --@include lib/replica.lua
 
 if may_release then
-  return release_to_queue(lock_key, queue_key, counter_key, queued, channel, message, unaware)
+  return release_to_queue(lock, queue_key, counter_key, queued, channel, message, unaware)
 end
 if entry ~= '' then
   local was_first = redis.call('LPOS', queue_key, entry, 'MAXLEN', 1)
@@ -60,4 +76,4 @@ if entry ~= '' then
     return 1
   end
 end
-return replica_error(lock_key, value) or 0
+return replica_error(lock, value) or 0

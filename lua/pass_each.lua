@@ -1,5 +1,5 @@
 -- Releases several locks as pass.lua does. None of the tokens is queued, and no
--- queue-unaware clients are known.
+-- queue-unaware clients are known. It does not work on a semaphore.
 --
 -- Keys:
 --   those of pass.lua for each lock, equally many for all
@@ -21,18 +21,19 @@ local keys_per_lock = #KEYS / lock_count
 --@include lib/release.lua
 --@include lib/replica.lua
 --@include lib/value.lua
+--@include storage/lock.lua
 
 local NO_UNAWARE_CLIENTS = ''
 
 -- Releases one lock, and returns its reply.
 local function release_one(lock_key, queue_key, counter_key, token, channel, message)
-  local value = redis.call('GET', lock_key)
+  local lock, value = open_lock(lock_key, token)
   if is_held_by(value, token) or has_mark(value, token, MARK_BROKEN) then
     local queued = redis.call('LLEN', queue_key) > 0
     return release_to_queue(
-      lock_key, queue_key, counter_key, queued, channel, message, NO_UNAWARE_CLIENTS)
+      lock, queue_key, counter_key, queued, channel, message, NO_UNAWARE_CLIENTS)
   end
-  return replica_error(lock_key, value) or 0
+  return replica_error(lock, value) or 0
 end
 
 local replies = {}

@@ -1,18 +1,21 @@
 -- Renews a lease that a streak of handoffs will share, reserves their fences,
 -- and counts the other contenders: subscribers and queued waiters.
 --
--- Keys:
---   1     lock
---   2     fence counter; only with arguments 5 to 7
---   last  wait queue; only if argument 4 is "queue"
--- Arguments:
+-- Keys, in this order:
+--   lock
+--   fence counter; only with fencing
+--   wait queue; only if argument 4 is "queue"
+--   epoch key; only with arguments 8 and 9
+-- Arguments, optional from 5 on:
 --   1  token
 --   2  TTL in ms
 --   3  release channel
 --   4  "queue" or ""
---   5  how many fences to reserve; 5 to 7 are sent only with fencing
+--   5  how many fences to reserve
 --   6  the highest fence that the client knows
---   7  fence mode, "counter" or "clock"
+--   7  fence mode: "counter", "clock" or ""
+--   8  grace period in ms; only to restore a lost key (see lib/restore.lua)
+--   9  with 8: owner suffix (see lib/value.lua), or ""
 -- Replies:
 --   {contenders, fence}  renewed; contenders is -1 if PUBSUB is refused; fence
 --                        is the last one reserved, "0" without fencing
@@ -22,29 +25,41 @@
 --   A retry never shortens the TTL. It reserves new, higher fences; those of a
 --   lost reply are merely skipped.
 
-local lock_key = KEYS[1]
 local token, ttl_ms, channel, has_queue = ARGV[1], ARGV[2], ARGV[3], ARGV[4] == 'queue'
-local fence_count, highest_fence, fence_mode = ARGV[5], ARGV[6], ARGV[7]
-local counter_key = fence_count and KEYS[2]
-local queue_key = has_queue and KEYS[#KEYS]
+local fence_count, highest_fence, fence_mode = ARGV[5], ARGV[6], ARGV[7] or ''
+local grace_ms, owner_suffix = tonumber(ARGV[8]), ARGV[9]
+
+local lock_key = KEYS[1]
+local counter_key = fence_mode ~= '' and KEYS[2]
+local queue_key = has_queue and KEYS[counter_key and 3 or 2]
+local epoch_key = grace_ms and KEYS[#KEYS]
 
 --@include lib/counter.lua
 --@include lib/renewal.lua
 --@include lib/ttl.lua
 --@include lib/value.lua
+--@include storage/lock.lua
 
 local CONTENDERS_UNKNOWN = -1
 
-local value = redis.call('GET', lock_key)
+if grace_ms then
+--@include lib/restore.lua
+  local failure = restore_for_renewal(lock_key, epoch_key, grace_ms, token, ttl_ms, owner_suffix)
+  if failure then
+    return failure
+  end
+end
+
+local lock, value = open_lock(lock_key, token)
 if not is_held_by(value, token) then
-  return renewal_failure(lock_key, value, token)
+  return renewal_failure(lock, value, token)
 end
 
 local fence = NO_FENCE
-if fence_count then
-  fence = reserve_fences(counter_key, fence_count, fence_mode, highest_fence)
+if counter_key then
+  fence = reserve_fences(lock, counter_key, fence_count, fence_mode, highest_fence)
 end
-raise_ttl(lock_key, ttl_ms, ARGV.must_write)
+raise_ttl(lock, ttl_ms)
 
 local subscribers = redis.pcall('PUBSUB', 'SHARDNUMSUB', channel)
 if subscribers.err then

@@ -2,10 +2,13 @@
 --
 -- Keys:
 --   1  lock
+--   2  epoch key; only with arguments 4 and 5
 -- Arguments:
 --   1  token
 --   2  message to publish, or "tell nobody"
 --   3  release channel
+--   4  grace period in ms; only to restore a lost key (see lib/restore.lua)
+--   5  with 4: TTL in ms
 -- Replies:
 --   n > 0, or a list  released; see announce_release in lib/publish.lua
 --   0                 the key is gone or has another token
@@ -13,19 +16,29 @@
 --   A retry changes nothing and returns 0 if the first attempt succeeded, so 0
 --   after a timeout does not prove that the lease was lost.
 
-local lock_key = KEYS[1]
+local lock_key, epoch_key = KEYS[1], KEYS[2]
 local token, message, channel = ARGV[1], ARGV[2], ARGV[3]
+local grace_ms, ttl_ms = tonumber(ARGV[4]), ARGV[5]
 
 --@include lib/publish.lua
 --@include lib/replica.lua
 --@include lib/value.lua
+--@include storage/lock.lua
 
 -- With no queue to serve, only the announcement can wake a classic subscriber.
 local CHECK_CLASSIC = true
 
-local value = redis.call('GET', lock_key)
+if grace_ms then
+--@include lib/restore.lua
+  local failure = restore_for_release(lock_key, epoch_key, grace_ms, token, ttl_ms)
+  if failure then
+    return failure
+  end
+end
+
+local lock, value = open_lock(lock_key, token)
 if is_held_by(value, token) or has_mark(value, token, MARK_BROKEN) then
-  redis.call('DEL', lock_key)
+  delete_lock(lock)
   return announce_release(channel, message, CHECK_CLASSIC)
 end
-return replica_error(lock_key, value) or 0
+return replica_error(lock, value) or 0

@@ -2,27 +2,40 @@
 --
 -- Keys:
 --   1  lock
+--   2  epoch key; only with arguments 3 and 4
 -- Arguments:
 --   1  token
 --   2  TTL in ms
+--   3  grace period in ms; only to restore a lost key (see lib/restore.lua)
+--   4  with 3: owner suffix (see lib/value.lua), or ""
 -- Replies:
 --   1                   renewed
 --   0                   the key is gone or has another token
 --   {"broken", reason}  the lock was broken
 -- Retry:
---   A retry, however late, never shortens the TTL, and does nothing once the
---   token is gone.
+--   A retry, however late, never shortens the TTL. Unless it restores the key,
+--   it does nothing once the token is gone.
 
-local lock_key = KEYS[1]
+local lock_key, epoch_key = KEYS[1], KEYS[2]
 local token, ttl_ms = ARGV[1], ARGV[2]
+local grace_ms, owner_suffix = tonumber(ARGV[3]), ARGV[4]
 
 --@include lib/renewal.lua
 --@include lib/ttl.lua
 --@include lib/value.lua
+--@include storage/lock.lua
 
-local value = redis.call('GET', lock_key)
-if not is_held_by(value, token) then
-  return renewal_failure(lock_key, value, token)
+if grace_ms then
+--@include lib/restore.lua
+  local failure = restore_for_renewal(lock_key, epoch_key, grace_ms, token, ttl_ms, owner_suffix)
+  if failure then
+    return failure
+  end
 end
-raise_ttl(lock_key, ttl_ms, ARGV.must_write)
+
+local lock, value = open_lock(lock_key, token)
+if not is_held_by(value, token) then
+  return renewal_failure(lock, value, token)
+end
+raise_ttl(lock, ttl_ms)
 return 1

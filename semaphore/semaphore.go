@@ -31,8 +31,8 @@
 //     name was granted fewer than a thousand times a second.
 //   - A semaphore shares no keys with a lock of the same name: its keys start
 //     with the prefix and "semaphore:". In addition to the commands of a lock,
-//     the server must allow HGET, HSET, HSETNX, HDEL, HLEN, HKEYS, HRANDFIELD,
-//     DEL, PTTL, PEXPIRE and TIME.
+//     the server must allow HGET, HSET, HDEL, HLEN, HKEYS, HRANDFIELD, DEL,
+//     PTTL, PEXPIRE and TIME.
 //
 // All processes must use the same n. [Resize] changes it.
 //
@@ -56,12 +56,7 @@
 package semaphore
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"strconv"
-	"strings"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -90,7 +85,7 @@ func NewStore(rdb redis.UniversalClient, n int) lock.Store {
 	if err := checkPermits(n); err != nil {
 		panic("semaphore: " + err.Error())
 	}
-	return store{lock.NewStore(rdb).(*redisstore.Store).WithPermits(n, prelude, acquirePrelude), n}
+	return store{lock.NewStore(rdb).(*redisstore.Store).WithPermits(n, luaFiles), n}
 }
 
 func checkPermits(n int) error {
@@ -109,42 +104,6 @@ func Place(lk *lock.Lock) int {
 	}
 	return int(lk.Fence() % 1000)
 }
-
-// Resize changes the number of permits of a name, which may be in use. key is
-// the result of [lock.Locker.Key]. For one day, n overrides the value that
-// processes passed to New. So call Resize first, then deploy the new n within a
-// day.
-//
-// Shrinking evicts no holder. New holders are admitted once enough permits have
-// been released.
-//
-// Resize fails on a plain lock's key. An unused key does not exist in Redis, so
-// only its spelling tells the two apart: one with "lock:" but not
-// "semaphore:lock:" counts as a plain lock's. If lock.WithKey gives a semaphore
-// such a key, hold a permit during the call. A free lock at any other key can't
-// be recognised.
-func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) error {
-	if err := checkPermits(n); err != nil {
-		return fmt.Errorf("semaphore: resize: %w", err)
-	}
-	s := lock.NewStore(rdb).(*redisstore.Store).WithPermits(n, prelude, acquirePrelude)
-	now, err := s.Time(ctx)
-	if err == nil {
-		mayCreate := !strings.Contains(key, "lock:") || strings.Contains(key, "semaphore:lock:")
-		until := strconv.FormatInt(now.Add(24*time.Hour).UnixMilli(), 10)
-		var reply any
-		reply, err = s.Run(ctx, resizeScript, key, until, mayCreate)
-		if reply == int64(0) {
-			err = errNoSemaphore
-		}
-	}
-	if err != nil {
-		return fmt.Errorf("semaphore: resize %s: %w", key, err)
-	}
-	return nil
-}
-
-var errNoSemaphore = errors.New("the key belongs to a plain lock, not a semaphore")
 
 // store is a semaphore on one Redis server or Redis Cluster.
 type store struct {

@@ -44,7 +44,7 @@ func TestFeaturesCoverScripts(t *testing.T) {
 		}
 	}
 	call := regexp.MustCompile(`(?:call|try_read|probe)\(\s*'([A-Z]+)'(?:, '([A-Z]+)')?`)
-	for _, dir := range []string{"lua", "lua/lib", "semaphore/lua", "semaphore/lua/lib"} {
+	for _, dir := range []string{"lua", "lua/*", "semaphore/lua", "semaphore/lua/*"} {
 		files := testenv.Must(filepath.Glob("../../" + dir + "/*.lua"))
 		require.NotEmpty(t, files)
 		for _, file := range files {

@@ -26,7 +26,7 @@ func features(prefix string, cluster bool) []feature {
 	sem, semQueue := schema.LockAndQueueKeys(semPrefix, "doctor")
 	semChannel := schema.GrantChannel(sem, "doctor")
 	semCommands := [][]string{
-		{"hget", sem, "-"}, {"hset", sem, "-", "-"}, {"hsetnx", sem, "-", "-"}, {"hdel", sem, "-"},
+		{"hget", sem, "-"}, {"hset", sem, "-", "-"}, {"hdel", sem, "-"},
 		{"hlen", sem}, {"hkeys", sem}, {"hrandfield", sem}, {"time"},
 		{"rpush", semQueue, "-"}, {"incrby", schema.FenceKey(semPrefix, "doctor"), "1"},
 	}

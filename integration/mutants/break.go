@@ -5,8 +5,8 @@ var breakMutants = []Mutant{
 	{
 		Name: "Break frees the key immediately",
 		File: "lua/break.lua",
-		Old:  "reason, 'PX', ttl_ms)",
-		New:  "reason, 'PX', 1)",
+		Old:  "reason, ttl_ms)",
+		New:  "reason, 1)",
 
 		Package: clienttest, Run: conformance + "Break_frees_the_lock_when_its_holder_releases",
 	},

@@ -28,15 +28,23 @@ var durabilityMutants = []Mutant{
 	},
 	{
 		Name: "key restored after the grace period",
-		File: "lua/restore.lua",
+		File: "lua/lib/restore.lua",
 		Old:  "available and age_ms < grace_ms",
 		New:  "available",
 
 		Package: redisstore, Run: "TestGracePeriodDoesNotRestoreDeletedKey",
 	},
 	{
+		Name: "release restores the key after the grace period",
+		File: "lua/lib/restore.lua",
+		Old:  "age_ms and age_ms < grace_ms and not",
+		New:  "not",
+
+		Package: redisstore, Run: "TestGracePeriodDoesNotRestoreDeletedKey",
+	},
+	{
 		Name: "key restored over a current holder",
-		File: "lua/restore.lua",
+		File: "lua/lib/restore.lua",
 		Old:  " and age_ms + left_ms < tonumber(ttl_ms)",
 		New:  "",
 
@@ -44,9 +52,9 @@ var durabilityMutants = []Mutant{
 	},
 	{
 		Name: "repeated release displaces the next holder",
-		File: "lua/restore.lua",
-		Old:  "if renews and value",
-		New:  "if value",
+		File: "lua/lib/restore.lua",
+		Old:  " and not redis.call('GET', lock_key)",
+		New:  "",
 
 		Package: redisstore, Run: "TestGracePeriodRepeatedReleaseSparesNextHolder",
 	},
@@ -85,8 +93,8 @@ var durabilityMutants = []Mutant{
 	{
 		Name: "WAIT follows a retry that wrote nothing",
 		File: "lua/lib/ttl.lua",
-		Old:  "elseif must_write then",
-		New:  "elseif false then",
+		Old:  "ttl_ms = string.format('%.0f', left_ms)",
+		New:  "return",
 
 		Package: clienttest, Run: "TestReplicasStalledRetryFindsOwnToken",
 	},

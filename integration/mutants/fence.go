@@ -23,8 +23,8 @@ var fenceMutants = []Mutant{
 		Edits: []Edit{
 			{
 				File: "internal/redisstore/acquire.go",
-				Old:  "if r.Fence != driver.FenceOff {\n\t\targs = append(args, 2,",
-				New:  "if r.Reserve < 0 {\n\t\targs = append(args, 2,",
+				Old:  "fenceInputs(&r.Key, r.Fence)",
+				New:  "fenceInputs(&r.Key, driver.FenceOff)",
 			},
 			{
 				File: "internal/redisstore/acquire.go",
@@ -50,12 +50,12 @@ var fenceMutants = []Mutant{
 		Edits: []Edit{
 			{
 				File: "internal/redisstore/acquire.go",
-				Old:  "if r.Fence != driver.FenceOff {\n\t\targs = append(args, 2,",
-				New:  "if r.Reserve < 0 {\n\t\targs = append(args, 2,",
+				Old:  "fenceInputs(&r.Key, r.Fence)",
+				New:  "fenceInputs(&r.Key, driver.FenceOff)",
 			},
 			{
 				File: "internal/redisstore/acquire.go",
-				Old:  "\tscript := s.acquireScript(",
+				Old:  "\treply, sent, err := s.acquireClient(",
 				New: "\traised := redis.NewIntCmd(ctx, \"incrby\", r.Key.Fence, r.Reserve+1)\n" +
 					"\tif r.Fence != driver.FenceOff {\n" +
 					"\t\tif err := s.outcome(s.client.Process(ctx, &transport.Message{Cmder: raised}, r.Limit)); err != nil {\n" +
@@ -63,7 +63,7 @@ var fenceMutants = []Mutant{
 					"\t\t}\n" +
 					"\t\tr.Fence = driver.FenceOff\n" +
 					"\t}\n" +
-					"\tscript := s.acquireScript(",
+					"\treply, sent, err := s.acquireClient(",
 			},
 			{
 				File: "internal/redisstore/acquire.go",
@@ -81,14 +81,14 @@ var fenceMutants = []Mutant{
 		Edits: []Edit{
 			{
 				File: "lua/acquire.lua",
-				Old:  "  redis.call('SET', lock_key, token .. owner_suffix, 'PX', ttl_ms)\n",
+				Old:  "  write_lock(lock, token .. owner_suffix, ttl_ms)\n",
 				New:  "",
 			},
 			{
 				File: "lua/acquire.lua",
 				Old:  "if available then\n",
 				New: "if available then\n" +
-					"  redis.call('SET', lock_key, token .. owner_suffix, 'PX', ttl_ms)\n",
+					"  write_lock(lock, token .. owner_suffix, ttl_ms)\n",
 			},
 		},
 

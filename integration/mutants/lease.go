@@ -53,7 +53,7 @@ var leaseMutants = []Mutant{
 	{
 		Name: "retry that finds its own token does not raise the TTL",
 		File: "lua/acquire.lua",
-		Old:  "raise_ttl(lock_key, ttl_ms, ARGV.must_write)",
+		Old:  "raise_ttl(lock, ttl_ms)",
 		New:  "",
 
 		Package: coordinator, Run: "TestDeadlinePrecedesKeyExpiryAfterLateRetry",
@@ -137,24 +137,24 @@ var leaseMutants = []Mutant{
 	{
 		Name: "renewal and Extend shorten the TTL",
 		File: "lua/renew.lua",
-		Old:  "raise_ttl(lock_key, ttl_ms, ARGV.must_write)",
-		New:  "redis.call('PEXPIRE', lock_key, ttl_ms)",
+		Old:  "raise_ttl(lock, ttl_ms)",
+		New:  "expire_lock(lock, ttl_ms)",
 
 		Package: lease, Run: "TestExtendNotShortenedByDelayedRenewal",
 	},
 	{
 		Name: "reservation shortens the TTL",
 		File: "lua/prolong.lua",
-		Old:  "raise_ttl(lock_key, ttl_ms, ARGV.must_write)",
-		New:  "redis.call('PEXPIRE', lock_key, ttl_ms)",
+		Old:  "raise_ttl(lock, ttl_ms)",
+		New:  "expire_lock(lock, ttl_ms)",
 
 		Package: lease, Run: "TestExtendNotShortenedByDelayedReservation",
 	},
 	{
 		Name: "duplicate acquire shortens the TTL",
 		File: "lua/acquire.lua",
-		Old:  "raise_ttl(lock_key, ttl_ms, ARGV.must_write)",
-		New:  "redis.call('PEXPIRE', lock_key, ttl_ms)",
+		Old:  "raise_ttl(lock, ttl_ms)",
+		New:  "expire_lock(lock, ttl_ms)",
 
 		Package: lease, Run: "TestExtendNotShortenedByDelayedAcquire",
 	},

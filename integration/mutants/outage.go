@@ -164,7 +164,7 @@ var outageMutants = []Mutant{
 	},
 	{
 		Name: "every retry waits for the shared probe",
-		File: "internal/transport/script.go",
+		File: "internal/transport/run.go",
 		Old:  "unanswered%6 == 0",
 		New:  "unanswered == 0",
 

@@ -182,7 +182,7 @@ var queueMutants = []Mutant{
 	{
 		Name: "claim leaves the short TTL",
 		File: "lua/enter.lua",
-		Old:  "  raise_ttl(lock_key, ttl_ms, ARGV.must_write)\n",
+		Old:  "  raise_ttl(lock, ttl_ms)\n",
 		New:  "",
 
 		Package: coordinator, Run: "TestAcquireFromQueueProtectsPausedHolderForTTL",
@@ -326,8 +326,8 @@ var queueMutants = []Mutant{
 	{
 		Name: "replica confirms a queue entry",
 		File: "lua/enter.lua",
-		Old:  "if refusal then",
-		New:  "if false then",
+		Old:  "refusal = replica_error(lock, value)",
+		New:  "",
 
 		Package: root, Run: "TestEnterRefusedByReplica",
 	},

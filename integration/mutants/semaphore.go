@@ -4,9 +4,9 @@ package mutants
 var semaphoreMutants = []Mutant{
 	{
 		Name: "grant to a token that holds a permit",
-		File: "semaphore/lua/lib/adapter.lua",
-		Old:  "if not entry or not find_permit(sem, entry) then",
-		New:  "if true then",
+		File: "semaphore/lua/storage/queue.lua",
+		Old:  "entry and find_permit(sem, entry)",
+		New:  "false",
 
 		Package: coordinator, Run: "TestSemaphoreGrantsDuplicateEntryOnce",
 	},
@@ -20,7 +20,7 @@ var semaphoreMutants = []Mutant{
 	},
 	{
 		Name: "permit removed by Resize granted again",
-		File: "semaphore/lua/lib/adapter.lua",
+		File: "semaphore/lua/lib/permits.lua",
 		Old:  " and (sem.current.index < sem.size or sem.free == '')",
 		New:  "",
 
@@ -28,7 +28,7 @@ var semaphoreMutants = []Mutant{
 	},
 	{
 		Name: "permit granted while there are too many holders",
-		File: "semaphore/lua/lib/adapter.lua",
+		File: "semaphore/lua/storage/queue.lua",
 		Old:  "if sem.current and count_permits(sem) > sem.size then",
 		New:  "if false then",
 
@@ -36,15 +36,15 @@ var semaphoreMutants = []Mutant{
 	},
 	{
 		Name: "retry after a lost reply returns another permit's fence",
-		File: "semaphore/lua/lib/adapter.lua",
-		Old:  "if sem.current and not sem.new_fence then",
+		File: "semaphore/lua/storage/counter.lua",
+		Old:  "if sem.current then",
 		New:  "if false then",
 
 		Package: semaphore, Run: "TestAGrantWhoseReplyWasLostKeepsItsFence",
 	},
 	{
 		Name: "handover after Resize takes another holder's permit",
-		File: "semaphore/lua/lib/adapter.lua",
+		File: "semaphore/lua/lib/permits.lua",
 		Old:  "(sem.current.index < sem.size or sem.free == '')",
 		New:  "sem.current.index < sem.size",
 

@@ -64,17 +64,17 @@ var transportMutants = []Mutant{
 		Name: "resend reuses arguments that a hook has rewritten",
 		Edits: []Edit{
 			{
-				File: "internal/transport/script.go",
+				File: "internal/transport/run.go",
 				Old:  "\tvar resender Resender\n",
 				New:  "\tvar resender Resender\n\tvar args []any\n",
 			},
 			{
-				File: "internal/transport/script.go",
-				Old:  "\t\tm.cmd = *redis.NewCmd(ctx, fill(&m.Message, append(m.args[:0], name, script))...)\n",
+				File: "internal/transport/run.go",
+				Old:  "\t\tm.cmd = *redis.NewCmd(ctx, fill(&m.Message, s.AppendCommand(m.args[:0], byText))...)\n",
 				New: "\t\tif args == nil {\n" +
-					"\t\t\targs = fill(&m.Message, append(m.args[:0], name, script))\n" +
+					"\t\t\targs = fill(&m.Message, s.AppendCommand(m.args[:0], byText))\n" +
 					"\t\t}\n" +
-					"\t\targs[0], args[1] = name, script\n" +
+					"\t\ts.AppendCommand(args[:0], byText)\n" +
 					"\t\tm.cmd = *redis.NewCmd(ctx, args...)\n",
 			},
 		},

@@ -79,7 +79,7 @@ func TestDoAllLeavesNoKeysAfterFault(t *testing.T) {
 					for _, at := range []struct {
 						match redistest.Match
 						skip  int
-					}{{taking, 0}, {taking, 1}, {taking, 4}, {testenv.Runs("pass each"), 0}, {testenv.Runs("pass each"), 1}} {
+					}{{taking, 0}, {taking, 1}, {taking, 4}, {testenv.Runs("pass_each"), 0}, {testenv.Runs("pass_each"), 1}} {
 						require.NoError(t, acquireAll(t, l, several...).Release(t.Context()))
 						rule := w.Proxy.On(at.match, fault).Skip(at.skip).Times(1)
 						for range 2 {
@@ -174,7 +174,7 @@ func TestDoAllThroughShardingProxy(t *testing.T) {
 }
 
 func TestDoAllLeavesNoKeysAfterHookPanic(t *testing.T) {
-	for _, script := range []string{"", "pass each"} {
+	for _, script := range []string{"", "pass_each"} {
 		match := named("set")
 		if script != "" {
 			match = func(args []any) bool { return testenv.IsScript(script, args) }
@@ -533,7 +533,7 @@ func TestAcquireAllMaxWaitBoundsRollback(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, other := w.Locker(t, lock.WithMaxWait(100*time.Millisecond)), w.Direct(t)
 		a := testenv.Acquire(t, other, "a")
-		w.Proxy.On(func(args []string) bool { return testenv.Runs("pass each")(args) || testenv.Runs("pass")(args) }, redistest.SwallowReply())
+		w.Proxy.On(func(args []string) bool { return testenv.Runs("pass_each")(args) || testenv.Runs("pass")(args) }, redistest.SwallowReply())
 		start := time.Now()
 		_, err := l.AcquireAll(t.Context(), []string{"a", "b"})
 		require.ErrorIs(t, err, lock.ErrHeld)
@@ -569,7 +569,7 @@ func TestLocksReleaseWithNilLeavesOthersUsable(t *testing.T) {
 
 // AcquireAll rolls back b because a is held. The rollback gets no reply.
 func TestAcquireAllRollbackDoesNotBlockWaiters(t *testing.T) {
-	passes := func(args []string) bool { return testenv.Runs("pass each")(args) || testenv.Runs("pass")(args) }
+	passes := func(args []string) bool { return testenv.Runs("pass_each")(args) || testenv.Runs("pass")(args) }
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, other := w.Locker(t), w.Direct(t)
 		testenv.Release(t, testenv.Acquire(t, l, "warm"))

@@ -109,7 +109,7 @@ func (p *party) play() {
 // fail injects faults until over is closed.
 func (p *party) fail(r *rand.Rand, over <-chan struct{}) {
 	commands := []redistest.Match{redistest.Cmd("SET"), redistest.Cmd("SET", "EVAL", "EVALSHA")}
-	for _, script := range []string{"pass each", "pass", "enter", "acquire", "renew"} {
+	for _, script := range []string{"pass_each", "pass", "enter", "acquire", "renew"} {
 		commands = append(commands, testenv.Runs(script))
 	}
 	var actions []redistest.Action

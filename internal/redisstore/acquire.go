@@ -86,14 +86,14 @@ func abandonEntry(entry string, cause error) (driver.AcquireReply, error) {
 
 func (s *Store) needsScript(r *driver.AcquireRequest) bool {
 	return r.From != "" || r.Resent || r.WantHolder || r.Fence != driver.FenceOff ||
-		s.permits != nil || hasGrace(&r.Key)
+		s.permits > 0 || hasGrace(&r.Key)
 }
 
 // buildSet initializes m as the SET NX for r.
 func (s *Store) buildSet(ctx context.Context, m *setMessage, r *driver.AcquireRequest) {
 	m.cmd = *redis.NewStatusCmd(ctx, append(m.args[:0], "set", r.Key.Lock,
 		m.Marker(r.Token+schema.OwnerSuffix(r.Owner)),
-		"px", s.ttl.Of(r.TTL.Milliseconds()), "nx")...)
+		"px", r.TTL.Milliseconds(), "nx")...)
 	m.Cmder, m.Route = &m.cmd, transport.CommandRoute(r.Unanswered)
 }
 
@@ -115,38 +115,21 @@ func (s *Store) acquireByScript(ctx context.Context, r *driver.AcquireRequest) (
 		res.message = m
 		return s.appendAcquireArgs(m, args, r)
 	}
-	script := s.acquireScript(s.scripts.Acquire, &r.Key)
-	reply, sent, err := s.acquireClient(&r.Key).Run(ctx, script, r.Unanswered, r.Limit, fill)
+	reply, sent, err := s.acquireClient(&r.Key).Run(ctx, s.scripts.Acquire, r.Unanswered, r.Limit, fill)
 	res.reply, res.err = s.readAcquireResult(reply, sent, err, r)
 	return res
 }
 
-// acquireScript returns script with the preludes that key's Durability needs.
-func (s *Store) acquireScript(script *transport.Script, key *driver.Key) *transport.Script {
-	if hasGrace(key) {
-		script = script.WithPrelude(s.scripts.Grace)
-	}
-	if replicasOf(key) > 0 {
-		script = script.WithPrelude(s.scripts.Replicated)
-	}
-	return script
-}
-
 // appendAcquireArgs appends the keys and arguments of Scripts.Acquire.
-func (s *Store) appendAcquireArgs(
-	m *transport.Message, args []any, r *driver.AcquireRequest,
-) []any {
-	ttl, text := s.ttl.Of(r.TTL.Milliseconds()), schema.OwnerSuffix(r.Owner)
-	if r.Fence != driver.FenceOff {
-		args = append(args, 2, r.Key.Lock, r.Key.Fence,
-			m.Marker(r.Token), ttl, text, r.Reserve+1, fenceModeArg(r.Fence))
-	} else if args = append(args, 1, r.Key.Lock, m.Marker(r.Token), ttl, text); r.From != "" {
-		args = append(args, 0, "")
+func (s *Store) appendAcquireArgs(m *transport.Message, args []any, r *driver.AcquireRequest) []any {
+	counter, mode := fenceInputs(&r.Key, r.Fence)
+	epoch, grace := graceInputs(&r.Key, true)
+	args = appendKeys(args, r.Key.Lock, counter, epoch)
+	args = append(args, m.Marker(r.Token), r.TTL.Milliseconds(), schema.OwnerSuffix(r.Owner), r.Reserve+1, mode, r.From)
+	if grace > 0 || s.permits > 0 {
+		args = append(args, grace, s.permits, r.Exclusive)
 	}
-	if r.From != "" {
-		args = append(args, r.From)
-	}
-	return appendGrace(s.appendAcquirePermits(args, r), &r.Key)
+	return args
 }
 
 // readAcquireResult decodes the reply or error of Scripts.Acquire and validates
@@ -161,19 +144,24 @@ func (s *Store) readAcquireResult(
 	if err != nil {
 		return got, err
 	}
-	if r.Fence != driver.FenceOff &&
-		(got.Fence <= 0 || !got.AlreadyOurs && got.Fence <= int64(r.Reserve)) {
+	tooFew := !got.AlreadyOurs && got.Fence <= int64(r.Reserve)
+	if r.Fence != driver.FenceOff && (got.Fence <= 0 || tooFew) {
 		return driver.AcquireReply{}, Unexpected(reply)
 	}
 	got.Sent = sent
 	return got, nil
 }
 
-func fenceModeArg(f driver.FenceMode) string {
-	if f == driver.FenceClock {
-		return "clock"
+// fenceInputs returns the counter key and the fence mode for a script. Both are
+// empty without fencing.
+func fenceInputs(key *driver.Key, f driver.FenceMode) (counter string, mode any) {
+	switch f {
+	case driver.FenceOff:
+		return "", ""
+	case driver.FenceClock:
+		return key.Fence, "clock"
 	}
-	return "counter"
+	return key.Fence, "counter"
 }
 
 // readAcquired reads Scripts.Acquire's reply.

@@ -3,41 +3,30 @@ package redisstore
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/transport"
 )
 
-// A grace period adds two preludes to the usual scripts. Every acquire runs
-// behind lua/grace.lua. A renewal or release that has found its token missing
-// is repeated behind lua/restore.lua.
+// With a grace period, every acquire is a script that first checks the epoch:
+// see lua/lib/grace.lua. A renewal or release that has found its token missing
+// is repeated with the inputs that restore the key: see lua/lib/restore.lua.
 
 func hasGrace(key *driver.Key) bool { return key.Durability != nil && key.Durability.Grace > 0 }
 
-// appendGrace adds the epoch key and the grace period, if there is one, to a
-// complete EVAL command.
-func appendGrace(args []any, key *driver.Key) []any {
-	if !hasGrace(key) {
-		return args
+// graceInputs returns the epoch key and the grace period in ms, or zeros if
+// there is no period or the command does not check it.
+func graceInputs(key *driver.Key, check bool) (epoch string, ms int64) {
+	if !check || !hasGrace(key) {
+		return "", 0
 	}
-	keys := args[2].(int)
-	args[2] = keys + 1
-	args = slices.Insert(args, 3+keys, any(key.Durability.Epoch))
-	return append(args, key.Durability.Grace.Milliseconds())
+	return key.Durability.Epoch, key.Durability.Grace.Milliseconds()
 }
 
-// appendRestore adds the inputs of lua/restore.lua to a complete EVAL command.
-// op is "renew" or "release".
-func appendRestore(args []any, op string, key *driver.Key, ttl time.Duration, owner string) []any {
-	return appendGrace(append(args, ttl.Milliseconds(), schema.OwnerSuffix(owner), op), key)
-}
-
-// readGrace decodes the {"grace", ms} reply of lua/grace.lua.
+// readGrace decodes the {"grace", ms} reply of lua/lib/grace.lua.
 func readGrace(list []any) error {
 	ms, _ := list[1].(int64)
 	if ms <= 0 {
@@ -46,7 +35,7 @@ func readGrace(list []any) error {
 	return &driver.GracePeriodError{Remaining: time.Duration(ms) * time.Millisecond}
 }
 
-// acquireOutcome is outcome for a script that may run behind lua/grace.lua.
+// acquireOutcome is outcome for a script that may check the epoch.
 func (s *Store) acquireOutcome(err error, key *driver.Key) error {
 	switch {
 	case err == nil || !hasGrace(key):

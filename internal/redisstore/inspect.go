@@ -43,14 +43,13 @@ func (s *Store) Inspect(ctx context.Context, key driver.Key) (driver.Info, error
 }
 
 // runInspect runs Scripts.Inspect and returns the transport's last error. The
-// script takes no lock, so the outcome of an earlier send does not matter. purpose
-// is sent even if empty, because it carries the write marker.
+// script takes no lock, so the outcome of an earlier send does not matter.
 func (s *Store) runInspect(ctx context.Context, purpose string, keys ...any) (reply any, err error) {
 	fill := func(m *transport.Message, args []any) []any {
 		args = append(append(args, len(keys)), keys...)
-		return s.appendPermits(append(args, m.Marker(purpose)))
+		return append(args, m.Marker(purpose))
 	}
-	_ = resendOnce(ctx, func(unanswered int) error {
+	_ = ResendOnce(ctx, func(unanswered int) error {
 		reply, _, err = s.client.Run(ctx, s.scripts.Inspect, unanswered, 0, fill)
 		return s.outcome(err)
 	})
@@ -129,8 +128,8 @@ func (s *Store) BreakIf(
 	ctx context.Context, r driver.BreakRequest, match func(driver.Info) bool,
 ) error {
 	purpose := ""
-	if r.Now && s.permits != nil {
-		purpose = "break:now" // selects the permit: see package semaphore
+	if r.Now {
+		purpose = "break:now" // selects the permit of a semaphore
 	}
 	info, token, err := s.readInspected(s.runInspect(ctx, purpose, r.Key.Lock))
 	switch {
@@ -141,7 +140,7 @@ func (s *Store) BreakIf(
 	case token == "":
 		return driver.Permanent(errOtherType)
 	case r.Now || info.Kept:
-		err = resendOnce(ctx, func(unanswered int) error {
+		err = ResendOnce(ctx, func(unanswered int) error {
 			_, err := s.Release(ctx, driver.ReleaseRequest{Key: r.Key, Token: token, Unanswered: unanswered})
 			return err
 		})
@@ -155,9 +154,9 @@ func (s *Store) BreakIf(
 		return driver.Permanent(errNoExpiry)
 	}
 	fill := func(m *transport.Message, args []any) []any {
-		return s.appendPermits(append(args, 1, r.Key.Lock, m.Marker(token), r.Reason))
+		return append(args, 1, r.Key.Lock, m.Marker(token), r.Reason)
 	}
-	return resendOnce(ctx, func(unanswered int) error {
+	return ResendOnce(ctx, func(unanswered int) error {
 		reply, _, err := s.client.Run(ctx, s.scripts.Break, unanswered, 0, fill)
 		if err = s.outcome(err); err == nil && reply != int64(0) && reply != int64(1) {
 			err = Unexpected(reply)
@@ -166,9 +165,9 @@ func (s *Store) BreakIf(
 	})
 }
 
-// resendOnce repeats an idempotent command that got no reply, as after a load
+// ResendOnce repeats an idempotent command that got no reply, as after a load
 // balancer has closed an idle connection. send returns a driver error.
-func resendOnce(ctx context.Context, send func(unanswered int) error) error {
+func ResendOnce(ctx context.Context, send func(unanswered int) error) error {
 	err := send(0)
 	if _, panicked := transport.Panicked(err); panicked || !errors.Is(err, driver.ErrUnknown) || ctx.Err() != nil {
 		return err
@@ -199,7 +198,7 @@ func (s *Store) Keys(ctx context.Context, pattern string) iter.Seq2[string, erro
 			}
 			for cursor := uint64(0); ; {
 				var cmd *redis.ScanCmd
-				err := resendOnce(ctx, func(int) error {
+				err := ResendOnce(ctx, func(int) error {
 					m := new(transport.Message)
 					cmd = redis.NewScanCmd(ctx, nil,
 						"scan", cursor, "match", m.Marker(pattern), "count", pageSize)

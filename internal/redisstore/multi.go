@@ -49,7 +49,7 @@ func (s *Store) sendAcquires(
 	ctx context.Context, sets []setMessage, rs []driver.AcquireRequest,
 ) []error {
 	for i := range rs {
-		if s.permits != nil || !s.sameSlot(rs[i].Key.Lock, rs[0].Key.Lock) ||
+		if s.permits > 0 || !s.sameSlot(rs[i].Key.Lock, rs[0].Key.Lock) ||
 			replicasOf(&rs[i].Key) != replicasOf(&rs[0].Key) {
 			return nil
 		}
@@ -70,8 +70,8 @@ func (s *Store) sendAcquires(
 func (s *Store) buildAcquire(
 	ctx context.Context, m *transport.Message, r *driver.AcquireRequest, byText bool,
 ) {
-	name, script := s.acquireScript(s.scripts.Acquire, &r.Key).Command(byText)
-	m.Cmder = redis.NewCmd(ctx, s.appendAcquireArgs(m, []any{name, script}, r)...)
+	args := s.scripts.Acquire.AppendCommand(make([]any, 0, 11), byText)
+	m.Cmder = redis.NewCmd(ctx, s.appendAcquireArgs(m, args, r)...)
 }
 
 func (s *Store) readPipelined(
@@ -125,7 +125,7 @@ func (s *Store) sameSlot(a, b string) bool {
 
 // canGroup reports whether r can be released in the same script as first.
 func (s *Store) canGroup(r, first *driver.ReleaseRequest) bool {
-	return s.sameSlot(r.Key.Lock, first.Key.Lock) && !s.noGroups.Has(struct{}{}) && s.permits == nil &&
+	return s.sameSlot(r.Key.Lock, first.Key.Lock) && !s.noGroups.Has(struct{}{}) && s.permits == 0 &&
 		r.Key.Queue != "" && r.Keep == 0 && r.Place == "" && !r.Quiet &&
 		s.canGrant(r.Key.Lock) && s.unawareClients(&r.Key) == unawareNone &&
 		r.From == first.From && (r.Key.Fence == "") == (first.Key.Fence == "")
@@ -172,18 +172,14 @@ func (s *Store) releaseGroup(
 func appendGroupArgs(
 	m *transport.Message, args []any, rs []driver.ReleaseRequest, group []int,
 ) []any {
-	args = append(slices.Grow(args, 5*len(group)+2), 0)
+	keys := make([]any, 0, 3*len(group))
 	for _, i := range group {
-		key := &rs[i].Key
-		if args = append(args, key.Lock, key.Queue); key.Fence != "" {
-			args = append(args, key.Fence)
-		}
+		keys = append(keys, rs[i].Key.Lock, rs[i].Key.Queue, rs[i].Key.Fence)
 	}
-	size := (len(args) - 3) / len(group)
-	args[2] = size * len(group)
+	args = appendKeys(slices.Grow(args, 5*len(group)+2), keys...)
 	args = append(args, m.Marker(rs[group[0]].From))
-	for k, i := range group {
-		args = append(args, rs[i].Token, args[3+k*size]) // reuses the lock key as the channel
+	for _, i := range group {
+		args = append(args, rs[i].Token, rs[i].Key.Lock) // the channel is named like the key
 	}
 	return args
 }

@@ -21,10 +21,12 @@ import (
 func (s *Store) acquireOrEnqueue(
 	ctx context.Context, r *driver.AcquireRequest,
 ) (res acquireResult, refused bool) {
-	entry, attempt, mode, fences := r.Place, "again", "", 0
+	_, mode := fenceInputs(&r.Key, r.Fence)
+	fences := 0
 	if r.Fence != driver.FenceOff {
-		mode, fences = fenceModeArg(r.Fence), r.Reserve+1
+		fences = r.Reserve + 1
 	}
+	entry, attempt := r.Place, "again"
 	if entry == "" {
 		attempt = "new"
 		entry = fmt.Sprintf("%s %d %d %s %d %d %s%s",
@@ -37,21 +39,17 @@ func (s *Store) acquireOrEnqueue(
 	}
 	fill := func(m *transport.Message, args []any) []any {
 		res.message = m
-		args = append(args, 2, r.Key.Lock, r.Key.Queue)
-		if r.Key.Fence != "" {
-			args[2] = 3
-			args = append(args, r.Key.Fence)
-		}
-		args = append(args, m.Marker(r.Token), s.ttl.Of(r.TTL.Milliseconds()), entry, attempt,
-			mode, fences, s.unawareClients(&r.Key), schema.OwnerSuffix(r.Owner), overdueAt)
-		return appendGrace(s.appendAcquirePermits(args, r), &r.Key)
+		epoch, grace := graceInputs(&r.Key, true)
+		args = appendKeys(args, r.Key.Lock, r.Key.Queue, r.Key.Fence, epoch)
+		return append(args, m.Marker(r.Token), r.TTL.Milliseconds(), entry, attempt, mode, fences,
+			s.unawareClients(&r.Key), schema.OwnerSuffix(r.Owner), overdueAt, grace, s.permits, r.Exclusive)
 	}
-	script := s.acquireScript(s.scripts.Enter, &r.Key)
-	reply, sent, err := s.acquireClient(&r.Key).Run(ctx, script, r.Unanswered, r.Limit, fill)
+	reply, sent, err := s.acquireClient(&r.Key).Run(ctx, s.scripts.Enter, r.Unanswered, r.Limit, fill)
 	if addCounter(&r.Key, reply) {
 		return s.acquireOrEnqueue(ctx, r)
 	}
-	if res.err = s.acquireOutcome(err, &r.Key); res.err != nil {
+	res.err = s.acquireOutcome(err, &r.Key)
+	if res.err != nil {
 		res.reply.Place = entry
 		return res, transport.AllowsFallback(err)
 	}

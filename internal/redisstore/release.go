@@ -19,7 +19,7 @@ func (s *Store) Release(ctx context.Context, r driver.ReleaseRequest) (driver.Re
 	if !mayRestore || !errors.Is(err, driver.ErrLost) {
 		return reply, err
 	}
-	err = resendOnce(ctx, func(unanswered int) (err error) {
+	err = ResendOnce(ctx, func(unanswered int) (err error) {
 		r.Restore, r.Unanswered = true, unanswered
 		reply, err = s.release(ctx, r)
 		return err
@@ -60,38 +60,32 @@ func (s *Store) canGrant(key string) bool { return !s.noQueue.Has(key) && !s.noP
 func (s *Store) runRelease(
 	ctx context.Context, r *driver.ReleaseRequest, useQueue bool,
 ) (any, error) {
-	script, from := s.scripts.Release, r.From
+	var queue, counter string
+	script := s.scripts.Release
+	if useQueue {
+		script, queue, counter = s.scripts.Pass, r.Key.Queue, r.Key.Fence
+	}
 	if r.Keep > 0 {
-		script = s.scripts.Hold
-	} else if useQueue {
-		script = s.scripts.Pass
+		script, counter = s.scripts.Hold, ""
 	}
-	if r.Restore {
-		script = script.WithPrelude(s.scripts.Restore)
-	}
+	message := r.From
 	if r.Quiet || s.noPublish.Has(r.Key.Lock) {
-		from = noMessage
+		message = noMessage
 	}
 	fill := func(m *transport.Message, args []any) []any {
 		var key any = r.Key.Lock // also the channel; converting once saves an allocation
-		switch {
-		case !useQueue:
-			args = append(args, 1, key)
-		case r.Keep > 0 || r.Key.Fence == "":
-			args = append(args, 2, key, r.Key.Queue)
-		default:
-			args = append(args, 3, key, r.Key.Queue, r.Key.Fence)
-		}
-		args = append(args, m.Marker(r.Token), s.from.Of(from), key)
-		if r.Keep > 0 {
+		epoch, grace := graceInputs(&r.Key, r.Restore)
+		args = append(appendKeys(args, key, queue, counter, epoch), m.Marker(r.Token), message, key)
+		switch script {
+		case s.scripts.Hold:
 			args = append(args, r.Keep.Milliseconds()+1, keepMark(r))
-		} else if unaware := s.unawareClients(&r.Key); useQueue && (r.Place != "" || unaware != unawareNone) {
-			args = append(args, r.Place, unaware)
+		case s.scripts.Pass:
+			args = append(args, r.Place, s.unawareClients(&r.Key))
 		}
 		if r.Restore {
-			return appendRestore(args, "release", &r.Key, r.TTL, "")
+			args = append(args, grace, r.TTL.Milliseconds())
 		}
-		return s.appendPermits(args)
+		return args
 	}
 	reply, _, err := s.client.Run(ctx, script, r.Unanswered, cmp.Or(r.Limit, transport.Timeout), fill)
 	if useQueue && addCounter(&r.Key, reply) {
@@ -110,7 +104,7 @@ func keepMark(r *driver.ReleaseRequest) string {
 
 // readReleased reads the reply or error of a release script: see lua/pass.lua.
 func (s *Store) readReleased(key string, reply any, err error) (driver.ReleaseReply, error) {
-	if isWrongType(err) || err == nil && reply == int64(0) {
+	if isWrongType(err) || reply == int64(0) {
 		return driver.ReleaseReply{}, driver.ErrLost
 	}
 	if err = s.outcome(err); err != nil {

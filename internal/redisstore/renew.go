@@ -9,6 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -39,7 +40,7 @@ type renewalPipeline struct {
 	route     transport.Route
 	replicas  int
 	forceEval bool
-	restore   bool // the scripts run behind lua/restore.lua
+	restore   bool // see lua/lib/restore.lua
 	resender  transport.Resender
 }
 
@@ -71,7 +72,8 @@ func (s *Store) renewGroup(
 			retry, again.route = append(retry, group[k]), transport.Piped
 			continue
 		}
-		if !p.forceEval && transport.HasCode(err, "NOSCRIPT") || demoted && transport.HasCode(err, "READONLY") {
+		needsText := !p.forceEval && transport.HasCode(err, "NOSCRIPT")
+		if needsText || (demoted && transport.HasCode(err, "READONLY")) {
 			retry = append(retry, group[k])
 			continue
 		}
@@ -99,16 +101,18 @@ func (s *Store) renewMessage(
 	ctx context.Context, r *driver.RenewRequest, p renewalPipeline,
 ) *transport.Message {
 	m := &transport.Message{Route: p.route}
-	script, args := s.renewArgs(r, m)
+	args := make([]any, 0, 6) // enough for a plain renewal
+	epoch, grace := graceInputs(&r.Key, p.restore)
+	byText := p.forceEval || r.Unanswered > 0
+	if needsProlong(r) {
+		args = s.appendProlongArgs(m, s.scripts.Prolong.AppendCommand(args, byText), r, epoch)
+	} else {
+		args = s.scripts.Renew.AppendCommand(args, byText || !s.renewLoaded.Load())
+		args = append(appendKeys(args, r.Key.Lock, epoch), m.Marker(r.Token), r.TTL.Milliseconds())
+	}
 	if p.restore {
-		script = script.WithPrelude(s.scripts.Restore)
-		args = appendRestore(args, "renew", &r.Key, r.TTL, r.Owner)
+		args = append(args, grace, schema.OwnerSuffix(r.Owner))
 	}
-	if p.replicas != 0 {
-		script = script.WithPrelude(s.scripts.Replicated)
-	}
-	byText := p.forceEval || r.Unanswered > 0 || !s.renewLoaded.Load() && !needsProlong(r)
-	args[0], args[1] = script.Command(byText)
 	m.Cmder = redis.NewCmd(ctx, args...)
 	return m
 }
@@ -138,28 +142,16 @@ func (s *Store) renewResult(
 // counter, which takes Scripts.Prolong.
 func needsProlong(r *driver.RenewRequest) bool { return r.Grants > 0 || r.Floor > 0 }
 
-// renewArgs returns Scripts.Renew or Scripts.Prolong, and the command that runs
-// it. The caller must set the first two arguments.
-func (s *Store) renewArgs(r *driver.RenewRequest, m *transport.Message) (*transport.Script, []any) {
-	token, ttl := m.Marker(r.Token), r.TTL.Milliseconds()
-	if !needsProlong(r) {
-		return s.scripts.Renew, s.appendPermits([]any{nil, nil, 1, r.Key.Lock, token, ttl})
-	}
-	args := []any{nil, nil, 1, r.Key.Lock}
-	if r.Fence != driver.FenceOff {
-		args = append(args, r.Key.Fence)
-	}
-	queue := ""
+// appendProlongArgs appends the keys of Scripts.Prolong, and its first seven
+// arguments.
+func (s *Store) appendProlongArgs(m *transport.Message, args []any, r *driver.RenewRequest, epoch string) []any {
+	counter, mode := fenceInputs(&r.Key, r.Fence)
+	var queue, hasQueue string
 	if r.Key.Queue != "" && !s.noQueue.Has(r.Key.Lock) {
-		queue = "queue"
-		args = append(args, r.Key.Queue)
+		queue, hasQueue = r.Key.Queue, "queue"
 	}
-	args[2] = len(args) - 3
-	args = append(args, token, ttl, r.Key.Lock, queue)
-	if r.Fence != driver.FenceOff {
-		args = append(args, r.Grants, r.Floor, fenceModeArg(r.Fence))
-	}
-	return s.scripts.Prolong, s.appendPermits(args)
+	args = appendKeys(args, r.Key.Lock, counter, queue, epoch)
+	return append(args, m.Marker(r.Token), r.TTL.Milliseconds(), r.Key.Lock, hasQueue, r.Grants, r.Floor, mode)
 }
 
 // readRenewed decodes the result of a renewal. err is the transport's error.

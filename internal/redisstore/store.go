@@ -12,6 +12,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -25,26 +26,13 @@ import (
 	"github.com/lock/lock/internal/transport"
 )
 
-// Scripts holds the Lua scripts that package lock embeds. The header of each
-// file in lua/ lists its keys, arguments and replies.
-type Scripts struct {
-	Acquire, Enter *transport.Script
-	Renew, Prolong *transport.Script
-	Release, Hold  *transport.Script
-	Pass, PassEach *transport.Script
-	Raise          *transport.Script
-	Inspect, Break *transport.Script
-
-	Grace, Restore, Replicated string // preludes: see grace.go and replicas.go
-}
-
 // Store implements driver.Store.
 type Store struct {
 	client      *transport.Batcher
 	scripts     *Scripts
 	hub         *pubsub.Hub
 	renewLoaded atomic.Bool // a server has run Scripts.Renew and knows its hash
-	permits     any         // a semaphore's number of permits; nil for a plain lock
+	permits     int         // a semaphore's number of permits; zero for a plain lock
 	id          string      // distinguishes this Store's grant channels
 	byReplicas  sync.Map    // from int to *transport.Batcher: see waitingClient
 
@@ -54,10 +42,6 @@ type Store struct {
 	unaware   transport.RefusalCache[string] // a holder ignored the queue: see unawareCause
 
 	noGroups transport.RefusalCache[struct{}] // Scripts.PassEach does not work here
-
-	// Cached arguments that rarely change.
-	ttl  transport.Argument[int64]
-	from transport.Argument[string]
 }
 
 var (
@@ -81,6 +65,12 @@ func New(rdb redis.UniversalClient, scripts *Scripts) *Store {
 	}
 }
 
+// WithPermits returns a Store on the same client in which each key has n
+// permits. storage holds the Lua files that replace those of lua/storage.
+func (s *Store) WithPermits(n int, storage fs.FS) *Store {
+	return &Store{client: s.client, hub: s.hub, id: s.id, permits: n, scripts: s.scripts.with(storage)}
+}
+
 // SharesKeys reports whether other uses the same client, or a clone that shares
 // its connections.
 func (s *Store) SharesKeys(other driver.Store) bool {
@@ -95,7 +85,7 @@ func (s *Store) Moves() {}
 // CheckDurability implements [driver.Durable].
 func (s *Store) CheckDurability(d driver.Durability) error {
 	switch {
-	case d.Grace > 0 && s.permits != nil:
+	case d.Grace > 0 && s.permits > 0:
 		return unsupported("WithGracePeriod", errors.New("a semaphore cannot restore its permits"))
 	case d.Replicas > 0 && !s.client.CanWait():
 		return unsupported("WithReplicas",

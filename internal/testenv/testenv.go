@@ -27,7 +27,7 @@ import (
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/schema"
-	"github.com/lock/lock/internal/transport"
+	"github.com/lock/lock/internal/script"
 )
 
 // World is a Redis server in virtual time. Tests reach it directly or through a
@@ -353,24 +353,17 @@ func Waiting(l *lock.Locker, name string) int {
 
 // IsRenewal reports whether args run the "renew" script or the "prolong"
 // script, which also prepares a lease for handoffs.
-func IsRenewal(args []any) bool {
-	name := transport.NameOf(args)
-	return name == "renew" || name == "prolong"
-}
+func IsRenewal(args []any) bool { return IsScript("renew", args) || IsScript("prolong", args) }
 
 // Renewals is [IsRenewal] as a [redistest.Match].
 func Renewals(args []string) bool { return Runs("renew")(args) || Runs("prolong")(args) }
 
 // IsScript reports whether args run the named script.
-func IsScript(name string, args []any) bool { return transport.NameOf(args) == name }
+func IsScript(name string, args []any) bool {
+	return len(args) > 1 && script.NameOf(fmt.Sprint(args[1])) == name
+}
 
 // Runs matches commands that run the named script.
-func Runs(script string) redistest.Match {
-	return func(args []string) bool {
-		command := make([]any, len(args))
-		for i, arg := range args {
-			command[i] = arg
-		}
-		return transport.NameOf(command) == script
-	}
+func Runs(name string) redistest.Match {
+	return func(args []string) bool { return len(args) > 1 && script.NameOf(args[1]) == name }
 }

@@ -204,7 +204,7 @@ var refusals = []struct {
 	{Permanent, `CROSSSLOT Keys in request don't hash to the same slot`},             // cluster.c
 	{Permanent, `TIME is required for `},                                             // our scripts
 	{Permanent, `NOEPOCH scripts need `},                                             // our lua/lib/epoch.lua
-	{Permanent, `PLACES are \d+ now, and not \d+`},                                   // our semaphore/lua/acquire_prelude.lua
+	{Permanent, `PLACES are \d+ now, and not \d+`},                                   // our semaphore/lua
 }
 
 // replyPrefix matches what may precede the text of a refusal. Redis 6 prefixes

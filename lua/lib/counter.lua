@@ -1,6 +1,7 @@
 -- The fence counter, which holds the highest fence reserved so far.
 
 --@include fence.lua
+--@include ../storage/counter.lua
 
 local NO_FENCE = '0'
 
@@ -16,7 +17,7 @@ end
 
 -- Reserves count fences and returns the last. All are above floor, if that is
 -- given. If mode is "clock", none is below the server's time in microseconds.
-local function reserve_fences(counter_key, count, mode, floor)
+local function reserve_fences(lock, counter_key, count, mode, floor)
   floor = floor or NO_FENCE
   if mode == 'clock' then
     local clock_floor = string.format('%.0f', require_time() - 1)
@@ -27,7 +28,5 @@ local function reserve_fences(counter_key, count, mode, floor)
   if floor ~= NO_FENCE and fence_less(redis.call('GET', counter_key) or NO_FENCE, floor) then
     redis.call('SET', counter_key, floor)
   end
-  -- INCRBY adds exactly, but Lua would round its reply. GET returns a string.
-  redis.call('INCRBY', counter_key, count)
-  return redis.call('GET', counter_key)
+  return add_fences(lock, counter_key, count)
 end

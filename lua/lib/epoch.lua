@@ -3,8 +3,9 @@
 --
 --   <master_replid> <when the epoch began, in ms since 1970>
 --
--- A flush removes the key. A restart or a promotion changes the server's
--- replication ID, so an old copy of the key no longer matches.
+-- A flush removes the key. A restart or a promotion normally changes the
+-- server's replication ID, so an old copy of the key no longer matches. For the
+-- exceptions, see docs/guarantees.md.
 
 -- Returns the age of the epoch in ms, and begins a new one if locks may have
 -- been lost. If the server cannot tell, it returns nil and an error reply.

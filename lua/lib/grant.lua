@@ -16,6 +16,8 @@
 --@include publish.lua
 --@include queue.lua
 --@include waiter.lua
+--@include ../storage/lock.lua
+--@include ../storage/queue.lua
 
 -- Outcomes of grant_next.
 local GRANTED = 'granted'
@@ -30,12 +32,13 @@ local NEED_COUNTER = 'need counter'
 
 -- Writes the grant for one waiter, and publishes it with command. Reports
 -- whether both succeeded. If not, the lock key is deleted.
-local function grant(lock_key, counter_key, waiter, command)
+local function grant(lock, counter_key, waiter, command)
   local MAX_NEW_AGE_S, SHORT_GRANT_MS = 2, '1600'
 
   local reserved, fence = true, NO_FENCE
   if waiter.fence_count ~= '0' then
-    reserved, fence = pcall(reserve_fences, counter_key, waiter.fence_count, waiter.fence_mode)
+    reserved, fence =
+      pcall(reserve_fences, lock, counter_key, waiter.fence_count, waiter.fence_mode)
   end
 
   local now_s = redis.pcall('TIME')[1] -- nil if the server refuses
@@ -49,16 +52,16 @@ local function grant(lock_key, counter_key, waiter, command)
   if waiter.owner ~= '' then
     value = value .. ' ' .. (now_s or waiter.since) .. ' ' .. waiter.owner
   end
-  local written = reserved and redis.pcall('SET', lock_key, value, 'PX', ttl_ms)
-  if not written or written.err then
-    redis.call('DEL', lock_key)
+  local written = reserved and pcall(write_lock, lock, value, ttl_ms)
+  if not written then
+    delete_lock(lock)
     redis.pcall(command, waiter.channel, TRY_MESSAGE)
     return false
   end
 
   local message = waiter.token .. ' +' .. ttl_ms .. ' ' .. fence
   if type(redis.pcall(command, waiter.channel, message)) == 'table' then
-    redis.call('DEL', lock_key) -- refused, so nothing was published
+    delete_lock(lock) -- refused, so nothing was published
     return false
   end
   return true
@@ -70,17 +73,17 @@ end
 --
 -- An entry with own_token ends the search without a grant: the caller takes the
 -- lock itself. counter_key and own_token may be nil.
-local function grant_next(lock_key, queue_key, counter_key, own_token)
+local function grant_next(lock, queue_key, counter_key, own_token)
   -- Over two check intervals at the front, and less than a short grant. A waiter
   -- that has just come from far back may be slower, and then has to queue again.
   local MAX_SILENCE_MS = 1500
 
   local queue_left_ms = redis.call('PTTL', queue_key)
   if queue_left_ms > 0 and QUEUE_TTL_MS - queue_left_ms > MAX_SILENCE_MS then
-    reset_queue(queue_key)
+    reset_queue(lock, queue_key)
     return NOBODY_AHEAD
   end
-  local head = redis.call('LPOP', queue_key)
+  local head = pop_waiter(lock, queue_key)
   while head do
     local waiter = parse_entry(head)
     redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
@@ -93,13 +96,13 @@ local function grant_next(lock_key, queue_key, counter_key, own_token)
         restore_head(queue_key, head)
         return NEED_COUNTER
       end
-      if grant(lock_key, counter_key, waiter, command) then
+      if grant(lock, counter_key, waiter, command) then
         return GRANTED, waiter.token
       end
       return GRANT_FAILED
     end
     publish(waiter.channel, TRY_MESSAGE) -- it may be subscribed on a replica
-    head = redis.call('LPOP', queue_key)
+    head = pop_waiter(lock, queue_key)
   end
   return NOBODY_AHEAD
 end

@@ -3,33 +3,35 @@
 --@include publish.lua
 --@include queue.lua
 --@include waiter.lua
+--@include ../storage/lock.lua
+--@include ../storage/queue.lua
 
 -- Releases a lock whose token the caller has checked, and grants it to the next
 -- waiter unless a fairness window is open.
 --
 -- queued says whether the queue has entries. The other parameters and the reply
 -- are those of pass.lua.
-local function release_to_queue(lock_key, queue_key, counter_key, queued, channel, message, unaware)
+local function release_to_queue(lock, queue_key, counter_key, queued, channel, message, unaware)
   local REPLY_GRANTED = -1
 
   local window_ms = (queued or unaware ~= '') and fairness_window_ms(unaware) or 0
   if window_ms > 0 then
-    local head = redis.call('LPOP', queue_key)
+    local head = pop_waiter(lock, queue_key)
     if head then
       restore_head(queue_key, head)
       wake_waiter(head, TRY_MESSAGE .. ' ' .. window_ms)
     end
-    redis.call('DEL', lock_key) -- last, so that a refusal above releases nothing
+    delete_lock(lock) -- last, so that a refusal above releases nothing
     announce_release(channel, message)
     return -1 - window_ms
   end
 
-  local outcome = grant_next(lock_key, queue_key, counter_key)
+  local outcome = grant_next(lock, queue_key, counter_key)
   if outcome == GRANTED then
     return REPLY_GRANTED
   elseif outcome == NEED_COUNTER then
     return NEED_COUNTER
   end
-  redis.call('DEL', lock_key)
+  delete_lock(lock)
   return announce_release(channel, message)
 end

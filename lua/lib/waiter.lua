@@ -1,5 +1,7 @@
 -- Reading a queue entry (see queue.lua) and sending messages to its waiter.
 
+--@include ../storage/queue.lua
+
 -- Asks a waiter to try again. A space and a delay in ms may follow.
 local TRY_MESSAGE = 'try'
 
@@ -61,11 +63,11 @@ end
 -- Drops all entries, and with them any number of silent waiters. Live waiters
 -- queue again: those at the front are woken in their order, and the others
 -- notice at their next check.
-local function reset_queue(queue_key)
+local function reset_queue(lock, queue_key)
   local MAX_WOKEN, SPACING_MS = 100, 2
 
   for i = 1, MAX_WOKEN do
-    local head = redis.call('LPOP', queue_key)
+    local head = pop_waiter(lock, queue_key)
     if not head then
       return
     end

@@ -5,7 +5,7 @@
 -- Arguments:
 --   1  until when this size overrides the callers', in ms by the server's clock
 --   2  1 if the key may be created, else 0
---   3  the new number of permits; open_semaphore reads it as requested_size
+--   3  the new number of permits
 -- Replies:
 --   1  resized, or superseded by a later Resize
 --   0  the key is not a semaphore's and may not be created
@@ -14,11 +14,11 @@
 --   because its argument 1 is lower than the stored one.
 
 local semaphore_key = KEYS[1]
-local resized_until, may_create = ARGV[1], ARGV[2] == '1'
+local resized_until, may_create, permits = ARGV[1], ARGV[2] == '1', tonumber(ARGV[3])
 
 --@include lib/permits.lua
 
-local sem = open_semaphore(semaphore_key, ARGV)
+local sem = load_semaphore(semaphore_key, permits)
 if not may_create and not redis.call('HGET', sem.key, STATE_FIELD) then
   return 0
 end
@@ -35,7 +35,7 @@ for _, token in ipairs(redis.call('HKEYS', sem.key)) do
   end
 end
 
-sem.size = sem.requested_size
+sem.size = permits
 sem.resized_until = resized_until
 sem.used = sem.size
 sem.free = ''

@@ -17,7 +17,7 @@
 --   used           how many indexes have ever been assigned
 --   free           those of them that are free now, three digits each
 --
--- The parameter sem is the table that open_semaphore returns.
+-- The parameter sem is the table that load_semaphore returns.
 
 local STATE_FIELD = 'places'
 local NOT_RESIZED = '0'
@@ -37,7 +37,7 @@ end
 
 -- Returns the permit of the token that text begins with, or nil.
 local function find_permit(sem, text)
-  local token = string.sub(text or '', 1, TOKEN_LENGTH)
+  local token = string.sub(text, 1, TOKEN_LENGTH)
   local field = token ~= STATE_FIELD and redis.call('HGET', sem.key, token)
   if not field then
     return nil
@@ -106,52 +106,65 @@ local function sweep(sem)
   return first, first_by_status
 end
 
--- Returns the live permit that a script acts on, or nil: that of token, or else
--- that of handover_token. Inspect has no token, and gets the permit that Break
--- acts on or, with "break:now", the one that BreakNow frees.
-local function select_permit(sem, token, handover_token)
-  if token == '' then
-    local _, first = sweep(sem)
-    return first.held or first.kept or first.broken
-  elseif token == 'break:now' then
-    local _, first = sweep(sem)
-    return first.broken or first.kept or first.held
+-- Returns the index for the permit that is about to be written. A successor
+-- inherits the current one, unless Resize has removed it and another is free.
+local function choose_index(sem)
+  if sem.new_index then
+    return sem.new_index
   end
-  local permit = find_permit(sem, token) or find_permit(sem, handover_token)
-  if permit and permit.expires <= sem.now then
-    free_permit(sem, permit)
-    return nil
+  if sem.current and (sem.current.index < sem.size or sem.free == '') then
+    return sem.current.index
   end
-  return permit
+  if sem.free ~= '' then
+    sem.new_index = tonumber(string.sub(sem.free, -INDEX_DIGITS))
+    sem.free = string.sub(sem.free, 1, -INDEX_DIGITS - 1)
+  else
+    sem.new_index = sem.used
+    sem.used = sem.used + 1
+  end
+  return sem.new_index
 end
 
--- Loads the semaphore at key. args is the script's argument list, as described
--- in prelude.lua. Its last element is removed, so that a lock script cannot
--- mistake it for an optional argument of its own.
-local function open_semaphore(key, args)
-  local requested_size, mode = string.match(table.remove(args), '^(%d+) ?(%l*)$')
-  local token, handover_token = args[1], args[6]
+-- Returns the current permit as a lock's value; else false if a permit is free;
+-- else any other holder's value. It reads all permits only if none is free and
+-- one may have expired, which is at most about once a second.
+local function lock_value(sem)
+  if sem.current then
+    return sem.current.token .. sem.current.suffix
+  end
+  if count_permits(sem) >= sem.size and sem.next_expiry <= sem.now then
+    sweep(sem)
+  end
+  if count_permits(sem) < sem.size then
+    return false
+  end
+  local fields = redis.pcall('HRANDFIELD', sem.key, 2) -- one may be STATE_FIELD
+  local other = fields.err and sweep(sem) -- Redis 6.0 has no HRANDFIELD
+  if not other then
+    other = find_permit(sem, fields[1] == STATE_FIELD and fields[2] or fields[1])
+  end
+  return other.token .. other.suffix
+end
 
+-- Loads the semaphore at key. If that does not exist, its size is permits, which
+-- a script that adds no holder may omit.
+local function load_semaphore(key, permits)
   local time = redis.pcall('TIME')
   if time.err then
     error('TIME is required for semaphores: ' .. time.err)
   end
   local now = time[1] * 1000 + math.floor(time[2] / 1000)
 
-  local state = redis.call('HGET', key, STATE_FIELD) or (requested_size .. ' 0 0 0 ')
+  local state = redis.call('HGET', key, STATE_FIELD) or ((permits or 1) .. ' 0 0 0 ')
   local size, resized_until, next_expiry, used, free =
     string.match(state, '^(%d+) (%d+) (%d+) (%d+) (%d*)$')
   if tonumber(resized_until) <= now then
     resized_until = NOT_RESIZED
   end
 
-  local sem = {
-    -- The request.
+  return {
     key = key,
     now = now,
-    token = token,
-    requested_size = tonumber(requested_size),
-    exclusive = mode == 'exclusive',
     -- The shared state.
     size = tonumber(size),
     resized_until = resized_until,
@@ -159,10 +172,9 @@ local function open_semaphore(key, args)
     used = tonumber(used),
     free = free,
     -- What the script is working on.
-    current = nil, -- the permit that stands in for the lock key
+    token = nil, -- the caller's, if it has one
+    current = nil, -- the permit that stands for the lock
     new_index = nil, -- reserved for the permit that is about to be written
     new_fence = nil, -- reserved during this run
   }
-  sem.current = select_permit(sem, token, handover_token)
-  return sem
 end

@@ -1,0 +1,52 @@
+package redisstore
+
+import (
+	"io/fs"
+	"slices"
+	"sync"
+
+	"github.com/lock/lock/internal/script"
+)
+
+// Scripts holds the Lua scripts that package lock embeds. The header of each
+// file in lua/ lists its keys, arguments and replies.
+type Scripts struct {
+	Acquire, Enter *script.Script
+	Renew, Prolong *script.Script
+	Release, Hold  *script.Script
+	Pass, PassEach *script.Script
+	Raise          *script.Script
+	Inspect, Break *script.Script
+
+	files    fs.FS
+	variants sync.Map // from fs.FS to *Scripts: see with
+}
+
+// LoadScripts loads the scripts from sources, as [script.Load] does.
+func LoadScripts(sources ...fs.FS) *Scripts {
+	load := func(name string) *script.Script { return script.Load(name, sources...) }
+	return &Scripts{
+		Acquire: load("acquire"), Enter: load("enter"),
+		Renew: load("renew"), Prolong: load("prolong"),
+		Release: load("release"), Hold: load("hold"),
+		Pass: load("pass"), PassEach: load("pass_each"),
+		Raise: load("raise"), Inspect: load("inspect"), Break: load("break"),
+		files: sources[0],
+	}
+}
+
+// with returns the same scripts, with the files of storage in place of those
+// that have the same path.
+func (s *Scripts) with(storage fs.FS) *Scripts {
+	variant, ok := s.variants.Load(storage)
+	if !ok {
+		variant, _ = s.variants.LoadOrStore(storage, LoadScripts(storage, s.files))
+	}
+	return variant.(*Scripts)
+}
+
+// appendKeys appends the number of keys, and the keys. It leaves out empty ones.
+func appendKeys(args []any, keys ...any) []any {
+	keys = slices.DeleteFunc(keys, func(key any) bool { return key == "" })
+	return append(append(args, len(keys)), keys...)
+}

@@ -1,0 +1,76 @@
+package semaphore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/redisstore"
+	"github.com/lock/lock/internal/transport"
+)
+
+// resizeLasts is how long the size from Resize overrides the callers'.
+const resizeLasts = 24 * time.Hour
+
+// Resize changes the number of permits of a name, which may be in use. key is
+// the result of [lock.Locker.Key]. For one day, n overrides the value that
+// processes passed to New. So call Resize first, then deploy the new n within a
+// day.
+//
+// Shrinking evicts no holder. New holders are admitted once enough permits have
+// been released.
+//
+// Resize fails on a plain lock's key. An unused key does not exist in Redis, so
+// only its spelling tells the two apart: one with "lock:" but not
+// "semaphore:lock:" counts as a plain lock's. If lock.WithKey gives a semaphore
+// such a key, hold a permit during the call. A free lock at any other key can't
+// be recognised.
+func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) error {
+	if err := checkPermits(n); err != nil {
+		return fmt.Errorf("semaphore: resize: %w", err)
+	}
+	if key == "" {
+		return errors.New("semaphore: resize: empty key")
+	}
+	if err := resize(ctx, transport.NewBatcher(transport.New(rdb)), key, n); err != nil {
+		return fmt.Errorf("semaphore: resize %s: %w", key, err)
+	}
+	return nil
+}
+
+var errNoSemaphore = errors.New("the key belongs to a plain lock, not a semaphore")
+
+func resize(ctx context.Context, client *transport.Batcher, key string, n int) error {
+	now, err := serverTime(ctx, client)
+	if err != nil {
+		return err
+	}
+	until := strconv.FormatInt(now.Add(resizeLasts).UnixMilli(), 10)
+	mayCreate := !strings.Contains(key, "lock:") || strings.Contains(key, "semaphore:lock:")
+	reply, _, err := client.Run(ctx, resizeScript, 0, 0, func(m *transport.Message, args []any) []any {
+		return append(args, 1, key, m.Marker(until), mayCreate, n)
+	})
+	if reply == int64(0) {
+		return errNoSemaphore
+	}
+	return redisstore.Outcome(client, err)
+}
+
+// serverTime runs TIME. Only ctx and the client's own timeouts bound the wait,
+// because a command without arguments has no write marker.
+func serverTime(ctx context.Context, client *transport.Batcher) (time.Time, error) {
+	var cmd *redis.TimeCmd
+	err := redisstore.ResendOnce(ctx, func(int) error {
+		cmd = redis.NewTimeCmd(ctx, "time")
+		return redisstore.Outcome(client, client.Process(ctx, &transport.Message{Cmder: cmd}, time.Minute))
+	})
+	if err != nil {
+		return time.Time{}, err // a worker may still be writing to cmd
+	}
+	return cmd.Val(), nil
+}
