@@ -10,8 +10,8 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/lease"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
-	"github.com/lock/lock/internal/transport"
 )
 
 // Sentinel errors, for errors.Is. They are returned wrapped in an [*Error]. Any
@@ -144,7 +144,7 @@ func (e *Error) Unwrap() error { return e.Err }
 // be cleaned up first. A panic inside ErrLost is not re-raised: it came from a
 // background renewal, not from the caller's command.
 func repanic(err error) {
-	if value, ok := transport.Panicked(err); ok && !errors.Is(err, ErrLost) {
+	if value, ok := errwrap.Panicked(err); ok && !errors.Is(err, ErrLost) {
 		panic(value)
 	}
 }
@@ -197,14 +197,14 @@ func withLoss(loss, err error) error {
 // hideStepTimeout replaces a context.DeadlineExceeded that comes from step, the
 // timeout of one attempt, so that the caller does not take it for ctx's.
 func hideStepTimeout(ctx, step context.Context, err error) error {
-	_, panicked := transport.Panicked(err)
+	_, panicked := errwrap.Panicked(err)
 	switch {
-	case panicked || transport.Expired(ctx) || !transport.Expired(step) ||
+	case panicked || sched.Expired(ctx) || !sched.Expired(step) ||
 		!errors.Is(err, context.DeadlineExceeded):
 		return err
 	case errors.Is(err, ErrUnknown):
-		return fmt.Errorf("%w: no reply within %v", ErrUnknown, transport.Timeout)
+		return fmt.Errorf("%w: no reply within %v", ErrUnknown, sched.Timeout)
 	default:
-		return fmt.Errorf("nothing was sent within %v", transport.Timeout)
+		return fmt.Errorf("nothing was sent within %v", sched.Timeout)
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/sched"
-	"github.com/lock/lock/internal/transport"
 )
 
 // Event is something that has happened to a lock. See WithObserver.
@@ -198,4 +197,4 @@ func (em *emitter) emit(ctx context.Context, e Event) {
 // Purpose tells a client hook, such as lockotel's, why the library sent a
 // command on its own: "renewal", "clean-up", "subscription", or "batch" for a
 // pipeline shared by several callers. It returns "" for all other commands.
-func Purpose(ctx context.Context) string { return transport.PurposeOf(ctx) }
+func Purpose(ctx context.Context) string { return observe.PurposeOf(ctx) }

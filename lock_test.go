@@ -520,9 +520,10 @@ func TestImportsFollowLayers(t *testing.T) {
 	const module = "github.com/lock/lock"
 	layers := []string{
 		"", // the root
-		"/internal/coordinator", "/internal/lease", "/internal/observe",
+		"/internal/coordinator", "/internal/lease",
 		"/internal/redisstore", "/internal/pubsub", "/internal/transport",
-		"/internal/script", "/internal/schema", "/driver", "/internal/sched", "/internal/errwrap",
+		"/internal/script", "/internal/schema", "/driver",
+		"/internal/observe", "/internal/refusal", "/internal/sched", "/internal/errwrap",
 	}
 	for i, layer := range layers {
 		out, err := exec.Command("go", "list", "-f", `{{join .Imports " "}}`, module+layer).Output()
@@ -533,6 +534,13 @@ func TestImportsFollowLayers(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestCoordinatorDoesNotDependOnGoRedis(t *testing.T) {
+	out, err := exec.Command("go", "list", "-deps", "./internal/coordinator").Output()
+	require.NoError(t, err)
+	require.Contains(t, string(out), "/internal/lease")
+	require.NotContains(t, string(out), "go-redis")
 }
 
 func TestContextValueWithDeepNesting(t *testing.T) {

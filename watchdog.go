@@ -14,7 +14,6 @@ import (
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/sched"
-	"github.com/lock/lock/internal/transport"
 )
 
 // watchdog renews the leases of a Locker and its variants, and expires them at
@@ -89,7 +88,7 @@ func (w *watchdog) renew(leases []*lease.Lease) {
 	if len(held) == 0 {
 		return
 	}
-	ctx, cancel := context.WithDeadline(transport.RenewalContext,
+	ctx, cancel := context.WithDeadline(observe.RenewalContext,
 		sent.Time.Add(min(leases[0].Terms.TTL, maxReplyWait)))
 	defer cancel()
 	w.store.Renew(ctx, reqs, func(i int, reply driver.RenewReply, err error) {
@@ -167,7 +166,7 @@ func (lk *Lock) extend(ctx context.Context, ttl time.Duration) error {
 		if err := lk.grant.Extend(r.TTL); err != nil {
 			return err
 		}
-		step, cancel := context.WithTimeout(ctx, transport.Timeout)
+		step, cancel := context.WithTimeout(ctx, sched.Timeout)
 		defer cancel()
 		sent := lease.Now()
 		var reply driver.RenewReply

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
-	"github.com/lock/lock/internal/transport"
 )
 
 // Waiting processes queue on one node (see survey.go). A release there grants
@@ -100,7 +100,7 @@ func (q *quorum) lastQueueNode(key driver.Key) (node int, ok bool) {
 		q.addBusyLocked(1)
 		go func() {
 			defer q.addBusy(-1)
-			superseded := q.hasBetterQueue(transport.SubscriptionContext, key, l.node)
+			superseded := q.hasBetterQueue(observe.SubscriptionContext, key, l.node)
 			q.mu.Lock()
 			defer q.mu.Unlock()
 			l.superseded = superseded

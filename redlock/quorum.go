@@ -10,8 +10,9 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/observe"
+	"github.com/lock/lock/internal/refusal"
 	"github.com/lock/lock/internal/sched"
-	"github.com/lock/lock/internal/transport"
 )
 
 const (
@@ -44,8 +45,8 @@ type node struct {
 	missed    atomic.Int64 // consecutive commands sent without a reply
 	sweeper   *sched.Sweeper
 
-	noQueue  transport.RefusalCache[string] // lock keys for which it has refused an enqueue
-	noGrants transport.RefusalCache[string] // and for which subscribing to grants has failed
+	noQueue  refusal.Cache[string] // lock keys for which it has refused an enqueue
+	noGrants refusal.Cache[string] // and for which subscribing to grants has failed
 }
 
 // recordLatency updates the node's latency and failure count.
@@ -195,7 +196,7 @@ func newQuorum(stores []driver.Store) *quorum {
 	for _, s := range stores {
 		q.nodes = append(q.nodes, &node{
 			Store: s, began: time.Now(),
-			sweeper: sched.NewSweeper(transport.CleanupContext, sweeps, maxNodeTimeout),
+			sweeper: sched.NewSweeper(observe.CleanupContext, sweeps, maxNodeTimeout),
 		})
 	}
 	q.lastQueued.Store(-1)

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/schema"
-	"github.com/lock/lock/internal/transport"
 )
 
 // tokenState tracks acquires that may still set a token on some nodes. While
@@ -116,7 +116,7 @@ func (q *quorum) install(r request, i int) {
 		if n.admit() {
 			err = driver.ErrUnknown
 			defer func() { n.finish(err) }()
-			_, err = acquire(n.Store, transport.RenewalContext, r)
+			_, err = acquire(n.Store, observe.RenewalContext, r)
 		}
 	}()
 }

@@ -98,8 +98,8 @@ var acquireMutants = []Mutant{
 	{
 		Name: "MaxWait cancels the first attempt",
 		File: "internal/coordinator/request.go",
-		Old:  "context.WithTimeout(p.Caller, transport.Timeout)",
-		New:  "context.WithTimeout(waiting, transport.Timeout)",
+		Old:  "context.WithTimeout(p.Caller, sched.Timeout)",
+		New:  "context.WithTimeout(waiting, sched.Timeout)",
 
 		Package: clienttest, Run: "TestMaxWaitAllowsOneAttempt",
 	},

@@ -21,7 +21,7 @@ var outageMutants = []Mutant{
 	{
 		Name: "pool probed for every retry",
 		File: "internal/transport/probe.go",
-		Old:  "!r.open && time.Since(r.began) >= Timeout && ",
+		Old:  "!r.open && time.Since(r.began) >= sched.Timeout && ",
 		New:  "",
 
 		Package: clienttest, Run: "TestOutageCostsLikePlainLoop",
@@ -61,7 +61,7 @@ var outageMutants = []Mutant{
 	{
 		Name: "release waits for a slow handshake",
 		File: "internal/redisstore/release.go",
-		Old:  "cmp.Or(r.Limit, transport.Timeout)",
+		Old:  "cmp.Or(r.Limit, sched.Timeout)",
 		New:  "cmp.Or(r.Limit)",
 
 		Package: clienttest, Run: "TestReleaseDoesNotWaitForSlowHandshake",
@@ -109,7 +109,7 @@ var outageMutants = []Mutant{
 	{
 		Name: "silent renewal keeps the slot map",
 		File: "internal/transport/pipeline.go",
-		Old:  "time.AfterFunc(Timeout, c.reloadSlots)",
+		Old:  "time.AfterFunc(sched.Timeout, c.reloadSlots)",
 		New:  "time.AfterFunc(time.Hour, c.reloadSlots)",
 
 		Package: transport, Run: "TestPipelineRefreshesTopologyWhileWaiting",

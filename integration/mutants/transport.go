@@ -39,8 +39,8 @@ var transportMutants = []Mutant{
 	{
 		Name: "context error of another caller's dial exposed",
 		File: "internal/transport/result.go",
-		Old:  "if !Expired(b.ctx) && isContextError",
-		New:  "if Expired(b.ctx) && isContextError",
+		Old:  "if !sched.Expired(b.ctx) && isContextError",
+		New:  "if sched.Expired(b.ctx) && isContextError",
 
 		Package: clienttest, Run: "TestTryAcquireHidesContextErrorOfEarlierDial",
 	},

@@ -17,9 +17,9 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/refusal"
 	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/testenv"
-	"github.com/lock/lock/internal/transport"
 	"github.com/lock/lock/semaphore"
 )
 
@@ -136,7 +136,7 @@ func TestAcquireConfinesChannelDenialToItsLock(t *testing.T) {
 			testenv.Release(t, requireGrant(t, other, testenv.Wait(t, b, "other")))
 
 			allow()
-			time.Sleep(transport.LongRefusal + 10*time.Second)
+			time.Sleep(refusal.Long + 10*time.Second)
 			require.True(t, w.Mini.Exists(queueKey("denied")), "the waiter is queued")
 			testenv.Release(t, requireGrant(t, denied, waiter))
 		})
@@ -221,7 +221,7 @@ func TestListenResumesAfterDenialExpires(t *testing.T) {
 		w.Proxy.Cut()
 		time.Sleep(time.Second)
 		require.Empty(t, w.Mini.PubSubChannels(""))
-		time.Sleep(transport.LongRefusal)
+		time.Sleep(refusal.Long)
 		synctest.Wait()
 		require.Equal(t, []string{key.Lock}, w.Mini.PubSubChannels(""))
 	})

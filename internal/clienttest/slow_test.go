@@ -11,8 +11,8 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/testenv"
-	"github.com/lock/lock/internal/transport"
 )
 
 // The probe that follows a lost reply must not take slow connections for dead
@@ -41,12 +41,12 @@ func TestAcquireAfterLostReplyOnSlowNetwork(t *testing.T) {
 					testenv.Release(t, lk)
 					testenv.Settle(t, l)
 
-					want := transport.Timeout + 2*rtt + 100*time.Millisecond // probe, retry, backoff
+					want := sched.Timeout + 2*rtt + 100*time.Millisecond // probe, retry, backoff
 					if idle < 10 {
 						// The scheduler decides which probe gets an idle
 						// connection. If the evicting one does, the retry has
 						// to connect, and may time out too.
-						want += 2 * (2*transport.Timeout + 4*rtt)
+						want += 2 * (2*sched.Timeout + 4*rtt)
 					}
 					require.LessOrEqual(t, took, want)
 				})

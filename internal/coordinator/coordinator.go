@@ -8,9 +8,9 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
+	"github.com/lock/lock/internal/refusal"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
-	"github.com/lock/lock/internal/transport"
 )
 
 const maxCleanups = 8 // limit on concurrent background cleanups per primary
@@ -28,8 +28,8 @@ type Coordinator struct {
 	variants  *sync.Map      // from driver.Durability to *Coordinator: see forKey
 
 	queue      localQueue[waiterInfo, headState]
-	noQueue    transport.RefusalCache[string] // keys whose wait queue was refused
-	lastQueued atomic.Int64                   // last use of a wait queue, in Unix ns
+	noQueue    refusal.Cache[string] // keys whose wait queue was refused
+	lastQueued atomic.Int64          // last use of a wait queue, in Unix ns
 
 	// These fields limit how often each warning is logged.
 	failureLog                                  observe.Throttle
@@ -44,7 +44,7 @@ func New(store driver.Store, schedule *lease.Schedule, panics *observe.PanicLog)
 		id:       schema.NewToken(),
 		schedule: schedule,
 		panics:   panics,
-		cleanup:  sched.NewSweeper(transport.CleanupContext, maxCleanups, transport.Timeout),
+		cleanup:  sched.NewSweeper(observe.CleanupContext, maxCleanups, sched.Timeout),
 		variants: new(sync.Map),
 	}
 	c.queuer, _ = store.(driver.Queuer)

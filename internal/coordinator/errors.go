@@ -9,7 +9,6 @@ import (
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/errwrap"
-	"github.com/lock/lock/internal/transport"
 )
 
 // errAbandoned is what other waiters see of a command whose caller has left.
@@ -40,7 +39,7 @@ func (h *errorHistory) record(r *result) {
 	if r.outcome == outcomeLate {
 		h.shared = nil // an earlier ErrHeld is no longer true
 	}
-	_, panicked := transport.Panicked(r.err)
+	_, panicked := errwrap.Panicked(r.err)
 	h.own, h.earlier = r.err, h.shared
 	private := panicked || r.cutOff || driver.IsPermanent(r.err)
 	if r.unknown {
@@ -69,7 +68,7 @@ func (h *errorHistory) record(r *result) {
 // nothing about Redis, so the previous error is added, unless that is ErrHeld.
 func (h errorHistory) explain(caller, waiting context.Context) error {
 	err := cmp.Or(h.own, errwrap.Context(waiting))
-	if _, panicked := transport.Panicked(err); panicked {
+	if _, panicked := errwrap.Panicked(err); panicked {
 		return err // the panic propagates to the caller
 	}
 	if h.inDoubt != nil && !errors.Is(err, driver.ErrHeld) && !errors.Is(err, driver.ErrUnknown) {

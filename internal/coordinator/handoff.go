@@ -6,7 +6,8 @@ import (
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
-	"github.com/lock/lock/internal/transport"
+	"github.com/lock/lock/internal/observe"
+	"github.com/lock/lock/internal/sched"
 )
 
 // handOff passes g's lease to the next local waiter, if the lease allows that,
@@ -43,7 +44,7 @@ func (c *Coordinator) reserveIfNeeded(l *lease.Lease) {
 func (c *Coordinator) reserve(l *lease.Lease, req driver.RenewRequest) {
 	defer c.schedule.Busy.Add(-1)
 	sent := lease.Now()
-	ctx, cancel := context.WithDeadline(transport.RenewalContext, sent.Time.Add(req.TTL))
+	ctx, cancel := context.WithDeadline(observe.RenewalContext, sent.Time.Add(req.TTL))
 	defer cancel()
 	c.store.Renew(ctx, []driver.RenewRequest{req}, func(_ int, reply driver.RenewReply, err error) {
 		c.panics.Record(l.Logger(), l.Terms.Name, err)
@@ -67,7 +68,7 @@ func (c *Coordinator) discard(g *lease.Grant) {
 	}
 	go func() {
 		defer c.schedule.Busy.Add(-1)
-		ctx, cancel := context.WithTimeout(transport.CleanupContext, transport.Timeout)
+		ctx, cancel := context.WithTimeout(observe.CleanupContext, sched.Timeout)
 		defer cancel()
 		began, reply, final := time.Now(), driver.ReleaseReply{Listeners: -1}, false
 		defer func() { // also if a hook calls Goexit

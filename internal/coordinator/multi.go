@@ -8,7 +8,7 @@ import (
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
-	"github.com/lock/lock/internal/transport"
+	"github.com/lock/lock/internal/sched"
 )
 
 // pendingAcquire is a failed try of AcquireFree that Acquire can resume. Until
@@ -48,7 +48,7 @@ func (c *Coordinator) AcquireFree(
 			done(i, q.hold(l), nil)
 			return
 		}
-		if transport.Expired(waiting) { // the socket may time out just before the context
+		if sched.Expired(waiting) { // the socket may time out just before the context
 			<-waiting.Done()
 		}
 		reqs[i].pending = &pendingAcquire{headState: headState{attempt: unfinished}, waiting: waiting}

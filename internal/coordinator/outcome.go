@@ -9,8 +9,8 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/lease"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
-	"github.com/lock/lock/internal/transport"
 )
 
 // An outcome is what a try, or a grant message, means for the token.
@@ -83,7 +83,7 @@ func decode(
 
 // setError sets err and the fields that describe it.
 func (r *result) setError(ctx context.Context, p *Params, err error) {
-	_, panicked := transport.Panicked(err)
+	_, panicked := errwrap.Panicked(err)
 	r.err = err
 	r.held = errors.Is(err, driver.ErrHeld)
 	r.unknown = errors.Is(err, driver.ErrUnknown)
@@ -92,7 +92,7 @@ func (r *result) setError(ctx context.Context, p *Params, err error) {
 		r.grace, _ = errors.AsType[*driver.GracePeriodError](err)
 	}
 	// A socket can time out just before the context does.
-	timedOut := transport.Expired(ctx) && errors.Is(err, context.DeadlineExceeded)
+	timedOut := sched.Expired(ctx) && errors.Is(err, context.DeadlineExceeded)
 	r.cutOff = timedOut || errors.Is(err, ctx.Err())
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
-	"github.com/lock/lock/internal/transport"
+	"github.com/lock/lock/internal/sched"
 )
 
 // Request holds the parameters of one acquisition.
@@ -51,8 +51,8 @@ type Params struct {
 // lock by cutting off the only command.
 func (p *Params) firstTryContext(waiting context.Context) (context.Context, context.CancelFunc) {
 	if p.Caller != nil {
-		if end, _ := waiting.Deadline(); time.Until(end) < transport.Timeout {
-			return context.WithTimeout(p.Caller, transport.Timeout)
+		if end, _ := waiting.Deadline(); time.Until(end) < sched.Timeout {
+			return context.WithTimeout(p.Caller, sched.Timeout)
 		}
 	}
 	return waiting, func() {}

@@ -10,7 +10,6 @@ import (
 	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/sched"
-	"github.com/lock/lock/internal/transport"
 )
 
 // RetryBudget is how long Release, Extend and RaiseFence retry against a
@@ -36,7 +35,7 @@ func Retry(ctx context.Context, step func(unanswered int) error) error {
 		} else if unknown != nil { // this call had no effect, but an earlier one may have
 			err = fmt.Errorf("%w; earlier error: %w", err, unknown)
 		}
-		_, panicked := transport.Panicked(err)
+		_, panicked := errwrap.Panicked(err)
 		late := again && !time.Now().Before(end)
 		if panicked || driver.IsPermanent(err) || late || !sched.Sleep(ctx, backoff.Next(0)) {
 			return errwrap.WithContext(ctx, err)

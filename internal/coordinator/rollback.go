@@ -8,7 +8,6 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/sched"
-	"github.com/lock/lock/internal/transport"
 )
 
 // rollBack removes t's wait queue entry, and any key that it may hold, in the
@@ -55,7 +54,7 @@ func (c *Coordinator) startRollback(req driver.ReleaseRequest, t token, observer
 		}
 	}
 	step := func(ctx context.Context) sched.Progress {
-		settled := transport.Executed(t.doubt) // nothing can follow this delete
+		settled := t.doubt != nil && t.doubt.Executed() // nothing can follow this delete
 		var reply driver.ReleaseReply
 		reply, err = c.store.Release(ctx, req)
 		req.Unanswered = driver.Unanswered(req.Unanswered, err)

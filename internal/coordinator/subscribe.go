@@ -10,7 +10,7 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
-	"github.com/lock/lock/internal/transport"
+	"github.com/lock/lock/internal/refusal"
 )
 
 const (
@@ -109,7 +109,7 @@ func (a *attempt) subscribe(ctx context.Context) bool {
 			s.backOff(ctx)
 			return false
 		}
-		ttl := transport.RefusalRemaining(queueErr)
+		ttl := refusal.Remaining(queueErr)
 		a.noQueue.Add(a.params.Key.Lock, queueErr, ttl)
 		s.requeueAt = time.Now().Add(ttl)
 	}

@@ -2,9 +2,11 @@ package coordinator
 
 import (
 	"cmp"
+	"errors"
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/lease"
 )
 
@@ -25,7 +27,7 @@ type token struct {
 	state   tokenState
 	value   string
 	inDoubt lease.InDoubt
-	doubt   error // of the only send in doubt, or nil
+	doubt   errwrap.CommandError // of the only send in doubt, or nil
 
 	// entry is the wait queue entry. It never changes once set, so a token is
 	// queued only once. Otherwise a late message about an expired grant could
@@ -77,8 +79,9 @@ func (t token) afterFailure(r *result) token {
 		t.state = stateQueued
 	}
 	if r.unknown {
-		if t.doubt = nil; t.inDoubt.Sends == 0 {
-			t.doubt = r.err
+		t.doubt = nil
+		if t.inDoubt.Sends == 0 {
+			t.doubt, _ = errors.AsType[errwrap.CommandError](r.err)
 		}
 		t.inDoubt.Add(r.received)
 	}

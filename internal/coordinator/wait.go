@@ -8,7 +8,7 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
-	"github.com/lock/lock/internal/transport"
+	"github.com/lock/lock/internal/refusal"
 )
 
 // logFailuresAfter is how long tries must fail before a warning is logged.
@@ -121,7 +121,7 @@ func (a *attempt) prepareRetry(ctx context.Context) time.Duration {
 		return a.backoff.Queued(r.Ahead, r.Remaining)
 	case a.sub.toGrants: // the store did not queue the token
 		if r.Deaf { // an entry would be of no use
-			a.sub.requeueAt = time.Now().Add(transport.LongRefusal)
+			a.sub.requeueAt = time.Now().Add(refusal.Long)
 		}
 	case a.sub.stop != nil && !a.sub.requeueDue():
 		return a.backoff.Subscribed(r.Remaining)

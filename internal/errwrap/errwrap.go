@@ -123,3 +123,18 @@ func WithContext(ctx context.Context, err error) error {
 	}
 	return fmt.Errorf("%w: %w", err, Context(ctx))
 }
+
+// CommandError is the error of a command that was passed to a Redis client.
+type CommandError interface {
+	error
+	HookPanic() any // the value of a hook's panic, or nil
+	Executed() bool // a late reply has arrived since, so the command cannot run any later
+}
+
+// Panicked returns the panic value if err resulted from a panic in a hook.
+func Panicked(err error) (value any, ok bool) {
+	if e, found := errors.AsType[CommandError](err); found {
+		value = e.HookPanic()
+	}
+	return value, value != nil
+}

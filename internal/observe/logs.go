@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lock/lock/internal/transport"
+	"github.com/lock/lock/internal/errwrap"
 )
 
 var handlerPanicked sync.Once // limits the report to one per process
@@ -63,7 +63,7 @@ type PanicLog struct{ throttle Throttle }
 
 // Record logs err if it is a hook's panic in a command for the named lock.
 func (p *PanicLog) Record(logger *slog.Logger, name string, err error) {
-	value, panicked := transport.Panicked(err)
+	value, panicked := errwrap.Panicked(err)
 	if !panicked {
 		return
 	}

@@ -1,7 +1,7 @@
 // Package observe calls the application's observer and logger, which may be
 // slow, hang, panic or acquire a lock themselves. A [Dispatcher] delivers
 // events in the background, [Warn] logs, and a [Throttle] limits repeated
-// warnings.
+// warnings. [PurposeOf] tells a client hook why a command was sent.
 package observe
 
 import (

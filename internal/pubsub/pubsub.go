@@ -23,8 +23,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/lock/lock/internal/refusal"
 	"github.com/lock/lock/internal/sched"
-	"github.com/lock/lock/internal/transport"
 )
 
 const (
@@ -43,8 +43,8 @@ type Hub struct {
 	subscribers map[node]*subscriber
 	channels    map[string]*channel
 
-	classic transport.RefusalCache[node]   // servers that refuse sharded pub/sub
-	denied  transport.RefusalCache[string] // channels that cannot be subscribed to
+	classic refusal.Cache[node]   // servers that refuse sharded pub/sub
+	denied  refusal.Cache[string] // channels that cannot be subscribed to
 
 	closing       sched.Counter // goroutines of closed subscribers
 	grantChannels atomic.Int64  // channels with forGrants set
@@ -170,7 +170,7 @@ func (h *Hub) UseClassic(name string) {
 	if ch == nil {
 		return
 	}
-	h.classic.Add(ch.subscriber.node, errors.ErrUnsupported, transport.LongRefusal)
+	h.classic.Add(ch.subscriber.node, errors.ErrUnsupported, refusal.Long)
 	if c := ch.subscriber.conn; c != nil && c.dialed && (c.sharded || time.Since(c.opened) >= minAge) {
 		go c.pubsub.Close()
 	}

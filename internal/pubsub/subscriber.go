@@ -11,6 +11,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/lock/lock/internal/observe"
+	"github.com/lock/lock/internal/refusal"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -57,7 +59,7 @@ const (
 // hold a mutex meanwhile, which stops the clock in a synctest bubble. Reads and
 // writes still work, because they use only a context's deadline.
 var noDial = func() context.Context {
-	ctx, cancel := context.WithCancel(transport.SubscriptionContext)
+	ctx, cancel := context.WithCancel(observe.SubscriptionContext)
 	cancel()
 	return ctx
 }()
@@ -109,7 +111,7 @@ func (s *subscriber) open() *conn {
 		return nil
 	}
 	c := &conn{
-		pubsub:  s.node.Subscribe(transport.SubscriptionContext),
+		pubsub:  s.node.Subscribe(observe.SubscriptionContext),
 		opened:  time.Now(),
 		writing: true,
 	}
@@ -124,7 +126,7 @@ func (s *subscriber) open() *conn {
 // dial establishes the connection by sending its first commands. No other
 // goroutine uses c.pubsub until then.
 func (s *subscriber) dial(c *conn) error {
-	ctx, cancel := context.WithCancel(transport.SubscriptionContext)
+	ctx, cancel := context.WithCancel(observe.SubscriptionContext)
 	defer cancel()
 	stop := make(chan struct{})
 	defer close(stop)
@@ -175,7 +177,7 @@ func (s *subscriber) moveChannels() {
 	if !ok {
 		return
 	}
-	ctx, cancel := context.WithTimeout(transport.SubscriptionContext, maxBackoff)
+	ctx, cancel := context.WithTimeout(observe.SubscriptionContext, maxBackoff)
 	defer cancel()
 	cluster.ReloadState(ctx)
 	h.mu.Lock()
@@ -388,12 +390,12 @@ func (s *subscriber) handleErrorLocked(c *conn, err error) error {
 	switch {
 	case cmd.kind == unsubscribe: // the subscription ends with the connection
 	case c.sharded && !channelOnly:
-		s.hub.classic.Add(s.node, reply, transport.LongRefusal)
+		s.hub.classic.Add(s.node, reply, refusal.Long)
 		return errResubscribe
 	case acl || class == transport.Permanent:
-		s.denyLocked(c, cmd.name, reply, transport.LongRefusal)
+		s.denyLocked(c, cmd.name, reply, refusal.Long)
 	default:
-		s.denyLocked(c, cmd.name, reply, transport.ShortRefusal)
+		s.denyLocked(c, cmd.name, reply, refusal.Short)
 	}
 	return nil
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/errwrap"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/transport"
 )
@@ -169,7 +171,7 @@ func (s *Store) BreakIf(
 // balancer has closed an idle connection. send returns a driver error.
 func ResendOnce(ctx context.Context, send func(unanswered int) error) error {
 	err := send(0)
-	if _, panicked := transport.Panicked(err); panicked || !errors.Is(err, driver.ErrUnknown) || ctx.Err() != nil {
+	if _, panicked := errwrap.Panicked(err); panicked || !errors.Is(err, driver.ErrUnknown) || ctx.Err() != nil {
 		return err
 	}
 	again := send(1)
@@ -194,7 +196,7 @@ func (s *Store) Keys(ctx context.Context, pattern string) iter.Seq2[string, erro
 			var limit time.Duration
 			replaced := !s.ownsSlot(ctx, c)
 			if replaced { // probably dead, so do not wait for a connection
-				limit = transport.Timeout
+				limit = sched.Timeout
 			}
 			for cursor := uint64(0); ; {
 				var cmd *redis.ScanCmd

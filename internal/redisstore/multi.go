@@ -9,6 +9,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/refusal"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/transport"
 )
@@ -137,7 +139,7 @@ func (s *Store) releaseGroup(
 	ctx context.Context, rs []driver.ReleaseRequest, group []int,
 	done func(int, driver.ReleaseReply, error),
 ) error {
-	reply, _, err := s.client.Run(ctx, s.scripts.PassEach, 0, transport.Timeout,
+	reply, _, err := s.client.Run(ctx, s.scripts.PassEach, 0, sched.Timeout,
 		func(m *transport.Message, args []any) []any {
 			return appendGroupArgs(m, args, rs, group)
 		})
@@ -157,7 +159,7 @@ func (s *Store) releaseGroup(
 			// AcquireEach. Other refusals concern single keys, and Release
 			// finds out which.
 			if raw == int64(0) || transport.HasCode(err, "CROSSSLOT") {
-				s.noGroups.Add(struct{}{}, errSendSeparately, transport.LongRefusal)
+				s.noGroups.Add(struct{}{}, errSendSeparately, refusal.Long)
 			}
 			done(i, driver.ReleaseReply{}, errSendSeparately)
 			continue

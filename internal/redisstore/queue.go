@@ -11,6 +11,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/refusal"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/transport"
 )
@@ -71,12 +73,12 @@ func (s *Store) readEntered(
 		case r.Place != "":
 			got.PlaceLost = true
 		default:
-			s.noQueue.Add(r.Key.Lock, errQueueFull, transport.LongRefusal)
+			s.noQueue.Add(r.Key.Lock, errQueueFull, refusal.Long)
 		}
 		got.Kept = list[3] == holderMark
 		if list[3] != holderQueueAware && !got.Kept {
 			got.Deaf = true
-			s.unaware.Add(r.Key.Lock, unawareCause(list[3]), transport.LongRefusal)
+			s.unaware.Add(r.Key.Lock, unawareCause(list[3]), refusal.Long)
 		}
 		switch list[4] {
 		case int64(1): // the primary does not count our subscription
@@ -94,9 +96,9 @@ func (s *Store) readEntered(
 
 // bypassQueue remembers that the server refused a queue script for a key.
 func (s *Store) bypassQueue(key string, cause error) {
-	ttl := transport.ShortRefusal
+	ttl := refusal.Short
 	if driver.IsPermanent(cause) {
-		ttl = transport.LongRefusal
+		ttl = refusal.Long
 	}
 	s.noQueue.Add(key, cause, ttl)
 }
@@ -183,7 +185,7 @@ func (s *Store) Attend(
 	if ready {
 		return s.hub.Join(channel, onMessage)
 	}
-	ctx, cancel := context.WithTimeout(ctx, transport.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, sched.Timeout)
 	defer cancel()
 	return s.hub.SubscribeGrants(ctx, channel, onMessage)
 }

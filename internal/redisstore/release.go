@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/refusal"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -39,13 +41,13 @@ func (s *Store) release(ctx context.Context, r driver.ReleaseRequest) (driver.Re
 	if !useQueue || !transport.AllowsFallback(rawErr) {
 		return reply, err
 	}
-	refusal := err
+	cause := err
 	raw, rawErr = s.runRelease(ctx, &r, false)
 	reply, err = s.readReleased(r.Key.Lock, raw, rawErr)
 	if err == nil || errors.Is(err, driver.ErrLost) {
-		s.bypassQueue(r.Key.Lock, refusal)
-		if r.Place != "" && err != nil && !driver.IsPermanent(refusal) {
-			return reply, refusal // the entry remains, and could be granted a whole TTL
+		s.bypassQueue(r.Key.Lock, cause)
+		if r.Place != "" && err != nil && !driver.IsPermanent(cause) {
+			return reply, cause // the entry remains, and could be granted a whole TTL
 		}
 	}
 	return reply, err
@@ -87,7 +89,7 @@ func (s *Store) runRelease(
 		}
 		return args
 	}
-	reply, _, err := s.client.Run(ctx, script, r.Unanswered, cmp.Or(r.Limit, transport.Timeout), fill)
+	reply, _, err := s.client.Run(ctx, script, r.Unanswered, cmp.Or(r.Limit, sched.Timeout), fill)
 	if useQueue && addCounter(&r.Key, reply) {
 		return s.runRelease(ctx, r, useQueue)
 	}
@@ -123,7 +125,7 @@ func (s *Store) readReleased(key string, reply any, err error) (driver.ReleaseRe
 	r := driver.ReleaseReply{Listeners: -1}
 	if len(list) > 0 {
 		r.Mute = fmt.Errorf("%v", list[0])
-		s.noPublish.Add(key, r.Mute, transport.LongRefusal)
+		s.noPublish.Add(key, r.Mute, refusal.Long)
 	}
 	return r, nil
 }

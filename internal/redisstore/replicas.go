@@ -9,6 +9,7 @@ import (
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/errwrap"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -71,7 +72,7 @@ func (s *Store) requireReplicas(
 	if cmp.Or(failures...) == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, transport.Timeout) // for all rollbacks
+	ctx, cancel := context.WithTimeout(ctx, sched.Timeout) // for all rollbacks
 	defer cancel()
 	for i, failure := range failures {
 		if failure != nil {
@@ -124,7 +125,7 @@ func (s *Store) confirm(
 	if len(repeats) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, transport.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, sched.Timeout)
 	defer cancel()
 	sets, errs := s.sendRepeats(ctx, repeats, false)
 	if slices.ContainsFunc(errs, func(err error) bool { return transport.HasCode(err, "NOSCRIPT") }) {

@@ -23,6 +23,8 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/pubsub"
+	"github.com/lock/lock/internal/refusal"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -37,11 +39,11 @@ type Store struct {
 	byReplicas  sync.Map    // from int to *transport.Batcher: see waitingClient
 
 	// What was learned about each lock key.
-	noQueue   transport.RefusalCache[string] // the wait queue is refused or full
-	noPublish transport.RefusalCache[string] // publishing is refused: retries only fill the ACL log
-	unaware   transport.RefusalCache[string] // a holder ignored the queue: see unawareCause
+	noQueue   refusal.Cache[string] // the wait queue is refused or full
+	noPublish refusal.Cache[string] // publishing is refused: retries only fill the ACL log
+	unaware   refusal.Cache[string] // a holder ignored the queue: see unawareCause
 
-	noGroups transport.RefusalCache[struct{}] // Scripts.PassEach does not work here
+	noGroups refusal.Cache[struct{}] // Scripts.PassEach does not work here
 }
 
 var (
@@ -109,7 +111,7 @@ func Unexpected(reply any) error {
 func (s *Store) Listen(
 	ctx context.Context, key driver.Key, wake func(from string),
 ) (stop func(), err error) {
-	ctx, cancel := context.WithTimeout(ctx, transport.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, sched.Timeout)
 	defer cancel()
 	return s.hub.Subscribe(ctx, key.Lock, wake)
 }

@@ -7,7 +7,6 @@
 package sched
 
 import (
-	"context"
 	"math/rand/v2"
 	"time"
 )
@@ -77,15 +76,4 @@ func capAtExpiry(d, remaining time.Duration) time.Duration {
 		return min(d, remaining+time.Millisecond)
 	}
 	return d
-}
-
-// Sleep waits for d or until ctx ends, and reports whether ctx is still active.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

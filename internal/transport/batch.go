@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/observe"
 )
 
 // Batcher combines the commands of concurrent goroutines. At low concurrency
@@ -206,7 +208,7 @@ func (b *Batcher) nextBatch() (context.Context, *batch) {
 	}
 	b.recent++
 	b.dispatchLocked()
-	parent := batchContext // keeps other callers' commands out of one caller's trace
+	parent := observe.BatchContext // keeps other callers' commands out of one caller's trace
 	if len(bt.requests) == 1 {
 		parent = bt.requests[0].ctx
 	}

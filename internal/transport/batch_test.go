@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -141,7 +142,7 @@ func (c *batchEnv) losePipelines(t *testing.T) (wait func()) {
 			start := time.Now()
 			errs := c.each(t.Context(), 1, func(int) []any { return []any{"set", "lost", 1} })
 			require.Equal(t, transport.Unknown, transport.ClassOf(errs[0]))
-			require.LessOrEqual(t, time.Since(start), transport.Timeout)
+			require.LessOrEqual(t, time.Since(start), sched.Timeout)
 		})
 		synctest.Wait()
 	}
@@ -186,7 +187,7 @@ func TestBatchObeysContext(t *testing.T) {
 		start := time.Now()
 		stop()
 		held.Wait()
-		require.LessOrEqual(t, time.Since(start), transport.Timeout, "those that are sent by themselves are the last")
+		require.LessOrEqual(t, time.Since(start), sched.Timeout, "those that are sent by themselves are the last")
 		c.proxy.Heal()
 		time.Sleep(10 * time.Second) // whatever was sent has come by now
 		require.False(t, c.mini.Exists("late"))

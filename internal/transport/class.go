@@ -34,10 +34,10 @@ const (
 // Its class depends on the client's error and on whether the command was sent,
 // never on a context's cause.
 type Failure struct {
-	Class    Class
-	Panicked any // the value of a hook's panic, or nil
+	Class Class
 
 	err        error
+	panicked   any      // the value of a hook's panic, or nil
 	reply      string   // the server's error reply, or ""
 	unanswered bool     // see Unanswered
 	abandoned  *Message // the command, if a worker went on waiting for its reply
@@ -47,12 +47,11 @@ type Failure struct {
 // a whole time limit passed in silence. driver.Unanswered calls it.
 func (f *Failure) Unanswered() bool { return f.unanswered }
 
-// Executed reports whether the reply to the command that failed with err has
-// arrived since, so that the command cannot run any later.
-func Executed(err error) bool {
-	f := failureOf(err)
-	return f != nil && f.abandoned != nil && f.abandoned.executed.Load()
-}
+// HookPanic implements [errwrap.CommandError].
+func (f *Failure) HookPanic() any { return f.panicked }
+
+// Executed implements [errwrap.CommandError].
+func (f *Failure) Executed() bool { return f.abandoned != nil && f.abandoned.executed.Load() }
 
 // Error returns the client's error text, or why the caller stopped waiting.
 func (f *Failure) Error() string { return f.err.Error() }
@@ -74,11 +73,7 @@ func ClassOf(err error) Class {
 
 // failureOf returns the Failure in err, or nil.
 func failureOf(err error) *Failure {
-	if err == nil || err == redis.Nil {
-		return nil
-	}
-	var f *Failure // escapes to the heap, hence the early return
-	errors.As(err, &f)
+	f, _ := errors.AsType[*Failure](err)
 	return f
 }
 
@@ -248,8 +243,7 @@ func hasCode(text string, codes []string) bool {
 
 // replyText returns the server's error reply in err, or "".
 func replyText(err error) string {
-	var reply redis.Error
-	if errors.As(err, &reply) {
+	if reply, ok := errors.AsType[redis.Error](err); ok {
 		return reply.Error()
 	}
 	return ""
@@ -266,12 +260,4 @@ func isContextCause(ctx context.Context, err error) bool {
 		return cause.Error() != "" && strings.Contains(err.Error(), cause.Error())
 	}
 	return errors.Is(err, cause)
-}
-
-// Panicked returns the panic value if err resulted from a panic in a hook.
-func Panicked(err error) (value any, ok bool) {
-	if f := failureOf(err); f != nil && f.Panicked != nil {
-		return f.Panicked, true
-	}
-	return nil, false
 }

@@ -12,16 +12,12 @@ import (
 )
 
 const (
-	// Timeout is the default time limit of one command. It also bounds how late
-	// an inline command notices cancellation, which cannot interrupt a read.
-	Timeout = time.Second
-
-	// grace is how long a caller keeps waiting for a worker after its context
+	// lateReplyWait is how long a caller keeps waiting for a worker after its context
 	// has ended. A reply in that time settles the outcome and saves a cleanup.
-	grace = 20 * time.Millisecond
+	lateReplyWait = 20 * time.Millisecond
 
 	// setupLimit is how long a command waits for a handshake.
-	setupLimit = 6 * Timeout
+	setupLimit = 6 * sched.Timeout
 
 	// searchLimit is how long it waits in a queue that moves, or for a client with
 	// several addresses to try. By default go-redis needs 25 s to give up on one.
@@ -63,7 +59,7 @@ func New(rdb redis.UniversalClient) *Client {
 // server executed the command, and a [*Failure] otherwise.
 //
 // It waits for up to limit in all, and as long again for a probe. If limit is zero,
-// it waits for a connection while one may still come, and then for [Timeout].
+// it waits for a connection while one may still come, and then for [sched.Timeout].
 func (c *Client) Process(ctx context.Context, m *Message, limit time.Duration) (err error) {
 	b, pool := c.newBudget(ctx, limit), mainPool
 	defer func() { c.record(b, err) }()
@@ -131,7 +127,7 @@ func (c *Client) workerContext(ctx context.Context) (context.Context, context.Ca
 		return context.WithCancel(context.WithoutCancel(ctx))
 	}
 	// Only a deadline can close a half-open connection in good time.
-	return context.WithTimeout(context.WithoutCancel(ctx), max(c.primary.dialLimit, setupLimit)+Timeout)
+	return context.WithTimeout(context.WithoutCancel(ctx), max(c.primary.dialLimit, setupLimit)+sched.Timeout)
 }
 
 // send passes m to go-redis in the current goroutine.

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -78,7 +79,7 @@ func TestProcessInlineOrOnWorker(t *testing.T) { synctest.Test(t, processInlineO
 func processInlineOrOnWorker(t *testing.T) {
 	cancellable, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	near, cancel := context.WithTimeout(t.Context(), 2*transport.Timeout-time.Millisecond)
+	near, cancel := context.WithTimeout(t.Context(), 2*sched.Timeout-time.Millisecond)
 	defer cancel()
 	for _, c := range []struct {
 		inline, wrapped bool
@@ -121,8 +122,8 @@ func TestProcessTimesOut(t *testing.T) {
 			cancel()
 			require.Equal(t, transport.Unknown, transport.ClassOf(err))
 			require.NotErrorIs(t, err, context.Canceled)
-			require.LessOrEqual(t, time.Since(start), transport.Timeout, "no command takes longer")
-			require.Greater(t, time.Since(start), transport.Timeout*9/10)
+			require.LessOrEqual(t, time.Since(start), sched.Timeout, "no command takes longer")
+			require.Greater(t, time.Since(start), sched.Timeout*9/10)
 
 			p.Cut()
 			p.Heal()
@@ -209,7 +210,7 @@ func TestProcessTimesOutWithoutSocketDeadlines(t *testing.T) {
 		p.On(redistest.Any(), redistest.DelayReply(time.Minute))
 		start := time.Now()
 		require.Equal(t, transport.Unknown, transport.ClassOf(get(t.Context(), c)))
-		require.LessOrEqual(t, time.Since(start), transport.Timeout)
+		require.LessOrEqual(t, time.Since(start), sched.Timeout)
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		start = time.Now()
@@ -252,7 +253,7 @@ func TestPipelineRefreshesTopologyWhileWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := redistest.ProxyMini(t, redistest.Mini(t))
 		r := &fakeCluster{Client: p.Client(t)}
-		p.On(redistest.Any(), redistest.DelayReply(2*transport.Timeout))
+		p.On(redistest.Any(), redistest.DelayReply(2*sched.Timeout))
 		c, ctx := transport.New(r), t.Context()
 		var all sync.WaitGroup
 		for range 10 {

@@ -5,6 +5,8 @@ import (
 	"errors"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/sched"
 )
 
 var errConnClosed = errors.New("go-redis closed the connection, as it does after a failover")
@@ -23,10 +25,10 @@ func (c *Client) finish(ctx context.Context, res result, ms ...*Message) result 
 	if !errors.Is(res.err, redis.ErrClosed) {
 		return res
 	}
-	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	ctx, cancel := context.WithTimeout(ctx, sched.Timeout)
 	defer cancel()
 	probe := &Message{Cmder: redis.NewCmd(ctx, "pttl", ms[0].Key())}
-	if errors.Is(c.withTimeout(Timeout).Process(ctx, probe), redis.ErrClosed) {
+	if errors.Is(c.withTimeout(sched.Timeout).Process(ctx, probe), redis.ErrClosed) {
 		return res
 	}
 	for _, m := range ms {

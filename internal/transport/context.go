@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/lock/lock/internal/sched"
 )
 
 // inlineContext returns the context for an inline command. It has the caller's
@@ -14,7 +16,7 @@ import (
 // own.
 func (c *Client) inlineContext(b budget, m *Message) (context.Context, context.CancelFunc) {
 	ctx, limit := b.ctx, b.limit
-	if d, ok := ctx.Deadline(); limit != Timeout || ok && time.Until(d) < Timeout {
+	if d, ok := ctx.Deadline(); limit != sched.Timeout || ok && time.Until(d) < sched.Timeout {
 		return context.WithTimeout(ctx, limit)
 	}
 	shared := c.deadline.get()
@@ -42,13 +44,13 @@ func (v *mergedContext) Value(key any) any {
 
 // shareWindow is how long a shared context is handed out. A command loses at
 // most this much of its limit.
-const shareWindow = Timeout / 20
+const shareWindow = sched.Timeout / 20
 
 // shareAfter is the number of commands before sharing starts, so that a
 // short-lived Client leaves no timer behind.
 const shareAfter = 16
 
-// sharedDeadline hands out contexts that expire after about Timeout.
+// sharedDeadline hands out contexts that expire after about sched.Timeout.
 type sharedDeadline struct {
 	mu     sync.Mutex // guards the fields below
 	calls  int        // stops counting at shareAfter
@@ -68,7 +70,7 @@ func (s *sharedDeadline) get() context.Context {
 	now := time.Now()
 	if s.ctx == nil || !now.Before(s.until) {
 		// The previous context is still in use and expires by itself.
-		s.ctx, s.cancel = context.WithDeadline(context.Background(), now.Add(Timeout))
+		s.ctx, s.cancel = context.WithDeadline(context.Background(), now.Add(sched.Timeout))
 		s.until = now.Add(shareWindow)
 	}
 	return s.ctx

@@ -19,7 +19,7 @@ type Message struct {
 	ctx    mergedContext // storage for inlineContext, which saves an allocation
 	wait   *replicaWait  // see Client.WithReplicas
 
-	executed atomic.Bool // see Executed
+	executed atomic.Bool // see Failure.Executed
 }
 
 // Route selects the connection that a message is sent on.

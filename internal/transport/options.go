@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/sched"
 )
 
 // These interfaces match a go-redis client and any struct that embeds it by its
@@ -68,9 +70,9 @@ func settingsOf(rdb redis.UniversalClient) (s settings) {
 		switch {
 		case o.Addr == "FailoverClient": // go-redis's name for a Sentinel client
 		case o.TLSConfig != nil:
-			s.dialLimit = 3 * Timeout // TLS adds up to two round trips
+			s.dialLimit = 3 * sched.Timeout // TLS adds up to two round trips
 		default:
-			s.dialLimit = Timeout
+			s.dialLimit = sched.Timeout
 		}
 	case clusterClient:
 		o := c.Options()

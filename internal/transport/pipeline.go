@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/sched"
 )
 
 // maxParallel is the largest group of commands that sendParallel is used for.
@@ -15,7 +17,7 @@ const maxParallel = 64
 // ends. It returns for each message what Process would. Renewals use it: there
 // is no time limit, because a late reply still extends a lease.
 func (c *Client) Pipeline(ctx context.Context, ms []*Message) []error {
-	defer time.AfterFunc(Timeout, c.reloadSlots).Stop() // the resend may need a new primary
+	defer time.AfterFunc(sched.Timeout, c.reloadSlots).Stop() // the resend may need a new primary
 	sendCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	b := c.newBudget(ctx, noLimit)

@@ -9,15 +9,17 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/sched"
 )
 
 const (
 	// quick is the longest round trip, or pause, of commands that run inline. A
-	// handshake at that speed fits into Timeout.
-	quick = Timeout / 10
+	// handshake at that speed fits into sched.Timeout.
+	quick = sched.Timeout / 10
 
-	silenceLasts   = 5 * Timeout // how long a timeout counts if nothing follows it
-	reloadInterval = Timeout / 2 // between reloads of a cluster's slot map
+	silenceLasts   = 5 * sched.Timeout // how long a timeout counts if nothing follows it
+	reloadInterval = sched.Timeout / 2 // between reloads of a cluster's slot map
 )
 
 // primary is what recent commands have revealed about one server. It affects
@@ -78,7 +80,7 @@ func (c *Client) record(b budget, err error) {
 		p.answered, p.replied = b.start, now
 	case !b.overdue(p.replied): // others get replies, so an unsent command met no silence
 		f.unanswered = f.unanswered && f.Class == Unknown
-	case b.overdue(b.start) && !Expired(b.ctx):
+	case b.overdue(b.start) && !sched.Expired(b.ctx):
 		p.timedOut = now
 	}
 	p.mu.Unlock()
@@ -120,5 +122,5 @@ func (r *Resender) Again(c *Client, err error, limit time.Duration) bool {
 	if r.left--; r.left < 0 {
 		c.primary.readOnly = time.Now()
 	}
-	return time.Since(c.primary.readOnly) >= Timeout && time.Since(r.began) < cmp.Or(limit, noLimit)
+	return time.Since(c.primary.readOnly) >= sched.Timeout && time.Since(r.began) < cmp.Or(limit, noLimit)
 }

@@ -6,12 +6,14 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/sched"
 )
 
 // evictAfter is the timeout of one probe in a round. If half-open connections fill
 // the pool, it makes room and tries a new one. The others wait as long as a command
 // would, because a timeout closes the connection.
-const evictAfter = Timeout / 4
+const evictAfter = sched.Timeout / 4
 
 // poolKind selects one of the two connection pools of a go-redis client.
 type poolKind int
@@ -57,7 +59,7 @@ func (c *Client) Wait(ctx context.Context) error { return c.probes.Wait(ctx) }
 func (c *Client) probe(b budget, m *Message, pool poolKind) bool {
 	p, r := c.primary, &c.primary.rounds[pool]
 	p.mu.Lock()
-	if !r.open && time.Since(r.began) >= Timeout && b.ctx.Err() == nil {
+	if !r.open && time.Since(r.began) >= sched.Timeout && b.ctx.Err() == nil {
 		*r = round{b.start, true, make(chan struct{})}
 		c.probes.Add(1)
 		go c.WithReplicas(0).runRound(b.ctx, m.Key(), pool, r.over)
@@ -68,7 +70,7 @@ func (c *Client) probe(b budget, m *Message, pool poolKind) bool {
 	case <-over:
 		return true
 	case <-b.ctx.Done():
-	case <-time.After(min(b.limit, Timeout)):
+	case <-time.After(min(b.limit, sched.Timeout)):
 	}
 	return false
 }
@@ -79,7 +81,7 @@ func (c *Client) probe(b budget, m *Message, pool poolKind) bool {
 func (c *Client) runRound(ctx context.Context, key string, pool poolKind, over chan struct{}) {
 	ctx, cancel := c.workerContext(ctx)
 	defer cancel()
-	b, n, p := c.newBudget(ctx, Timeout), c.idleConns(pool)+1, c.primary
+	b, n, p := c.newBudget(ctx, sched.Timeout), c.idleConns(pool)+1, c.primary
 	forget := sync.OnceFunc(func() { c.probes.Add(-1) })
 	allowNext := sync.OnceFunc(func() {
 		p.mu.Lock()
@@ -90,7 +92,7 @@ func (c *Client) runRound(ctx context.Context, key string, pool poolKind, over c
 	defer allowNext()
 	replied := make(chan bool, n)
 	for i := range n {
-		limit := Timeout
+		limit := sched.Timeout
 		if n == 1 {
 			limit = searchLimit
 		} else if i == 0 && n > 2 {
@@ -99,7 +101,7 @@ func (c *Client) runRound(ctx context.Context, key string, pool poolKind, over c
 		go func() {
 			ok := false
 			defer func() { replied <- ok }() // also if a hook calls runtime.Goexit
-			ok = c.sendProbe(ctx, key, pool, limit) || limit == evictAfter && c.sendProbe(ctx, key, pool, Timeout-limit)
+			ok = c.sendProbe(ctx, key, pool, limit) || limit == evictAfter && c.sendProbe(ctx, key, pool, sched.Timeout-limit)
 		}()
 	}
 	for end := sync.OnceFunc(func() { close(over) }); n > 0 && time.Since(b.start) < searchLimit; {
@@ -109,7 +111,7 @@ func (c *Client) runRound(ctx context.Context, key string, pool poolKind, over c
 				allowNext()
 				end()
 			}
-		case <-time.After(2 * Timeout):
+		case <-time.After(2 * sched.Timeout):
 			if forget(); p.isBusy() {
 				allowNext()
 			}

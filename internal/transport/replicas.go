@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/sched"
 )
 
 // WithReplicas returns a Client that sends every command in a pipeline, and
@@ -57,7 +59,7 @@ func (c *Client) sendAndWait(ctx context.Context, ms []*Message, limit time.Dura
 	}
 
 	// WAIT must give up before the client does, or the outcome is unknown.
-	patience := Timeout
+	patience := sched.Timeout
 	if read := server.(singleClient).Options().ReadTimeout; read > 0 {
 		patience = min(patience, read)
 	}

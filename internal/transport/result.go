@@ -11,6 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/internal/errwrap"
+	"github.com/lock/lock/internal/sched"
 )
 
 // result is how a call into go-redis ended.
@@ -59,16 +60,16 @@ type budget struct {
 }
 
 func (c *Client) newBudget(ctx context.Context, limit time.Duration) budget {
-	return budget{client: c, ctx: ctx, start: time.Now(), limit: cmp.Or(limit, Timeout), patient: limit == 0}
+	return budget{client: c, ctx: ctx, start: time.Now(), limit: cmp.Or(limit, sched.Timeout), patient: limit == 0}
 }
 
 // overdue reports whether about a whole time limit has passed since t.
-func (b budget) overdue(t time.Time) bool { return time.Since(t) >= min(b.limit, Timeout)*9/10 }
+func (b budget) overdue(t time.Time) bool { return time.Since(t) >= min(b.limit, sched.Timeout)*9/10 }
 
 // await receives the result of m from done, unless b runs out first. If the
-// caller's context ends after m was written, the reply gets the grace period.
+// caller's context ends after m was written, it waits for lateReplyWait more.
 func await[T any](b budget, m *Message, done <-chan T) (res T, ok bool) {
-	if shared := b.client.deadline.get(); shared != nil && b.limit == Timeout { // saves a timer
+	if shared := b.client.deadline.get(); shared != nil && b.limit == sched.Timeout { // saves a timer
 		select {
 		case res = <-done:
 			return res, true
@@ -79,7 +80,7 @@ func await[T any](b budget, m *Message, done <-chan T) (res T, ok bool) {
 	timer, ended := time.NewTimer(b.limit-time.Since(b.start)), b.ctx.Done()
 	defer timer.Stop()
 	for {
-		wait := grace
+		wait := lateReplyWait
 		select {
 		case res = <-done:
 			return res, true
@@ -111,25 +112,18 @@ func (b budget) notSent() error {
 }
 
 func (b budget) notSentReason() error {
-	if Expired(b.ctx) {
+	if sched.Expired(b.ctx) {
 		return fmt.Errorf("not sent to Redis in time: %w", b.reason())
 	}
-	return fmt.Errorf("not sent to Redis within %v", max(b.limit, time.Since(b.start).Truncate(Timeout)))
+	return fmt.Errorf("not sent to Redis within %v", max(b.limit, time.Since(b.start).Truncate(sched.Timeout)))
 }
 
 // reason returns the error of the caller's context, or else a timeout error.
 func (b budget) reason() error {
-	if Expired(b.ctx) {
+	if sched.Expired(b.ctx) {
 		return cmp.Or(errwrap.Context(b.ctx), context.DeadlineExceeded)
 	}
 	return fmt.Errorf("no reply within %v", b.limit)
-}
-
-// Expired reports whether ctx has ended or passed its deadline. It reads the
-// clock because a socket deadline can fire just before the context's timer.
-func Expired(ctx context.Context) bool {
-	d, ok := ctx.Deadline()
-	return ctx.Err() != nil || ok && !time.Now().Before(d)
 }
 
 // commandError converts the result of sending m under sendCtx to nil, redis.Nil
@@ -152,7 +146,7 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 	if b.client.rotatingCredentials && hasCode(replyText(err), authCodes) {
 		class = Retryable
 	}
-	interrupted := Expired(sendCtx) || Expired(b.ctx) || b.overdue(b.start) && isContextError(err)
+	interrupted := sched.Expired(sendCtx) || sched.Expired(b.ctx) || b.overdue(b.start) && isContextError(err)
 	if interrupted && classifySent(err, alone) == Unknown && res.panicked == nil {
 		switch {
 		case !isContextError(err):
@@ -164,11 +158,11 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 		}
 	}
 	reply := replyText(err)
-	if !Expired(b.ctx) && isContextError(err) {
+	if !sched.Expired(b.ctx) && isContextError(err) {
 		err = errwrap.Background(err) // go-redis may return the error of another caller's dial
 	}
 	unanswered := reply == "" && (b.overdue(b.start) || class == Unknown && !interrupted)
-	return &Failure{Class: class, Panicked: res.panicked, err: err, reply: reply, unanswered: unanswered}
+	return &Failure{Class: class, panicked: res.panicked, err: err, reply: reply, unanswered: unanswered}
 }
 
 // pipelinedError is commandError for one command of a finished pipeline. The

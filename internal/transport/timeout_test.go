@@ -13,7 +13,9 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
+	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/internal/transport"
 )
@@ -63,11 +65,11 @@ func TestProcessLimitsBackgroundContext(t *testing.T) {
 		c := transport.New(rdb)
 		require.NoError(t, c.Process(context.Background(), ping(), 0))
 		p.Silence()
-		for limit, want := range map[time.Duration]time.Duration{0: transport.Timeout, time.Second / 2: time.Second / 2} {
+		for limit, want := range map[time.Duration]time.Duration{0: sched.Timeout, time.Second / 2: time.Second / 2} {
 			start := time.Now()
 			err := c.Process(context.Background(), ping(), limit)
 			require.Equal(t, transport.Unknown, transport.ClassOf(err))
-			require.InDelta(t, want, time.Since(start), float64(transport.Timeout/20))
+			require.InDelta(t, want, time.Since(start), float64(sched.Timeout/20))
 		}
 		require.False(t, rdb.Options().ContextTimeoutEnabled, "the caller's client is as it was")
 	})
@@ -184,7 +186,7 @@ func TestProcessWithStatefulHook(t *testing.T) {
 		}
 		require.Equal(t, 1, hook.inWrapper)
 		hook.panics = true
-		value, _ := transport.Panicked(c.Process(t.Context(), ping(), 0))
+		value, _ := errwrap.Panicked(c.Process(t.Context(), ping(), 0))
 		require.Equal(t, "rebuilt", value)
 	})
 }
@@ -192,11 +194,11 @@ func TestProcessWithStatefulHook(t *testing.T) {
 // No single read times out here, but together they exceed the limit.
 func TestProcessLimitCoversHandshake(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		w.Proxy.Latency(transport.Timeout * 9 / 10)
+		w.Proxy.Latency(sched.Timeout * 9 / 10)
 		c := transport.New(w.Client)
-		send := func() error { return c.Process(t.Context(), message(t.Context(), "get", "k"), transport.Timeout) }
+		send := func() error { return c.Process(t.Context(), message(t.Context(), "get", "k"), sched.Timeout) }
 		require.Equal(t, transport.Retryable, transport.ClassOf(send()))
-		require.LessOrEqual(t, w.Elapsed(), transport.Timeout)
+		require.LessOrEqual(t, w.Elapsed(), sched.Timeout)
 
 		time.Sleep(5 * time.Second)
 		require.ErrorIs(t, send(), redis.Nil)
@@ -212,10 +214,10 @@ func TestProcessInlineLimitCoversHandshake(t *testing.T) {
 		busy := w.Client.Conn() // takes the only connection
 		defer busy.Close()
 		require.NoError(t, busy.Ping(t.Context()).Err())
-		w.Proxy.Latency(transport.Timeout * 9 / 10)
-		err := c.Process(t.Context(), message(t.Context(), "get", "k"), transport.Timeout)
+		w.Proxy.Latency(sched.Timeout * 9 / 10)
+		err := c.Process(t.Context(), message(t.Context(), "get", "k"), sched.Timeout)
 		require.Equal(t, transport.Retryable, transport.ClassOf(err))
-		require.LessOrEqual(t, w.Elapsed(), transport.Timeout)
+		require.LessOrEqual(t, w.Elapsed(), sched.Timeout)
 	})
 }
 
@@ -225,7 +227,7 @@ func TestProcessDefaultLimitCountsFromWrite(t *testing.T) {
 		w.Proxy.On(redistest.Cmd("HELLO"), redistest.DelayReply(handshake))
 		w.Proxy.On(redistest.Cmd("GET"), redistest.SwallowReply())
 		require.Equal(t, transport.Unknown, transport.ClassOf(get(t.Context(), transport.New(w.Client))))
-		require.Equal(t, handshake+transport.Timeout, w.Elapsed())
+		require.Equal(t, handshake+sched.Timeout, w.Elapsed())
 	})
 }
 
@@ -237,14 +239,14 @@ func TestProcessDoesNotWaitForHandshakeOfSilentServer(t *testing.T) {
 		for range 10 {
 			start := time.Now()
 			require.NotEqual(t, transport.Done, transport.ClassOf(get(t.Context(), c)))
-			require.LessOrEqual(t, time.Since(start), transport.Timeout)
+			require.LessOrEqual(t, time.Since(start), sched.Timeout)
 		}
 		frozen.Off()
 		w.Proxy.Cut()
 		_ = w.Client.Ping(t.Context()) // discards the closed connections
 
 		time.Sleep(time.Hour)
-		w.Proxy.Latency(transport.Timeout * 9 / 10)
+		w.Proxy.Latency(sched.Timeout * 9 / 10)
 		require.ErrorIs(t, get(t.Context(), c), redis.Nil, "the silence is long past")
 	})
 }

@@ -1,4 +1,5 @@
-package transport
+// Package refusal remembers what a server has refused.
+package refusal
 
 import (
 	"errors"
@@ -9,65 +10,65 @@ import (
 
 // How long a refusal is remembered.
 const (
-	ShortRefusal = 2 * time.Second // it may clear by itself, like a slot migration
-	LongRefusal  = time.Minute     // it lasts until an operator changes the server
+	Short = 2 * time.Second // it may clear by itself, like a slot migration
+	Long  = time.Minute     // it lasts until an operator changes the server
 )
 
-// maxRefusals bounds memory where a server refuses every one of many keys.
-const maxRefusals = 1 << 14
+// maxEntries bounds memory where a server refuses every one of many keys.
+const maxEntries = 1 << 14
 
-// RefusalError is a remembered refusal. It matches its cause and
+// Error is a remembered refusal. It matches its cause and
 // errors.ErrUnsupported.
-type RefusalError struct {
+type Error struct {
 	Cause error
 	Until time.Time
 }
 
 // Error returns the text of the cause.
-func (e *RefusalError) Error() string { return e.Cause.Error() }
+func (e *Error) Error() string { return e.Cause.Error() }
 
 // Unwrap returns the cause and errors.ErrUnsupported.
-func (e *RefusalError) Unwrap() []error { return []error{e.Cause, errors.ErrUnsupported} }
+func (e *Error) Unwrap() []error { return []error{e.Cause, errors.ErrUnsupported} }
 
-// RefusalRemaining returns how much longer the refusal in err is remembered, or
-// LongRefusal if err does not come from a RefusalCache.
-func RefusalRemaining(err error) time.Duration {
-	if e, ok := errors.AsType[*RefusalError](err); ok {
+// Remaining returns how much longer the refusal in err is remembered, or
+// Long if err does not come from a Cache.
+func Remaining(err error) time.Duration {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return time.Until(e.Until)
 	}
-	return LongRefusal
+	return Long
 }
 
-// RefusalCache remembers what a server has refused, per key and for a limited
+// Cache remembers what a server has refused, per key and for a limited
 // time. Callers use a fallback while an entry lasts, and then ask the server
 // again. An entry only saves round trips: safety must not depend on it.
 //
 // All operations take constant time, and a lookup in an empty cache takes no
 // lock. The zero value is ready for concurrent use.
-type RefusalCache[K comparable] struct {
+type Cache[K comparable] struct {
 	used atomic.Bool // entries is not nil
 
 	mu      sync.Mutex // guards the fields below
-	entries map[K]*RefusalError
+	entries map[K]*Error
 	last    time.Time // when the last entry expires
 }
 
-// Add remembers cause for ttl, and returns it as a *RefusalError. A full cache
+// Add remembers cause for ttl, and returns it as a *Error. A full cache
 // evicts an arbitrary entry.
-func (c *RefusalCache[K]) Add(key K, cause error, ttl time.Duration) error {
+func (c *Cache[K]) Add(key K, cause error, ttl time.Duration) error {
 	now := time.Now()
-	e := &RefusalError{Cause: cause, Until: now.Add(ttl)}
+	e := &Error{Cause: cause, Until: now.Add(ttl)}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.entries == nil {
-		c.entries = map[K]*RefusalError{}
+		c.entries = map[K]*Error{}
 		c.used.Store(true)
 	}
 	// Checking a few random entries per insertion keeps expired ones a
 	// minority.
 	samples := 4
 	for k, old := range c.entries {
-		if !now.Before(old.Until) || len(c.entries) >= maxRefusals {
+		if !now.Before(old.Until) || len(c.entries) >= maxEntries {
 			delete(c.entries, k)
 		}
 		if samples--; samples == 0 {
@@ -81,8 +82,8 @@ func (c *RefusalCache[K]) Add(key K, cause error, ttl time.Duration) error {
 	return e
 }
 
-// Get returns the *RefusalError that is remembered for key, or nil.
-func (c *RefusalCache[K]) Get(key K) error {
+// Get returns the *Error that is remembered for key, or nil.
+func (c *Cache[K]) Get(key K) error {
 	if !c.used.Load() {
 		return nil
 	}
@@ -100,10 +101,10 @@ func (c *RefusalCache[K]) Get(key K) error {
 }
 
 // Has reports whether a refusal is remembered for key.
-func (c *RefusalCache[K]) Has(key K) bool { return c.Get(key) != nil }
+func (c *Cache[K]) Has(key K) bool { return c.Get(key) != nil }
 
 // Delete forgets the refusal for key.
-func (c *RefusalCache[K]) Delete(key K) {
+func (c *Cache[K]) Delete(key K) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.entries, key)

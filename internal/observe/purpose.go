@@ -1,4 +1,4 @@
-package transport
+package observe
 
 import "context"
 
@@ -11,7 +11,7 @@ var (
 	RenewalContext      = withPurpose("renewal")      // lease renewals
 	CleanupContext      = withPurpose("clean-up")     // removal of what failed commands may leave
 	SubscriptionContext = withPurpose("subscription") // pub/sub connections
-	batchContext        = withPurpose("batch")        // pipelines that several callers share
+	BatchContext        = withPurpose("batch")        // pipelines that several callers share
 )
 
 func withPurpose(purpose string) context.Context {

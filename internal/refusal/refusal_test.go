@@ -1,4 +1,4 @@
-package transport
+package refusal
 
 import (
 	"errors"
@@ -12,18 +12,18 @@ import (
 
 func TestRefusalCacheExpiresEachKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var c RefusalCache[string]
-		c.Add("long", io.EOF, LongRefusal)
-		c.Add("short", io.EOF, ShortRefusal)
+		var c Cache[string]
+		c.Add("long", io.EOF, Long)
+		c.Add("short", io.EOF, Short)
 		require.ErrorIs(t, c.Get("short"), io.EOF)
 		require.ErrorIs(t, c.Get("short"), errors.ErrUnsupported)
 		require.NoError(t, c.Get("other"))
 
-		time.Sleep(ShortRefusal)
+		time.Sleep(Short)
 		require.NoError(t, c.Get("short"))
-		require.Equal(t, LongRefusal-ShortRefusal, RefusalRemaining(c.Get("long")))
+		require.Equal(t, Long-Short, Remaining(c.Get("long")))
 
-		time.Sleep(LongRefusal - ShortRefusal)
+		time.Sleep(Long - Short)
 		require.NoError(t, c.Get("long"))
 		require.Nil(t, c.entries)
 	})
@@ -31,15 +31,15 @@ func TestRefusalCacheExpiresEachKey(t *testing.T) {
 
 func TestRefusalCacheBoundsMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var c RefusalCache[int]
-		for i := range 2 * maxRefusals {
-			c.Add(i, io.EOF, ShortRefusal)
+		var c Cache[int]
+		for i := range 2 * maxEntries {
+			c.Add(i, io.EOF, Short)
 			require.True(t, c.Has(i))
 		}
-		require.Equal(t, maxRefusals, len(c.entries))
-		for i := range maxRefusals {
-			time.Sleep(ShortRefusal)
-			c.Add(i, io.EOF, ShortRefusal)
+		require.Equal(t, maxEntries, len(c.entries))
+		for i := range maxEntries {
+			time.Sleep(Short)
+			c.Add(i, io.EOF, Short)
 		}
 		require.Equal(t, 1, len(c.entries))
 	})
