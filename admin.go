@@ -19,7 +19,8 @@ type Info = driver.Info
 
 // Inspect returns who holds a lock, for how long, and who is waiting. A free
 // lock is not an error. The result is for operators: it may already be stale,
-// so do not use it to decide whether to proceed. The error is an [*Error].
+// so do not use it to decide whether to proceed. Waiters are processes, not the
+// goroutines that wait within the holder's Locker. The error is an [*Error].
 func (l *Locker) Inspect(ctx context.Context, name string) (Info, error) {
 	in, err := l.inspector()
 	if err == nil {
@@ -118,11 +119,8 @@ const inspectBatchSize = 64
 // scanPattern returns the SCAN pattern for keys that consist of the literal
 // prefix and a match of names. An empty names matches everything.
 func scanPattern(prefix, names string) string {
-	if names == "" {
-		names = "*"
-	}
-	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`).
-		Replace(prefix) + names
+	escape := strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`)
+	return escape.Replace(prefix) + cmp.Or(names, "*")
 }
 
 // inspectAll yields each held or kept lock that matches pattern, and stops
@@ -144,7 +142,8 @@ func inspectAll(
 				continue
 			}
 			seen[hash] = struct{}{}
-			if batch = append(batch, keysOf(lock)); len(batch) == inspectBatchSize {
+			batch = append(batch, keysOf(lock))
+			if len(batch) == inspectBatchSize {
 				if !inspectBatch(ctx, in, batch, yield) {
 					return
 				}

@@ -84,6 +84,8 @@ func (o *options) newDurability() *driver.Durability {
 func (c *core) checkDurability(key *driver.Key) error {
 	store, ok := c.store.(driver.Durable)
 	switch {
+	case key.Durability == nil:
+		return nil
 	case !ok:
 		return fmt.Errorf("%w: this Store supports neither WithGracePeriod nor WithReplicas",
 			errors.ErrUnsupported)

@@ -120,8 +120,7 @@ func opError(op, name string, err error) error {
 // acquireError wraps the error of an acquisition and adds the holder, if known.
 func acquireError(name string, err error) *Error {
 	e := &Error{Op: "acquire", Name: name, Err: err}
-	var held *schema.HeldError
-	if errors.As(err, &held) {
+	if held, ok := errors.AsType[*schema.HeldError](err); ok {
 		e.Holder = &held.Holder
 	}
 	return e
@@ -174,7 +173,7 @@ var errUnconfirmed = fmt.Errorf(
 
 // wrapLoss reports a loss detected during release as an error from Do.
 func (lk *Lock) wrapLoss(loss error) error {
-	if e := (*Error)(nil); errors.As(loss, &e) {
+	if e, ok := errors.AsType[*Error](loss); ok {
 		loss = e.Err
 	}
 	return &Error{Op: "do", Name: lk.Name(), Err: loss}

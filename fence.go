@@ -45,10 +45,7 @@ type Fence int64
 // safe. It matches [ErrNoFence] if atLeast is not positive, and
 // [errors.ErrUnsupported] if the Store cannot raise fences.
 func (l *Locker) RaiseFence(ctx context.Context, name string, atLeast Fence) error {
-	if err := l.raiseFence(ctx, name, atLeast); err != nil {
-		return &Error{Op: "raise fence", Name: name, Err: err}
-	}
-	return nil
+	return opError("raise fence", name, l.raiseFence(ctx, name, atLeast))
 }
 
 // maxRaise leaves half of the counter's range for later grants.
@@ -69,7 +66,7 @@ func (l *Locker) raiseFence(ctx context.Context, name string, atLeast Fence) err
 		return errwrap.Context(ctx)
 	}
 	key := l.allKeys(name)
-	err := coordinator.Retry(ctx, func(unanswered int) error {
+	return coordinator.Retry(ctx, func(unanswered int) error {
 		return raiser.RaiseFence(ctx, driver.RaiseRequest{
 			Key:        key,
 			TTL:        l.opts.ttl,
@@ -77,8 +74,6 @@ func (l *Locker) raiseFence(ctx context.Context, name string, atLeast Fence) err
 			Unanswered: unanswered,
 		})
 	})
-	repanic(err)
-	return err
 }
 
 // Set atomically writes value to a Redis key unless a higher fence has already

@@ -12,7 +12,12 @@ import (
 func (l *Locker) Key(name string) string { return l.key(name).Lock }
 
 // prefix returns the prefix of all keys, unless WithKey is used.
-func (l *Locker) prefix() string { return l.opts.prefix + l.core.namespace }
+func (l *Locker) prefix() string {
+	if l.core.permits > 0 {
+		return l.opts.prefix + "semaphore:"
+	}
+	return l.opts.prefix
+}
 
 // checkedKey is key, with an error for a name that can't be locked.
 func (l *Locker) checkedKey(name string) (k driver.Key, err error) {
@@ -60,7 +65,7 @@ func (l *Locker) allKeys(name string) (k driver.Key) {
 		k.Queue, k.Fence = schema.DerivedKeys(k.Lock)
 		// Separate queues keep a lock's release from granting the key to a
 		// semaphore's waiter, and vice versa.
-		if l.core.namespace != "" {
+		if l.core.permits > 0 {
 			k.Queue = schema.SemaphoreQueueKey(k.Queue)
 		}
 		return k

@@ -33,7 +33,7 @@ type core struct {
 	coordinator *coordinator.Coordinator
 	events      sched.Counter // not yet delivered to an observer
 	hasQueue    bool          // the store has wait queues
-	namespace   string        // follows the key prefix: "semaphore:", or empty for locks
+	permits     int           // see lease.Terms
 }
 
 // New returns a Locker on one Redis: a single server, a Sentinel-managed
@@ -58,7 +58,7 @@ func New(rdb redis.UniversalClient, opts ...Option) *Locker {
 // share their keys. It panics if s is nil or not comparable, or if an option is
 // invalid.
 func NewWithStore(s Store, opts ...Option) *Locker {
-	if v := reflect.ValueOf(s); s == nil || v.Kind() == reflect.Pointer && v.IsNil() {
+	if v := reflect.ValueOf(s); s == nil || (v.Kind() == reflect.Pointer && v.IsNil()) {
 		panic("lock: nil Store")
 	}
 	if !reflect.ValueOf(s).Comparable() {
@@ -72,8 +72,8 @@ func NewWithStore(s Store, opts ...Option) *Locker {
 	}
 	w.onLost = c.coordinator.LeaseLost
 	_, c.hasQueue = s.(driver.Queuer)
-	if _, ok := s.(driver.Semaphore); ok {
-		c.namespace = "semaphore:"
+	if semaphore, ok := s.(driver.Semaphore); ok {
+		c.permits = max(semaphore.Places(), 1)
 	}
 	l := &Locker{core: c, opts: options{wantTTL: defaultTTL, handoffs: defaultHandoffs}}
 	l = l.With(opts...)
@@ -98,6 +98,9 @@ func (l *Locker) With(opts ...Option) *Locker {
 	}
 	if err := v.opts.check(); err != nil {
 		panic("lock: " + err.Error())
+	}
+	if v.core.permits > 0 {
+		v.opts.handoffs = 0 // each holder needs its own permit
 	}
 	v.opts.durability = v.opts.newDurability()
 	v.opts.ttl = leaseTTL(v.opts.wantTTL.Truncate(time.Millisecond), v.opts.durability)
@@ -178,36 +181,28 @@ func (l *Locker) newRequest(ctx context.Context, name string) (req coordinator.R
 		return req, errwrap.Context(ctx)
 	case reentrant:
 		return req, ErrReentrant
-	case l.opts.exclusive && l.core.permits() > 1:
+	case l.opts.exclusive && l.core.permits > 1:
 		return req, errNotExclusive
 	}
-	if key.Durability = l.opts.durability; key.Durability != nil {
-		if err := l.core.checkDurability(&key); err != nil {
-			return req, err
-		}
+	key.Durability = l.opts.durability
+	if err := l.core.checkDurability(&key); err != nil {
+		return req, err
 	}
 	if l.opts.fence == driver.FenceOff {
 		key.Fence = ""
 	} else if key.Fence == "" {
 		key.Fence = schema.FenceKey(l.prefix(), name)
 	}
-	req.Name, req.Key, req.Logger, req.Once = name, key, l.opts.logger, l.opts.once
-	req.From = l.opts.resumeToken
-	req.Terms = lease.Terms{
-		Name:     name,
-		TTL:      l.opts.ttl,
-		Handoffs: int32(l.opts.handoffs),
-		Fence:    l.opts.fence,
-		Owner:    l.opts.owner,
-		Grace:    l.opts.grace,
-		Replicas: l.opts.replicas,
+	o := &l.opts
+	req = coordinator.Request{
+		Key: key, Once: o.once, Exclusive: o.exclusive, From: o.resumeToken, MaxWait: o.maxWait,
+		Hold: lease.HoldOptions{Max: o.maxHold, Min: o.minHold, Logger: o.logger},
+		Terms: lease.Terms{
+			Name: name, TTL: o.ttl, Handoffs: int32(o.handoffs), Fence: o.fence, Owner: o.owner,
+			Permits: l.core.permits,
+		},
 	}
-	if l.core.namespace != "" {
-		req.Terms.Handoffs = 0 // each semaphore holder needs its own permit
-		req.Exclusive = l.opts.exclusive
-	}
-	req.Hold = lease.HoldOptions{Max: l.opts.maxHold, Min: l.opts.minHold, Logger: l.opts.logger}
-	if req.MaxWait = l.opts.maxWait; req.MaxWait > 0 {
+	if req.MaxWait > 0 {
 		req.Caller = ctx
 	}
 	return req, nil
@@ -216,9 +211,10 @@ func (l *Locker) newRequest(ctx context.Context, name string) (req coordinator.R
 // awaitGrant passes req to the coordinator and emits the observer's events. It
 // waits unless req.Try is set.
 func (l *Locker) awaitGrant(ctx context.Context, req coordinator.Request) (*lease.Grant, error) {
-	events := l.newEmitter(req.Name)
+	events := l.newEmitter(req.Terms.Name)
 	if events != nil {
-		req.OnWait, req.Observer, req.Hold.Observer = func() { events.waiting(ctx) }, events, events
+		req.OnWait = func() { events.waiting(ctx) }
+		req.Hold.Observer = events
 	}
 	g, err := l.core.coordinator.Acquire(ctx, req)
 	if events != nil {
@@ -226,7 +222,7 @@ func (l *Locker) awaitGrant(ctx context.Context, req coordinator.Request) (*leas
 	}
 	if err != nil {
 		repanic(err)
-		return nil, acquireError(req.Name, err)
+		return nil, acquireError(req.Terms.Name, err)
 	}
 	return g, nil
 }
@@ -456,12 +452,4 @@ func (l *Locker) Wait(ctx context.Context) error {
 			return l.core.events.Wait(ctx)
 		}
 	}
-}
-
-// permits returns how many holders a name may have at a time.
-func (c *core) permits() int {
-	if s, ok := c.store.(driver.Semaphore); ok {
-		return s.Places()
-	}
-	return 1
 }

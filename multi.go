@@ -33,7 +33,8 @@ func (l *Locker) DoAll(ctx context.Context, names []string, fn func(ctx context.
 		}
 		losses := all.release(ctx)
 		for i, lk := range all {
-			if losses[i] = lk.doResult(overran[i], losses[i], nil); lk.lossReportedBy(err) {
+			losses[i] = lk.doResult(overran[i], losses[i], nil)
+			if lk.lossReportedBy(err) {
 				losses[i] = nil
 			}
 		}
@@ -71,11 +72,12 @@ func (l *Locker) acquireAll(
 	}
 	reqs := make([]coordinator.Request, len(names))
 	for i, name := range names {
-		var err error
-		if reqs[i], err = l.newRequest(ctx, name); err != nil {
+		req, err := l.newRequest(ctx, name)
+		if err != nil {
 			return nil, &Error{Op: "acquire", Name: name, Err: err}
 		}
-		reqs[i].Hold.Max, reqs[i].Hold.Min = 0, 0 // applied once all are held
+		req.Hold.Max, req.Hold.Min = 0, 0 // applied once all are held
+		reqs[i] = req
 	}
 	slices.SortFunc(reqs, func(a, b coordinator.Request) int {
 		return strings.Compare(a.Key.Lock, b.Key.Lock)
@@ -83,6 +85,8 @@ func (l *Locker) acquireAll(
 	reqs = slices.CompactFunc(reqs, func(a, b coordinator.Request) bool {
 		return a.Key.Lock == b.Key.Lock
 	})
+	l.core.watchdog.Busy.Add(1)
+	defer l.core.watchdog.Busy.Add(-1)
 	defer func() {
 		for i := range reqs {
 			l.core.coordinator.Abandon(&reqs[i])
@@ -179,6 +183,8 @@ func (all Locks) release(ctx context.Context) []error {
 	if len(all) == 0 {
 		return errs
 	}
+	all[0].core.watchdog.Busy.Add(1)
+	defer all[0].core.watchdog.Busy.Add(-1)
 	budget, detached, cancel := releaseBudget(ctx, all...)
 	defer cancel()
 	entered := make([]bool, len(all)) // this call has entered the lock's gate
@@ -205,7 +211,8 @@ func (all Locks) release(ctx context.Context) []error {
 	for i, lk := range all {
 		// A lock of another Locker, or one whose release is in progress or
 		// final, goes through Lock.Release instead.
-		if entered[i] = lk.core == all[0].core && lk.gate.tryEnter(); entered[i] {
+		entered[i] = lk.core == all[0].core && lk.gate.tryEnter()
+		if entered[i] {
 			releasers = append(releasers, &lk.releaser)
 		}
 	}
@@ -219,16 +226,17 @@ func (l *Locker) acquireFree(
 ) {
 	errs := make([]error, len(reqs))
 	for i := range reqs {
-		reqs[i].Observer, reqs[i].Hold.Observer = nil, nil
-		if events := l.newEmitter(reqs[i].Name); events != nil {
-			reqs[i].Observer, reqs[i].Hold.Observer = events, events
+		reqs[i].Hold.Observer = nil
+		if events := l.newEmitter(reqs[i].Terms.Name); events != nil {
+			reqs[i].Hold.Observer = events
 		}
 	}
 	l.core.coordinator.AcquireFree(ctx, reqs, func(i int, g *lease.Grant, err error) {
-		if events, ok := reqs[i].Observer.(*emitter); ok {
+		if events, ok := reqs[i].Hold.Observer.(*emitter); ok {
 			events.acquireDone(ctx, g, err)
 		}
-		if errs[i] = err; err == nil {
+		errs[i] = err
+		if err == nil {
 			got(i, g)
 		}
 	})

@@ -34,7 +34,9 @@ func (l *Locker) Once(ctx context.Context, name string, keep time.Duration, fn f
 
 // TryOnce is like Once but does not wait. While another caller runs the job,
 // the error matches [ErrHeld] and not [ErrDone].
-func (l *Locker) TryOnce(ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error) error {
+func (l *Locker) TryOnce(
+	ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error,
+) error {
 	return l.once(ctx, name, keep, fn, true)
 }
 
@@ -44,14 +46,10 @@ func (l *Locker) once(
 	switch {
 	case fn == nil:
 		return &Error{Op: "once", Name: name, Err: errNoFunction}
-	case l.core.permits() > 1:
+	case l.core.permits > 1:
 		return &Error{Op: "once", Name: name, Err: errNotExclusive}
 	case keep < minTTL || keep > maxTTL:
-		return &Error{
-			Op:   "once",
-			Name: name,
-			Err:  fmt.Errorf("%v is not between %v and %v", keep, minTTL, maxTTL),
-		}
+		return &Error{Op: "once", Name: name, Err: fmt.Errorf("%v is not between %v and %v", keep, minTTL, maxTTL)}
 	}
 	v := &Locker{core: l.core, opts: l.opts}
 	v.opts.once, v.opts.exclusive, v.opts.minHold = true, true, 0

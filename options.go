@@ -156,7 +156,7 @@ func WithMaxHold(d time.Duration) Option {
 // WithMinHold keeps the name locked for at least d after the grant, even if it
 // is released earlier. A short job that is scheduled on many machines then runs
 // once per period, provided that d exceeds their clock skew. The default is
-// zero.
+// zero. A ticket from [Lock.Handover] does not carry d.
 //
 // A lost lock is not kept. If Redis is unreachable for longer than the TTL,
 // others can acquire the name before d has elapsed, and a warning is logged.
@@ -237,7 +237,7 @@ func WithFencing() Option {
 // WithClockFencing is like [WithFencing], but each fence is at least the
 // server's time in microseconds. Fences therefore keep increasing after Redis
 // loses its data, provided that the new server's clock is not behind the old
-// one's.
+// one's. Idle counters can be deleted: see docs/fencing.md.
 func WithClockFencing() Option {
 	return func(o *options) { o.fence = driver.FenceClock }
 }

@@ -23,9 +23,9 @@ import (
 //     leases that are due or nearly due.
 //  2. renew sends each batch through redisstore.Store.Renew, which runs
 //     lua/renew.lua in pipelines. Batches do not wait for each other.
-//  3. lease.Lease.Renewed applies each reply. Success moves the deadline to
-//     sent + TTL - lease.Drift(TTL), where sent is read before the command is
-//     written. So a late reply is safe to use while the lease is still valid.
+//  3. lease.Lease.Renewed applies each reply. Success moves the deadline, which
+//     counts from before the command was written. So a late reply is safe to
+//     use while the lease is still valid.
 //  4. At the deadline, or after a reply that reports a loss, the Alarms timer
 //     calls expire. The timer can be late under CPU starvation, which is why
 //     Lock.Valid reads the clock.
@@ -51,7 +51,8 @@ const (
 // lease is acquired.
 func newWatchdog(s driver.Store) *watchdog {
 	w := &watchdog{store: s}
-	w.Renewals = sched.NewTimerQueueWithSlack((*lease.Lease).RenewalSlack, w.renewAll)
+	w.Renewals = sched.NewTimerQueue(w.renewAll)
+	w.Renewals.Slack = (*lease.Lease).RenewalSlack
 	w.Alarms = sched.NewTimerQueue(w.expire)
 	return w
 }
@@ -67,8 +68,8 @@ func (w *watchdog) renewAll(leases []*lease.Lease) {
 		for n < len(leases) && n < maxRenewalBatch && leases[n].Terms.TTL == leases[0].Terms.TTL {
 			n++
 		}
-		w.Busy.Add(1)
-		go w.renew(leases[:n])
+		batch := leases[:n]
+		w.Busy.Go(func() { w.renew(batch) })
 		leases = leases[n:]
 	}
 }
@@ -76,7 +77,6 @@ func (w *watchdog) renewAll(leases []*lease.Lease) {
 // renew sends one renewal for each lease that still needs it, and applies the
 // replies as they arrive.
 func (w *watchdog) renew(leases []*lease.Lease) {
-	defer w.Busy.Add(-1)
 	sent, suspended := lease.Now(), lease.SuspendedAtMost()
 	var held []*lease.Lease
 	var reqs []driver.RenewRequest
@@ -98,10 +98,8 @@ func (w *watchdog) renew(leases []*lease.Lease) {
 		}
 		l.ReportRestored(&reply)
 		l.Renewed(sent.OrAt(reply.Sent), reqs[i].TTL, err)
-		if err != nil {
-			w.panics.Record(l.Logger(), l.Terms.Name, err)
-		} else if reply.Partial != nil {
-			w.panics.Record(l.Logger(), l.Terms.Name, reply.Partial)
+		if failure := cmp.Or(err, reply.Partial); failure != nil {
+			w.panics.Record(l.Logger(), l.Terms.Name, failure)
 		}
 	})
 }

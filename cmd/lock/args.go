@@ -70,9 +70,9 @@ func parseArgs(args []string) (cmd subcommand, o *options, err error) {
 	case err != nil || o.version:
 	case o.help && len(o.args) > 1: // as in "-h $UNSET run j cmd", where 0 would mean that cmd ran
 		err = usagef("-h and --help do not run a command; to select a server, use --url")
-	case o.help || cmd.name == "" || cmd.name == "completion" && len(o.args) == 0:
+	case o.help, cmd.name == "", cmd.name == "completion" && len(o.args) == 0:
 		o.help = true
-	case len(o.args) < cmd.minArgs || len(o.args) > cmd.maxArgs || cmd.minArgs > 0 && o.args[0] == "":
+	case len(o.args) < cmd.minArgs, len(o.args) > cmd.maxArgs, cmd.minArgs > 0 && o.args[0] == "":
 		err = usagef("usage: %s", cmd.synopsis())
 	}
 	return cmd, o, err

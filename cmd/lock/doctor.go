@@ -23,7 +23,8 @@ type finding struct {
 }
 
 func (f finding) print(asJSON bool) {
-	if f.What = redact(f.What); asJSON {
+	f.What = redact(f.What)
+	if asJSON {
 		_ = printJSON(f) // the exit status carries the result
 		return
 	}

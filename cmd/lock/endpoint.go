@@ -65,10 +65,10 @@ func parseURL(text string) (*url.URL, error) {
 		text = "redis://" + text
 	}
 	u, err := url.Parse(text)
-	if err != nil || u.Opaque != "" || !hostPattern.MatchString(u.Host) || bare && u.Port() == "" {
+	if err != nil || u.Opaque != "" || !hostPattern.MatchString(u.Host) || (bare && u.Port() == "") {
 		return nil, errURL
 	}
-	if strings.Contains(u.Fragment, "@") || strings.Contains(text, "#") && u.RawQuery != "" {
+	if strings.Contains(u.Fragment, "@") || (strings.Contains(text, "#") && u.RawQuery != "") {
 		return nil, errURL // the # may be part of a password
 	}
 	if u.Scheme != "unix" && strings.Contains(u.Path, "@") {

@@ -58,7 +58,8 @@ func newInspector(ctx context.Context, o *options, opts ...lock.Option) (*inspec
 		return nil, err
 	}
 	in := &inspector{opts: o, client: clients[0]}
-	if in.locks, err = o.newLocker(clients, 0, opts...); err == nil && len(clients) == 1 {
+	in.locks, err = o.newLocker(clients, 0, opts...)
+	if err == nil && len(clients) == 1 {
 		// Only acquiring needs the right number of permits.
 		in.semaphores, err = o.newLocker(clients, 1, opts...)
 	}
@@ -71,7 +72,8 @@ func (in *inspector) lookup(ctx context.Context, name string) ([]entry, error) {
 	plain := entry{Info: lock.Info{Name: name}}
 	var lockErr error
 	if !in.opts.semaphore {
-		if plain.Info, lockErr = in.locks.Inspect(ctx, name); lockErr != nil && !isDenied(lockErr) {
+		plain.Info, lockErr = in.locks.Inspect(ctx, name)
+		if lockErr != nil && !isDenied(lockErr) {
 			return nil, lockErr
 		}
 	}
@@ -116,7 +118,8 @@ func (in *inspector) semaphore(ctx context.Context, name string) (e entry, err e
 	if _, err := fmt.Sscan(state, &e.permits); err != nil {
 		return e, nil // some other hash
 	}
-	if e.Info, err = in.semaphores.Inspect(ctx, name); err == nil {
+	e.Info, err = in.semaphores.Inspect(ctx, name)
+	if err == nil {
 		e.holders, err = in.holders(ctx, name, key)
 	}
 	return e, err

@@ -36,7 +36,8 @@ func list(ctx context.Context, o *options) error {
 	err = in.each(ctx, o.pattern(), func(e entry) error {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if p.found++; o.json {
+		p.found++
+		if o.json {
 			p.clearLocked()
 			return printJSON(e.json())
 		}

@@ -179,7 +179,7 @@ func (o *options) awaitRedis(ctx context.Context, deadline time.Time) ([]redis.U
 	}
 	for attempt := 0; ; attempt++ {
 		clients, err := o.connect(ctx)
-		expired := o.noWait || o.wait > 0 && time.Now().After(deadline)
+		expired := o.noWait || (o.wait > 0 && time.Now().After(deadline))
 		if err == nil || isExit(err) || expired || ctx.Err() != nil {
 			return clients, err
 		}

@@ -98,7 +98,7 @@ var acquireMutants = []Mutant{
 	{
 		Name: "MaxWait cancels the first attempt",
 		File: "internal/coordinator/request.go",
-		Old:  "context.WithTimeout(p.Caller, sched.Timeout)",
+		Old:  "context.WithTimeout(req.Caller, sched.Timeout)",
 		New:  "context.WithTimeout(waiting, sched.Timeout)",
 
 		Package: clienttest, Run: "TestMaxWaitAllowsOneAttempt",

@@ -61,7 +61,7 @@ var durabilityMutants = []Mutant{
 	{
 		Name: "grant message trusted in a grace period",
 		File: "internal/coordinator/attempt.go",
-		Old:  "a.params.Key.Durability != nil ||",
+		Old:  "p.Key.Durability != nil ||",
 		New:  "",
 
 		Package: redisstore, Run: "TestGracePeriodRefusesGrantFromStaleRelease",

@@ -13,16 +13,16 @@ var multiMutants = []Mutant{
 	{
 		Name: "group release through a sharding proxy reported as lost",
 		File: "internal/redisstore/multi.go",
-		Old:  "(transport.IsRefusal(raw) || raw == int64(0))",
-		New:  "transport.IsRefusal(raw)",
+		Old:  "scattered := raw == int64(0) ||",
+		New:  "scattered :=",
 
 		Package: clienttest, Run: "TestDoAllThroughShardingProxy",
 	},
 	{
 		Name: "group release reports a lost lock as released",
 		File: "internal/redisstore/multi.go",
-		Old:  "(transport.IsRefusal(raw) || raw == int64(0))",
-		New:  "raw == int64(0)",
+		Old:  " || transport.IsRefusal(raw)",
+		New:  "",
 
 		Package: clienttest, Run: "TestLocksReleaseReportsLossPerLock",
 	},

@@ -21,8 +21,8 @@ var onceMutants = []Mutant{
 	{
 		Name: "MinHold stores a done mark",
 		File: "internal/redisstore/release.go",
-		Old:  `return ":kept"`,
-		New:  `return ":done"`,
+		Old:  `+1, ":kept"`,
+		New:  `+1, ":done"`,
 
 		Package: clienttest, Run: "TestOnceAfterMinHold",
 	},

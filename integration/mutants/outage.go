@@ -69,8 +69,8 @@ var outageMutants = []Mutant{
 	{
 		Name: "calls wait for a silent server's handshake",
 		File: "internal/transport/primary.go",
-		Old:  "case moving, !silent && (",
-		New:  "case moving, (silent || true) && (",
+		Old:  "case silent:",
+		New:  "case silent && false:",
 
 		Package: transport, Run: "TestProcessDoesNotWaitForHandshakeOfSilentServer",
 	},
@@ -149,8 +149,8 @@ var outageMutants = []Mutant{
 	{
 		Name: "a hung probe holds up all retries",
 		File: "internal/transport/probe.go",
-		Old:  "forget(); p.isBusy() {",
-		New:  "forget(); false {",
+		Old:  "if p.isBusy() {",
+		New:  "if false {",
 
 		Package: clienttest, Run: "TestWaiterLeavesConnectionOpenedDuringOutage",
 	},

@@ -188,8 +188,8 @@ var redlockMutants = []Mutant{
 	{
 		Name: "Redlock does not log a hook panic on one node",
 		File: "watchdog.go",
-		Old:  "} else if reply.Partial != nil {",
-		New:  "} else if err != nil {",
+		Old:  "cmp.Or(err, reply.Partial)",
+		New:  "err",
 
 		Package: redlock, Run: "TestAHookThatPanicsAtOneNodeIsLogged",
 	},

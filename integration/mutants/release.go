@@ -30,8 +30,8 @@ var releaseMutants = []Mutant{
 	{
 		Name: "overrun unreported when the key is found gone after the deadline",
 		File: "internal/lease/release.go",
-		Old:  "l.deletes.done && !l.deletes.late {",
-		New:  "l.deletes.done {",
+		Old:  "l.deletes.done && !l.deletes.late",
+		New:  "l.deletes.done",
 
 		Package: coordinator, Run: "TestDoReportsLossAfterUnconfirmedEarlyRelease",
 	},

@@ -53,8 +53,8 @@ var semaphoreMutants = []Mutant{
 	{
 		Name: "process limited to one permit",
 		File: "internal/coordinator/acquire.go",
-		Old:  "if l.Barged = q.semaphore; l.Barged {",
-		New:  "if l.Barged {",
+		Old:  "if l.Terms.Shared() {",
+		New:  "if false {",
 
 		Package: semaphore, Run: "TestAPlaceComesFreeWhenItsProcessHasDied",
 	},

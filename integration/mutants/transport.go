@@ -191,8 +191,8 @@ var transportMutants = []Mutant{
 	{
 		Name: "background panic not logged",
 		File: "internal/observe/logs.go",
-		Old:  "\tif !panicked {\n",
-		New:  "\tif panicked || !panicked {\n",
+		Old:  "; panicked {",
+		New:  "; panicked && false {",
 
 		Package: clienttest, Run: "TestHookPanicInBackgroundIsLogged",
 	},
@@ -219,8 +219,8 @@ var transportMutants = []Mutant{
 			},
 			{
 				File: "internal/transport/result.go",
-				Old:  "ended = nil; m.withdraw() {",
-				New:  "ended = nil; !m.maybeSent() {",
+				Old:  "ended = nil\n\t\t\tif m.withdraw() {",
+				New:  "ended = nil\n\t\t\tif !m.maybeSent() {",
 			},
 		},
 

@@ -21,26 +21,22 @@ type acquisition struct {
 // Acquire returns a grant of the lock, waiting for it unless req.Try is set. On
 // failure it returns the last error seen for the lock, combined with ctx's
 // error if ctx has ended.
-func (c *Coordinator) Acquire(ctx context.Context, req Request) (g *lease.Grant, err error) {
+func (c *Coordinator) Acquire(ctx context.Context, req Request) (*lease.Grant, error) {
+	c.schedule.Busy.Add(1)
+	defer c.schedule.Busy.Add(-1)
 	q := acquisition{Coordinator: c.forKey(&req.Key), req: req, caller: ctx}
-	defer func() {
-		if g == nil { // otherwise the lease takes over the count
-			c.schedule.Busy.Add(-1)
-		}
-	}()
-	if p := req.pending; p != nil && !p.consumed { // AcquireFree has counted it
+	if p := req.pending; p != nil && !p.consumed {
 		p.consumed, q.waiting = true, p.waiting
 		defer p.cancel()
 		return q.acquireAsHead(p.headState)
 	}
-	c.schedule.Busy.Add(1)
 	waiting, cancel := req.waitContext(ctx)
 	defer cancel()
 	q.waiting = waiting
 	if req.Try {
 		return q.try()
 	}
-	if (c.semaphore || req.Once) && q.shouldBarge() {
+	if (req.Terms.Permits > 1 || req.Once) && q.shouldBarge() {
 		g, final, err := q.barge()
 		if err == nil {
 			return g, nil
@@ -61,8 +57,7 @@ func (q *acquisition) shouldBarge() bool {
 	if q.req.Once {
 		return errors.Is(head.lastErr, driver.ErrDone)
 	}
-	return ok && head.lastErr == nil && head.notBefore.IsZero() &&
-		q.store.(driver.Semaphore).Places() > 1
+	return ok && head.lastErr == nil && head.notBefore.IsZero()
 }
 
 // wait waits in the local queue until the caller is the head. Unless it
@@ -91,7 +86,6 @@ func (q *acquisition) wait() (*lease.Grant, error) {
 			q.passHead(key, head)
 			return q.giveUp(&head)
 		case !ended && head.grant.Usable():
-			q.schedule.Busy.Add(-1) // the lease is counted already
 			head.grant.Begin(q.req.Hold)
 			return head.grant, nil
 		case ended:
@@ -137,7 +131,7 @@ func (q *acquisition) try() (*lease.Grant, error) {
 // head. To the local queue the caller looks like another process. final means
 // that waiting would not help.
 func (q *acquisition) barge() (g *lease.Grant, final bool, err error) {
-	params := q.req.Params
+	params := q.req
 	params.Try = true
 	var unfinished *attempt
 	var l *lease.Lease
@@ -179,7 +173,7 @@ func (q *acquisition) acquireAsHead(head headState) (*lease.Grant, error) {
 // at once, because another permit may be free.
 func (q *acquisition) hold(l *lease.Lease) *lease.Grant {
 	key := l.Key.Lock
-	if l.Barged = q.semaphore; l.Barged {
+	if l.Terms.Shared() {
 		q.passHead(key, headState{})
 		return q.begin(l)
 	}
@@ -194,7 +188,7 @@ func (q *acquisition) hold(l *lease.Lease) *lease.Grant {
 // contend tries until it has a lease, or gives up and returns nil. It then leaves
 // the attempt in head, for the next head to continue.
 func (q *acquisition) contend(head *headState) *lease.Lease {
-	params := &q.req.Params
+	params := &q.req
 	if d, ok := q.waiting.Deadline(); ok && !head.notBefore.Before(d) {
 		head.notBefore = time.Time{} // the yield would outlast the wait, so try now
 	}

@@ -16,7 +16,7 @@ import (
 // because the token may already hold the lock.
 type attempt struct {
 	*Coordinator
-	params     Params
+	params     Request
 	contention contention
 	barging    bool // the caller is not the queue head
 
@@ -47,7 +47,7 @@ func (a attempt) forWaiting() *attempt {
 // If the process waited a moment ago, the lock is probably contended and the
 // grant subscription may still exist. The first try then joins the wait queue.
 func (c *Coordinator) tryFirst(
-	ctx context.Context, p *Params, others contention, unfinished **attempt,
+	ctx context.Context, p *Request, others contention, unfinished **attempt,
 ) (l *lease.Lease) {
 	a := attempt{Coordinator: c, params: *p, contention: others}
 	if c.queuer != nil && !p.Try && time.Now().UnixNano()-c.lastQueued.Load() <= int64(time.Second) {
@@ -90,9 +90,10 @@ func (a *attempt) try(ctx context.Context) *lease.Lease {
 // mustClaim reports whether an offer needs a command before the caller may run.
 // That command confirms the grant and gives the key its whole TTL.
 func (a *attempt) mustClaim() bool {
-	return a.params.Exclusive || // the semaphore may have been resized meanwhile
-		a.params.Key.Durability != nil || // a release checks neither the epoch nor the replicas
-		!a.token.trustsOffer(a.params.Terms.TTL, time.Now())
+	p := &a.params
+	return (p.Exclusive && p.Terms.Shared()) || // the semaphore may have been resized meanwhile
+		p.Key.Durability != nil || // a release checks neither the epoch nor the replicas
+		!a.token.trustsOffer(p.Terms.TTL, time.Now())
 }
 
 // nextRequest returns the request for the next try.
@@ -122,7 +123,7 @@ func (a *attempt) nextRequest() driver.AcquireRequest {
 func (a *attempt) handleReply(
 	ctx context.Context, req *driver.AcquireRequest, sent lease.Instant, reply *driver.AcquireReply, err error,
 ) *lease.Lease {
-	a.panics.Record(a.params.Logger, req.Key.Lock, reply.Partial)
+	a.panics.Record(a.params.Hold.Logger, req.Key.Lock, reply.Partial)
 	a.unanswered = driver.Unanswered(a.unanswered, err)
 	r := decode(ctx, &a.params, req, sent, reply, err)
 	return a.apply(&r)
@@ -149,8 +150,8 @@ func (a *attempt) apply(r *result) *lease.Lease {
 	if errors.Is(r.err, driver.ErrDone) {
 		a.dismissOnce(a.params.Key.Lock, r.sent.Time)
 	}
-	if r.grace != nil && a.params.Observer != nil {
-		a.params.Observer.GracePeriod(r.grace)
+	if r.grace != nil && a.params.Hold.Observer != nil {
+		a.params.Hold.Observer.GracePeriod(r.grace)
 	}
 	return nil
 }
@@ -180,7 +181,7 @@ func (a *attempt) leave() error {
 
 // adopt continues the attempt for a new caller. It starts over unless that
 // caller would have sent the same request.
-func (a *attempt) adopt(p *Params, others contention) {
+func (a *attempt) adopt(p *Request, others contention) {
 	was, now := &a.params.Terms, &p.Terms
 	if was.TTL != now.TTL || was.Fence != now.Fence || was.Owner != now.Owner || a.params.From != p.From {
 		if a.token.state != stateUnsent {

@@ -18,14 +18,13 @@ const maxCleanups = 8 // limit on concurrent background cleanups per primary
 // A Coordinator acquires and releases the locks of a Locker and of the Lockers
 // derived from it. It is safe for concurrent use. Create one with [New].
 type Coordinator struct {
-	store     driver.Store
-	queuer    driver.Queuer // store, if it has wait queues; otherwise nil
-	semaphore bool          // the process may hold several leases of one key
-	id        string        // lets waiters ignore this Coordinator's release messages
-	schedule  *lease.Schedule
-	panics    *observe.PanicLog
-	cleanup   *sched.Sweeper // runs rollbacks and background deletes
-	variants  *sync.Map      // from driver.Durability to *Coordinator: see forKey
+	store    driver.Store
+	queuer   driver.Queuer // store, if it has wait queues; otherwise nil
+	id       string        // lets waiters ignore this Coordinator's release messages
+	schedule *lease.Schedule
+	panics   *observe.PanicLog
+	cleanup  *sched.Sweeper // runs rollbacks and background deletes
+	variants *sync.Map      // from driver.Durability to *Coordinator: see forKey
 
 	queue      localQueue[waiterInfo, headState]
 	noQueue    refusal.Cache[string] // keys whose wait queue was refused
@@ -48,7 +47,6 @@ func New(store driver.Store, schedule *lease.Schedule, panics *observe.PanicLog)
 		variants: new(sync.Map),
 	}
 	c.queuer, _ = store.(driver.Queuer)
-	_, c.semaphore = store.(driver.Semaphore)
 	return c
 }
 

@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"time"
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
@@ -14,7 +13,7 @@ import (
 // and reports whether it did. It does not wait for Redis.
 func (c *Coordinator) handOff(g *lease.Grant) bool {
 	l := g.Lease
-	if l.Barged || c.queue.waiting(l.Key.Lock) == 0 || g.Check() != nil {
+	if !l.IsHead() || c.queue.waiting(l.Key.Lock) == 0 || g.Check() != nil {
 		return false
 	}
 	var next *lease.Grant
@@ -35,14 +34,13 @@ func (c *Coordinator) handOff(g *lease.Grant) bool {
 // further handoffs.
 func (c *Coordinator) reserveIfNeeded(l *lease.Lease) {
 	if req, ok := l.ReservationRequest(); ok {
-		go c.reserve(l, req)
+		c.schedule.Busy.Go(func() { c.reserve(l, req) })
 	}
 }
 
 // reserve renews the lease, reserves fences for handoffs, and learns whether
 // other processes are waiting.
 func (c *Coordinator) reserve(l *lease.Lease, req driver.RenewRequest) {
-	defer c.schedule.Busy.Add(-1)
 	sent := lease.Now()
 	ctx, cancel := context.WithDeadline(observe.RenewalContext, sent.Time.Add(req.TTL))
 	defer cancel()
@@ -56,35 +54,12 @@ func (c *Coordinator) reserve(l *lease.Lease, req driver.RenewRequest) {
 // discard releases a handed-off grant that its recipient cannot use. Any
 // command is sent in the background.
 func (c *Coordinator) discard(g *lease.Grant) {
-	if c.handOff(g) {
-		return
-	}
-	c.schedule.Busy.Add(1)
-	if wasHeld, _ := g.End(); !wasHeld {
-		defer c.schedule.Busy.Add(-1)
-		_, final := g.ReleaseResult() // not final after expiry: the key may still exist
-		c.finishDiscard(g, final)
-		return
-	}
-	go func() {
-		defer c.schedule.Busy.Add(-1)
+	r := c.NewReleaser(g)
+	start := r.begin()
+	r.started = &start
+	c.schedule.Busy.Go(func() {
 		ctx, cancel := context.WithTimeout(observe.CleanupContext, sched.Timeout)
 		defer cancel()
-		began, reply, final := time.Now(), driver.ReleaseReply{Listeners: -1}, false
-		defer func() { // also if a hook calls Goexit
-			c.finishDiscard(g, final)
-			c.passHeadAfterRelease(g.Lease, &reply, time.Since(began))
-		}()
-		reply, _, final = c.delete(ctx, g, c.releaseRequest(g.Lease), nil)
-	}()
-}
-
-// finishDiscard starts the cleanup that a discarded grant still needs. final
-// means that the outcome of its release is definite.
-func (c *Coordinator) finishDiscard(g *lease.Grant, final bool) {
-	if final {
-		c.rollBackLeaseInDoubt(g.Lease)
-	} else {
-		c.deleteInBackground(g)
-	}
+		_, _ = r.Release(ctx) // it retries in the background
+	})
 }

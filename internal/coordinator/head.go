@@ -73,7 +73,7 @@ func (c *Coordinator) passHeadAfterRelease(
 	l *lease.Lease, reply *driver.ReleaseReply, took time.Duration,
 ) {
 	switch {
-	case l.Barged: // the holder was not the head
+	case !l.IsHead():
 	case reply.Passed: // granted to a waiter in the wait queue
 		c.queue.pass(l.Key.Lock, headState{})
 	case reply.Ajar > 0: // a fairness window: the lock is left free for polling clients
@@ -100,7 +100,7 @@ func (c *Coordinator) yield(key string, pause time.Duration, others contention) 
 
 // LeaseLost makes the next waiter the queue head after l was lost while held.
 func (c *Coordinator) LeaseLost(l *lease.Lease) {
-	if !l.Barged {
+	if l.IsHead() {
 		c.forKey(&l.Key).queue.pass(l.Key.Lock, headState{})
 	}
 }

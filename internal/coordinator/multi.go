@@ -25,21 +25,20 @@ type pendingAcquire struct {
 // done, possibly concurrently, with the result for each lock that it tried.
 //
 // The try for the first missing lock may remain pending. The caller must pass
-// that request to Acquire or Abandon.
+// that request to Acquire or Abandon, and count itself in Schedule.Busy until then.
 func (c *Coordinator) AcquireFree(
 	ctx context.Context, reqs []Request, done func(i int, g *lease.Grant, err error),
 ) {
 	c = c.forKey(&reqs[0].Key)
-	params := make([]*Params, 0, len(reqs)) // locks for which the caller is the queue head
+	params := make([]*Request, 0, len(reqs)) // locks for which the caller is the queue head
 	for i := range reqs {
 		reqs[i].Try, reqs[i].pending = true, nil
 		if !c.tryEnter(reqs[i].Key.Lock) {
 			break
 		}
-		params = append(params, &reqs[i].Params)
+		params = append(params, &reqs[i])
 	}
 	waiting, cancel := reqs[0].waitContext(ctx)
-	c.schedule.Busy.Add(len(params))
 	replied, granted := make([]bool, len(params)), make([]bool, len(reqs))
 	onReply := func(i int, l *lease.Lease, unfinished *attempt) {
 		replied[i], granted[i] = true, l != nil
@@ -95,7 +94,7 @@ func (c *Coordinator) keepFirstPending(reqs []Request, granted []bool, cancel co
 // tryFirstSeparately calls tryFirst concurrently for each lock that has no
 // reply yet.
 func (c *Coordinator) tryFirstSeparately(
-	ctx context.Context, reqs []*Params, replied []bool, onReply func(int, *lease.Lease, *attempt),
+	ctx context.Context, reqs []*Request, replied []bool, onReply func(int, *lease.Lease, *attempt),
 ) {
 	var rest []int
 	for k := range reqs {
@@ -122,11 +121,11 @@ func (c *Coordinator) Abandon(req *Request) {
 		defer p.cancel()
 	}
 	c.forKey(&req.Key).passHead(req.Key.Lock, p.headState)
-	c.schedule.Busy.Add(-1)
 }
 
 // BeginReleases ends several grants and sends their deletes in one batch, if
-// the store supports that. The caller must then call Release on each Releaser.
+// the store supports that. The caller must then call Release on each Releaser,
+// and count itself in Schedule.Busy until then.
 func (c *Coordinator) BeginReleases(ctx context.Context, all []*Releaser) {
 	store, ok := c.store.(driver.Grouper)
 	if !ok || len(all) < 2 {
@@ -136,8 +135,10 @@ func (c *Coordinator) BeginReleases(ctx context.Context, all []*Releaser) {
 	reqs, sent := make([]driver.ReleaseRequest, 0, len(all)), make([]*releaseStart, 0, len(all))
 	for i, rel := range all {
 		starts[i] = rel.begin()
-		if rel.started = &starts[i]; starts[i].wasHeld && starts[i].reason == lease.ErrReleased {
-			reqs, sent = append(reqs, rel.coordinator.keepRequest(rel.grant)), append(sent, rel.started)
+		rel.started = &starts[i]
+		if starts[i].wasHeld && starts[i].reason == lease.ErrReleased {
+			reqs = append(reqs, rel.coordinator.keepRequest(rel.grant))
+			sent = append(sent, rel.started)
 			// This result stands if the store panics.
 			rel.started.hasReply, rel.started.err = true, driver.ErrUnknown
 		}
@@ -154,7 +155,7 @@ func (c *Coordinator) BeginReleases(ctx context.Context, all []*Releaser) {
 // store supports that. It calls done, with the results that tryFirst would
 // give, for each lock that it tried. The caller must use tryFirst for the rest.
 func (c *Coordinator) tryFirstBatch(
-	ctx context.Context, params []*Params, done func(i int, l *lease.Lease, unfinished *attempt),
+	ctx context.Context, params []*Request, done func(i int, l *lease.Lease, unfinished *attempt),
 ) {
 	store, ok := c.store.(driver.Grouper)
 	if !ok || len(params) < 2 {
@@ -169,8 +170,9 @@ func (c *Coordinator) tryFirstBatch(
 	}
 	sent := lease.Now()
 	onReply := func(i int, reply driver.AcquireReply, err error) {
+		replied[i] = true
 		// With PlaceLost, it is WAIT that is unsupported, and the token was sent.
-		if replied[i] = true; errors.Is(err, errors.ErrUnsupported) && !reply.PlaceLost {
+		if errors.Is(err, errors.ErrUnsupported) && !reply.PlaceLost {
 			return
 		}
 		a := attempt{Coordinator: c, params: *params[i], token: token{value: reqs[i].Token}}

@@ -54,7 +54,7 @@ var errLate = fmt.Errorf("%w: granted too late to use the lease", driver.ErrUnkn
 
 // decode interprets the store's reply to req, which was sent for p under ctx.
 func decode(
-	ctx context.Context, p *Params, req *driver.AcquireRequest,
+	ctx context.Context, p *Request, req *driver.AcquireRequest,
 	sent lease.Instant, reply *driver.AcquireReply, err error,
 ) result {
 	r := result{AcquireReply: *reply, sent: sent.OrAt(reply.Sent), received: time.Now(), reserved: req.Reserve}
@@ -82,7 +82,7 @@ func decode(
 }
 
 // setError sets err and the fields that describe it.
-func (r *result) setError(ctx context.Context, p *Params, err error) {
+func (r *result) setError(ctx context.Context, p *Request, err error) {
 	_, panicked := errwrap.Panicked(err)
 	r.err = err
 	r.held = errors.Is(err, driver.ErrHeld)

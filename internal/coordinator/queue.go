@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"container/list"
 	"context"
 	"sync"
 )
@@ -13,28 +14,26 @@ import (
 // A localQueue does no I/O and is safe for concurrent use. Its zero value is
 // empty and ready to use.
 type localQueue[K, T any] struct {
-	mu    sync.Mutex // guards the fields below, each keyQueue, and the waiters' links
+	mu    sync.Mutex // guards the fields below, each keyQueue, and the waiters' elements
 	byKey map[string]*keyQueue[K, T]
 	spare *keyQueue[K, T] // kept for reuse, since most keys are used briefly
 }
 
 // keyQueue holds the head's state and the list of waiters for one key.
 type keyQueue[K, T any] struct {
-	state       T
-	first, last *localWaiter[K, T]
-	waiting     int
-	vacant      bool // there is no head; the next to enter inherits state
+	state   T
+	waiters list.List // of *localWaiter[K, T]
+	vacant  bool      // there is no head; the next to enter inherits state
 }
 
 // localWaiter is a goroutine queued behind the head.
 type localWaiter[K, T any] struct {
-	queue      *localQueue[K, T]
-	list       *keyQueue[K, T]
-	info       K
-	prev, next *localWaiter[K, T]
-	queued     bool
-	dismissed  bool   // removed from the queue without becoming the head
-	result     chan T // receives at most one value
+	queue     *localQueue[K, T]
+	key       *keyQueue[K, T]
+	info      K
+	element   *list.Element // nil once the waiter is removed
+	dismissed bool          // removed from the queue without becoming the head
+	result    chan T        // receives at most one value
 }
 
 // enter makes the caller the head and returns a nil waiter, or queues the
@@ -42,58 +41,52 @@ type localWaiter[K, T any] struct {
 func (q *localQueue[K, T]) enter(key string, info K) (*localWaiter[K, T], T) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	list, free := q.claimLocked(key)
+	kq, free := q.claimLocked(key)
 	if free {
-		return nil, list.state
+		return nil, kq.state
 	}
-	w := &localWaiter[K, T]{queue: q, list: list, info: info, prev: list.last, queued: true,
-		result: make(chan T, 1)}
-	if list.last == nil {
-		list.first = w
-	} else {
-		list.last.next = w
-	}
-	list.last = w
-	list.waiting++
-	return w, list.state
+	w := &localWaiter[K, T]{queue: q, key: kq, info: info, result: make(chan T, 1)}
+	w.element = kq.waiters.PushBack(w)
+	return w, kq.state
 }
 
 // tryEnter is like enter, but reports false instead of queueing the caller.
 func (q *localQueue[K, T]) tryEnter(key string) (state T, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	list, free := q.claimLocked(key)
-	return list.state, free
+	kq, free := q.claimLocked(key)
+	return kq.state, free
 }
 
 // claimLocked makes the caller the head if there is none.
-func (q *localQueue[K, T]) claimLocked(key string) (list *keyQueue[K, T], free bool) {
-	list = q.byKey[key]
-	if list == nil {
-		if list, q.spare = q.spare, nil; list == nil {
-			list = new(keyQueue[K, T])
+func (q *localQueue[K, T]) claimLocked(key string) (kq *keyQueue[K, T], free bool) {
+	kq = q.byKey[key]
+	if kq == nil {
+		kq, q.spare = q.spare, nil
+		if kq == nil {
+			kq = new(keyQueue[K, T])
 		}
-		q.putLocked(key, list)
-		return list, true
+		q.putLocked(key, kq)
+		return kq, true
 	}
-	free = list.vacant
-	list.vacant = false
-	return list, free
+	free = kq.vacant
+	kq.vacant = false
+	return kq, free
 }
 
-func (q *localQueue[K, T]) putLocked(key string, list *keyQueue[K, T]) {
+func (q *localQueue[K, T]) putLocked(key string, kq *keyQueue[K, T]) {
 	if q.byKey == nil {
 		q.byKey = map[string]*keyQueue[K, T]{}
 	}
-	q.byKey[key] = list
+	q.byKey[key] = kq
 }
 
 // setState sets the state that waiters see. Only the head may call it.
 func (q *localQueue[K, T]) setState(key string, t T) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if list := q.byKey[key]; list != nil {
-		list.state = t
+	if kq := q.byKey[key]; kq != nil {
+		kq.state = t
 	}
 }
 
@@ -101,8 +94,8 @@ func (q *localQueue[K, T]) setState(key string, t T) {
 func (q *localQueue[K, T]) waiting(key string) int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if list := q.byKey[key]; list != nil {
-		return list.waiting
+	if kq := q.byKey[key]; kq != nil {
+		return kq.waiters.Len()
 	}
 	return 0
 }
@@ -111,8 +104,8 @@ func (q *localQueue[K, T]) waiting(key string) int {
 func (q *localQueue[K, T]) state(key string) (state T, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if list := q.byKey[key]; list != nil && !list.vacant {
-		return list.state, true
+	if kq := q.byKey[key]; kq != nil && !kq.vacant {
+		return kq.state, true
 	}
 	return state, false
 }
@@ -125,10 +118,10 @@ func (q *localQueue[K, T]) pass(key string, t T) bool {
 	if q.passLocked(key, t) {
 		return true
 	}
-	if list := q.byKey[key]; list != nil {
+	if kq := q.byKey[key]; kq != nil {
 		delete(q.byKey, key)
-		*list = keyQueue[K, T]{}
-		q.spare = list
+		*kq = keyQueue[K, T]{}
+		q.spare = kq
 	}
 	return false
 }
@@ -138,8 +131,8 @@ func (q *localQueue[K, T]) passLocked(key string, t T) bool {
 	if w == nil {
 		return false
 	}
-	q.unlinkLocked(w)
-	w.list.state = t
+	w.removeLocked()
+	w.key.state = t
 	w.deliver(t)
 	return true
 }
@@ -152,12 +145,12 @@ func (q *localQueue[K, T]) passOrKeep(key string, t T) (forget func()) {
 	if q.passLocked(key, t) {
 		return nil
 	}
-	list := &keyQueue[K, T]{state: t, vacant: true}
-	q.putLocked(key, list)
+	kq := &keyQueue[K, T]{state: t, vacant: true}
+	q.putLocked(key, kq)
 	return func() {
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		if q.byKey[key] == list && list.vacant { // no caller has entered since
+		if q.byKey[key] == kq && kq.vacant { // no caller has entered since
 			delete(q.byKey, key)
 		}
 	}
@@ -174,7 +167,7 @@ func (q *localQueue[K, T]) popIf(key string, accept func(info K) bool) *localWai
 	if w == nil || !accept(w.info) {
 		return nil
 	}
-	q.unlinkLocked(w)
+	w.removeLocked()
 	return w
 }
 
@@ -184,9 +177,9 @@ func (q *localQueue[K, T]) dismiss(key string, match func(info K) bool, t T) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for w := q.firstLocked(key); w != nil; {
-		next := w.next
+		next := waiterAt[K, T](w.element.Next())
 		if match(w.info) {
-			q.unlinkLocked(w)
+			w.removeLocked()
 			w.dismissed = true
 			w.deliver(t)
 		}
@@ -195,26 +188,22 @@ func (q *localQueue[K, T]) dismiss(key string, match func(info K) bool, t T) {
 }
 
 func (q *localQueue[K, T]) firstLocked(key string) *localWaiter[K, T] {
-	if list := q.byKey[key]; list != nil {
-		return list.first
+	if kq := q.byKey[key]; kq != nil {
+		return waiterAt[K, T](kq.waiters.Front())
 	}
 	return nil
 }
 
-func (q *localQueue[K, T]) unlinkLocked(w *localWaiter[K, T]) {
-	list := w.list
-	if w.prev == nil {
-		list.first = w.next
-	} else {
-		w.prev.next = w.next
+func waiterAt[K, T any](e *list.Element) *localWaiter[K, T] {
+	if e == nil {
+		return nil
 	}
-	if w.next == nil {
-		list.last = w.prev
-	} else {
-		w.next.prev = w.prev
-	}
-	w.prev, w.next, w.queued = nil, nil, false
-	list.waiting--
+	return e.Value.(*localWaiter[K, T])
+}
+
+func (w *localWaiter[K, T]) removeLocked() {
+	w.key.waiters.Remove(w.element)
+	w.element = nil
 }
 
 // deliver wakes a waiter that was removed from the list. It never blocks.
@@ -230,9 +219,9 @@ func (w *localWaiter[K, T]) wait(ctx context.Context) (T, bool) {
 	case <-ctx.Done():
 	}
 	w.queue.mu.Lock()
-	if w.queued {
-		state := w.list.state
-		w.queue.unlinkLocked(w)
+	if w.element != nil {
+		state := w.key.state
+		w.removeLocked()
 		w.queue.mu.Unlock()
 		return state, false
 	}

@@ -17,7 +17,7 @@ type Releaser struct {
 	coordinator  *Coordinator
 	grant        *lease.Grant
 	inBackground bool          // a background delete was started
-	started      *releaseStart // set by BeginReleases for the next Release
+	started      *releaseStart // the first step of the next Release, if it is taken already
 }
 
 // releaseStart is the result of a release's first step, ending the grant.
@@ -41,17 +41,18 @@ func (c *Coordinator) NewReleaser(g *lease.Grant) Releaser {
 // returns the result for the holder and whether that is definite. If it is not,
 // the delete is retried in the background for as long as the key may exist.
 func (r *Releaser) Release(ctx context.Context) (result error, final bool) {
-	start := r.started
-	if r.started = nil; start == nil {
+	c, g, start := r.coordinator, r.grant, r.started
+	c.schedule.Busy.Add(1)
+	defer c.schedule.Busy.Add(-1)
+	r.started = nil
+	if start == nil {
 		start = new(releaseStart)
 		*start = r.begin()
 	}
 	if start.handedOff {
 		return nil, true
 	}
-	c, g, reason := r.coordinator, r.grant, start.reason
-	l := g.Lease
-	defer c.schedule.Busy.Add(-1)
+	l, reason := g.Lease, start.reason
 	reply := driver.ReleaseReply{Listeners: -1}
 	defer func() { // runs after the head is passed on
 		c.publishDenied.report(reply.Mute, g.Observer, g.Logger, l.Terms.Name,
@@ -96,27 +97,21 @@ func (r *Releaser) Release(ctx context.Context) (result error, final bool) {
 	return result, final
 }
 
-// begin hands the lease off or ends it. In the second case it increments
-// schedule.Busy, and Release must follow to decrement it.
+// begin hands the lease off or ends it.
 func (r *Releaser) begin() releaseStart {
-	c, g, start := r.coordinator, r.grant, releaseStart{at: time.Now()}
-	keep, minHold := g.Keep()
-	if start.handedOff = keep == 0 && !minHold && c.handOff(g); start.handedOff {
-		return start
+	start := releaseStart{at: time.Now()}
+	keep, minHold := r.grant.Keep()
+	start.handedOff = keep == 0 && !minHold && r.coordinator.handOff(r.grant)
+	if !start.handedOff {
+		start.wasHeld, start.reason = r.grant.End()
 	}
-	c.schedule.Busy.Add(1)
-	defer func() {
-		if start.reason == nil { // a custom context panicked during cancellation
-			c.schedule.Busy.Add(-1)
-		}
-	}()
-	start.wasHeld, start.reason = g.End()
 	return start
 }
 
 // Settled reports whether BeginReleases left Release nothing to send.
 func (r *Releaser) Settled() bool {
-	return r.started != nil && (r.started.handedOff || r.started.hasReply && r.started.err == nil)
+	s := r.started
+	return s != nil && (s.handedOff || (s.hasReply && s.err == nil))
 }
 
 // sendRelease sends a delete, or consumes the batched reply in start.
@@ -136,7 +131,7 @@ func (c *Coordinator) sendRelease(
 func (r *Releaser) Detach() error {
 	l := r.grant.Lease
 	wasHeld, reason := r.grant.End()
-	if wasHeld && !l.Barged {
+	if wasHeld && l.IsHead() {
 		r.coordinator.queue.pass(l.Key.Lock, headState{})
 	}
 	if reason != lease.ErrReleased {
@@ -151,7 +146,7 @@ func (r *Releaser) Detach() error {
 // the local queue wakes them.
 func (c *Coordinator) releaseRequest(l *lease.Lease) driver.ReleaseRequest {
 	req := driver.ReleaseRequest{Key: l.Key, Token: l.Token, TTL: l.MaxRemaining()}
-	if !l.Barged {
+	if l.IsHead() {
 		req.From = c.id
 	}
 	return req
@@ -218,7 +213,8 @@ func (c *Coordinator) deleteInBackground(g *lease.Grant) {
 		req.From, req.Unanswered = "", unanswered
 		knownLoss := g.Check() != lease.ErrReleased
 		_, result, final := c.delete(ctx, g, req, nil)
-		if last = result; final { // result may be an earlier loss
+		last = result
+		if final { // result may be an earlier loss
 			last = nil
 		}
 		unanswered = driver.Unanswered(unanswered, result)

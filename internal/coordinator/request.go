@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"log/slog"
 	"time"
 
 	"github.com/lock/lock/driver"
@@ -10,11 +9,19 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-// Request holds the parameters of one acquisition.
+// Request says which lock to acquire, how to wait for it and how to hold it.
 type Request struct {
-	Params
-	Hold    lease.HoldOptions
-	MaxWait time.Duration // see lock.WithMaxWait
+	Key       driver.Key
+	Terms     lease.Terms
+	Hold      lease.HoldOptions // its logger and observer also serve the wait
+	Try       bool              // do not wait for another holder
+	Once      bool              // return ErrDone at a done mark instead of waiting
+	Exclusive bool              // see driver.AcquireRequest
+	From      string            // see driver.AcquireRequest
+	OnWait    func()            // optional; called at least once if the caller has to wait
+
+	MaxWait time.Duration   // see lock.WithMaxWait
+	Caller  context.Context // with MaxWait, the caller's own context; else nil
 
 	pending *pendingAcquire // set by AcquireFree after a failed try
 }
@@ -27,32 +34,13 @@ func (req *Request) waitContext(ctx context.Context) (context.Context, context.C
 	return ctx, func() {}
 }
 
-// Params says which lock to acquire and how to wait for it.
-type Params struct {
-	Name     string // the lock's name, as the caller gave it
-	Key      driver.Key
-	Terms    lease.Terms
-	Logger   *slog.Logger
-	Try      bool           // do not wait for another holder
-	Once     bool           // return ErrDone at a done mark instead of waiting
-	From     string         // see driver.AcquireRequest
-	OnWait   func()         // optional; called at least once if the caller has to wait
-	Observer lease.Observer // optional
-
-	Exclusive bool // see driver.AcquireRequest
-
-	// Caller is the caller's own context if WithMaxWait bounds the wait, else
-	// nil.
-	Caller context.Context
-}
-
 // firstTryContext returns the context for a first try. WithMaxWait, which ends
 // the waiting context, bounds the wait for a holder: it must not refuse a free
 // lock by cutting off the only command.
-func (p *Params) firstTryContext(waiting context.Context) (context.Context, context.CancelFunc) {
-	if p.Caller != nil {
+func (req *Request) firstTryContext(waiting context.Context) (context.Context, context.CancelFunc) {
+	if req.Caller != nil {
 		if end, _ := waiting.Deadline(); time.Until(end) < sched.Timeout {
-			return context.WithTimeout(p.Caller, sched.Timeout)
+			return context.WithTimeout(req.Caller, sched.Timeout)
 		}
 	}
 	return waiting, func() {}
@@ -60,4 +48,4 @@ func (p *Params) firstTryContext(waiting context.Context) (context.Context, cont
 
 // mayTry reports whether a caller whose wait has ended may still make a first
 // try.
-func (p *Params) mayTry() bool { return p.Caller != nil && p.Caller.Err() == nil }
+func (req *Request) mayTry() bool { return req.Caller != nil && req.Caller.Err() == nil }

@@ -22,7 +22,7 @@ func (a *attempt) rollBack(t *token) {
 	if t.entry != "" {
 		t.inDoubt.Last = time.Now() // the token can be granted until it leaves the queue
 	}
-	a.startRollback(req, *t, a.params.Observer)
+	a.startRollback(req, *t, a.params.Hold.Observer)
 }
 
 // rollBackLeaseInDoubt rolls back in-doubt acquires of l's token, which could

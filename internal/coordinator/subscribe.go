@@ -120,13 +120,13 @@ func (a *attempt) subscribe(ctx context.Context) bool {
 	})
 	if err == nil {
 		s.stop = stop
-		a.queueDenied.report(queueErr, a.params.Observer, a.params.Logger, a.params.Name,
+		a.queueDenied.report(queueErr, a.params.Hold.Observer, a.params.Hold.Logger, a.params.Terms.Name,
 			"lock: cannot use the wait queue; processes acquire in arbitrary order")
 		return true
 	}
 	s.backOff(ctx)
 	if errors.Is(err, errors.ErrUnsupported) {
-		a.subscribeDenied.report(err, a.params.Observer, a.params.Logger, a.params.Name,
+		a.subscribeDenied.report(err, a.params.Hold.Observer, a.params.Hold.Logger, a.params.Terms.Name,
 			"lock: cannot subscribe to releases; polling a few times a second")
 	}
 	return false

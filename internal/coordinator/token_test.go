@@ -149,14 +149,14 @@ func TestDecodeOutcome(t *testing.T) {
 		{"", reply{TokenSpent: true}, driver.ErrUnknown, outcomeSpent},
 	} {
 		req := &driver.AcquireRequest{TTL: time.Hour, Place: c.entry}
-		r := decode(t.Context(), &Params{}, req, lease.Now(), &c.reply, c.err)
+		r := decode(t.Context(), &Request{}, req, lease.Now(), &c.reply, c.err)
 		require.Equal(t, c.want, r.outcome, "%+v", c)
 		require.Equal(t, c.want == outcomeGranted, r.err == nil, "%+v", c)
 	}
 
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	r := decode(ended, &Params{}, &driver.AcquireRequest{TTL: time.Hour}, lease.Now(), &reply{}, nil)
+	r := decode(ended, &Request{}, &driver.AcquireRequest{TTL: time.Hour}, lease.Now(), &reply{}, nil)
 	require.Equal(t, outcomeLate, r.outcome)
 	require.ErrorIs(t, r.err, context.Canceled)
 }

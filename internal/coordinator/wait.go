@@ -45,7 +45,7 @@ func (h *holderInfo) overdue() bool { return !h.expiry.IsZero() && !time.Now().B
 
 // retry tries until the lock is granted, and returns nil if ctx ends or an
 // error is final. The caller has made a try, or has an adopted or delayed
-// attempt. With Params.Try, at most one more is made: see worthSecondTry.
+// attempt. With Request.Try, at most one more is made: see worthSecondTry.
 func (a *attempt) retry(ctx context.Context) *lease.Lease {
 	if a.last.err == nil && time.Until(a.nextTry) > 0 { // use the delay to subscribe
 		soon, cancel := context.WithDeadline(ctx, a.nextTry)
@@ -96,8 +96,8 @@ func (a *attempt) reportFailure() {
 	a.failureLog.Add()
 	if time.Since(a.failingSince) >= logFailuresAfter {
 		if n, due := a.failureLog.Due(); due {
-			go observe.Warn(a.params.Logger, "lock: cannot acquire, still trying",
-				"name", a.params.Name, "error", a.last.err, "tries", n)
+			go observe.Warn(a.params.Hold.Logger, "lock: cannot acquire, still trying",
+				"name", a.params.Terms.Name, "error", a.last.err, "tries", n)
 		}
 	}
 }

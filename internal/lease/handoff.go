@@ -114,7 +114,7 @@ func (g *Grant) EndContext() {
 
 // ReservationRequest returns a renewal that also reserves fences for handoffs
 // and checks for waiting processes, if one is due. The caller must pass the
-// result to Reserved, and decrement Schedule.Busy when the command is finished.
+// result to Reserved.
 func (l *Lease) ReservationRequest() (r driver.RenewRequest, ok bool) {
 	l.mu.Lock()
 	defer l.unlock()
@@ -131,7 +131,6 @@ func (l *Lease) ReservationRequest() (r driver.RenewRequest, ok bool) {
 		return r, false
 	}
 	l.streak.reserving = true
-	l.schedule.Busy.Add(1)
 	r = l.RenewRequest(l.ttlLocked(now))
 	r.Unanswered = l.unanswered
 	r.Grants, r.Fence, r.Floor = int(l.streak.size), l.Terms.Fence, l.streak.lastFence
@@ -175,8 +174,10 @@ func (s *streak) applyReservation(req *driver.RenewRequest, reply driver.RenewRe
 	if first := reply.Fence - int64(req.Grants) + 1; first > s.lastFence {
 		s.nextFence, s.lastFence = first, reply.Fence
 	}
-	if s.contended = reply.Listeners != 0; s.contended {
-		s.contendedSince, s.limit = s.checkedAt, min(s.limit, s.handoffs+handoffs)
+	s.contended = reply.Listeners != 0
+	if s.contended {
+		s.contendedSince = s.checkedAt
+		s.limit = min(s.limit, s.handoffs+handoffs)
 	} else {
 		s.limit = max(s.limit, s.handoffs+int32(req.Grants))
 		s.size = min(2*s.size, maxReservation)

@@ -42,16 +42,18 @@ type Terms struct {
 	Handoffs int32 // limit on consecutive handoffs while other processes wait
 	Fence    driver.FenceMode
 	Owner    string // optional description of the holder, shown to others
-	Grace    time.Duration
-	Replicas int
+	Permits  int    // of a semaphore; zero for a lock
 }
+
+// Shared reports whether the key may have several holders, also in one process.
+func (t *Terms) Shared() bool { return t.Permits > 0 }
 
 // Schedule holds the timers for the leases of a Locker and of the Lockers
 // derived from it. The watchdog in package lock owns and serves it.
 type Schedule struct {
 	Renewals *sched.TimerQueue[*Lease] // by the time of the next renewal
 	Alarms   *sched.TimerQueue[*Lease] // by deadline
-	Busy     sched.Counter             // counts held leases, waiters and commands in flight
+	Busy     sched.Counter             // each lease, call and background command counts itself
 }
 
 // Observer receives the events of one acquisition that happen outside the
@@ -95,7 +97,7 @@ type Lease struct {
 	Terms     Terms
 	InDoubt   InDoubt
 	FromQueue bool // a release granted the lease through the wait queue
-	Barged    bool // the holder is not the local queue head; always so for a semaphore
+	Barged    bool // it was acquired past the local queue
 
 	schedule *Schedule
 	renewal  sched.TimerItem[*Lease] // entry in schedule.Renewals
@@ -138,11 +140,16 @@ func New(schedule *Schedule, t *Acquired) *Lease {
 	l.first = Grant{Lease: l, Fence: t.Fence - t.Reserved}
 	l.holder = &l.first
 	l.streak = newStreak(t)
+	schedule.Busy.Add(1) // until endLocked
 	return l
 }
 
 // First returns the first grant of the lease.
 func (l *Lease) First() *Grant { return &l.first }
+
+// IsHead reports whether the holder is the head of the local queue, so that the
+// goroutines in that queue wait for this lease to end.
+func (l *Lease) IsHead() bool { return !l.Barged && !l.Terms.Shared() }
 
 // Begin schedules the first renewal and the alarm at the deadline.
 func (l *Lease) Begin() {

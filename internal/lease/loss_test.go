@@ -31,7 +31,8 @@ func TestExtendNeverShortens(t *testing.T) {
 		time.Sleep(testenv.TTL) // renewals do not shorten it either
 		synctest.Wait()
 		require.Equal(t, deadline, lk.Deadline())
-		require.Equal(t, left-testenv.TTL, w.Mini.TTL("lock:n"))
+		// Each renewal writes PTTL back, and only miniredis keeps fractions of a millisecond.
+		require.InDelta(t, left-testenv.TTL, w.Mini.TTL("lock:n"), float64(3*time.Millisecond))
 		testenv.Release(t, lk)
 	})
 }

@@ -32,7 +32,7 @@ func releaseOutcome(reason, err error, ambiguous bool) (result error, final bool
 	switch {
 	case reason != ErrReleased:
 		return reason, gone || err == nil
-	case err == nil || gone && ambiguous:
+	case err == nil, gone && ambiguous:
 		return nil, true
 	case gone:
 		return errGone, true
@@ -137,7 +137,8 @@ func (g *Grant) Overran() bool {
 	l := g.Lease
 	l.mu.Lock()
 	defer l.unlock()
-	if g != l.holder || g.ended != ErrReleased || l.deletes.done && !l.deletes.late {
+	goneInTime := l.deletes.done && !l.deletes.late
+	if g != l.holder || g.ended != ErrReleased || goneInTime {
 		return false // the common case needs no system call
 	}
 	return time.Until(g.deadline) <= SuspendedAtMost()-l.suspended

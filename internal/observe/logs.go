@@ -57,19 +57,21 @@ func (t *Throttle) Due() (n int, due bool) {
 	return n, n > 0
 }
 
+// warn counts a failure, and logs it if that is due. The count follows args.
+func (t *Throttle) warn(logger *slog.Logger, msg string, args ...any) {
+	t.Add()
+	if n, due := t.Due(); due {
+		go Warn(logger, msg, append(args, n)...)
+	}
+}
+
 // PanicLog logs panics of Redis client hooks in background goroutines, which
 // have no caller to propagate them to. The zero value is ready to use.
 type PanicLog struct{ throttle Throttle }
 
 // Record logs err if it is a hook's panic in a command for the named lock.
 func (p *PanicLog) Record(logger *slog.Logger, name string, err error) {
-	value, panicked := errwrap.Panicked(err)
-	if !panicked {
-		return
-	}
-	p.throttle.Add()
-	if n, due := p.throttle.Due(); due {
-		go Warn(logger, "lock: Redis client hook panicked",
-			"name", name, "panic", value, "panics", n)
+	if value, panicked := errwrap.Panicked(err); panicked {
+		p.throttle.warn(logger, "lock: Redis client hook panicked", "name", name, "panic", value, "panics")
 	}
 }

@@ -52,7 +52,7 @@ func (d *Dispatcher[E]) Emit(e E, pending *sched.Counter) {
 	d.mu.Unlock()
 	switch {
 	case full:
-		warnThrottled(&d.dropped, "lock: observer is too slow; dropping events")
+		d.dropped.warn(nil, "lock: observer is too slow; dropping events", "times")
 	case first:
 		time.AfterFunc(dispatchDelay, func() { d.run(nil) })
 	}
@@ -91,16 +91,8 @@ func (d *Dispatcher[E]) deliver(q queued[E]) {
 	defer q.pending.Add(-1)
 	defer func() {
 		if recover() != nil {
-			warnThrottled(&d.panics, "lock: observer panicked")
+			d.panics.warn(nil, "lock: observer panicked", "times")
 		}
 	}()
 	d.f(q.event)
-}
-
-// warnThrottled counts a failure and logs the count at most once a minute.
-func warnThrottled(s *Throttle, message string) {
-	s.Add()
-	if n, due := s.Due(); due {
-		go Warn(nil, message, "times", n)
-	}
 }

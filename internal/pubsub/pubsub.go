@@ -18,11 +18,11 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/refusal"
 	"github.com/lock/lock/internal/sched"
 )
@@ -46,8 +46,7 @@ type Hub struct {
 	classic refusal.Cache[node]   // servers that refuse sharded pub/sub
 	denied  refusal.Cache[string] // channels that cannot be subscribed to
 
-	closing       sched.Counter // goroutines of closed subscribers
-	grantChannels atomic.Int64  // channels with forGrants set
+	closing sched.Counter // goroutines of closed subscribers
 }
 
 // node is the client of a cluster primary or of a standalone server.
@@ -61,7 +60,7 @@ type channel struct {
 	subscriber *subscriber
 	confirmed  bool // the server has confirmed the subscription
 	listeners  map[*listener]struct{}
-	forGrants  bool        // the subscription lingers after its last listener
+	lingers    bool        // the subscription outlives its last listener
 	idleTimer  *time.Timer // ends the lingering subscription
 }
 
@@ -85,25 +84,33 @@ func New(rdb redis.UniversalClient) *Hub {
 // Subscribe fails if ctx ends first, or if the server is unreachable or
 // refuses. While a refusal is remembered, the error matches
 // errors.ErrUnsupported.
+//
+// With lingers, the subscription briefly outlives its last listener, so that
+// Join can reuse it without a round trip.
 func (h *Hub) Subscribe(
-	ctx context.Context, name string, wake func(payload string),
+	ctx context.Context, name string, lingers bool, wake func(payload string),
 ) (stop func(), err error) {
-	return h.listen(ctx, name, false, wake)
-}
-
-// SubscribeGrants is like Subscribe, but the subscription briefly outlives its
-// last listener, so that Join can reuse it without a round trip.
-func (h *Hub) SubscribeGrants(
-	ctx context.Context, name string, wake func(payload string),
-) (stop func(), err error) {
-	return h.listen(ctx, name, true, wake)
+	n, err := h.primaryFor(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	l := &listener{wake: wake, result: make(chan error, 1)}
+	if err := h.addListener(n, name, lingers, l); err != nil {
+		return nil, err
+	}
+	select {
+	case err = <-l.result:
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err != nil {
+		h.removeListener(name, l)
+		return nil, err
+	}
+	return sync.OnceFunc(func() { h.removeListener(name, l) }), nil
 }
 
 var errNotSubscribed = errors.New("not subscribed")
-
-// HasGrantSubscriptions reports whether any subscription from SubscribeGrants
-// exists. It is a lock-free check to make before Join.
-func (h *Hub) HasGrantSubscriptions() bool { return h.grantChannels.Load() > 0 }
 
 // Join adds a listener to a confirmed subscription. It fails immediately if
 // there is none.
@@ -116,29 +123,6 @@ func (h *Hub) Join(name string, wake func(payload string)) (stop func(), err err
 	}
 	l := &listener{wake: wake, reported: true}
 	ch.listeners[l] = struct{}{}
-	return sync.OnceFunc(func() { h.removeListener(name, l) }), nil
-}
-
-func (h *Hub) listen(
-	ctx context.Context, name string, forGrants bool, wake func(payload string),
-) (stop func(), err error) {
-	n, err := h.primaryFor(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	l := &listener{wake: wake, result: make(chan error, 1)}
-	if err := h.addListener(n, name, forGrants, l); err != nil {
-		return nil, err
-	}
-	select {
-	case err = <-l.result:
-	case <-ctx.Done():
-		err = ctx.Err()
-	}
-	if err != nil {
-		h.removeListener(name, l)
-		return nil, err
-	}
 	return sync.OnceFunc(func() { h.removeListener(name, l) }), nil
 }
 
@@ -193,7 +177,7 @@ func (h *Hub) primaryFor(ctx context.Context, name string) (n node, err error) {
 	return cluster.MasterForKey(ctx, name)
 }
 
-func (h *Hub) addListener(n node, name string, forGrants bool, l *listener) error {
+func (h *Hub) addListener(n node, name string, lingers bool, l *listener) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if err := h.denied.Get(name); err != nil {
@@ -201,11 +185,8 @@ func (h *Hub) addListener(n node, name string, forGrants bool, l *listener) erro
 	}
 	ch := h.channels[name]
 	if ch == nil {
-		ch = &channel{name: name, listeners: map[*listener]struct{}{}, forGrants: forGrants}
+		ch = &channel{name: name, listeners: map[*listener]struct{}{}, lingers: lingers}
 		h.channels[name] = ch
-		if forGrants {
-			h.grantChannels.Add(1)
-		}
 		h.assignLocked(n, ch)
 	} else if ch.confirmed {
 		l.report(nil)
@@ -218,7 +199,8 @@ func (h *Hub) addListener(n node, name string, forGrants bool, l *listener) erro
 func (h *Hub) assignLocked(n node, ch *channel) {
 	s := h.subscribers[n]
 	if s == nil {
-		s = &subscriber{hub: h, node: n, channels: map[string]*channel{}, quit: make(chan struct{})}
+		s = &subscriber{hub: h, node: n, channels: map[string]*channel{}}
+		s.ctx, s.cancel = context.WithCancel(observe.SubscriptionContext)
 		h.subscribers[n] = s
 		go s.run()
 	}
@@ -237,7 +219,7 @@ func (h *Hub) removeListener(name string, l *listener) {
 	delete(ch.listeners, l)
 	switch {
 	case len(ch.listeners) > 0:
-	case !ch.forGrants:
+	case !ch.lingers:
 		h.dropIfUnusedLocked(ch)
 	case ch.idleTimer == nil:
 		ch.idleTimer = time.AfterFunc(linger, func() {
@@ -256,9 +238,6 @@ func (h *Hub) dropIfUnusedLocked(ch *channel) {
 		return
 	}
 	delete(h.channels, ch.name)
-	if ch.forGrants {
-		h.grantChannels.Add(-1)
-	}
 	ch.subscriber.sendLocked(command{unsubscribe, ch.name})
 	ch.subscriber.removeLocked(ch)
 }

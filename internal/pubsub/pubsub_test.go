@@ -39,7 +39,7 @@ func inVirtualTime(t *testing.T, f func(t *testing.T, env *hubEnv)) {
 func (env *hubEnv) listen(t *testing.T, name string) (woken *int, stop func()) {
 	t.Helper()
 	woken = new(int)
-	stop, err := env.hub.Subscribe(t.Context(), name, func(string) { *woken++ })
+	stop, err := env.hub.Subscribe(t.Context(), name, false, func(string) { *woken++ })
 	require.NoError(t, err)
 	return woken, stop
 }
@@ -130,21 +130,21 @@ func TestSubscribeFailsOnTimeoutOrRefusal(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		start := time.Now()
-		_, err := env.hub.Subscribe(ctx, "a", func(string) {})
+		_, err := env.hub.Subscribe(ctx, "a", false, func(string) {})
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.Equal(t, time.Second, time.Since(start))
 		env.proxy.Heal()
 		time.Sleep(10 * time.Second)
 
 		env.proxy.RefuseAll()
-		_, err = env.hub.Subscribe(t.Context(), "a", func(string) {})
+		_, err = env.hub.Subscribe(t.Context(), "a", false, func(string) {})
 		require.Error(t, err)
 		require.NotErrorIs(t, err, errors.ErrUnsupported, "it may help to ask again")
 		env.proxy.Heal()
 
 		env.proxy.On(redistest.Cmd("SUBSCRIBE"), redistest.ReplyError("NOPERM this user has no permissions"))
 		for range 2 {
-			_, err = env.hub.Subscribe(t.Context(), "a", func(string) {})
+			_, err = env.hub.Subscribe(t.Context(), "a", false, func(string) {})
 			require.ErrorIs(t, err, errors.ErrUnsupported)
 			require.ErrorContains(t, err, "NOPERM")
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/refusal"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -22,10 +24,10 @@ type subscriber struct {
 	hub        *Hub
 	node       node
 	channels   map[string]*channel
-	conn       *conn // nil between two connections
-	closed     bool
-	emptySince time.Time     // when the last channel was removed
-	quit       chan struct{} // closed when closed is set
+	conn       *conn           // nil between two connections
+	emptySince time.Time       // when the last channel was removed
+	ctx        context.Context // ends when the subscriber is closed
+	cancel     context.CancelFunc
 }
 
 // conn is one connection of a subscriber.
@@ -89,10 +91,7 @@ func (s *subscriber) run() {
 			backoff = minBackoff
 		}
 		if err != errResubscribe || resubscribed {
-			select {
-			case <-time.After(backoff/2 + rand.N(backoff/2)):
-			case <-s.quit:
-			}
+			sched.Sleep(s.ctx, backoff/2+rand.N(backoff/2))
 			backoff = min(2*backoff, maxBackoff)
 		}
 		resubscribed = err == errResubscribe // only the first in a series skips the backoff
@@ -107,7 +106,7 @@ func (s *subscriber) open() *conn {
 	if len(s.channels) == 0 {
 		s.closeLocked()
 	}
-	if s.closed {
+	if s.closed() {
 		return nil
 	}
 	c := &conn{
@@ -126,23 +125,12 @@ func (s *subscriber) open() *conn {
 // dial establishes the connection by sending its first commands. No other
 // goroutine uses c.pubsub until then.
 func (s *subscriber) dial(c *conn) error {
-	ctx, cancel := context.WithCancel(observe.SubscriptionContext)
-	defer cancel()
-	stop := make(chan struct{})
-	defer close(stop)
-	go func() {
-		select {
-		case <-s.quit:
-			cancel()
-		case <-stop:
-		}
-	}()
-	if err := s.write(ctx, c); err != nil {
+	if err := s.write(s.ctx, c); err != nil {
 		return err
 	}
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
-	if s.closed {
+	if s.closed() {
 		return errClosed
 	}
 	c.dialed = true
@@ -166,7 +154,7 @@ func (s *subscriber) disconnect(c *conn, err error) bool {
 			ch.fail(err)
 		}
 	}
-	return !s.closed
+	return !s.closed()
 }
 
 // moveChannels reassigns the channels whose slots have moved to another
@@ -181,10 +169,7 @@ func (s *subscriber) moveChannels() {
 	defer cancel()
 	cluster.ReloadState(ctx)
 	h.mu.Lock()
-	names := make([]string, 0, len(s.channels))
-	for name := range s.channels {
-		names = append(names, name)
-	}
+	names := slices.Collect(maps.Keys(s.channels))
 	h.mu.Unlock()
 	for _, name := range names {
 		n, err := h.primaryFor(ctx, name)
@@ -218,14 +203,15 @@ func (s *subscriber) removeLocked(ch *channel) {
 	})
 }
 
+func (s *subscriber) closed() bool { return s.ctx.Err() != nil }
+
 // closeLocked stops the subscriber and closes its connection.
 func (s *subscriber) closeLocked() {
-	if s.closed {
+	if s.closed() {
 		return
 	}
-	s.closed = true
 	s.hub.closing.Add(1)
-	close(s.quit)
+	s.cancel()
 	delete(s.hub.subscribers, s.node)
 	if s.conn != nil && s.conn.dialed {
 		go s.conn.pubsub.Close()
@@ -300,7 +286,7 @@ func (s *subscriber) ping(c *conn) {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 	switch {
-	case s.conn != c || s.closed:
+	case s.conn != c || s.closed():
 	case c.awaitingPong:
 		go c.pubsub.Close()
 	default:

@@ -59,7 +59,8 @@ func (s *Store) sendAcquires(
 	ms := make([]*transport.Message, len(rs))
 	for i := range rs {
 		m := &sets[i]
-		if ms[i] = &m.Message; s.needsScript(&rs[i]) {
+		ms[i] = &m.Message
+		if s.needsScript(&rs[i]) {
 			s.buildAcquire(ctx, ms[i], &rs[i], false)
 		} else {
 			s.buildSet(ctx, m, &rs[i])
@@ -149,18 +150,13 @@ func (s *Store) releaseGroup(
 		if len(replies) == len(group) {
 			raw = replies[k]
 		}
-		if raw == needCounter {
-			done(i, driver.ReleaseReply{}, errSendSeparately)
-			continue
+		// Behind a proxy the keys may be on several servers: see AcquireEach.
+		// Other refusals concern single keys, and Release finds out which.
+		scattered := raw == int64(0) || transport.HasCode(err, "CROSSSLOT")
+		if scattered {
+			s.noGroups.Add(struct{}{}, errSendSeparately, refusal.Long)
 		}
-		if transport.AllowsFallback(err) ||
-			err == nil && (transport.IsRefusal(raw) || raw == int64(0)) {
-			// Behind a proxy the keys may be on several servers: see
-			// AcquireEach. Other refusals concern single keys, and Release
-			// finds out which.
-			if raw == int64(0) || transport.HasCode(err, "CROSSSLOT") {
-				s.noGroups.Add(struct{}{}, errSendSeparately, refusal.Long)
-			}
+		if scattered || raw == needCounter || transport.AllowsFallback(err) || transport.IsRefusal(raw) {
 			done(i, driver.ReleaseReply{}, errSendSeparately)
 			continue
 		}

@@ -78,7 +78,11 @@ func (s *Store) readEntered(
 		got.Kept = list[3] == holderMark
 		if list[3] != holderQueueAware && !got.Kept {
 			got.Deaf = true
-			s.unaware.Add(r.Key.Lock, unawareCause(list[3]), refusal.Long)
+			cause := errOtherLibrary
+			if list[3] == holderQueueUnaware {
+				cause = errOlderVersion
+			}
+			s.unaware.Add(r.Key.Lock, cause, refusal.Long)
 		}
 		switch list[4] {
 		case int64(1): // the primary does not count our subscription
@@ -128,14 +132,6 @@ const (
 	holderMark
 )
 
-// unawareCause decodes the kind of a queue-unaware holder.
-func unawareCause(holder any) error {
-	if holder == holderQueueUnaware {
-		return errOlderVersion
-	}
-	return errOtherLibrary
-}
-
 // unawareClients returns what is known of the queue-unaware clients of key.
 func (s *Store) unawareClients(key *driver.Key) any {
 	switch seen := s.unaware.Get(key.Lock); {
@@ -173,9 +169,6 @@ func (s *Store) Attend(
 	if err := s.noQueue.Get(key.Lock); err != nil {
 		return nil, err
 	}
-	if ready && !s.hub.HasGrantSubscriptions() {
-		return nil, errNotSubscribed
-	}
 	channel := schema.GrantChannel(key.Lock, s.id)
 	onMessage := func(text string) {
 		if text != probeMessage {
@@ -187,7 +180,7 @@ func (s *Store) Attend(
 	}
 	ctx, cancel := context.WithTimeout(ctx, sched.Timeout)
 	defer cancel()
-	return s.hub.SubscribeGrants(ctx, channel, onMessage)
+	return s.hub.Subscribe(ctx, channel, true, onMessage)
 }
 
 // QueueLength returns the number of entries in key's wait queue.
@@ -230,5 +223,3 @@ func readGrant(text string) (g driver.Grant) {
 	}
 	return g
 }
-
-var errNotSubscribed = errors.New("lock: not subscribed")

@@ -78,10 +78,12 @@ func (s *Store) runRelease(
 		var key any = r.Key.Lock // also the channel; converting once saves an allocation
 		epoch, grace := graceInputs(&r.Key, r.Restore)
 		args = append(appendKeys(args, key, queue, counter, epoch), m.Marker(r.Token), message, key)
-		switch script {
-		case s.scripts.Hold:
-			args = append(args, r.Keep.Milliseconds()+1, keepMark(r))
-		case s.scripts.Pass:
+		switch {
+		case r.Keep > 0 && r.MinHold:
+			args = append(args, r.Keep.Milliseconds()+1, ":kept")
+		case r.Keep > 0:
+			args = append(args, r.Keep.Milliseconds()+1, ":done")
+		case useQueue:
 			args = append(args, r.Place, s.unawareClients(&r.Key))
 		}
 		if r.Restore {
@@ -94,14 +96,6 @@ func (s *Store) runRelease(
 		return s.runRelease(ctx, r, useQueue)
 	}
 	return reply, err
-}
-
-// keepMark returns the mark that Scripts.Hold appends to the token.
-func keepMark(r *driver.ReleaseRequest) string {
-	if r.MinHold {
-		return ":kept"
-	}
-	return ":done"
 }
 
 // readReleased reads the reply or error of a release script: see lua/pass.lua.

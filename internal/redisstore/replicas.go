@@ -112,7 +112,7 @@ func (s *Store) confirm(
 	var indexes []int
 	for i, r := range rs {
 		err := results[i].err
-		refused := err == driver.ErrHeld && !r.Wait || errors.Is(err, driver.ErrGracePeriod)
+		refused := (err == driver.ErrHeld && !r.Wait) || errors.Is(err, driver.ErrGracePeriod)
 		switch {
 		case err != nil && !refused:
 		case s.client.IsCluster() && results[i].message.Key() != r.Key.Lock:

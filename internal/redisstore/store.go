@@ -41,7 +41,7 @@ type Store struct {
 	// What was learned about each lock key.
 	noQueue   refusal.Cache[string] // the wait queue is refused or full
 	noPublish refusal.Cache[string] // publishing is refused: retries only fill the ACL log
-	unaware   refusal.Cache[string] // a holder ignored the queue: see unawareCause
+	unaware   refusal.Cache[string] // a holder ignored the queue: see unawareClients
 
 	noGroups refusal.Cache[struct{}] // Scripts.PassEach does not work here
 }
@@ -113,7 +113,7 @@ func (s *Store) Listen(
 ) (stop func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, sched.Timeout)
 	defer cancel()
-	return s.hub.Subscribe(ctx, key.Lock, wake)
+	return s.hub.Subscribe(ctx, key.Lock, false, wake)
 }
 
 // Wait blocks until all subscriptions and connection probes have ended.

@@ -65,7 +65,8 @@ func (b *Backoff) Queued(ahead int, remaining time.Duration) time.Duration {
 // release. The delay grows, and resets if the holder has changed since the last
 // poll. Unless remaining caps it, it allows at most twenty polls a second.
 func (b *Backoff) Polling(changed bool, remaining time.Duration) time.Duration {
-	if b.next = min(max(b.next*3/2, minPollDelay), maxDelay); changed {
+	b.next = min(max(b.next*3/2, minPollDelay), maxDelay)
+	if changed {
 		b.next = minPollDelay
 	}
 	return capAtExpiry(b.next+rand.N(b.next/4), remaining)

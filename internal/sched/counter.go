@@ -24,6 +24,15 @@ func (c *Counter) Add(n int) {
 	}
 }
 
+// Go calls f in a new goroutine, and counts it until it ends.
+func (c *Counter) Go(f func()) {
+	c.Add(1)
+	go func() {
+		defer c.Add(-1)
+		f()
+	}()
+}
+
 // Count returns the current count.
 func (c *Counter) Count() int {
 	c.mu.Lock()
@@ -34,7 +43,12 @@ func (c *Counter) Count() int {
 // Wait blocks until the count reaches zero or ctx ends. The count may have
 // risen again by the time it returns.
 func (c *Counter) Wait(ctx context.Context) error {
-	zero := c.zeroChan()
+	c.mu.Lock()
+	if c.n != 0 && c.zero == nil {
+		c.zero = make(chan struct{})
+	}
+	zero := c.zero
+	c.mu.Unlock()
 	if zero == nil {
 		return nil
 	}
@@ -44,18 +58,4 @@ func (c *Counter) Wait(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-}
-
-// zeroChan returns a channel that is closed when the count reaches zero, or nil
-// if the count is zero already.
-func (c *Counter) zeroChan() <-chan struct{} {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.n == 0 {
-		return nil
-	}
-	if c.zero == nil {
-		c.zero = make(chan struct{})
-	}
-	return c.zero
 }

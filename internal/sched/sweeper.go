@@ -65,7 +65,7 @@ type job struct {
 // NewSweeper returns a Sweeper that runs at most limit attempts at a time on each
 // server, with the given timeout.
 func NewSweeper(ctx context.Context, limit int, timeout time.Duration) *Sweeper {
-	s := &Sweeper{ctx: ctx, limit: limit, timeout: timeout}
+	s := &Sweeper{ctx: ctx, limit: limit, timeout: timeout, servers: map[string]*server{}}
 	s.queue = NewTimerQueue(s.start)
 	return s
 }
@@ -82,9 +82,6 @@ func (s *Sweeper) Add(t Task) {
 func (s *Sweeper) start(jobs []*job) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.servers == nil {
-		s.servers = map[string]*server{}
-	}
 	for _, j := range jobs {
 		if s.servers[j.Server] == nil {
 			s.servers[j.Server] = new(server)
@@ -153,7 +150,8 @@ func (s *Sweeper) next(name string) {
 		}
 		go s.finish(j)
 	}
-	if on.running--; on.running == 0 {
+	on.running--
+	if on.running == 0 {
 		delete(s.servers, name)
 	}
 }

@@ -18,8 +18,11 @@ type TimerItem[T any] struct {
 // and its one timer is pending only while there are items, so an empty queue
 // can be garbage collected. It is safe for concurrent use.
 type TimerQueue[T any] struct {
+	// Slack, if set before the first Put, says how early an item may fire to join
+	// a batch of earlier items. Batching never delays an item.
+	Slack func(T) time.Duration
+
 	fire  func([]T)
-	slack func(T) time.Duration
 	epoch time.Time // due times are offsets from this
 
 	mu      sync.Mutex // guards all below, and the items
@@ -32,14 +35,7 @@ type TimerQueue[T any] struct {
 // NewTimerQueue returns a TimerQueue that calls fire in a new goroutine with
 // all items that are due. Calls may overlap.
 func NewTimerQueue[T any](fire func([]T)) *TimerQueue[T] {
-	return NewTimerQueueWithSlack(func(T) time.Duration { return 0 }, fire)
-}
-
-// NewTimerQueueWithSlack is like NewTimerQueue, but an item may fire early by
-// up to its slack, to join a batch of earlier items. Batching never delays an
-// item.
-func NewTimerQueueWithSlack[T any](slack func(T) time.Duration, fire func([]T)) *TimerQueue[T] {
-	return &TimerQueue[T]{slack: slack, fire: fire, epoch: time.Now()}
+	return &TimerQueue[T]{Slack: func(T) time.Duration { return 0 }, fire: fire, epoch: time.Now()}
 }
 
 // Put schedules or reschedules an item for the given time.
@@ -95,7 +91,7 @@ func (q *TimerQueue[T]) takeDue(now time.Duration) []T {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	var ready []T
-	for len(q.entries) > 0 && q.entries[0].at <= now+q.slack(q.entries[0].item.Value) {
+	for len(q.entries) > 0 && q.entries[0].at <= now+q.Slack(q.entries[0].item.Value) {
 		ready = append(ready, heap.Remove(&q.entries, 0).(*TimerItem[T]).Value)
 	}
 	q.armed = false

@@ -51,12 +51,13 @@ func TestTimerQueueBatchesWithinSlack(t *testing.T) {
 		start := time.Now()
 		var mu sync.Mutex
 		var batches [][]int
-		q := sched.NewTimerQueueWithSlack(func(int) time.Duration { return 10 * time.Millisecond }, func(ns []int) {
+		q := sched.NewTimerQueue(func(ns []int) {
 			mu.Lock()
 			defer mu.Unlock()
 			require.LessOrEqual(t, time.Since(start), time.Duration(ns[0])*time.Millisecond)
 			batches = append(batches, ns)
 		})
+		q.Slack = func(int) time.Duration { return 10 * time.Millisecond }
 		items := make([]sched.TimerItem[int], 100)
 		for n := range items {
 			items[n].Value = n

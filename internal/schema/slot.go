@@ -14,7 +14,11 @@ func Slot(key string) int {
 	}
 	var crc uint16
 	for i := range len(key) {
-		crc = crc<<8 ^ crcTable[byte(crc>>8)^key[i]]
+		crc ^= uint16(key[i]) << 8
+		for range 8 {
+			carry := crc >> 15
+			crc = crc<<1 ^ carry*0x1021 // the polynomial x^16 + x^12 + x^5 + 1
+		}
 	}
 	return int(crc % Slots)
 }
@@ -22,29 +26,10 @@ func Slot(key string) int {
 // hashTag returns the text between the first opening brace and the next closing
 // one, or "" if either is missing.
 func hashTag(key string) string {
-	_, rest, found := strings.Cut(key, "{")
-	if !found {
-		return ""
-	}
+	_, rest, _ := strings.Cut(key, "{")
 	t, _, found := strings.Cut(rest, "}")
 	if !found {
 		return ""
 	}
 	return t
 }
-
-// crcTable has the CRC16 of each byte for the polynomial x^16 + x^12 + x^5 + 1.
-var crcTable = func() (table [256]uint16) {
-	for i := range table {
-		crc := uint16(i) << 8
-		for range 8 {
-			if crc&0x8000 != 0 {
-				crc = crc<<1 ^ 0x1021
-			} else {
-				crc <<= 1
-			}
-		}
-		table[i] = crc
-	}
-	return table
-}()

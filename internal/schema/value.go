@@ -37,9 +37,7 @@ func OwnerSuffix(owner string) string {
 	if owner == "" {
 		return ""
 	}
-	b := make([]byte, 0, 64)
-	b = strconv.AppendInt(append(b, ' '), time.Now().Unix(), 10)
-	return string(append(append(b, ' '), owner...))
+	return " " + strconv.FormatInt(time.Now().Unix(), 10) + " " + owner
 }
 
 // ParseOwnerSuffix returns the owner and the time of acquisition from the text

@@ -146,7 +146,8 @@ func (b *Batcher) abandon(r *request) error {
 		return r.notSent()
 	}
 	err := r.abandon(r.m)
-	if r.batch.pending--; r.batch.pending == 0 {
+	r.batch.pending--
+	if r.batch.pending == 0 {
 		r.batch.cancel()
 		b.clearSlowLocked(r.batch)
 	}

@@ -129,7 +129,7 @@ func classifySent(err error, alone bool) Class {
 	var op *net.OpError
 	var reply redis.Error
 	switch {
-	case errors.As(err, &op) && (op.Op == "dial" || op.Op == "write" && alone):
+	case errors.As(err, &op) && (op.Op == "dial" || (op.Op == "write" && alone)):
 		return Retryable
 	case errors.Is(err, redis.ErrClosed):
 		return Permanent
@@ -171,19 +171,19 @@ var refusals = []struct {
 	{Retryable, `NOSCRIPT No matching script`},                                                     // server.c
 	{Retryable, `CLUSTERDOWN (The cluster is down|Hash slot not served)`},                          // cluster.c
 	{Retryable, `TRYAGAIN Multiple keys request during rehashing of slot`},                         // cluster.c
-	{Retryable, `TRYAGAIN Slot is being trimmed`},                                                  // cluster.c, Redis 8.4
-	{Retryable, `(MOVED|ASK) \d+ \S*:\d+$`},                                                        // cluster.c: slot and address
+	{Retryable, `TRYAGAIN Slot is being trimmed`},                                                  // cluster.c 8.4
+	{Retryable, `(MOVED|ASK) \d+ \S*:\d+$`},                                                        // cluster.c
 	{Retryable, `max number of clients (\+ cluster connections )?reached`},                         // networking.c
 
 	// Authentication and permissions.
 	{Permanent, `NOAUTH Authentication required`},                                   // server.c
-	{Permanent, `Protocol error: unauthenticated (multi)?bulk length`},              // networking.c: NOAUTH for a long command
+	{Permanent, `Protocol error: unauthenticated (multi)?bulk length`},              // networking.c, for NOAUTH
 	{Permanent, `WRONGPASS invalid username-password pair`},                         // acl.c
 	{Permanent, `AUTH <password> called without any password configured`},           // acl.c
 	{Permanent, `DENIED (Redis is running|Running) in protected mode`},              // networking.c
 	{Permanent, `NOPERM (this user|User \S+) has no permissions to `},               // server.c; acl.c since 7.2
 	{Permanent, `NOPERM No permissions to access `},                                 // acl.c since 7.2
-	{Permanent, `The user executing the script can't `},                             // scripting.c in 6, script.c in 7.0
+	{Permanent, `The user executing the script can't `},                             // scripting.c, script.c
 	{Permanent, `ACL failure in script: `},                                          // script.c since 7.2
 	{Permanent, `(DB index is out of range|SELECT is not allowed in cluster mode)`}, // db.c
 

@@ -41,7 +41,7 @@ type Client struct {
 // comparable, or of a type that is unsafe for locking.
 func New(rdb redis.UniversalClient) *Client {
 	v := reflect.ValueOf(rdb)
-	if rdb == nil || v.Kind() == reflect.Pointer && v.IsNil() {
+	if rdb == nil || (v.Kind() == reflect.Pointer && v.IsNil()) {
 		panic("lock: nil Redis client")
 	}
 	if !v.Comparable() {
@@ -49,7 +49,8 @@ func New(rdb redis.UniversalClient) *Client {
 	}
 	rejectUnsupported(rdb)
 	c := &Client{rdb: rdb, inner: Unwrap(rdb), cloneable: asCloneable(rdb), probes: new(sched.Counter)}
-	c.settings, c.primary = settingsOf(c.inner), &primary{rdb: c.inner, settings: settingsOf(c.inner)}
+	c.settings = settingsOf(c.inner)
+	c.primary = &primary{rdb: c.inner, settings: c.settings}
 	c.obeysDeadlines = c.obeysDeadlines && c.inner == rdb // a wrapper may replace the context
 	c.deadline = new(sharedDeadline)
 	return c

@@ -16,7 +16,7 @@ import (
 // own.
 func (c *Client) inlineContext(b budget, m *Message) (context.Context, context.CancelFunc) {
 	ctx, limit := b.ctx, b.limit
-	if d, ok := ctx.Deadline(); limit != sched.Timeout || ok && time.Until(d) < sched.Timeout {
+	if d, ok := ctx.Deadline(); limit != sched.Timeout || (ok && time.Until(d) < sched.Timeout) {
 		return context.WithTimeout(ctx, limit)
 	}
 	shared := c.deadline.get()

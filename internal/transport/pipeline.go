@@ -127,10 +127,11 @@ func (c *Client) sendPipeline(ctx context.Context, ms []*Message, limit time.Dur
 	return c.finish(ctx, exec(ctx, c.withTimeout(limit).Pipeline(), ms), ms...)
 }
 
-func exec(ctx context.Context, pipe redis.Pipeliner, ms []*Message) result {
+func exec(ctx context.Context, pipe redis.Pipeliner, ms []*Message, last ...redis.Cmder) result {
 	for _, m := range ms {
 		_ = pipe.Process(ctx, m) // only queues the command
 	}
+	_ = pipe.BatchProcess(ctx, last...)
 	_, err := pipe.Exec(ctx)
 	return result{err: err}
 }

@@ -60,11 +60,17 @@ func (p *primary) left(b budget, m *Message) time.Duration {
 	silent := p.timedOut.After(p.replied) && time.Since(p.timedOut) < silenceLasts
 	moving := b.queued && time.Since(p.replied) < b.limit
 	p.mu.Unlock()
-	switch waited := time.Since(b.start); {
-	case !moving && !b.patient, waited >= searchLimit:
-	case m.maybeSent():
+	waited := time.Since(b.start)
+	switch {
+	case waited >= searchLimit, !moving && !b.patient:
+		return 0
+	case m.maybeSent(): // the limit counts from the write
 		return min(quick, time.Until(cmp.Or(m.Sent(), b.start).Add(b.limit)))
-	case moving, !silent && (waited < p.dialLimit || waited < setupLimit && p.isBusy()):
+	case moving:
+		return quick
+	case silent:
+		return 0
+	case waited < p.dialLimit, waited < setupLimit && p.isBusy(): // a dial or a handshake may succeed
 		return quick
 	}
 	return 0
@@ -84,9 +90,9 @@ func (c *Client) record(b budget, err error) {
 		p.timedOut = now
 	}
 	p.mu.Unlock()
-	// The cluster client does not see the redirect of a pipeline with WAIT.
-	stale := f != nil && f.reply == "" || c.replicas > 0 && HasCode(err, "MOVED")
-	if stale && !errors.Is(b.ctx.Err(), context.Canceled) {
+	noReply := f != nil && f.reply == ""
+	moved := c.replicas > 0 && HasCode(err, "MOVED") // the cluster client does not see a pipeline with WAIT
+	if (noReply || moved) && !errors.Is(b.ctx.Err(), context.Canceled) {
 		c.reloadSlots()
 	}
 }
@@ -119,7 +125,8 @@ func (r *Resender) Again(c *Client, err error, limit time.Duration) bool {
 	}
 	c.primary.mu.Lock()
 	defer c.primary.mu.Unlock()
-	if r.left--; r.left < 0 {
+	r.left--
+	if r.left < 0 {
 		c.primary.readOnly = time.Now()
 	}
 	return time.Since(c.primary.readOnly) >= sched.Timeout && time.Since(r.began) < cmp.Or(limit, noLimit)

@@ -101,18 +101,25 @@ func (c *Client) runRound(ctx context.Context, key string, pool poolKind, over c
 		go func() {
 			ok := false
 			defer func() { replied <- ok }() // also if a hook calls runtime.Goexit
-			ok = c.sendProbe(ctx, key, pool, limit) || limit == evictAfter && c.sendProbe(ctx, key, pool, sched.Timeout-limit)
+			ok = c.sendProbe(ctx, key, pool, limit)
+			if !ok && limit == evictAfter {
+				ok = c.sendProbe(ctx, key, pool, sched.Timeout-limit)
+			}
 		}()
 	}
-	for end := sync.OnceFunc(func() { close(over) }); n > 0 && time.Since(b.start) < searchLimit; {
+	end := sync.OnceFunc(func() { close(over) })
+	for n > 0 && time.Since(b.start) < searchLimit {
 		select {
 		case ok := <-replied:
-			if n--; ok || n == 0 && !b.overdue(b.start) { // after silence, no command may follow
+			n--
+			failedFast := n == 0 && !b.overdue(b.start) // after silence, no command may follow
+			if ok || failedFast {
 				allowNext()
 				end()
 			}
 		case <-time.After(2 * sched.Timeout):
-			if forget(); p.isBusy() {
+			forget()
+			if p.isBusy() {
 				allowNext()
 			}
 		}

@@ -70,14 +70,10 @@ func (c *Client) sendAndWait(ctx context.Context, ms []*Message, limit time.Dura
 	timeoutMS := max(timeout.Milliseconds(), 1) // 0 would block forever
 	wait := &replicaWait{c.replicas, redis.NewIntCmd(ctx, "wait", c.replicas, timeoutMS)}
 
-	pipe := target.Pipeline()
 	for _, m := range ms {
 		m.wait = wait
-		_ = pipe.Process(ctx, m) // only queues the command
 	}
-	_ = pipe.Process(ctx, wait.cmd)
-	_, err := pipe.Exec(ctx)
-	return result{err: err}
+	return exec(ctx, target.Pipeline(), ms, wait.cmd)
 }
 
 // replicaWait is the WAIT at the end of a pipeline.

@@ -85,7 +85,8 @@ func await[T any](b budget, m *Message, done <-chan T) (res T, ok bool) {
 		case res = <-done:
 			return res, true
 		case <-ended:
-			if ended = nil; m.withdraw() {
+			ended = nil
+			if m.withdraw() {
 				return res, false
 			}
 		case <-timer.C:
@@ -146,7 +147,8 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 	if b.client.rotatingCredentials && hasCode(replyText(err), authCodes) {
 		class = Retryable
 	}
-	interrupted := sched.Expired(sendCtx) || sched.Expired(b.ctx) || b.overdue(b.start) && isContextError(err)
+	overdue := b.overdue(b.start)
+	interrupted := sched.Expired(sendCtx) || sched.Expired(b.ctx) || (overdue && isContextError(err))
 	if interrupted && classifySent(err, alone) == Unknown && res.panicked == nil {
 		switch {
 		case !isContextError(err):
@@ -161,7 +163,7 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 	if !sched.Expired(b.ctx) && isContextError(err) {
 		err = errwrap.Background(err) // go-redis may return the error of another caller's dial
 	}
-	unanswered := reply == "" && (b.overdue(b.start) || class == Unknown && !interrupted)
+	unanswered := reply == "" && (overdue || (class == Unknown && !interrupted))
 	return &Failure{Class: class, panicked: res.panicked, err: err, reply: reply, unanswered: unanswered}
 }
 
@@ -170,7 +172,7 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 // because go-redis does not always set the command's error then.
 func (b budget) pipelinedError(sendCtx context.Context, m *Message, pipe result, alone bool) error {
 	res := result{err: m.Err()}
-	if pipe.aborted() || res.err == nil && pipe.err != nil && !m.maybeSent() {
+	if pipe.aborted() || (res.err == nil && !m.maybeSent()) {
 		res = pipe
 	}
 	return b.commandError(sendCtx, m, res, alone && m.wait == nil)

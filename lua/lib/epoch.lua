@@ -4,8 +4,9 @@
 --   <master_replid> <when the epoch began, in ms since 1970>
 --
 -- A flush removes the key. A restart or a promotion normally changes the
--- server's replication ID, so an old copy of the key no longer matches. For the
--- exceptions, see docs/guarantees.md.
+-- server's replication ID, so an old copy of the key no longer matches. A
+-- cluster replica that restarts from a snapshot and is promoted before it has a
+-- primary's address keeps the ID: see docs/operations.md.
 
 -- Returns the age of the epoch in ms, and begins a new one if locks may have
 -- been lost. If the server cannot tell, it returns nil and an error reply.

@@ -1,6 +1,8 @@
 -- Writing a lock key again that the server may have lost, before its holder's
 -- renewal or release. That is allowed only during a grace period, in which no
--- other token can have acquired the lock. Semaphores have no grace period.
+-- other token can have acquired the lock. One may have held it before the period,
+-- after an eviction, so a restore does not prove exclusion. Semaphores have no
+-- grace period.
 --
 -- Both functions return the error NOEPOCH (see epoch.lua), or nil.
 
