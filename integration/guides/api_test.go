@@ -55,7 +55,7 @@ func exported(t *testing.T, dir string) (all []string) {
 }
 
 // What users' code depends on changes on purpose only: with a line in CHANGELOG.md, and `go test ./guides -update`.
-func TestTheExportedNamesAreThoseOfTheLastEntry(t *testing.T) {
+func TestExportedNamesMatchList(t *testing.T) {
 	var now strings.Builder
 	for _, dir := range public {
 		fmt.Fprintf(&now, "package lock/%s\n\n%s\n\n", dir, strings.Join(exported(t, dir), "\n"))

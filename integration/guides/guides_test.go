@@ -25,9 +25,20 @@ import (
 
 // packages are those that fragments may use, by name.
 var packages = map[string]string{
-	"context": "context", "errors": "errors", "fmt": "fmt", "log": "log", "slog": "log/slog", "time": "time", "testing": "testing",
-	"synctest": "testing/synctest", "sql": "database/sql", "http": "net/http", "signal": "os/signal", "syscall": "syscall", "os": "os",
+	"context":   "context",
+	"errors":    "errors",
+	"fmt":       "fmt",
+	"http":      "net/http",
+	"log":       "log",
 	"net":       "net",
+	"os":        "os",
+	"signal":    "os/signal",
+	"slog":      "log/slog",
+	"sql":       "database/sql",
+	"synctest":  "testing/synctest",
+	"syscall":   "syscall",
+	"testing":   "testing",
+	"time":      "time",
 	"redis":     "github.com/redis/go-redis/v9",
 	"lock":      "github.com/lock/lock",
 	"leader":    "github.com/lock/lock/leader",
@@ -55,8 +66,8 @@ func read(t *testing.T) (all []block) {
 	return all
 }
 
-// source is a Go file with the block in it, whose name ends in name: a program as it is; declarations with the imports that they need; or
-// statements, in a test function.
+// source returns the name and text of a Go file for the block. A program stays
+// as it is, declarations get their imports, and statements become a test.
 func (b block) source(t *testing.T, i int) (name, text string) {
 	t.Helper()
 	if strings.HasPrefix(b.code, "package ") {
@@ -64,7 +75,8 @@ func (b block) source(t *testing.T, i int) (name, text string) {
 	}
 	code := b.code
 	if _, err := parser.ParseFile(token.NewFileSet(), "", "package guides\n"+code, 0); err != nil {
-		code = fmt.Sprintf("func TestFragment%d(t *testing.T) { run(t, func(ctx context.Context) error {\n%s\nreturn err }) }", i, complete(t, code))
+		const test = "func TestFragment%d(t *testing.T) { run(t, func(ctx context.Context) error {\n%s\nreturn err }) }"
+		code = fmt.Sprintf(test, i, complete(t, code))
 	}
 	file, err := parser.ParseFile(token.NewFileSet(), "", "package guides\n"+code, parser.SkipObjectResolution)
 	require.NoError(t, err, "%s:\n%s", b.guide, b.code)
@@ -77,19 +89,20 @@ func (b block) source(t *testing.T, i int) (name, text string) {
 		}
 		return true
 	})
-	var text2 bytes.Buffer
-	text2.WriteString("package guides\n")
+	var out bytes.Buffer
+	out.WriteString("package guides\n")
 	for _, p := range slices.Sorted(maps.Keys(used)) {
-		fmt.Fprintf(&text2, "import %q\n", packages[p])
+		fmt.Fprintf(&out, "import %q\n", packages[p])
 	}
-	text2.WriteString(code)
-	return fmt.Sprintf("fragment%d_test.go", i), text2.String()
+	out.WriteString(code)
+	return fmt.Sprintf("fragment%d_test.go", i), out.String()
 }
 
 // complete declares err, unless the fragment does, and uses all variables that the fragment only shows.
 func complete(t *testing.T, code string) string {
 	t.Helper()
-	file, err := parser.ParseFile(token.NewFileSet(), "", "package p\nfunc f() {\n"+code+"\n}", parser.SkipObjectResolution)
+	text := "package p\nfunc f() {\n" + code + "\n}"
+	file, err := parser.ParseFile(token.NewFileSet(), "", text, parser.SkipObjectResolution)
 	require.NoError(t, err, code)
 	var names []string
 	before := "var err error\n"
@@ -109,7 +122,7 @@ func complete(t *testing.T, code string) string {
 	return before + code + strings.Join(names, "\n")
 }
 
-func TestTheCodeInTheGuidesRuns(t *testing.T) {
+func TestDocumentedCodeRuns(t *testing.T) {
 	root, err := filepath.Abs("../..")
 	require.NoError(t, err)
 	dir := t.TempDir()
@@ -127,26 +140,26 @@ func TestTheCodeInTheGuidesRuns(t *testing.T) {
 	require.NoError(t, err)
 	write("frame_test.go", string(frame))
 	server := redistest.Start(t, redistest.Redis7)
-	whose := map[string]string{}
+	guideOf := map[string]string{}
 	for i, b := range read(t) {
 		name, text := b.source(t, i)
-		whose[name] = b.guide
+		guideOf[name] = b.guide
 		formatted, err := format.Source([]byte(text))
 		require.NoError(t, err)
 		write(name, strings.ReplaceAll(string(formatted), "127.0.0.1:6379", server.Addr()))
 	}
-	require.Greater(t, len(whose), 5)
-	goes := func(args ...string) {
+	require.Greater(t, len(guideOf), 5)
+	runGo := func(args ...string) {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), "go", args...)
 		cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS=-mod=mod", "GUIDES_REDIS="+server.Addr())
 		out, err := cmd.CombinedOutput()
-		require.NoError(t, err, "%s\n%v", out, whose)
+		require.NoError(t, err, "%s\n%v", out, guideOf)
 	}
-	goes("test", "./...")
-	for name := range whose {
+	runGo("test", "./...")
+	for name := range guideOf {
 		if strings.HasPrefix(name, "program") {
-			goes("run", "./"+filepath.Dir(name))
+			runGo("run", "./"+filepath.Dir(name))
 		}
 	}
 }
