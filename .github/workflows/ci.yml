@@ -1,0 +1,28 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    container:
+      image: golang:1.26-bookworm # .ci/run installs Debian packages as root
+      options: --init # reaps the processes that tests orphan
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the compatibility checks build earlier releases
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v3 # Redis 6.2 comes from conda-forge
+        with:
+          init-shell: none
+      - name: Trust the checkout, which root does not own
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: bash .ci/run
