@@ -17,3 +17,6 @@ require (
 	go.uber.org/atomic v1.12.0 // indirect
 	go.yaml.in/yaml/v3 v3.0.5 // indirect
 )
+
+// Can give a lock to two holders after a switchover, slot migration or repeated command.
+retract v0.0.0-20261220205427-aeeb604ee004
