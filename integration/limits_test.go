@@ -181,13 +181,13 @@ func TestClearingPrefix(t *testing.T) {
 		rdb := server.Client(t)
 		skipGracePeriod(t, server)
 		holder = acquire(t, newLocker(rdb))
-		keys := rdb.Scan(t.Context(), 0, cleared+"*", 0).Iterator()
-		for keys.Next(t.Context()) {
-			if keys.Val() != epochKey {
-				do(t, server, "DEL", keys.Val())
+		keys, _, err := rdb.Scan(t.Context(), 0, cleared+"*", 1000).Result()
+		require.NoError(t, err)
+		for _, key := range keys {
+			if key != epochKey {
+				do(t, server, "DEL", key)
 			}
 		}
-		require.NoError(t, keys.Err())
 		return holder, newLocker(rdb)
 	}
 
