@@ -70,3 +70,8 @@ func field(text, name string) string {
 func (s *scene) infoNumber(rdb *redis.Client, section, name string) float64 {
 	return must(strconv.ParseFloat(field(must(rdb.Info(s.ctx, section).Result()), name), 64))
 }
+
+// serverCPU returns the CPU time that the server has used, in seconds.
+func (s *scene) serverCPU(rdb *redis.Client) float64 {
+	return s.infoNumber(rdb, "cpu", "used_cpu_user") + s.infoNumber(rdb, "cpu", "used_cpu_sys")
+}

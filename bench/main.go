@@ -45,7 +45,6 @@ var scenarios = []scenario{
 	{"redlock", "Redlock compared with redsync", quorum},
 	{"family", "cost of DoAll, semaphores, Once and Handover", family},
 	{"poller", "wait of a polling client for a busy lock", poller},
-	{"fleet", "simulated Redis load of up to 100,000 processes", fleets},
 }
 
 func main() {

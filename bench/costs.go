@@ -1,0 +1,68 @@
+package main
+
+import (
+	"fmt"
+	"sync"
+	"time"
+)
+
+// costClients is the number of clients that keep the server busy.
+const costClients = 32
+
+// costs adds a table of the CPU time and network traffic per operation.
+func (s *scene) costs() {
+	t := s.Table("Cost per operation on a busy server:",
+		"Operation", "Redis CPU", "Client CPU", "Bytes sent", "Bytes received")
+	row := func(operation string, names int) {
+		before := s.usage()
+		cycles := s.saturate(names)
+		after := s.usage()
+		t.Add(operation,
+			brief(time.Duration((after.serverCPU-before.serverCPU)/cycles)),
+			brief(time.Duration((after.clientCPU-before.clientCPU)/cycles)),
+			fmt.Sprintf("%.0f", (after.sent-before.sent)/cycles),
+			fmt.Sprintf("%.0f", (after.received-before.received)/cycles))
+	}
+	row("Uncontended cycle", costClients)
+	row("Contended cycle", costClients/4)
+
+	const hold = 2 * time.Second
+	j := job{URL: s.url, Hold: &holdJob{Locks: 100 * s.ops, TTL: hold, Hold: hold}}
+	h := must(resultOf[held](j.command(s.ctx)))
+	perRenewal := func(cpu float64) string { return brief(time.Duration(1e9 * cpu / h.Renewals)) }
+	t.Add("Batched renewal", perRenewal(h.ServerCPU), perRenewal(h.CPU), "", "")
+}
+
+// saturate has the clients cycle as fast as they can on the given number of names, and
+// returns the number of cycles. Each client has its own connections, like a process.
+func (s *scene) saturate(names int) (cycles float64) {
+	name, tallies, errs := newName(), make([]tally, costClients), make([]error, costClients)
+	var wg sync.WaitGroup
+	for i := range costClients {
+		session := s.open(peerOf(us))
+		k := contention{Name: fmt.Sprint(name, i%names), Goroutines: 1, Each: s.each}
+		wg.Go(func() { tallies[i], errs[i] = k.run(s.ctx, session) })
+	}
+	wg.Wait()
+	for i := range costClients {
+		check(errs[i])
+		cycles += tallies[i].sum()
+	}
+	return cycles
+}
+
+// usage holds cumulative resource counters.
+type usage struct {
+	serverCPU, clientCPU float64 // nanoseconds
+	sent, received       float64 // bytes, from the clients' side
+}
+
+func (s *scene) usage() usage {
+	rdb := s.client(true)
+	return usage{
+		serverCPU: 1e9 * s.serverCPU(rdb),
+		clientCPU: float64(cpuTime()),
+		sent:      s.infoNumber(rdb, "stats", "total_net_input_bytes"),
+		received:  s.infoNumber(rdb, "stats", "total_net_output_bytes"),
+	}
+}
