@@ -1,5 +1,6 @@
-// Command job shows a job that each of three machines starts by its own clock, and that is to succeed once a day. The first try fails, so another machine
-// does it; the third hears that it is done.
+// Command job shows a daily job that three machines start independently and that must
+// succeed only once. The first attempt fails, so the second machine runs the job, and the
+// third finds it done.
 //
 //	go run ./examples/job
 package main

@@ -1,5 +1,6 @@
-// Command leader shows two processes of which one leads: it keeps a setting up to date, with a fence, so that one that was paused and wakes up
-// late changes nothing. The first resigns after a while, and the other takes over at once.
+// Command leader elects one of two processes. The leader updates a setting with fenced
+// writes, so a former leader that resumes after a pause cannot change it. The first
+// leader resigns after a while, and the other takes over immediately.
 //
 //	go run ./examples/leader
 package main
@@ -36,7 +37,7 @@ func main() {
 	fmt.Println("replicas:", rdb.Get(context.Background(), "replicas").Val())
 }
 
-// lead works while the process leads. It resigns by returning nil.
+// lead does the leader's work. It resigns by returning nil.
 func lead(ctx context.Context, rdb *redis.Client, name string) error {
 	fmt.Println(name, "leads")
 	held, _ := lock.FromContext(ctx)

@@ -10,7 +10,7 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// accounts are the keys, after the prefix, that hold the balances in cents.
+// accounts are the keys, without the prefix, that hold the balances in cents.
 var accounts = [2]string{"alice", "bob"}
 
 const opening cents = 1000_00
@@ -31,20 +31,22 @@ type order struct {
 	amount   cents
 }
 
-// orders are what one worker has to carry out: the same again for the same seed, so the right balances are known.
+// orders yields one worker's transfers. They depend only on the seed, so the correct
+// final balances are known.
 func orders(seed uint64, worker, n int) iter.Seq[order] {
 	return func(yield func(order) bool) {
-		draw := rand.New(rand.NewPCG(seed, uint64(worker)))
+		rng := rand.New(rand.NewPCG(seed, uint64(worker)))
 		for range n {
-			from := draw.IntN(2)
-			if !yield(order{from: from, to: 1 - from, amount: 1 + cents(draw.IntN(100))}) {
+			from := rng.IntN(2)
+			if !yield(order{from: from, to: 1 - from, amount: 1 + cents(rng.IntN(100))}) {
 				return
 			}
 		}
 	}
 }
 
-// bank keeps the accounts in Redis, as plain values that are read and written: it needs a lock.
+// bank stores the accounts as plain Redis values. An update is a read followed by a
+// write, so it needs a lock.
 type bank struct {
 	rdb    *redis.Client
 	prefix string
@@ -67,7 +69,7 @@ func (b bank) transfer(ctx context.Context, o order) error {
 	return b.add(ctx, accounts[o.to], o.amount)
 }
 
-// add reads a balance, thinks, and writes it: whatever others write in between is overwritten.
+// add reads a balance, pauses, and writes it back, overwriting any concurrent update.
 func (b bank) add(ctx context.Context, account string, amount cents) error {
 	balance, err := b.rdb.Get(ctx, b.prefix+account).Int64()
 	if err != nil {
@@ -88,7 +90,7 @@ func (b bank) balances(ctx context.Context) (balances [2]cents, err error) {
 	return balances, nil
 }
 
-// expected returns the balances that there must be when all workers have carried out all orders.
+// expected returns the correct balances after all workers have run all their orders.
 func expected(seed uint64, workers, transfers int) [2]cents {
 	balances := [2]cents{opening, opening}
 	for w := range workers {

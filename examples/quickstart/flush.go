@@ -10,10 +10,10 @@ import (
 	"github.com/lock/lock"
 )
 
-// flush is the fourth part: Redis loses all its data, and the holder keeps its
-// lock. It starts a server of its own, so that the user's is never flushed.
+// flush is part 4: Redis loses all its data, and the holder keeps its lock. It starts a
+// separate server, so that the user's is never flushed.
 func (d *demo) flush(ctx context.Context) error {
-	d.say("\n4. Redis loses its data: a grace period of %v, on a separate embedded server", leaseTTL)
+	d.printf("\n4. Redis loses its data: a grace period of %v, on a separate embedded server", leaseTTL)
 	srv, err := connect(ctx, "")
 	if err != nil {
 		return err
@@ -28,24 +28,24 @@ func (d *demo) flush(ctx context.Context) error {
 	a := lock.New(rdb, options...).With(lock.WithObserver(func(e lock.Event) {
 		switch e.Kind {
 		case lock.GracePeriod:
-			d.say("   A waits for one period: a new server looks like a flushed one.")
+			d.printf("   A waits for one period: a new server looks like a flushed one.")
 		case lock.Restored:
-			d.say("   A's renewal has restored its key.")
+			d.printf("   A's renewal has restored its key.")
 		}
 	}))
 	b := lock.New(rdbB, options...)
-	defer finish(ctx, a)
-	defer finish(ctx, b)
+	defer drain(ctx, a)
+	defer drain(ctx, b)
 
 	err = a.Do(ctx, ledgerLock, func(ctx context.Context) error {
-		d.say("   A has the lock. FLUSHALL deletes its key.")
+		d.printf("   A has the lock. FLUSHALL deletes its key.")
 		if err := rdb.FlushAll(ctx).Err(); err != nil {
 			return err
 		}
 		return d.tryAsB(ctx, b)
 	})
 	if err == nil { // Do fails if the lock was lost
-		d.say("   A releases the lock, and never lost it.")
+		d.printf("   A releases the lock, and never lost it.")
 	}
 	return err
 }
@@ -60,7 +60,7 @@ func (d *demo) tryAsB(ctx context.Context, b *lock.Locker) error {
 		if !inGrace && !errors.Is(err, lock.ErrHeld) {
 			return err
 		}
-		d.say("   B is refused: %v", err)
+		d.printf("   B is refused: %v", err)
 		if !inGrace {
 			return nil
 		}
@@ -72,8 +72,8 @@ func (d *demo) tryAsB(ctx context.Context, b *lock.Locker) error {
 	}
 }
 
-// fakeReplicationID answers INFO with a made-up ID, because miniredis lacks the
-// INFO replication that WithGracePeriod needs. Nothing else is faked: a real
+// fakeReplicationID replies to INFO with a made-up ID, because miniredis lacks
+// the INFO replication that WithGracePeriod needs. Nothing else is faked: a real
 // server also keeps its ID in a flush, which the library detects by a missing
 // key.
 func fakeReplicationID(peer *miniserver.Peer, command string, _ ...string) (handled bool) {

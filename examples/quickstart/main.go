@@ -1,16 +1,19 @@
-// Command quickstart shows what the lock does, with figures that it counts while it runs:
+// Command quickstart demonstrates the lock and checks each result as it runs:
 //
 //	go run ./examples/quickstart
 //	REDIS_URL=redis://localhost:6379 go run ./examples/quickstart
 //
-// Several workers move money between two accounts that are kept in Redis: first without the lock, then with it. Then a
-// holder is cut off from Redis, is told of it before the next holder gets in, and writes nevertheless, which its fence
-// prevents. Last, a lock survives a flush of a separate, embedded server. It takes some seconds.
+// Several workers transfer money between two accounts in Redis, first without the lock
+// and then with it. Next, a holder is cut off from Redis. It is notified before the next
+// holder acquires the lock, and fencing rejects its late write. Finally, a lock survives
+// a flush of a separate, embedded server. A run takes a few seconds.
 //
-// Without REDIS_URL it starts a server inside the process and the workers are goroutines. With REDIS_URL the workers
-// are processes. All keys of a run have a prefix of its own, and are deleted at the end.
+// Without REDIS_URL, the server is embedded and the workers are goroutines. With it, the
+// workers are processes. Each run uses a unique key prefix and deletes its keys at the
+// end.
 //
-// To learn the library, read workers.go for the lock itself, then cutoff.go and flush.go for failures.
+// To learn the library, read workers.go for the lock itself, then partition.go and
+// flush.go for failures.
 package main
 
 import (
@@ -32,16 +35,16 @@ import (
 
 func main() {
 	if task := os.Getenv(taskVariable); task != "" {
-		os.Exit(workerProcess(task)) // one of the processes that run in run starts
+		os.Exit(workerProcess(task)) // started by startProcess
 	}
-	signal.Ignore(syscall.SIGPIPE) // "| head" must not keep it from cleaning up
+	signal.Ignore(syscall.SIGPIPE) // clean up even when piped to head
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	context.AfterFunc(ctx, stop) // a second Ctrl-C ends the process at once
+	context.AfterFunc(ctx, stop) // a second Ctrl-C exits immediately
 	os.Exit(run(ctx, os.Args[1:], os.Getenv("REDIS_URL"), os.Stdout, os.Stderr))
 }
 
-// run is main without the process around it. It returns the exit status: 0 if all held that is shown, 1 if something
-// did not or Redis could not be reached, 2 if the arguments make no sense.
+// run runs the command and returns its exit status: 0 if all checks passed, 1 if one
+// failed or Redis is unreachable, and 2 for invalid arguments.
 func run(ctx context.Context, args []string, url string, stdout, stderr io.Writer) int {
 	conf, err := parse(args, stderr)
 	if errors.Is(err, flag.ErrHelp) {
@@ -51,7 +54,7 @@ func run(ctx context.Context, args []string, url string, stdout, stderr io.Write
 		return 2
 	}
 	begin := time.Now()
-	if err := show(ctx, conf, url, stdout); err != nil {
+	if err := runDemo(ctx, conf, url, stdout); err != nil {
 		if ctx.Err() != nil {
 			err = fmt.Errorf("stopped: %w", err)
 		}
@@ -64,9 +67,22 @@ func run(ctx context.Context, args []string, url string, stdout, stderr io.Write
 
 type config struct {
 	workers   int
-	transfers int // of each worker
+	transfers int // per worker
 	seed      uint64
 }
+
+const usage = `quickstart shows what a distributed lock is for. Concurrent transfers lose or
+create money without the lock, and are exact with it. A holder that is cut off
+from Redis is notified before the next one acquires the lock, and its late write
+is refused. Finally, a lock survives FLUSHALL. That part always uses an embedded
+server: yours is never flushed.
+
+With REDIS_URL (redis://[user:password@]host:port[/db]), it uses that server and
+the workers are processes. Otherwise the server is embedded and the workers are
+goroutines. It deletes its keys at the end. The exit status is 0 if all checks
+pass, and 1 if one fails or Redis is unreachable.
+
+Usage: quickstart [flags]`
 
 func parse(args []string, stderr io.Writer) (config, error) {
 	var c config
@@ -76,15 +92,7 @@ func parse(args []string, stderr io.Writer) (config, error) {
 	fs.IntVar(&c.transfers, "transfers", 50, "transfers per worker, 1 to 1000")
 	fs.Uint64Var(&c.seed, "seed", 0, "random seed for the amounts; 0 picks a new one")
 	fs.Usage = func() {
-		fmt.Fprintln(stderr, `quickstart shows what a distributed lock is for: money that is moved without it is lost or made, with it every
-cent is there; a holder that is cut off from Redis hears of it before the next gets in, and can't do harm later.
-Last, a lock survives FLUSHALL. That part always uses an embedded server: yours is never flushed.
-
-With REDIS_URL (redis://[user:password@]host:port[/db]) it uses that Redis, and the workers are processes; without, a
-server inside this process, and the workers are goroutines. What it writes to Redis it deletes at the end.
-The exit status is 0 if all of it held, 1 if not or if Redis can't be reached.
-
-Usage: quickstart [flags]`)
+		fmt.Fprintln(stderr, usage)
 		fs.PrintDefaults()
 	}
 	if err := fs.Parse(args); err != nil {
@@ -100,19 +108,19 @@ Usage: quickstart [flags]`)
 	return c, nil
 }
 
-// demo is one run.
+// demo holds the state of one run.
 type demo struct {
 	config
 	server *server
-	rdb    *redis.Client // for what is done in this process
-	prefix string        // of all keys; its hash tag keeps them in one slot of a cluster
+	rdb    *redis.Client // this process's client
+	prefix string        // of all keys; its hash tag keeps them in one cluster slot
 
 	mu  sync.Mutex // guards out
 	out io.Writer
 }
 
-// show connects, shows all, and cleans up.
-func show(ctx context.Context, c config, url string, out io.Writer) (err error) {
+// runDemo connects, runs the four parts, and cleans up.
+func runDemo(ctx context.Context, c config, url string, out io.Writer) (err error) {
 	srv, err := connect(ctx, url)
 	if err != nil {
 		return err
@@ -122,8 +130,8 @@ func show(ctx context.Context, c config, url string, out io.Writer) (err error) 
 	defer d.rdb.Close()
 	defer func() { err = errors.Join(err, d.cleanUp(ctx)) }()
 
-	d.say("Redis: %s. Workers: %d %s. Seed: %d.", srv.name, c.workers, srv.workerKind(), c.seed)
-	for _, part := range []func(context.Context) error{d.withoutLock, d.withLock, d.cutOff, d.flush} {
+	d.printf("Redis: %s. Workers: %d %s. Seed: %d.", srv.name, c.workers, srv.workerKind(), c.seed)
+	for _, part := range []func(context.Context) error{d.withoutLock, d.withLock, d.partition, d.flush} {
 		if err := part(ctx); err != nil {
 			return err
 		}
@@ -131,15 +139,16 @@ func show(ctx context.Context, c config, url string, out io.Writer) (err error) 
 	return nil
 }
 
-// say prints a line at once, so that what is shown can be watched.
-func (d *demo) say(format string, args ...any) {
+// printf prints one line of output. It is safe for concurrent use.
+func (d *demo) printf(format string, args ...any) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	fmt.Fprintf(d.out, format+"\n", args...)
 }
 
-// cleanUp deletes what the run has left in Redis, also after a failed or interrupted run. The locks themselves are
-// released; what stays by design is the memory of fencing. It lives at keys that the library documents.
+// cleanUp deletes the run's keys, even after a failure or an interrupt. The locks are
+// already released, but fence counters and marks persist by design, at keys that the
+// library documents.
 func (d *demo) cleanUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()

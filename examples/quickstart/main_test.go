@@ -31,20 +31,28 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// quickstart is run, with what it printed.
+func skipIfShort(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("takes seconds of real time")
+	}
+}
+
+// quickstart calls run and returns its output.
 func quickstart(ctx context.Context, url string, args ...string) (code int, stdout, stderr string) {
 	var out, errs bytes.Buffer
 	code = run(ctx, args, url, &out, &errs)
 	return code, out.String(), errs.String()
 }
 
-// requireShown checks that all was shown, and that figures were counted.
-func requireShown(t *testing.T, stdout string) {
+// requireAllParts checks that the output reports every part, with its figures.
+func requireAllParts(t *testing.T, stdout string) {
 	t.Helper()
 	for _, pattern := range []string{
 		`\d+ transfers in .* (\d|-).* (is missing|appeared from nowhere)\.\n`,
 		`\d+ transfers in [^\n]* 2000\.00 in all\.\n   Not a cent is missing`,
-		`A's context is cancelled: lock: hold "ledger": .*B has the lock, with fence 2.*refused, lock: write [^\n]*stale`,
+		`A's context is cancelled: lock: hold "ledger": .*` +
+			`B has the lock, with fence 2.*refused, lock: write [^\n]*stale`,
 		`A was notified \d+\.\d ms before B acquired the lock\.\n\n4\. `,
 		`FLUSHALL.*B is refused: [^\n]*grace period.*B is refused: [^\n]*held`,
 		`FLUSHALL.*restored its key`,
@@ -54,18 +62,20 @@ func requireShown(t *testing.T, stdout string) {
 	}
 }
 
-func TestEmbeddedServerShowsAllInUnderTenSeconds(t *testing.T) {
+func TestRunOnEmbeddedServer(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	begin := time.Now()
 	code, stdout, stderr := quickstart(t.Context(), "")
 	require.Zero(t, code, stdout+stderr)
 	assert.Empty(t, stderr)
 	assert.Contains(t, stdout, "4 goroutines")
-	requireShown(t, stdout)
+	requireAllParts(t, stdout)
 	assert.Less(t, time.Since(begin), 10*time.Second)
 }
 
-func TestRealRedisWithFourProcessesShowsAllAndLeavesNothing(t *testing.T) {
+func TestRunOnRealServer(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	srv := redistest.Start(t, redistest.Redis7)
 	rdb := srv.Client(t)
@@ -75,18 +85,20 @@ func TestRealRedisWithFourProcessesShowsAllAndLeavesNothing(t *testing.T) {
 	require.Zero(t, code, stdout+stderr)
 	assert.Empty(t, stderr)
 	assert.Contains(t, stdout, "4 processes")
-	requireShown(t, stdout)
+	requireAllParts(t, stdout)
 	keys, err := rdb.Keys(t.Context(), "*").Result()
 	require.NoError(t, err)
 	assert.ElementsMatch(t, []string{"lock:transfers", "alice"}, keys, "the user's own keys, and no others")
 }
 
-func TestPasswordAndDatabaseOfTheURLAreUsed(t *testing.T) {
+func TestRunWithPasswordAndDatabase(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	srv := redistest.Start(t, redistest.Redis7, "--requirepass", "s3cret")
-	code, stdout, stderr := quickstart(t.Context(), "redis://:s3cret@"+srv.Addr()+"/5", "-workers", "2", "-transfers", "40")
+	url := "redis://:s3cret@" + srv.Addr() + "/5"
+	code, stdout, stderr := quickstart(t.Context(), url, "-workers", "2", "-transfers", "40")
 	require.Zero(t, code, stdout+stderr)
-	requireShown(t, stdout)
+	requireAllParts(t, stdout)
 	assert.NotContains(t, stdout, "s3cret")
 
 	code, _, stderr = quickstart(t.Context(), "redis://:wr0ng@"+srv.Addr())
@@ -95,8 +107,9 @@ func TestPasswordAndDatabaseOfTheURLAreUsed(t *testing.T) {
 	assert.NotContains(t, stderr, "wr0ng")
 }
 
-// onMini runs with a server that the caller looks into, so the workers are processes.
-func onMini(t *testing.T) (m *miniredis.Miniredis, url string) {
+// startMiniredis starts a server that the test can inspect. A run with its URL uses
+// worker processes.
+func startMiniredis(t *testing.T) (m *miniredis.Miniredis, url string) {
 	t.Helper()
 	m = miniredis.NewMiniRedis()
 	m.ClockTTL(true)
@@ -105,14 +118,15 @@ func onMini(t *testing.T) (m *miniredis.Miniredis, url string) {
 	return m, "redis://" + m.Addr()
 }
 
-func TestInterruptedRunFailsAndLeavesNothing(t *testing.T) {
+func TestRunInterrupted(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for when, text := range map[string]string{
 		"while money is moved": "1. Without", "under the lock": "2. With", "while A is cut off": "Redis hangs",
 		"after the flush": "FLUSHALL",
 	} {
 		t.Run(when, func(t *testing.T) {
-			m, url := onMini(t)
+			m, url := startMiniredis(t)
 			cmd := exec.Command(os.Args[0])
 			cmd.Env = append(os.Environ(), mainVariable+"=1", "REDIS_URL="+url)
 			stdout, err := cmd.StdoutPipe()
@@ -144,12 +158,12 @@ func readUntil(t *testing.T, r io.Reader, text string) {
 	for !strings.Contains(seen.String(), text) {
 		n, err := r.Read(buf)
 		seen.Write(buf[:n])
-		require.NoError(t, err, "%q did not come: %s", text, &seen)
+		require.NoError(t, err, "%q was not printed: %s", text, &seen)
 	}
 }
 
-func TestFailingWorkerProcessFailsTheRunWithItsMessage(t *testing.T) {
-	m, url := onMini(t)
+func TestStartProcessReportsWorkerError(t *testing.T) {
+	m, url := startMiniredis(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	srv, err := connect(ctx, url)
@@ -160,13 +174,14 @@ func TestFailingWorkerProcessFailsTheRunWithItsMessage(t *testing.T) {
 	require.ErrorContains(t, err, "exit status 1: ERR out of order")
 }
 
-func TestUnreachableRedisIsOneLineAndStatus1WithinSeconds(t *testing.T) {
+func TestRunWithUnreachableServer(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	closed := l.Addr().String()
 	require.NoError(t, l.Close())
-	silent, err := net.Listen("tcp", "127.0.0.1:0") // connections are made, and nobody answers
+	silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections but never replies
 	require.NoError(t, err)
 	defer silent.Close()
 
@@ -194,7 +209,7 @@ func requireOneLine(t *testing.T, text string) {
 	require.True(t, strings.HasPrefix(text, "quickstart: "), text)
 }
 
-func TestHelpIsNoFailureAndNonsenseIs(t *testing.T) {
+func TestRunHelpAndInvalidFlags(t *testing.T) {
 	code, stdout, stderr := quickstart(t.Context(), "", "-h")
 	assert.Zero(t, code)
 	assert.Empty(t, stdout)
@@ -209,9 +224,9 @@ func TestHelpIsNoFailureAndNonsenseIs(t *testing.T) {
 	}
 }
 
-func TestWrongBalancesUnderTheLockFailTheRun(t *testing.T) {
+func TestWithLockDetectsWrongBalances(t *testing.T) {
 	d := newDemo(t)
-	// A thief, who does not care for locks, takes from what is read and written under them.
+	// Overwrite a balance without acquiring the lock.
 	ctx, cancel := context.WithCancel(t.Context())
 	stolen := make(chan struct{})
 	go func() {
@@ -233,10 +248,11 @@ func newDemo(t *testing.T) *demo {
 	t.Cleanup(srv.close)
 	rdb := srv.client()
 	t.Cleanup(func() { rdb.Close() })
-	return &demo{config: config{workers: 4, transfers: 10, seed: 1}, out: io.Discard, server: srv, rdb: rdb, prefix: "{t}:"}
+	conf := config{workers: 4, transfers: 10, seed: 1}
+	return &demo{config: conf, out: io.Discard, server: srv, rdb: rdb, prefix: "{t}:"}
 }
 
-func TestExpectedBalancesAreThoseOfOneWorkerAfterAnother(t *testing.T) {
+func TestExpectedMatchesSerialRun(t *testing.T) {
 	d := newDemo(t)
 	b := bank{d.rdb, d.prefix}
 	require.NoError(t, b.open(t.Context()))
@@ -257,28 +273,28 @@ func TestCents(t *testing.T) {
 	}
 }
 
-func TestCableGoesDeadAndDeliversLater(t *testing.T) {
-	m, _ := onMini(t)
-	line, err := newCable("tcp", m.Addr())
+func TestProxyPartitionAndHeal(t *testing.T) {
+	m, _ := startMiniredis(t)
+	link, err := newProxy("tcp", m.Addr())
 	require.NoError(t, err)
-	defer line.Close()
-	rdb := redis.NewClient(&redis.Options{Addr: line.Addr(), MaxRetries: -1, ContextTimeoutEnabled: true})
+	defer link.Close()
+	rdb := redis.NewClient(&redis.Options{Addr: link.Addr(), MaxRetries: -1, ContextTimeoutEnabled: true})
 	defer rdb.Close()
 	require.NoError(t, rdb.Ping(t.Context()).Err())
 
-	line.Cut()
-	line.Cut()
-	answered := make(chan error, 1)
-	go func() { answered <- rdb.Ping(t.Context()).Err() }()
+	link.Partition()
+	link.Partition()
+	replied := make(chan error, 1)
+	go func() { replied <- rdb.Ping(t.Context()).Err() }()
 	select {
-	case err := <-answered:
-		require.Fail(t, "an answer came through", "%v", err)
+	case err := <-replied:
+		require.Fail(t, "a reply crossed the partition", "%v", err)
 	case <-time.After(50 * time.Millisecond):
 	}
-	line.Mend()
-	require.NoError(t, <-answered)
+	link.Heal()
+	require.NoError(t, <-replied)
 
-	line.Cut()
-	line.Close() // does not hang
+	link.Partition()
+	link.Close() // must not hang
 	require.Error(t, rdb.Ping(t.Context()).Err())
 }

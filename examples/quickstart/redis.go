@@ -11,20 +11,21 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// server is the Redis of a run.
+// server is the Redis server that a run uses.
 type server struct {
-	url      string // empty for the embedded one
-	name     string // for people: no password in it
+	url      string // empty if embedded
+	name     string // for display, without the password
 	options  *redis.Options
 	embedded *miniredis.Miniredis
 }
 
-// connect reaches the Redis at the url, or starts one inside this process if that is empty.
+// connect checks that the server at url is reachable. If url is empty, it starts an
+// embedded server.
 func connect(ctx context.Context, url string) (*server, error) {
 	s := &server{url: url}
 	if url == "" {
 		s.embedded = miniredis.NewMiniRedis()
-		s.embedded.ClockTTL(true) // keys expire as time passes
+		s.embedded.ClockTTL(true) // expire keys in real time
 		if err := s.embedded.Start(); err != nil {
 			return nil, fmt.Errorf("can't start the embedded server: %w", err)
 		}
@@ -51,20 +52,21 @@ func connect(ctx context.Context, url string) (*server, error) {
 func parseURL(url string) (*redis.Options, error) {
 	options, err := redis.ParseURL(url)
 	if urlErr := new(neturl.Error); errors.As(err, &urlErr) {
-		err = errors.New("not redis://[user:password@]host:port[/db]") // urlErr has the password in it
+		err = errors.New("not redis://[user:password@]host:port[/db]") // urlErr contains the password
 	}
 	if err != nil {
 		return nil, fmt.Errorf("REDIS_URL: %w", err)
 	}
-	// go-redis obeys the deadlines of contexts only if it is told to. The lock works either way; this is cheaper.
+	// By default, go-redis ignores context deadlines. The lock works either way, but is
+	// faster with this option.
 	options.ContextTimeoutEnabled = true
 	options.DialTimeout = 2 * time.Second
 	options.DialerRetries = 1
 	return options, nil
 }
 
-// client returns a new client. A process needs only one; here each worker has its own, as if it were on a machine of
-// its own.
+// client returns a new client. A real process needs only one; here each worker has its
+// own, as if it ran on a separate machine.
 func (s *server) client(change ...func(*redis.Options)) *redis.Client {
 	options := *s.options
 	for _, f := range change {
@@ -86,9 +88,9 @@ func (s *server) close() {
 	}
 }
 
-func init() { redis.SetLogger(quiet{}) }
+func init() { redis.SetLogger(discardLogger{}) }
 
-// quiet drops what go-redis logs: errors are reported once, where they are returned.
-type quiet struct{}
+// discardLogger silences go-redis, so that each error is reported only once.
+type discardLogger struct{}
 
-func (quiet) Printf(context.Context, string, ...any) {}
+func (discardLogger) Printf(context.Context, string, ...any) {}

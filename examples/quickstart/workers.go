@@ -20,24 +20,24 @@ import (
 	"github.com/lock/lock"
 )
 
-// transferLock is the name that whoever moves money locks.
+// transferLock is the name of the lock that guards both accounts.
 const transferLock = "transfers"
 
-// A task is what one worker does.
+// A task describes one worker's job.
 type task struct {
 	Prefix    string
 	Seed      uint64
 	Worker    int
 	Transfers int
 	Locked    bool
-	Patience  time.Duration // how long to wait for the lock: others take their turns, but a Redis may also be gone
+	MaxWait   time.Duration // long enough for the other workers, but finite in case Redis is down
 }
 
-// run carries the task out, and writes a byte to done after each transfer.
+// run makes the transfers, and writes a byte to done after each.
 func (t task) run(ctx context.Context, rdb *redis.Client, done io.Writer) error {
 	b := bank{rdb, t.Prefix}
-	locker := lock.New(rdb, lock.WithPrefix(t.Prefix), lock.WithMaxWait(t.Patience))
-	defer finish(ctx, locker)
+	locker := lock.New(rdb, lock.WithPrefix(t.Prefix), lock.WithMaxWait(t.MaxWait))
+	defer drain(ctx, locker)
 	for o := range orders(t.Seed, t.Worker, t.Transfers) {
 		transfer := func(ctx context.Context) error { return b.transfer(ctx, o) }
 
@@ -57,67 +57,68 @@ func (t task) run(ctx context.Context, rdb *redis.Client, done io.Writer) error 
 	return nil
 }
 
-// finish lets a Locker end what it may still have to clean up, for a process that is about to exit.
-func finish(ctx context.Context, locker *lock.Locker) {
+// drain waits for a Locker's background cleanup. Call it before a process exits.
+func drain(ctx context.Context, locker *lock.Locker) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
-	_ = locker.Wait(ctx) // what is not cleaned up by then ends with its TTL
+	_ = locker.Wait(ctx) // any remaining keys expire with their TTL
 }
 
 const maxWorkers = 32
 
-// withoutLock is the first part: it succeeds if the result is wrong.
+// withoutLock is part 1. It succeeds if the total comes out wrong.
 func (d *demo) withoutLock(ctx context.Context) error {
-	d.say("\n1. Without the lock: read a balance, pause, write it back")
+	d.printf("\n1. Without the lock: read a balance, pause, write it back")
 	for workers := d.workers; ; workers = min(2*workers, maxWorkers) {
-		balances, err := d.moveMoney(ctx, workers, false)
+		balances, err := d.runTransfers(ctx, workers, false)
 		if err != nil {
 			return err
 		}
-		right := expected(d.seed, workers, d.transfers)
-		d.say("   It should be %s and %s.", right[0], right[1])
+		want := expected(d.seed, workers, d.transfers)
+		d.printf("   It should be %s and %s.", want[0], want[1])
 		wrong := balances[0] + balances[1] - 2*opening
 		switch {
 		case wrong < 0:
-			d.say("   %s is missing.", -wrong)
+			d.printf("   %s is missing.", -wrong)
 			return nil
 		case wrong > 0:
-			d.say("   %s appeared from nowhere.", wrong)
+			d.printf("   %s appeared from nowhere.", wrong)
 			return nil
 		case workers == maxWorkers:
 			return errors.New("no money was lost or made without the lock, so this run proves nothing about the lock")
 		}
-		d.say("   By luck no money was lost or made. Retrying with more workers.")
+		d.printf("   By luck no money was lost or made. Retrying with more workers.")
 	}
 }
 
-// withLock is the second part: it succeeds if both accounts have what they must have.
+// withLock is part 2. It succeeds if both balances are correct.
 func (d *demo) withLock(ctx context.Context) error {
-	d.say("\n2. With the lock: the same transfers inside Do")
-	balances, err := d.moveMoney(ctx, d.workers, true)
+	d.printf("\n2. With the lock: the same transfers inside Do")
+	balances, err := d.runTransfers(ctx, d.workers, true)
 	if err != nil {
 		return err
 	}
-	if right := expected(d.seed, d.workers, d.transfers); balances != right {
-		return fmt.Errorf("with the lock Alice and Bob should have %s and %s", right[0], right[1])
+	if want := expected(d.seed, d.workers, d.transfers); balances != want {
+		return fmt.Errorf("with the lock Alice and Bob should have %s and %s", want[0], want[1])
 	}
-	d.say("   Not a cent is missing in either account.")
+	d.printf("   Not a cent is missing in either account.")
 	return nil
 }
 
-// moveMoney lets workers work at the same time, and returns the balances when all have finished.
-func (d *demo) moveMoney(ctx context.Context, workers int, locked bool) ([2]cents, error) {
+// runTransfers runs the workers concurrently and returns the final balances.
+func (d *demo) runTransfers(ctx context.Context, workers int, locked bool) ([2]cents, error) {
 	b := bank{d.rdb, d.prefix}
 	if err := b.open(ctx); err != nil {
 		return [2]cents{}, err
 	}
-	d.say("   Alice and Bob have %s each, %s in all. %d workers make %d transfers each ...", opening, 2*opening, workers, d.transfers)
+	d.printf("   Alice and Bob have %s each, %s in all. %d workers make %d transfers each ...",
+		opening, 2*opening, workers, d.transfers)
 	begin := time.Now()
 	done := new(counter)
 	stop := d.reportProgress(done, workers*d.transfers)
-	err := d.employ(ctx, workers, func(ctx context.Context, w int) error {
+	err := d.runWorkers(ctx, workers, func(ctx context.Context, w int) error {
 		t := task{Prefix: d.prefix, Seed: d.seed, Worker: w, Transfers: d.transfers, Locked: locked,
-			Patience: 5*time.Second + time.Duration(workers*d.transfers)*50*time.Millisecond}
+			MaxWait: 5*time.Second + time.Duration(workers*d.transfers)*50*time.Millisecond}
 		if d.server.embedded != nil {
 			rdb := d.server.client()
 			defer rdb.Close()
@@ -133,20 +134,22 @@ func (d *demo) moveMoney(ctx context.Context, workers int, locked bool) ([2]cent
 	if err != nil {
 		return balances, err
 	}
-	d.say("   %d transfers in %.2f s. Now Alice has %s and Bob %s, %s in all.", done.n.Load(), time.Since(begin).Seconds(),
+	d.printf("   %d transfers in %.2f s. Now Alice has %s and Bob %s, %s in all.",
+		done.n.Load(), time.Since(begin).Seconds(),
 		balances[0], balances[1], balances[0]+balances[1])
 	return balances, nil
 }
 
-// employ runs all workers at once, and returns when all have ended. If one fails the others are stopped.
-func (d *demo) employ(ctx context.Context, workers int, work func(ctx context.Context, w int) error) error {
+// runWorkers runs the workers concurrently and waits for them. The first failure cancels
+// the rest.
+func (d *demo) runWorkers(ctx context.Context, workers int, work func(ctx context.Context, w int) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var wg sync.WaitGroup
 	for w := range workers {
 		wg.Go(func() {
 			if err := work(ctx, w); err != nil {
-				cancel(fmt.Errorf("worker %d: %w", w+1, err)) // the first cause stays
+				cancel(fmt.Errorf("worker %d: %w", w+1, err)) // only the first cause is kept
 			}
 		})
 	}
@@ -154,7 +157,7 @@ func (d *demo) employ(ctx context.Context, workers int, work func(ctx context.Co
 	return context.Cause(ctx)
 }
 
-// counter counts the bytes that workers write, each for a transfer.
+// counter counts transfers: workers write one byte for each.
 type counter struct{ n atomic.Int64 }
 
 func (c *counter) Write(p []byte) (int, error) {
@@ -162,7 +165,7 @@ func (c *counter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// reportProgress prints now and then how far the workers are, until stop is called.
+// reportProgress prints the workers' progress periodically until stop is called.
 func (d *demo) reportProgress(done *counter, all int) (stop func()) {
 	end := make(chan struct{})
 	var wg sync.WaitGroup
@@ -172,7 +175,7 @@ func (d *demo) reportProgress(done *counter, all int) (stop func()) {
 		for {
 			select {
 			case <-tick.C:
-				d.say("   ... %d of %d", done.n.Load(), all)
+				d.printf("   ... %d of %d", done.n.Load(), all)
 			case <-end:
 				return
 			}
@@ -184,7 +187,7 @@ func (d *demo) reportProgress(done *counter, all int) (stop func()) {
 // taskVariable holds the task, as JSON, in the environment of a worker process.
 const taskVariable = "QUICKSTART_TASK"
 
-// startProcess runs this program again as a worker, and waits for its end.
+// startProcess runs this program as a worker and waits for it to exit.
 func startProcess(ctx context.Context, t task, url string, done io.Writer) error {
 	self, err := os.Executable()
 	if err != nil {

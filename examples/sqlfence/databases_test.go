@@ -12,9 +12,9 @@ import (
 	_ "modernc.org/sqlite"
 )
 
-// database is what the tests run on.
+// database is a database that the tests run on.
 type database struct {
-	name     string // as docs/fencing.md has it above its SQL
+	name     string // as in the first line of its SQL blocks in docs/fencing.md
 	open     func(t *testing.T) *sql.DB
 	accounts func(*sql.DB) *Accounts
 }
@@ -25,12 +25,15 @@ var databases = []database{
 	{"SQLite", openSQLite, SQLite},
 }
 
-// foundRows is MariaDB that counts rows as the others do: those that match, and not only those that change.
+// foundRows is MariaDB set to count matched rows, as the other databases do, instead of
+// changed rows.
 var foundRows = database{
-	"MariaDB with clientFoundRows", func(t *testing.T) *sql.DB { return openMariaDB(t, "?clientFoundRows=true") }, MySQL,
+	"MariaDB with clientFoundRows",
+	func(t *testing.T) *sql.DB { return openMariaDB(t, "?clientFoundRows=true") },
+	MySQL,
 }
 
-// onEach runs a test on each database. There is one account, alice, which has 100.
+// onEach runs a test on each database, with one account, alice, whose balance is 100.
 func onEach(t *testing.T, test func(t *testing.T, accounts *Accounts)) {
 	for _, d := range append(databases, foundRows) {
 		t.Run(d.name, func(t *testing.T) {
@@ -48,7 +51,7 @@ func createTable(t *testing.T, db *sql.DB) {
 	require.NoError(t, err)
 }
 
-// createOldTable makes the table as it was before there were fences.
+// createOldTable creates the table without the fence column.
 func createOldTable(t *testing.T, db *sql.DB) {
 	t.Helper()
 	for _, statement := range []string{
@@ -73,7 +76,8 @@ func openMariaDB(t *testing.T, options string) *sql.DB {
 }
 
 func openSQLite(t *testing.T) *sql.DB {
-	return open(t, "sqlite", "file:"+filepath.Join(t.TempDir(), "db")+"?_pragma=busy_timeout(10000)&_pragma=journal_mode(WAL)")
+	const pragmas = "?_pragma=busy_timeout(10000)&_pragma=journal_mode(WAL)"
+	return open(t, "sqlite", "file:"+filepath.Join(t.TempDir(), "db")+pragmas)
 }
 
 func open(t *testing.T, driver, source string) *sql.DB {

@@ -11,10 +11,11 @@ import (
 	"github.com/lock/lock"
 )
 
-// sqlBlock matches an SQL block of a Markdown file. Its first line is a comment with the name of the database.
+// sqlBlock matches an SQL block in Markdown. Its first line is a comment that names the
+// database.
 var sqlBlock = regexp.MustCompile("(?s)```sql\n(?:-- ([^\n]+)\n)?(.*?)```")
 
-// readGuide returns the statements of docs/fencing.md by database, and for each by its first word.
+// readGuide returns the statements in docs/fencing.md, by database and first word.
 func readGuide(t *testing.T) map[string]map[string]string {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/fencing.md")
@@ -27,14 +28,14 @@ func readGuide(t *testing.T) map[string]map[string]string {
 		name, statement := match[1], match[2]
 		require.Contains(t, guide, name, "the first line has to name a database:\n%s", statement)
 		verb, _, _ := strings.Cut(statement, " ")
-		require.NotContains(t, guide[name], verb, "this test knows one statement of a kind for each database")
+		require.NotContains(t, guide[name], verb, "expected one statement of each kind per database")
 		guide[name][verb] = statement
 	}
 	return guide
 }
 
-// The statements of the guide replace those of the example, and have to do the same.
-func TestSQLOfTheGuideWorks(t *testing.T) {
+// The guide's statements replace the example's, and must behave the same.
+func TestGuideStatements(t *testing.T) {
 	guide := readGuide(t)
 	for _, d := range databases {
 		t.Run(d.name, func(t *testing.T) {
@@ -52,7 +53,7 @@ func TestSQLOfTheGuideWorks(t *testing.T) {
 	}
 }
 
-// requireFenced checks both ways to write, on a row that exists and on one that does not.
+// requireFenced checks Write and Put on an existing row and on a missing one.
 func requireFenced(t *testing.T, a *Accounts) {
 	t.Helper()
 	ctx := t.Context()

@@ -17,12 +17,12 @@ import (
 	"github.com/lock/lock/internal/redistest"
 )
 
-// startLimit is how long a database server may take until it is ready.
+// startLimit is how long a database server may take to become ready.
 const startLimit = time.Minute
 
-// server is a program that the first test that needs it starts, and that TestMain stops.
+// server is a database server. It starts on first use, and TestMain stops it.
 type server struct {
-	program string // its name in the folder that servers.sh fills
+	program string // its name in the directory where servers.sh installs it
 	// run starts the server with its files in dir, and returns when it is ready.
 	run func(program, dir string) (*process, error)
 
@@ -45,12 +45,17 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// start returns the folder of the server's socket. The test ends if the program is missing.
+// start returns the directory of the server's socket. It ends the test if the program is
+// missing.
 func (s *server) start(t *testing.T) string {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("starts a database server")
+	}
 	program := redistest.Fetched(t, s.program)
 	s.once.Do(func() {
-		// t.TempDir would end with this test, and its path can be too long for a socket.
+		// t.TempDir would be removed after this test, and its path can be too long for a
+		// socket.
 		if s.dir, s.err = os.MkdirTemp("", "sqlfence"); s.err == nil {
 			s.proc, s.err = s.run(program, s.dir)
 		}
@@ -78,24 +83,27 @@ func runPostgres(program, dir string) (*process, error) {
 		return nil, fmt.Errorf("initdb: %w\n%s", err, out)
 	}
 	return startProcess(dir, child(program, "-D", data, "-k", dir,
-		"-c", "listen_addresses=", "-c", "fsync=off", "-c", "jit=off")) // servers.sh does not fetch the compiler that jit needs.
+		"-c", "listen_addresses=", "-c", "fsync=off", "-c", "jit=off")) // servers.sh omits the JIT compiler
 }
 
-// runMariaDB needs no step that creates system tables, as nobody has to log in.
+// runMariaDB skips creating the system tables, because authentication is off.
 func runMariaDB(program, dir string) (*process, error) {
 	data := filepath.Join(dir, "data")
 	if err := os.Mkdir(data, 0o700); err != nil {
 		return nil, err
 	}
-	usr := filepath.Dir(filepath.Dir(program)) // The program is usr/sbin/mariadbd, and its messages are in usr/share.
+	usr := filepath.Dir(filepath.Dir(program)) // the program is usr/sbin/mariadbd; its messages are in usr/share
 	return startProcess(dir, child(program, "--no-defaults", "--basedir="+usr, "--datadir="+data,
-		"--socket="+filepath.Join(dir, "socket"), "--skip-networking", "--skip-grant-tables", "--innodb-flush-log-at-trx-commit=0"))
+		"--socket="+filepath.Join(dir, "socket"), "--skip-networking", "--skip-grant-tables",
+		"--innodb-flush-log-at-trx-commit=0"))
 }
 
-// child prepares a program that gets SIGQUIT when the test process dies, even if that is killed.
+// child returns a command that receives SIGQUIT when the test process dies, even by
+// SIGKILL.
 //
-// Database servers refuse to run as root. For root the program runs as the user nobody, who may still enter all folders: the
-// programs are usually below /root. (no_setuid_fixup makes access(2) respect that permission; initdb asks it.)
+// Database servers refuse to run as root, so under root the command runs as nobody. It
+// keeps access to all directories, because the programs are usually below /root.
+// no_setuid_fixup makes access(2), which initdb calls, respect that capability.
 func child(program string, args ...string) *exec.Cmd {
 	argv := []string{"--pdeathsig=QUIT"}
 	if os.Geteuid() == 0 {
@@ -106,14 +114,14 @@ func child(program string, args ...string) *exec.Cmd {
 	return exec.Command("setpriv", append(argv, args...)...)
 }
 
-// process is a server that runs.
+// process is a running server.
 type process struct {
 	cmd    *exec.Cmd
-	exited chan struct{} // closed when the server has ended
+	exited chan struct{} // closed when the server has exited
 }
 
-// startProcess starts a server and returns when it is ready. Both servers report that as systemd asks for: they send
-// READY=1 to the socket that NOTIFY_SOCKET names.
+// startProcess starts a server and waits until it is ready. Both servers use systemd's
+// protocol: they send READY=1 to the socket named by NOTIFY_SOCKET.
 func startProcess(dir string, cmd *exec.Cmd) (*process, error) {
 	address := filepath.Join(dir, "notify")
 	notify, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: address, Net: "unixgram"})
@@ -121,7 +129,7 @@ func startProcess(dir string, cmd *exec.Cmd) (*process, error) {
 		return nil, err
 	}
 	defer notify.Close()
-	var log bytes.Buffer // It may be read when the server has ended.
+	var log bytes.Buffer // safe to read once the server has exited
 	cmd.Stdout, cmd.Stderr = &log, &log
 	cmd.Env = append(os.Environ(), "NOTIFY_SOCKET="+address)
 	p := &process{cmd: cmd, exited: make(chan struct{})}
@@ -130,7 +138,7 @@ func startProcess(dir string, cmd *exec.Cmd) (*process, error) {
 	}
 	go func() {
 		<-p.exited
-		_ = notify.Close() // This ends awaitReady if the server has failed.
+		_ = notify.Close() // unblocks awaitReady if the server failed
 	}()
 	if err := awaitReady(notify); err != nil {
 		p.stop()
@@ -139,8 +147,8 @@ func startProcess(dir string, cmd *exec.Cmd) (*process, error) {
 	return p, nil
 }
 
-// start keeps the thread that has started the server until the server ends: the kernel sends the signal that child asks for
-// when that thread ends, not when the process does.
+// start pins the starting thread until the server exits, because the kernel sends the
+// parent-death signal when that thread ends, not when the process does.
 func (p *process) start() error {
 	started := make(chan error)
 	go func() {
@@ -172,7 +180,8 @@ func awaitReady(notify *net.UnixConn) error {
 	}
 }
 
-// stop returns when the server has ended. It asks the server to quit, as PostgreSQL leaves shared memory behind if it is killed.
+// stop asks the server to quit and waits for it. PostgreSQL leaks shared memory if
+// killed.
 func (p *process) stop() {
 	if err := p.cmd.Process.Signal(syscall.SIGQUIT); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		panic(err)

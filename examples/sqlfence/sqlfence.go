@@ -1,7 +1,9 @@
-// Package sqlfence protects rows of an SQL table from a holder that writes too late: its process was paused, its lease has
-// ended, and it does not know that yet. Each row keeps the highest fence that has written it, and refuses lower ones.
+// Package sqlfence protects the rows of an SQL table from a stale holder, such as a
+// process that was paused while its lease expired. Each row stores the highest fence that
+// has written it, and refuses lower ones.
 //
-// To use it, copy this file and, from statements.go, the statements for your database. docs/fencing.md explains them.
+// To use it, copy this file and, from statements.go, the statements for your database.
+// docs/fencing.md explains them.
 package sqlfence
 
 import (
@@ -13,24 +15,26 @@ import (
 	"github.com/lock/lock"
 )
 
-// ErrNoAccount says that there is no row to write.
+// ErrNoAccount means that the row does not exist.
 var ErrNoAccount = errors.New("no such account")
 
-// Accounts is a table of balances. PostgreSQL, MySQL and SQLite make one.
+// Accounts is a table of balances. Create one with [PostgreSQL], [MySQL] or [SQLite].
 type Accounts struct {
 	db  *sql.DB
 	sql statements
 }
 
-// Write sets the balance of an account that exists. The error matches lock.ErrStale if a holder with a newer fence has
-// written the row before, and ErrNoAccount if there is no row. A holder may write as often as it likes.
+// Write sets the balance of an existing account. The error matches lock.ErrStale if a
+// holder with a newer fence has written the row, and ErrNoAccount if there is no row. A
+// holder may write any number of times.
 func (a *Accounts) Write(ctx context.Context, id string, balance int64, fence lock.Fence) error {
 	err := a.update(ctx, id, fence, a.sql.update, balance, int64(fence), id, int64(fence))
 	return wrap("write", id, err)
 }
 
-// Read returns the balance to a holder that computes a new one from it. It first writes the holder's fence to the row.
-// Otherwise an older holder could still write between this holder's read and its write, and that change would be lost.
+// Read returns the balance for a read-modify-write. It first stores the holder's fence in
+// the row. Otherwise an older holder could write between this holder's read and write,
+// and that update would be lost.
 func (a *Accounts) Read(ctx context.Context, id string, fence lock.Fence) (balance int64, err error) {
 	err = a.update(ctx, id, fence, a.sql.claim, int64(fence), id, int64(fence))
 	if err == nil {
@@ -39,8 +43,9 @@ func (a *Accounts) Read(ctx context.Context, id string, fence lock.Fence) (balan
 	return balance, wrap("read", id, err)
 }
 
-// update runs a statement that changes the row only if its fence is not higher. The comparison is part of the statement
-// because another process could write between a SELECT and an UPDATE.
+// update runs a statement that changes the row only if its fence is not higher. The
+// comparison is part of the statement because another process could write between a
+// SELECT and an UPDATE.
 func (a *Accounts) update(ctx context.Context, id string, fence lock.Fence, statement string, args ...any) error {
 	if fence <= 0 {
 		return lock.ErrNoFence
@@ -56,7 +61,7 @@ func (a *Accounts) update(ctx context.Context, id string, fence lock.Fence, stat
 	return a.whyNoRow(ctx, id, fence)
 }
 
-// whyNoRow finds out why an UPDATE has affected no row.
+// whyNoRow determines why an UPDATE affected no row.
 func (a *Accounts) whyNoRow(ctx context.Context, id string, fence lock.Fence) error {
 	var seen lock.Fence
 	err := a.db.QueryRowContext(ctx, a.sql.fence, id).Scan(&seen)
@@ -67,22 +72,23 @@ func (a *Accounts) whyNoRow(ctx context.Context, id string, fence lock.Fence) er
 		return err
 	case seen > fence:
 		return lock.ErrStale
-	case seen < fence: // The row did not exist at the time of the UPDATE: an older holder has inserted it since.
+	case seen < fence: // An older holder inserted the row after the UPDATE.
 		return ErrNoAccount
-	default: // MySQL does not count a row that already had these values, unless the DSN says clientFoundRows=true.
+	default: // MySQL does not count an unchanged row, unless the DSN has clientFoundRows=true.
 		return nil
 	}
 }
 
-// Put sets the balance of an account, and creates the account if there is none. The error matches lock.ErrStale if a
-// holder with a newer fence has written the row before.
+// Put sets the balance of an account, and creates the account if there is none. The error
+// matches lock.ErrStale if a holder with a newer fence has written the row before.
 func (a *Accounts) Put(ctx context.Context, id string, balance int64, fence lock.Fence) error {
 	return wrap("put", id, a.put(ctx, id, balance, fence))
 }
 
-// put reads the row's fence after the upsert to see who has won. The number of affected rows would not tell: with
-// clientFoundRows=true MySQL says 1 for a new row, and also for a row that it has left alone. The upsert locks the row
-// until the transaction ends, so the fence that is read is the one that decided.
+// put reads the row's fence after the upsert to see whether it won. The number of
+// affected rows is ambiguous: with clientFoundRows=true, MySQL reports 1 both for a new
+// row and for an unchanged one. The upsert locks the row until the transaction ends, so
+// the fence cannot change in between.
 func (a *Accounts) put(ctx context.Context, id string, balance int64, fence lock.Fence) error {
 	if fence <= 0 {
 		return lock.ErrNoFence
@@ -105,11 +111,12 @@ func (a *Accounts) put(ctx context.Context, id string, balance int64, fence lock
 	return tx.Commit()
 }
 
-// Recover makes the table accept new holders again after Redis has lost its data. Without it fences begin again at 1, and
-// every row that has seen a higher one refuses every holder. The names are those of the locks that protect the table.
+// Recover lets new holders write again after Redis has lost its data. Otherwise fences
+// restart at 1, and rows with a higher fence refuse every holder. names are the locks
+// that protect the table.
 //
-// All names get the highest fence of the whole table: a fence may be higher than necessary. With lock.WithClockFencing
-// Recover is not needed, unless the clock of the Redis server was set back.
+// Every name gets the table's highest fence, since gaps are harmless. With
+// lock.WithClockFencing, Recover is needed only if the Redis server's clock was set back.
 func (a *Accounts) Recover(ctx context.Context, locker *lock.Locker, names ...string) error {
 	var seen lock.Fence
 	if err := a.db.QueryRowContext(ctx, highestFence).Scan(&seen); err != nil {
@@ -126,7 +133,7 @@ func (a *Accounts) Recover(ctx context.Context, locker *lock.Locker, names ...st
 	return nil
 }
 
-// wrap says in an error what was tried.
+// wrap adds the operation and the account to an error.
 func wrap(what, id string, err error) error {
 	if err == nil {
 		return nil

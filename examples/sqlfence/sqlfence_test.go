@@ -25,7 +25,8 @@ func requireRow(t *testing.T, a *Accounts, id string, balance int64, fence lock.
 	require.Equal(t, fence, gotFence)
 }
 
-// newRedis returns a server and clients on it, one for each process that the test plays.
+// newRedis returns a server and a function that creates a client for each simulated
+// process.
 func newRedis(t *testing.T) (m *miniredis.Miniredis, client func() *redis.Client) {
 	t.Helper()
 	m = miniredis.RunT(t)
@@ -36,7 +37,7 @@ func newRedis(t *testing.T) (m *miniredis.Miniredis, client func() *redis.Client
 	}
 }
 
-func TestHolderThatHasLostItsLeaseCanNotWriteAfterTheNext(t *testing.T) {
+func TestWriteAfterLostLease(t *testing.T) {
 	onEach(t, func(t *testing.T, accounts *Accounts) {
 		ctx := t.Context()
 		m, client := newRedis(t)
@@ -47,7 +48,7 @@ func TestHolderThatHasLostItsLeaseCanNotWriteAfterTheNext(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, accounts.Write(ctx, "alice", 90, old.Fence()))
 
-		m.FastForward(time.Minute) // as if A had stood still for longer than its lease lasts
+		m.FastForward(time.Minute) // as if A had been paused for longer than its TTL
 		next, err := b.Acquire(ctx, "account:alice")
 		require.NoError(t, err)
 		require.Greater(t, next.Fence(), old.Fence())
@@ -62,10 +63,10 @@ func TestHolderThatHasLostItsLeaseCanNotWriteAfterTheNext(t *testing.T) {
 	})
 }
 
-func TestHolderMayWriteMoreThanOnce(t *testing.T) {
+func TestWriteRepeatedWithSameFence(t *testing.T) {
 	onEach(t, func(t *testing.T, accounts *Accounts) {
 		ctx := t.Context()
-		for _, balance := range []int64{1, 2, 2} { // the same again is no error, though MySQL counts no row for it
+		for _, balance := range []int64{1, 2, 2} { // a repeated value succeeds, though MySQL counts no row
 			require.NoError(t, accounts.Write(ctx, "alice", balance, 7))
 			requireRow(t, accounts, "alice", balance, 7)
 		}
@@ -76,17 +77,17 @@ func TestHolderMayWriteMoreThanOnce(t *testing.T) {
 	})
 }
 
-func TestStaleHolderMayWriteUntilTheNextHas(t *testing.T) {
+func TestWriteAcceptsOldFenceUntilSuperseded(t *testing.T) {
 	onEach(t, func(t *testing.T, accounts *Accounts) {
 		ctx := t.Context()
-		require.NoError(t, accounts.Write(ctx, "alice", 1, 7), "8 has been granted perhaps, but the row can't know")
+		require.NoError(t, accounts.Write(ctx, "alice", 1, 7), "the row cannot know whether 8 has been granted")
 		require.NoError(t, accounts.Write(ctx, "alice", 2, 8))
 		require.ErrorIs(t, accounts.Write(ctx, "alice", 3, 7), lock.ErrStale)
 		requireRow(t, accounts, "alice", 2, 8)
 	})
 }
 
-func TestWhatAHolderHasReadIsNotChangedByAnOlderOne(t *testing.T) {
+func TestReadFencesOffOlderHolders(t *testing.T) {
 	onEach(t, func(t *testing.T, accounts *Accounts) {
 		ctx := t.Context()
 		for range 2 { // a holder may read more than once
@@ -103,7 +104,7 @@ func TestWhatAHolderHasReadIsNotChangedByAnOlderOne(t *testing.T) {
 	})
 }
 
-func TestPutCreatesAnAccountThatOlderHoldersCanNotChange(t *testing.T) {
+func TestPutCreatesFencedRow(t *testing.T) {
 	onEach(t, func(t *testing.T, accounts *Accounts) {
 		ctx := t.Context()
 		require.NoError(t, accounts.Put(ctx, "bob", 10, 8))
@@ -119,9 +120,9 @@ func TestPutCreatesAnAccountThatOlderHoldersCanNotChange(t *testing.T) {
 	})
 }
 
-// MySQL shows a transaction the rows as they were when it first read something. The fence has to be the latest all the same:
-// otherwise a refused upsert would look like one that has won.
-func TestMySQLTransactionSeesTheFenceThatHasRefusedIt(t *testing.T) {
+// A MySQL transaction reads from the snapshot of its first read. The fence must still be
+// the latest, or a refused upsert would appear to have won.
+func TestFenceQueryBypassesMySQLSnapshot(t *testing.T) {
 	db := openMariaDB(t, "")
 	createTable(t, db)
 	ctx, accounts := t.Context(), MySQL(db)
@@ -139,7 +140,7 @@ func TestMySQLTransactionSeesTheFenceThatHasRefusedIt(t *testing.T) {
 	require.EqualValues(t, 8, fence)
 }
 
-func TestFencesAreComparedAsNumbers(t *testing.T) {
+func TestWriteComparesFencesNumerically(t *testing.T) {
 	onEach(t, func(t *testing.T, accounts *Accounts) {
 		ctx := t.Context()
 		for _, fence := range []lock.Fence{9, 10, 1<<53 + 1, 1<<53 + 2, 1<<63 - 1} {
@@ -153,19 +154,20 @@ func TestFencesAreComparedAsNumbers(t *testing.T) {
 	})
 }
 
-func TestNoSuchAccountIsNotStale(t *testing.T) {
+func TestWriteMissingAccount(t *testing.T) {
 	onEach(t, func(t *testing.T, accounts *Accounts) {
 		err := accounts.Write(t.Context(), "nobody", 1, 1)
 		require.ErrorIs(t, err, ErrNoAccount)
 		require.NotErrorIs(t, err, lock.ErrStale)
 
-		// An older holder may create the row after the UPDATE has found none. Then the account was missing all the same.
+		// An older holder may create the row after the UPDATE found none. The account
+		// still counts as missing.
 		require.NoError(t, accounts.Put(t.Context(), "nobody", 1, 1))
 		require.ErrorIs(t, accounts.whyNoRow(t.Context(), "nobody", 2), ErrNoAccount)
 	})
 }
 
-func TestWriteWithoutFenceIsRefused(t *testing.T) {
+func TestWriteWithoutFence(t *testing.T) {
 	onEach(t, func(t *testing.T, accounts *Accounts) {
 		require.ErrorIs(t, accounts.Write(t.Context(), "alice", 1, 0), lock.ErrNoFence)
 		require.ErrorIs(t, accounts.Put(t.Context(), "alice", 1, 0), lock.ErrNoFence)
@@ -173,7 +175,7 @@ func TestWriteWithoutFenceIsRefused(t *testing.T) {
 	})
 }
 
-func TestDatabaseErrorsAreNeitherStaleNorMissing(t *testing.T) {
+func TestWriteDatabaseError(t *testing.T) {
 	onEach(t, func(t *testing.T, accounts *Accounts) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -191,22 +193,25 @@ func TestDatabaseErrorsAreNeitherStaleNorMissing(t *testing.T) {
 	})
 }
 
-// These tests are of the statements alone, without any lock: the highest fence stays, whatever the order of the writers.
-func TestOfWritersAtTheSameTimeTheNewestStays(t *testing.T) {
+// The next two tests use the statements without a lock: the highest fence wins, whatever
+// the order of the writers.
+func TestWriteConcurrent(t *testing.T) {
 	onEach(t, func(t *testing.T, accounts *Accounts) {
-		requireNewestStays(t, accounts, "alice", accounts.Write)
+		requireNewestWins(t, accounts, "alice", accounts.Write)
 	})
 }
 
-func TestOfWritersThatCreateARowAtTheSameTimeTheNewestStays(t *testing.T) {
+func TestPutConcurrent(t *testing.T) {
 	onEach(t, func(t *testing.T, accounts *Accounts) {
 		for _, id := range []string{"bob", "carol", "dave", "erin", "frank"} {
-			requireNewestStays(t, accounts, id, accounts.Put)
+			requireNewestWins(t, accounts, id, accounts.Put)
 		}
 	})
 }
 
-func requireNewestStays(t *testing.T, a *Accounts, id string, write func(context.Context, string, int64, lock.Fence) error) {
+func requireNewestWins(
+	t *testing.T, a *Accounts, id string, write func(context.Context, string, int64, lock.Fence) error,
+) {
 	t.Helper()
 	const writers = 16
 	errs := make([]error, writers+1)
@@ -225,9 +230,9 @@ func requireNewestStays(t *testing.T, a *Accounts, id string, write func(context
 	requireRow(t, a, id, writers*10, writers)
 }
 
-// Under the lock, several processes read and write one row. One of them is slow: what it writes after its lease has ended
-// is refused, and no other write is lost.
-func TestUnderTheLockEveryAcceptedWriteCounts(t *testing.T) {
+// Several processes update one row under the lock. One is slow: its write after its lease
+// has expired is refused, and no other write is lost.
+func TestReadModifyWriteWithSlowHolder(t *testing.T) {
 	onEach(t, func(t *testing.T, accounts *Accounts) {
 		m, client := newRedis(t)
 		deposit := func(ctx context.Context, amount int64, beforeWrite func()) error {
@@ -240,7 +245,7 @@ func TestUnderTheLockEveryAcceptedWriteCounts(t *testing.T) {
 			return accounts.Write(context.WithoutCancel(ctx), "alice", balance+amount, held.Fence())
 		}
 		others := func() {
-			m.FastForward(time.Minute) // The lease of the slow process ends.
+			m.FastForward(time.Minute) // The slow process's lease expires.
 			var wg sync.WaitGroup
 			for range 4 {
 				locker := lock.New(client(), lock.WithFencing())
@@ -256,7 +261,9 @@ func TestUnderTheLockEveryAcceptedWriteCounts(t *testing.T) {
 		}
 
 		slow := lock.New(client(), lock.WithFencing())
-		err := slow.Do(t.Context(), "account:alice", func(ctx context.Context) error { return deposit(ctx, 1000, others) })
+		err := slow.Do(t.Context(), "account:alice", func(ctx context.Context) error {
+			return deposit(ctx, 1000, others)
+		})
 		require.ErrorIs(t, err, lock.ErrStale, "the slow one is refused")
 		require.ErrorIs(t, err, lock.ErrLost)
 		balance, err := accounts.Read(t.Context(), "alice", 1000)
@@ -265,7 +272,7 @@ func TestUnderTheLockEveryAcceptedWriteCounts(t *testing.T) {
 	})
 }
 
-func TestRecoverLetsHoldersWriteAfterRedisHasLostItsData(t *testing.T) {
+func TestRecoverAfterDataLoss(t *testing.T) {
 	onEach(t, func(t *testing.T, accounts *Accounts) {
 		ctx := t.Context()
 		m, client := newRedis(t)
@@ -293,7 +300,7 @@ func TestRecoverLetsHoldersWriteAfterRedisHasLostItsData(t *testing.T) {
 	})
 }
 
-func TestClockFencesNeedNoRecovery(t *testing.T) {
+func TestWriteWithClockFencingAfterDataLoss(t *testing.T) {
 	onEach(t, func(t *testing.T, accounts *Accounts) {
 		m, client := newRedis(t)
 		locker := lock.New(client(), lock.WithClockFencing())

@@ -2,14 +2,15 @@ package sqlfence
 
 import "database/sql"
 
-// Migration adds the fence to a table that exists. Zero is below every fence, so each row accepts the first holder. The
-// statement is the same for all databases.
+// Migration adds the fence column to an existing table, on any of the databases. Zero is
+// below every fence, so each row accepts its first holder.
 const Migration = `ALTER TABLE account ADD COLUMN fence BIGINT NOT NULL DEFAULT 0`
 
-// highestFence is the same for all databases, too. It gives 0 for an empty table.
+// highestFence also works on all the databases. It returns 0 for an empty table.
 const highestFence = `SELECT COALESCE(MAX(fence), 0) FROM account`
 
-// statements is the SQL that differs between databases. The comments name the parameters in their order.
+// statements is the SQL that differs between databases. The comments list the parameters
+// in order.
 type statements struct {
 	update  string // balance, fence, id, fence
 	claim   string // fence, id, fence
@@ -37,14 +38,15 @@ func MySQL(db *sql.DB) *Accounts {
 	return &Accounts{db: db, sql: statements{
 		update: `UPDATE account SET balance = ?, fence = ? WHERE id = ? AND fence <= ?`,
 		claim:  `UPDATE account SET fence = ? WHERE id = ? AND fence <= ?`,
-		// ON DUPLICATE KEY UPDATE has no WHERE, so each column decides for itself whether it changes.
+		// ON DUPLICATE KEY UPDATE has no WHERE, so each column has its own condition.
 		upsert: `
 			INSERT INTO account (id, balance, fence) VALUES (?, ?, ?)
 			ON DUPLICATE KEY UPDATE
 				balance = IF(fence <= VALUES(fence), VALUES(balance), balance),
 				fence = GREATEST(fence, VALUES(fence))`,
 		balance: `SELECT balance FROM account WHERE id = ?`,
-		// Without FOR UPDATE a transaction that has read something before would see the row as it was at that time.
+		// Without FOR UPDATE, a transaction that has already read would see its old
+		// snapshot.
 		fence: `SELECT fence FROM account WHERE id = ? FOR UPDATE`,
 	}}
 }

@@ -1,5 +1,6 @@
-// Command web is an HTTP server that takes a lock for each request: two requests for one account don't run at the same time, on
-// whichever server they arrive. It sends itself three requests, and shows what their clients get.
+// Command web is an HTTP server that acquires a lock per request, so that two requests
+// for one account never run concurrently, even on different servers. It sends itself
+// three requests and prints the responses.
 //
 //	go run ./examples/web
 package main
@@ -24,7 +25,7 @@ func main() {
 
 	first := make(chan string)
 	go func() { first <- post(server.URL + "/accounts/42") }()
-	time.Sleep(50 * time.Millisecond) // the first is at it
+	time.Sleep(50 * time.Millisecond) // let the first request acquire the lock
 	fmt.Println("the same account, meanwhile:", post(server.URL+"/accounts/42"))
 	fmt.Println("another account, meanwhile: ", post(server.URL+"/accounts/7"))
 	fmt.Println("the first request:          ", <-first)
@@ -33,12 +34,12 @@ func main() {
 func handler(locker *lock.Locker) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /accounts/{id}", func(w http.ResponseWriter, r *http.Request) {
-		// The context ends when the client goes away, and when the lock is lost.
+		// transfer's context ends if the client disconnects or the lock is lost.
 		err := locker.TryDo(r.Context(), "account:"+r.PathValue("id"), transfer)
 		switch {
 		case err == nil:
 			fmt.Fprint(w, "done")
-		case errors.Is(err, lock.ErrLost): // it may have been done in part, and another may be at it
+		case errors.Is(err, lock.ErrLost): // the work may be partly done, and another request may hold the lock
 			http.Error(w, "check the account before retrying", http.StatusInternalServerError)
 		case errors.Is(err, lock.ErrHeld):
 			w.Header().Set("Retry-After", "1")
@@ -50,7 +51,7 @@ func handler(locker *lock.Locker) http.Handler {
 	return mux
 }
 
-// transfer stands for the work.
+// transfer stands in for real work.
 func transfer(ctx context.Context) error {
 	select {
 	case <-time.After(200 * time.Millisecond):

@@ -1,5 +1,6 @@
-// Command worker takes tasks one after the other, each under a lock, until it is told to stop. Then it finishes what it has begun, releases the
-// lock and ends. After three tasks it tells itself to stop; Ctrl-C does the same.
+// Command worker runs tasks one at a time, each under a lock. On shutdown, it finishes
+// the current task, releases the lock and exits. It shuts down after three tasks, or on
+// Ctrl-C.
 //
 //	go run ./examples/worker
 package main
@@ -25,7 +26,7 @@ func main() {
 	stopped, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	for n := 1; stopped.Err() == nil; n++ {
-		// The end of stopped ends the waiting for the lock, and not the work under it.
+		// A shutdown cancels the wait for the lock, but not the work under it.
 		lk, err := locker.Acquire(stopped, fmt.Sprintf("task:%d", n))
 		if errors.Is(err, context.Canceled) {
 			break
@@ -39,14 +40,14 @@ func main() {
 			fmt.Println("shutdown requested during a task")
 			stop()
 		}
-		if err := lk.Do(work); err != nil { // it releases the lock, too
+		if err := lk.Do(work); err != nil { // Do also releases the lock
 			fmt.Println("failed:", err)
 			continue
 		}
 		fmt.Println("task", n, "is done")
 	}
 
-	// What was released in the background is sent before the process ends.
+	// Let background releases finish before the process exits.
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	if err := locker.Wait(ctx); err != nil {
@@ -55,7 +56,7 @@ func main() {
 	fmt.Println("shut down cleanly")
 }
 
-// work stands for a task. It stops when the lock is lost.
+// work stands in for a real task. It stops if the lock is lost.
 func work(ctx context.Context) error {
 	select {
 	case <-time.After(100 * time.Millisecond):

@@ -1,4 +1,4 @@
-// Package demo has a Redis for the examples.
+// Package demo provides a Redis client for the examples.
 package demo
 
 import (
@@ -10,11 +10,12 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Redis returns a client of the Redis at REDIS_URL or, without that, of one in memory. A service makes its own with redis.NewClient.
+// Redis returns a client for REDIS_URL or, if that is unset, for an in-memory server. A
+// real service calls redis.NewClient instead.
 func Redis() *redis.Client {
 	url := os.Getenv("REDIS_URL")
 	if url == "" {
-		server, err := miniredis.Run() // it ends with the program
+		server, err := miniredis.Run() // runs until the program exits
 		if err != nil {
 			panic(err)
 		}
@@ -24,7 +25,8 @@ func Redis() *redis.Client {
 	if err != nil {
 		panic(err)
 	}
-	// Short timeouts let a holder leave a silent machine. docs/clients.md has the settings for Cluster and Sentinel.
+	// Short timeouts let a holder abandon an unresponsive server. See docs/clients.md for
+	// Cluster and Sentinel settings.
 	options.DialTimeout = cmp.Or(options.DialTimeout, time.Second)
 	options.ReadTimeout = cmp.Or(options.ReadTimeout, time.Second)
 	options.DialerRetries = 1
