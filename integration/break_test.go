@@ -15,12 +15,16 @@ import (
 	"github.com/lock/lock/integration/worker"
 )
 
-var breaks = flag.Int("breaks", 100, "how many locks are broken under load")
+var breaks = flag.Int("breaks", 100, "number of locks to break under load")
 
-// Locks are broken while many want them. Each holder hears of that, and nobody gets in before it is out.
-func TestLocksThatAreBrokenUnderLoadHaveOneHolderAtATime(t *testing.T) {
+// Locks are broken under contention. Each holder is notified, and the next one acquires
+// the lock only after the previous one has stopped.
+func TestBreakUnderLoad(t *testing.T) {
 	names := strings.Fields("a b c d e f g h i j k l")
-	w := newWorld(t, worker.Config{Names: names, TTL: 500 * time.Millisecond, Handoffs: -1, Goroutines: 12, Stay: 400 * time.Millisecond, Seed: 1})
+	w := newWorld(t, worker.Config{
+		Names: names, TTL: 500 * time.Millisecond,
+		Handoffs: -1, Goroutines: 12, MaxHold: 400 * time.Millisecond, Seed: 1,
+	})
 	for range 3 {
 		w.spawn()
 	}
@@ -39,6 +43,6 @@ func TestLocksThatAreBrokenUnderLoadHaveOneHolderAtATime(t *testing.T) {
 	r := history.Check(w.finish(), w.conditions())
 	t.Log(r)
 	require.Empty(t, r.Violations)
-	require.Greater(t, r.Losses, *breaks/2) // the others were released before their holders heard of it
+	require.Greater(t, r.Losses, *breaks/2) // the rest were released before their holders noticed
 	w.requireNoKeys()
 }

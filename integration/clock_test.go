@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// shim moves the clock of a program by the milliseconds in a file.
+// shim offsets a program's clock by the number of milliseconds in a file.
 const shim = `
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -38,7 +38,8 @@ int gettimeofday(struct timeval *tv, void *tz) {
 }
 `
 
-// clockShim makes servers that are started until the test ends have a clock that the file moves which it returns.
+// clockShim preloads the shim into the servers that this test starts, and returns the
+// path of the offset file. It does nothing unless wanted is set.
 func clockShim(t *testing.T, wanted bool) (offset string) {
 	t.Helper()
 	if !wanted {
@@ -47,7 +48,8 @@ func clockShim(t *testing.T, wanted bool) (offset string) {
 	dir := t.TempDir()
 	lib, source := filepath.Join(dir, "shim.so"), filepath.Join(dir, "shim.c")
 	require.NoError(t, os.WriteFile(source, []byte(shim), 0o600))
-	out, err := exec.Command(redistest.Program(t, "gcc", "gcc"), "-shared", "-fPIC", "-o", lib, source, "-ldl").CombinedOutput()
+	gcc := redistest.Program(t, "gcc", "gcc")
+	out, err := exec.Command(gcc, "-shared", "-fPIC", "-o", lib, source, "-ldl").CombinedOutput()
 	require.NoError(t, err, string(out))
 	offset = filepath.Join(dir, "offset")
 	require.NoError(t, os.WriteFile(offset, []byte("0"), 0o600))
@@ -56,7 +58,8 @@ func clockShim(t *testing.T, wanted bool) (offset string) {
 	return offset
 }
 
-// clock moves the server's clock, and sees that it has moved: the workers need not notice.
+// clock offsets the server's clock. It verifies the change, because the workers may not
+// notice it.
 func (n *nemesis) clock(by time.Duration) {
 	next := n.offset + ".next"
 	require.NoError(n.t, os.WriteFile(next, []byte(strconv.FormatInt(by.Milliseconds(), 10)), 0o600))

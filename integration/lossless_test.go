@@ -52,8 +52,8 @@ func TestLosslessTopologyChange(t *testing.T) {
 				running <- struct{}{}
 				t.Cleanup(func() { <-running })
 				w := tc.run(t, worker.Config{
-					Names: []string{"a"}, Places: permits, TTL: 2 * time.Second, Goroutines: 2,
-					Stay: 20 * time.Millisecond, Seed: uint64(time.Now().UnixNano()),
+					Names: []string{"a"}, Permits: permits, TTL: 2 * time.Second, Goroutines: 2,
+					MaxHold: 20 * time.Millisecond, Seed: uint64(time.Now().UnixNano()),
 				})
 				events := w.finish()
 				r := history.Check(events, w.conditions())
@@ -184,7 +184,7 @@ func contendInCluster(
 }
 
 func (w *world) contendedKey() string {
-	if w.config.Places > 0 {
+	if w.config.Permits > 0 {
 		return "semaphore:lock:" + w.config.Names[0]
 	}
 	return "lock:" + w.config.Names[0]

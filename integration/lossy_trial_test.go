@@ -129,7 +129,7 @@ func runTrial(t *testing.T, d *deployment, opts []lock.Option) (r trialResult) {
 		}
 	}()
 	// By then the leases from before the fault and the grace period are over,
-	// and the rivals have had time to take a lock that is wrongly free.
+	// and the rivals have had time to acquire a lock that is wrongly free.
 	settled := time.Now().Add(d.ttl * 4 / 3)
 
 	r.pause = tr.awaitGrants(rivals, busyName).Sub(injected)

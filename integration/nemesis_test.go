@@ -32,18 +32,19 @@ import (
 )
 
 var (
-	nemesisTime = flag.Duration("nemesis", 60*time.Second, "how long faults are made at random")
-	nemesisSeed = flag.Uint64("seed", 0, "of the faults; 0: one by the clock")
+	nemesisTime = flag.Duration("nemesis", 60*time.Second, "how long to inject random faults")
+	nemesisSeed = flag.Uint64("seed", 0, "random seed for the faults; 0 uses the clock")
 )
 
 const workers = 5
 
-// nemesis makes faults on the safe rows: those after which one holder at a time is promised.
+// nemesis injects faults into a world. Its random faults are all covered by the
+// guarantee.
 type nemesis struct {
 	*world
-	admin    *redis.Client // with a connection of its own, from before anything is broken
+	admin    *redis.Client // has its own connection, opened before any fault
 	operator *lock.Locker  // breaks locks
-	offset   string        // the file that moves the server's clock, if there is one
+	offset   string        // the file that offsets the server's clock, if any
 
 	replica   *redistest.Server // the target of the next switchover
 	lossEnded time.Duration     // see endLoss
@@ -58,8 +59,10 @@ func (n *nemesis) count(kind string) {
 	n.counts[kind]++
 }
 
-// ofClients are faults of one process, or of its way to Redis. They end within about d.
-var ofClients = map[string]func(n *nemesis, p *process, d time.Duration){
+// clientFault affects one process or its connections to Redis. It ends within about d.
+type clientFault func(n *nemesis, p *process, d time.Duration)
+
+var clientFaults = map[string]clientFault{
 	"client stopped":  func(n *nemesis, p *process, d time.Duration) { n.freeze(p, d) },
 	"client killed":   func(n *nemesis, p *process, _ time.Duration) { n.replace(p) },
 	"connections cut": func(_ *nemesis, p *process, _ time.Duration) { p.proxy.Cut() },
@@ -79,18 +82,20 @@ var ofClients = map[string]func(n *nemesis, p *process, d time.Duration){
 		time.Sleep(d)
 		p.proxy.Latency(0)
 	},
-	"replies lost":          rule(redistest.Cmd("SET", "EVALSHA", "EVAL"), redistest.DropReply(), 3),
-	"replies gone":          rule(redistest.Cmd("SET", "EVALSHA", "EVAL"), redistest.SwallowReply(), 2),
-	"connections forgotten": func(_ *nemesis, p *process, _ time.Duration) { p.proxy.HalfOpen() },
-	"errors of a proxy":     rule(redistest.Cmd("SET", "EVALSHA", "EVAL"), redistest.ReplaceReply("ERR upstream request timeout"), 3),
-	"refused by a proxy":    rule(redistest.Cmd("SET", "EVALSHA", "EVAL"), redistest.ReplyError("ERR no upstream host"), 3),
-	"requests late":         rule(redistest.Cmd("SET", "EVALSHA", "EVAL"), redistest.DelayRequest(300*time.Millisecond), 3),
-	"replies late":          rule(redistest.Cmd("SET", "EVALSHA", "EVAL"), redistest.DelayReply(300*time.Millisecond), 3),
-	"refused by text":       rule(redistest.Cmd("EVALSHA"), redistest.ReplyError("LOADING Redis is loading the dataset in memory"), 3),
+	"half-open connections": func(_ *nemesis, p *process, _ time.Duration) { p.proxy.HalfOpen() },
+
+	"replies dropped":    rule(commands, redistest.DropReply(), 3),
+	"replies swallowed":  rule(commands, redistest.SwallowReply(), 2),
+	"errors of a proxy":  rule(commands, redistest.ReplaceReply("ERR upstream request timeout"), 3),
+	"refused by a proxy": rule(commands, redistest.ReplyError("ERR no upstream host"), 3),
+	"requests late":      rule(commands, redistest.DelayRequest(300*time.Millisecond), 3),
+	"replies late":       rule(commands, redistest.DelayReply(300*time.Millisecond), 3),
+	"LOADING": rule(redistest.Cmd("EVALSHA"),
+		redistest.ReplyError("LOADING Redis is loading the dataset in memory"), 3),
 }
 
-// rule makes the next few commands go wrong in one way.
-func rule(m redistest.Match, a redistest.Action, times int) func(*nemesis, *process, time.Duration) {
+// rule returns a fault that applies a proxy action to the next few matching commands.
+func rule(m redistest.Match, a redistest.Action, times int) clientFault {
 	return func(_ *nemesis, p *process, d time.Duration) {
 		r := p.proxy.On(m, a).Times(times)
 		time.Sleep(d)
@@ -98,8 +103,10 @@ func rule(m redistest.Match, a redistest.Action, times int) func(*nemesis, *proc
 	}
 }
 
-// ofServer are faults of the server.
-var ofServer = map[string]func(n *nemesis, d time.Duration){
+// serverFault affects the server.
+type serverFault func(n *nemesis, d time.Duration)
+
+var serverFaults = map[string]serverFault{
 	"server stopped, for less than a TTL": func(n *nemesis, d time.Duration) { n.stop(d / 4) },
 	"server stopped, for more":            func(n *nemesis, d time.Duration) { n.stop(300*time.Millisecond + d) },
 	"server killed, appendonly": func(n *nemesis, d time.Duration) {
@@ -107,14 +114,17 @@ var ofServer = map[string]func(n *nemesis, d time.Duration){
 		time.Sleep(d / 4)
 		n.server.Restart(n.t)
 	},
-	"CLIENT KILL":  func(n *nemesis, _ time.Duration) { n.do("client", "kill", "type", "normal") },
-	"KILL pubsub":  func(n *nemesis, _ time.Duration) { n.do("client", "kill", "type", "pubsub") },
-	"CLIENT PAUSE": func(n *nemesis, d time.Duration) { n.do("client", "pause", d.Milliseconds(), "all"); time.Sleep(d) },
+	"CLIENT KILL": func(n *nemesis, _ time.Duration) { n.do("client", "kill", "type", "normal") },
+	"KILL pubsub": func(n *nemesis, _ time.Duration) { n.do("client", "kill", "type", "pubsub") },
+	"CLIENT PAUSE": func(n *nemesis, d time.Duration) {
+		n.do("client", "pause", d.Milliseconds(), "all")
+		time.Sleep(d)
+	},
 	"locks broken": func(n *nemesis, d time.Duration) {
 		ctx, cancel := context.WithTimeout(context.Background(), d)
 		defer cancel()
 		for _, name := range n.config.Kept {
-			_ = n.operator.Break(ctx, name, "the nemesis") // the server may be away
+			_ = n.operator.Break(ctx, name, "the nemesis") // the server may be down
 		}
 	},
 	"SCRIPT FLUSH": func(n *nemesis, _ time.Duration) { n.do("script", "flush") },
@@ -179,19 +189,21 @@ func newNemesis(w *world) *nemesis {
 		o.Dialer = func(ctx context.Context, _, _ string) (net.Conn, error) { return w.dialPrimary(ctx) }
 	})
 	n.operator = lock.New(rdb)
-	if w.config.Places > 0 {
-		n.operator = semaphore.New(rdb, w.config.Places)
+	if w.config.Permits > 0 {
+		n.operator = semaphore.New(rdb, w.config.Permits)
 	}
 	n.do("ping")
 	return n
 }
 
-// do asks the server something. A server that waits for its disk, as appendfsync does, may take seconds to answer.
+// do runs an admin command. A server that waits for its disk, as under appendfsync, may
+// take seconds to reply.
 func (n *nemesis) do(args ...any) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	err := n.admin.Do(ctx, args...).Err()
-	if errors.Is(err, io.EOF) || errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) { // it was killed meanwhile
+	// Retry once if a fault killed the connection.
+	if errors.Is(err, io.EOF) || errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) {
 		err = n.admin.Do(ctx, args...).Err()
 	}
 	if err != nil && !errors.Is(err, redis.Nil) {
@@ -203,7 +215,7 @@ func (n *nemesis) do(args ...any) {
 func (n *nemesis) rounds() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if len(n.counts) < len(ofClients)+len(ofServer) {
+	if len(n.counts) < len(clientFaults)+len(serverFaults) {
 		return 0
 	}
 	return slices.Min(slices.Collect(maps.Values(n.counts)))
@@ -221,8 +233,8 @@ func (n *nemesis) replace(p *process) {
 	n.spawn()
 }
 
-// alive returns a worker at random.
-func (n *nemesis) alive(rnd *rand.Rand) *process {
+// randomWorker returns a random live worker.
+func (n *nemesis) randomWorker(rng *rand.Rand) *process {
 	n.world.mu.Lock()
 	defer n.world.mu.Unlock()
 	var alive []*process
@@ -233,27 +245,29 @@ func (n *nemesis) alive(rnd *rand.Rand) *process {
 			alive = append(alive, p)
 		}
 	}
-	return alive[rnd.IntN(len(alive))]
+	return alive[rng.IntN(len(alive))]
 }
 
-// rage makes faults until ctx ends: each kind once, in random order, again and again.
-func rage[F any](n *nemesis, ctx context.Context, rnd *rand.Rand, faults map[string]F, make func(f F, d time.Duration)) {
-	for ctx.Err() == nil && !n.t.Failed() { // if it has failed, more is of no use
+// injectFaults injects faults until ctx ends, in rounds of every kind in random order.
+func injectFaults[F any](
+	ctx context.Context, n *nemesis, rng *rand.Rand, faults map[string]F, inject func(f F, d time.Duration),
+) {
+	for ctx.Err() == nil && !n.t.Failed() {
 		kinds := slices.Sorted(maps.Keys(faults))
-		rnd.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
+		rng.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
 		for _, kind := range kinds {
 			if ctx.Err() != nil || n.t.Failed() {
 				return
 			}
-			make(faults[kind], time.Duration(20+rnd.IntN(300))*time.Millisecond)
+			inject(faults[kind], time.Duration(20+rng.IntN(300))*time.Millisecond)
 			n.count(kind)
-			time.Sleep(time.Duration(rnd.IntN(180)) * time.Millisecond)
+			time.Sleep(time.Duration(rng.IntN(180)) * time.Millisecond)
 		}
 	}
 }
 
-// tell shows how far it is, each minute (with -v).
-func (w *world) tell(ctx context.Context) {
+// logProgress logs the progress every minute.
+func (w *world) logProgress(ctx context.Context) {
 	begin := time.Now()
 	for minute := time.NewTicker(time.Minute); ; {
 		select {
@@ -268,8 +282,8 @@ func (w *world) tell(ctx context.Context) {
 	}
 }
 
-// keep writes a history to a file that outlives the test, and returns its name.
-func keep(t *testing.T, events []history.Event, seed uint64) string {
+// saveHistory writes a history to a file that outlives the test, and returns its path.
+func saveHistory(t *testing.T, events []history.Event, seed uint64) string {
 	f, err := os.Create(filepath.Join(os.TempDir(), fmt.Sprintf("nemesis-%d.json.gz", seed)))
 	require.NoError(t, err)
 	z := gzip.NewWriter(f)
@@ -282,12 +296,13 @@ func keep(t *testing.T, events []history.Event, seed uint64) string {
 	return f.Name()
 }
 
-func TestNemesis(t *testing.T) { underNemesis(t, *nemesisTime, 0) }
+func TestNemesis(t *testing.T) { runNemesis(t, *nemesisTime, 0) }
 
-func TestNemesisOfASemaphore(t *testing.T) { underNemesis(t, *nemesisTime/2, 3) }
+func TestNemesisOfASemaphore(t *testing.T) { runNemesis(t, *nemesisTime/2, 3) }
 
-// underNemesis has workers take locks or, with places, semaphores, while faults are made for that long.
-func underNemesis(t *testing.T, lasts time.Duration, places int) {
+// runNemesis injects random faults for the given time while workers acquire locks or, if
+// permits is positive, semaphores.
+func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	seed := *nemesisSeed
 	if seed == 0 {
 		seed = uint64(time.Now().UnixNano())
@@ -295,15 +310,17 @@ func underNemesis(t *testing.T, lasts time.Duration, places int) {
 	t.Logf("-seed %d", seed)
 	names := strings.Fields("a b c d e f g h i j k l m n o p q r s t u v w x")
 	several := 3
-	if places > 0 {
-		names, several = names[:len(names)/places], 0
+	if permits > 0 {
+		names, several = names[:len(names)/permits], 0
 	}
 	args := []string{
 		"--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-min-size", "8mb",
 		"--maxmemory-policy", "noeviction", "--busy-reply-threshold", "50",
 	}
-	w := newWorld(t, worker.Config{Places: places, Names: names, Kept: []string{"k1", "k2", "k3", "k4"}, TTL: 2 * time.Second, Handoffs: 0, Goroutines: 16, Stay: time.Millisecond, Seed: seed, Several: several},
-		args...)
+	w := newWorld(t, worker.Config{
+		Permits: permits, Names: names, Kept: []string{"k1", "k2", "k3", "k4"}, TTL: 2 * time.Second,
+		Handoffs: 0, Goroutines: 16, MaxHold: time.Millisecond, Seed: seed, Several: several,
+	}, args...)
 	w.hooks = []string{"", "meddles", "", "traces", "textifies"}
 	w.ttls = []time.Duration{200 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second}
 	n := newNemesis(w)
@@ -325,17 +342,20 @@ func underNemesis(t *testing.T, lasts time.Duration, places int) {
 		})
 	})
 	for i := range uint64(2) {
-		rnd := rand.New(rand.NewPCG(seed, i+1))
+		rng := rand.New(rand.NewPCG(seed, i+1))
 		wg.Go(func() {
-			defer cancel() // if one has failed, all end
-			rage(n, ctx, rnd, ofClients, func(f func(*nemesis, *process, time.Duration), d time.Duration) { f(n, n.alive(rnd), 2*d) })
+			defer cancel() // a failure stops all of them
+			injectFaults(ctx, n, rng, clientFaults, func(f clientFault, d time.Duration) {
+				f(n, n.randomWorker(rng), 2*d)
+			})
 		})
 	}
 	wg.Go(func() {
 		defer cancel()
-		rage(n, ctx, rand.New(rand.NewPCG(seed, 0)), ofServer, func(f func(*nemesis, time.Duration), d time.Duration) { f(n, d) })
+		rng := rand.New(rand.NewPCG(seed, 0))
+		injectFaults(ctx, n, rng, serverFaults, func(f serverFault, d time.Duration) { f(n, d) })
 	})
-	wg.Go(func() { w.tell(ctx) })
+	wg.Go(func() { w.logProgress(ctx) })
 	wg.Wait()
 	for _, p := range w.workers {
 		p.proxy.Latency(0)
@@ -354,7 +374,7 @@ func underNemesis(t *testing.T, lasts time.Duration, places int) {
 	t.Logf("%v: %v\n%s", lasts, r, strings.Join(kinds, ", "))
 	w.requireNoViolations(r, events)
 	if lasts >= time.Minute {
-		assert.GreaterOrEqual(t, r.Changes, 3_000) // a machine that has other work makes a third of what a quiet one does
+		assert.GreaterOrEqual(t, r.Changes, 3_000) // a busy machine reaches a third of an idle one's rate
 	}
 	assert.GreaterOrEqual(t, n.rounds(), rounds)
 	w.requireNoKeys()

@@ -1,7 +1,7 @@
 package integration
 
 // This file silences the machine of a primary: neither old nor new connections
-// get an answer.
+// get a reply.
 
 import (
 	"context"
@@ -28,21 +28,24 @@ import (
 
 var defaultClients = flag.Bool("default-clients", false, "use go-redis's defaults, with which holders lose locks")
 
-// A replicated is a primary that owns the keys tagged {k}, its replica, and what
-// fails over between them.
+// replicated is a primary that owns the keys tagged {k}, its replica, and the failover
+// mechanism.
 type replicated struct {
 	primary, replica *redistest.Server
-	beside           []*redistest.Server // on the primary's machine
+	colocated        []*redistest.Server // other servers on the primary's machine
 	// client returns a client with the settings of docs/clients.md.
 	client func(t *testing.T) redis.UniversalClient
-	// connect tells workers where the servers are.
+	// connect points a worker's configuration at the servers.
 	connect func(c *worker.Config)
 	// demote makes a former primary a replica again.
 	demote func(old, next *redistest.Server)
 }
 
 // topologies start servers that fail over in about three seconds.
-var topologies = map[string]func(t *testing.T) *replicated{"cluster": replicatedCluster, "Sentinel": replicatedSentinel}
+var topologies = map[string]func(t *testing.T) *replicated{
+	"cluster":  replicatedCluster,
+	"Sentinel": replicatedSentinel,
+}
 
 func replicatedCluster(t *testing.T) *replicated {
 	c := redistest.StartCluster(t, redistest.Redis7, 3)
@@ -75,7 +78,7 @@ func replicatedSentinel(t *testing.T) *replicated {
 	ask(t, s.All[2], "SENTINEL", "SET", redistest.SentinelName, "quorum", "3")
 	used := s.All[1]
 	return &replicated{
-		primary: s.Primary(t), replica: s.Replica(t), beside: []*redistest.Server{used},
+		primary: s.Primary(t), replica: s.Replica(t), colocated: []*redistest.Server{used},
 		client: func(t *testing.T) redis.UniversalClient {
 			return s.Client(t, func(o *redis.FailoverOptions) {
 				o.SentinelAddrs = []string{used.Addr()} // it learns of the others from this one
@@ -92,9 +95,9 @@ func replicatedSentinel(t *testing.T) *replicated {
 	}
 }
 
-// silence silences the primary's machine, and returns what brings it back.
+// silence silences the primary's machine, and returns a function that resumes it.
 func (r *replicated) silence(t *testing.T) (resume func()) {
-	machine := append([]*redistest.Server{r.primary}, r.beside...)
+	machine := append([]*redistest.Server{r.primary}, r.colocated...)
 	var all sync.WaitGroup
 	for _, s := range machine {
 		all.Go(func() { s.Silence(t) })
@@ -197,18 +200,18 @@ func silentWorld(t *testing.T, start func(*testing.T) *replicated, config worker
 	return n, r
 }
 
-// silentFaults are the rows in which a silent primary is replaced.
+// silentFaults runs the cases in which a silent primary is replaced.
 func silentFaults(t *testing.T) (results []result) {
 	for _, name := range []string{"cluster", "Sentinel"} {
-		row := row{fault: name + ": the machine of a primary goes silent", overlap: true}
-		t.Run(row.fault, func(t *testing.T) {
-			n, r := silentWorld(t, topologies[name], row.config())
-			row.make = func(*nemesis) {
+		fc := faultCase{fault: name + ": the machine of a primary goes silent", overlap: true}
+		t.Run(fc.fault, func(t *testing.T) {
+			n, r := silentWorld(t, topologies[name], fc.config())
+			fc.inject = func(*nemesis) {
 				require.True(t, r.interrupt(t, untilFailover))
 				n.endLoss()
 				n.awaitGrants()
 			}
-			results = append(results, n.suffer(row))
+			results = append(results, n.runCase(fc))
 		})
 	}
 	return results
@@ -231,7 +234,7 @@ func TestNemesisOfSilentMachines(t *testing.T) {
 			}
 			t.Logf("-seed %d", seed)
 			n, r := silentWorld(t, start, worker.Config{
-				TTL: 2 * time.Second, Goroutines: 8, Stay: time.Millisecond, Clock: true, Several: 3, Seed: seed,
+				TTL: 2 * time.Second, Goroutines: 8, MaxHold: time.Millisecond, Clock: true, Several: 3, Seed: seed,
 			})
 			n.ttls = []time.Duration{500 * time.Millisecond, time.Second, 2 * time.Second}
 			for range workers {
@@ -240,23 +243,23 @@ func TestNemesisOfSilentMachines(t *testing.T) {
 			n.awaitWorkers()
 
 			var failovers []history.Window
-			ofMachines := map[string]time.Duration{
+			machineFaults := map[string]time.Duration{
 				"machine silent": untilFailover / 3, "machine replaced": untilFailover,
 			}
-			ofWorkers := map[string]func(*nemesis, *process, time.Duration){
-				"client stopped": ofClients["client stopped"], "client killed": ofClients["client killed"],
+			workerFaults := map[string]clientFault{
+				"client stopped": clientFaults["client stopped"], "client killed": clientFaults["client killed"],
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), max(*nemesisTime/6, 20*time.Second))
 			defer cancel()
 			var all sync.WaitGroup
 			all.Go(func() {
-				rnd := rand.New(rand.NewPCG(seed, 1))
-				rage(n, ctx, rnd, ofWorkers, func(f func(*nemesis, *process, time.Duration), d time.Duration) {
-					f(n, n.alive(rnd), 2*d)
+				rng := rand.New(rand.NewPCG(seed, 1))
+				injectFaults(ctx, n, rng, workerFaults, func(f clientFault, d time.Duration) {
+					f(n, n.randomWorker(rng), 2*d)
 					sleep(10 * d)
 				})
 			})
-			rage(n, ctx, rand.New(rand.NewPCG(seed, 0)), ofMachines, func(least, d time.Duration) {
+			injectFaults(ctx, n, rand.New(rand.NewPCG(seed, 0)), machineFaults, func(least, d time.Duration) {
 				if from := history.Now(); r.interrupt(t, least+d) {
 					failovers = append(failovers, history.Window{From: from, To: history.Now()})
 				}

@@ -17,7 +17,7 @@ import (
 	"github.com/lock/lock/internal/redistest"
 )
 
-// ask asks one server something, as an operator does.
+// ask runs an admin command on one server, and returns the reply if it is a string.
 func ask(t *testing.T, s *redistest.Server, args ...any) string {
 	t.Helper()
 	rdb := redis.NewClient(&redis.Options{Addr: s.Addr(), ReadTimeout: adminTimeout})
@@ -28,22 +28,26 @@ func ask(t *testing.T, s *redistest.Server, args ...any) string {
 	return text
 }
 
-// lasting is a TTL that is not over when a replica has taken over, nor is a third of it, after which the holder hears.
-const lasting = 15 * time.Second
+// longTTL is so long that a failover completes within a third of it, before the holder's
+// next renewal reveals the loss.
+const longTTL = 15 * time.Second
 
-// clusterFaults are rows on a cluster of three primaries.
+// clusterFaults runs the cases on a cluster of three primaries.
 func clusterFaults(t *testing.T) (results []result) {
-	rows := []row{
+	cases := []faultCase{
 		{fault: "cluster: slots move (MOVED, ASK)"},
 		{fault: "cluster: a primary killed, its replica takes over", overlap: true},
-		{fault: "cluster: the same, while leases last that the replica lacks", overlap: true, second: true, shows: []string{"release lock lost"}},
+		{
+			fault:   "cluster: the same, while leases last that the replica lacks",
+			overlap: true, mustOverlap: true, wantErrors: []string{"release lock lost"},
+		},
 	}
-	for _, r := range rows {
+	for _, r := range cases {
 		t.Run(r.fault, func(t *testing.T) {
 			c := redistest.StartCluster(t, redistest.Redis7, 3)
 			n := &nemesis{world: worldOf(t, r.config(), c.Client(t))}
 			n.config.Addr, n.config.Cluster = c.Servers[0].Addr(), true
-			r.make = func(n *nemesis) {
+			r.inject = func(n *nemesis) {
 				for range 3 {
 					for _, name := range n.names() {
 						moveSlot(t, c, "lock:"+name)
@@ -51,37 +55,38 @@ func clusterFaults(t *testing.T) (results []result) {
 				}
 			}
 			if r.overlap {
-				r.make = takeover(n, c, r.second)
+				r.inject = takeover(n, c, r.mustOverlap)
 			}
-			results = append(results, n.suffer(r))
+			results = append(results, n.runCase(r))
 		})
 	}
 	return results
 }
 
-// takeover prepares the end of the primary that has all Kept names, whose replica takes over with their locks or without.
-func takeover(n *nemesis, c *redistest.Cluster, lacks bool) func(*nemesis) {
+// takeover returns a fault that kills the primary of all Kept names. If lagging is set,
+// its replica takes over without their locks.
+func takeover(n *nemesis, c *redistest.Cluster, lagging bool) func(*nemesis) {
 	t := n.t
 	t.Helper()
 	n.config.Kept = []string{"{k}1", "{k}2"}
 	primary := serverOf(t, c, "lock:{k}")
-	if primary == c.Servers[0] { // the workers may still have to ask that one
+	if primary == c.Servers[0] { // the workers' seed node must survive
 		n.config.Addr = c.Servers[1].Addr()
 	}
 	replica := addReplica(t, c, primary)
-	if lacks {
+	if lagging {
 		separate(t, primary, replica)
 	}
 	return func(n *nemesis) {
-		if lacks {
-			requireLacks(t, primary, replica)
+		if lagging {
+			requireLagging(t, primary, replica)
 		}
 		killed := history.Now()
 		primary.Kill()
 		awaitInfo(t, replica, "role:master")
 		n.endLoss()
-		if lacks {
-			n.awaitHeard(killed)
+		if lagging {
+			n.awaitNotified(killed)
 		}
 	}
 }
@@ -117,7 +122,7 @@ func moveSlot(t *testing.T, c *redistest.Cluster, key string, afterEachKey ...fu
 	host, port, _ := net.SplitHostPort(to.Addr())
 	ask(t, to, "CLUSTER", "SETSLOT", slot, "IMPORTING", ask(t, from, "CLUSTER", "MYID"))
 	ask(t, from, "CLUSTER", "SETSLOT", slot, "MIGRATING", ask(t, to, "CLUSTER", "MYID"))
-	sleep(20 * time.Millisecond) // commands meet the slot while it is on its way
+	sleep(20 * time.Millisecond) // let commands hit the migrating slot
 	n, _ := strconv.Atoi(slot)
 	for {
 		keys, err := rdb.ClusterGetKeysInSlot(ctx, n, 100).Result()
@@ -137,12 +142,14 @@ func moveSlot(t *testing.T, c *redistest.Cluster, key string, afterEachKey ...fu
 	}
 }
 
-// addReplica gives a primary a replica, and waits until that has all data and all nodes know it.
+// addReplica adds a replica to a primary, and waits until it has synced and all nodes
+// know it.
 func addReplica(t *testing.T, c *redistest.Cluster, primary *redistest.Server) *redistest.Server {
 	t.Helper()
 	r := redistest.StartNode(t, primary.Kind)
 	for _, s := range append([]*redistest.Server{r}, c.Servers...) {
-		// They talk to each other twice within the timeout; and a primary waits for further replicas before it copies its data.
+		// Nodes ping each other twice per timeout, so a short one spreads the news
+		// sooner.
 		ask(t, s, "CONFIG", "SET", "cluster-node-timeout", "500")
 	}
 	host, port, _ := net.SplitHostPort(primary.Addr())
@@ -161,13 +168,15 @@ func addReplica(t *testing.T, c *redistest.Cluster, primary *redistest.Server) *
 	return r
 }
 
-// awaitInfo waits until a server says something of its replication.
+// awaitInfo waits until INFO replication contains text.
 func awaitInfo(t *testing.T, s *redistest.Server, text string) {
 	t.Helper()
-	require.Eventually(t, func() bool { return strings.Contains(ask(t, s, "INFO", "replication"), text) }, 20*time.Second, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return strings.Contains(ask(t, s, "INFO", "replication"), text) },
+		20*time.Second, 20*time.Millisecond)
 }
 
-// separate ends replication for good: the replica does not get in any more. For all others it is alive, so it may take over.
+// separate breaks replication permanently. The other nodes still see the replica as
+// alive, so it can be promoted.
 func separate(t *testing.T, primary, replica *redistest.Server) {
 	t.Helper()
 	ask(t, replica, "CONFIG", "SET", "masterauth", "wrong")
@@ -177,8 +186,8 @@ func separate(t *testing.T, primary, replica *redistest.Server) {
 	awaitInfo(t, replica, "master_link_status:down")
 }
 
-// requireLacks sees that there are locks, and that a replica does not know them.
-func requireLacks(t *testing.T, primary, replica *redistest.Server) {
+// requireLagging checks that the primary has locks and the replica has none.
+func requireLagging(t *testing.T, primary, replica *redistest.Server) {
 	t.Helper()
 	held := func(s *redistest.Server) int {
 		rdb := redis.NewClient(&redis.Options{Addr: s.Addr()})
@@ -189,13 +198,15 @@ func requireLacks(t *testing.T, primary, replica *redistest.Server) {
 	require.Zero(t, held(replica))
 }
 
-// awaitHeard waits until all who held one of Kept at that time have heard that they do not any more, or have given it up.
-func (n *nemesis) awaitHeard(since time.Duration) {
+// awaitNotified waits until everyone who held one of Kept at the given time has been
+// notified of the loss or has released the lock.
+func (n *nemesis) awaitNotified(since time.Duration) {
 	n.t.Helper()
-	require.Eventually(n.t, func() bool { return n.holders(since) == 0 }, lasting+time.Second, 50*time.Millisecond)
+	require.Eventually(n.t, func() bool { return n.holders(since) == 0 }, longTTL+time.Second, 50*time.Millisecond)
 }
 
-// holders counts those who held one of Kept then, and believe that they still do.
+// holders counts the holders of Kept from before then that still consider their locks
+// valid.
 func (n *nemesis) holders(then time.Duration) int {
 	n.world.mu.Lock()
 	defer n.world.mu.Unlock()
@@ -212,33 +223,36 @@ func (n *nemesis) holders(then time.Duration) int {
 	return len(held)
 }
 
-// sentinelFaults are failovers with locks on the side that is lost: the primary is stopped, and comes back as a replica; or it is
-// killed, while leases last that the replica lacks.
+// sentinelFaults runs failovers that lose locks. Either the primary is paused and returns
+// as a replica, or it is killed while it has leases that the replica lacks.
 func sentinelFaults(t *testing.T) (results []result) {
-	rows := []row{
+	cases := []faultCase{
 		{fault: "Sentinel: failover, the lock on the lost side", overlap: true},
-		{fault: "Sentinel: failover, while leases last that the replica lacks", overlap: true, second: true, shows: []string{"release lock lost"}},
+		{
+			fault:   "Sentinel: failover, while leases last that the replica lacks",
+			overlap: true, mustOverlap: true, wantErrors: []string{"release lock lost"},
+		},
 	}
-	for _, r := range rows {
+	for _, r := range cases {
 		t.Run(r.fault, func(t *testing.T) {
 			s := redistest.StartSentinel(t)
 			config := r.config()
 			config.Addr, config.Sentinel = s.Sentinel.Addr(), redistest.SentinelName
 			n := &nemesis{world: worldOf(t, config, s.Client(t))}
 			old, replica := s.Primary(t), s.Replica(t)
-			if r.second {
+			if r.mustOverlap {
 				ask(t, s.Sentinel, "SENTINEL", "SET", redistest.SentinelName, "down-after-milliseconds", "500")
 				separate(t, old, replica)
-				r.make = func(*nemesis) {
-					requireLacks(t, old, replica)
+				r.inject = func(*nemesis) {
+					requireLagging(t, old, replica)
 					killed := history.Now()
 					old.Kill()
 					s.AwaitFailover(t, old)
 					n.endLoss()
-					n.awaitHeard(killed)
+					n.awaitNotified(killed)
 				}
 			} else {
-				r.make = func(*nemesis) {
+				r.inject = func(*nemesis) {
 					ask(t, replica, "CONFIG", "SET", "repl-timeout", "3600")
 					old.Pause()
 					s.AwaitFailover(t, old)
@@ -246,20 +260,23 @@ func sentinelFaults(t *testing.T) (results []result) {
 					sleep(time.Second)
 				}
 			}
-			results = append(results, n.suffer(r))
+			results = append(results, n.runCase(r))
 		})
 	}
 	return results
 }
 
-// A lock whose primary dies is renewed at the replica that takes over and knows it. go-redis alone would go on asking the dead
-// one for a minute.
-func TestALockOutlivesItsPrimary(t *testing.T) {
+// When a lock's primary dies, the lock is renewed on the promoted replica. On its own,
+// go-redis would keep sending to the dead node for a minute.
+func TestRenewAfterClusterFailover(t *testing.T) {
 	const ttl = 8 * time.Second
 	c := redistest.StartCluster(t, redistest.Redis7, 3)
 	primary := serverOf(t, c, "lock:n")
 	replica := addReplica(t, c, primary)
-	rdb := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{c.Servers[0].Addr(), c.Servers[1].Addr(), c.Servers[2].Addr()}, ContextTimeoutEnabled: true})
+	rdb := redis.NewClusterClient(&redis.ClusterOptions{
+		Addrs:                 []string{c.Servers[0].Addr(), c.Servers[1].Addr(), c.Servers[2].Addr()},
+		ContextTimeoutEnabled: true,
+	})
 	defer rdb.Close()
 	l := lock.New(rdb, lock.WithTTL(ttl))
 	lk, err := l.Acquire(t.Context(), "n")
@@ -270,7 +287,8 @@ func TestALockOutlivesItsPrimary(t *testing.T) {
 	deadline := lk.Deadline()
 	primary.Kill()
 	awaitInfo(t, replica, "role:master")
-	require.Eventually(t, func() bool { return lk.Deadline().After(deadline) }, time.Until(deadline), 10*time.Millisecond, "it is renewed")
+	require.Eventually(t, func() bool { return lk.Deadline().After(deadline) },
+		time.Until(deadline), 10*time.Millisecond, "the lock was not renewed")
 	next, err := l.Acquire(t.Context(), "another{lock:n}")
 	require.NoError(t, err)
 	require.NoError(t, next.Release(t.Context()))

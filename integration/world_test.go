@@ -1,5 +1,5 @@
-// Package integration breaks things on purpose, with real servers and processes, and proves from what was recorded that
-// the promise was kept.
+// Package integration injects faults into real servers and processes, and checks the
+// recorded histories against the guarantees.
 package integration
 
 import (
@@ -34,25 +34,26 @@ func TestMain(m *testing.M) {
 	os.Exit(redistest.Main(m))
 }
 
-// world is a Redis with the locks, another with the registers, and workers, each with a network of its own.
+// world is a test deployment: a server for the locks, another for the registers, and
+// workers, each with its own proxy or network namespace.
 type world struct {
 	t        *testing.T
 	server   *redistest.Server // the primary; moveAddress writes it under mu
 	resource *redistest.Server
 	network  *network // nil if workers have no namespaces
 	config   worker.Config
-	ttls     []time.Duration                             // of workers, in turn
-	hooks    []string                                    // the same; nil: what config says
-	programs []string                                    // the same; nil: this one
-	keys     func(ctx context.Context) ([]string, error) // of locks that are left
+	ttls     []time.Duration                             // assigned to workers round-robin
+	hooks    []string                                    // likewise; nil for config.Hook
+	programs []string                                    // likewise; nil for this binary
+	keys     func(ctx context.Context) ([]string, error) // lists the remaining lock keys
 
 	mu      sync.Mutex        // guards all below
-	events  [][]history.Event // in parts, as one that grows is copied, and the workers would have to wait for that
+	events  [][]history.Event // in chunks, because copying one large slice would stall the workers
 	grants  int
 	frozen  map[int][]history.Window
 	jumps   []history.Window // steps of the machine's wall clock
 	workers []*process
-	last    int // ID given
+	last    int // the last worker ID assigned
 }
 
 // process is a running worker.
@@ -61,9 +62,9 @@ type process struct {
 	proxy  *redistest.Proxy
 	cmd    *exec.Cmd
 	stdin  io.Closer
-	gone   chan struct{} // closed when it has ended and all it said is collected
-	killed atomic.Bool   // on purpose
-	err    error         // how it has ended, once it is gone
+	gone   chan struct{} // closed once it has exited and its events are collected
+	killed atomic.Bool   // by the test
+	err    error         // the result of Wait, once gone is closed
 }
 
 func newWorld(t *testing.T, c worker.Config, args ...string) *world {
@@ -74,11 +75,12 @@ func newWorld(t *testing.T, c worker.Config, args ...string) *world {
 	return w
 }
 
-// worldOf is a world around a Redis that the workers find by themselves.
+// worldOf returns a world for existing servers, which the workers dial directly.
 func worldOf(t *testing.T, c worker.Config, rdb redis.UniversalClient) *world {
 	w := &world{
-		t: t, config: c, ttls: []time.Duration{c.TTL}, frozen: map[int][]history.Window{}, resource: redistest.Start(t, redistest.Redis7),
-		keys: func(ctx context.Context) ([]string, error) { return keysOf(ctx, rdb) },
+		t: t, config: c, ttls: []time.Duration{c.TTL}, frozen: map[int][]history.Window{},
+		resource: redistest.Start(t, redistest.Redis7),
+		keys:     func(ctx context.Context) ([]string, error) { return keysOf(ctx, rdb) },
 	}
 	var watch sync.WaitGroup
 	watch.Go(w.watchClock)
@@ -86,8 +88,9 @@ func worldOf(t *testing.T, c worker.Config, rdb redis.UniversalClient) *world {
 	return w
 }
 
-// watchClock notes when the machine's wall clock is set, until the test ends. Redis counts TTLs by that, so a second holder may then get in: the
-// promise doesn't hold there. A virtual machine's clock can be set after the machine stood still.
+// watchClock records steps of the machine's wall clock until the test ends. Redis
+// measures TTLs by that clock, so a step can admit a second holder and is outside the
+// guarantee. A virtual machine's clock may step after the machine was paused.
 func (w *world) watchClock() {
 	const step = time.Millisecond
 	seen, last := clocks()
@@ -95,7 +98,7 @@ func (w *world) watchClock() {
 		time.Sleep(5 * time.Millisecond)
 		now, offset := clocks()
 		if by := offset - last; by.Abs() > step {
-			w.t.Logf("the machine's wall clock was set by %v", by)
+			w.t.Logf("the machine's wall clock stepped by %v", by)
 			w.mu.Lock()
 			w.jumps = append(w.jumps, history.Window{From: seen, To: now})
 			w.mu.Unlock()
@@ -109,22 +112,22 @@ func clocks() (now, ahead time.Duration) {
 	for {
 		now = history.Now()
 		wall := time.Duration(time.Now().UnixNano())
-		if history.Now()-now < 100*time.Microsecond { // nothing has come between the readings
+		if history.Now()-now < 100*time.Microsecond { // not preempted between the readings
 			return now, wall - now
 		}
 	}
 }
 
-// keysOf returns the locks that are left.
+// keysOf returns the remaining lock and semaphore keys.
 func keysOf(ctx context.Context, rdb redis.UniversalClient) (all []string, err error) {
 	cluster, ok := rdb.(*redis.ClusterClient)
 	if !ok {
-		places, err := rdb.Keys(ctx, "semaphore:lock:*").Result()
+		semaphores, err := rdb.Keys(ctx, "semaphore:lock:*").Result()
 		if err != nil {
 			return nil, err
 		}
 		all, err = rdb.Keys(ctx, "lock:*").Result()
-		return append(all, places...), err
+		return append(all, semaphores...), err
 	}
 	var mu sync.Mutex // guards all
 	//lint:ignore SA1019 CLUSTER SLOTS names exactly the primaries that own slots.
@@ -265,17 +268,17 @@ func (w *world) freeze(p *process, d time.Duration) {
 	w.frozen[p.id] = append(w.frozen[p.id], history.Window{From: from, To: history.Now() + 50*time.Millisecond})
 }
 
-// kill ends a worker at once.
+// kill kills a worker and waits for it to exit.
 func (w *world) kill(p *process) {
 	p.killed.Store(true)
 	_ = p.cmd.Process.Kill()
 	<-p.gone
 	if p.proxy != nil {
-		time.AfterFunc(time.Second, p.proxy.Close) // until then what is late arrives
+		time.AfterFunc(time.Second, p.proxy.Close) // let delayed requests arrive first
 	}
 }
 
-// finish lets all workers end by themselves, and returns what they have said.
+// finish shuts the workers down and returns the history.
 func (w *world) finish() []history.Event {
 	w.t.Helper()
 	for _, p := range w.workers {
@@ -286,7 +289,7 @@ func (w *world) finish() []history.Event {
 		case <-p.gone:
 		case <-time.After(time.Minute):
 			_ = p.cmd.Process.Signal(syscall.SIGQUIT)
-			w.t.Errorf("worker %d does not end", p.id)
+			w.t.Errorf("worker %d did not exit", p.id)
 			sleep(5 * time.Second)
 			w.kill(p)
 		}
@@ -303,15 +306,16 @@ func (w *world) conditions() history.Conditions {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return history.Conditions{
-		Frozen: w.frozen, Lossy: slices.Clone(w.jumps), Permits: w.config.Places,
+		Frozen: w.frozen, Lossy: slices.Clone(w.jumps), Permits: w.config.Permits,
 		Late: 250 * time.Millisecond, Drift: worker.Drift,
 	}
 }
 
-// requireNoKeys waits until no lock is left: keys of processes that were killed end with their TTL.
+// requireNoKeys waits until no lock key is left. The keys of killed processes expire with
+// their TTL.
 func (w *world) requireNoKeys() {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 3*w.config.Longest()+10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*w.config.LongestTTL()+10*time.Second)
 	defer cancel()
 	for {
 		left, err := w.keys(ctx)
@@ -325,15 +329,20 @@ func (w *world) requireNoKeys() {
 	}
 }
 
-func TestCalm(t *testing.T) {
-	w := newWorld(t, worker.Config{Names: []string{"a", "b"}, Kept: []string{"k1", "k2"}, TTL: 500 * time.Millisecond, Handoffs: -1, Goroutines: 4, Stay: time.Millisecond})
+func TestAcquireWithoutFaults(t *testing.T) {
+	w := newWorld(t, worker.Config{
+		Names: []string{"a", "b"}, Kept: []string{"k1", "k2"}, TTL: 500 * time.Millisecond,
+		Handoffs: -1, Goroutines: 4, MaxHold: time.Millisecond,
+	})
 	for range 3 {
 		w.spawn()
 	}
 	from := history.Now()
 	time.Sleep(5 * time.Second)
 	to := history.Now()
-	r := history.Check(w.finish(), history.Conditions{Late: 250 * time.Millisecond, Drift: worker.Drift, Calm: []history.Window{{From: from, To: to}}})
+	r := history.Check(w.finish(), history.Conditions{
+		Late: 250 * time.Millisecond, Drift: worker.Drift, Calm: []history.Window{{From: from, To: to}},
+	})
 	t.Log(r)
 	require.Empty(t, r.Violations)
 	require.Zero(t, r.Unknown)

@@ -210,7 +210,7 @@ func acquireKept(t *testing.T, a, b version) {
 		other.do("TryAcquire", "ErrHeld", "ErrDone")
 		require.False(t, other.do("TryOnce", "ErrHeld", "ErrDone").Ran)
 		require.Equal(t, info{Kept: true}, other.do("Inspect").Info)
-	default: // a release that does not know ":kept" takes it for another library's
+	default: // a release that predates ":kept" reports it as another library's lock
 		other.do("TryAcquire", "ErrHeld")
 		require.False(t, other.do("TryOnce", "ErrHeld").Ran)
 		foreign := !b.durable()

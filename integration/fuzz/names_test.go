@@ -1,4 +1,5 @@
-// Package fuzz_test gives the library bad input: names, prefixes, options, and a server that answers anything.
+// Package fuzz_test feeds the library arbitrary names, prefixes, options and server
+// replies.
 package fuzz_test
 
 import (
@@ -20,12 +21,12 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	redis.SetLogger(&logging.VoidLogger{}) // it tells of each reply that it does not like
+	redis.SetLogger(&logging.VoidLogger{}) // go-redis logs every malformed reply
 	os.Exit(redistest.Main(m))
 }
 
-// made returns a Locker, or what New has panicked with.
-func made(rdb redis.UniversalClient, opts ...lock.Option) (l *lock.Locker, refused string) {
+// tryNew returns a Locker, or the message that New panicked with.
+func tryNew(rdb redis.UniversalClient, opts ...lock.Option) (l *lock.Locker, refused string) {
 	defer func() {
 		if r := recover(); r != nil {
 			refused = fmt.Sprint(r)
@@ -34,12 +35,12 @@ func made(rdb redis.UniversalClient, opts ...lock.Option) (l *lock.Locker, refus
 	return lock.New(rdb, opts...), ""
 }
 
-// fencing returns the options for a kind of fences.
+// fencing returns the options for one of the three fencing modes.
 func fencing(kind byte) []lock.Option {
 	return [][]lock.Option{nil, {lock.WithFencing()}, {lock.WithClockFencing()}}[kind%3]
 }
 
-// wait is Locker.Wait, which must not take long when nothing is held.
+// wait calls Locker.Wait, which must return soon when no lock is held.
 func wait(t *testing.T, l *lock.Locker) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), time.Minute)
@@ -47,9 +48,10 @@ func wait(t *testing.T, l *lock.Locker) {
 	require.NoError(t, l.Wait(ctx))
 }
 
-func FuzzEveryNameCanBeLockedUnderEveryValidPrefix(f *testing.F) {
+func FuzzNameAndPrefix(f *testing.F) {
 	for _, name := range []string{
-		"", "a", "payment", "\x00", "\xff\xfe", "{", "}", "{}", "{a}b", "}{", "{}{a}", "a b\r\n", "*1\r\n$4\r\nQUIT\r\n", "ü",
+		"", "a", "payment", "\x00", "\xff\xfe", "{", "}", "{}", "{a}b", "}{", "{}{a}",
+		"a b\r\n", "*1\r\n$4\r\nQUIT\r\n", "ü",
 		strings.Repeat("x", 300),
 	} {
 		for i, prefix := range []string{"", "app:", "{t}", "{", "{}", "}", "a{b}c", "\r\n", "\x00"} {
@@ -58,7 +60,8 @@ func FuzzEveryNameCanBeLockedUnderEveryValidPrefix(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, prefix, name string, fences byte) {
 		m := redistest.Mini(t)
-		l, refused := made(redistest.MiniClient(t, m, obedient), append(fencing(fences), lock.WithPrefix(prefix))...)
+		opts := append(fencing(fences), lock.WithPrefix(prefix))
+		l, refused := tryNew(redistest.MiniClient(t, m, contextTimeout), opts...)
 		if schema.CheckPrefix(prefix) != nil {
 			require.Contains(t, refused, "lock: WithPrefix: ")
 			return
@@ -87,10 +90,12 @@ func FuzzEveryNameCanBeLockedUnderEveryValidPrefix(f *testing.F) {
 	})
 }
 
-func FuzzOptionsAreRefusedOrWork(f *testing.F) {
+func FuzzOptions(f *testing.F) {
 	const ms, s, year = int64(time.Millisecond), int64(time.Second), int64(365 * 24 * time.Hour)
 	f.Add(10*s, int64(0), int64(0), int64(0), 16, byte(0))
-	for _, d := range []int64{-1 << 63, -1, 0, 1, ms, 10*ms - 1, 10 * ms, 10*ms + 1, s, 10 * year, 10*year + 1, 1<<63 - 1} {
+	for _, d := range []int64{
+		-1 << 63, -1, 0, 1, ms, 10*ms - 1, 10 * ms, 10*ms + 1, s, 10 * year, 10*year + 1, 1<<63 - 1,
+	} {
 		f.Add(d, int64(0), int64(0), int64(0), 16, byte(0))
 		f.Add(s, d, int64(0), int64(0), 0, byte(1))
 		f.Add(s, int64(0), d, int64(0), 1024, byte(2))
@@ -99,10 +104,11 @@ func FuzzOptionsAreRefusedOrWork(f *testing.F) {
 		f.Add(d, d, d, d, 1, byte(1))
 	}
 	f.Fuzz(func(t *testing.T, ttl, maxWait, maxHold, minHold int64, handoffs int, fences byte) {
-		synctest.Test(t, func(t *testing.T) { // so that a TTL of 10 ms is not a matter of luck
+		synctest.Test(t, func(t *testing.T) { // virtual time makes a 10 ms TTL reliable
 			m := redistest.Mini(t)
-			l, refused := made(redistest.MiniClient(t, m, obedient), append(fencing(fences),
-				lock.WithTTL(time.Duration(ttl)), lock.WithMaxWait(time.Duration(maxWait)), lock.WithMaxHold(time.Duration(maxHold)),
+			l, refused := tryNew(redistest.MiniClient(t, m, contextTimeout), append(fencing(fences),
+				lock.WithTTL(time.Duration(ttl)), lock.WithMaxWait(time.Duration(maxWait)),
+				lock.WithMaxHold(time.Duration(maxHold)),
 				lock.WithMinHold(time.Duration(minHold)), lock.WithMaxHandoffs(handoffs))...)
 			if l == nil {
 				require.True(t, strings.HasPrefix(refused, "lock: "), refused)
@@ -122,5 +128,5 @@ func FuzzOptionsAreRefusedOrWork(f *testing.F) {
 	})
 }
 
-// obedient makes a client obey deadlines by itself.
-func obedient(o *redis.Options) { o.ContextTimeoutEnabled = true }
+// contextTimeout makes a client honor context deadlines.
+func contextTimeout(o *redis.Options) { o.ContextTimeoutEnabled = true }

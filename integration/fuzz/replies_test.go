@@ -19,32 +19,33 @@ import (
 
 const (
 	leaseTTL = 3 * time.Second
-	patience = 2 * time.Second // of those who wait
-	steps    = 12              // of a scenario, at most
+	maxWait  = 2 * time.Second // of an Acquire
+	steps    = 12              // the most in one scenario
 )
 
-// scenario is what one does with a Locker on a server that lies.
+// scenario is a sequence of Locker calls against a server with arbitrary replies.
 type scenario struct {
 	*testing.T
-	server *liar
+	server *fakeServer
 	locker *lock.Locker
 	fenced bool
-	last   *lock.Lock // the latest one acquired
-	failed bool       // a Release of it has ended with an error
+	last   *lock.Lock // the most recently acquired
+	failed bool       // a Release of it returned an error
 	names  int
 }
 
-// FuzzNoReplyIsTakenForMoreThanItSays: whatever a server answers, nothing panics, nobody holds a lock that no reply has
-// granted, for longer than replies have granted it, and nothing is said to be released, held or lost unless a reply said
-// so or the time was over. A bubble sees to it that no goroutine is left.
-func FuzzNoReplyIsTakenForMoreThanItSays(f *testing.F) {
+// FuzzReplies checks that, whatever the server replies, nothing panics, no lock is held
+// without a granting reply or for longer than replies allow, and a lock is reported as
+// released, held or lost only if a reply or its deadline justifies that. synctest checks
+// for leaked goroutines.
+func FuzzReplies(f *testing.F) {
 	scripts := scriptsByHash(f)
 	for _, seed := range seeds() {
 		f.Add(seed.mode, seed.plan, seed.replies)
 	}
 	f.Fuzz(func(t *testing.T, mode byte, plan, replies []byte) {
 		synctest.Test(t, func(t *testing.T) {
-			server := &liar{scripts: scripts, resp3: mode&1 != 0, replies: &source{data: replies}}
+			server := &fakeServer{scripts: scripts, resp3: mode&1 != 0, replies: &source{data: replies}}
 			rdb := redis.NewClient(&redis.Options{
 				Addr: "127.0.0.1:6379", Dialer: server.dial, ContextTimeoutEnabled: mode&2 != 0, MaxRetries: -1,
 			})
@@ -63,13 +64,13 @@ func FuzzNoReplyIsTakenForMoreThanItSays(f *testing.F) {
 			}
 			wait(t, s.locker)
 			require.NoError(t, rdb.Close())
-			server.serving.Wait() // it ends with the connections
-			require.False(t, server.stormed, "more than %d commands", storm)
+			server.serving.Wait() // its goroutines exit as the connections close
+			require.False(t, server.overflowed, "more than %d commands", maxCommands)
 		})
 	})
 }
 
-// step does one thing.
+// step runs one operation, and checks the held lock before and after.
 func (s *scenario) step(what byte) {
 	s.check()
 	switch what % 7 {
@@ -77,7 +78,7 @@ func (s *scenario) step(what byte) {
 		s.acquire(s.locker.TryAcquire)
 	case 1:
 		s.acquire(func(ctx context.Context, name string) (*lock.Lock, error) {
-			ctx, cancel := context.WithTimeout(ctx, patience)
+			ctx, cancel := context.WithTimeout(ctx, maxWait)
 			defer cancel()
 			return s.locker.Acquire(ctx, name)
 		})
@@ -88,9 +89,9 @@ func (s *scenario) step(what byte) {
 	case 4:
 		time.Sleep(leaseTTL / 4) // renewals
 	case 5:
-		time.Sleep(2 * leaseTTL) // the end of a lease that is not renewed
+		time.Sleep(2 * leaseTTL) // an unrenewed lease expires
 	case 6:
-		s.line()
+		s.contend()
 	}
 	s.check()
 }
@@ -114,10 +115,10 @@ func (s *scenario) acquire(by func(context.Context, string) (*lock.Lock, error))
 	}
 }
 
-// line lets three want one name, so that a lease may be passed on.
-func (s *scenario) line() {
+// contend has three goroutines compete for one name, to exercise handoffs.
+func (s *scenario) contend() {
 	name, done := s.newName(), make(chan error)
-	ctx, cancel := context.WithTimeout(s.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.Context(), maxWait)
 	defer cancel()
 	for range 3 {
 		go func() {
@@ -153,7 +154,7 @@ func (s *scenario) extend() {
 			return
 		}
 	}
-	s.Errorf("extended, but no reply said so: %s", s.story(s.last.Name()))
+	s.Errorf("extended, but no reply said so: %s", s.transcript(s.last.Name()))
 }
 
 func (s *scenario) release() {
@@ -167,32 +168,32 @@ func (s *scenario) release() {
 	if err != nil {
 		s.failed = true
 		if !errors.Is(err, lock.ErrLost) {
-			return // it says that it does not know, or that nothing was done
+			return // the release is in doubt, or had no effect
 		}
 		s.checkError(name, err)
 		return
 	}
-	unclear, gone := s.failed, false
+	inDoubt, gone := s.failed, false
 	for _, r := range s.server.all("lock:" + name) {
 		if r.released() {
 			return
 		}
-		gone = gone || r.ends() && r.gone() && (unclear || over)
-		unclear = unclear || r.unclear()
+		gone = gone || (r.ends() && r.gone() && (inDoubt || over))
+		inDoubt = inDoubt || r.inDoubt()
 	}
 	if !gone {
-		s.Errorf("released, but no reply said so: %s", s.story(name))
+		s.Errorf("released, but no reply said so: %s", s.transcript(name))
 	}
 }
 
-// check looks at the lock that is held.
+// check checks the most recent lock, if any.
 func (s *scenario) check() {
 	if s.last != nil {
 		s.checkLock(s.last)
 	}
 }
 
-// checkLock tells whether replies have granted the lock, its fence, and the time up to its deadline.
+// checkLock checks that replies justify the lock, its fence and its deadline.
 func (s *scenario) checkLock(lk *lock.Lock) {
 	var granted, fenced bool
 	var end time.Time
@@ -212,58 +213,61 @@ func (s *scenario) checkLock(lk *lock.Lock) {
 	}
 	switch {
 	case !granted:
-		s.Errorf("granted, but no reply said so: %s", s.story(lk.Name()))
+		s.Errorf("granted, but no reply said so: %s", s.transcript(lk.Name()))
 	case lk.Deadline().After(end):
-		s.Errorf("held for %v longer than replies said: %s", lk.Deadline().Sub(end), s.story(lk.Name()))
+		s.Errorf("held for %v longer than replies said: %s", lk.Deadline().Sub(end), s.transcript(lk.Name()))
 	case s.fenced && (lk.Fence() <= 0 || !fenced):
-		s.Errorf("fence %d, but no reply said so: %s", lk.Fence(), s.story(lk.Name()))
+		s.Errorf("fence %d, but no reply said so: %s", lk.Fence(), s.transcript(lk.Name()))
 	}
 }
 
-// reserves tells whether a reply, to a command that asked for some fences, gave this one, if last is the last.
+// reserves reports whether fence is in the range that the command reserved, which ends at
+// last.
 func (r received) reserves(last int64, fence lock.Fence) bool {
 	if len(r.args) < 5 {
-		return false // of a plain renewal
+		return false // a plain renewal
 	}
 	count, err := strconv.ParseInt(r.args[3], 10, 64)
 	return err == nil && int64(fence) > last-count && int64(fence) <= last
 }
 
-// checkError tells whether an error claims to know what no reply has said.
+// checkError checks that an error claims nothing that the replies do not support.
 func (s *scenario) checkError(name string, err error) {
 	require.NotEmpty(s, err.Error())
 	var held, gone bool
 	for _, r := range s.server.all("lock:" + name) {
-		_, granted := r.grants() // to another of this process
+		_, granted := r.grants() // to another goroutine of this process
 		held, gone = held || r.held() || granted, gone || r.gone()
 	}
 	if errors.Is(err, lock.ErrHeld) && !held {
-		s.Errorf("%v, but no reply said so: %s", err, s.story(name))
+		s.Errorf("%v, but no reply said so: %s", err, s.transcript(name))
 	}
 	if errors.Is(err, lock.ErrLost) && !errors.Is(err, lock.ErrUnknown) && !gone {
-		s.Errorf("%v, but no reply said so: %s", err, s.story(name))
+		s.Errorf("%v, but no reply said so: %s", err, s.transcript(name))
 	}
 }
 
-// story tells what was sent for a name and answered.
-func (s *scenario) story(name string) string {
+// transcript formats the commands and replies for a name.
+func (s *scenario) transcript(name string) string {
 	text := ""
 	for _, r := range s.server.all("lock:" + name) {
-		text += fmt.Sprintf("\n  %s %q -> %q", r.does, r.args, r.reply.text)
+		text += fmt.Sprintf("\n  %s %q -> %q", r.op, r.args, r.reply.text)
 	}
 	return text
 }
 
-// seed is a scenario to begin with.
+// seed is an entry of the seed corpus.
 type seed struct {
 	mode          byte
 	plan, replies []byte
 }
 
-// modes are clients and options of every kind, but not in every combination: fuzzing finds the others.
+// modes cover every client setting and option, but not every combination. Fuzzing finds
+// the rest.
 var modes = []byte{0, 1 | 2, 4 | 2, 8 | 1, 16 | 2, 16 | 4 | 1}
 
-// seeds has one for each kind of reply, as the answer to each kind of command, and some that go well for long.
+// seeds pairs each kind of reply with each kind of command, and adds some long successful
+// runs.
 func seeds() []seed {
 	var all []seed
 	for _, mode := range modes {
@@ -272,18 +276,21 @@ func seeds() []seed {
 			grant = []byte{fence, 7}
 		}
 		for kind := range byte(replyKinds) {
-			odd := []byte{kind, 1, 1, 1, 1}
+			arbitrary := []byte{kind, 1, 1, 1, 1}
 			all = append(all,
-				seed{mode, []byte{0}, odd},
-				seed{mode, []byte{1}, append([]byte{another, 9, 1, 'x'}, odd...)},
-				seed{mode, []byte{0, 2}, slices.Concat(grant, odd)},
-				seed{mode, []byte{0, 4, 4, 4}, slices.Concat(grant, odd)},
-				seed{mode, []byte{0, 3}, slices.Concat(grant, odd)},
-				seed{mode, []byte{6}, slices.Concat(grant, []byte{fence, 60}, odd)},
+				seed{mode, []byte{0}, arbitrary},
+				seed{mode, []byte{1}, append([]byte{another, 9, 1, 'x'}, arbitrary...)},
+				seed{mode, []byte{0, 2}, slices.Concat(grant, arbitrary)},
+				seed{mode, []byte{0, 4, 4, 4}, slices.Concat(grant, arbitrary)},
+				seed{mode, []byte{0, 3}, slices.Concat(grant, arbitrary)},
+				seed{mode, []byte{6}, slices.Concat(grant, []byte{fence, 60}, arbitrary)},
 			)
 		}
-		well := []byte{number, 1, number, 2, ok, number, 0, null, another, 100, 2, 'a', 'b', ok, number, 1, fence, 99, number, 3}
-		all = append(all, seed{mode, []byte{0, 2, 3, 0, 3, 1, 4, 5, 3, 6, 6}, slices.Concat(grant, well)})
+		successful := []byte{
+			number, 1, number, 2, ok, number, 0, null, another, 100, 2, 'a', 'b',
+			ok, number, 1, fence, 99, number, 3,
+		}
+		all = append(all, seed{mode, []byte{0, 2, 3, 0, 3, 1, 4, 5, 3, 6, 6}, slices.Concat(grant, successful)})
 	}
 	return all
 }

@@ -19,25 +19,25 @@ import (
 	"github.com/lock/lock/internal/redistest"
 )
 
-// storm is more commands than any scenario has a reason for.
-const storm = 5_000
+// maxCommands is more than any scenario should send.
+const maxCommands = 5_000
 
-// liar is a server that shakes hands as Redis does, and then answers to each command what it was told beforehand,
-// whatever the command is.
-type liar struct {
+// fakeServer completes the Redis handshake, and then sends scripted replies regardless of
+// the commands.
+type fakeServer struct {
 	resp3   bool
-	scripts map[string]string // by hash, what they do
+	scripts map[string]string // script names by hash
 	serving sync.WaitGroup    // connections
 
-	mu       sync.Mutex
-	replies  *source
-	received []received
-	stormed  bool
+	mu         sync.Mutex
+	replies    *source
+	received   []received
+	overflowed bool
 }
 
-// received is a command and what was answered.
+// received is a command and its reply.
 type received struct {
-	does  string // "set", the name of a script, or something else
+	op    string // a script's name, or the command's in lowercase
 	key   string
 	args  []string // the rest
 	at    time.Time
@@ -56,18 +56,18 @@ func (r received) ttl() time.Duration {
 }
 
 // dial is a dialer for redis.Options.
-func (s *liar) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+func (s *fakeServer) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	here, there := net.Pipe()
-	s.serving.Go(func() { s.serve(there) })
-	return here, nil
+	client, server := net.Pipe()
+	s.serving.Go(func() { s.serve(server) })
+	return client, nil
 }
 
-func (s *liar) serve(conn net.Conn) {
+func (s *fakeServer) serve(conn net.Conn) {
 	defer conn.Close()
-	r := bufio.NewReaderSize(conn, 1<<16) // a pipe has no buffer: what is sent together must be read together
+	r := bufio.NewReaderSize(conn, 1<<16) // net.Pipe is unbuffered, so read a pipeline in one call
 	for {
 		args, err := command(r)
 		if err != nil {
@@ -79,7 +79,7 @@ func (s *liar) serve(conn net.Conn) {
 			}
 			continue
 		}
-		v := s.answer(args)
+		v := s.reply(args)
 		time.Sleep(v.delay)
 		if _, err := io.WriteString(conn, v.text); err != nil || v.hangUp {
 			return
@@ -87,8 +87,8 @@ func (s *liar) serve(conn net.Conn) {
 	}
 }
 
-// handshake answers what a connection begins with.
-func (s *liar) handshake(args []string) string {
+// handshake returns the reply to a handshake command, or "" for any other.
+func (s *fakeServer) handshake(args []string) string {
 	switch strings.ToUpper(args[0]) {
 	case "HELLO":
 		if s.resp3 {
@@ -104,24 +104,24 @@ func (s *liar) handshake(args []string) string {
 	return ""
 }
 
-// answer records a command and returns the next reply.
-func (s *liar) answer(args []string) value {
+// reply records a command and returns the next reply.
+func (s *fakeServer) reply(args []string) value {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	rec := received{does: strings.ToLower(args[0]), at: time.Now()}
+	rec := received{op: strings.ToLower(args[0]), at: time.Now()}
 	switch {
-	case rec.does == "set" && len(args) > 2:
+	case rec.op == "set" && len(args) > 2:
 		rec.key, rec.args = args[1], args[2:]
-	case strings.HasPrefix(rec.does, "eval") && len(args) > 3:
+	case strings.HasPrefix(rec.op, "eval") && len(args) > 3:
 		hash := args[1]
-		if rec.does == "eval" {
+		if rec.op == "eval" {
 			hash = sha(args[1])
 		}
 		keys, _ := strconv.Atoi(args[2])
-		rec.does, rec.key, rec.args = s.scripts[hash], args[3], args[3+keys:]
+		rec.op, rec.key, rec.args = s.scripts[hash], args[3], args[3+keys:]
 	}
-	if len(s.received) >= storm {
-		s.stormed = true
+	if len(s.received) >= maxCommands {
+		s.overflowed = true
 		return value{text: "-ERR storm\r\n", kind: '-', str: "ERR storm"}
 	}
 	rec.reply = s.replies.next()
@@ -130,7 +130,7 @@ func (s *liar) answer(args []string) value {
 }
 
 // all returns what was received for a key, in order.
-func (s *liar) all(key string) []received {
+func (s *fakeServer) all(key string) []received {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var about []received
@@ -176,18 +176,19 @@ func sha(text string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// scriptsByHash finds out which script does what, by use: their text is not for others to know.
+// scriptsByHash identifies the scripts by running them, because their source is not
+// exported.
 func scriptsByHash(tb testing.TB) map[string]string {
 	tb.Helper()
 	ctx := tb.Context()
 	m := redistest.Mini(tb)
 	p := redistest.ProxyMini(tb, m)
-	l := lock.New(p.Client(tb, obedient), lock.WithFencing())
-	does := map[string]string{}
+	l := lock.New(p.Client(tb, contextTimeout), lock.WithFencing())
+	op := map[string]string{}
 	learn := func(what string) {
 		for _, c := range p.Commands() {
-			if strings.EqualFold(c.Args[0], "eval") && does[sha(c.Args[1])] == "" {
-				does[sha(c.Args[1])] = what
+			if strings.EqualFold(c.Args[0], "eval") && op[sha(c.Args[1])] == "" {
+				op[sha(c.Args[1])] = what
 			}
 		}
 	}
@@ -204,10 +205,10 @@ func scriptsByHash(tb testing.TB) map[string]string {
 	learn("hold")
 	lk, err = l.Acquire(ctx, "c")
 	require.NoError(tb, err)
-	asked := p.On(redistest.All(redistest.Cmd("EVAL"), redistest.Arg("lock:c")), redistest.Watch())
+	reserved := p.On(redistest.All(redistest.Cmd("EVAL"), redistest.Arg("lock:c")), redistest.Watch())
 	done := make(chan error)
 	go func() { done <- l.Do(ctx, "c", func(context.Context) error { return nil }) }()
-	asked.Wait(tb, 1) // there are grants to follow
+	reserved.Wait(tb, 1) // fences are reserved for the waiting goroutine
 	require.NoError(tb, lk.Release(ctx))
 	require.NoError(tb, <-done)
 	learn("prolong")
@@ -215,15 +216,16 @@ func scriptsByHash(tb testing.TB) map[string]string {
 	require.NoError(tb, err)
 	entered := p.On(redistest.All(redistest.Cmd("EVAL"), redistest.Arg("lock:d")), redistest.Watch())
 	go func() { done <- l.Do(ctx, "d", func(context.Context) error { return nil }) }()
-	entered.Wait(tb, 1) // it is in line behind another process
+	entered.Wait(tb, 1) // queued behind another process
 	require.NoError(tb, other.Release(ctx))
 	require.NoError(tb, <-done)
 	learn("enter")
-	alone := lock.NewWithStore(struct{ lock.Store }{lock.NewStore(p.Client(tb, obedient))}) // as where the queue is refused
+	// Hiding the optional interfaces disables the wait queue.
+	alone := lock.NewWithStore(struct{ lock.Store }{lock.NewStore(p.Client(tb, contextTimeout))})
 	require.NoError(tb, alone.Do(ctx, "e", func(context.Context) error { return nil }))
 	learn("release")
 	require.NoError(tb, l.Wait(ctx))
 	require.NoError(tb, alone.Wait(ctx))
-	require.Len(tb, does, 7)
-	return does
+	require.Len(tb, op, 7)
+	return op
 }

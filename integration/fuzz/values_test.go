@@ -7,17 +7,18 @@ import (
 	"time"
 )
 
-// value is a reply, as it is sent and as it is to be understood.
+// value is a reply, both encoded and decoded.
 type value struct {
 	text   string
-	kind   byte // the first of the text; 0: not a value, or not a whole one, or none
+	kind   byte // the RESP type byte; 0 if the reply is malformed, truncated or absent
 	str    string
 	list   []value
 	delay  time.Duration
-	hangUp bool // the connection is closed after it
+	hangUp bool // close the connection after sending it
 }
 
-// source makes replies of bytes. When they are used up every reply is an error that ends what goes on.
+// source decodes fuzz input into replies. Once the input is used up, every reply is a
+// non-retryable error.
 type source struct{ data []byte }
 
 func (s *source) byte() byte {
@@ -29,7 +30,7 @@ func (s *source) byte() byte {
 	return b
 }
 
-// take returns the next few bytes, as many as the next says, and less if there are no more.
+// take returns a length-prefixed string from the input, truncated if the input runs out.
 func (s *source) take() string {
 	n := min(int(s.byte()%24), len(s.data))
 	b := s.data[:n]
@@ -37,22 +38,36 @@ func (s *source) take() string {
 	return string(b)
 }
 
-// line is take without what would end a line.
+// line is take with line breaks replaced.
 func (s *source) line() string {
 	return strings.NewReplacer("\r", ".", "\n", ".").Replace(s.take())
 }
 
-var errorsOfServers = []string{
-	"NOSCRIPT No matching script. Please use EVAL.", "READONLY You can't write against a read only replica.",
-	"BUSY Redis is busy running a script.", "LOADING Redis is loading the dataset in memory",
-	"WRONGTYPE Operation against a key holding the wrong kind of value", "NOAUTH Authentication required.",
-	"NOPERM this user has no permissions to run the 'evalsha' command", "OOM command not allowed when used memory > 'maxmemory'.",
-	"MOVED 1 127.0.0.1:1", "ASK 1 127.0.0.1:1", "CLUSTERDOWN The cluster is down", "TRYAGAIN Multiple keys request during rehashing",
-	"MASTERDOWN Link with MASTER is down", "NOREPLICAS Not enough good replicas to write.", "ERR max number of clients reached",
-	"ERR unknown command 'ssubscribe'", "ERR Error running script: -WRONGTYPE Operation", "MISCONF Errors writing to the AOF file", "ERR", "",
+var serverErrors = []string{
+	"NOSCRIPT No matching script. Please use EVAL.",
+	"READONLY You can't write against a read only replica.",
+	"BUSY Redis is busy running a script.",
+	"LOADING Redis is loading the dataset in memory",
+	"WRONGTYPE Operation against a key holding the wrong kind of value",
+	"NOAUTH Authentication required.",
+	"NOPERM this user has no permissions to run the 'evalsha' command",
+	"OOM command not allowed when used memory > 'maxmemory'.",
+	"MOVED 1 127.0.0.1:1",
+	"ASK 1 127.0.0.1:1",
+	"CLUSTERDOWN The cluster is down",
+	"TRYAGAIN Multiple keys request during rehashing",
+	"MASTERDOWN Link with MASTER is down",
+	"NOREPLICAS Not enough good replicas to write.",
+	"ERR max number of clients reached",
+	"ERR unknown command 'ssubscribe'",
+	"ERR Error running script: -WRONGTYPE Operation",
+	"MISCONF Errors writing to the AOF file",
+	"ERR",
+	"",
 }
 
-// kinds of replies, by what selects them. What a scenario needs to go on comes first, and often.
+// Kinds of reply, by the input byte that selects them. Those that let a scenario proceed
+// come first, so that they are chosen most often.
 const (
 	ok = iota
 	number
@@ -61,7 +76,7 @@ const (
 	another
 	null
 	failed
-	nothing // no connection any more
+	nothing // the connection closes
 	silence
 	late
 	simple
@@ -109,7 +124,8 @@ func (s *source) next() value {
 	}
 }
 
-// value makes one value that is whole. Lengths are honest: go-redis allocates what it is told without a limit.
+// value builds one complete value. Its lengths are accurate, because go-redis allocates
+// whatever a length says, without limit.
 func (s *source) value(kind byte, depth int) value {
 	if depth == 0 {
 		kind = kind % array
@@ -132,7 +148,7 @@ func (s *source) value(kind byte, depth int) value {
 	case null3:
 		return value{text: "_\r\n", kind: '_'}
 	case failed:
-		return scalar('-', errorsOfServers[int(s.byte())%len(errorsOfServers)])
+		return scalar('-', serverErrors[int(s.byte())%len(serverErrors)])
 	case simple:
 		return scalar('+', s.line())
 	case bulk:
@@ -143,12 +159,12 @@ func (s *source) value(kind byte, depth int) value {
 		return list('*', s.values(s.byte()%4, depth-1)...)
 	case set:
 		return list('~', s.values(s.byte()%4, depth-1)...)
-	case push: // it begins with its kind: after another one go-redis is out of step with the server
+	case push: // must start with a string, or go-redis loses sync with the server
 		return list('>', append([]value{sized('$', s.take())}, s.values(s.byte()%4, depth-1)...)...)
 	case dict:
 		items := s.values(s.byte()%3*2, depth-1)
 		return value{text: fmt.Sprintf("%%%d\r\n", len(items)/2) + texts(items), kind: '%', list: items}
-	case attribute: // it is to be ignored
+	case attribute: // clients must ignore it
 		items := s.values(s.byte()%3*2, depth-1)
 		v := s.value(s.byte(), depth-1)
 		v.text = fmt.Sprintf("|%d\r\n", len(items)/2) + texts(items) + v.text
@@ -162,7 +178,7 @@ func (s *source) value(kind byte, depth int) value {
 	case verbatim:
 		return sized('=', "txt:"+s.take())
 	case bulkError:
-		return sized('!', errorsOfServers[int(s.byte())%len(errorsOfServers)])
+		return sized('!', serverErrors[int(s.byte())%len(serverErrors)])
 	default:
 		return scalar('+', "OK")
 	}
@@ -196,15 +212,15 @@ func list(kind byte, items ...value) value {
 	return value{text: fmt.Sprintf("%c%d\r\n", kind, len(items)) + texts(items), kind: kind, list: items}
 }
 
-// Clients tell some kinds apart that mean the same: strings are sent in three ways, lists in three as well.
+// RESP has three encodings for strings and three for lists, which these methods unify.
 
-// integer returns the number that a value is.
+// integer returns the value as a RESP integer.
 func (v value) integer() (int64, bool) {
 	n, err := strconv.ParseInt(v.str, 10, 64)
 	return n, err == nil && v.kind == ':'
 }
 
-// word returns the text that a value is.
+// word returns the value as a string.
 func (v value) word() (string, bool) {
 	switch v.kind {
 	case '+', '$':
@@ -215,7 +231,7 @@ func (v value) word() (string, bool) {
 	return "", false
 }
 
-// decimal returns the number that the text says which a value is.
+// decimal parses a string value as a number.
 func (v value) decimal() (int64, bool) {
 	word, is := v.word()
 	n, err := strconv.ParseInt(word, 10, 64)
@@ -229,11 +245,12 @@ func (v value) items() (items []value, is bool) {
 
 func (v value) failed() bool { return v.kind == '-' || v.kind == '!' }
 
-// The rest says what a reply means, by the documentation of the scripts. What means nothing tells nothing.
+// The methods below interpret replies as the scripts document them. An undocumented reply
+// proves nothing.
 
-// grants tells whether the lock is the sender's from now on, and its fences up to which number.
+// grants reports whether the reply grants the lock, and returns its last reserved fence.
 func (r received) grants() (last int64, granted bool) {
-	switch r.does {
+	switch r.op {
 	case "set":
 		word, is := r.reply.word()
 		return 0, is && word == "OK"
@@ -248,9 +265,10 @@ func (r received) grants() (last int64, granted bool) {
 	return 0, false
 }
 
-// renews tells whether the lease lasts longer, and its fences up to which number are reserved.
+// renews reports whether the reply extends the lease, and returns its last reserved
+// fence.
 func (r received) renews() (last int64, renewed bool) {
-	switch r.does {
+	switch r.op {
 	case "renew":
 		n, is := r.reply.integer()
 		return 0, is && n == 1
@@ -266,23 +284,23 @@ func (r received) renews() (last int64, renewed bool) {
 	return 0, false
 }
 
-// ends tells whether the command is one that gives the lock up.
-func (r received) ends() bool { return r.does == "release" || r.does == "hold" }
+// ends reports whether the command releases the lock.
+func (r received) ends() bool { return r.op == "release" || r.op == "hold" }
 
 func (r received) released() bool {
 	n, number := r.reply.integer()
 	items, list := r.reply.items()
-	return r.ends() && (number && n != 0 || list && len(items) <= 1)
+	return r.ends() && ((number && n != 0) || (list && len(items) <= 1))
 }
 
-// held tells whether the reply says that another has the lock.
+// held reports whether the reply says that another token holds the lock.
 func (r received) held() bool {
-	switch r.does {
+	switch r.op {
 	case "set":
 		return r.reply.kind == '_'
 	case "acquire", "enter":
 		items, is := r.reply.items()
-		if !is || len(items) != map[string]int{"acquire": 2, "enter": 4}[r.does] {
+		if !is || len(items) != map[string]int{"acquire": 2, "enter": 4}[r.op] {
 			return false
 		}
 		_, first := items[0].integer()
@@ -292,16 +310,16 @@ func (r received) held() bool {
 	return false
 }
 
-// gone tells whether the reply says that the key is not the sender's.
+// gone reports whether the reply says that the sender no longer holds the key.
 func (r received) gone() bool {
-	if r.does != "renew" && r.does != "prolong" && !r.ends() {
+	if r.op != "renew" && r.op != "prolong" && !r.ends() {
 		return false
 	}
 	n, number := r.reply.integer()
-	return number && n == 0 || r.reply.failed() && strings.Contains(r.reply.str, "WRONGTYPE")
+	return (number && n == 0) || (r.reply.failed() && strings.Contains(r.reply.str, "WRONGTYPE"))
 }
 
-// unclear tells whether a command that gives the lock up may have done so without saying it.
-func (r received) unclear() bool {
+// inDoubt reports whether the command is a release with an unknown outcome.
+func (r received) inDoubt() bool {
 	return r.ends() && !r.released() && !r.gone() && !r.reply.failed()
 }

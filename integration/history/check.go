@@ -10,15 +10,15 @@ import (
 // Window is a span of time.
 type Window struct{ From, To time.Duration }
 
-func (w Window) touches(from, to time.Duration) bool { return w.From < to && from < w.To }
+func (w Window) overlaps(from, to time.Duration) bool { return w.From < to && from < w.To }
 
-// Conditions say what a history was recorded under.
+// Conditions describe the circumstances in which a history was recorded.
 type Conditions struct {
-	Frozen map[int][]Window // when workers were stopped
-	Calm   []Window         // when nothing was broken
-	Late   time.Duration    // how late an alarm may be heard of, as goroutines have to be scheduled
+	Frozen map[int][]Window // when each worker was paused
+	Calm   []Window         // when no fault was active
+	Late   time.Duration    // how late a loss notification may be, to allow for scheduling
 	Drift  func(ttl time.Duration) time.Duration
-	Order  bool // Report.Overtaken is looked for
+	Order  bool // whether to fill in Report.Overtaken
 
 	// Permits is the size of a semaphore, or zero for a lock. Each permit has a name
 	// of its own, so an extra permit would not show as an overlap.
@@ -30,8 +30,9 @@ type Conditions struct {
 	Lossy []Window
 }
 
-// due is when a worker can have done what it had to do at an instant: then, or when it was no longer stopped. It needs the
-// windows in the order in which they began, as withStalls leaves them.
+// due returns the earliest time at which a worker could act on something scheduled for
+// at: at itself, or the end of a pause. The windows must be sorted, as withStalls returns
+// them.
 func (c *Conditions) due(worker int, at time.Duration) time.Duration {
 	for _, w := range c.Frozen[worker] {
 		if w.From <= at+c.Late && w.To > at {
@@ -42,54 +43,59 @@ func (c *Conditions) due(worker int, at time.Duration) time.Duration {
 }
 
 func (c *Conditions) frozen(worker int, from, to time.Duration) bool {
-	return slices.ContainsFunc(c.Frozen[worker], func(w Window) bool { return w.touches(from, to) })
+	return slices.ContainsFunc(c.Frozen[worker], func(w Window) bool { return w.overlaps(from, to) })
 }
 
-// grant is one turn, as far as the history tells of it.
+// grant is one hold of a lock, as recorded in the history.
 type grant struct {
-	Event // Acquired
-	end   time.Duration
-	last  time.Duration // deadline
-	lost  time.Duration // when the holder heard of it; 0: it did not
-	freed time.Duration // when it was released
-	most  time.Duration // the latest deadline that was confirmed
-	why   string        // what ended it
+	Event     // Acquired
+	end       time.Duration
+	last      time.Duration // the final deadline
+	lost      time.Duration // when the holder was notified of a loss; 0 if never
+	released  time.Duration // when it was released
+	confirmed time.Duration // the latest deadline that a confirmed command supports
+	cause     string        // what ended it
 }
 
-// first returns the deadline that the grant had at first.
-func (g *grant) first(c *Conditions) time.Duration {
+// firstDeadline returns the grant's deadline before any renewal.
+func (g *grant) firstDeadline(c *Conditions) time.Duration {
 	lasts := cmp.Or(g.Lasts, g.TTL)
 	return g.Sent + lasts - c.Drift(lasts)
 }
 
-// Report is what a check has found.
+// Report is the result of Check.
 type Report struct {
 	Grants     int
-	Changes    int // grants that followed one of another process
+	Changes    int // grants to a different process than the previous grant
 	Losses     int
 	Stale      int // writes and claims that were refused
 	Accepted   int // writes
-	Unknown    int // writes
-	Overdue    int // grants that were over when they came
+	Unknown    int // writes in doubt
+	Overdue    int // grants that had expired on arrival
 	MaxLate    time.Duration
 	MaxOverlap time.Duration
 	Violations []string
 	Overlaps   []Event  // grants that began during another, with no lossy fault to explain it
-	Overtaken  []string // with Conditions.Order: grants to one who got in line much later than another who waited
+	Overtaken  []string // with Conditions.Order: grants that overtook a much earlier waiter
 }
 
 func (r *Report) violated(format string, args ...any) {
 	r.Violations = append(r.Violations, fmt.Sprintf(format, args...))
 }
 
-// String returns the report in a line.
+// String summarizes the report in one line.
 func (r *Report) String() string {
-	return fmt.Sprintf("%d grants, %d of them in another process than the one before, %d lost; %d writes accepted, %d refused as stale, %d unknown; %d grants were over when they came; alarms at most %v late; %d violations",
-		r.Grants, r.Changes, r.Losses, r.Accepted, r.Stale, r.Unknown, r.Overdue, r.MaxLate.Round(time.Microsecond), len(r.Violations))
+	return fmt.Sprintf("%d grants, %d of them to another process, %d lost; "+
+		"%d writes accepted, %d refused as stale, %d in doubt; "+
+		"%d grants expired on arrival; losses reported at most %v late; %d violations",
+		r.Grants, r.Changes, r.Losses,
+		r.Accepted, r.Stale, r.Unknown,
+		r.Overdue, r.MaxLate.Round(time.Microsecond), len(r.Violations))
 }
 
-// Check checks a whole history: intervals of a name are disjoint, fences rise, no alarm comes late, no deadline is early,
-// nothing is lost in calm, no valid holder is refused, and the registers are as if there had been one writer at a time.
+// Check verifies a complete history: holds of a name are disjoint, fences rise, losses
+// are reported on time, deadlines are accurate, no lease is lost without a fault, no
+// valid holder is refused, and the registers are linearizable.
 func Check(events []Event, c Conditions) *Report {
 	r := &Report{}
 	c.Frozen = withStalls(c.Frozen, events)
@@ -102,7 +108,7 @@ func Check(events []Event, c Conditions) *Report {
 		checkIntervals(gs, &c, r)
 		checkFences(gs, &c, r)
 		for _, g := range gs {
-			checkAlarm(g, &c, r)
+			checkNotification(g, &c, r)
 			checkDeadline(g, &c, r)
 			checkRefusals(g, refused[fenced{g.Worker, g.Name, g.Fence}], &c, r)
 		}
@@ -111,8 +117,8 @@ func Check(events []Event, c Conditions) *Report {
 	return r
 }
 
-// withStalls adds the times when a process could not run: to it that is the same as being stopped. The windows of each worker
-// are in order.
+// withStalls adds the times when a process was not scheduled, which are equivalent to
+// pauses. It sorts each worker's windows.
 func withStalls(frozen map[int][]Window, events []Event) map[int][]Window {
 	all := map[int][]Window{}
 	for worker, windows := range frozen {
@@ -148,15 +154,15 @@ func grants(events []Event, c *Conditions, r *Report) map[string][]*grant {
 		}
 		switch e.Kind {
 		case Release:
-			g.freed = e.At
+			g.released = e.At
 			g.last = max(g.last, e.Deadline)
 			if g.end == 0 || e.At < g.end {
-				g.end, g.why = e.At, "release"
+				g.end, g.cause = e.At, "release"
 			}
 		case Lost:
 			g.last, g.lost = max(g.last, e.Deadline), e.At
 			if g.end == 0 || e.At < g.end {
-				g.end, g.why = e.At, "loss"
+				g.end, g.cause = e.At, "loss"
 			}
 		}
 	}
@@ -165,7 +171,7 @@ func grants(events []Event, c *Conditions, r *Report) map[string][]*grant {
 		slices.SortFunc(gs, func(a, b *grant) int { return int(a.At - b.At) })
 		for _, g := range gs {
 			if g.end == 0 || g.last < g.end {
-				g.end, g.why = g.last, "deadline"
+				g.end, g.cause = g.last, "deadline"
 			}
 		}
 		valid := gs[:0]
@@ -176,7 +182,7 @@ func grants(events []Event, c *Conditions, r *Report) map[string][]*grant {
 			}
 			r.Overdue++
 			if g.Sent != 0 && !c.frozen(g.Worker, g.Sent-time.Second, g.At) {
-				r.violated("%s: worker %d was given it %v too late", g.Name, g.Worker, g.At-g.end)
+				r.violated("%s: worker %d received a grant %v too late", g.Name, g.Worker, g.At-g.end)
 			}
 		}
 		byName[name] = valid
@@ -184,7 +190,7 @@ func grants(events []Event, c *Conditions, r *Report) map[string][]*grant {
 	return byName
 }
 
-// renewals gives each renewal to the grant that its process had of the name when it was confirmed.
+// renewals attributes each renewal to the grant that its process held at the time.
 func renewals(events []Event, c *Conditions, byName map[string][]*grant) {
 	type id struct {
 		worker int
@@ -201,18 +207,19 @@ func renewals(events []Event, c *Conditions, byName map[string][]*grant) {
 	}
 	for name, gs := range byName {
 		for _, g := range gs {
-			g.most = g.first(c)
+			g.confirmed = g.firstDeadline(c)
 			ofWorker := renewed[id{g.Worker, name}]
-			first, _ := slices.BinarySearchFunc(ofWorker, min(g.At, cmp.Or(g.Sent, g.At)), func(e Event, at time.Duration) int { return cmp.Compare(e.At, at) })
+			first, _ := slices.BinarySearchFunc(ofWorker, min(g.At, cmp.Or(g.Sent, g.At)),
+				func(e Event, at time.Duration) int { return cmp.Compare(e.At, at) })
 			for _, e := range ofWorker[first:] {
 				if e.Lease != g.Lease && e.Lease != 0 && g.Lease != 0 {
 					continue
 				}
-				if over := max(g.freed, g.lost); over != 0 && e.At > over+g.TTL {
-					break // it is of a later grant
+				if over := max(g.released, g.lost); over != 0 && e.At > over+g.TTL {
+					break // belongs to a later grant
 				}
-				if g.freed == 0 || e.Sent < g.freed {
-					g.most = max(g.most, e.Deadline)
+				if g.released == 0 || e.Sent < g.released {
+					g.confirmed = max(g.confirmed, e.Deadline)
 				}
 				if e.At >= g.At && (g.end == 0 || e.At < g.end) {
 					g.last = max(g.last, e.Deadline)
@@ -244,7 +251,7 @@ func checkIntervals(gs []*grant, c *Conditions, r *Report) {
 			reported = true
 			r.Overlaps = append(r.Overlaps, g.Event)
 			r.violated("%s: two holders for %v: grant %d of worker %d until its %s, and grant %d of worker %d",
-				g.Name, overlap, a.Grant, a.Worker, a.why, g.Grant, g.Worker)
+				g.Name, overlap, a.Grant, a.Worker, a.cause, g.Grant, g.Worker)
 		}
 		active = append(active, g)
 	}
@@ -266,11 +273,11 @@ func checkFences(gs []*grant, c *Conditions, r *Report) {
 	}
 }
 
-func checkAlarm(g *grant, c *Conditions, r *Report) {
+func checkNotification(g *grant, c *Conditions, r *Report) {
 	due := c.due(g.Worker, g.last)
 	if g.lost == 0 {
-		if g.freed > due+c.Late {
-			r.violated("%s: worker %d has never heard of its loss", g.Name, g.Worker)
+		if g.released > due+c.Late {
+			r.violated("%s: worker %d was never notified of its loss", g.Name, g.Worker)
 		}
 		return
 	}
@@ -278,36 +285,37 @@ func checkAlarm(g *grant, c *Conditions, r *Report) {
 	if late := g.lost - due; late > 0 {
 		r.MaxLate = max(r.MaxLate, late)
 		if late > c.Late {
-			r.violated("%s: worker %d heard of its loss %v after the deadline", g.Name, g.Worker, late)
+			r.violated("%s: worker %d was notified of its loss %v after the deadline", g.Name, g.Worker, late)
 		}
 	}
 	for _, w := range c.Calm {
 		if w.From+2*g.TTL < g.lost && g.lost < w.To && !c.frozen(g.Worker, g.lost-g.TTL, g.lost) {
-			r.violated("%s: worker %d lost it although nothing was broken", g.Name, g.Worker)
+			r.violated("%s: worker %d lost its lease without a fault", g.Name, g.Worker)
 		}
 	}
 }
 
 func checkDeadline(g *grant, c *Conditions, r *Report) {
-	if g.Sent != 0 && g.last > g.most {
-		r.violated("%s: worker %d trusts its lease %v too long (grant %d)", g.Name, g.Worker, g.last-g.most, g.Grant)
+	if g.Sent != 0 && g.last > g.confirmed {
+		r.violated("%s: worker %d trusts its lease %v too long (grant %d)",
+			g.Name, g.Worker, g.last-g.confirmed, g.Grant)
 	}
 	if g.Sent == 0 || c.frozen(g.Worker, g.Sent-time.Second, g.At) {
 		return
 	}
-	if least := g.first(c) - c.Late; g.Deadline < least {
+	if least := g.firstDeadline(c) - c.Late; g.Deadline < least {
 		r.violated("%s: worker %d has a deadline %v too early (grant %d)", g.Name, g.Worker, least-g.Deadline, g.Grant)
 	}
 }
 
-// fenced is a grant as a register sees it.
+// fenced identifies a grant as a register sees it.
 type fenced struct {
 	worker int
 	name   string
 	fence  int64
 }
 
-// refusals returns what registers have refused as stale.
+// refusals returns the operations that registers refused as stale.
 func refusals(events []Event) map[fenced][]Event {
 	all := map[fenced][]Event{}
 	for _, e := range events {
@@ -319,8 +327,8 @@ func refusals(events []Event) map[fenced][]Event {
 	return all
 }
 
-// checkRefusals looks for operations that were refused although their holder was valid from begin to end: so somebody had a
-// higher fence too early.
+// checkRefusals reports operations that were refused although their holder was valid
+// throughout, which means that a higher fence was issued too early.
 func checkRefusals(g *grant, refused []Event, c *Conditions, r *Report) {
 	for _, e := range refused {
 		if g.At <= e.Called && e.At < g.end && !c.mayBeLost(g, e.Called) && !c.mayBeLost(g, e.At) {

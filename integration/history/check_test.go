@@ -12,10 +12,13 @@ func drift(ttl time.Duration) time.Duration { return ttl/100 + 2*time.Millisecon
 
 const ms = time.Millisecond
 
-// held is a grant that is released.
+// held returns the events of a grant and its release.
 func held(worker, grant int, from, to time.Duration, fence int64) []Event {
 	return []Event{
-		{Kind: Acquired, Worker: worker, Grant: grant, Name: "n", At: from, Sent: from, Deadline: from + 987*ms, TTL: time.Second, Fence: fence},
+		{
+			Kind: Acquired, Worker: worker, Grant: grant, Name: "n",
+			At: from, Sent: from, Deadline: from + 987*ms, TTL: time.Second, Fence: fence,
+		},
 		{Kind: Release, Worker: worker, Grant: grant, Name: "n", At: to, Deadline: from + 987*ms},
 	}
 }
@@ -28,14 +31,14 @@ func check(parts ...[]Event) *Report {
 	return Check(all, Conditions{Late: 20 * ms, Drift: drift})
 }
 
-func TestAHistoryThatKeepsThePromiseHasNoViolation(t *testing.T) {
+func TestCheckValidHistory(t *testing.T) {
 	r := check(held(1, 1, 0, 100*ms, 1), held(2, 1, 100*ms, 200*ms, 2), held(1, 2, 300*ms, 400*ms, 5))
 	require.Empty(t, r.Violations)
 	require.Equal(t, 3, r.Grants)
 	require.Equal(t, 2, r.Changes)
 }
 
-func TestViolationsAreFound(t *testing.T) {
+func TestCheckFindsViolations(t *testing.T) {
 	lost := func(at time.Duration) []Event {
 		return []Event{
 			{Kind: Acquired, Worker: 1, Grant: 1, Name: "n", Deadline: 987 * ms, TTL: time.Second, Fence: 1},
@@ -43,36 +46,65 @@ func TestViolationsAreFound(t *testing.T) {
 		}
 	}
 	op := func(kind Kind, id int, at time.Duration, fence, value int64, outcome string) []Event {
-		return []Event{{Kind: kind, Worker: 1, Op: id, Name: "n", Called: at, At: at + ms, Fence: fence, Value: value, Outcome: outcome}}
+		return []Event{{
+			Kind: kind, Worker: 1, Op: id, Name: "n", Called: at, At: at + ms,
+			Fence: fence, Value: value, Outcome: outcome,
+		}}
 	}
-	for name, c := range map[string]struct {
-		history [][]Event
-		says    string
+	for _, c := range []struct {
+		name      string
+		violation string
+		history   [][]Event
 	}{
-		"overlap":                   {[][]Event{held(1, 1, 0, 100*ms, 1), held(2, 1, 99*ms, 200*ms, 2)}, "two holders"},
-		"overlap with a dead one":   {[][]Event{held(1, 1, 0, 100*ms, 1)[:1], held(2, 1, 900*ms, 950*ms, 2)}, "two holders"},
-		"overlap with one renewed":  {[][]Event{held(1, 1, 0, 2000*ms, 1)[:1], {{Kind: Renewed, Worker: 1, Name: "n", At: 500 * ms, Deadline: 1487 * ms}}, held(2, 1, 1400*ms, 1500*ms, 2)}, "two holders"},
-		"a fence twice":             {[][]Event{held(1, 1, 0, 100*ms, 2), held(2, 1, 100*ms, 200*ms, 2)}, "fence 2"},
-		"a late alarm":              {[][]Event{lost(1100 * ms)}, "heard of its loss"},
-		"no alarm at all":           {[][]Event{held(1, 1, 0, 5*time.Second, 1)}, "never heard"},
-		"a deadline too late":       {[][]Event{held(1, 1, ms, 100*ms, 1), {{Kind: Release, Worker: 1, Grant: 1, Name: "n", At: 100 * ms, Deadline: 2 * time.Second}}}, "too long"},
-		"a grant too late":          {[][]Event{{{Kind: Acquired, Worker: 1, Grant: 1, Name: "n", At: 3 * time.Second, Sent: ms, Deadline: 988 * ms, TTL: time.Second}}}, "too late"},
-		"an early deadline":         {[][]Event{{{Kind: Acquired, Worker: 1, Grant: 1, Name: "n", At: time.Second, Sent: time.Second, Deadline: 1500 * ms, TTL: time.Second}}}, "too early"},
-		"a stale write accepted":    {[][]Event{op(Write, 1, 0, 2, 1, Accepted), op(Write, 2, 10*ms, 1, 2, Accepted)}, "makes sense"},
-		"a fresh write refused":     {[][]Event{op(Write, 1, 0, 2, 1, Accepted), op(Write, 2, 10*ms, 3, 2, Stale)}, "makes sense"},
-		"an accepted write is gone": {[][]Event{op(Write, 1, 0, 1, 1, Accepted), op(Read, 2, 10*ms, 2, 0, Accepted)}, "makes sense"},
-		"a valid holder refused":    {[][]Event{held(1, 1, 0, 100*ms, 1), op(Write, 1, 10*ms, 1, 1, Stale), op(Write, 2, 5*ms, 2, 1, Accepted)}, "while it was valid"},
-		"an increment too few":      {[][]Event{op(Write, 1, 0, 1, 1, Accepted), op(Write, 2, 10*ms, 2, 1, Accepted)}, "the counter"},
+		{"overlap", "two holders", [][]Event{held(1, 1, 0, 100*ms, 1), held(2, 1, 99*ms, 200*ms, 2)}},
+		{"overlap with a dead holder", "two holders", [][]Event{
+			held(1, 1, 0, 100*ms, 1)[:1], held(2, 1, 900*ms, 950*ms, 2),
+		}},
+		{"overlap with a renewed lease", "two holders", [][]Event{
+			held(1, 1, 0, 2000*ms, 1)[:1],
+			{{Kind: Renewed, Worker: 1, Name: "n", At: 500 * ms, Deadline: 1487 * ms}},
+			held(2, 1, 1400*ms, 1500*ms, 2),
+		}},
+		{"repeated fence", "fence 2", [][]Event{held(1, 1, 0, 100*ms, 2), held(2, 1, 100*ms, 200*ms, 2)}},
+		{"late notification", "was notified of its loss", [][]Event{lost(1100 * ms)}},
+		{"no notification", "never notified", [][]Event{held(1, 1, 0, 5*time.Second, 1)}},
+		{"late deadline", "too long", [][]Event{
+			held(1, 1, ms, 100*ms, 1),
+			{{Kind: Release, Worker: 1, Grant: 1, Name: "n", At: 100 * ms, Deadline: 2 * time.Second}},
+		}},
+		{"late grant", "too late", [][]Event{{{
+			Kind: Acquired, Worker: 1, Grant: 1, Name: "n",
+			At: 3 * time.Second, Sent: ms, Deadline: 988 * ms, TTL: time.Second,
+		}}}},
+		{"early deadline", "too early", [][]Event{{{
+			Kind: Acquired, Worker: 1, Grant: 1, Name: "n",
+			At: time.Second, Sent: time.Second, Deadline: 1500 * ms, TTL: time.Second,
+		}}}},
+		{"stale write accepted", "not linearizable", [][]Event{
+			op(Write, 1, 0, 2, 1, Accepted), op(Write, 2, 10*ms, 1, 2, Accepted),
+		}},
+		{"fresh write refused", "not linearizable", [][]Event{
+			op(Write, 1, 0, 2, 1, Accepted), op(Write, 2, 10*ms, 3, 2, Stale),
+		}},
+		{"accepted write lost", "not linearizable", [][]Event{
+			op(Write, 1, 0, 1, 1, Accepted), op(Read, 2, 10*ms, 2, 0, Accepted),
+		}},
+		{"valid holder refused", "while it was valid", [][]Event{
+			held(1, 1, 0, 100*ms, 1), op(Write, 1, 10*ms, 1, 1, Stale), op(Write, 2, 5*ms, 2, 1, Accepted),
+		}},
+		{"lost increment", "the counter", [][]Event{
+			op(Write, 1, 0, 1, 1, Accepted), op(Write, 2, 10*ms, 2, 1, Accepted),
+		}},
 	} {
-		t.Run(name, func(t *testing.T) {
+		t.Run(c.name, func(t *testing.T) {
 			r := check(c.history...)
 			require.NotEmpty(t, r.Violations)
-			require.Contains(t, r.Violations[0], c.says)
+			require.Contains(t, r.Violations[0], c.violation)
 		})
 	}
 }
 
-func TestWhatHappensToAWorkerThatIsStoppedCountsFromItsEnd(t *testing.T) {
+func TestCheckAllowsForPauses(t *testing.T) {
 	events := []Event{
 		{Kind: Acquired, Worker: 1, Grant: 1, Name: "n", Deadline: 987 * ms, TTL: time.Second, Fence: 1},
 		{Kind: Lost, Worker: 1, Grant: 1, Name: "n", At: 3 * time.Second, Deadline: 987 * ms},
@@ -81,15 +113,15 @@ func TestWhatHappensToAWorkerThatIsStoppedCountsFromItsEnd(t *testing.T) {
 		return Conditions{Late: 20 * ms, Drift: drift, Frozen: map[int][]Window{1: {{500 * ms, until}}}}
 	}
 	require.Empty(t, Check(events, stop(2990*ms)).Violations)
-	require.NotEmpty(t, Check(events, stop(2*time.Second)).Violations, "it had a second for that")
+	require.NotEmpty(t, Check(events, stop(2*time.Second)).Violations, "notified a second after it resumed")
 	calm := stop(2990 * ms)
 	calm.Calm = []Window{{-3 * time.Second, 4 * time.Second}}
-	require.Empty(t, Check(events, calm).Violations, "stopped is not calm")
+	require.Empty(t, Check(events, calm).Violations, "a pause is a fault")
 	calm.Frozen = nil
 	require.NotEmpty(t, Check(events, calm).Violations)
 }
 
-func TestTwoHoldersAreAllowedOnlyWhereTheServerHasLostTheKey(t *testing.T) {
+func TestCheckExcusesOverlapOnlyAfterDataLoss(t *testing.T) {
 	events := append(held(1, 1, 0, 100*ms, 1), held(2, 1, 50*ms, 200*ms, 2)...)
 	c := Conditions{Late: 20 * ms, Drift: drift, Lossy: []Window{{40 * ms, 60 * ms}}}
 	r := Check(events, c)
@@ -99,17 +131,23 @@ func TestTwoHoldersAreAllowedOnlyWhereTheServerHasLostTheKey(t *testing.T) {
 	require.NotEmpty(t, Check(events, c).Violations)
 }
 
-func TestWhatProvesNothingIsNoViolation(t *testing.T) {
+func TestCheckIgnoresInconclusiveEvents(t *testing.T) {
 	for name, history := range map[string][]Event{
-		"a grant that was over when it came": {
-			{Kind: Acquired, Worker: 1, Grant: 1, Name: "n", At: 3 * time.Second, Deadline: 987 * ms, TTL: time.Second, Fence: 1},
-			{Kind: Acquired, Worker: 2, Grant: 1, Name: "n", At: 2 * time.Second, Deadline: 2987 * ms, TTL: time.Second, Fence: 2},
+		"grant expired on arrival": {
+			{
+				Kind: Acquired, Worker: 1, Grant: 1, Name: "n",
+				At: 3 * time.Second, Deadline: 987 * ms, TTL: time.Second, Fence: 1,
+			},
+			{
+				Kind: Acquired, Worker: 2, Grant: 1, Name: "n",
+				At: 2 * time.Second, Deadline: 2987 * ms, TTL: time.Second, Fence: 2,
+			},
 		},
-		"a write of unknown outcome that was done": {
+		"write in doubt, applied": {
 			{Kind: Write, Worker: 1, Op: 1, Name: "n", Called: 0, At: 0, Fence: 1, Value: 1, Outcome: Begun},
 			{Kind: Read, Worker: 2, Op: 1, Name: "n", Called: 10 * ms, At: 11 * ms, Fence: 2, Value: 1},
 		},
-		"and one that was not": {
+		"write in doubt, not applied": {
 			{Kind: Write, Worker: 1, Op: 1, Name: "n", Called: 0, At: 0, Fence: 1, Value: 1, Outcome: Unknown},
 			{Kind: Read, Worker: 2, Op: 1, Name: "n", Called: 10 * ms, At: 11 * ms, Fence: 2, Value: 0},
 		},
@@ -118,11 +156,14 @@ func TestWhatProvesNothingIsNoViolation(t *testing.T) {
 	}
 }
 
-func TestALongHistoryIsCheckedInParts(t *testing.T) {
-	const n = 3 * longest
+func TestCheckSplitsLongHistory(t *testing.T) {
+	const n = 3 * windowSize
 	history := func(wrong int) (events []Event) {
 		add := func(kind Kind, worker int, at time.Duration, fence, value int64, outcome string) {
-			events = append(events, Event{Kind: kind, Worker: worker, Op: len(events), Name: "n", Called: at, At: at + ms, Fence: fence, Value: value, Outcome: outcome})
+			events = append(events, Event{
+				Kind: kind, Worker: worker, Op: len(events), Name: "n", Called: at, At: at + ms,
+				Fence: fence, Value: value, Outcome: outcome,
+			})
 		}
 		value := int64(0)
 		for i := range n {
@@ -132,7 +173,7 @@ func TestALongHistoryIsCheckedInParts(t *testing.T) {
 				read--
 			}
 			add(Read, 1, at, fence, read, Accepted)
-			if i%10 == 0 { // a worker is killed in the middle, half of the times after the effect
+			if i%10 == 0 { // a worker is killed mid-write; half of these writes take effect
 				add(Write, 2, at+2*ms, fence, value+1, Begun)
 				value += int64(i / 10 % 2)
 				continue
@@ -143,47 +184,61 @@ func TestALongHistoryIsCheckedInParts(t *testing.T) {
 		return events
 	}
 	require.Empty(t, check(history(-1)).Violations)
-	for _, wrong := range []int{longest / 2, longest + 1, n - 1} {
+	for _, wrong := range []int{windowSize / 2, windowSize + 1, n - 1} {
 		require.NotEmpty(t, check(history(wrong)).Violations, wrong)
 	}
 	var ops []porcupine.Operation
 	for i := range n {
-		ops = append(ops, porcupine.Operation{Call: int64(2 * i), Return: int64(2*i + 1), Input: operation{fence: int64(i)}, Output: answer{value: 7}})
+		ops = append(ops, porcupine.Operation{
+			Call: int64(2 * i), Return: int64(2*i + 1),
+			Input: operation{fence: int64(i)}, Output: reply{value: 7},
+		})
 	}
 	parts := windows(ops)
 	require.Len(t, parts, 3)
-	require.Equal(t, register{longest, 7}, parts[1].first)
+	require.Equal(t, register{windowSize, 7}, parts[1].first)
 }
 
-func TestOneWhoIsOvertakenIsFound(t *testing.T) {
+func TestCheckFindsOvertakenWaiter(t *testing.T) {
 	waited := func(worker int, from, at time.Duration, fence int64) []Event {
 		events := held(worker, int(fence), at, at+10*ms, fence)
 		events[0].Called = from
 		return events
 	}
-	first, second := 100*ms, 2*time.Second // when they came
+	first, second := 100*ms, 2*time.Second // when they began to wait
 	holder := held(3, 3, 0, 3*time.Second, 1)
 	c := Conditions{Late: 20 * ms, Drift: drift, Order: true}
-	for name, it := range map[string]struct {
+	for name, tc := range map[string]struct {
 		history [][]Event
 		frozen  []Window
-		right   bool
+		fair    bool
 	}{
-		"in order":                 {history: [][]Event{waited(1, first, 3*time.Second, 2), waited(2, second, 4*time.Second, 3)}, right: true},
-		"not in order":             {history: [][]Event{waited(2, second, 3*time.Second, 2), waited(1, first, 4*time.Second, 3)}},
-		"but it had been stopped":  {history: [][]Event{waited(2, second, 3*time.Second, 2), waited(1, first, 4*time.Second, 3)}, frozen: []Window{{time.Second, 2 * time.Second}}, right: true},
-		"they came about together": {history: [][]Event{waited(2, second, 3*time.Second, 2), waited(1, second-late/2, 4*time.Second, 3)}, right: true},
-		"it had its turn, and came again": {history: [][]Event{
+		"in order": {fair: true, history: [][]Event{
+			waited(1, first, 3*time.Second, 2), waited(2, second, 4*time.Second, 3),
+		}},
+		"overtaken": {history: [][]Event{
+			waited(2, second, 3*time.Second, 2), waited(1, first, 4*time.Second, 3),
+		}},
+		"overtaken after a pause": {fair: true, frozen: []Window{{time.Second, 2 * time.Second}}, history: [][]Event{
+			waited(2, second, 3*time.Second, 2), waited(1, first, 4*time.Second, 3),
+		}},
+		"within the tolerance": {fair: true, history: [][]Event{
+			waited(2, second, 3*time.Second, 2), waited(1, second-queueTolerance/2, 4*time.Second, 3),
+		}},
+		"queued again after a grant": {fair: true, history: [][]Event{
 			waited(1, first, 3*time.Second, 2), waited(2, second, 3500*ms, 3), waited(1, first, 4*time.Second, 4),
-		}, right: true},
+		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			events := append([]Event{}, holder[0], Event{Kind: Release, Worker: 3, Grant: 3, Name: "n", At: 500 * ms, Deadline: 987 * ms})
-			for _, h := range it.history {
+			events := []Event{
+				holder[0],
+				{Kind: Release, Worker: 3, Grant: 3, Name: "n", At: 500 * ms, Deadline: 987 * ms},
+			}
+			for _, h := range tc.history {
 				events = append(events, h...)
 			}
-			c.Frozen = map[int][]Window{1: it.frozen}
-			require.Equal(t, it.right, len(Check(events, c).Overtaken) == 0)
+			c.Frozen = map[int][]Window{1: tc.frozen}
+			require.Equal(t, tc.fair, len(Check(events, c).Overtaken) == 0)
 		})
 	}
 }

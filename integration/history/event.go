@@ -1,7 +1,8 @@
-// Package history records what holders of locks see, and checks that the promise was kept.
+// Package history records what lock holders observe, and checks it against the
+// guarantees.
 //
-// Workers are processes. Each writes its events to a pipe as they happen, before anything can kill it. All instants are
-// nanoseconds of CLOCK_MONOTONIC, which the processes of a machine share.
+// Workers are processes. Each writes its events to a pipe as they happen, so that a kill
+// loses none. All times are CLOCK_MONOTONIC readings, which a machine's processes share.
 package history
 
 import (
@@ -13,21 +14,21 @@ import (
 	"unsafe"
 )
 
-// Kind says what has happened.
+// Kind is the type of an event.
 type Kind string
 
 const (
-	Acquired Kind = "acquired" // Acquire has returned a Lock
-	Renewed  Kind = "renewed"  // a command was confirmed that prolongs the lease
+	Acquired Kind = "acquired" // Acquire returned a Lock
+	Renewed  Kind = "renewed"  // a command that extends the lease was confirmed
 	Release  Kind = "release"  // Release is about to be called
-	Lost     Kind = "lost"     // the Lock's context has ended with ErrLost
-	Released Kind = "released" // Release has returned
-	Write    Kind = "write"    // a fenced write begins, or has returned
-	Read     Kind = "read"     // a claim, which reads: the same
-	Failed   Kind = "failed"   // Acquire has failed, for another reason than that the lock is held
-	GaveUp   Kind = "gave up"  // Acquire has failed, as the lock was held for as long as the caller waits
-	Refused  Kind = "refused"  // the worker's circuit breaker was open, and let a command not pass
-	Stalled  Kind = "stalled"  // the machine has not let the process run, from Called on
+	Lost     Kind = "lost"     // the Lock's context ended with ErrLost
+	Released Kind = "released" // Release returned
+	Write    Kind = "write"    // a fenced write began or returned
+	Read     Kind = "read"     // a claim, which reads the value, began or returned
+	Failed   Kind = "failed"   // Acquire failed with an error other than ErrHeld
+	GaveUp   Kind = "gave up"  // Acquire timed out while the lock was held
+	Refused  Kind = "refused"  // the worker's circuit breaker rejected a command
+	Stalled  Kind = "stalled"  // the process was not scheduled from Called until At
 
 	// KeyChanged is a keyspace notification, named in Outcome. At is when the test
 	// received it. It serves diagnosis only.
@@ -37,20 +38,20 @@ const (
 // Event is one line of a history.
 type Event struct {
 	Kind     Kind
-	Worker   int           // which process
-	Grant    int           // which grant of the process; 0 for what belongs to none
-	Op       int           `json:",omitempty"` // of Write, Read: which of the process
+	Worker   int           // identifies the process
+	Grant    int           // identifies the grant within the process; 0 if none
+	Op       int           `json:",omitempty"` // Write, Read: identifies the operation within the process
 	Name     string        // of the lock
 	At       time.Duration // when it happened; for calls: when it returned
 	Called   time.Duration `json:",omitempty"` // when it was called
-	Sent     time.Duration `json:",omitempty"` // of Acquired, Renewed: when the command was about to be sent
-	Deadline time.Duration `json:",omitempty"` // of Acquired, Renewed, Release, Lost: the Lock's
+	Sent     time.Duration `json:",omitempty"` // Acquired, Renewed: just before the command was sent
+	Deadline time.Duration `json:",omitempty"` // Acquired, Renewed, Release, Lost: the Lock's deadline
 	TTL      time.Duration `json:",omitempty"`
-	Lasts    time.Duration `json:",omitempty"` // of Acquired: how long the lock was given for at first; 0: TTL
+	Lasts    time.Duration `json:",omitempty"` // Acquired: the initial length of the grant; 0 means TTL
 	Fence    int64         `json:",omitempty"`
-	Lease    int64         `json:",omitempty"` // of Acquired, Renewed: the lowest fence of the lease; 0: unknown
+	Lease    int64         `json:",omitempty"` // Acquired, Renewed: the lease's lowest fence; 0 if unknown
 	Value    int64         `json:",omitempty"` // written or read
-	Outcome  string        `json:",omitempty"` // of Write, Read, Released, Failed, Refused: "" for success
+	Outcome  string        `json:",omitempty"` // Write, Read, Released, Failed, Refused: "" for success
 }
 
 // Now reads the clock that all processes share.
@@ -61,8 +62,8 @@ func Now() time.Duration {
 	return time.Duration(ts.Nano())
 }
 
-// On converts an instant of Go's clock. Two readings bracket it, at most a millisecond apart: the result is early by less
-// than that, and never late.
+// On converts a time.Time to the shared clock. The result is less than a millisecond
+// early, and never late.
 func On(t time.Time) time.Duration {
 	for {
 		before := Now()
@@ -77,11 +78,11 @@ func On(t time.Time) time.Duration {
 type Recorder struct {
 	Worker int
 
-	mu  sync.Mutex // guards w
+	mu  sync.Mutex // guards enc
 	enc *json.Encoder
 }
 
-// NewRecorder returns a Recorder that writes to w, without a buffer.
+// NewRecorder returns a Recorder that writes to w without buffering.
 func NewRecorder(worker int, w io.Writer) *Recorder {
 	return &Recorder{Worker: worker, enc: json.NewEncoder(w)}
 }
@@ -91,10 +92,11 @@ func (r *Recorder) Add(e Event) {
 	e.Worker = r.Worker
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	_ = r.enc.Encode(e) // a pipe that nobody reads any more
+	_ = r.enc.Encode(e) // fails only if the reader is gone
 }
 
-// Collect reads the events of a worker until the pipe is closed. A line that was cut off by a kill is left out.
+// Collect reads a worker's events until the pipe closes. It drops a line truncated by a
+// kill.
 func Collect(r io.Reader, add func(Event)) {
 	dec := json.NewDecoder(r)
 	for {

@@ -6,24 +6,25 @@ import (
 	"time"
 )
 
-// late is by how much one process may register after another, and still be served before it: as messages cross, and places in line
-// are renewed.
-const late = time.Second
+// queueTolerance is how much later than another a process may queue and still be served
+// first, because messages cross and queue entries are renewed.
+const queueTolerance = time.Second
 
-// wait is from when to when a goroutine has waited for a name.
+// wait is an interval during which a goroutine waited for a name.
 type wait struct{ from, to time.Duration }
 
-// waits are those of a process for a name, and when it held that before.
+// waits holds one process's waits for a name, and the ends of its earlier grants.
 type waits struct {
 	all  []wait
 	ends []time.Duration // of its grants, in order
 }
 
-// since returns between which instants a process that waits at an instant has got in line: with its first wait that has gone on without
-// a gap, at the earliest; with the oldest that still goes on, at the latest. It gets in line anew after each grant.
+// since bounds the time at which a process that is waiting at the given time joined the
+// wait queue: no earlier than the start of its unbroken run of waits, and no later than
+// the start of its oldest current wait. A process queues again after each grant.
 func (w *waits) since(at time.Duration) (earliest, latest time.Duration, waiting bool) {
 	earliest, latest = at, at
-	for i := len(w.all) - 1; i >= 0; i-- { // the latest first
+	for i := len(w.all) - 1; i >= 0; i-- { // newest first
 		if one := w.all[i]; one.from < at && one.to >= at {
 			latest, waiting = min(latest, one.from), true
 		}
@@ -37,7 +38,8 @@ func (w *waits) since(at time.Duration) (earliest, latest time.Duration, waiting
 	return earliest, latest, waiting
 }
 
-// checkOrder looks for processes that were overtaken by one that got in line much later, and were not stopped meanwhile.
+// checkOrder reports waiters that were overtaken by a process that queued much later,
+// unless they were paused in the meantime.
 func checkOrder(events []Event, byName map[string][]*grant, c *Conditions, r *Report) {
 	type id struct {
 		worker int
@@ -62,17 +64,19 @@ func checkOrder(events []Event, byName map[string][]*grant, c *Conditions, r *Re
 			mine, _, _ := w.since(g.At)
 			w.ends = append(w.ends, g.end)
 			if i > 0 && gs[i-1].Worker == g.Worker {
-				continue // a process hands the lock on within itself for a while
+				continue // a handoff within the process
 			}
 			overtaken := ""
 			for _, worker := range workers[name] {
 				other := of[id{worker, name}]
-				if _, theirs, waiting := other.since(g.At); worker != g.Worker && waiting && theirs+late < mine && !c.frozen(worker, theirs, g.At) {
-					overtaken += fmt.Sprintf(", worker %d, in line since %v", worker, theirs)
+				_, theirs, waiting := other.since(g.At)
+				if worker != g.Worker && waiting && theirs+queueTolerance < mine && !c.frozen(worker, theirs, g.At) {
+					overtaken += fmt.Sprintf(", worker %d, queued since %v", worker, theirs)
 				}
 			}
 			if overtaken != "" {
-				r.Overtaken = append(r.Overtaken, fmt.Sprintf("%s: worker %d, in line since %v, has overtaken%s at %v", name, g.Worker, mine, overtaken[1:], g.At))
+				r.Overtaken = append(r.Overtaken, fmt.Sprintf("%s: worker %d, queued since %v, overtook%s at %v",
+					name, g.Worker, mine, overtaken[1:], g.At))
 			}
 		}
 	}

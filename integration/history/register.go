@@ -10,39 +10,41 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// What became of a write or a claim.
+// Outcomes of a write or a claim.
 const (
-	Accepted = ""        // it was done
-	Stale    = "stale"   // a newer fence had been there
-	Unknown  = "unknown" // no answer came
-	Begun    = "begun"   // it is about to be sent; if nothing follows the process was killed
+	Accepted = ""        // applied
+	Stale    = "stale"   // refused, because the register had seen a newer fence
+	Unknown  = "unknown" // in doubt: no reply arrived
+	Begun    = "begun"   // about to be sent; if no outcome follows, the process was killed
 )
 
-// operation is what a holder did to a register: claim it with a fence, which tells the value, or write a value.
+// operation is a write to a register, or a claim, which stores the fence and reads the
+// value.
 type operation struct {
 	write bool
 	fence int64
 	value int64 // to be written
 }
 
-// register is a fenced register: it refuses fences lower than the highest it has seen, also of those who only read.
+// register is a fenced register. It refuses fences below the highest that it has seen,
+// including those of claims.
 type register struct {
 	fence, value int64
 }
 
-// answer is what the operation returned.
-type answer struct {
+// reply is an operation's result.
+type reply struct {
 	outcome string
 	value   int64 // of a claim
 }
 
-// model says what a register may answer that is in a state at first. An operation of unknown outcome may have been done at
-// any time while it was under way.
+// model specifies a register with the given initial state. An operation in doubt may take
+// effect at any time while it is pending.
 func model(first register) porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return first },
 		Step: func(state, input, output any) (bool, any) {
-			r, op, a := state.(register), input.(operation), output.(answer)
+			r, op, a := state.(register), input.(operation), output.(reply)
 			fresh := op.fence >= r.fence
 			next := r
 			if fresh {
@@ -64,28 +66,28 @@ func model(first register) porcupine.Model {
 	}
 }
 
-// window is a part of what happened to a register, and the state that it began in.
+// window is a segment of a register's history, with its initial state.
 type window struct {
 	first register
 	ops   []porcupine.Operation
 }
 
-// longest is how many operations are looked at together, if they can be told apart.
-const longest = 2000
+// windowSize is the number of operations after which a history is split, if possible.
+const windowSize = 2000
 
-// windows cuts the history of a register, as the time and memory that a check needs grow with the square of its length. It
-// is cut after claims that were accepted while nothing else was under way: they tell the state. So all is in order if each
-// part is.
+// windows splits a register's history, because checking takes quadratic time and memory.
+// It splits after accepted claims that overlap no other operation. Those reveal the
+// state, so the history is linearizable if every window is.
 func windows(ops []porcupine.Operation) []window {
 	settle(ops)
 	var all []window
 	w, begin := window{}, 0
-	busy := int64(math.MinInt64) // until when an earlier operation was under way
+	busy := int64(math.MinInt64) // when the last earlier operation returned
 	for i, o := range ops {
-		in, out := o.Input.(operation), o.Output.(answer)
+		in, out := o.Input.(operation), o.Output.(reply)
 		alone := busy < o.Call && (i+1 == len(ops) || o.Return < ops[i+1].Call)
 		busy = max(busy, o.Return)
-		if alone && !in.write && out.outcome == Accepted && i-begin >= longest {
+		if alone && !in.write && out.outcome == Accepted && i-begin >= windowSize {
 			w.ops = ops[begin : i+1]
 			all = append(all, w)
 			w, begin = window{first: register{in.fence, out.value}}, i+1
@@ -95,8 +97,9 @@ func windows(ops []porcupine.Operation) []window {
 	return append(all, w)
 }
 
-// settle sorts operations by their calls, and ends those of unknown outcome with the first that has been accepted with a
-// higher fence: whatever is done later is refused, which is the same as if it is done just before that end.
+// settle sorts operations by call time, and ends each one in doubt with the first
+// accepted operation that has a higher fence. After that it would be refused, which is
+// equivalent to taking effect just before.
 func settle(ops []porcupine.Operation) {
 	slices.SortFunc(ops, func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) })
 	for i := range ops {
@@ -105,7 +108,7 @@ func settle(ops []porcupine.Operation) {
 			continue
 		}
 		for _, later := range ops[i+1:] {
-			if later.Output.(answer).outcome == Accepted && later.Input.(operation).fence > o.Input.(operation).fence {
+			if later.Output.(reply).outcome == Accepted && later.Input.(operation).fence > o.Input.(operation).fence {
 				o.Return = later.Return
 				break
 			}
@@ -113,8 +116,8 @@ func settle(ops []porcupine.Operation) {
 	}
 }
 
-// checkRegisters looks for an order of all operations on each register in which they make sense, and whether a counter
-// that is raised by reading and writing under the lock has become what was written.
+// checkRegisters checks that each register is linearizable, and that its counter, which
+// holders increment by a read and a write, lost no increment.
 func checkRegisters(events []Event, r *Report) {
 	type id struct{ worker, op int }
 	ops := map[string][]porcupine.Operation{}
@@ -126,7 +129,8 @@ func checkRegisters(events []Event, r *Report) {
 		}
 	}
 	for _, e := range events {
-		if e.Kind != Write && e.Kind != Read || e.Outcome == Begun && settled[id{e.Worker, e.Op}] {
+		isOperation := e.Kind == Write || e.Kind == Read
+		if !isOperation || (e.Outcome == Begun && settled[id{e.Worker, e.Op}]) {
 			continue
 		}
 		if counts[e.Name] == nil {
@@ -135,10 +139,10 @@ func checkRegisters(events []Event, r *Report) {
 		o := porcupine.Operation{
 			ClientId: e.Worker, Call: int64(e.Called), Return: int64(e.At),
 			Input:  operation{write: e.Kind == Write, fence: e.Fence, value: e.Value},
-			Output: answer{outcome: e.Outcome, value: e.Value},
+			Output: reply{outcome: e.Outcome, value: e.Value},
 		}
 		if e.Outcome == Unknown || e.Outcome == Begun {
-			o.Output, o.Return = answer{outcome: Unknown}, math.MaxInt64
+			o.Output, o.Return = reply{outcome: Unknown}, math.MaxInt64
 		}
 		ops[e.Name] = append(ops[e.Name], o)
 		counts[e.Name].add(e, r)
@@ -147,18 +151,19 @@ func checkRegisters(events []Event, r *Report) {
 		for _, w := range windows(ops) {
 			switch porcupine.CheckOperationsTimeout(model(w.first), w.ops, time.Minute) {
 			case porcupine.Illegal:
-				r.violated("%s: no order of %d operations makes sense", name, len(w.ops))
+				r.violated("%s: %d operations are not linearizable", name, len(w.ops))
 			case porcupine.Unknown:
-				r.violated("%s: a minute was too short to look for an order of %d operations: nothing is proven", name, len(w.ops))
+				r.violated("%s: inconclusive: checking %d operations took over a minute", name, len(w.ops))
 			}
 		}
 		if c := counts[name]; c.highest < c.accepted || c.highest > c.accepted+c.unknown {
-			r.violated("%s: the counter is at %d after %d increments and %d of unknown outcome", name, c.highest, c.accepted, c.unknown)
+			r.violated("%s: the counter is at %d after %d increments and %d in doubt",
+				name, c.highest, c.accepted, c.unknown)
 		}
 	}
 }
 
-// tally counts what was done to a counter.
+// tally counts the increments of a counter.
 type tally struct{ accepted, unknown, highest int64 }
 
 func (t *tally) add(e Event, r *Report) {

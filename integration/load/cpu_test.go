@@ -20,8 +20,8 @@ import (
 
 const busyAddr = "LOCK_TEST_BUSY_ADDR"
 
-// TestBusyProcess is the main of a child with one core and more work than that can do. It holds locks, beside a plain loop
-// that renews a key with one script, and tells which were kept.
+// TestBusyProcess is the entry point of a child process that overloads one core. It holds
+// locks next to a plain renewal loop, and prints which survived.
 func TestBusyProcess(t *testing.T) {
 	addr := os.Getenv(busyAddr)
 	if addr == "" {
@@ -55,7 +55,7 @@ func TestBusyProcess(t *testing.T) {
 	os.Exit(0)
 }
 
-// compute never ends, and allocates.
+// compute spins and allocates forever.
 func compute() {
 	var block []byte
 	for x := 0; ; x++ {
@@ -74,14 +74,16 @@ func TestRenewUnderCPUStarvation(t *testing.T) {
 	child.Env = append(os.Environ(), busyAddr+"="+server.Addr())
 	out, err := child.Output()
 	require.NoError(t, err)
-	if kept := strings.TrimSpace(string(out)); !strings.HasPrefix(kept, "false") { // else there was not enough CPU for anybody
+	// If the plain loop lost its key too, there was not enough CPU for anyone.
+	if kept := strings.TrimSpace(string(out)); !strings.HasPrefix(kept, "false") {
 		require.Equal(t, "true true true", kept, "the plain loop's key, and the locks on both kinds of client")
 	}
 }
 
 const shortAddr = "LOCK_TEST_SHORT_OF_CPU_ADDR"
 
-// TestShortOfCPUProcess is the main of a child with one core, which runs the conformance suite beside goroutines that compute.
+// TestShortOfCPUProcess is the entry point of a child process that runs the conformance
+// suite on one core, next to CPU-bound goroutines.
 func TestShortOfCPUProcess(t *testing.T) {
 	addr := os.Getenv(shortAddr)
 	if addr == "" {
@@ -96,7 +98,7 @@ func TestShortOfCPUProcess(t *testing.T) {
 			}
 		}()
 	}
-	t.Run("both clients", func(t *testing.T) { // returns when all of the suite is over
+	t.Run("both clients", func(t *testing.T) { // waits for the parallel subtests
 		for _, inline := range []bool{false, true} {
 			t.Run(fmt.Sprintf("ContextTimeoutEnabled=%v", inline), func(t *testing.T) {
 				t.Parallel()

@@ -21,29 +21,29 @@ import (
 )
 
 const (
-	takers   = 32
-	segments = 10
-	growth   = 20 << 20 // bytes of heap that noise may be
+	acquirers = 32
+	segments  = 10
+	growth    = 20 << 20 // bytes of heap growth tolerated as noise
 )
 
-// failures are the ways in which one cycle in ten goes wrong. What the proxy does, it does to the first such command for
-// a name: what is tried again gets through.
+// failures are the ways in which every tenth cycle fails. The proxy affects only the
+// first matching command for a name, so retries succeed.
 var failures = []failure{
-	{"grant unheard", "SET", redistest.DropReply(), 0},
+	{"grant dropped", "SET", redistest.DropReply(), 0},
 	{"grant swallowed", "SET", redistest.SwallowReply(), 50 * time.Millisecond},
 	{"cut off", "SET", redistest.Refuse(), 0},
 	{"late", "SET", redistest.DelayRequest(30 * time.Millisecond), 5 * time.Millisecond},
 	{"loading", "SET", redistest.ReplyError("LOADING Redis is loading the dataset in memory"), 0},
-	{"release unheard", "EVALSHA", redistest.DropReply(), 0},
+	{"release dropped", "EVALSHA", redistest.DropReply(), 0},
 	{"release swallowed", "EVALSHA", redistest.SwallowReply(), 50 * time.Millisecond},
 	{kind: held}, {kind: wrongType}, {kind: refused}, {kind: cancelled},
 }
 
 type failure struct {
 	kind   string
-	verb   string // of the command that goes wrong; none: it is not about one
+	verb   string // the command that fails, if any
 	action redistest.Action
-	limit  time.Duration // of the caller's patience; none: as long as it takes
+	limit  time.Duration // the caller's timeout, if any
 }
 
 const (
@@ -54,7 +54,7 @@ const (
 	cancelled = "cancelled"
 )
 
-// matches the first command of the kind for each name.
+// matches selects the first command of the failure's kind for each name.
 func (f failure) matches() redistest.Match {
 	hit := map[string]bool{}
 	return func(args []string) bool {
@@ -62,7 +62,10 @@ func (f failure) matches() redistest.Match {
 		if f.verb == "EVALSHA" {
 			at = 3
 		}
-		if !strings.EqualFold(args[0], f.verb) || len(args) <= at || !strings.HasPrefix(args[at], "lock:"+f.kind) || hit[args[at]] {
+		if !strings.EqualFold(args[0], f.verb) || len(args) <= at {
+			return false
+		}
+		if !strings.HasPrefix(args[at], "lock:"+f.kind) || hit[args[at]] {
 			return false
 		}
 		hit[args[at]] = true
@@ -70,29 +73,29 @@ func (f failure) matches() redistest.Match {
 	}
 }
 
-// leaking takes and releases locks over a network that is another one in each segment: a proxy keeps all that it has
-// seen, which would look like a leak.
-type leaking struct {
+// leakRun acquires and releases locks through a new proxy in each segment, because a
+// proxy retains every command, which would look like a leak.
+type leakRun struct {
 	locker   *lock.Locker
 	cycles   int
-	next     int // of cycles
+	next     int // the number of the next cycle
 	proxy    atomic.Pointer[redistest.Proxy]
-	refusing sync.Mutex // only one refuses all at a time
+	refusing sync.Mutex // serializes RefuseAll
 
 	mu       sync.Mutex
 	outcomes map[string]int
 }
 
-func TestManyCyclesWithFailuresLeaveNothing(t *testing.T) {
+func TestManyCyclesWithFailures(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	admin := server.Client(t)
 	require.NoError(t, admin.Set(t.Context(), "lock:"+held, "another's", 0).Err())
 	require.NoError(t, admin.RPush(t.Context(), "lock:"+wrongType, "a list").Err())
 	before := runtime.NumGoroutine()
 
-	run := &leaking{cycles: size(10_000, 1_000_000), outcomes: map[string]int{}}
+	run := &leakRun{cycles: size(10_000, 1_000_000), outcomes: map[string]int{}}
 	rdb := redis.NewClient(&redis.Options{
-		Addr: server.Addr(), ContextTimeoutEnabled: true, PoolSize: 2 * takers,
+		Addr: server.Addr(), ContextTimeoutEnabled: true, PoolSize: 2 * acquirers,
 		Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			return run.proxy.Load().Dial(ctx, network, addr)
 		},
@@ -100,14 +103,14 @@ func TestManyCyclesWithFailuresLeaveNothing(t *testing.T) {
 	defer rdb.Close()
 	run.locker = lock.New(rdb, lock.WithTTL(5*time.Second))
 
-	calm := redistest.ProxyTo(t, server.Addr()) // between segments, and for what is to be cleaned up in the end
+	calm := redistest.ProxyTo(t, server.Addr()) // used between segments and for the final cleanup
 	began := time.Now()
 	var heaps []int
 	for i := range segments {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			p := redistest.ProxyTo(t, server.Addr())
 			run.proxy.Store(p)
-			calm.Cut() // what still comes this way would not fail, and be kept
+			calm.Cut() // its connections would bypass the faults, and retain commands
 			run.segment(t, p)
 		})
 		run.proxy.Store(calm)
@@ -120,7 +123,7 @@ func TestManyCyclesWithFailuresLeaveNothing(t *testing.T) {
 	heaps = append(heaps, heap())
 	t.Logf("%s: %d cycles by %d goroutines in %v (%.0f/s): "+
 		"heap %.1f MB after 10 %%, since then %.1f to %.1f MB, %.1f MB in the end; %v",
-		about(t, admin), run.cycles, takers, took.Round(time.Second),
+		about(t, admin), run.cycles, acquirers, took.Round(time.Second),
 		float64(run.cycles)/took.Seconds(), mega(heaps[0]), mega(slices.Min(heaps)), mega(slices.Max(heaps)),
 		mega(heaps[len(heaps)-1]), run.outcomes)
 	require.Less(t, slices.Max(heaps)-heaps[0], growth)
@@ -132,7 +135,10 @@ func TestManyCyclesWithFailuresLeaveNothing(t *testing.T) {
 
 	require.ElementsMatch(t, []string{"lock:" + held, "lock:" + wrongType}, lockKeys(t, admin))
 	require.Equal(t, "another's", admin.Get(t.Context(), "lock:"+held).Val())
-	for _, impossible := range []string{"fine: not acquired", "held: acquired", "wrong type: acquired", lock.ErrLost.Error()} {
+	impossibleOutcomes := []string{
+		"fine: not acquired", "held: acquired", "wrong type: acquired", lock.ErrLost.Error(),
+	}
+	for _, impossible := range impossibleOutcomes {
 		for outcome := range run.outcomes {
 			require.NotContains(t, outcome, impossible)
 		}
@@ -141,9 +147,9 @@ func TestManyCyclesWithFailuresLeaveNothing(t *testing.T) {
 
 func mega(bytes int) float64 { return float64(bytes) / (1 << 20) }
 
-// segment makes a part of the cycles, through a proxy of its own.
-func (run *leaking) segment(t *testing.T, p *redistest.Proxy) {
-	warm, err := run.locker.Acquire(t.Context(), "warm") // the server knows the scripts, so none is sent twice
+// segment runs one segment's cycles through p.
+func (run *leakRun) segment(t *testing.T, p *redistest.Proxy) {
+	warm, err := run.locker.Acquire(t.Context(), "warm") // loads the scripts, so none is sent twice
 	require.NoError(t, err)
 	require.NoError(t, warm.Release(t.Context()))
 	for _, f := range failures {
@@ -153,7 +159,7 @@ func (run *leaking) segment(t *testing.T, p *redistest.Proxy) {
 	}
 	var next atomic.Int64
 	var wg sync.WaitGroup
-	for range takers {
+	for range acquirers {
 		wg.Go(func() {
 			for i := int(next.Add(1)); i <= run.cycles/segments; i = int(next.Add(1)) {
 				run.cycle(t.Context(), p, run.next+i)
@@ -164,13 +170,13 @@ func (run *leaking) segment(t *testing.T, p *redistest.Proxy) {
 	run.next += run.cycles / segments
 	for _, f := range failures {
 		if f.verb != "" && run.count(f.kind) == 0 {
-			t.Error(f.kind, "has not happened")
+			t.Error(f.kind, "never occurred")
 		}
 	}
 }
 
-// cycle takes one lock and releases it, the tenth time with a failure.
-func (run *leaking) cycle(ctx context.Context, p *redistest.Proxy, i int) {
+// cycle acquires and releases one lock. Every tenth cycle meets a failure.
+func (run *leakRun) cycle(ctx context.Context, p *redistest.Proxy, i int) {
 	f := failure{kind: fine}
 	if i%10 == 0 {
 		f = failures[i/10%len(failures)]
@@ -193,7 +199,7 @@ func (run *leaking) cycle(ctx context.Context, p *redistest.Proxy, i int) {
 		go cancel()
 	case refused:
 		acquire = l.TryAcquire
-		if i/10/len(failures)%20 == 0 { // it cuts off everybody, so it is not done each time
+		if i/10/len(failures)%20 == 0 { // only occasionally, because it cuts off every goroutine
 			run.refusing.Lock()
 			defer run.refusing.Unlock()
 			p.RefuseAll()
@@ -208,9 +214,11 @@ func (run *leaking) cycle(ctx context.Context, p *redistest.Proxy, i int) {
 	run.add(f.kind, "acquired", lk.Release(ctx))
 }
 
-// add counts what became of a cycle.
-func (run *leaking) add(kind, outcome string, err error) {
-	for _, known := range []error{lock.ErrHeld, lock.ErrLost, lock.ErrUnknown, context.Canceled, context.DeadlineExceeded} {
+// add counts a cycle's outcome.
+func (run *leakRun) add(kind, outcome string, err error) {
+	for _, known := range []error{
+		lock.ErrHeld, lock.ErrLost, lock.ErrUnknown, context.Canceled, context.DeadlineExceeded,
+	} {
 		if errors.Is(err, known) {
 			outcome += ", " + known.Error()
 		}
@@ -224,7 +232,7 @@ func (run *leaking) add(kind, outcome string, err error) {
 }
 
 // count returns how many cycles of a kind there were.
-func (run *leaking) count(kind string) int {
+func (run *leakRun) count(kind string) int {
 	run.mu.Lock()
 	defer run.mu.Unlock()
 	n := 0

@@ -1,6 +1,6 @@
-// Package load_test holds many locks, lets many wait and takes very many one after the other, on a real server and
-// through its failures. By default it is small enough for each run of the tests; -full makes it as large as the figures
-// in the documents say.
+// Package load_test tests many held locks, many waiters and many cycles against a real
+// server with faults. The default sizes suit every test run; -full selects the documented
+// ones.
 package load_test
 
 import (
@@ -24,12 +24,12 @@ import (
 var full = flag.Bool("full", false, "run at the documented size: minutes per test, nearly two hours for the leak test")
 
 func TestMain(m *testing.M) {
-	redis.SetLogger(&logging.VoidLogger{}) // it tells of each connection that is refused on purpose
+	redis.SetLogger(&logging.VoidLogger{}) // go-redis logs every refused connection
 	flag.Parse()
 	os.Exit(redistest.Main(m))
 }
 
-// size returns what -full asks for.
+// size returns large under -full, and small otherwise.
 func size[T any](small, large T) T {
 	if *full {
 		return large
@@ -37,14 +37,14 @@ func size[T any](small, large T) T {
 	return small
 }
 
-// within returns a context for what must end, and takes as long as the machine is slow.
+// within returns a context with a timeout, which outlives the test's own context.
 func within(t *testing.T, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), d)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// eventually waits for what no event tells of.
+// eventually polls for a condition that no event signals.
 func eventually(t *testing.T, what string, is func() bool) {
 	t.Helper()
 	for ctx := within(t, 30*time.Second); !is(); time.Sleep(5 * time.Millisecond) {
@@ -55,12 +55,12 @@ func eventually(t *testing.T, what string, is func() bool) {
 func heap() int {
 	var m runtime.MemStats
 	runtime.GC()
-	runtime.GC() // what a sync.Pool keeps goes with the second
+	runtime.GC() // the second cycle empties sync.Pools
 	runtime.ReadMemStats(&m)
 	return int(m.HeapAlloc)
 }
 
-// clientCPU is the processor time of this process.
+// clientCPU returns the CPU time of this process.
 func clientCPU() time.Duration {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
@@ -69,7 +69,8 @@ func clientCPU() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// info returns the figure after a name, such as "used_cpu_sys:", in the server's INFO; zero if it is not there.
+// info returns the number after a name such as "used_cpu_sys:" in INFO, or zero if the
+// name is absent.
 func info(ctx context.Context, rdb *redis.Client, section, name string) (float64, error) {
 	text, err := rdb.Info(ctx, section).Result()
 	if err != nil {
@@ -95,7 +96,7 @@ func serverCPU(t *testing.T, rdb *redis.Client) time.Duration {
 	return time.Duration(seconds * float64(time.Second))
 }
 
-// about is what a figure has to be read with.
+// about describes the date, server and machine, to go with logged figures.
 func about(t *testing.T, rdb *redis.Client) string {
 	t.Helper()
 	text, err := rdb.Info(t.Context(), "server").Result()
@@ -105,7 +106,7 @@ func about(t *testing.T, rdb *redis.Client) string {
 	return time.Now().Format("2006-01-02") + ", Redis " + version[1] + ", " + strconv.Itoa(runtime.NumCPU()) + " cores"
 }
 
-// lockKeys returns the keys of locks that are there.
+// lockKeys returns the existing lock keys.
 func lockKeys(t *testing.T, rdb *redis.Client) []string {
 	t.Helper()
 	var left []string
@@ -120,5 +121,5 @@ func lockKeys(t *testing.T, rdb *redis.Client) []string {
 	return left
 }
 
-// obedient makes a client obey deadlines by itself.
-func obedient(o *redis.Options) { o.ContextTimeoutEnabled = true }
+// contextTimeout makes a client honor context deadlines.
+func contextTimeout(o *redis.Options) { o.ContextTimeoutEnabled = true }

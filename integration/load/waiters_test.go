@@ -22,31 +22,31 @@ const (
 	sample    = 100 * time.Millisecond
 )
 
-// waiting is a crowd that wants a few names.
+// waiting tracks many waiters that compete for a few names.
 type waiting struct {
-	names []atomic.Int32 // how many are inside
-	some  chan struct{}  // closed when a tenth has been served
+	names       []atomic.Int32 // current holders of each name
+	tenthServed chan struct{}  // closed when a tenth has been served
 
-	served, told, lost, other, overlaps atomic.Int64
+	served, gaveUp, lost, other, overlaps atomic.Int64
 }
 
-// TestEachOfManyWaitersIsServedOrToldThroughARestart: a tenth of the waiters gives up while the server is down. All
-// others want to be served, however long it takes.
-func TestEachOfManyWaitersIsServedOrToldThroughARestart(t *testing.T) {
+// A tenth of the waiters give up while the server is down. All others must be served,
+// however long it takes.
+func TestManyWaitersThroughRestart(t *testing.T) {
 	n, names := size(1_000, 10_000), size(20, 100)
 	server := redistest.Start(t, redistest.Redis7, "--appendonly", "yes", "--appendfsync", "always")
 	admin := server.Client(t)
 	before := runtime.NumGoroutine()
 
-	w := &waiting{names: make([]atomic.Int32, names), some: make(chan struct{})}
+	w := &waiting{names: make([]atomic.Int32, names), tenthServed: make(chan struct{})}
 	lockers, clients := make([]*lock.Locker, processes), make([]*redis.Client, processes)
 	for i := range lockers {
-		clients[i] = server.Client(t, obedient)
+		clients[i] = server.Client(t, contextTimeout)
 		lockers[i] = lock.New(clients[i], lock.WithTTL(3*time.Second))
 	}
 	m := measure(server.Client(t, func(o *redis.Options) { o.MaxRetries = -1 }))
-	impatient, give := context.WithCancel(t.Context())
-	defer give()
+	impatient, giveUp := context.WithCancel(t.Context())
+	defer giveUp()
 	began := time.Now()
 	var all sync.WaitGroup
 	for i := range n {
@@ -56,12 +56,12 @@ func TestEachOfManyWaitersIsServedOrToldThroughARestart(t *testing.T) {
 		}
 		all.Go(func() { w.visit(ctx, lockers[i%processes], i/processes%names, n) })
 	}
-	<-w.some
+	<-w.tenthServed
 	down := time.Now()
 	server.Kill()
 	servedBefore := w.served.Load()
-	give()
-	time.Sleep(500 * time.Millisecond) // the length of the fault, not a wait for anything
+	giveUp()
+	time.Sleep(500 * time.Millisecond) // the length of the fault
 	server.Restart(t)
 	up := time.Now()
 	all.Wait()
@@ -70,16 +70,20 @@ func TestEachOfManyWaitersIsServedOrToldThroughARestart(t *testing.T) {
 		require.NoError(t, l.Wait(within(t, time.Minute)))
 	}
 	commands, peak, calls := m.stop()
-	t.Logf("%s: %d waiters of %d processes on %d names, server down after %v for %v, all done after %v: %d served (%d before), %d gave up, "+
-		"%d of the served lost the lock, %d other errors; server: %d commands, those in scripts too (%.1f a section), at most %d in %v; since the restart %d calls of scripts",
-		about(t, admin), n, processes, names, down.Sub(began).Round(time.Millisecond), up.Sub(down).Round(time.Millisecond), took.Round(time.Millisecond),
-		w.served.Load(), servedBefore, w.told.Load(), w.lost.Load(), w.other.Load(), commands, float64(commands)/float64(w.served.Load()), peak, sample, calls)
-	require.EqualValues(t, n, w.served.Load()+w.told.Load())
+	t.Logf("%s: %d waiters in %d processes on %d names", about(t, admin), n, processes, names)
+	t.Logf("server down after %v for %v; all done after %v",
+		down.Sub(began).Round(time.Millisecond), up.Sub(down).Round(time.Millisecond), took.Round(time.Millisecond))
+	t.Logf("%d served (%d before the fault), %d gave up, %d of the served lost the lock, %d other errors",
+		w.served.Load(), servedBefore, w.gaveUp.Load(), w.lost.Load(), w.other.Load())
+	t.Logf("%d commands including those in scripts (%.1f per cycle), at most %d in %v; %d scripts since the restart",
+		commands, float64(commands)/float64(w.served.Load()), peak, sample, calls)
+	require.EqualValues(t, n, w.served.Load()+w.gaveUp.Load())
 	require.Zero(t, w.other.Load())
 	require.Zero(t, w.overlaps.Load())
-	// No storm: of those who want a name only one of each process asks. When the server is back each of them tries, subscribes
-	// and tries again, some commands of a script each time; and a release, which is four commands, wakes no more than one
-	// of each process. Everybody else is served without a command.
+	// There must be no thundering herd: only each process's queue head contends in Redis.
+	// After the restart, each head tries, subscribes and tries again, at a few commands
+	// per script. A release takes four commands and wakes at most one goroutine per
+	// process. All other waiters are served by handoff.
 	heads := processes * names
 	require.Less(t, peak, 20*heads)
 	require.Less(t, commands, 10*n)
@@ -90,7 +94,7 @@ func TestEachOfManyWaitersIsServedOrToldThroughARestart(t *testing.T) {
 	eventually(t, "goroutines", func() bool { return runtime.NumGoroutine() <= before+2 }) // admin's connection
 }
 
-// visit waits for a name, and stays under the lock for a moment.
+// visit waits for a lock and holds it briefly.
 func (w *waiting) visit(ctx context.Context, l *lock.Locker, name, n int) {
 	ran := false
 	err := l.Do(ctx, fmt.Sprintf("waiters:%d", name), func(ctx context.Context) error {
@@ -104,7 +108,7 @@ func (w *waiting) visit(ctx context.Context, l *lock.Locker, name, n int) {
 		}
 		w.names[name].Add(-1)
 		if w.served.Add(1) == int64(n/10) {
-			close(w.some)
+			close(w.tenthServed)
 		}
 		return nil
 	})
@@ -113,13 +117,13 @@ func (w *waiting) visit(ctx context.Context, l *lock.Locker, name, n int) {
 		w.lost.Add(1)
 	case ran && err == nil:
 	case !ran && errors.Is(err, context.Canceled):
-		w.told.Add(1)
+		w.gaveUp.Add(1)
 	default:
 		w.other.Add(1)
 	}
 }
 
-// meter samples how many commands a server runs. Its own are few.
+// meter samples the server's command count. Its own commands are negligible.
 type meter struct {
 	rdb   *redis.Client
 	quit  chan struct{}
@@ -139,32 +143,32 @@ func (m *meter) run() {
 	tick := time.NewTicker(sample)
 	defer tick.Stop()
 	for {
-		m.look()
+		m.poll()
 		select {
 		case <-tick.C:
 		case <-m.quit:
-			m.look()
+			m.poll()
 			return
 		}
 	}
 }
 
-func (m *meter) look() {
+func (m *meter) poll() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	now, err := info(ctx, m.rdb, "stats", "total_commands_processed:")
 	if err != nil {
-		return // it is down
+		return // the server is down
 	}
 	if now < m.last {
-		m.last = 0 // it has been restarted, and counts from there
+		m.last = 0 // a restart reset the counter
 	}
 	m.total, m.peak, m.last = m.total+now-m.last, max(m.peak, now-m.last), now
 	m.calls, _ = info(ctx, m.rdb, "commandstats", "cmdstat_evalsha:calls=")
 }
 
-// stop returns how many commands there were, the most between two samples, and how many calls of scripts since the
-// server's last start.
+// stop returns the total number of commands, the most in one sample, and the number of
+// script calls since the server last started.
 func (m *meter) stop() (total, peak, calls int) {
 	close(m.quit)
 	<-m.ended

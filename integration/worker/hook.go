@@ -12,10 +12,10 @@ import (
 	"github.com/lock/lock/integration/history"
 )
 
-// hook is what a team's hook does around the sending of commands.
+// hook is an application's go-redis hook, which wraps the sending of commands.
 type hook func(ctx context.Context, cmds []redis.Cmder, send func(context.Context) error) error
 
-// hooks are the ones that a worker can have, by the name in Config.Hook.
+// hooks maps the values of Config.Hook to hooks.
 var hooks = map[string]hook{
 	"meddles":   meddle,
 	"traces":    trace,
@@ -37,7 +37,8 @@ func (h hook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessP
 	}
 }
 
-// trace gives each command a context of its own, which ends with it, and prints the arguments.
+// trace runs each command under a short-lived context and formats its arguments, like a
+// tracing hook.
 func trace(ctx context.Context, cmds []redis.Cmder, send func(context.Context) error) error {
 	for _, cmd := range cmds {
 		_ = fmt.Sprint(cmd.Args()...)
@@ -47,27 +48,28 @@ func trace(ctx context.Context, cmds []redis.Cmder, send func(context.Context) e
 	return send(ctx)
 }
 
-// meddle does what hooks should not: now and then it waits, or panics before or after the commands are sent. It spares the
-// commands by which go-redis sets a connection up: a panic there leaves a mutex of the client locked, and it never connects again.
+// meddle misbehaves at random: it sleeps, or panics before or after sending. It skips
+// go-redis's handshake commands, because a panic there leaves a client mutex locked and
+// the client never connects again.
 func meddle(ctx context.Context, cmds []redis.Cmder, send func(context.Context) error) error {
 	if name := cmds[0].Name(); name == "hello" || name == "client" {
 		return send(ctx)
 	}
-	dice := rand.IntN(100)
+	roll := rand.IntN(100)
 	switch {
-	case dice < 2:
+	case roll < 2:
 		panic("hook, before")
-	case dice < 10:
+	case roll < 10:
 		time.Sleep(rand.N(5 * time.Millisecond))
 	}
 	err := trace(ctx, cmds, send)
-	if dice >= 98 {
+	if roll >= 98 {
 		panic("hook, after")
 	}
 	return err
 }
 
-// suffix writes a tenant's name behind each key, in place.
+// suffix appends a tenant name to each key, in place.
 func suffix(ctx context.Context, cmds []redis.Cmder, send func(context.Context) error) error {
 	for _, cmd := range cmds {
 		args := cmd.Args()
@@ -83,7 +85,8 @@ func suffix(ctx context.Context, cmds []redis.Cmder, send func(context.Context) 
 	return send(ctx)
 }
 
-// textify puts the text of each argument in its place, as a hook does that encrypts or normalises.
+// textify replaces each argument with its text, as an encrypting or normalizing hook
+// does.
 func textify(ctx context.Context, cmds []redis.Cmder, send func(context.Context) error) error {
 	for _, cmd := range cmds {
 		args := cmd.Args()
@@ -108,8 +111,8 @@ func (b breaker) Allow() error {
 
 func (breaker) ReportResult(error) {}
 
-// sparing makes an error of a hook's panic, as a server does that recovers in each request.
-func sparing(f func() error) (err error) {
+// catchPanic converts a hook's panic to an error, like a server's recovery middleware.
+func catchPanic(f func() error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
 			err = fmt.Errorf("panic: %v", v)
@@ -118,7 +121,7 @@ func sparing(f func() error) (err error) {
 	return f()
 }
 
-// compute uses all the CPU that it gets.
+// compute spins forever.
 func compute() {
 	for x := 0; ; x++ {
 		_ = x * x

@@ -14,28 +14,29 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
-// register is a protected resource: a number for each name, that refuses fences lower than the highest it has seen. Both
-// methods return what history calls the outcome.
+// register is a protected resource. It stores a number per name, and refuses fences below
+// the highest that it has seen. Both methods return a history outcome.
 type register interface {
 	claim(ctx context.Context, name string, f lock.Fence) (value int64, outcome string)
 	write(ctx context.Context, name string, f lock.Fence, value int64) (outcome string)
 }
 
-// openRegister opens the registers at a Redis or, if it is a path, in an SQLite database.
+// openRegister opens the registers in Redis or, if resource is a path, in SQLite.
 func openRegister(resource string) (register, func()) {
 	if !strings.HasPrefix(resource, "/") {
 		rdb := redis.NewClient(&redis.Options{Addr: resource})
 		return inRedis{rdb}, func() { _ = rdb.Close() }
 	}
-	// Without fsync a commit survives the end of a process, and no machine ends here.
-	db, err := sql.Open("sqlite", "file:"+resource+"?_pragma=busy_timeout(10000)&_pragma=synchronous(OFF)&_txlock=immediate")
+	// A commit survives a process crash without fsync, and no test crashes the machine.
+	const options = "?_pragma=busy_timeout(10000)&_pragma=synchronous(OFF)&_txlock=immediate"
+	db, err := sql.Open("sqlite", "file:"+resource+options)
 	if err != nil {
 		panic(err)
 	}
 	return inSQL{db}, func() { _ = db.Close() }
 }
 
-// CreateRegisters makes the database, before there are workers that use it.
+// CreateRegisters creates the SQLite database. Call it before starting workers.
 func CreateRegisters(file string) error {
 	db, err := sql.Open("sqlite", "file:"+file+"?_pragma=journal_mode(WAL)")
 	if err != nil {
@@ -48,7 +49,8 @@ func CreateRegisters(file string) error {
 
 type inRedis struct{ rdb *redis.Client }
 
-// claimScript reads a register for a fence, which it remembers: lower ones are refused from then on, also in writing.
+// claimScript reads a register and stores the fence, so that later claims and writes with
+// lower fences are refused.
 var claimScript = redis.NewScript(`
 local seen = tonumber(redis.call('GET', KEYS[2]) or '0')
 if tonumber(ARGV[1]) < seen then
@@ -85,8 +87,10 @@ func (r inRedis) write(ctx context.Context, name string, f lock.Fence, value int
 type inSQL struct{ db *sql.DB }
 
 func (r inSQL) claim(ctx context.Context, name string, f lock.Fence) (value int64, outcome string) {
-	err := r.db.QueryRowContext(ctx, `INSERT INTO register VALUES (?, 0, ?)
-		ON CONFLICT (name) DO UPDATE SET fence = excluded.fence WHERE register.fence <= excluded.fence RETURNING value`, name, int64(f)).Scan(&value)
+	const query = `INSERT INTO register VALUES (?, 0, ?)
+		ON CONFLICT (name) DO UPDATE SET fence = excluded.fence WHERE register.fence <= excluded.fence
+		RETURNING value`
+	err := r.db.QueryRowContext(ctx, query, name, int64(f)).Scan(&value)
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
 		return 0, history.Stale
@@ -98,7 +102,8 @@ func (r inSQL) claim(ctx context.Context, name string, f lock.Fence) (value int6
 }
 
 func (r inSQL) write(ctx context.Context, name string, f lock.Fence, value int64) string {
-	result, err := r.db.ExecContext(ctx, `UPDATE register SET value = ?, fence = ? WHERE name = ? AND fence <= ?`, value, int64(f), name, int64(f))
+	const query = `UPDATE register SET value = ?, fence = ? WHERE name = ? AND fence <= ?`
+	result, err := r.db.ExecContext(ctx, query, value, int64(f), name, int64(f))
 	if err != nil {
 		return history.Unknown
 	}

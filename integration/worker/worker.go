@@ -1,4 +1,5 @@
-// Package worker is a process that takes locks and records what it sees: see package history.
+// Package worker implements a process that acquires locks and records its observations
+// for package history.
 package worker
 
 import (
@@ -27,39 +28,42 @@ import (
 	"github.com/lock/lock/semaphore"
 )
 
-// Config is what a worker does.
+// Config configures a worker. Workers built from earlier releases decode it too, so its
+// JSON names must not change.
 type Config struct {
 	ID         int
-	Addr       string // where the locks are
-	Resource   string // where the registers are: a Redis, or a file for SQLite
-	Pool       int    // connections; 0: the default
+	Addr       string // of the server that holds the locks
+	Resource   string // of the registers: a Redis address or an SQLite path
+	Pool       int    // pool size; 0 for the default
 	Names      []string
-	Kept       []string      // names that two goroutines more hold for longer
-	Keep       time.Duration // how long Kept are held; 0: for up to two TTLs, at random
-	KeptTTL    time.Duration // of their leases; 0: TTL
+	Kept       []string      // names that two extra goroutines hold for longer
+	Keep       time.Duration // how long Kept are held; 0 for a random time up to two TTLs
+	KeptTTL    time.Duration // TTL of Kept; 0 for TTL
 	TTL        time.Duration
-	Clock      bool          // fences by the server's clock
-	Several    int           // two goroutines more take up to so many of Names at once; 0: none does
-	Places     int           // the locks are semaphores with so many; 0: they are locks
-	Cluster    bool          // Addr is a node of a Redis Cluster
-	Sentinel   string        // Addr lists Sentinels, with commas; this is the name of the primary
-	Handoffs   int           // see lock.WithMaxHandoffs; -1: the default
-	Goroutines int           // that take locks
-	Stay       time.Duration // the longest that one of Names is held
-	Plain      bool          // a client without ContextTimeoutEnabled
-	Hook       string        // of the client: one of hooks; empty: none
-	Breaker    bool          // a circuit breaker that opens now and then
-	DB         int           // the database that the locks are in
-	Busy       int           // goroutines that compute, on one core
+	Clock      bool   // use clock fencing
+	Several    int    // if set, two extra goroutines acquire up to this many Names at once
+	Cluster    bool   // Addr is a node of a Redis Cluster
+	Sentinel   string // the primary's name; if set, Addr is a comma-separated list of Sentinels
+	Handoffs   int    // see lock.WithMaxHandoffs; -1 for the default
+	Goroutines int    // goroutines that acquire Names
+	Plain      bool   // use a client without ContextTimeoutEnabled
+	Hook       string // a key of hooks, or empty
+	Breaker    bool   // use a circuit breaker that opens periodically
+	DB         int    // the database that holds the locks
+	Busy       int    // CPU-bound goroutines; if set, the worker runs on one core
 	Seed       uint64
+
+	Permits int           `json:"Places"` // if set, the locks are semaphores of this size
+	MaxHold time.Duration `json:"Stay"`   // the longest hold of one of Names
 }
 
-// variable holds the Config of a process that is a worker.
-const variable = "LOCK_WORKER"
+// configVariable is the environment variable that holds a worker's Config.
+const configVariable = "LOCK_WORKER"
 
-// Main runs the worker that the environment asks for, until standard input ends, and tells whether there was one.
+// Main runs the worker configured in the environment until standard input closes. It
+// reports whether one was configured.
 func Main() bool {
-	text := os.Getenv(variable)
+	text := os.Getenv(configVariable)
 	if text == "" {
 		return false
 	}
@@ -77,16 +81,16 @@ func Main() bool {
 	return true
 }
 
-// Longest is the TTL of the leases that last longest.
-func (c Config) Longest() time.Duration { return max(c.TTL, c.KeptTTL) }
+// LongestTTL returns the longest TTL that the worker uses.
+func (c Config) LongestTTL() time.Duration { return max(c.TTL, c.KeptTTL) }
 
-// Env is the environment variable that makes a process a worker.
+// Env returns the environment entry that makes a process a worker.
 func (c Config) Env() string {
 	text, err := json.Marshal(c)
 	if err != nil {
 		panic(err)
 	}
-	return variable + "=" + string(text)
+	return configVariable + "=" + string(text)
 }
 
 // worker is one process.
@@ -95,21 +99,21 @@ type worker struct {
 	rec      *history.Recorder
 	locker   *lock.Locker
 	register register
-	store    *watched
+	store    *recordingStore
 	grants   atomic.Int64
 	ops      atomic.Int64
 }
 
-// duty is what some goroutines do again and again: take one of the names, and hold it for a while.
-type duty struct {
-	locker      *lock.Locker
-	names       []string
-	ttl         time.Duration
-	least, most time.Duration // that a name is held
-	several     int           // up to so many names are taken at once; 0: one
+// workload describes a loop that acquires one of the names and holds it for a while.
+type workload struct {
+	locker           *lock.Locker
+	names            []string
+	ttl              time.Duration
+	minHold, maxHold time.Duration // bounds on the hold time
+	several          int           // the most names to acquire at once; 0 for one
 }
 
-// Run takes locks until ctx ends.
+// Run acquires and releases locks until ctx ends.
 func Run(ctx context.Context, c Config, out io.Writer) {
 	rec := history.NewRecorder(c.ID, out)
 	rdb := c.client(rec)
@@ -128,11 +132,11 @@ func Run(ctx context.Context, c Config, out io.Writer) {
 	w.register, closeRegister = openRegister(c.Resource)
 	defer closeRegister()
 	var store lock.Store
-	if c.Places > 0 {
-		w.store = watch(semaphore.NewStore(rdb, c.Places), rec)
+	if c.Permits > 0 {
+		w.store = newRecordingStore(semaphore.NewStore(rdb, c.Permits), rec)
 		store = semaphoreStore{w.store}
 	} else {
-		w.store = watch(lock.NewStore(rdb), rec)
+		w.store = newRecordingStore(lock.NewStore(rdb), rec)
 		store = w.store
 	}
 	opts := []lock.Option{lock.WithTTL(c.TTL), lock.WithFencing(), lock.WithLogger(slog.New(slog.DiscardHandler))}
@@ -143,46 +147,51 @@ func Run(ctx context.Context, c Config, out io.Writer) {
 		opts = append(opts, lock.WithMaxHandoffs(c.Handoffs))
 	}
 	w.locker = lock.NewWithStore(store, opts...)
-	watched, done := context.WithCancel(context.Background())
+	watching, done := context.WithCancel(context.Background())
 	defer done()
-	go w.watchStalls(watched)
+	go w.watchStalls(watching)
 	var wg sync.WaitGroup
-	begin := func(first, goroutines int, d duty) {
+	begin := func(first, goroutines int, d workload) {
 		for i := range goroutines {
-			rnd := rand.New(rand.NewPCG(c.Seed, uint64(first+i)))
+			rng := rand.New(rand.NewPCG(c.Seed, uint64(first+i)))
 			wg.Go(func() {
 				for ctx.Err() == nil {
-					if n := 1 + rnd.IntN(max(1, d.several)); n > 1 {
-						w.takeSeveral(ctx, rnd, d, n)
+					if n := 1 + rng.IntN(max(1, d.several)); n > 1 {
+						w.acquireSeveral(ctx, rng, d, n)
 					} else {
-						w.turn(ctx, rnd, d)
+						w.acquireOne(ctx, rng, d)
 					}
 				}
 			})
 		}
 	}
-	begin(0, c.Goroutines, duty{locker: w.locker, names: c.Names, ttl: c.TTL, most: c.Stay})
+	begin(0, c.Goroutines, workload{locker: w.locker, names: c.Names, ttl: c.TTL, maxHold: c.MaxHold})
 	if c.Several > 0 {
-		begin(c.Goroutines+2, 2, duty{locker: w.locker, names: c.Names, ttl: c.TTL, most: c.Stay, several: c.Several})
+		begin(c.Goroutines+2, 2, workload{
+			locker: w.locker, names: c.Names, ttl: c.TTL, maxHold: c.MaxHold, several: c.Several,
+		})
 	}
-	if ttl := c.Longest(); len(c.Kept) > 0 {
-		begin(c.Goroutines, 2, duty{locker: w.locker.With(lock.WithTTL(ttl)), names: c.Kept, ttl: ttl, least: c.Keep, most: cmp.Or(c.Keep, 2*ttl)})
+	if ttl := c.LongestTTL(); len(c.Kept) > 0 {
+		begin(c.Goroutines, 2, workload{
+			locker: w.locker.With(lock.WithTTL(ttl)), names: c.Kept, ttl: ttl,
+			minHold: c.Keep, maxHold: cmp.Or(c.Keep, 2*ttl),
+		})
 	}
 	wg.Wait()
-	end, cancel := context.WithTimeout(context.Background(), 2*c.Longest()+10*time.Second)
+	end, cancel := context.WithTimeout(context.Background(), 2*c.LongestTTL()+10*time.Second)
 	defer cancel()
 	if err := w.locker.Wait(end); err != nil {
-		panic(fmt.Sprintf("worker %d: something is left: %v", c.ID, err))
+		panic(fmt.Sprintf("worker %d: cleanup did not finish: %v", c.ID, err))
 	}
 }
 
-// watchStalls records when the process could not run for longer than it meant to sleep.
+// watchStalls records the times when the process was not scheduled.
 func (w *worker) watchStalls(ctx context.Context) {
-	const nap, much = 10 * time.Millisecond, 50 * time.Millisecond
+	const interval, threshold = 10 * time.Millisecond, 50 * time.Millisecond
 	for ctx.Err() == nil {
 		from := history.Now()
-		time.Sleep(nap)
-		if to := history.Now(); to-from > nap+much {
+		time.Sleep(interval)
+		if to := history.Now(); to-from > interval+threshold {
 			w.rec.Add(history.Event{Kind: history.Stalled, Called: from, At: to})
 		}
 	}
@@ -213,19 +222,19 @@ func (c *Config) client(rec *history.Recorder) redis.UniversalClient {
 	}
 }
 
-// turn takes a lock once, if it gets it in time.
-func (w *worker) turn(ctx context.Context, rnd *rand.Rand, d duty) {
-	name := d.names[rnd.IntN(len(d.names))]
-	take, waits := d.locker.Acquire, true
-	if rnd.IntN(8) == 0 {
-		take, waits = d.locker.TryAcquire, false
+// acquireOne makes one attempt to acquire a lock, and holds it on success.
+func (w *worker) acquireOne(ctx context.Context, rng *rand.Rand, d workload) {
+	name := d.names[rng.IntN(len(d.names))]
+	acquire, waits := d.locker.Acquire, true
+	if rng.IntN(8) == 0 {
+		acquire, waits = d.locker.TryAcquire, false
 	}
-	waiting, cancel := context.WithTimeout(ctx, time.Duration(rnd.Int64N(int64(4*d.ttl))))
+	waiting, cancel := context.WithTimeout(ctx, time.Duration(rng.Int64N(int64(4*d.ttl))))
 	defer cancel()
 	called := history.Now()
 	var lk *lock.Lock
-	err := sparing(func() (err error) {
-		lk, err = take(waiting, name)
+	err := catchPanic(func() (err error) {
+		lk, err = acquire(waiting, name)
 		return err
 	})
 	at := history.Now()
@@ -236,30 +245,31 @@ func (w *worker) turn(ctx context.Context, rnd *rand.Rand, d duty) {
 			}
 		} else {
 			w.rec.Add(history.Event{Kind: history.Failed, Name: name, Called: called, At: at, Outcome: err.Error()})
-			time.Sleep(time.Duration(rnd.IntN(10)) * time.Millisecond)
+			time.Sleep(time.Duration(rng.IntN(10)) * time.Millisecond)
 		}
 		return
 	}
 	w.hold(ctx, grant{
-		Lock: lk, name: w.store.ofPlace(name, int64(lk.Fence())), called: called, at: at, ttl: d.ttl, stay: d.stay(rnd), careless: rnd.IntN(4) == 0,
+		Lock: lk, name: w.store.permitName(name, int64(lk.Fence())), called: called, at: at,
+		ttl: d.ttl, holdFor: d.holdTime(rng), careless: rng.IntN(4) == 0,
 		release: func() error { return lk.Release(context.Background()) },
 	})
 }
 
-// stay returns for how long to hold a name.
-func (d *duty) stay(rnd *rand.Rand) time.Duration {
-	return d.least + time.Duration(rnd.Int64N(int64(d.most-d.least)+1))
+// holdTime returns a random hold time.
+func (d *workload) holdTime(rng *rand.Rand) time.Duration {
+	return d.minHold + time.Duration(rng.Int64N(int64(d.maxHold-d.minHold)+1))
 }
 
-// takeSeveral takes n of the names at once, if it gets them in time, and holds each for a while.
-func (w *worker) takeSeveral(ctx context.Context, rnd *rand.Rand, d duty, n int) {
+// acquireSeveral tries to acquire n names at once, and holds each for a while.
+func (w *worker) acquireSeveral(ctx context.Context, rng *rand.Rand, d workload, n int) {
 	names := slices.Clone(d.names)
-	rnd.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+	rng.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 	waiting, cancel := context.WithTimeout(ctx, 4*d.ttl)
 	defer cancel()
 	called := history.Now()
 	var all lock.Locks
-	err := sparing(func() (err error) {
+	err := catchPanic(func() (err error) {
 		all, err = d.locker.AcquireAll(waiting, names[:n])
 		return err
 	})
@@ -270,35 +280,39 @@ func (w *worker) takeSeveral(ctx context.Context, rnd *rand.Rand, d duty, n int)
 	}
 	var holding, done sync.WaitGroup
 	holding.Add(n)
-	releaseAll := sync.OnceFunc(func() { _ = sparing(func() error { return all.Release(context.Background()) }) })
-	together := rnd.IntN(2) == 0
+	releaseAll := sync.OnceFunc(func() { _ = catchPanic(func() error { return all.Release(context.Background()) }) })
+	together := rng.IntN(2) == 0
 	for _, lk := range all {
-		stay := d.stay(rnd)
+		holdFor := d.holdTime(rng)
 		done.Go(func() {
-			w.hold(ctx, grant{Lock: lk, name: lk.Name(), called: called, at: at, ttl: d.ttl, stay: stay, release: func() error {
-				if together { // when all have written that they are about to
+			release := func() error {
+				if together { // wait until every holder has recorded its Release event
 					holding.Done()
 					holding.Wait()
 					releaseAll()
 				}
 				return lk.Release(context.Background())
-			}})
+			}
+			w.hold(ctx, grant{
+				Lock: lk, name: lk.Name(), called: called, at: at, ttl: d.ttl, holdFor: holdFor, release: release,
+			})
 		})
 	}
 	done.Wait()
 }
 
-// grant is a lock that was taken, and what its holder is up to.
+// grant is an acquired lock and its holder's plan.
 type grant struct {
 	*lock.Lock
-	name       string
-	called, at time.Duration // when it was asked for, and granted
-	ttl, stay  time.Duration
-	careless   bool // the holder does not look whether it has the lock still
-	release    func() error
+	name         string
+	called, at   time.Duration // when it was requested and granted
+	ttl, holdFor time.Duration
+	careless     bool // the holder writes without checking Valid
+	release      func() error
 }
 
-// hold raises the register while it has the lock, and gives it up after a while, or when ctx ends.
+// hold increments the register under the lock, and releases the lock after the hold time
+// or when ctx ends.
 func (w *worker) hold(ctx context.Context, g grant) {
 	lk, name, ttl := g.Lock, g.name, g.ttl
 	number := int(w.grants.Add(1))
@@ -308,7 +322,7 @@ func (w *worker) hold(ctx context.Context, g grant) {
 			Deadline: history.On(deadline), Fence: int64(lk.Fence()),
 		})
 	}
-	stop := context.AfterFunc(lk.Context(), func() { // before anything is recorded, as that may have to wait
+	stop := context.AfterFunc(lk.Context(), func() { // register first, because recording may block
 		at := history.Now()
 		if errors.Is(context.Cause(lk.Context()), lock.ErrLost) {
 			event(history.Lost, lk.Deadline(), at, "")
@@ -317,24 +331,26 @@ func (w *worker) hold(ctx context.Context, g grant) {
 	defer stop()
 	by := w.store.lease(name, int64(lk.Fence()))
 	w.rec.Add(history.Event{
-		Kind: history.Acquired, Grant: number, Name: name, Called: g.called, At: g.at, TTL: ttl, Sent: by.sent, Lasts: by.lasts, Lease: by.fence,
+		Kind: history.Acquired, Grant: number, Name: name, Called: g.called, At: g.at, TTL: ttl,
+		Sent: by.sent, Lasts: by.lasts, Lease: by.fence,
 		Deadline: history.On(lk.Deadline()), Fence: int64(lk.Fence()),
 	})
 	if value, ok := w.claim(name, lk.Fence()); ok {
-		idle := time.NewTimer(g.stay)
+		idle := time.NewTimer(g.holdFor)
 		select {
 		case <-idle.C:
 		case <-lk.Context().Done():
 		case <-ctx.Done():
 		}
 		idle.Stop()
-		if g.careless || lk.Valid() { // if the holder does not look, the register has to
+		if g.careless || lk.Valid() { // without the check, only the fence protects the register
 			w.write(name, lk.Fence(), value+1)
 		}
 	}
-	event(history.Release, lk.Deadline(), history.Now(), "") // the deadline first: a renewal sent after that instant is not in it
+	// Read the deadline before the time, so that it reflects no renewal sent later.
+	event(history.Release, lk.Deadline(), history.Now(), "")
 	outcome := ""
-	if err := sparing(g.release); err != nil {
+	if err := catchPanic(g.release); err != nil {
 		outcome = err.Error()
 	}
 	event(history.Released, lk.Deadline(), history.Now(), outcome)
@@ -355,7 +371,7 @@ func (w *worker) write(name string, f lock.Fence, value int64) {
 	w.operate(e, func(*history.Event) string { return w.register.write(context.Background(), name, f, value) })
 }
 
-// operate records an operation before and after.
+// operate records an operation's start and its outcome.
 func (w *worker) operate(e history.Event, do func(e *history.Event) string) (outcome string) {
 	e.Op, e.Called = int(w.ops.Add(1)), history.Now()
 	e.At, e.Outcome = e.Called, history.Begun
@@ -366,5 +382,5 @@ func (w *worker) operate(e history.Event, do func(e *history.Event) string) (out
 	return outcome
 }
 
-// Drift is the allowance that the package documents.
+// Drift is the drift allowance that package lock documents.
 func Drift(ttl time.Duration) time.Duration { return ttl/100 + 2*time.Millisecond }

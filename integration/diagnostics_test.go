@@ -48,7 +48,7 @@ func (w *world) requireNoViolations(r *history.Report, events []history.Event) {
 		w.t.Logf("overlap on %s:\n%s", grant.Name, history.Timeline(events, grant))
 	}
 	w.t.Logf("wall clock steps: %v", w.conditions().Lossy)
-	w.t.Log("the history is in ", keep(w.t, events, w.config.Seed))
+	w.t.Log("the history is in ", saveHistory(w.t, events, w.config.Seed))
 	w.t.Fatalf("%d violations; %d of %d grants overlap, for up to %v:\n%s",
 		len(r.Violations), len(r.Overlaps), r.Grants, r.MaxOverlap,
 		strings.Join(r.Violations[:min(200, len(r.Violations))], "\n"))

@@ -13,16 +13,20 @@ import (
 	"github.com/lock/lock/integration/worker"
 )
 
-var severalTime = flag.Duration("several", 10*time.Second, "how long processes take several locks at once")
+var severalTime = flag.Duration("several", 10*time.Second, "how long to run the AcquireAll test")
 
-// Eight processes take up to five of twenty locks at once, in orders of their own. Nobody waits in a circle, and nobody for long.
-func TestProcessesThatTakeSeveralLocksWaitForNobodyInACircle(t *testing.T) {
+// Eight processes acquire up to five of twenty locks at once, in random orders. None may
+// deadlock or wait long.
+func TestAcquireAllUnderContention(t *testing.T) {
 	const processes = 8
 	var names []string
 	for i := range 20 {
 		names = append(names, fmt.Sprint("n", i))
 	}
-	w := newWorld(t, worker.Config{Names: names, Several: 5, TTL: 2 * time.Second, Handoffs: -1, Stay: 5 * time.Millisecond, Seed: 1})
+	w := newWorld(t, worker.Config{
+		Names: names, Several: 5, TTL: 2 * time.Second,
+		Handoffs: -1, MaxHold: 5 * time.Millisecond, Seed: 1,
+	})
 	for range processes {
 		w.spawn()
 	}
@@ -50,7 +54,7 @@ func TestProcessesThatTakeSeveralLocksWaitForNobodyInACircle(t *testing.T) {
 			require.Regexp(t, "context (canceled|deadline exceeded)", e.Outcome, "%v", e)
 		}
 	}
-	t.Log("longest wait ", longest, ", locks taken by each process: ", grants)
+	t.Log("longest wait ", longest, ", grants by worker: ", grants)
 	require.Less(t, longest, 5*time.Second)
 	require.Len(t, grants, processes)
 	for id, n := range grants {

@@ -19,7 +19,7 @@ import (
 	"github.com/lock/lock/locktest"
 )
 
-// freeAddr returns an address of this machine that nobody listens on.
+// freeAddr returns an unused local address.
 func freeAddr(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -28,8 +28,9 @@ func freeAddr(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// frontend starts a proxy of Debian's packages in front of a server, and returns its address. config is a format with
-// the proxy's address and the server's; args come before the path of the file.
+// frontend starts a proxy from Debian's packages in front of server, and returns its
+// address. config is a format string for the proxy's address and the server's. args
+// precede the path of the config file.
 func frontend(t *testing.T, server *redistest.Server, binary, config string, args ...string) string {
 	t.Helper()
 	path := redistest.Program(t, binary, binary)
@@ -52,7 +53,8 @@ func frontend(t *testing.T, server *redistest.Server, binary, config string, arg
 	return addr
 }
 
-// A balancer closes connections that are idle for longer than a renewal takes to come, those of waiters among them.
+// haproxy configures a load balancer that closes idle connections between renewals,
+// including those of waiters.
 const haproxy = `
 defaults
   mode tcp
@@ -64,7 +66,7 @@ listen redis
   server redis %s
 `
 
-func TestConformanceBehindABalancerThatClosesIdleConnections(t *testing.T) {
+func TestConformanceBehindHAProxy(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	addr := frontend(t, server, "haproxy", haproxy, "-db", "-f")
 	direct := server.Client(t)
@@ -81,10 +83,12 @@ func TestConformanceBehindABalancerThatClosesIdleConnections(t *testing.T) {
 						require.NoError(t, direct.Del(context.Background(), schema.LockKey("", name)).Err())
 					},
 					Overwrite: func(t *testing.T, name string) {
-						require.NoError(t, direct.Set(context.Background(), schema.LockKey("", name), "another", time.Minute).Err())
+						key := schema.LockKey("", name)
+						require.NoError(t, direct.Set(context.Background(), key, "another", time.Minute).Err())
 					},
 					SetFence: func(t *testing.T, name string, n lock.Fence) {
-						require.NoError(t, direct.Set(context.Background(), schema.FenceKey("", name), int64(n), 0).Err())
+						key := schema.FenceKey("", name)
+						require.NoError(t, direct.Set(context.Background(), key, int64(n), 0).Err())
 					},
 				}
 			})
@@ -102,16 +106,16 @@ redis:
    - %s:1
 `
 
-// twemproxy closes a connection that begins with HELLO, and go-redis begins each with that. What matters is that nobody is
-// told that another holds the lock, or that it may have been taken.
-func TestBehindTwemproxyGoRedisItselfDoesNotWork(t *testing.T) {
+// twemproxy closes any connection that begins with HELLO, as all of go-redis's do. The
+// error must not claim that the lock is held, or that the acquire is in doubt.
+func TestTryAcquireBehindTwemproxy(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	_, statsPort, err := net.SplitHostPort(freeAddr(t))
 	require.NoError(t, err)
 	addr := frontend(t, server, "nutcracker", nutcracker, "-s", statsPort, "-c")
 	rdb := redis.NewClient(&redis.Options{Addr: addr, Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true})
 	defer rdb.Close()
-	require.Error(t, rdb.Set(t.Context(), "key", "value", 0).Err(), "if it works, the table in docs/clients.md is to be changed")
+	require.Error(t, rdb.Set(t.Context(), "key", "value", 0).Err(), "if this works, update docs/clients.md")
 	_, err = lock.New(rdb).TryAcquire(t.Context(), "n")
 	require.Error(t, err)
 	require.NotErrorIs(t, err, lock.ErrHeld)

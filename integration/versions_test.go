@@ -18,11 +18,11 @@ import (
 // One is removed when the changelog says that it may no longer run beside it.
 var older = []string{"677ee71", "aeeb604", "ffd54d9"}
 
-// programOf builds the test program of this module as it was at a commit.
-func programOf(t *testing.T, commit string) string {
+// buildAt builds this package's test binary as of a commit.
+func buildAt(t *testing.T, commit string) string {
 	t.Helper()
 	if exec.Command("git", "cat-file", "-e", commit).Run() != nil {
-		redistest.Missing(t, "the history of this checkout does not go back to "+commit+", to get it run: git fetch --unshallow")
+		redistest.Missing(t, "this checkout lacks commit "+commit+"; run: git fetch --unshallow")
 	}
 	dir := t.TempDir()
 	archive := exec.Command("sh", "-c", `git -C .. archive "$1" | tar -x -C "$2"`, "sh", commit, dir)
@@ -36,8 +36,8 @@ func programOf(t *testing.T, commit string) string {
 	return program
 }
 
-// During a deployment both versions take the same locks.
-func TestAnOlderVersionRunsBesideThisOne(t *testing.T) {
+// During a rolling deployment, both versions acquire the same locks.
+func TestAcquireWithMixedVersions(t *testing.T) {
 	for _, commit := range older {
 		t.Run(commit, func(t *testing.T) { runBeside(t, commit) })
 	}
@@ -46,8 +46,11 @@ func TestAnOlderVersionRunsBesideThisOne(t *testing.T) {
 func runBeside(t *testing.T, commit string) {
 	this, err := os.Executable()
 	require.NoError(t, err)
-	w := newWorld(t, worker.Config{Names: []string{"a", "b", "c"}, TTL: time.Second, Handoffs: -1, Goroutines: 4, Stay: 2 * time.Millisecond})
-	w.programs = []string{this, programOf(t, commit)}
+	w := newWorld(t, worker.Config{
+		Names: []string{"a", "b", "c"}, TTL: time.Second,
+		Handoffs: -1, Goroutines: 4, MaxHold: 2 * time.Millisecond,
+	})
+	w.programs = []string{this, buildAt(t, commit)}
 	for range 4 {
 		w.spawn()
 	}
@@ -56,14 +59,14 @@ func runBeside(t *testing.T, commit string) {
 	r := history.Check(events, w.conditions())
 	t.Log(r)
 	require.Empty(t, r.Violations)
-	took := map[int]int{}
+	grants := map[int]int{}
 	for _, e := range events {
 		if e.Kind == history.Acquired {
-			took[e.Worker]++
+			grants[e.Worker]++
 		}
 	}
 	for id := 1; id <= 4; id++ {
-		require.Greater(t, took[id], 100, "each gets its turn: %v", took)
+		require.Greater(t, grants[id], 100, "grants by worker: %v", grants)
 	}
 	w.requireNoKeys()
 }
