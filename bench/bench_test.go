@@ -13,7 +13,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if text := os.Getenv(childJob); text != "" { // a scenario has started this binary
+	if text := os.Getenv(childJob); text != "" { // started as a child by a scenario
 		exit(child(text))
 	}
 	if args := os.Args[1:]; len(args) == 5 && args[0] == asOneProcess {
@@ -25,19 +25,21 @@ func TestMain(m *testing.M) {
 // tiny returns the smallest configuration that exercises every measurement.
 func tiny() config {
 	return config{
-		pairs: 8, ops: 6, rounds: 3, each: 30 * time.Millisecond, hold: 200 * time.Millisecond, holdTTL: 500 * time.Millisecond,
-		goroutines: []int{2, 64}, processes: []int{2}, locks: []int{1, 200}, waiters: []int{1, 50}, names: []int{1, 50}, held: []int{1, 50}, burst: []int{200}, busy: []int{2},
-		faultTTL: 300 * time.Millisecond,
+		pairs: 8, ops: 6, rounds: 3, each: 30 * time.Millisecond,
+		hold: 200 * time.Millisecond, holdTTL: 500 * time.Millisecond, faultTTL: 300 * time.Millisecond,
+		goroutines: []int{2, 64}, processes: []int{2}, locks: []int{1, 200},
+		waiters: []int{1, 50}, names: []int{1, 50}, held: []int{1, 50},
+		burst: []int{200}, busy: []int{2},
 	}
 }
 
-func TestEachScenarioRunsThrough(t *testing.T) {
+func TestScenarios(t *testing.T) {
 	c := tiny()
 	c.url = "redis://" + redistest.Start(t, redistest.Redis7).Addr()
 	for _, scenario := range scenarios {
 		t.Run(scenario.name, func(t *testing.T) {
-			s := &scene{ctx: t.Context(), config: c, name: scenario.name}
-			require.NoError(t, s.play(scenario.run))
+			s := &env{ctx: t.Context(), config: c, name: scenario.name}
+			require.NoError(t, s.runScenario(scenario.run))
 			require.NotEmpty(t, s.Title)
 			require.NotEmpty(t, s.Text)
 			require.NotEmpty(t, s.Tables)
@@ -51,7 +53,7 @@ func TestEachScenarioRunsThrough(t *testing.T) {
 	}
 }
 
-func TestQuickKeepsWhatIsSet(t *testing.T) {
+func TestSettingsQuickKeepsFlags(t *testing.T) {
 	c, names, err := settings([]string{"-quick", "-ops", "5", "handoff"})
 	require.NoError(t, err)
 	require.Equal(t, []string{"handoff"}, names)
@@ -62,23 +64,23 @@ func TestQuickKeepsWhatIsSet(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestCommandsAreCounted(t *testing.T) {
+func TestWireCountsCommands(t *testing.T) {
 	c := counted{wire: &wire{}}
 	text := "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$4\r\n*1\r\n\r\n*1\r\n$4\r\nPING\r\n"
-	for i := range text { // however it is cut
+	for i := range text { // a write may end anywhere
 		c.count([]byte(text[i : i+1]))
 	}
 	require.EqualValues(t, 2, c.wire.commands.Load())
 }
 
-func TestRoundsWithAStallAreLeftOut(t *testing.T) {
+func TestWithoutStalls(t *testing.T) {
 	good, stalls := withoutStalls([][]float64{{100, 90, 110, 100}, {50, 0, 55, 50}})
 	require.Equal(t, [][]float64{{100, 110, 100}, {50, 55, 50}}, good)
 	require.Equal(t, []int{0, 1}, stalls)
 }
 
-func TestFairness(t *testing.T) {
-	even, hog := tally{Sections: []int{5, 5, 5, 5}}, tally{Sections: []int{20, 0, 0, 0}}
+func TestJainIndex(t *testing.T) {
+	even, hog := tally{Cycles: []int{5, 5, 5, 5}}, tally{Cycles: []int{20, 0, 0, 0}}
 	require.Equal(t, 1.0, even.jain())
 	require.Equal(t, 0.25, hog.jain())
 }
@@ -90,10 +92,10 @@ func (g gate) Release(context.Context) error {
 	return nil
 }
 
-func TestTheLimitOfARoundAllowsForItsWaits(t *testing.T) {
+func TestPingPongLimitAllowsForWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := make(gate, 1)
-		s := &session{take: func(ctx context.Context, _ string) (releaser, error) {
+		s := &session{acquire: func(ctx context.Context, _ string) (releaser, error) {
 			select {
 			case g <- struct{}{}:
 				return g, nil
@@ -101,7 +103,7 @@ func TestTheLimitOfARoundAllowsForItsWaits(t *testing.T) {
 				return nil, ctx.Err()
 			}
 		}}
-		times, err := toAndFro(s, s, 50, waitsAfar)(t.Context())
+		times, err := pingPong(s, s, 50, slowWait)(t.Context())
 		require.NoError(t, err)
 		require.Len(t, times, 50)
 	})

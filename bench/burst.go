@@ -11,24 +11,26 @@ import (
 	"github.com/lock/lock/internal/redistest"
 )
 
-// burst compares what goroutines take that all begin at once, each with a section of its own.
-func burst(s *scene) {
-	s.Title = "A burst: very many goroutines at once, each on a name of its own"
-	s.Text = "Each goroutine calls `Do` once, without a deadline, beside goroutines that send `SET NX` and a script that compares and deletes. Process and server " +
-		"share the cores (`taskset`), and the pool is go-redis's default. *Failed* are those that got an error, or of whom another took the name."
-	t := s.Table("", "goroutines", "cores", "ContextTimeoutEnabled", "raw", "failed", "ours", "failed", "time, of raw")
+// burst measures many goroutines that start at once, each locking its own name.
+func burst(s *env) {
+	s.Title = "Burst: many goroutines at once, each on its own name"
+	s.Text = "Each goroutine calls `Do` once, without a deadline. The baseline is raw `SET NX` and a " +
+		"compare-and-delete script. Client and server share the cores (`taskset`), and the pool is " +
+		"go-redis's default. *Failed* counts errors and lost locks."
+	t := s.Table("", "goroutines", "cores", "ContextTimeoutEnabled", "raw", "failed", "ours", "failed", "time / raw")
 	for _, n := range s.config.burst {
 		for _, cores := range []string{"0", "0,1"} {
 			for _, inline := range []bool{false, true} {
 				s.progress("%d goroutines on cores %s", n, cores)
 				raw, ours := s.burstOn(cores, burstJob{n, true, inline}), s.burstOn(cores, burstJob{n, false, inline})
-				t.Add(n, (len(cores)+1)/2, inline, brief(raw.Took), raw.Failed, brief(ours.Took), ours.Failed, fmt.Sprintf("%.2f", ours.Took.Seconds()/raw.Took.Seconds()))
+				t.Add(n, (len(cores)+1)/2, inline, brief(raw.Took), raw.Failed, brief(ours.Took), ours.Failed,
+					fmt.Sprintf("%.2f", ours.Took.Seconds()/raw.Took.Seconds()))
 			}
 		}
 	}
 }
 
-func (s *scene) burstOn(cores string, j burstJob) burstResult {
+func (s *env) burstOn(cores string, j burstJob) burstResult {
 	ctx, cancel := context.WithTimeout(s.ctx, 2*time.Minute)
 	defer cancel()
 	return must(resultOf[burstResult](job{Burst: &j}.command(ctx, "taskset", "-c", cores)))
@@ -44,8 +46,8 @@ type burstResult struct {
 	Failed int64
 }
 
-// run starts a server beside itself, on the same cores.
-func (j *burstJob) run(s *scene) any {
+// run starts its own server, which inherits the same cores.
+func (j *burstJob) run(s *env) any {
 	s.url = "redis://" + redistest.Start(s, redistest.Redis7).Addr()
 	rdb := s.client(j.Inline)
 	l := lock.New(rdb)

@@ -13,26 +13,27 @@ import (
 
 const (
 	busyHeld = 10              // locks of each kind
-	busyTTL  = 3 * time.Second // short, as a lease of 30 s outlives everything that is tried here
+	busyTTL  = 3 * time.Second // short, because a 30 s lease survives every load tried here
 )
 
-// busy compares how many locks outlive a shortage of CPU with how many keys plain loops keep.
-func busy(s *scene) {
+// busy compares locks with plain renewal loops under CPU starvation.
+func busy(s *env) {
 	s.Title = "CPU starvation"
 	s.Text = "A plain loop sleeps for a third of the TTL, then renews its key with one script."
 	s.leasesKept(s.busy)
 }
 
 // leasesKept adds a table with a row for each number of CPU-bound goroutines.
-func (s *scene) leasesKept(goroutines []int) {
+func (s *env) leasesKept(goroutines []int) {
 	lasts := min(s.hold, 5*busyTTL)
 	caption := fmt.Sprintf("Leases kept out of %d, after %v on one core with a TTL of %v:",
 		busyHeld, lasts, busyTTL)
 	t := s.Table(caption, "CPU-bound goroutines", "Plain renewal loop",
 		"lock, default client", "lock, `ContextTimeoutEnabled`")
 	for _, n := range goroutines {
-		s.progress("%d goroutines that compute", n)
-		kept := must(resultOf[busyResult](job{URL: s.url, Busy: &busyJob{n, lasts}}.command(s.ctx, "taskset", "-c", "0")))
+		s.progress("%d CPU-bound goroutines", n)
+		j := job{URL: s.url, Busy: &busyJob{n, lasts}}
+		kept := must(resultOf[busyResult](j.command(s.ctx, "taskset", "-c", "0")))
 		t.Add(n, kept.Plain, kept.Default, kept.Inline)
 	}
 }
@@ -44,7 +45,7 @@ type busyJob struct {
 
 type busyResult struct{ Plain, Default, Inline int }
 
-func (j *busyJob) run(s *scene) any {
+func (j *busyJob) run(s *env) any {
 	var held [2][]*lock.Lock
 	for i := range held {
 		l := lock.New(s.client(i == 1), lock.WithTTL(busyTTL))
@@ -54,7 +55,7 @@ func (j *busyJob) run(s *scene) any {
 	}
 	plain, rdb := make(chan error, busyHeld), s.client(true)
 	for range busyHeld {
-		go func() { plain <- keepPlainly(s.ctx, rdb, newName(), j.Lasts) }()
+		go func() { plain <- plainRenewalLoop(s.ctx, rdb, newName(), j.Lasts) }()
 	}
 	for range j.Compute {
 		go compute()
@@ -75,8 +76,8 @@ func (j *busyJob) run(s *scene) any {
 	return r
 }
 
-// keepPlainly keeps a key as people do who write a loop of their own.
-func keepPlainly(ctx context.Context, rdb *redis.Client, name string, lasts time.Duration) error {
+// plainRenewalLoop renews a key the way a hand-written loop would.
+func plainRenewalLoop(ctx context.Context, rdb *redis.Client, name string, lasts time.Duration) error {
 	expire := redis.NewScript(`return redis.call('PEXPIRE', KEYS[1], ARGV[1])`)
 	if err := rdb.Set(ctx, name, "", busyTTL).Err(); err != nil {
 		return err
@@ -94,7 +95,7 @@ func keepPlainly(ctx context.Context, rdb *redis.Client, name string, lasts time
 	return nil
 }
 
-// compute never yields by itself.
+// compute spins and allocates without yielding.
 func compute() {
 	var block []byte
 	for x := 0; ; x++ {

@@ -9,10 +9,11 @@ import (
 	"os/exec"
 )
 
-// childJob is the variable that makes a process one of those that work for another: it holds a job.
+// childJob is the environment variable that holds a child process's job.
 const childJob = "LOCK_BENCH_JOB"
 
-// job is what a child does: one of these, with the server at URL. Its result goes to stdout, as JSON.
+// job is a child's task. Exactly one of the pointers is set. The child uses the server at
+// URL, and writes its result to stdout as JSON.
 type job struct {
 	URL     string
 	Contend *contendJob
@@ -22,7 +23,7 @@ type job struct {
 	Busy    *busyJob
 }
 
-func (j job) run(s *scene) any {
+func (j job) run(s *env) any {
 	switch {
 	case j.Contend != nil:
 		return j.Contend.run(s)
@@ -38,7 +39,7 @@ func (j job) run(s *scene) any {
 }
 
 func child(text string) error {
-	s := &scene{ctx: context.Background()}
+	s := &env{ctx: context.Background()}
 	defer s.close()
 	return try(func() {
 		var j job
@@ -48,7 +49,8 @@ func child(text string) error {
 	})
 }
 
-// command returns a child that does the job. Its command line begins with before.
+// command returns a command that runs the job in a child, with before as a prefix of its
+// command line.
 func (j job) command(ctx context.Context, before ...string) *exec.Cmd {
 	argv := append(before, must(os.Executable()))
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
@@ -56,7 +58,7 @@ func (j job) command(ctx context.Context, before ...string) *exec.Cmd {
 	return cmd
 }
 
-// resultOf runs a child and returns what it has found.
+// resultOf runs a child and decodes its result.
 func resultOf[R any](cmd *exec.Cmd) (result R, err error) {
 	out, err := cmd.Output()
 	if failed := (*exec.ExitError)(nil); errors.As(err, &failed) {

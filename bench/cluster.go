@@ -10,14 +10,19 @@ import (
 )
 
 // onCluster compares a cluster of three primaries with one server on the same machine.
-func onCluster(s *scene) {
-	s.Title = "Redis Cluster: three primaries beside one server"
-	s.Text = fmt.Sprintf("All servers are on this machine and share its cores, so three are no faster than one here: what counts is that a cluster costs nothing "+
-		"beyond what raw commands on it cost. Throughput of %d goroutines on distinct names in %d rounds, in random order; then one goroutine, in pairs of rounds.", crowd, s.rounds)
+func onCluster(s *env) {
+	s.Title = "Redis Cluster: three primaries compared with one server"
+	s.Text = fmt.Sprintf("All servers share this machine's cores, so three are no faster than one. "+
+		"What matters is whether a cluster costs the lock more than it costs raw commands. "+
+		"The tables show the throughput of %d goroutines on distinct names, in %d rounds in random order, "+
+		"and then one goroutine in paired rounds.", parallelism, s.rounds)
 	one := s.client(true)
-	three := redistest.StartCluster(s, redistest.Redis7, 3).Client(s, func(o *redis.ClusterOptions) { o.ContextTimeoutEnabled = true })
+	three := redistest.StartCluster(s, redistest.Redis7, 3).Client(s, func(o *redis.ClusterOptions) {
+		o.ContextTimeoutEnabled = true
+	})
 	rawOne, rawThree := runner{"raw, one server", rawOn(one)}, runner{"raw, three primaries", rawOn(three)}
-	lockOne, lockThree := runner{"lock, one server", oursOn(lock.New(one)).once}, runner{"lock, three primaries", oursOn(lock.New(three)).once}
+	lockOne := runner{"lock, one server", oursOn(lock.New(one)).once}
+	lockThree := runner{"lock, three primaries", oursOn(lock.New(three)).once}
 	fenced := runner{"lock, fencing, three primaries", oursOn(lock.New(three, lock.WithFencing())).once}
 	s.throughput([]runner{rawOne, rawThree, lockOne, lockThree, fenced}, func([][]float64) int { return 1 })
 	t := s.Table("One goroutine:", "", "time", "CPU time", "time")

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// config is how much is measured. The flags set some of it.
+// config sets the size of the measurements. Flags override some fields.
 type config struct {
 	url, doc            string
 	quick, instructions bool
@@ -15,29 +15,33 @@ type config struct {
 	each, hold, holdTTL time.Duration
 	faultTTL            time.Duration // TTL and grace period in the fault trials
 
-	goroutines, processes []int // that want one lock
-	locks                 []int // held
-	waiters, names, held  []int // of growth
-	burst, busy           []int // goroutines at once, and goroutines that compute
+	goroutines, processes []int // competing for one lock
+	locks                 []int // sizes for holding
+	waiters, names, held  []int // sizes for growth
+	burst, busy           []int // simultaneous goroutines; CPU-bound goroutines
 }
 
-// full is for figures that can be quoted.
+// full gives figures that can be quoted.
 var full = config{
-	instructions: true, pairs: 1000, ops: 100, rounds: 100, each: 1500 * time.Millisecond, hold: time.Minute, holdTTL: 30 * time.Second,
+	instructions: true, pairs: 1000, ops: 100, rounds: 100,
+	each: 1500 * time.Millisecond, hold: time.Minute, holdTTL: 30 * time.Second,
 	goroutines: []int{2, 8, 16, 64, 1024}, processes: []int{2, 8, 32}, locks: []int{1, 1000, 10_000, 100_000},
-	waiters: []int{1, 10, 100, 1000, 10_000}, names: []int{1, 10, 100, 1000, 10_000, 100_000, 1_000_000}, held: []int{1, 10, 100, 1000, 10_000, 100_000},
-	burst: []int{120_000, 200_000}, busy: []int{20, 40, 60, 100, 150}, faultTTL: 3 * time.Second,
+	waiters: []int{1, 10, 100, 1000, 10_000},
+	names:   []int{1, 10, 100, 1000, 10_000, 100_000, 1_000_000},
+	held:    []int{1, 10, 100, 1000, 10_000, 100_000},
+	burst:   []int{120_000, 200_000}, busy: []int{20, 40, 60, 100, 150}, faultTTL: 3 * time.Second,
 }
 
-// quick is for a look at everything.
+// quick runs everything briefly.
 var quick = config{
-	quick: true, pairs: 40, ops: 50, rounds: 10, each: 150 * time.Millisecond, hold: 3 * time.Second, holdTTL: 3 * time.Second,
+	quick: true, pairs: 40, ops: 50, rounds: 10,
+	each: 150 * time.Millisecond, hold: 3 * time.Second, holdTTL: 3 * time.Second,
 	goroutines: full.goroutines, processes: []int{2, 8}, locks: []int{1, 10_000},
 	waiters: []int{1, 10, 100, 1000}, names: []int{1, 100, 10_000}, held: []int{1, 100, 1000},
 	burst: []int{5000}, busy: []int{5, 20}, faultTTL: 900 * time.Millisecond,
 }
 
-// settings reads the command line: flags, and names of scenarios.
+// settings parses the command line into a config and scenario names.
 func settings(args []string) (config, []string, error) {
 	c, names, err := parse(full, args)
 	if err == nil && c.quick {
@@ -50,9 +54,9 @@ func parse(c config, args []string) (config, []string, error) {
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	f.StringVar(&c.doc, "doc", "", "regenerate the tables and chart in this Markdown `file`")
 	f.BoolVar(&c.quick, "quick", c.quick, "run briefly; the results are too noisy to quote")
-	f.BoolVar(&c.instructions, "instructions", c.instructions, "count instructions, where there is valgrind; it takes a minute")
-	f.IntVar(&c.pairs, "pairs", c.pairs, "pairs of rounds a comparison")
-	f.IntVar(&c.ops, "ops", c.ops, "operations in a round")
+	f.BoolVar(&c.instructions, "instructions", c.instructions, "count instructions if valgrind is installed (slow)")
+	f.IntVar(&c.pairs, "pairs", c.pairs, "paired rounds per comparison")
+	f.IntVar(&c.ops, "ops", c.ops, "operations per round")
 	f.IntVar(&c.rounds, "rounds", c.rounds, "rounds of longer comparisons: handoffs, throughput")
 	f.DurationVar(&c.each, "each", c.each, "time of each measurement under contention")
 	f.DurationVar(&c.hold, "hold", c.hold, "how long locks are held")
@@ -98,11 +102,11 @@ func (c config) scenarios() []scenario {
 	return scenarios
 }
 
-// crowdOps is how many operations each goroutine of a crowd does in a round.
-func (c config) crowdOps() int { return max(c.ops/3, 1) }
+// parallelOps returns the number of operations per goroutine in a throughput round.
+func (c config) parallelOps() int { return max(c.ops/3, 1) }
 
-// tries is how often something is measured that takes long.
+// tries returns the number of repetitions of a slow measurement.
 func (c config) tries() int { return min(max(c.rounds/5, 1), 20) }
 
-// fewerPairs is for comparisons of which there are many.
+// fewerPairs returns the number of pairs for scenarios with many comparisons.
 func (c config) fewerPairs() int { return max(c.pairs/20, 10) }

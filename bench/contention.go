@@ -14,30 +14,30 @@ import (
 )
 
 const (
-	patience = 10 * time.Second // with a peer that does not come back when its time is over
-	sample   = 20_000           // of waits that are kept
+	stallTimeout = 10 * time.Second // how long to wait for a stalled peer
+	maxWaits     = 20_000           // the most waits that are kept
 )
 
-// contention is a measurement: goroutines take one lock again and again, and stay a while.
+// contention is a measurement in which goroutines repeatedly acquire and hold one lock.
 type contention struct {
 	Name       string
 	Goroutines int
-	Each, Work time.Duration // of the measurement, and of a section
-	Start      time.Time     // of several processes; zero: at once
+	Each, Work time.Duration // length of the measurement, and of one hold
+	Start      time.Time     // common start of several processes; zero for now
 }
 
-// tally is what they did.
+// tally is the result of a contention run.
 type tally struct {
-	Sections []int           // of each goroutine
-	Waits    []time.Duration // a sample of them
-	Longest  time.Duration   // wait, also one that was in vain
+	Cycles   []int           // per goroutine
+	Waits    []time.Duration // a random sample
+	Longest  time.Duration   // the longest wait, including unsuccessful ones
 	Commands int64
 	Took     time.Duration
 	Starved  bool // one wait lasted for practically the whole run
-	Stalled  bool // goroutines did not come back when the time was over
+	Stalled  bool // some goroutines did not return after the run
 }
 
-// contend measures a peer from the beginning, with connections of its own.
+// contend measures a peer on new connections.
 func contend(ctx context.Context, p peer, url string, k contention) tally {
 	var w wire
 	s := p.open(url, &w)
@@ -45,22 +45,22 @@ func contend(ctx context.Context, p peer, url string, k contention) tally {
 	before := w.commands.Load()
 	t := must(k.run(ctx, s))
 	t.Commands = w.commands.Load() - before
-	if !t.Stalled { // else closing it might stall too
+	if !t.Stalled { // closing might stall too
 		s.close()
 	}
 	return t
 }
 
-// run lets the goroutines go, and waits for them, but not for ever.
+// run starts the goroutines and waits for them, up to stallTimeout past the end.
 func (k contention) run(ctx context.Context, s *session) (tally, error) {
 	ctx, cancel := context.WithTimeout(ctx, k.Each)
 	defer cancel()
-	takers := make([]taker, k.Goroutines)
+	contenders := make([]contender, k.Goroutines)
 	var inside atomic.Int32
-	var two atomic.Bool
+	var overlap atomic.Bool
 	section := func() {
 		if inside.Add(1) != 1 {
-			two.Store(true)
+			overlap.Store(true)
 		}
 		if k.Work > 0 {
 			time.Sleep(k.Work)
@@ -69,73 +69,73 @@ func (k contention) run(ctx context.Context, s *session) (tally, error) {
 	}
 	var wg sync.WaitGroup
 	begin := time.Now()
-	for i := range takers {
-		wg.Go(func() { takers[i].takeTurns(ctx, s, k.Name, section) })
+	for i := range contenders {
+		wg.Go(func() { contenders[i].loop(ctx, s, k.Name, section) })
 	}
-	back := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
 		wg.Wait()
-		close(back)
+		close(done)
 	}()
 	var t tally
 	select {
-	case <-back:
-		for i := range takers {
-			t.Waits, t.Longest = append(t.Waits, takers[i].waits...), max(t.Longest, takers[i].longest)
+	case <-done:
+		for i := range contenders {
+			t.Waits, t.Longest = append(t.Waits, contenders[i].waits...), max(t.Longest, contenders[i].longest)
 		}
-		t.thin(sample)
-	case <-time.After(k.Each + patience):
-		t.Stalled, t.Longest = true, k.Each+patience
+		t.thin(maxWaits)
+	case <-time.After(k.Each + stallTimeout):
+		t.Stalled, t.Longest = true, k.Each+stallTimeout
 	}
 	// Not 100 %: a starved waiter often gets the lock as the others stop.
 	t.Starved = t.Longest >= k.Each*95/100
 	t.Took = min(time.Since(begin), k.Each+time.Second)
-	for i := range takers {
-		t.Sections = append(t.Sections, int(takers[i].sections.Load()))
+	for i := range contenders {
+		t.Cycles = append(t.Cycles, int(contenders[i].cycles.Load()))
 	}
-	if two.Load() {
-		return t, errors.New("two goroutines were inside")
+	if overlap.Load() {
+		return t, errors.New("two goroutines held the lock at once")
 	}
 	return t, nil
 }
 
-// taker is a goroutine that wants the lock.
-type taker struct {
-	sections atomic.Int64
-	waits    []time.Duration
-	longest  time.Duration
+// contender is a goroutine that competes for the lock.
+type contender struct {
+	cycles  atomic.Int64
+	waits   []time.Duration
+	longest time.Duration
 }
 
-func (t *taker) takeTurns(ctx context.Context, s *session, name string, section func()) {
+func (t *contender) loop(ctx context.Context, s *session, name string, section func()) {
 	for ctx.Err() == nil {
-		asked := time.Now()
-		taken, err := s.take(ctx, name)
-		wait := time.Since(asked)
+		start := time.Now()
+		lk, err := s.acquire(ctx, name)
+		wait := time.Since(start)
 		t.longest = max(t.longest, wait)
 		if err != nil {
 			continue
 		}
 		t.waits = append(t.waits, wait)
 		section()
-		t.sections.Add(1)
-		_ = taken.Release(context.Background())
+		t.cycles.Add(1)
+		_ = lk.Release(context.Background())
 	}
 }
 
-// contendJob is contention in a child.
+// contendJob runs a contention measurement in a child.
 type contendJob struct {
 	Peer       string
 	Contention contention
 }
 
-func (j contendJob) run(s *scene) any {
+func (j contendJob) run(s *env) any {
 	t := contend(s.ctx, peerOf(j.Peer), s.url, j.Contention)
-	t.thin(sample / 8)
+	t.thin(maxWaits / 8)
 	return t
 }
 
 // inProcesses has n processes contend at the same time.
-func (s *scene) inProcesses(n int, urls string, j contendJob) (all tally) {
+func (s *env) inProcesses(n int, urls string, j contendJob) (all tally) {
 	if j.Contention.Start.IsZero() {
 		j.Contention.Start = time.Now().Add(300 * time.Millisecond) // time for the processes to start
 	}
@@ -148,7 +148,7 @@ func (s *scene) inProcesses(n int, urls string, j contendJob) (all tally) {
 	wg.Wait()
 	check(errors.Join(errs...))
 	for _, t := range tallies {
-		all.Sections, all.Waits = append(all.Sections, t.Sections...), append(all.Waits, t.Waits...)
+		all.Cycles, all.Waits = append(all.Cycles, t.Cycles...), append(all.Waits, t.Waits...)
 		all.Longest, all.Took = max(all.Longest, t.Longest), max(all.Took, t.Took)
 		all.Commands += t.Commands
 		all.Starved = all.Starved || t.Starved
@@ -157,7 +157,7 @@ func (s *scene) inProcesses(n int, urls string, j contendJob) (all tally) {
 	return all
 }
 
-// thin keeps some of the waits, at random.
+// thin keeps a random sample of n waits.
 func (t *tally) thin(n int) {
 	rand.Shuffle(len(t.Waits), func(i, j int) { t.Waits[i], t.Waits[j] = t.Waits[j], t.Waits[i] })
 	t.Waits = t.Waits[:min(len(t.Waits), n)]
@@ -165,16 +165,16 @@ func (t *tally) thin(n int) {
 
 func (t *tally) sum() float64 {
 	sum := 0
-	for _, n := range t.Sections {
+	for _, n := range t.Cycles {
 		sum += n
 	}
 	return float64(sum)
 }
 
-// rate is sections a second.
+// rate returns cycles per second.
 func (t *tally) rate() float64 { return t.sum() / t.Took.Seconds() }
 
-// commands is what a section costs the server.
+// commands returns commands per cycle.
 func (t *tally) commands() float64 { return float64(t.Commands) / max(t.sum(), 1) }
 
 // longestWait formats the longest wait. A wait that spans the run measures only
@@ -189,18 +189,19 @@ func (t *tally) longestWait() string {
 	return brief(t.Longest)
 }
 
-// jain is Jain's index of fairness: 1 if all had the same, 1/n if one of n had all.
+// jain returns Jain's fairness index: 1 for equal shares, 1/n if one of n got everything.
 func (t *tally) jain() float64 {
 	squares := 0.0
-	for _, n := range t.Sections {
+	for _, n := range t.Cycles {
 		squares += float64(n) * float64(n)
 	}
-	return t.sum() * t.sum() / (float64(len(t.Sections)) * max(squares, 1))
+	return t.sum() * t.sum() / (float64(len(t.Cycles)) * max(squares, 1))
 }
 
-// tallies adds a table with what n of something did, for each n and each of the peers, which take turns in random order.
-func (s *scene) tallies(text, what string, counts []int, peers []peer, measure func(n int, p peer) tally) {
-	t := s.Table(text, what, "", "sections a second", "commands a section", "wait p50, p99, max", "least, most of a goroutine", "Jain's index")
+// tallies adds a table with a row for each count and peer. Peers run in random order.
+func (s *env) tallies(text, what string, counts []int, peers []peer, measure func(n int, p peer) tally) {
+	t := s.Table(text, what, "", "cycles/s", "commands per cycle", "wait p50, p99, max",
+		"min, max per goroutine", "Jain's index")
 	for _, n := range counts {
 		all := make([]tally, len(peers))
 		for _, i := range rand.Perm(len(peers)) {
@@ -219,6 +220,6 @@ func (t *tally) addTo(table *report.Table, n int, name string) {
 		name += " (stalled)"
 	}
 	table.Add(n, name, fmt.Sprintf("%.0f", t.rate()), fmt.Sprintf("%.3f", t.commands()),
-		fmt.Sprintf("%s, %s, %s", brief(at(t.Waits, 0.5)), brief(at(t.Waits, 0.99)), t.longestWait()),
-		fmt.Sprintf("%d, %d", slices.Min(t.Sections), slices.Max(t.Sections)), fmt.Sprintf("%.2f", t.jain()))
+		fmt.Sprintf("%s, %s, %s", brief(quantile(t.Waits, 0.5)), brief(quantile(t.Waits, 0.99)), t.longestWait()),
+		fmt.Sprintf("%d, %d", slices.Min(t.Cycles), slices.Max(t.Cycles)), fmt.Sprintf("%.2f", t.jain()))
 }

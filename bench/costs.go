@@ -10,7 +10,7 @@ import (
 const costClients = 32
 
 // costs adds a table of the CPU time and network traffic per operation.
-func (s *scene) costs() {
+func (s *env) costs() {
 	t := s.Table("Cost per operation on a busy server:",
 		"Operation", "Redis CPU", "Client CPU", "Bytes sent", "Bytes received")
 	row := func(operation string, names int) {
@@ -35,7 +35,7 @@ func (s *scene) costs() {
 
 // saturate has the clients cycle as fast as they can on the given number of names, and
 // returns the number of cycles. Each client has its own connections, like a process.
-func (s *scene) saturate(names int) (cycles float64) {
+func (s *env) saturate(names int) (cycles float64) {
 	name, tallies, errs := newName(), make([]tally, costClients), make([]error, costClients)
 	var wg sync.WaitGroup
 	for i := range costClients {
@@ -57,7 +57,7 @@ type usage struct {
 	sent, received       float64 // bytes, from the clients' side
 }
 
-func (s *scene) usage() usage {
+func (s *env) usage() usage {
 	rdb := s.client(true)
 	return usage{
 		serverCPU: 1e9 * s.serverCPU(rdb),

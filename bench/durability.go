@@ -21,7 +21,7 @@ var durable = map[string][]lock.Option{
 }
 
 // pageDurability compares each option with the default on the same server.
-func pageDurability(s *scene) {
+func pageDurability(s *env) {
 	primary := s.startNode()
 	s.url = primary.url()
 	pairs, n := max(s.pairs*3/10, 10), min(8, slices.Max(s.processes))
@@ -75,7 +75,7 @@ func rawWaitingOn(rdb *redis.Client) func(ctx context.Context, key string) error
 }
 
 // skipGracePeriod backdates the epoch, as if the server had long been in use.
-func (s *scene) skipGracePeriod(n node) {
+func (s *env) skipGracePeriod(n node) {
 	id := field(must(n.admin.Info(s.ctx, "replication").Result()), "master_replid")
 	began := must(n.admin.Time(s.ctx).Result()).Add(-ttl).UnixMilli()
 	check(n.admin.Set(s.ctx, schema.EpochKey(""), fmt.Sprintf("%s %d", id, began), 0).Err())

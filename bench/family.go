@@ -12,10 +12,10 @@ import (
 	"github.com/lock/lock/semaphore"
 )
 
-// byFour is a semaphore with four places.
-const byFour = "semaphore of 4"
+// bySemaphore names a semaphore with four permits.
+const bySemaphore = "semaphore of 4"
 
-var four = peer{byFour, func(url string, w *wire) *session {
+var semaphorePeer = peer{bySemaphore, func(url string, w *wire) *session {
 	rdb := goRedis(url, w)
 	s := oursOn(semaphore.New(rdb, 4, lock.WithTTL(ttl)))
 	wait := s.close
@@ -37,10 +37,11 @@ end
 return 1
 `)
 
-// family compares what is made of locks with one lock.
-func family(s *scene) {
-	s.Title = "Made of locks: several, semaphores, once, from hand to hand"
-	s.Text = fmt.Sprintf("%d pairs of rounds of %d operations, in random order: this one and `Do` of one free lock, on the same client.", s.fewerPairs(), s.ops)
+// family compares DoAll, semaphores, Once and Handover with a single lock.
+func family(s *env) {
+	s.Title = "DoAll, semaphores, Once and Handover"
+	s.Text = fmt.Sprintf("%d paired rounds of %d operations, in random order. The baseline is `Do` on one "+
+		"free lock, on the same client.", s.fewerPairs(), s.ops)
 	rdb, ctx := s.client(true), s.ctx
 	l := lock.New(rdb)
 	one := on(ctx, func(ctx context.Context, name string) error { return l.Do(ctx, name, nothing) })
@@ -49,7 +50,7 @@ func family(s *scene) {
 	}
 	done := newName()
 	check(l.Once(ctx, done, time.Hour, nothing))
-	t := s.Table("", "", "time, of `Do`", "CPU time, of `Do`", "time")
+	t := s.Table("", "", "time / `Do`", "CPU time / `Do`", "time")
 	for _, row := range []struct {
 		name string
 		op   func() error
@@ -83,11 +84,11 @@ func family(s *scene) {
 		c := s.compare(row.name, s.fewerPairs(), row.op, one)
 		t.Add(row.name, interval(c.time, 2), interval(c.cpu, 2), brief(c.each))
 	}
-	s.crowd()
+	s.semaphoreContention()
 }
 
 // doAll returns an operation that acquires and releases n free locks together.
-func (s *scene) doAll(l *lock.Locker, n int) func() error {
+func (s *env) doAll(l *lock.Locker, n int) func() error {
 	names := make([]string, n)
 	for i := range names {
 		names[i] = newName()
@@ -96,7 +97,7 @@ func (s *scene) doAll(l *lock.Locker, n int) func() error {
 }
 
 // rawAll is doAll with raw commands: a pipeline of SET NX, and one script.
-func (s *scene) rawAll(rdb *redis.Client, n int) func() error {
+func (s *env) rawAll(rdb *redis.Client, n int) func() error {
 	names := make([]string, n)
 	for i := range names {
 		names[i] = newName()
@@ -115,12 +116,15 @@ func (s *scene) rawAll(rdb *redis.Client, n int) func() error {
 	}
 }
 
-// crowd has 16 processes want a lock, and a semaphore with four places.
-func (s *scene) crowd() {
+// semaphoreContention has 16 processes compete for a lock, and for a semaphore with four
+// permits.
+func (s *env) semaphoreContention() {
 	const n = 16
-	t := s.Table(fmt.Sprintf("%d processes, 1 ms of work, %v:", n, s.each), "", "sections a second", "commands a section", "longest wait")
-	for _, p := range []peer{peerOf(us), four} {
-		all := s.inProcesses(n, s.url, contendJob{p.name, contention{Name: newName(), Goroutines: 1, Each: s.each, Work: time.Millisecond}})
+	t := s.Table(fmt.Sprintf("%d processes, 1 ms of work, %v:", n, s.each),
+		"", "cycles/s", "commands per cycle", "longest wait")
+	for _, p := range []peer{peerOf(us), semaphorePeer} {
+		k := contention{Name: newName(), Goroutines: 1, Each: s.each, Work: time.Millisecond}
+		all := s.inProcesses(n, s.url, contendJob{p.name, k})
 		t.Add(p.name, fmt.Sprintf("%.0f", all.rate()), fmt.Sprintf("%.1f", all.commands()), all.longestWait())
 	}
 }

@@ -35,7 +35,7 @@ var faults = []fault{
 	{name: "Replica promoted, primary still reachable", failover: true, inject: (*trial).promote},
 }
 
-func pageFaults(s *scene) {
+func pageFaults(s *env) {
 	libraries, head := holders(s.faultTTL), []string{"Library"}
 	var columns [][]outcome
 	for _, f := range faults {
@@ -58,10 +58,10 @@ func pageFaults(s *scene) {
 func (c config) faultWindow() time.Duration { return c.faultTTL * 7 / 3 }
 
 // runTrials runs f on all libraries at once, each on its own servers.
-func (s *scene) runTrials(f fault, libraries []holder) []outcome {
+func (s *env) runTrials(f fault, libraries []holder) []outcome {
 	var trials []*trial
 	for range libraries { // one at a time, or two servers might pick the same port
-		t := &trial{scene: &scene{ctx: s.ctx, config: s.config}}
+		t := &trial{env: &env{ctx: s.ctx, config: s.config}}
 		defer t.close()
 		t.primary, t.replica = t.startNode(), t.startNode()
 		if f.failover {
@@ -85,7 +85,7 @@ func (s *scene) runTrials(f fault, libraries []holder) []outcome {
 
 // trial runs one fault on one library.
 type trial struct {
-	*scene
+	*env
 	primary, replica, spare node
 }
 
@@ -96,7 +96,7 @@ func (t *trial) run(f fault, h holder) outcome {
 	if f.failover {
 		next = t.replica
 	}
-	first, second := h.open(t.scene, t.primary), h.open(t.scene, next)
+	first, second := h.open(t.env, t.primary), h.open(t.env, next)
 	must(first.poll(t.ctx, newName(), nil)).release() // waits out the initial grace period
 	t.primary.awaitReplica(t.ctx)
 	if f.prepare != nil {

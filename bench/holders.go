@@ -19,7 +19,7 @@ type tryHold func(ctx context.Context, name string) (valid context.Context, rele
 // holder is a library that is set up to renew its locks. open connects it to n.
 type holder struct {
 	name string
-	open func(s *scene, n node) tryHold
+	open func(s *env, n node) tryHold
 }
 
 func holders(grace time.Duration) []holder {
@@ -34,8 +34,8 @@ func holders(grace time.Duration) []holder {
 	}
 }
 
-func holdOurs(opts ...lock.Option) func(*scene, node) tryHold {
-	return func(s *scene, n node) tryHold {
+func holdOurs(opts ...lock.Option) func(*env, node) tryHold {
+	return func(s *env, n node) tryHold {
 		l := lock.New(s.clientAt(n.url(), true), lock.WithTTL(s.faultTTL)).With(opts...)
 		return func(ctx context.Context, name string) (context.Context, func(), error) {
 			lk, err := l.TryAcquire(ctx, name)
@@ -47,7 +47,7 @@ func holdOurs(opts ...lock.Option) func(*scene, node) tryHold {
 	}
 }
 
-func holdRedislock(s *scene, n node) tryHold {
+func holdRedislock(s *env, n node) tryHold {
 	l := redislock.New(s.clientAt(n.url(), true))
 	return func(ctx context.Context, name string) (context.Context, func(), error) {
 		lk, err := l.Obtain(ctx, name, s.faultTTL, nil)
@@ -61,7 +61,7 @@ func holdRedislock(s *scene, n node) tryHold {
 	}
 }
 
-func holdRedsync(s *scene, n node) tryHold {
+func holdRedsync(s *env, n node) tryHold {
 	rs := redsync.New(goredis.NewPool(s.clientAt(n.url(), true)))
 	return func(ctx context.Context, name string) (context.Context, func(), error) {
 		// redsync recommends WithSetNXOnExtend for servers that restart.
@@ -79,7 +79,7 @@ func holdRedsync(s *scene, n node) tryHold {
 	}
 }
 
-func holdRueidis(s *scene, n node) tryHold {
+func holdRueidis(s *env, n node) tryHold {
 	l := newRueidisLocker(must(rueidis.ParseURL(n.url())), s.faultTTL)
 	s.Cleanup(l.Close)
 	return func(ctx context.Context, name string) (context.Context, func(), error) {

@@ -13,19 +13,27 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// holding measures what held locks cost, each number of them in a child that does nothing else.
-func holding(s *scene) {
+// holding measures the cost of held locks, with a dedicated child process for each count.
+func holding(s *env) {
 	s.Title = "Holding: many locks, one Locker"
-	s.Text = fmt.Sprintf("TTL %v, held for %v in a process of their own. Bytes are the heap without the names and the slice of handles, which are the benchmark's; "+
-		"with less than 100 locks they would tell of the client's buffers only. The last column leaves out the bare key and token too. "+
-		"CPU is of one core, the server's by its own account. Lateness is measured in a second run of half the time, by a Store in between: "+
-		"when a renewal is sent, against a third of the TTL after the last confirmed send; most are sent early.", s.holdTTL, s.hold)
-	t := s.Table("", "locks", "lost", "goroutines before, median, most", "client CPU", "server CPU", "renewals a second", "late p50, p99, max", "bytes a lock", "over key and token")
+	s.Text = fmt.Sprintf("TTL %v, held for %v in a dedicated process. Bytes are heap bytes, excluding the "+
+		"benchmark's names and slice of handles. They are omitted below 100 locks, where the client's "+
+		"buffers dominate. The last column also excludes the key and token. CPU is a share of one core, "+
+		"and the server reports its own. A wrapping Store measures lateness in a second run of half the "+
+		"length: how long after a third of the TTL, counted from the last confirmed send, each renewal "+
+		"is sent. Most are early.", s.holdTTL, s.hold)
+	t := s.Table("", "locks", "lost", "goroutines before, median, max", "client CPU", "server CPU",
+		"renewals/s", "late p50, p99, max", "bytes per lock", "beyond key and token")
 	for _, n := range s.locks {
 		h, late := s.inChild(n, s.hold, false), s.inChild(n, max(s.hold/2, s.holdTTL), true)
-		row := []any{n, h.Lost + late.Lost, fmt.Sprintf("%d, %d, %d", h.Before, h.Usual, h.Most), fmt.Sprintf("%.2f %%", 100*h.CPU), fmt.Sprintf("%.2f %%", 100*h.ServerCPU),
-			fmt.Sprintf("%.1f", h.Renewals), fmt.Sprintf("%s, %s, %s", brief(at(late.Late, 0.5)), brief(at(late.Late, 0.99)), brief(at(late.Late, 1)))}
-		if over := h.Bytes - h.Bare; n < 100 { // what a Locker needs anyway is more
+		row := []any{
+			n, h.Lost + late.Lost, fmt.Sprintf("%d, %d, %d", h.Before, h.Median, h.Peak),
+			fmt.Sprintf("%.2f %%", 100*h.CPU), fmt.Sprintf("%.2f %%", 100*h.ServerCPU),
+			fmt.Sprintf("%.1f", h.Renewals),
+			fmt.Sprintf("%s, %s, %s",
+				brief(quantile(late.Late, 0.5)), brief(quantile(late.Late, 0.99)), brief(quantile(late.Late, 1))),
+		}
+		if over := h.Bytes - h.Bare; n < 100 { // the Locker's fixed cost dominates
 			t.Add(append(row, "", "")...)
 		} else {
 			t.Add(append(row, fmt.Sprintf("%.0f", h.Bytes), fmt.Sprintf("%.0f", over))...)
@@ -33,28 +41,29 @@ func holding(s *scene) {
 	}
 }
 
-// inChild holds n locks in a child. What tells how late renewals are costs something too, so it has a run of its own.
-func (s *scene) inChild(n int, hold time.Duration, timed bool) held {
+// inChild holds n locks in a child. Timing renewals adds overhead, so it needs a separate
+// run.
+func (s *env) inChild(n int, hold time.Duration, timed bool) held {
 	s.progress("%d locks, for %v", n, hold)
 	j := job{URL: s.url, Hold: &holdJob{Locks: n, TTL: s.holdTTL, Hold: hold, Timed: timed}}
 	return must(resultOf[held](j.command(s.ctx)))
 }
 
-// holdJob is what a child does that holds locks.
+// holdJob makes a child hold locks.
 type holdJob struct {
 	Locks     int
 	TTL, Hold time.Duration
-	Timed     bool // tell how late renewals are
+	Timed     bool // measure how late renewals are
 }
 
-// held is what a child tells.
+// held is the result of a holdJob.
 type held struct {
-	Lost                int
-	Bytes, Bare         float64 // a lock; what its key and its token have
-	Before, Usual, Most int     // goroutines: before any lock, at the median, and at most
-	CPU, ServerCPU      float64 // of one core
-	Renewals            float64 // a second
-	Late                []time.Duration
+	Lost                 int
+	Bytes, Bare          float64 // per lock: in total, and for the key and token alone
+	Before, Median, Peak int     // goroutines: before any lock, median, and peak
+	CPU, ServerCPU       float64 // share of one core
+	Renewals             float64 // per second
+	Late                 []time.Duration
 }
 
 const (
@@ -62,7 +71,7 @@ const (
 	keyPrefix  = "lock:"
 )
 
-func (j holdJob) run(s *scene) any {
+func (j holdJob) run(s *env) any {
 	rdb := s.client(true)
 	store := lock.NewStore(rdb)
 	late := &lateStore{Store: store, third: j.TTL / 3, sent: map[string]time.Time{}}
@@ -96,31 +105,34 @@ func (j holdJob) run(s *scene) any {
 	runtime.KeepAlive(names)
 	check(l.Wait(s.ctx))
 	for i := range 101 { // percentiles
-		h.Late = append(h.Late, at(late.late, float64(i)/100))
+		h.Late = append(h.Late, quantile(late.late, float64(i)/100))
 	}
 	return h
 }
 
-// observe looks at the process and the server while time passes.
-func (s *scene) observe(rdb *redis.Client, d time.Duration, h *held) {
+// observe samples the process and the server for d.
+func (s *env) observe(rdb *redis.Client, d time.Duration, h *held) {
 	used := func() (at time.Time, cpu time.Duration, server, scripts float64) {
 		stats := field(must(rdb.Info(s.ctx, "commandstats").Result()), "cmdstat_evalsha")
 		must(fmt.Sscanf(stats, "calls=%f,", &scripts))
-		return time.Now(), cpuTime(), s.infoNumber(rdb, "cpu", "used_cpu_user") + s.infoNumber(rdb, "cpu", "used_cpu_sys"), scripts
+		return time.Now(), cpuTime(), s.serverCPU(rdb), scripts
 	}
 	from, cpu, server, scripts := used()
-	var goroutines []time.Duration // numbers, in the type that has quantiles here
+	var goroutines []time.Duration // counts, stored as Durations to reuse quantile
 	for time.Since(from) < d {
 		goroutines = append(goroutines, time.Duration(runtime.NumGoroutine()))
 		time.Sleep(50 * time.Millisecond)
 	}
 	to, cpuThen, serverThen, scriptsThen := used()
-	h.Usual, h.Most = int(at(goroutines, 0.5)), int(at(goroutines, 1))
+	h.Median, h.Peak = int(quantile(goroutines, 0.5)), int(quantile(goroutines, 1))
 	took := to.Sub(from).Seconds()
-	h.CPU, h.ServerCPU, h.Renewals = (cpuThen-cpu).Seconds()/took, (serverThen-server)/took, (scriptsThen-scripts)/took
+	h.CPU = (cpuThen - cpu).Seconds() / took
+	h.ServerCPU = (serverThen - server) / took
+	h.Renewals = (scriptsThen - scripts) / took
 }
 
-// lateStore tells how late renewals are sent: after a third of the TTL since the last confirmed send.
+// lateStore measures how late renewals are. One is due a third of the TTL after the last
+// confirmed send.
 type lateStore struct {
 	driver.Store
 	third time.Duration
@@ -136,7 +148,7 @@ func (s *lateStore) confirmed(token string, sent time.Time) {
 	s.sent[token] = sent
 }
 
-// Acquire notes when the lease began.
+// Acquire records when the lease began.
 func (s *lateStore) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.AcquireReply, error) {
 	sent := time.Now()
 	reply, err := s.Store.Acquire(ctx, r)
@@ -146,8 +158,10 @@ func (s *lateStore) Acquire(ctx context.Context, r driver.AcquireRequest) (drive
 	return reply, err
 }
 
-// Renew notes how late it is, and when it was confirmed.
-func (s *lateStore) Renew(ctx context.Context, rs []driver.RenewRequest, done func(i int, r driver.RenewReply, err error)) {
+// Renew records each renewal's lateness and, on success, its send time.
+func (s *lateStore) Renew(
+	ctx context.Context, rs []driver.RenewRequest, done func(i int, r driver.RenewReply, err error),
+) {
 	sent := time.Now()
 	s.mu.Lock()
 	for _, r := range rs {

@@ -7,18 +7,18 @@ import (
 	"strconv"
 )
 
-// Instructions are counted by callgrind, which is the same on every machine: processors in the cloud often have no counters
-// to be read. A child process does the work under it, once with few operations and once with more: the difference is
-// what they cost.
+// Instructions are counted with callgrind, because cloud machines often lack hardware
+// counters. A child runs under it twice, with different numbers of operations, and the
+// difference gives the cost per operation.
 const fewOps, moreOps = 500, 1500
 
-// repeatJob is work for a child: one of the pairings, again and again.
+// repeatJob makes a child repeat one of the pairings.
 type repeatJob struct {
 	Name, Client string
 	Ops          int
 }
 
-func (j repeatJob) run(s *scene) any {
+func (j repeatJob) run(s *env) any {
 	for _, row := range s.pairings() {
 		if row.name == j.Name && row.client == j.Client {
 			check(repeat(j.Ops, row.op))
@@ -27,20 +27,21 @@ func (j repeatJob) run(s *scene) any {
 	return nil
 }
 
-func (s *scene) countsInstructions() bool {
+func (s *env) countsInstructions() bool {
 	_, err := exec.LookPath("valgrind")
 	return err == nil && s.instructions
 }
 
-func (s *scene) instructionsText() string {
+func (s *env) instructionsText() string {
 	if s.countsInstructions() {
-		return "Instructions are those of the process outside the kernel, counted by callgrind in a run without garbage collection."
+		return "Instructions are counted in user space by callgrind, with garbage collection off."
 	}
-	return "Instructions are not counted: that takes valgrind, and is left out with `-quick`."
+	return "Instructions are not counted: that needs valgrind, and `-quick` skips it."
 }
 
-// instructionsOf returns what one operation costs, or "" if that can't be told.
-func (s *scene) instructionsOf(row pairing) string {
+// instructionsOf returns the instructions per operation: "" if counting is off, and "?"
+// if it failed.
+func (s *env) instructionsOf(row pairing) string {
 	if !s.countsInstructions() {
 		return ""
 	}
@@ -54,9 +55,10 @@ func (s *scene) instructionsOf(row pairing) string {
 
 var collected = regexp.MustCompile(`Collected : (\d+)`)
 
-// callgrind counts the instructions of a child. Go's signals to itself, and several threads at a time, are more than it
-// can take now and then; hence the settings, and more than one try. It returns 0 if none succeeds.
-func (s *scene) callgrind(row pairing, ops int) int {
+// callgrind counts a child's instructions, or returns 0 on failure. Go's preemption
+// signals and multiple threads sometimes crash valgrind, hence the settings and the
+// retries.
+func (s *env) callgrind(row pairing, ops int) int {
 	for range 3 {
 		j := job{URL: s.url, Repeat: &repeatJob{row.name, row.client, ops}}
 		cmd := j.command(s.ctx, "valgrind", "--tool=callgrind", "--callgrind-out-file=/dev/null")

@@ -10,7 +10,7 @@ import (
 
 // pageLatency compares a free lock with bsm/redislock on the same client, first
 // directly and then with a millisecond added to each round trip.
-func pageLatency(s *scene) {
+func pageLatency(s *env) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	t := s.Table("Time relative to bsm/redislock, paired on the same client:",

@@ -13,8 +13,8 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// introduction says when, with what and on what machine the figures were measured.
-func (s *scene) introduction() string {
+// introduction describes the date, versions and machine of the measurements.
+func (s *env) introduction() string {
 	var b strings.Builder
 	if s.quick {
 		b.WriteString("**A `-quick` run: too noisy to quote.** ")
@@ -33,7 +33,8 @@ func (s *scene) introduction() string {
 	processors := must(os.ReadFile("/proc/cpuinfo"))
 	kernel := must(exec.Command("uname", "-sm").Output())
 	fmt.Fprintf(&b, "%s; %s, %d cores, GOMAXPROCS %d, %s.", server,
-		field(string(processors), "model name"), runtime.NumCPU(), runtime.GOMAXPROCS(0), strings.TrimSpace(string(kernel)))
+		field(string(processors), "model name"), runtime.NumCPU(), runtime.GOMAXPROCS(0),
+		strings.TrimSpace(string(kernel)))
 	return b.String()
 }
 
@@ -56,7 +57,7 @@ func versions() (list []string) {
 	return list
 }
 
-// field returns the value of a line "name:value" of INFO, or of one "name : value" of /proc/cpuinfo.
+// field returns the value of a "name: value" line in INFO or /proc/cpuinfo.
 func field(text, name string) string {
 	for line := range strings.Lines(text) {
 		if key, value, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(key) == name {
@@ -66,12 +67,12 @@ func field(text, name string) string {
 	return ""
 }
 
-// infoNumber returns a number that INFO tells.
-func (s *scene) infoNumber(rdb *redis.Client, section, name string) float64 {
+// infoNumber returns a numeric field of INFO.
+func (s *env) infoNumber(rdb *redis.Client, section, name string) float64 {
 	return must(strconv.ParseFloat(field(must(rdb.Info(s.ctx, section).Result()), name), 64))
 }
 
 // serverCPU returns the CPU time that the server has used, in seconds.
-func (s *scene) serverCPU(rdb *redis.Client) float64 {
+func (s *env) serverCPU(rdb *redis.Client) float64 {
 	return s.infoNumber(rdb, "cpu", "used_cpu_user") + s.infoNumber(rdb, "cpu", "used_cpu_sys")
 }

@@ -26,7 +26,7 @@ import (
 // scenario is a measurement that can be selected on the command line.
 type scenario struct {
 	name, about string
-	run         func(*scene)
+	run         func(*env)
 }
 
 // scenarios are run in this order.
@@ -48,7 +48,7 @@ var scenarios = []scenario{
 }
 
 func main() {
-	logx.Disable() // go-zero prints statistics once a minute, among what a child tells
+	logx.Disable() // go-zero's periodic statistics would corrupt a child's output
 	if text := os.Getenv(childJob); text != "" {
 		exit(child(text))
 	}
@@ -59,7 +59,8 @@ func main() {
 	if err != nil {
 		exit(err)
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM) // else servers would stay
+	// Catch signals, so that the servers are stopped on exit.
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err = run(ctx, c, names)
 	stop()
 	exit(err)
@@ -73,9 +74,9 @@ func exit(err error) {
 	os.Exit(0)
 }
 
-// run runs the scenarios. One that fails does not keep the others from running.
+// run runs the named scenarios, and continues after a failure.
 func run(ctx context.Context, c config, names []string) (failed error) {
-	home := &scene{ctx: ctx, config: c}
+	home := &env{ctx: ctx, config: c}
 	defer home.close()
 	if err := try(func() {
 		home.url = home.server()
@@ -91,8 +92,8 @@ func run(ctx context.Context, c config, names []string) (failed error) {
 		if !slices.Contains(names, scenario.name) {
 			continue
 		}
-		s := &scene{ctx: ctx, config: home.config, name: scenario.name}
-		err := s.play(scenario.run)
+		s := &env{ctx: ctx, config: home.config, name: scenario.name}
+		err := s.runScenario(scenario.run)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -108,14 +109,14 @@ func run(ctx context.Context, c config, names []string) (failed error) {
 	return failed
 }
 
-// server returns the URL of the Redis to measure with: the user's, or one that is started here.
-func (s *scene) server() string {
+// server returns REDIS_URL or, if that is unset, the URL of a new server.
+func (s *env) server() string {
 	url := os.Getenv("REDIS_URL")
 	if url == "" {
 		return "redis://" + redistest.Start(s, redistest.Redis7).Addr()
 	}
 	if !strings.HasPrefix(url, "redis://") {
-		s.Fatal("REDIS_URL: only redis:// can be measured, as connections are counted and delayed on the way")
+		s.Fatal("REDIS_URL: only redis:// is supported, because the benchmark counts and delays traffic")
 	}
 	return url
 }

@@ -12,15 +12,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// comparison is what pairs of rounds have shown of A and B.
+// comparison is the result of paired rounds of operations A and B.
 type comparison struct {
-	time, cpu     benchmath.Summary // A's to B's, pair by pair
-	each, eachCPU time.Duration     // of one operation of A, median of the rounds
-	other         time.Duration     // of one operation of B, the same
+	time, cpu     benchmath.Summary // ratios of A to B
+	each, eachCPU time.Duration     // median per operation of A
+	other         time.Duration     // median per operation of B
 }
 
-// compare runs pairs of rounds in random order, after one of each for warming up.
-func (s *scene) compare(name string, pairs int, a, b func() error) comparison {
+// compare runs paired rounds in random order, after one warm-up round of each.
+func (s *env) compare(name string, pairs int, a, b func() error) comparison {
 	ops := [2]func() error{a, b}
 	s.round(a)
 	s.round(b)
@@ -39,15 +39,16 @@ func (s *scene) compare(name string, pairs int, a, b func() error) comparison {
 }
 
 // round returns the time and the CPU time of an operation, in nanoseconds.
-func (s *scene) round(op func() error) (took, cpu float64) {
+func (s *env) round(op func() error) (took, cpu float64) {
 	check(s.ctx.Err())
 	start, used := time.Now(), cpuTime()
 	check(repeat(s.ops, op))
 	return float64(time.Since(start)) / float64(s.ops), float64(max(cpuTime()-used, 1)) / float64(s.ops)
 }
 
-// inRounds measures each of n things once a round, in random order, and returns the figures of each.
-func (s *scene) inRounds(rounds, n int, measure func(i int) float64) [][]float64 {
+// inRounds measures each of n subjects once per round, in random order, and returns the
+// figures by subject.
+func (s *env) inRounds(rounds, n int, measure func(i int) float64) [][]float64 {
 	figures := make([][]float64, n)
 	for round := range rounds {
 		s.progress("%d of %d rounds", round, rounds)
@@ -59,9 +60,10 @@ func (s *scene) inRounds(rounds, n int, measure func(i int) float64) [][]float64
 	return figures
 }
 
-const stallShare = 0.1 // of its usual rate: with less something has stalled in a round
+const stallShare = 0.1 // a round below this share of the median rate counts as a stall
 
-// withoutStalls leaves out the rounds in which anything has stalled, and counts them for each.
+// withoutStalls drops the rounds in which any subject stalled, and counts each one's
+// stalls.
 func withoutStalls(rates [][]float64) (good [][]float64, stalls []int) {
 	good, stalls = make([][]float64, len(rates)), make([]int, len(rates))
 	usual := make([]float64, len(rates))
@@ -85,7 +87,8 @@ func withoutStalls(rates [][]float64) (good [][]float64, stalls []int) {
 	return good, stalls
 }
 
-// heap returns the bytes in use. It collects twice, as pools give up what they keep at the second time only.
+// heap returns the bytes in use. It collects twice, because only the second cycle empties
+// sync.Pools.
 func heap() float64 {
 	var m runtime.MemStats
 	runtime.GC()
@@ -94,25 +97,28 @@ func heap() float64 {
 	return float64(m.HeapAlloc)
 }
 
-// cpuTime returns what this process has used of processors, for itself and in the kernel.
+// cpuTime returns this process's user and system CPU time.
 func cpuTime() time.Duration {
 	var u unix.Rusage
 	check(unix.Getrusage(unix.RUSAGE_SELF, &u))
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// allocated is what one operation takes from the heap.
+// allocated is the heap allocation per operation.
 type allocated struct{ count, bytes float64 }
 
-// allocs measures an operation, after as many for warming up.
-func (s *scene) allocs(op func() error) allocated {
+// allocs measures an operation's allocations, after a warm-up of the same length.
+func (s *env) allocs(op func() error) allocated {
 	n := min(2000, s.pairs*s.ops)
 	var before, after runtime.MemStats
 	check(repeat(n, op))
 	runtime.ReadMemStats(&before)
 	check(repeat(n, op))
 	runtime.ReadMemStats(&after)
-	return allocated{float64(after.Mallocs-before.Mallocs) / float64(n), float64(after.TotalAlloc-before.TotalAlloc) / float64(n)}
+	return allocated{
+		float64(after.Mallocs-before.Mallocs) / float64(n),
+		float64(after.TotalAlloc-before.TotalAlloc) / float64(n),
+	}
 }
 
 func repeat(n int, op func() error) error {
@@ -124,13 +130,14 @@ func repeat(n int, op func() error) error {
 	return nil
 }
 
-// median is the median with its 95 % interval, whatever the distribution. It leaves the values as they are: rounds are
-// compared one by one, and NewSample sorts.
+// median returns the median with a distribution-free 95 % interval. It copies the values,
+// because NewSample sorts them and callers pair rounds by index.
 func median(values []float64) benchmath.Summary {
-	return benchmath.AssumeNothing.Summary(benchmath.NewSample(slices.Clone(values), &benchmath.DefaultThresholds), 0.95)
+	sample := benchmath.NewSample(slices.Clone(values), &benchmath.DefaultThresholds)
+	return benchmath.AssumeNothing.Summary(sample, 0.95)
 }
 
-// ratios is the median of a's to b's, round by round, of those that have both.
+// ratios returns the median of a[i]/b[i], over the rounds that have both values.
 func ratios(a, b []float64) benchmath.Summary {
 	var all []float64
 	for i := range min(len(a), len(b)) {
@@ -144,7 +151,7 @@ func ratios(a, b []float64) benchmath.Summary {
 	return median(all)
 }
 
-// interval shows a median with its 95 % interval, if there are enough values for one.
+// interval formats a median, with its 95 % interval if there are enough values.
 func interval(s benchmath.Summary, digits int) string {
 	if math.IsInf(s.Lo, 0) || math.IsInf(s.Hi, 0) {
 		return fmt.Sprintf("%.*f", digits, s.Center)
@@ -152,8 +159,8 @@ func interval(s benchmath.Summary, digits int) string {
 	return fmt.Sprintf("%.*f (%.*f - %.*f)", digits, s.Center, digits, s.Lo, digits, s.Hi)
 }
 
-// at sorts the times and returns a quantile, zero if there are none.
-func at(times []time.Duration, q float64) time.Duration {
+// quantile sorts the times and returns the q-quantile, or zero if there are none.
+func quantile(times []time.Duration, q float64) time.Duration {
 	if len(times) == 0 {
 		return 0
 	}
@@ -161,7 +168,7 @@ func at(times []time.Duration, q float64) time.Duration {
 	return times[int(q*float64(len(times)-1))]
 }
 
-// brief rounds a time to three digits or so.
+// brief formats a duration to about three digits.
 func brief(d time.Duration) string {
 	unit := time.Nanosecond
 	for d >= 1000*unit {

@@ -20,28 +20,30 @@ import (
 	"github.com/lock/lock/internal/redistest"
 )
 
-// These tests play the deployments of docs/migration.md. Processes of the old code and of the new code run side by side and want the same
-// lock. First they run as the guide says, and two are never inside at a time. Then they run without the guide, and two must be: otherwise
-// the test could not see it.
+// These tests run the deployments in docs/migration.md, with old and new processes
+// competing for one lock. When the new code follows the guide, holders never overlap. As
+// a control, they must overlap when it does not.
 
-// New code that follows the guide. Without the guide the new code is us, which locks the default key.
+// New code that follows the guide. The control is the peer us, which locks the default
+// key.
 const (
 	atOldKey     = "lock at the old key"
 	atRueidisKey = "lock at rueidislock's key"
 )
 
-// The old code that peers.go does not have.
+// Old code that peers.go lacks.
 const (
 	byRedisPy   = "redis-py"
 	byThreeKeys = "rueidislock with three keys"
 	onOneNode   = "redislock on the first node"
 )
 
-// programs are what a process of this binary may run. redis-py is not among them, because it takes a process of Python.
+// programs are what a child of this binary can run. redis-py needs a Python process
+// instead.
 var programs = map[string]func(urls string, w *wire) *session{
 	byRedislock: redislocks(oldPause),
 	byRedsync:   openRedsync,
-	byHand:      openPatientRaw,
+	byHand:      openRetryingRaw,
 	byRueidis:   rueidislocks(ttl),
 	byThreeKeys: openThreeKeys,
 	onOneNode:   func(urls string, w *wire) *session { return redislocks(oldPause)(firstOf(urls), w) },
@@ -51,10 +53,10 @@ var programs = map[string]func(urls string, w *wire) *session{
 	atRueidisKey: ours(lock.WithPollers(), lock.WithKey(func(name string) string { return "rueidislock:0:" + name })),
 }
 
-// oldPause is how long old code waits before it asks again, where it has no default.
+// oldPause is the retry interval for old code that has no default.
 const oldPause = 20 * time.Millisecond
 
-func TestOldAndNewCodeShareAKey(t *testing.T) {
+func TestMigrationWithSharedKey(t *testing.T) {
 	for _, c := range []struct {
 		old, guided string
 		nodes       int
@@ -70,20 +72,21 @@ func TestOldAndNewCodeShareAKey(t *testing.T) {
 			t.Parallel()
 			urls := startNodes(t, c.nodes)
 			require.Zero(t, overlaps(t, urls, c.old, c.guided))
-			require.NotZero(t, overlaps(t, urls, c.old, us), "the test does not see two that are inside at a time")
+			require.NotZero(t, overlaps(t, urls, c.old, us), "the control found no overlap")
 		})
 	}
 }
 
-// Some locks have no key to share. Then the first deployment takes the new lock within the old one, and the second takes the new one alone.
-func TestBothLocksAreHeldForOneDeployment(t *testing.T) {
+// Some locks have no key to share. The first deployment then nests the new lock inside
+// the old one, and the second uses the new lock alone.
+func TestMigrationWithNestedLocks(t *testing.T) {
 	for old, nodes := range map[string]int{byThreeKeys: 1, onOneNode: 3, atOldKey: 1} {
 		t.Run(old, func(t *testing.T) {
 			t.Parallel()
 			urls, both := startNodes(t, nodes), old+within+us
 			require.Zero(t, overlaps(t, urls, old, both), "the first deployment")
 			require.Zero(t, overlaps(t, urls, both, us), "the second")
-			require.NotZero(t, overlaps(t, urls, old, us), "the test does not see two that are inside at a time")
+			require.NotZero(t, overlaps(t, urls, old, us), "the control found no overlap")
 		})
 	}
 }
@@ -98,11 +101,11 @@ func startNodes(t *testing.T, n int) string {
 	return strings.Join(urls, ",")
 }
 
-// enough is how often each side has to get in.
-const enough = 10
+// minGrants is how often each side must acquire the lock.
+const minGrants = 10
 
-// overlaps runs two processes of the old code and two of the new until each side has been inside often enough. It returns how often
-// somebody came in while another was there.
+// overlaps runs two old and two new processes until each side has had minGrants, and
+// returns the number of overlaps.
 func overlaps(t *testing.T, urls, oldCode, newCode string) int {
 	t.Helper()
 	name := newName()
@@ -112,7 +115,7 @@ func overlaps(t *testing.T, urls, oldCode, newCode string) int {
 		for side, program := range map[string]string{"old": oldCode, "new": newCode} {
 			cmd := command(ctx, t, program, urls, name, side)
 			require.NoError(t, cmd.Start())
-			t.Cleanup(func() { _ = cmd.Wait() }) // the error only says that stop has killed it
+			t.Cleanup(func() { _ = cmd.Wait() }) // stop kills it, so the error means nothing
 		}
 	}
 
@@ -121,13 +124,13 @@ func overlaps(t *testing.T, urls, oldCode, newCode string) int {
 		New      int `redis:"new"`
 		Overlaps int `redis:"overlaps"`
 	}
-	rdb := openBook(urls)
+	rdb := openStats(urls)
 	defer rdb.Close()
 	require.Eventually(t, func() bool {
-		err := rdb.HGetAll(ctx, bookOf(name)).Scan(&seen)
-		return err == nil && min(seen.Old, seen.New) >= enough
-	}, time.Minute, 20*time.Millisecond, "one side does not get in")
-	t.Logf("%s: %d times inside; %s: %d times; overlaps: %d", oldCode, seen.Old, newCode, seen.New, seen.Overlaps)
+		err := rdb.HGetAll(ctx, statsKey(name)).Scan(&seen)
+		return err == nil && min(seen.Old, seen.New) >= minGrants
+	}, time.Minute, 20*time.Millisecond, "one side is starved")
+	t.Logf("%s: %d grants; %s: %d grants; overlaps: %d", oldCode, seen.Old, newCode, seen.New, seen.Overlaps)
 	return seen.Overlaps
 }
 
@@ -136,52 +139,53 @@ func command(ctx context.Context, t *testing.T, program, urls, name, side string
 	t.Helper()
 	argv := []string{must(os.Executable()), asOneProcess, program, urls, name, side}
 	if program == byRedisPy {
-		argv = []string{redistest.RedisPy(t), "-c", redisPy, urls, name, bookOf(name)}
+		argv = []string{redistest.RedisPy(t), "-c", redisPy, urls, name, statsKey(name)}
 	}
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Stderr = os.Stderr
 	return cmd
 }
 
-// asOneProcess makes this binary run oneProcess: see TestMain. The arguments of that come after it.
+// asOneProcess is the argument that makes this binary run oneProcess with the remaining
+// arguments. See TestMain.
 const asOneProcess = "one-process"
 
-// oneProcess is what the tests above start processes for, and kill in the end. The loop is finite, so that a process ends even if its test was
-// killed first.
+// oneProcess is the body of a competing process. The test kills it, but the loop is
+// finite in case the test is killed first.
 func oneProcess(program, urls, name, side string) {
 	ctx := context.Background()
-	s, rdb := openProgram(program, urls), openBook(urls)
+	s, rdb := openProgram(program, urls), openStats(urls)
 	for range 10_000 {
-		held := must(s.take(ctx, name))
-		check(visit(ctx, rdb, bookOf(name), side))
+		held := must(s.acquire(ctx, name))
+		check(visit(ctx, rdb, statsKey(name), side))
 		check(held.Release(ctx))
-		time.Sleep(rand.N(40 * time.Millisecond)) // the lock has to be free at times, or clients that poll would take long to get in
+		time.Sleep(rand.N(40 * time.Millisecond)) // leave the lock free at times, for clients that poll
 	}
 }
 
-// bookOf returns the key of a hash in which each process notes that it enters and leaves. It is in Redis, so that processes in any language
-// can take part.
-func bookOf(name string) string { return name + ":book" }
+// statsKey returns the key of a hash in which processes count entries and exits. It is in
+// Redis so that any language can use it.
+func statsKey(name string) string { return name + ":book" }
 
-func openBook(urls string) *redis.Client { return goRedis(firstOf(urls), nil) }
+func openStats(urls string) *redis.Client { return goRedis(firstOf(urls), nil) }
 
 func firstOf(urls string) string {
 	first, _, _ := strings.Cut(urls, ",")
 	return first
 }
 
-// visit enters, stays inside for a moment, and leaves. It counts an overlap if somebody else is inside already.
-func visit(ctx context.Context, rdb *redis.Client, book, side string) error {
-	inside, err := rdb.HIncrBy(ctx, book, "inside", 1).Result()
+// visit runs a short critical section, and counts an overlap if another process is in it.
+func visit(ctx context.Context, rdb *redis.Client, stats, side string) error {
+	inside, err := rdb.HIncrBy(ctx, stats, "inside", 1).Result()
 	if err != nil {
 		return err
 	}
 	if inside > 1 {
-		rdb.HIncrBy(ctx, book, "overlaps", 1)
+		rdb.HIncrBy(ctx, stats, "overlaps", 1)
 	}
 	time.Sleep(5 * time.Millisecond)
-	rdb.HIncrBy(ctx, book, side, 1)
-	return rdb.HIncrBy(ctx, book, "inside", -1).Err()
+	rdb.HIncrBy(ctx, stats, side, 1)
+	return rdb.HIncrBy(ctx, stats, "inside", -1).Err()
 }
 
 // redisPy is oneProcess with redis-py's Lock.
@@ -199,11 +203,11 @@ for _ in range(10000):
     time.sleep(random.uniform(0, 0.04))
 `
 
-// openPatientRaw is a lock by hand. It asks again until it gets the lock, as such code does in a loop of its own.
-func openPatientRaw(url string, w *wire) *session {
+// openRetryingRaw is a hand-written lock that retries until it succeeds.
+func openRetryingRaw(url string, w *wire) *session {
 	s := openRaw(url, w)
-	once := s.take
-	s.take = func(ctx context.Context, name string) (releaser, error) {
+	once := s.acquire
+	s.acquire = func(ctx context.Context, name string) (releaser, error) {
 		for {
 			held, err := once(ctx, name)
 			if err == nil || ctx.Err() != nil {
@@ -222,7 +226,7 @@ func openThreeKeys(url string, _ *wire) *session {
 		TryNextAfter: time.Second, // see rueidislocks
 	}))
 	return &session{
-		take: func(ctx context.Context, name string) (releaser, error) {
+		acquire: func(ctx context.Context, name string) (releaser, error) {
 			_, cancel, err := l.WithContext(ctx, name)
 			return rueidisCancel(cancel), err
 		},
@@ -230,10 +234,10 @@ func openThreeKeys(url string, _ *wire) *session {
 	}
 }
 
-// within stands between the names of two programs: the lock of the second is taken within that of the first.
+// within joins the names of two programs, to nest the second's lock inside the first's.
 const within = ", and within it "
 
-// openProgram opens the locks that a program takes.
+// openProgram returns a session for a program, which may be nested.
 func openProgram(program, urls string) *session {
 	first, second, two := strings.Cut(program, within)
 	outer := programs[first](urls, nil)
@@ -241,17 +245,17 @@ func openProgram(program, urls string) *session {
 		return outer
 	}
 	inner := programs[second](urls, nil)
-	return &session{take: func(ctx context.Context, name string) (releaser, error) {
-		held, err := outer.take(ctx, name)
+	return &session{acquire: func(ctx context.Context, name string) (releaser, error) {
+		held, err := outer.acquire(ctx, name)
 		if err != nil {
 			return nil, err
 		}
-		heldToo, err := inner.take(ctx, name)
+		heldToo, err := inner.acquire(ctx, name)
 		return nested{held, heldToo}, err
 	}}
 }
 
-// nested are two locks, of which the second was taken within the first.
+// nested is an outer and an inner lock.
 type nested [2]releaser
 
 func (n nested) Release(ctx context.Context) error {

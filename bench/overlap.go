@@ -19,7 +19,7 @@ type lease struct {
 // final, which may be nil.
 func (hold tryHold) poll(ctx context.Context, name string, final error) (lease, error) {
 	// Not a context deadline, which would also end the lock.
-	limit := time.Now().Add(2 * patience)
+	limit := time.Now().Add(2 * stallTimeout)
 	for {
 		valid, release, err := hold(ctx, name)
 		if err == nil {

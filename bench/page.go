@@ -20,9 +20,9 @@ import (
 
 // pageBlocks generate the blocks of the same names in docs/performance.md.
 var pageBlocks = []scenario{
-	{"setup", "date, commit, versions and hardware", func(s *scene) { s.Text = s.introduction() }},
+	{"setup", "date, commit, versions and hardware", func(s *env) { s.Text = s.introduction() }},
 	{"uncontended", "cost of a free lock", pageUncontended},
-	{"latency", "a free lock beside bsm/redislock, with and without network latency", pageLatency},
+	{"latency", "a free lock against bsm/redislock, with and without network latency", pageLatency},
 	{"distinct", "throughput on separate names", pageDistinct},
 	{"processes", "contention table and chart", pageProcesses},
 	{"family", "DoAll and semaphores", pageFamily},
@@ -30,11 +30,11 @@ var pageBlocks = []scenario{
 	{"faults", "two holders after a flush, restart or failover", pageFaults},
 	{"durability", "cost of WithGracePeriod and WithReplicas", pageDurability},
 	{"holding", "cost of held locks", pageHolding},
-	{"busy", "CPU starvation", func(s *scene) { s.leasesKept(upTo(100, s.busy)) }},
-	{"capacity", "CPU and network cost per operation", func(s *scene) { s.costs() }},
+	{"busy", "CPU starvation", func(s *env) { s.leasesKept(upTo(100, s.busy)) }},
+	{"capacity", "CPU and network cost per operation", func(s *env) { s.costs() }},
 }
 
-func pageUncontended(s *scene) {
+func pageUncontended(s *env) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	pairs := max(s.pairs*3/10, 10)
@@ -69,13 +69,13 @@ func pageUncontended(s *scene) {
 	}
 }
 
-func pageDistinct(s *scene) {
+func pageDistinct(s *env) {
 	runners := []runner{{byHand, rawOn(s.client(true))}}
 	for _, p := range append([]peer{peerOf(us), peerOf(usFenced)}, others...) {
 		runners = append(runners, runner{p.name, s.open(p).once})
 	}
 	rates, stalls := s.rates(max(s.rounds/2, 3), runners)
-	t := s.Table(fmt.Sprintf("%d goroutines, each locking its own name:", crowd),
+	t := s.Table(fmt.Sprintf("%d goroutines, each locking its own name:", parallelism),
 		"Library", "Cycles/s", "Throughput relative to raw")
 	for i, r := range runners {
 		name := label(r.name)
@@ -86,7 +86,7 @@ func pageDistinct(s *scene) {
 	}
 }
 
-func pageProcesses(s *scene) {
+func pageProcesses(s *env) {
 	peers := []string{us, byFasterPolls, bySlowPolls, byRedsync, byRueidis}
 	chart := report.Chart{Run: s.pageRun()}
 	for _, name := range peers {
@@ -109,17 +109,17 @@ func pageProcesses(s *scene) {
 		"![Throughput and longest wait by number of processes](%s)", chart.Run, link)
 
 	empty := s.compete(peers, most, contention{Goroutines: 1})
-	local := s.compete(peers, 1, contention{Goroutines: crowd})
+	local := s.compete(peers, 1, contention{Goroutines: parallelism})
 	t := s.Table("Cycles per second and longest wait:", "Library",
 		fmt.Sprintf("%d processes, 1ms hold", most), fmt.Sprintf("%d processes, no hold", most),
-		fmt.Sprintf("%d goroutines in one process, no hold", crowd))
+		fmt.Sprintf("%d goroutines in one process, no hold", parallelism))
 	cell := func(t tally) string { return fmt.Sprintf("%.0f/s, %s", t.rate(), t.longestWait()) }
 	for i, name := range peers {
 		t.Add(label(name), cell(working[i]), cell(empty[i]), cell(local[i]))
 	}
 }
 
-func pageFamily(s *scene) {
+func pageFamily(s *env) {
 	rdb := s.client(true)
 	do := func(l *lock.Locker) func() error {
 		name := newName()
@@ -136,7 +136,7 @@ func pageFamily(s *scene) {
 	row("Semaphore of 10 permits", do(semaphore.New(rdb, 10, lock.WithTTL(ttl))))
 }
 
-func pageRedlock(s *scene) {
+func pageRedlock(s *env) {
 	var nodes []string
 	for range 3 {
 		nodes = append(nodes, "redis://"+redistest.Start(s, redistest.Redis7).Addr())
@@ -152,13 +152,13 @@ func pageRedlock(s *scene) {
 	}
 }
 
-func pageHolding(s *scene) {
+func pageHolding(s *env) {
 	caption := fmt.Sprintf("One `Locker` holds locks for one TTL of %v; CPU is a share of one core:", s.holdTTL)
 	t := s.Table(caption, "Locks", "Lost", "Client CPU", "Redis CPU", "Heap bytes per lock", "Peak goroutines")
 	for _, n := range s.locks[len(s.locks)-2:] {
 		h := s.inChild(n, s.holdTTL, false)
 		t.Add(n, h.Lost, fmt.Sprintf("%.1f%%", 100*h.CPU), fmt.Sprintf("%.1f%%", 100*h.ServerCPU),
-			fmt.Sprintf("%.0f", h.Bytes), h.Most)
+			fmt.Sprintf("%.0f", h.Bytes), h.Peak)
 	}
 }
 
@@ -167,7 +167,7 @@ func pageHolding(s *scene) {
 func (c config) pageRun() time.Duration { return 3 * c.each }
 
 // compete has n processes contend for one lock with each peer, in random order.
-func (s *scene) compete(peers []string, n int, k contention) []tally {
+func (s *env) compete(peers []string, n int, k contention) []tally {
 	results := make([]tally, len(peers))
 	for _, i := range rand.Perm(len(peers)) {
 		s.progress("%d processes: %s", n, peers[i])

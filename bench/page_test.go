@@ -40,7 +40,7 @@ func TestLongestWaitSpanningRunIsStarved(t *testing.T) {
 		time.Hour:              "starved",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &session{take: func(ctx context.Context, _ string) (releaser, error) {
+			s := &session{acquire: func(ctx context.Context, _ string) (releaser, error) {
 				select {
 				case <-time.After(wait):
 					return rueidisCancel(func() {}), nil

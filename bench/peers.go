@@ -22,32 +22,34 @@ import (
 	"github.com/lock/lock/redlock"
 )
 
-const ttl = 10 * time.Second // of everybody's locks, unless a scenario says otherwise
+const ttl = 10 * time.Second // of all locks, unless a scenario overrides it
 
-// peer is a library, or a way to use one. open makes what a process has of it, on connections that w makes, if there is
-// one. url is one server or, for those who can, several nodes, separated by commas.
+// peer is a library in one configuration. open creates one process's session, and dials
+// through w unless that is nil. url is one server or, for Redlock, a comma-separated
+// list.
 type peer struct {
 	name string
 	open func(url string, w *wire) *session
 }
 
-// session takes locks. Each measurement has names of its own, as some leave theirs behind.
+// session acquires locks. Each measurement uses new names, because some leave keys
+// behind.
 type session struct {
-	take  func(ctx context.Context, name string) (releaser, error)
-	close func()
+	acquire func(ctx context.Context, name string) (releaser, error)
+	close   func()
 }
 
 type releaser interface{ Release(context.Context) error }
 
 func (s *session) once(ctx context.Context, name string) error {
-	taken, err := s.take(ctx, name)
+	lk, err := s.acquire(ctx, name)
 	if err != nil {
 		return err
 	}
-	return taken.Release(ctx)
+	return lk.Release(ctx)
 }
 
-// What the peers are called. Short, as it is in every table.
+// Peer names, kept short because they appear in every table.
 const (
 	us            = "lock"
 	usFenced      = "lock, fencing"
@@ -63,7 +65,7 @@ const (
 	byHand        = "raw"
 )
 
-// waiting are those who can wait for a lock.
+// waiting lists the peers that can wait for a lock.
 var waiting = []peer{
 	{us, ours()},
 	{usFenced, ours(lock.WithFencing())},
@@ -73,14 +75,19 @@ var waiting = []peer{
 	{byRedsync, openRedsync},
 }
 
-// others are the libraries that a free lock is taken with: how they wait makes no difference then.
-var others = []peer{{byRedislock, redislocks(time.Millisecond)}, {byRedsync, openRedsync}, {byRueidis, rueidislocks(ttl)}}
+// others lists the other libraries for uncontended measurements, where the retry policy
+// does not matter.
+var others = []peer{
+	{byRedislock, redislocks(time.Millisecond)},
+	{byRedsync, openRedsync},
+	{byRueidis, rueidislocks(ttl)},
+}
 
 func peerOf(name string) peer {
 	if opts, ok := durable[name]; ok {
 		return peer{name, ours(opts...)}
 	}
-	for _, p := range append(waiting, four) {
+	for _, p := range append(waiting, semaphorePeer) {
 		if p.name == name {
 			return p
 		}
@@ -88,7 +95,8 @@ func peerOf(name string) peer {
 	panic("no peer " + name)
 }
 
-// stalled tells whether err is the end of a peer's time, and not of the benchmark.
+// stalled reports whether err is a peer's timeout, as opposed to the benchmark being
+// cancelled.
 func stalled(ctx context.Context, err error) bool {
 	return ctx.Err() == nil && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled))
 }
@@ -105,7 +113,7 @@ func nodes(urls string, w *wire) (clients []redis.UniversalClient, closeAll func
 	}
 }
 
-// goRedis returns the client that all of go-redis's users have here.
+// goRedis returns a client with the settings that all go-redis peers share.
 func goRedis(url string, w *wire) *redis.Client {
 	o := must(redis.ParseURL(url))
 	o.ContextTimeoutEnabled = true
@@ -130,9 +138,10 @@ func ours(opts ...lock.Option) func(string, *wire) *session {
 
 func oursOn(l *lock.Locker) *session {
 	return &session{
-		take: func(ctx context.Context, name string) (releaser, error) { return l.Acquire(ctx, name) },
+		acquire: func(ctx context.Context, name string) (releaser, error) { return l.Acquire(ctx, name) },
 		close: func() {
-			// Clean-ups after attempts that were cut off go on for a TTL; nobody uses the names again.
+			// Cleanups of cancelled attempts can run for a TTL. The names are never
+			// reused, so don't wait for them.
 			ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 			defer cancel()
 			_ = l.Wait(ctx)
@@ -156,8 +165,8 @@ func redislocks(poll time.Duration) func(string, *wire) *session {
 func redislockOn(rdb *redis.Client, poll time.Duration) *session {
 	l, o := redislock.New(rdb), &redislock.Options{RetryStrategy: redislock.LinearBackoff(poll)}
 	return &session{
-		take:  func(ctx context.Context, name string) (releaser, error) { return l.Obtain(ctx, name, ttl, o) },
-		close: func() { _ = rdb.Close() },
+		acquire: func(ctx context.Context, name string) (releaser, error) { return l.Obtain(ctx, name, ttl, o) },
+		close:   func() { _ = rdb.Close() },
 	}
 }
 
@@ -176,7 +185,7 @@ func openRedsync(url string, w *wire) *session {
 	}
 	rs := redsync.New(pools...)
 	return &session{
-		take: func(ctx context.Context, name string) (releaser, error) {
+		acquire: func(ctx context.Context, name string) (releaser, error) {
 			m := rs.NewMutex(name, redsync.WithExpiry(ttl), redsync.WithTries(1<<30))
 			return redsyncMutex{m}, m.LockContext(ctx)
 		},
@@ -201,7 +210,7 @@ func rueidislocks(ttl time.Duration) func(string, *wire) *session {
 		}
 		l := newRueidisLocker(o, ttl)
 		return &session{
-			take: func(ctx context.Context, name string) (releaser, error) {
+			acquire: func(ctx context.Context, name string) (releaser, error) {
 				_, cancel, err := l.WithContext(ctx, name)
 				return rueidisCancel(cancel), err
 			},
@@ -213,7 +222,7 @@ func rueidislocks(ttl time.Duration) func(string, *wire) *session {
 func newRueidisLocker(o rueidis.ClientOption, ttl time.Duration) rueidislock.Locker {
 	return must(rueidislock.NewLocker(rueidislock.LockerOption{
 		ClientOption: o, KeyMajority: 1, KeyValidity: ttl, NoLoopTracking: true,
-		TryNextAfter: time.Second, // after the 20 ms of the default it gives up, and then waits for what nobody sends
+		TryNextAfter: time.Second, // after the default 20 ms, it waits for a message that never comes
 	}))
 }
 
@@ -224,12 +233,14 @@ func (l zeroLock) Release(ctx context.Context) error {
 	return err
 }
 
-// openGoZero uses the lock of go-zero, which can't wait, over that framework's client. That is one of go-redis with hooks, among them a
-// circuit breaker, which opens when many goroutines use it.
+// openGoZero uses go-zero's lock, which cannot wait, on that framework's client. The
+// client is go-redis with hooks, including a circuit breaker that opens under high
+// concurrency.
 func openGoZero(url string, _ *wire) *session {
-	store := must(zero.NewRedis(zero.RedisConf{Host: must(redis.ParseURL(url)).Addr, Type: zero.NodeType, NonBlock: true}))
+	addr := must(redis.ParseURL(url)).Addr
+	store := must(zero.NewRedis(zero.RedisConf{Host: addr, Type: zero.NodeType, NonBlock: true}))
 	return &session{
-		take: func(ctx context.Context, name string) (releaser, error) {
+		acquire: func(ctx context.Context, name string) (releaser, error) {
 			l := zeroLock{zero.NewRedisLock(store, name)}
 			l.SetExpire(int(ttl / time.Second))
 			ok, err := l.AcquireCtx(ctx)
@@ -238,7 +249,7 @@ func openGoZero(url string, _ *wire) *session {
 			}
 			return l, err
 		},
-		close: func() {}, // it has no end
+		close: func() {}, // the client cannot be closed
 	}
 }
 
@@ -248,13 +259,13 @@ if redis.call("get", KEYS[1]) == ARGV[1] then
 end
 return 0`)
 
-// rawLock is a lock that is taken by hand, without a watchdog, a context or a deadline.
+// rawLock is a hand-written lock, without a watchdog, a context or a deadline.
 type rawLock struct {
 	rdb        redis.Cmdable
 	key, token string
 }
 
-func (l rawLock) take(ctx context.Context) error {
+func (l rawLock) acquire(ctx context.Context) error {
 	ok, err := l.rdb.SetNX(ctx, l.key, l.token, ttl).Result()
 	if err == nil && !ok {
 		err = errors.New("the lock was not free")
@@ -271,11 +282,11 @@ func (l rawLock) Release(ctx context.Context) error {
 	return err
 }
 
-// rawOn takes and releases a raw lock.
+// rawOn returns a function that acquires and releases a raw lock.
 func rawOn(rdb redis.Cmdable) func(ctx context.Context, key string) error {
 	return func(ctx context.Context, key string) error {
 		l := rawLock{rdb, key, uuid.NewString()}
-		if err := l.take(ctx); err != nil {
+		if err := l.acquire(ctx); err != nil {
 			return err
 		}
 		return l.Release(ctx)
@@ -285,9 +296,9 @@ func rawOn(rdb redis.Cmdable) func(ctx context.Context, key string) error {
 func openRaw(url string, w *wire) *session {
 	rdb := goRedis(url, w)
 	return &session{
-		take: func(ctx context.Context, name string) (releaser, error) {
+		acquire: func(ctx context.Context, name string) (releaser, error) {
 			l := rawLock{rdb, name, uuid.NewString()}
-			return l, l.take(ctx)
+			return l, l.acquire(ctx)
 		},
 		close: func() { _ = rdb.Close() },
 	}
@@ -295,7 +306,7 @@ func openRaw(url string, w *wire) *session {
 
 func newName() string { return "bench:" + uuid.NewString() }
 
-// on returns once on a name of its own.
+// on binds once to ctx and a new name.
 func on(ctx context.Context, once func(context.Context, string) error) func() error {
 	name := newName()
 	return func() error { return once(ctx, name) }

@@ -17,7 +17,7 @@ type node struct {
 	admin *redis.Client
 }
 
-func (s *scene) startNode() node {
+func (s *env) startNode() node {
 	// After a diskless sync, a replica can take another second to count for WAIT.
 	server := redistest.Start(s, redistest.Redis7, "--repl-diskless-sync", "no")
 	return node{server, server.Client(s)}
@@ -41,7 +41,7 @@ func (n node) awaitReplica(ctx context.Context) {
 	conn := n.admin.Conn()
 	defer conn.Close()
 	check(conn.Set(ctx, newName(), "", time.Minute).Err())
-	if must(conn.Wait(ctx, 1, patience).Result()) == 0 {
+	if must(conn.Wait(ctx, 1, stallTimeout).Result()) == 0 {
 		check(errors.New("the replica did not catch up"))
 	}
 }

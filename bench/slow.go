@@ -11,32 +11,35 @@ import (
 	"github.com/lock/lock/internal/redistest"
 )
 
-// delays are added to each round trip. The difference between the two is what counts: it leaves out all that takes the
-// same time on a fast network. Go can't wait for much less than a millisecond.
+// delays are added to each round trip. Taking the difference between the two cancels all
+// costs that do not depend on the network. Go cannot sleep for much less than a
+// millisecond.
 var delays = [2]time.Duration{2 * time.Millisecond, 10 * time.Millisecond}
 
-// waitsAfar is how long one waits before the release: long enough to have subscribed.
-const waitsAfar = 100 * time.Millisecond
+// slowWait is how long the next holder waits before a release: long enough to subscribe.
+const slowWait = 100 * time.Millisecond
 
-// atBoth is how long an operation takes with each delay.
-type atBoth [2]time.Duration
+// timeByDelay is how long an operation takes with each delay.
+type timeByDelay [2]time.Duration
 
-func (t atBoth) difference() float64 { return float64(t[1] - t[0]) }
+func (t timeByDelay) difference() float64 { return float64(t[1] - t[0]) }
 
-// slow measures how many round trips operations really take, and contention on a slow network.
-func slow(s *scene) {
+// slow measures round trips per operation, and contention on a slow network.
+func slow(s *env) {
 	s.Title = "A slow network"
-	s.Text = fmt.Sprintf("Each round trip takes %v or %v longer. Round trips are what an operation takes longer on the second network than on the first, "+
-		"divided by what PING takes longer; times are medians of %d. Those who poll have no handoff to count.", delays[0], delays[1], s.tries())
+	s.Text = fmt.Sprintf("A proxy adds %v or %v to each round trip. The number of round trips is an "+
+		"operation's extra time under the longer delay, divided by PING's. Times are medians of %d. "+
+		"Polling libraries have no handoff to measure.", delays[0], delays[1], s.tries())
 	var urls [2]string
-	var ping atBoth
+	var ping timeByDelay
 	for i, delay := range delays {
 		urls[i] = s.delayed(delay)
 		rdb := goRedis(urls[i], nil)
 		s.Cleanup(func() { _ = rdb.Close() })
-		ping[i] = at(must(pings(s.ctx, rdb)), 0.5)
+		ping[i] = quantile(must(pings(s.ctx, rdb)), 0.5)
 	}
-	t := s.Table("", "", "operation", fmt.Sprintf("time at %v", delays[0]), fmt.Sprintf("at %v", delays[1]), "round trips")
+	t := s.Table("", "", "operation",
+		fmt.Sprintf("time at %v", delays[0]), fmt.Sprintf("at %v", delays[1]), "round trips")
 	t.Add("PING", "", brief(ping[0]), brief(ping[1]), 1)
 	ops := []string{"acquire", "release", "handoff in a process", "handoff between processes"}
 	for _, p := range append([]peer{{byHand, openRaw}}, waiting...) {
@@ -55,31 +58,33 @@ func slow(s *scene) {
 			t.Add(p.name, ops[i], brief(took[0]), brief(took[1]), fmt.Sprintf("%.2f", trips))
 		}
 	}
-	s.tallies(fmt.Sprintf("Goroutines of one process want one lock, with %v added, for %v each:", delays[0], s.each), "goroutines", []int{8, 64}, waiting,
+	caption := fmt.Sprintf("Goroutines of one process compete for one lock, with %v added, for %v each:",
+		delays[0], s.each)
+	s.tallies(caption, "goroutines", []int{8, 64}, waiting,
 		func(n int, p peer) tally {
 			return contend(s.ctx, p, urls[0], contention{Name: newName(), Goroutines: n, Each: s.each})
 		})
 }
 
 // delayed returns the URL of a proxy that makes each round trip longer.
-func (s *scene) delayed(d time.Duration) string {
+func (s *env) delayed(d time.Duration) string {
 	proxy, address := s.proxy()
 	proxy.Latency(d)
 	return address
 }
 
 // proxy returns a proxy to the server, and its URL.
-func (s *scene) proxy() (*redistest.Proxy, string) {
+func (s *env) proxy() (*redistest.Proxy, string) {
 	u := must(url.Parse(s.url))
 	proxy := redistest.ProxyTo(s, must(redis.ParseURL(s.url)).Addr)
 	u.Host = proxy.Listen(s)
 	return proxy, u.String()
 }
 
-// operations returns how long a peer needs to acquire, to release, and to hand over within a process and between two. Who
-// polls does not hand over.
-func (s *scene) operations(p peer, urls [2]string) ([]atBoth, error) {
-	times := make([]atBoth, 4)
+// operations times a peer's acquire, release, and handoff within a process and between
+// two. It omits the handoffs for polling peers.
+func (s *env) operations(p peer, urls [2]string) ([]timeByDelay, error) {
+	times := make([]timeByDelay, 4)
 	if p.name == byRedsync || p.name == byFasterPolls || p.name == byHand {
 		times = times[:2]
 	}
@@ -91,14 +96,14 @@ func (s *scene) operations(p peer, urls [2]string) ([]atBoth, error) {
 		if err != nil {
 			return nil, err
 		}
-		times[0][i], times[1][i] = at(acquires, 0.5), at(releases, 0.5)
+		times[0][i], times[1][i] = quantile(acquires, 0.5), quantile(releases, 0.5)
 		for j := range times[2:] {
-			const first = 4 // in which connections are made
-			handoffs, err := toAndFro(a, []*session{a, b}[j], first+s.tries(), waitsAfar)(s.ctx)
+			const first = 4 // warm-up, while connections open
+			handoffs, err := pingPong(a, []*session{a, b}[j], first+s.tries(), slowWait)(s.ctx)
 			if err != nil {
 				return nil, err
 			}
-			times[2+j][i] = at(handoffs[first:], 0.5)
+			times[2+j][i] = quantile(handoffs[first:], 0.5)
 		}
 	}
 	return times, nil
@@ -111,15 +116,15 @@ func freeTimes(ctx context.Context, s *session, n int) (acquires, releases []tim
 	name := newName()
 	for i := range n + 2 {
 		start := time.Now()
-		taken, err := s.take(ctx, name)
+		lk, err := s.acquire(ctx, name)
 		if err != nil {
 			return nil, nil, err
 		}
 		held := time.Now()
-		if err := taken.Release(ctx); err != nil {
+		if err := lk.Release(ctx); err != nil {
 			return nil, nil, err
 		}
-		if i >= 2 { // connections are made and scripts are loaded
+		if i >= 2 { // the first two open connections and load scripts
 			acquires, releases = append(acquires, held.Sub(start)), append(releases, time.Since(held))
 		}
 	}

@@ -10,28 +10,28 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// The steps of a handoff between processes, and the instants that each begins with.
+// The instants that delimit the steps of a handoff between processes.
 const (
-	released = iota // Release was called
-	sent            // its command is about to leave
-	heard           // the next one's process has got the message
-	tried           // the next one's command is about to leave
-	granted         // it was answered
-	silenced        // the next one listens no more
-	returned        // its Acquire has returned
+	released     = iota // Release was called
+	sent                // its command is about to be sent
+	received            // the waiter's process received the message
+	tried               // the waiter's command is about to be sent
+	granted             // its reply arrived
+	unsubscribed        // the waiter unsubscribed
+	returned            // its Acquire returned
 	instants
 )
 
 var stepNames = [instants]string{
-	sent:     "Release, up to its command",
-	heard:    "the script, and the message to the next one's process",
-	tried:    "from the goroutine that reads messages to the one that waits",
-	granted:  "the round trip of the next one's command",
-	silenced: "unsubscribing",
-	returned: "the lease, the Lock and its context",
+	sent:         "Release, up to its command",
+	received:     "the script, and the message to the waiter's process",
+	tried:        "from the goroutine that reads messages to the one that waits",
+	granted:      "the round trip of the waiter's command",
+	unsubscribed: "unsubscribing",
+	returned:     "the lease, the Lock and its context",
 }
 
-// stopwatch is a Store that notes when it is called.
+// stopwatch is a Store that records when it is called.
 type stopwatch struct {
 	driver.Store
 	at *[instants]atomic.Int64 // of the last handoff, in nanoseconds since the program began
@@ -52,7 +52,7 @@ func (s stopwatch) Acquire(ctx context.Context, r driver.AcquireRequest) (driver
 
 func (s stopwatch) Listen(ctx context.Context, k driver.Key, wake func(string)) (func(), error) {
 	stop, err := s.Store.Listen(ctx, k, func(from string) {
-		s.mark(heard)
+		s.mark(received)
 		wake(from)
 	})
 	if err != nil {
@@ -60,12 +60,12 @@ func (s stopwatch) Listen(ctx context.Context, k driver.Key, wake func(string)) 
 	}
 	return func() {
 		stop()
-		s.mark(silenced)
+		s.mark(unsubscribed)
 	}, nil
 }
 
 // handoffSteps measures where the time of a handoff between two processes goes.
-func (s *scene) handoffSteps() {
+func (s *env) handoffSteps() {
 	n := s.rounds * 10
 	watch := stopwatch{at: new([instants]atomic.Int64)}
 	var lockers [2]*lock.Locker
@@ -87,7 +87,7 @@ func (s *scene) handoffSteps() {
 			watch.mark(returned)
 			next <- result{lk, err}
 		}()
-		time.Sleep(waits)
+		time.Sleep(handoffWait)
 		watch.mark(released)
 		check(held.Release(s.ctx))
 		r := <-next
@@ -100,6 +100,6 @@ func (s *scene) handoffSteps() {
 	check(held.Release(s.ctx))
 	t := s.Table(fmt.Sprintf("Where the time goes between two processes, in %d handoffs:", n), "step", "p50", "p99")
 	for step := released + 1; step < instants; step++ {
-		t.Add(stepNames[step], brief(at(took[step], 0.5)), brief(at(took[step], 0.99)))
+		t.Add(stepNames[step], brief(quantile(took[step], 0.5)), brief(quantile(took[step], 0.99)))
 	}
 }

@@ -14,26 +14,28 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// pairing is one row: a way to take and release a free lock, and the raw commands that it is compared with.
+// pairing is one row: a way to acquire and release a free lock, and its raw baseline.
 type pairing struct {
 	name, client string
 	op, raw      func() error
 }
 
 const (
-	obeying     = "`ContextTimeoutEnabled`"
-	plain       = "default"
-	cancellable = "cancellable context"
+	contextTimeoutClient = "`ContextTimeoutEnabled`"
+	defaultClient        = "default"
+	cancellable          = "cancellable context"
 )
 
-// uncontended compares acquire and release of a free lock with the two commands that nobody can do without.
-func uncontended(s *scene) {
+// uncontended compares a cycle on a free lock with the two commands that any lock needs.
+func uncontended(s *env) {
 	s.Title = "Uncontended: acquire and release of a free lock, one goroutine"
-	s.Text = fmt.Sprintf("%d pairs of rounds of %d operations, in random order: this one and raw `SetNX` with a compare-and-delete "+
-		"script, on the same client (but rueidislock, which brings its own). Ratios are the median of the pairs with its 95 %% "+
-		"interval; the first row of each client is raw beside itself, which is the noise. Allocations are counted in the whole process. %s",
+	s.Text = fmt.Sprintf("%d paired rounds of %d operations, in random order. The baseline is raw `SetNX` and "+
+		"a compare-and-delete script on the same client; rueidislock uses its own client. Ratios are medians "+
+		"with 95 %% intervals. The first row for each client compares raw with itself, to show the noise. "+
+		"Allocations are counted for the whole process. %s",
 		s.pairs, s.ops, s.instructionsText())
-	t := s.Table("", "", "client", "time, of raw", "CPU time, of raw", "time", "CPU time", "allocations", "bytes", "instructions")
+	t := s.Table("", "", "client", "time / raw", "CPU time / raw", "time", "CPU time",
+		"allocations", "bytes", "instructions")
 	for _, row := range s.pairings() {
 		var c comparison
 		err := try(func() { c = s.compare(row.name, s.pairs, row.op, row.raw) })
@@ -48,38 +50,41 @@ func uncontended(s *scene) {
 	}
 }
 
-// counter is the least that an observer does.
+// counter is a minimal observer.
 func counter(lock.Event) { events.Add(1) }
 
 var events atomic.Int64
 
-// pairings are the rows: ours on both kinds of clients, and the others.
-func (s *scene) pairings() (rows []pairing) {
+// pairings returns the rows: this library on both kinds of client, then the others.
+func (s *env) pairings() (rows []pairing) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	s.Cleanup(cancel)
-	for _, client := range []string{obeying, plain} {
-		rdb := s.client(client == obeying)
+	for _, client := range []string{contextTimeoutClient, defaultClient} {
+		rdb := s.client(client == contextTimeoutClient)
 		raw, l, background := rawOn(rdb), lock.New(rdb), context.Background()
-		beside, ours := on(ctx, raw), oursOn(l).once
+		baseline, ours := on(ctx, raw), oursOn(l).once
+		with := func(option lock.Option) func() error { return on(ctx, oursOn(l.With(option)).once) }
 		rows = append(rows,
-			pairing{byHand, client, beside, beside},
-			pairing{"the `Store` alone", client, on(ctx, storeOnce(rdb)), beside},
+			pairing{byHand, client, baseline, baseline},
+			pairing{"the `Store` alone", client, on(ctx, storeOnce(rdb)), baseline},
 			pairing{"background context", client, on(background, ours), on(background, raw)},
-			pairing{cancellable, client, on(ctx, ours), beside},
-			pairing{"the same, `WithFencing`", client, on(ctx, oursOn(l.With(lock.WithFencing())).once), beside},
-			pairing{"the same, `WithOwner`", client, on(ctx, oursOn(l.With(lock.WithOwner("api-7/4711 v1.2.3"))).once), beside},
-			pairing{"the same, `WithObserver`: a counter", client, on(ctx, oursOn(l.With(lock.WithObserver(counter))).once), beside},
+			pairing{cancellable, client, on(ctx, ours), baseline},
+			pairing{"the same, `WithFencing`", client, with(lock.WithFencing()), baseline},
+			pairing{"the same, `WithOwner`", client, with(lock.WithOwner("api-7/4711 v1.2.3")), baseline},
+			pairing{"the same, `WithObserver`: a counter", client, with(lock.WithObserver(counter)), baseline},
 			pairing{"`Do`", client, on(ctx, func(ctx context.Context, name string) error {
 				return l.Do(ctx, name, func(context.Context) error { return nil })
-			}), beside})
+			}), baseline})
 	}
 	rdb, traced := s.client(true), s.client(true)
 	traced.AddHook(tracing{})
 	rows = append(rows,
-		pairing{"`WithFencing`, of a raw script with INCR", obeying, on(ctx, oursOn(lock.New(rdb, lock.WithFencing())).once), on(ctx, rawFencedOn(rdb))},
-		pairing{"under a hook that traces, of raw under it", obeying, on(ctx, oursOn(lock.New(traced)).once), on(ctx, rawOn(traced))})
+		pairing{"`WithFencing`, against a raw script with INCR", contextTimeoutClient,
+			on(ctx, oursOn(lock.New(rdb, lock.WithFencing())).once), on(ctx, rawFencedOn(rdb))},
+		pairing{"tracing hook, against raw with the hook", contextTimeoutClient,
+			on(ctx, oursOn(lock.New(traced)).once), on(ctx, rawOn(traced))})
 	for _, p := range slices.Concat(others, []peer{{byGoZero, openGoZero}}) {
-		client := obeying
+		client := contextTimeoutClient
 		if p.name == byRueidis {
 			client = "rueidis"
 		}
@@ -88,24 +93,24 @@ func (s *scene) pairings() (rows []pairing) {
 	return rows
 }
 
-// rawFencedOn takes a lock and a number in one script, and releases it.
+// rawFencedOn acquires a lock and a fence in one script, and releases the lock.
 func rawFencedOn(rdb *redis.Client) func(ctx context.Context, name string) error {
-	take := redis.NewScript(`
+	acquire := redis.NewScript(`
 if redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then
   return redis.call('INCR', KEYS[2])
 end
 return 0`)
 	return func(ctx context.Context, name string) error {
 		token := uuid.NewString()
-		if err := take.Run(ctx, rdb, []string{name, name + ":fence"}, token, ttl.Milliseconds()).Err(); err != nil {
+		if err := acquire.Run(ctx, rdb, []string{name, name + ":fence"}, token, ttl.Milliseconds()).Err(); err != nil {
 			return err
 		}
 		return compareAndDelete.Run(ctx, rdb, []string{name}, token).Err()
 	}
 }
 
-// tracing is a hook that does for each command about what those do that record spans: it derives a context, writes down the command's name
-// and its time, and looks at the error.
+// tracing imitates a tracing hook. For each command, it derives a context and records the
+// name, duration and error.
 type tracing struct{}
 
 type span struct {
@@ -130,17 +135,17 @@ func (tracing) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Process
 	return next
 }
 
-// limited returns an operation that ends if the peer stalls. A context for each, or one with a deadline, would make a
-// difference to some.
+// limited returns an operation that is cancelled if the peer stalls. It reuses one
+// context without a deadline, because a new context or a deadline would slow some peers.
 func limited(ctx context.Context, s *session) func() error {
-	const share = 100 // operations with a context
+	const share = 100 // operations per context
 	n, stop, within, name := 0, func() {}, ctx, newName()
 	return func() error {
 		if n%share == 0 {
 			stop()
 			var cancel func()
 			within, cancel = context.WithCancel(ctx)
-			timer := time.AfterFunc(patience, cancel)
+			timer := time.AfterFunc(stallTimeout, cancel)
 			stop = func() {
 				timer.Stop()
 				cancel()
@@ -151,7 +156,8 @@ func limited(ctx context.Context, s *session) func() error {
 	}
 }
 
-// storeOnce takes and releases a free lock by the Store alone, without a lease, a watchdog or a Lock.
+// storeOnce acquires and releases a free lock through the Store alone, without a lease, a
+// watchdog or a Lock.
 func storeOnce(rdb *redis.Client) func(ctx context.Context, name string) error {
 	s := lock.NewStore(rdb)
 	return func(ctx context.Context, name string) error {

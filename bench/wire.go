@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// wire makes connections that count the commands sent through them.
+// wire dials connections that count the commands sent on them.
 type wire struct{ commands atomic.Int64 }
 
 func (w *wire) dial(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -25,9 +25,9 @@ type counted struct {
 	wire *wire
 
 	mu   sync.Mutex // guards all below
-	skip int        // bytes of a string, and its line end
-	kind byte       // what the line began with that is being read
-	n    int        // the number on it
+	skip int        // remaining bytes of a bulk string, including CRLF
+	kind byte       // the type byte of the current line
+	n    int        // the number on that line
 }
 
 func (c *counted) Write(b []byte) (int, error) {

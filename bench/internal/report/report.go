@@ -7,15 +7,15 @@ import (
 	"strings"
 )
 
-// Section is what one scenario found.
+// Section holds the results of one scenario.
 type Section struct {
-	Title, Text string // Text says what was measured, and how
+	Title, Text string // Text describes the method
 	Tables      []*Table
 }
 
-// Table is a part of a Section. Rows are as long as the head.
+// Table is part of a Section. Each row has as many cells as Head.
 type Table struct {
-	Text string // a sentence above it; may be empty
+	Text string // optional caption
 	Head []string
 	Rows [][]any
 }
