@@ -4,7 +4,7 @@
  *
  * Each token is a client that wants the same lock once. A command whose reply
  * is used takes one step. Any command that a client may have sent can also run
- * at any later time, any number of times, with nobody reading the reply.
+ * at any later time, any number of times, with its reply unread.
  *
  * An instance sets some of these flags. Faults can repeat without limit.
  *
@@ -20,7 +20,7 @@
 #define TOKENS 3  /* at most; see route */
 #endif
 #ifndef WAITERS
-#define WAITERS 1 /* the last so many tokens use the wait queue */
+#define WAITERS 1 /* this many of the last tokens use the wait queue */
 #endif
 #ifndef TTL
 #define TTL 2

@@ -1,17 +1,19 @@
 /*
- * The protocol of package lock on one Redis, for Spin. README.md says how to run it and what it leaves out.
+ * The lock protocol on one Redis server. README.md explains how to run the model and what
+ * it omits.
  *
- * Two processes, A and B, want one name. All times are relative, in ticks: what is left of the key's TTL on the
- * server's clock, what is left until a deadline on a client's. So runs have no end, and the search is still finite.
- * Ticks fall between any two steps, which is what a pause is. Comments name the function of the Go code that a step
- * stands for. Each switch (-DNO_DRIFT, ...) takes one assumption or rule away.
+ * Two processes, A and B, compete for one name. Times are remaining durations in ticks:
+ * the key's TTL on the server's clock, and a deadline on a client's. Runs are therefore
+ * unbounded, yet the search is finite. A tick can occur between any two steps, which
+ * models pauses. Comments name the Go function that a step stands for. Each switch, such
+ * as -DNO_DRIFT, removes one rule or assumption.
  */
 #ifndef TTL
 #define TTL 3
 #endif
-#define SHORT 1       /* the TTL of a renewal near WithMaxHold, or of an Extend, that is less than the lease's */
+#define SHORT 1       /* the shorter TTL of an Extend, or of a renewal near WithMaxHold */
 #ifndef TOKENS_A
-#define TOKENS_A 2    /* how many leases A may ask for, and B */
+#define TOKENS_A 2    /* how many leases A may request; likewise for B */
 #endif
 #ifndef TOKENS_B
 #define TOKENS_B 1
@@ -20,7 +22,7 @@
 #define SENDS 2       /* how often an acquire may be sent with one token */
 #endif
 #ifndef COPIES
-#define COPIES 0      /* how often the network may make a second copy of an acquire */
+#define COPIES 0      /* how often the network may duplicate an acquire */
 #endif
 #ifndef WRITES
 #define WRITES 1      /* whether holders write to a resource */
@@ -34,57 +36,59 @@
 #ifdef NO_DRIFT
 #define D 0
 #else
-#define D 1           /* lease.Drift: what a client's clock may lose on the server's within a TTL */
+#define D 1           /* lease.Drift: how far a client's clock may lag within a TTL */
 #endif
 #define A 0
 #define B 1
 #define TOKENS (TOKENS_A + TOKENS_B)
 
-/* where a client is */
+/* client states */
 #define IDLE 0
 #define TRY  1
 #define HOLD 2
-/* what it waits for an answer to */
+/* the command whose reply a client awaits */
 #define NOTHING 0
 #define ACQUIRE 1
 #define RENEW   2
-/* the answer, if there is one; "own": the key had the token already */
-mtype = { none, granted, own, held }; /* of being held a client need not hear: it may try again at any time */
+/* replies; "own" means that the key already had the token */
+mtype = { none, granted, own, held }; /* "held" is never delivered: a client may retry at any time */
 
 typedef Client {      /* a process with its Locker: attempt, lease, grant */
 	byte at;
-	byte token;       /* of the attempt or lease; one that is used up is never used again */
+	byte token;       /* of the attempt or lease; never reused */
 	byte sends;
-	byte asked;
-	byte age;         /* since sent, which is taken before the request can arrive */
-	mtype answer;
-	byte answerFence;
+	byte awaits;
+	byte age;         /* since the send, which is timed before the request can arrive */
+	mtype reply;
+	byte replyFence;
 	byte left;        /* until the deadline, on its own clock: Valid() is left > 0 */
-	byte steady;      /* ticks until its clock may lose one again */
+	byte steady;      /* ticks until its clock may miss another */
 	byte fence;       /* of the current grant */
-	byte next;        /* the fence that is reserved for a handoff; 0: none */
-	bool old;         /* a grant that was passed on goes on: only with HANDOFF_LEAVES_OLD */
-	byte early        /* a fence taken before the lock: only with FENCE_BEFORE_SET */
+	byte next;        /* the fence reserved for a handoff, or 0 */
+	bool old;         /* a handed-off grant is still valid; only with HANDOFF_LEAVES_OLD */
+	byte early        /* a fence taken before the lock; only with FENCE_BEFORE_SET */
 };
 Client c[2];
 
-byte key, keyTTL;     /* the server: 0 or a token; what is left */
-byte counter;         /* and the fence counter */
-bool broken;          /* ":broken" stands behind the token: only with BREAKS */
+byte key, keyTTL;     /* the server's key (a token, or 0) and its remaining TTL */
+byte counter;         /* the server's fence counter */
+bool broken;          /* the value has the suffix ":broken"; only with BREAKS */
 
-/* The set of messages: an acquire is there so many times, as each may raise the counter; of the others a copy stays for
- * ever, as they may be repeated at will. What stays and is never delivered was dropped. */
+/*
+ * Messages in flight. Acquires are counted, because each may raise the counter. The
+ * others stay deliverable forever, so they may repeat. A message that is never delivered
+ * was dropped.
+ */
 byte acquires[TOKENS + 1];
 bool renews[TOKENS + 1], shorts[TOKENS + 1], deletes[TOKENS + 1];
 byte copies = COPIES;
 
-
-/* the one write that is late on its way to the resource: 0 for none, A + 1, B + 1, or PAST if its grant has ended */
+/* The writer of the one delayed write: 0 for none, A + 1, B + 1, or PAST if its grant has ended. */
 byte late, lateFence;
 #define PAST 3
 bool stale;           /* ghost: a write of a newer grant has been accepted since */
-byte seen;            /* the resource: the highest fence accepted */
-byte lastFence;       /* ghost: of the last grant */
+byte seen;            /* the highest fence that the resource has accepted */
+byte lastFence;       /* ghost: the latest grant's fence */
 
 byte i, f;            /* scratch within a step */
 mtype r = none;
@@ -99,13 +103,13 @@ int instant;          /* for traces only, else always 0 */
 #define valid(x) (c[x].at == HOLD && c[x].left > 0)
 #define max(x, y) ((x) > (y) -> (x) : (y))
 
-/* The invariants that a grant could break. Who is not valid never becomes valid again without one. */
+/* Checks the invariants that a grant could break. Only a grant makes a client valid again. */
 inline begin(x, n) {
 	c[x].fence = n;
 	printf("%d  %c: is granted the lock with fence %d, valid for %d\n", instant, NAME(x), n, c[x].left);
 	assert(!(valid(x) && valid(1 - x))); /* valid holders are disjoint, over processes */
 	assert(!c[x].old);                   /* valid holders are disjoint, within a process */
-#if !defined(FENCE_AFTER_SET) && !defined(TOKEN_REUSED) /* these two are to show what comes of it */
+#if !defined(FENCE_AFTER_SET) && !defined(TOKEN_REUSED) /* these two show the consequences instead */
 	assert(n > lastFence);               /* fences rise */
 #endif
 	lastFence = n
@@ -115,8 +119,11 @@ inline ended(x) {
 	if :: late == x + 1 -> late = PAST :: else fi
 }
 
-/* An attempt or lease is over; the next one has a token of its own. From now on all commands for this one may arrive at
- * any time, also some that were not sent: that only allows for more, and saves states. */
+/*
+ * Ends an attempt or lease; the next one uses a new token. From now on, any command for
+ * the old token may arrive, even one that was never sent. That only adds behaviors, and
+ * saves states.
+ */
 inline over(x) {
 	renews[c[x].token] = true; shorts[c[x].token] = true; deletes[c[x].token] = true;
 	ended(x); used(x);
@@ -127,25 +134,25 @@ inline over(x) {
 #endif
 }
 
-/* Each command begins with sent = lease.Now(); an answer to an earlier one is not waited for any more. */
-inline ask(x, what) {
-	c[x].asked = what; c[x].age = 0; c[x].answer = none; c[x].answerFence = 0
+/* Each command begins with sent = lease.Now(), and abandons the reply to any earlier one. */
+inline send(x, what) {
+	c[x].awaits = what; c[x].age = 0; c[x].reply = none; c[x].replyFence = 0
 }
 
-inline used(x) { ask(x, NOTHING) }
+inline used(x) { send(x, NOTHING) }
 
 #ifdef FROM_REPLY
 #define AGE(x) 0
 #else
 #define AGE(x) c[x].age
 #endif
-#define rest(x) (TTL - D - AGE(x)) /* what is left of a lease that was asked for then */
+#define rest(x) (TTL - D - AGE(x)) /* what remains of the requested lease */
 
-/* Fence.Set(): what a protected resource does */
+/* Fence.Set: a write reaches the protected resource. */
 inline arrive(x, n) {
 	f = n;
 #ifdef FENCE_AFTER_SET
-	counter++; f = counter; /* the writer asks for its fence now */
+	counter++; f = counter; /* the writer takes its fence only now */
 #endif
 	if
 #ifndef NO_FENCE_CHECK
@@ -165,18 +172,24 @@ inline arrive(x, n) {
 
 proctype client(byte x; byte last) {
 	do
-	/* attempt.try: a first try, or another with the same token as the outcome of the last is unknown, or it was held */
+	/*
+	 * attempt.try: a first try, or a retry with the same token after "held" or an outcome
+	 * in doubt
+	 */
 	:: d_step { c[x].at != HOLD && c[x].token <= last && c[x].sends < SENDS ->
 #ifdef FENCE_BEFORE_SET
 		if :: c[x].sends == 0 -> counter++; c[x].early = counter :: else fi;
 #endif
 		c[x].at = TRY; c[x].sends++; acquires[c[x].token]++;
-		printf("%d  %c: once sends acquire, token %d\n", instant, NAME(x), c[x].token);
-		ask(x, ACQUIRE) }
+		printf("%d  %c: sends acquire, token %d\n", instant, NAME(x), c[x].token);
+		send(x, ACQUIRE) }
 
-	/* decode: granted, but only before the deadline (the code wants a quarter of the TTL); else errLate */
-	:: d_step { c[x].asked == ACQUIRE && (c[x].answer == granted || c[x].answer == own) ->
-		c[x].left = rest(x); f = c[x].answerFence; i = (c[x].answer == granted && x == A -> f + 1 : 0);
+	/*
+	 * decode: a grant counts only before its deadline (the code requires a quarter of the
+	 * TTL); otherwise errLate
+	 */
+	:: d_step { c[x].awaits == ACQUIRE && (c[x].reply == granted || c[x].reply == own) ->
+		c[x].left = rest(x); f = c[x].replyFence; i = (c[x].reply == granted && x == A -> f + 1 : 0);
 #ifdef FENCE_BEFORE_SET
 		f = c[x].early; i = 0;
 #endif
@@ -192,22 +205,25 @@ proctype client(byte x; byte last) {
 			printf("%d  %c: granted too late\n", instant, NAME(x))
 		fi; f = 0; i = 0 }
 
-	/* attempt.close, attempt.rollBack: give up; a delete is sent, and the token is finished */
+	/* attempt.close, attempt.rollBack: give up, send a delete and retire the token */
 	:: d_step { c[x].at == TRY ->
-		printf("%d  %c: gives up, sweepStrays sends delete, token %d\n", instant, NAME(x), c[x].token);
+		printf("%d  %c: gives up, sends delete, token %d\n", instant, NAME(x), c[x].token);
 		over(x) }
 
 	/* renewAll(), renew() */
 	:: d_step { valid(x) && late != x + 1 ->
-		printf("%d  %c: renew sends, token %d\n", instant, NAME(x), c[x].token);
-		renews[c[x].token] = true; ask(x, RENEW) }
+		printf("%d  %c: sends renew, token %d\n", instant, NAME(x), c[x].token);
+		renews[c[x].token] = true; send(x, RENEW) }
 
-	/* Extend() with less than the TTL, or Lease.Renewal near WithMaxHold: ttlLocked(). It can't move the deadline. */
+	/*
+	 * Extend with less than the TTL, or Lease.Renewal near WithMaxHold. It cannot move
+	 * the deadline.
+	 */
 	:: d_step { EXTENDS && valid(x) && late != x + 1 && !shorts[c[x].token] ->
-		printf("%d  %c: Extend sends, for %d, token %d\n", instant, NAME(x), SHORT, c[x].token);
+		printf("%d  %c: sends Extend, for %d, token %d\n", instant, NAME(x), SHORT, c[x].token);
 		shorts[c[x].token] = true }
 
-	/* expire(), checkLocked(): the deadline; then Release() or discard() deletes */
+	/* watchdog.expire, Lease.Check: the deadline passes, and a delete follows */
 	:: d_step { c[x].at == HOLD && c[x].left == 0 ->
 		printf("%d  %c: lost at the deadline, a delete is sent, token %d\n", instant, NAME(x), c[x].token);
 		over(x) }
@@ -217,7 +233,7 @@ proctype client(byte x; byte last) {
 		printf("%d  %c: Release sends delete, token %d\n", instant, NAME(x), c[x].token);
 		over(x) }
 
-	/* Coordinator.handOff, Grant.HandOff: the next grant of the process, under the same lease; nothing is sent */
+	/* Coordinator.handOff, Grant.HandOff: another grant of the same lease, without a command */
 #ifdef HANDOFF_AFTER_DEADLINE
 	:: d_step { c[x].at == HOLD && c[x].next != 0 ->
 #else
@@ -232,12 +248,14 @@ proctype client(byte x; byte last) {
 		f = c[x].next;
 #endif
 		c[x].next = 0;
-		printf("%d  %c: pass, to the next in its process\n", instant, NAME(x));
+		printf("%d  %c: hands off within its process\n", instant, NAME(x));
 		ended(x);
 		begin(x, f); f = 0 }
 
-	/* the holder looks at Valid() and writes; the write arrives at once, or any time later. Of those that are late, one
-	 * is enough, and it may be the last thing that its grant does. */
+	/*
+	 * The holder checks Valid and writes. The write arrives at once, or at any later
+	 * time. One delayed write is enough, and it can be its grant's last action.
+	 */
 	:: d_step { WRITES && valid(x) && late != x + 1 ->
 		printf("%d  %c: is valid, writes with fence %d\n", instant, NAME(x), c[x].fence);
 		arrive(x, c[x].fence) }
@@ -247,9 +265,9 @@ proctype client(byte x; byte last) {
 	od
 }
 
-#define waits(x, t, what) (c[x].asked == what && c[x].token == t && c[x].answer == none)
+#define waits(x, t, what) (c[x].awaits == what && c[x].token == t && c[x].reply == none)
 
-/* reserve_fences in lua/acquire.lua: f is the first fence. A reserves one more, for who waits in its process: Reserve. */
+/* reserve_fences in lua/acquire.lua: f is the first fence. A reserves one more, for a handoff. */
 inline raise(x) {
 #if defined(FENCE_BEFORE_SET) || defined(FENCE_AFTER_SET)
 	f = 0
@@ -258,7 +276,7 @@ inline raise(x) {
 #endif
 }
 
-/* lua/acquire.lua; r is the answer */
+/* lua/acquire.lua; r is the reply */
 inline acquire(x, t) {
 	if
 	:: key == 0 ->
@@ -273,14 +291,17 @@ inline acquire(x, t) {
 	fi;
 	printf("%d      server: acquireScript, token %d: %e\n", instant, t, r);
 	if
-	:: waits(x, t, ACQUIRE) && r != held -> c[x].answer = r; c[x].answerFence = f
+	:: waits(x, t, ACQUIRE) && r != held -> c[x].reply = r; c[x].replyFence = f
 	:: else
 	fi;
 	r = none; f = 0
 }
 
-/* lua/renew.lua, and what the client does with the answer: at once, or never. An answer that is late gives less. */
-inline renew(x, t, ttl1, heard) {
+/*
+ * lua/renew.lua. The client uses the reply at once or never, since a late one gives no
+ * better deadline.
+ */
+inline renew(x, t, ttl1, replied) {
 	if
 #ifdef SHORTENS
 	:: key == t && !broken -> keyTTL = ttl1
@@ -291,11 +312,11 @@ inline renew(x, t, ttl1, heard) {
 	fi;
 	printf("%d      server: renewScript, token %d, for %d: %d\n", instant, t, ttl1, key == t && !broken);
 	if
-	:: heard && key == t && !broken -> /* Lease.Renewed, Lease.Confirm: the deadline moves, never back, unless it is over */
+	:: replied && key == t && !broken -> /* Lease.Renewed, Lease.Confirm: a valid deadline only moves forward */
 		f = rest(x); c[x].left = max(c[x].left, f); f = 0;
 		printf("%d  %c: confirm, valid for %d\n", instant, NAME(x), c[x].left);
 		used(x)
-	:: heard && (key != t || broken) -> /* Lease.MarkLost */
+	:: replied && (key != t || broken) -> /* Lease.MarkLost */
 		printf("%d  %c: lost, the key is gone or the lock broken\n", instant, NAME(x));
 		over(x)
 	:: else
@@ -310,7 +331,7 @@ proctype server(byte x; byte t) {
 	:: d_step { renews[t] -> renew(x, t, TTL, false) }
 	:: d_step { waits(x, t, RENEW) && valid(x) -> renew(x, t, TTL, true) }
 	:: d_step { shorts[t] -> renew(x, t, SHORT, false) }
-	/* lua/release.lua; its answer changes nothing */
+	/* lua/release.lua; its reply changes nothing */
 #ifdef PLAIN_DEL
 	:: d_step { deletes[t] && key != 0 ->
 #else
@@ -323,7 +344,7 @@ proctype server(byte x; byte t) {
 }
 
 #ifdef BREAKS
-/* lua/break.lua: the key lasts as long as it would, so that the holder has stopped before another gets in */
+/* lua/break.lua: the key keeps its TTL, so the holder stops before the next one starts */
 proctype operator() {
 	do
 	:: d_step { key != 0 && !broken ->
@@ -344,8 +365,11 @@ proctype resource() {
 	od
 }
 
-/* A client's clock goes on by one, or loses that tick; a tick that it uses for nothing does not count. */
-#define counts(x) (c[x].left > 0 || c[x].asked != NOTHING && c[x].age < TTL - D)
+/*
+ * A client's clock advances or misses the tick. Ticks are ignored while the client times
+ * nothing.
+ */
+#define counts(x) (c[x].left > 0 || c[x].awaits != NOTHING && c[x].age < TTL - D)
 
 inline advance(x, loses) {
 	if
@@ -356,8 +380,8 @@ inline advance(x, loses) {
 		:: else ->
 			if :: c[x].steady > 0 -> c[x].steady-- :: else fi;
 			if :: c[x].left > 0 -> c[x].left-- :: else fi;
-			if :: c[x].asked != NOTHING && c[x].age < TTL - D -> c[x].age++ :: else fi;
-			if :: c[x].asked == RENEW && c[x].age == TTL - D -> used(x) :: else fi
+			if :: c[x].awaits != NOTHING && c[x].age < TTL - D -> c[x].age++ :: else fi;
+			if :: c[x].awaits == RENEW && c[x].age == TTL - D -> used(x) :: else fi
 		fi
 	fi
 }
@@ -376,22 +400,22 @@ inline tick(a, b) {
 proctype clocks() {
 	do
 	:: d_step { tick(false, false); printf("%d  tick\n", instant) }
-	:: d_step { mayLose(A) -> tick(true, false); printf("%d  tick, which A's clock loses\n", instant) }
-	:: d_step { mayLose(B) -> tick(false, true); printf("%d  tick, which B's clock loses\n", instant) }
-	:: d_step { mayLose(A) && mayLose(B) -> tick(true, true); printf("%d  tick, which both clocks lose\n", instant) }
+	:: d_step { mayLose(A) -> tick(true, false); printf("%d  tick, which A's clock misses\n", instant) }
+	:: d_step { mayLose(B) -> tick(false, true); printf("%d  tick, which B's clock misses\n", instant) }
+	:: d_step { mayLose(A) && mayLose(B) -> tick(true, true); printf("%d  tick, which both clocks miss\n", instant) }
 	od
 }
 
 #ifdef FORGETS_KEY
-proctype failover() { d_step { key != 0 -> key = 0; keyTTL = 0; printf("%d      server: forgets the key\n", instant) } }
+proctype failover() { d_step { key != 0 -> key = 0; keyTTL = 0; printf("%d      server: loses the key\n", instant) } }
 #endif
 #ifdef FORGETS_COUNTER
-proctype failover() { d_step { counter > 0 -> counter = 0; printf("%d      server: forgets the counter\n", instant) } }
+proctype failover() { d_step { counter > 0 -> counter = 0; printf("%d      server: loses the counter\n", instant) } }
 #endif
 
 init {
 	atomic {
-		c[A].answer = none; c[B].answer = none; c[A].token = 1; c[B].token = TOKENS_A + 1;
+		c[A].reply = none; c[B].reply = none; c[A].token = 1; c[B].token = TOKENS_A + 1;
 		run client(A, TOKENS_A); run client(B, TOKENS);
 		i = 1;
 		do

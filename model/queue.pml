@@ -1,21 +1,25 @@
 /*
- * Turns between processes, for Spin: a release gives the lock to the next who waits. README.md says how to run it, what it
- * leaves out, and which of it the library does.
+ * The wait queue: a release grants the lock to the next waiting process. README.md
+ * explains how to run the model and what it omits.
  *
- * Two processes, A and B, want one name. Whoever finds the lock held registers its token in a queue beside the key, once, and asks
- * now and then whether that still stands. A release sets the key to the first token in the queue, and sends its process a message.
- * Times and switches are as in lock.pml.
+ * Two processes, A and B, compete for one name. A process that finds the lock held adds
+ * its token to the wait queue once, and rechecks its entry periodically. A release sets
+ * the key to the first token in the queue, and publishes the grant. Times and switches
+ * are as in lock.pml.
  *
- * A waiter may be subscribed on a replica: it receives messages, but the primary does not count it. The current script drops an
- * uncounted waiter without a grant, and marks its grants as final. The legacy script publishes an unmarked grant first, and revokes
- * it if the publish count is 0.
+ * A waiter may be subscribed on a replica: it receives messages, but the primary does not
+ * count it. The current script drops an uncounted waiter without a grant, and marks its
+ * grants as final. The legacy script publishes an unmarked grant first, and revokes it if
+ * the publish count is 0.
  *
- * A grant lasts for the waiter's whole TTL or for LASTS. The script chooses by the waiter's age, which it reads from two clocks, so
- * the model chooses freely. That includes the script of release ffd54d9, which always grants what the entry asks for. A waiter
- * claims a short grant with a command. Clearing the queue after an expiry is a series of "leaves the queue" steps.
+ * A grant lasts for the waiter's whole TTL or for LASTS. The script chooses by the
+ * waiter's age, which it reads from two clocks, so the model chooses freely. That
+ * includes the script of release ffd54d9, which always grants what the entry asks for. A
+ * waiter claims a short grant with a command. Clearing the queue after an expiry is a
+ * series of "leaves the queue" steps.
  *
  *   default         current scripts; waiters trust only final grants of the whole TTL
- *   RELEASED        that process (0 or 1) is a waiter of release ffd54d9: it asks for LASTS, and runs on that
+ *   RELEASED        process 0 or 1 is a waiter of release ffd54d9, which requests and runs on LASTS
  *   RUNS_ON_SHORT   current waiters run on a short grant too
  *   MIXED           each script run is either current or legacy
  *   REVOKES_GRANT   legacy scripts (either kind with MIXED); waiters trust unmarked grants too
@@ -28,13 +32,13 @@
 #define RELEASED 2    /* neither process */
 #endif
 #ifndef TOKENS_A
-#define TOKENS_A 2    /* how many leases A may ask for, and B */
+#define TOKENS_A 2    /* how many leases A may request; likewise for B */
 #endif
 #ifndef TOKENS_B
 #define TOKENS_B 1
 #endif
 #ifndef SENDS
-#define SENDS 2       /* how often one may ask with one token: the first registers it */
+#define SENDS 2       /* acquires per token; the first adds the queue entry */
 #endif
 #ifndef SENDS_A
 #define SENDS_A SENDS /* the same for A */
@@ -45,51 +49,52 @@
 #ifdef NO_DRIFT
 #define D 0
 #else
-#define D 1           /* lease.Drift: what a client's clock may lose on the server's within a TTL */
+#define D 1           /* lease.Drift: how far a client's clock may lag within a TTL */
 #endif
 #define A 0
 #define B 1
 #define TOKENS (TOKENS_A + TOKENS_B)
 
-/* where a client is */
+/* client states */
 #define IDLE 0
 #define TRY  1
 #define HOLD 2
-/* what it waits for an answer to */
+/* the command whose reply a client awaits */
 #define NOTHING 0
 #define ENTER   1
 #define RENEW   2
-mtype = { none, granted, own, held, gone }; /* the answer. held: by another, and it is in the queue; gone: it no longer is */
+/* replies; "held" means queued behind another holder, and "gone" that the entry is lost */
+mtype = { none, granted, own, held, gone };
 
 typedef Client {
 	byte at;
-	byte token;       /* of the wait or lease; one that is used up is never used again */
+	byte token;       /* of the wait or lease; never reused */
 	byte sends;
-	byte heard;       /* ticks since the last send that was answered with held, on its own clock; TTL: none was, or long ago */
-	byte asked;
-	byte age;         /* since what is waited for was sent */
-	mtype answer;
-	byte answerFence;
+	byte sinceQueued; /* own ticks since the last send whose reply was "held"; TTL if none or older */
+	byte awaits;
+	byte age;         /* since the pending command was sent */
+	mtype reply;
+	byte replyFence;
 	byte left;        /* until the deadline, on its own clock: Valid() is left > 0 */
-	byte steady       /* ticks until its clock may lose one again */
+	byte steady       /* ticks until its clock may miss another */
 };
 Client c[2];
 
-byte key, keyTTL, counter; /* the server: 0 or a token; what is left; the fence counter */
+byte key, keyTTL, counter; /* the key (a token, or 0), its remaining TTL, the fence counter */
 
-byte q[TOKENS];       /* the queue */
+byte q[TOKENS];       /* the wait queue */
 
-/* The set of messages: sends are counted out, as each may raise the counter; of the others a copy stays for ever. */
+/* Messages in flight. Acquires arrive once, as each may raise the counter. Others may repeat. */
 bool enters[(TOKENS + 1) * (SENDS + 1)], renews[TOKENS + 1], ends[TOKENS + 1];
-/* What a release tells a waiter. Of two such messages for one token one is enough: the other was lost. */
+/* A published grant. One per token is enough: any other counts as lost. */
 typedef Grant { byte lasts; byte fence; bool final };
-Grant told[TOKENS + 1];
+Grant published[TOKENS + 1];
 
-byte lastFence;       /* ghost: of the last grant */
+byte lastFence;       /* ghost: the latest grant's fence */
 bool shortKey;        /* ghost: the key has the TTL of a short grant */
 byte i, f, h;         /* scratch within a step */
 mtype r = none;
-byte uncounted;       /* within a script run: how many waiters at the head of the queue have a subscriber count of 0 */
+byte uncounted;       /* within a script run: leading waiters with a subscriber count of 0 */
 bool legacy;          /* within a script run: it is the legacy script */
 bool whole;           /* within a script run: it grants what the entry asks for */
 int instant;          /* for traces only, else always 0 */
@@ -108,21 +113,21 @@ int instant;          /* for traces only, else always 0 */
 #define less(x, y) ((x) > (y) -> (x) - (y) : 0)
 #define sent(t, n) enters[(t) * (SENDS + 1) + (n)]
 
-inline ask(x, what) { c[x].asked = what; c[x].age = 0; c[x].answer = none; c[x].answerFence = 0 }
+inline send(x, what) { c[x].awaits = what; c[x].age = 0; c[x].reply = none; c[x].replyFence = 0 }
 
-/* Once a token is used up, all that was sent for it may arrive at any time: also a release, or what takes it out of the queue. */
+/* Retires a token. Any of its commands may still arrive, including a release or a dequeue. */
 inline over(x) {
 	renews[c[x].token] = RENEWS; ends[c[x].token] = true;
-	ask(x, NOTHING);
-	c[x].at = IDLE; c[x].left = 0; c[x].steady = 0; c[x].sends = 0; c[x].heard = TTL;
+	send(x, NOTHING);
+	c[x].at = IDLE; c[x].left = 0; c[x].steady = 0; c[x].sends = 0; c[x].sinceQueued = TTL;
 #ifndef TOKEN_REUSED
 	c[x].token++
 #endif
 }
 
-/* A grant with the deadline that is left, if any. */
+/* Starts a hold, if any time remains until its deadline. */
 inline begin(x, n, rest) {
-	ask(x, NOTHING);
+	send(x, NOTHING);
 	if
 #ifdef GRANT_AFTER_DEADLINE
 	:: true ->
@@ -144,85 +149,85 @@ inline begin(x, n, rest) {
 }
 
 #if defined(FROM_MESSAGE)
-#define trusted(x, t) less(told[t].lasts, D)
+#define trusted(x, t) less(published[t].lasts, D)
 #elif defined(FROM_LAST_SEND)
-#define trusted(x, t) less(told[t].lasts, D + (c[x].asked == ENTER -> c[x].age : c[x].heard))
+#define trusted(x, t) less(published[t].lasts, D + (c[x].awaits == ENTER -> c[x].age : c[x].sinceQueued))
 #elif defined(TRUSTS_TTL)
-#define trusted(x, t) less(TTL, D + c[x].heard)
+#define trusted(x, t) less(TTL, D + c[x].sinceQueued)
 #else
-#define trusted(x, t) less(told[t].lasts, D + c[x].heard)
+#define trusted(x, t) less(published[t].lasts, D + c[x].sinceQueued)
 #endif
 
 #ifdef REVOKES_GRANT
 #define isFinal(t) true
 #else
-#define isFinal(t) told[t].final
+#define isFinal(t) published[t].final
 #endif
 #if defined(RUNS_ON_SHORT) || defined(TRUSTS_TTL)
 #define acceptable(t) isFinal(t)
 #else
-#define acceptable(t) (isFinal(t) && told[t].lasts == asksFor(x))
+#define acceptable(t) (isFinal(t) && published[t].lasts == asksFor(x))
 #endif
 
 #define maySend(x) (c[x].sends < (x == A -> SENDS_A : SENDS))
 
 inline sendEnter(x) {
 	c[x].at = TRY; c[x].sends++; sent(c[x].token, c[x].sends) = true;
-	printf("%d  %c: asks, token %d, send %d\n", instant, NAME(x), c[x].token, c[x].sends);
-	ask(x, ENTER)
+	printf("%d  %c: sends acquire, token %d, send %d\n", instant, NAME(x), c[x].token, c[x].sends);
+	send(x, ENTER)
 }
 
-inline clearGrant(id) { told[id].lasts = 0; told[id].fence = 0; told[id].final = false }
+inline clearGrant(id) { published[id].lasts = 0; published[id].fence = 0; published[id].final = false }
 
 proctype client(byte x; byte last) {
 	do
-	/* asks for the lock, and registers; or asks again what became of that */
+	/* acquires and queues, or rechecks its entry */
 	:: d_step { c[x].at != HOLD && c[x].token <= last && maySend(x) -> sendEnter(x) }
 
-	/* the answer: it was free, or its own already; the TTL is a whole one then */
-	:: d_step { c[x].asked == ENTER && (c[x].answer == granted || c[x].answer == own) ->
-		i = less(TTL, D + c[x].age); f = c[x].answerFence;
+	/* the lock was free or already its own, and has the whole TTL */
+	:: d_step { c[x].awaits == ENTER && (c[x].reply == granted || c[x].reply == own) ->
+		i = less(TTL, D + c[x].age); f = c[x].replyFence;
 		begin(x, f, i); i = 0 }
 
-	/* it waits in the queue: what a release tells of from now on has happened after this was sent */
-	:: d_step { c[x].asked == ENTER && c[x].answer == held ->
+	/* it is queued, so any grant published from now on follows this send */
+	:: d_step { c[x].awaits == ENTER && c[x].reply == held ->
 #ifdef CHECKS_GAPS
 		/* After a gap that could hide a whole grant, no message is trusted. */
-		c[x].heard = ((c[x].sends == 1 -> c[x].age : c[x].heard) >= asksFor(x) - D -> TTL : c[x].age);
+		c[x].sinceQueued = ((c[x].sends == 1 -> c[x].age : c[x].sinceQueued) >= asksFor(x) - D -> TTL : c[x].age);
 #else
-		c[x].heard = c[x].age;
+		c[x].sinceQueued = c[x].age;
 #endif
-		ask(x, NOTHING) }
+		send(x, NOTHING) }
 
-	/* it has lost its place, and comes again with another token */
-	:: d_step { c[x].asked == ENTER && c[x].answer == gone -> over(x) }
+	/* its entry is lost, so it starts again with a new token */
+	:: d_step { c[x].awaits == ENTER && c[x].reply == gone -> over(x) }
 
-	/* a release has given it the lock */
-	:: d_step { c[x].at == TRY && told[c[x].token].lasts > 0 && acceptable(c[x].token) ->
-		printf("%d  %c: hears of a grant for %d\n", instant, NAME(x), told[c[x].token].lasts);
-		i = trusted(x, c[x].token); f = told[c[x].token].fence;
+	/* a release has granted it the lock */
+	:: d_step { c[x].at == TRY && published[c[x].token].lasts > 0 && acceptable(c[x].token) ->
+		printf("%d  %c: receives a grant for %d\n", instant, NAME(x), published[c[x].token].lasts);
+		i = trusted(x, c[x].token); f = published[c[x].token].fence;
 		clearGrant(c[x].token);
 		begin(x, f, i); i = 0 }
 
-	/* an unmarked grant may have been revoked, and a short one needs its whole TTL, so the enter script has to claim it */
-	:: d_step { c[x].at == TRY && told[c[x].token].lasts > 0 && !acceptable(c[x].token) && maySend(x) ->
+	/* the enter script claims an unmarked grant, which may be revoked, or a short one */
+	:: d_step { c[x].at == TRY && published[c[x].token].lasts > 0 && !acceptable(c[x].token) && maySend(x) ->
 		printf("%d  %c: claims a grant\n", instant, NAME(x));
 		clearGrant(c[x].token); sendEnter(x) }
 
-	/* gives up; or releases the lock; or hears at the deadline that it is lost */
+	/* gives up, releases the lock, or loses it at the deadline */
 	:: d_step { c[x].at == TRY || c[x].at == HOLD ->
 		printf("%d  %c: ends, token %d\n", instant, NAME(x), c[x].token);
 		over(x) }
 
-	:: d_step { RENEWS && valid(x) && c[x].asked == NOTHING ->
+	:: d_step { RENEWS && valid(x) && c[x].awaits == NOTHING ->
 		printf("%d  %c: renews, token %d\n", instant, NAME(x), c[x].token);
-		renews[c[x].token] = true; ask(x, RENEW) }
+		renews[c[x].token] = true; send(x, RENEW) }
 	od
 }
 
-#define waits(x, t, what) (c[x].asked == what && c[x].token == t && c[x].answer == none)
+#define waits(x, t, what) (c[x].awaits == what && c[x].token == t && c[x].reply == none)
 
-/* takes t out of the queue; i is TOKENS if it is not there */
+/* Removes t from the queue, if it is there. */
 inline leave(t) {
 	i = 0;
 	do
@@ -237,7 +242,7 @@ inline leave(t) {
 	i = 0
 }
 
-/* looks for t in the queue, and registers it behind the others if it comes for the first time */
+/* Finds t in the queue, and appends it if this is its first send. */
 inline enter(t, n) {
 	i = 0;
 	do
@@ -257,9 +262,10 @@ inline enter(t, n) {
 }
 
 /*
- * Chooses the script version and the subscriber counts for one script run, so both can change at any time. A run stops at the
- * first counted waiter, so only the number of uncounted ones before it matters. An unavailable count acts like a positive one.
- * This must stay outside d_step, which would always take the first option.
+ * Chooses the script version and the subscriber counts for one script run, so both can
+ * change at any time. A run stops at the first counted waiter, so only the number of
+ * uncounted ones before it matters. An unavailable count acts like a positive one. This
+ * must stay outside d_step, which would always take the first option.
  */
 inline chooseRun() {
 	do
@@ -278,15 +284,18 @@ inline chooseRun() {
 
 inline endRun() { uncounted = 0; legacy = false; whole = false }
 
-/* Sets the key to t and publishes the grant. The message can arrive whether or not t is counted. */
+/* Sets the key to t and publishes the grant, which can arrive whether or not t is counted. */
 inline grant(t) {
 	key = t; keyTTL = (whole || legacy -> asksFor(owner(t)) : LASTS); shortKey = keyTTL < TTL; counter++;
-	told[t].lasts = keyTTL; told[t].fence = counter; told[t].final = !legacy;
-	printf("%d      server: gives the lock to token %d for %d, fence %d\n", instant, t, keyTTL, counter)
+	published[t].lasts = keyTTL; published[t].fence = counter; published[t].final = !legacy;
+	printf("%d      server: grants the lock to token %d for %d, fence %d\n", instant, t, keyTTL, counter)
 }
 
-/* Grants the free lock to the first counted waiter. The key stays free if the queue runs out or the token mine comes first. */
-inline give(mine) {
+/*
+ * Grants the free lock to the first counted waiter. The key stays free if the queue runs
+ * out or the token mine comes first.
+ */
+inline grantNext(mine) {
 	do
 	:: key == 0 && q[0] != 0 && q[0] != mine ->
 		h = q[0]; leave(h);
@@ -304,11 +313,11 @@ inline give(mine) {
 	h = 0
 }
 
-/* the script that asks */
+/* lua/enter.lua */
 inline arrive(x, t, n) {
 	if
 	:: key == 0 ->
-		enter(t, n); give(t);
+		enter(t, n); grantNext(t);
 		if
 		:: key == 0 -> leave(t); key = t; keyTTL = TTL; counter++; f = counter; r = granted
 		:: else
@@ -320,22 +329,22 @@ inline arrive(x, t, n) {
 		f = counter; r = own
 	:: else -> enter(t, n)
 	fi;
-	printf("%d      server: token %d asks, send %d: %e\n", instant, t, n, r);
+	printf("%d      server: acquire by token %d, send %d: %e\n", instant, t, n, r);
 	if
-	:: waits(x, t, ENTER) && c[x].sends == n -> c[x].answer = r; c[x].answerFence = f
+	:: waits(x, t, ENTER) && c[x].sends == n -> c[x].reply = r; c[x].replyFence = f
 	:: else
 	fi;
 	r = none; f = 0
 }
 
-inline renew(x, t, heard) {
+inline renew(x, t, replied) {
 	if :: key == t -> keyTTL = TTL; shortKey = false :: else fi;
 	printf("%d      server: renewScript, token %d: %d\n", instant, t, key == t);
 	if
-	:: heard && key == t ->
+	:: replied && key == t ->
 		f = less(TTL, D + c[x].age); c[x].left = max(c[x].left, f); f = 0;
-		ask(x, NOTHING)
-	:: heard && key != t -> over(x)
+		send(x, NOTHING)
+	:: replied && key != t -> over(x)
 	:: else
 	fi
 }
@@ -348,7 +357,7 @@ proctype server(byte x; byte t) {
 	:: d_step { renews[t] && key == t && keyTTL < TTL -> renew(x, t, false) }
 	:: d_step { waits(x, t, RENEW) && valid(x) -> renew(x, t, true) }
 
-	/* The script that ends a wait or a lease. Late or repeated it finds nothing of the token's. */
+	/* The script that ends a wait or a lease. A late or repeated run finds nothing to end. */
 #ifdef PLAIN_END
 	:: atomic { ends[t] && key != 0 ->
 #else
@@ -359,20 +368,23 @@ proctype server(byte x; byte t) {
 			printf("%d      server: token %d ends\n", instant, t);
 			assert(key == t); /* nobody ends another's lease */
 			leave(t); key = 0; keyTTL = 0; shortKey = false;
-			give(0); endRun() } }
-	/* the same where the queue is refused, or where others who only ask are to have a chance: the lock is free */
+			grantNext(0); endRun() } }
+	/* the same, but the lock stays free: the queue is refused, or pollers get a chance */
 	:: d_step { ends[t] && key == t && q[0] != 0 ->
 		printf("%d      server: token %d ends, and leaves the lock free\n", instant, t);
 		key = 0; keyTTL = 0; shortKey = false }
-	/* the end of its wait; or nobody hears what is told to it, so it has no place any more */
+	/* the waiter leaves, or is dropped because it has no subscriber */
 	:: d_step { q[0] != 0 && key != t -> printf("%d      server: token %d leaves the queue\n", instant, t); leave(t) }
 	/* a message is lost */
-	:: d_step { told[t].lasts > 0 -> clearGrant(t) }
+	:: d_step { published[t].lasts > 0 -> clearGrant(t) }
 	od
 }
 
-/* A client's clock goes on by one, or loses that tick; a tick that it uses for nothing does not count. */
-#define counts(x) (c[x].left > 0 || c[x].heard < TTL || c[x].asked != NOTHING && c[x].age < TTL - D)
+/*
+ * A client's clock advances or misses the tick. Ticks are ignored while the client times
+ * nothing.
+ */
+#define counts(x) (c[x].left > 0 || c[x].sinceQueued < TTL || c[x].awaits != NOTHING && c[x].age < TTL - D)
 
 inline advance(x, loses) {
 	if
@@ -383,9 +395,9 @@ inline advance(x, loses) {
 		:: else ->
 			if :: c[x].steady > 0 -> c[x].steady-- :: else fi;
 			if :: c[x].left > 0 -> c[x].left-- :: else fi;
-			if :: c[x].asked != NOTHING && c[x].age < TTL - D -> c[x].age++ :: else fi;
-			if :: c[x].asked == RENEW && c[x].age == TTL - D -> ask(x, NOTHING) :: else fi;
-			c[x].heard = min(c[x].heard + 1, TTL)
+			if :: c[x].awaits != NOTHING && c[x].age < TTL - D -> c[x].age++ :: else fi;
+			if :: c[x].awaits == RENEW && c[x].age == TTL - D -> send(x, NOTHING) :: else fi;
+			c[x].sinceQueued = min(c[x].sinceQueued + 1, TTL)
 		fi
 	fi
 }
@@ -404,15 +416,15 @@ inline tick(a, b) {
 proctype clocks() {
 	do
 	:: d_step { tick(false, false); printf("%d  tick\n", instant) }
-	:: d_step { mayLose(A) -> tick(true, false); printf("%d  tick, which A's clock loses\n", instant) }
-	:: d_step { mayLose(B) -> tick(false, true); printf("%d  tick, which B's clock loses\n", instant) }
-	:: d_step { mayLose(A) && mayLose(B) -> tick(true, true); printf("%d  tick, which both clocks lose\n", instant) }
+	:: d_step { mayLose(A) -> tick(true, false); printf("%d  tick, which A's clock misses\n", instant) }
+	:: d_step { mayLose(B) -> tick(false, true); printf("%d  tick, which B's clock misses\n", instant) }
+	:: d_step { mayLose(A) && mayLose(B) -> tick(true, true); printf("%d  tick, which both clocks miss\n", instant) }
 	od
 }
 
 init {
 	atomic {
-		c[A].answer = none; c[B].answer = none; c[A].heard = TTL; c[B].heard = TTL; c[A].token = 1; c[B].token = TOKENS_A + 1;
+		c[A].reply = none; c[B].reply = none; c[A].sinceQueued = TTL; c[B].sinceQueued = TTL; c[A].token = 1; c[B].token = TOKENS_A + 1;
 		run client(A, TOKENS_A); run client(B, TOKENS);
 		i = 1;
 		do

@@ -1,12 +1,13 @@
 /*
- * The protocol of package redlock, for Spin: three nodes, a quorum of two, two processes A and B that want one name.
- * Times and switches are as in lock.pml; README.md says more.
+ * The protocol of package redlock: three nodes, a quorum of two, and two processes, A and
+ * B, that compete for one name. Times and switches are as in lock.pml. See also
+ * README.md.
  */
 #ifndef TTL
 #define TTL 3
 #endif
 #ifndef TOKENS_A
-#define TOKENS_A 2    /* how many votes A may hold, and B */
+#define TOKENS_A 2    /* how many votes A may start; likewise for B */
 #endif
 #ifndef TOKENS_B
 #define TOKENS_B 1
@@ -15,13 +16,13 @@
 #define FENCES 1      /* whether grants have fences */
 #endif
 #ifndef LEFT
-#define LEFT 0        /* whether deletes are counted, to see what is left behind: that one process can show */
+#define LEFT 0        /* whether deletes are counted, to find leftover keys; one process suffices */
 #endif
 #ifndef UNEVEN
-#define UNEVEN 0      /* whether the counters differ in the beginning, as votes were not won everywhere */
+#define UNEVEN 0      /* whether the counters start out different, as after partly won votes */
 #endif
 #ifndef LOWER
-#define LOWER 0       /* whether a fence that is lower is let pass, to look for one that is given twice */
+#define LOWER 0       /* whether to allow a lower fence, in order to find a repeated one */
 #endif
 #ifndef RENEWS
 #define RENEWS 1      /* whether A renews */
@@ -29,7 +30,7 @@
 #ifdef NO_DRIFT
 #define D 0
 #else
-#define D 1           /* lease.Drift: what a client's clock may lose on those of the nodes within a TTL */
+#define D 1           /* lease.Drift: how far a client's clock may lag within a TTL */
 #endif
 #ifdef BACK_WITHOUT_BOTH
 #define BACK_WITHOUT_TOKEN
@@ -45,7 +46,7 @@
 #define TOKENS (TOKENS_A + TOKENS_B)
 #define ALL 7
 
-/* where a client is */
+/* client states */
 #define IDLE 0
 #define VOTE 1        /* acquireOnce() waits */
 #define BACK 2        /* agree() waits for the fence to be written back */
@@ -54,32 +55,35 @@
 typedef Client {
 	byte at;
 	byte token;       /* of the vote or lease; each vote has its own */
-	byte yes;         /* nodes that said yes to the vote, the write-back or the round of renewal; a bit for each */
-	byte lost;        /* nodes that said in the round that they do not have the token */
-	bool round;       /* a round of renewal is under way */
-	byte top;         /* the highest fence among the answers, and how many nodes gave it */
+	byte yes;         /* bit set of nodes that confirmed the vote, write-back or renewal */
+	byte lost;        /* nodes that reported the token missing in this renewal */
+	bool round;       /* a renewal is in flight */
+	byte top;         /* the highest fence in the replies; agree counts the nodes that sent it */
 	byte agree;
-	byte age;         /* since sent, which is taken before any request can arrive */
+	byte age;         /* since the send, which is timed before any request can arrive */
 	byte left;        /* until the deadline, on its own clock */
-	byte steady       /* ticks until its clock may lose one again */
+	byte steady       /* ticks until its clock may miss another */
 };
 Client c[2];
 
 typedef Node { byte key; byte ttl; byte counter };
 Node n[3];
 
-/* The set of messages: for each token the nodes where one may arrive yet. One that never does was dropped. Renewals are
- * not kept: they may arrive at any time while there is a lease, also some that were not sent, which only allows for more;
- * those that arrive when it is over only keep others out. */
+/*
+ * Messages in flight: for each token, the nodes that one may still reach. A message that
+ * never arrives was dropped. Renewals are not tracked. They may arrive at any time during
+ * a lease, even unsent, which only adds behaviors. Those that arrive later only keep
+ * others out.
+ */
 typedef Messages {
 	byte acquires, installs, backs;
-	byte deletes;     /* without LEFT they may be repeated for ever */
-	byte floor;       /* what backs carries */
+	byte deletes;     /* without LEFT, they may repeat forever */
+	byte floor;       /* the fence that the write-backs carry */
 	bool finished     /* the lease or vote is over */
 };
 Messages m[TOKENS + 1];
 
-byte lastFence;       /* ghost: of the last grant */
+byte lastFence;       /* ghost: the latest grant's fence */
 
 byte f;               /* scratch within a step */
 int instant;          /* for traces only, else always 0 */
@@ -115,7 +119,7 @@ inline begin(x) {
 
 inline quiet(x) { c[x].yes = 0; c[x].lost = 0; c[x].round = false; c[x].top = 0; c[x].agree = 0; c[x].age = 0 }
 
-/* rollBack(), Release(), renewalError(): the token is given up at all nodes. */
+/* rollBack(), Release(), renewalError(): the token is deleted on all nodes. */
 inline over(x) {
 	m[c[x].token].deletes = ALL; m[c[x].token].finished = true;
 	leave(x); c[x].token++;
@@ -125,8 +129,10 @@ inline over(x) {
 	fi
 }
 
-/* Nothing can be broken any more: one client is gone, and the other is alone with its last grant, or has no fences that
- * could be wrong. One state stands for all that may follow. */
+/*
+ * No invariant can be violated any more: one client is finished, and the other has its
+ * last grant or uses no fences. One state stands for all that may follow.
+ */
 inline finish() {
 	leave(A); leave(B); c[A].token = TOKENS + 1; c[B].token = TOKENS + 1; lastFence = 0;
 	for (f : 1 .. TOKENS) {
@@ -140,32 +146,32 @@ inline leave(x) { quiet(x); c[x].at = IDLE; c[x].left = 0; c[x].steady = 0 }
 
 proctype client(byte x; byte last) {
 	do
-	/* acquireOnce(): all nodes are asked at the same time */
+	/* acquireOnce(): the request goes to all nodes at once */
 	:: d_step { c[x].at == IDLE && c[x].token <= last ->
-		printf("%d  %c: take asks all nodes, token %d\n", instant, NAME(x), c[x].token);
+		printf("%d  %c: sends acquire to all nodes, token %d\n", instant, NAME(x), c[x].token);
 		c[x].at = VOTE; m[c[x].token].acquires = ALL }
 
-	/* grant(), agree(): a quorum has given one and the same fence; or there are none */
+	/* grant(), agree(): a quorum returned the same fence, or fencing is off */
 	:: d_step { c[x].at == VOTE && enough(c[x].yes) && (!FENCES || c[x].agree >= QUORUM) -> begin(x) }
 
-	/* agree(): the highest fence is written back, to those who said yes or nothing yet */
+	/* agree(): the highest fence is written back to the nodes that granted or have not replied */
 	:: d_step { c[x].at == VOTE && enough(c[x].yes) && FENCES && c[x].agree < QUORUM ->
 		printf("%d  %c: agree writes fence %d back, token %d\n", instant, NAME(x), c[x].top, c[x].token);
 		m[c[x].token].backs = c[x].yes | m[c[x].token].acquires; m[c[x].token].floor = c[x].top;
 		c[x].at = BACK; c[x].yes = 0; c[x].agree = 0 }
 	:: d_step { c[x].at == BACK && enough(c[x].yes) -> begin(x) }
 
-	/* rollBack(): the vote is lost, or takes too long */
+	/* rollBack(): the vote failed or timed out */
 	:: d_step { c[x].at == VOTE || c[x].at == BACK ->
-		printf("%d  %c: gives back, token %d\n", instant, NAME(x), c[x].token);
+		printf("%d  %c: rolls back, token %d\n", instant, NAME(x), c[x].token);
 		over(x) }
 
 	/* renew(): a round */
 	:: d_step { RENEWS && x == A && valid(x) ->
-		printf("%d  %c: renew asks all nodes, token %d\n", instant, NAME(x), c[x].token);
+		printf("%d  %c: sends renew to all nodes, token %d\n", instant, NAME(x), c[x].token);
 		quiet(x); c[x].round = true }
 
-	/* checkLocked(): the deadline; then the token is given up */
+	/* Lease.Check: the deadline passes, and the token is deleted */
 	:: d_step { c[x].at == HOLD && c[x].left == 0 ->
 		printf("%d  %c: lost at the deadline\n", instant, NAME(x));
 		over(x) }
@@ -177,7 +183,7 @@ proctype client(byte x; byte last) {
 	od
 }
 
-/* endAcquire(): when a key appears after the token was given up, a delete is still to come. */
+/* endAcquire(): if a key appears after its token was retired, a delete must be pending. */
 inline appears(t, k) {
 	assert(!m[t].finished || m[t].deletes & bit(k)) /* nothing is left behind */
 }
@@ -226,14 +232,14 @@ inline back(x, t, k) {
 }
 
 /* lua/renew.lua at node k; batch.record(), restore(), install(), Lease.Confirm */
-inline renew(x, t, k, heard) {
+inline renew(x, t, k, replied) {
 	if :: n[k].key == t -> n[k].ttl = TTL :: else fi;
 #ifdef COUNTS_WHEN_INSTALLED
-	if :: n[k].key == 0 && heard -> n[k].key = t; n[k].ttl = TTL :: else fi;
+	if :: n[k].key == 0 && replied -> n[k].key = t; n[k].ttl = TTL :: else fi;
 #endif
 	printf("%d      node %d: renewScript, token %d: %d\n", instant, k, t, n[k].key == t);
 	if
-	:: heard ->
+	:: replied ->
 		if
 		:: n[k].key == t -> c[x].yes = c[x].yes | bit(k)
 		:: else -> c[x].lost = c[x].lost | bit(k)
@@ -246,7 +252,7 @@ inline renew(x, t, k, heard) {
 			f = TTL - D - c[x].age; c[x].left = max(c[x].left, f); f = 0;
 			printf("%d  %c: confirm, valid for %d\n", instant, NAME(x), c[x].left);
 			m[t].installs = m[t].installs | c[x].lost & ~m[t].acquires;
-			quiet(x) /* an answer that comes now and leads to another install is no different from one before */
+			quiet(x) /* a later reply that causes an install is equivalent to an earlier one */
 		:: !enough(c[x].yes) && enough(c[x].lost) ->
 			printf("%d  %c: lost, a quorum does not have the token\n", instant, NAME(x));
 			over(x)
@@ -266,13 +272,13 @@ inline install(x, t, k) {
 	:: n[k].key == 0 || n[k].key == t ->
 #endif
 		printf("%d      node %d: the token is installed again, token %d\n", instant, k, t);
-		assert(n[k].key == 0 || n[k].key == t || !valid(1 - x)); /* nobody takes away another's lock */
+		assert(n[k].key == 0 || n[k].key == t || !valid(1 - x)); /* nobody overwrites another's lock */
 		n[k].key = t; n[k].ttl = TTL; appears(t, k)
 	:: else -> printf("%d      node %d: the token is not installed, token %d\n", instant, k, t)
 	fi
 }
 
-/* release(): where the key may appear yet the delete waits for that */
+/* release(): the delete waits for any command that could still create the key */
 #if defined(DELETES_BEFORE_ACQUIRES)
 #define COMES(t) m[t].installs
 #elif defined(DELETES_BEFORE_INSTALLS)
@@ -284,7 +290,7 @@ inline install(x, t, k) {
 /* Node k, and the network, for the messages of one token. */
 proctype node(byte k; byte x; byte t) {
 	do
-	/* nodes that are alike are numbered as A's first vote reaches them */
+	/* identical nodes are numbered in the order that A's first vote reaches them */
 	:: d_step { m[t].acquires & bit(k) && (UNEVEN || t != 1 || k == 0 || !(m[t].acquires & bit(k) / 2)) -> acquire(x, t, k) }
 	:: d_step { m[t].backs & bit(k) -> back(x, t, k) }
 	:: d_step { RENEWS && x == A && c[x].at == HOLD && c[x].token == t && n[k].key == t && n[k].ttl < TTL -> renew(x, t, k, false) }
@@ -328,17 +334,17 @@ inline tick(a, b) { PASSES; expire(0); expire(1); expire(2); advance(A, a); adva
 proctype clocks() {
 	do
 	:: d_step { tick(false, false); printf("%d  tick\n", instant) }
-	:: d_step { mayLose(A) -> tick(true, false); printf("%d  tick, which A's clock loses\n", instant) }
-	:: d_step { mayLose(B) -> tick(false, true); printf("%d  tick, which B's clock loses\n", instant) }
-	:: d_step { mayLose(A) && mayLose(B) -> tick(true, true); printf("%d  tick, which both clocks lose\n", instant) }
+	:: d_step { mayLose(A) -> tick(true, false); printf("%d  tick, which A's clock misses\n", instant) }
+	:: d_step { mayLose(B) -> tick(false, true); printf("%d  tick, which B's clock misses\n", instant) }
+	:: d_step { mayLose(A) && mayLose(B) -> tick(true, true); printf("%d  tick, which both clocks miss\n", instant) }
 	od
 }
 
 #ifdef FORGETS_KEY
-proctype restart(byte k) { d_step { n[k].key != 0 -> n[k].key = 0; n[k].ttl = 0; printf("%d      node %d: forgets the key\n", instant, k) } }
+proctype restart(byte k) { d_step { n[k].key != 0 -> n[k].key = 0; n[k].ttl = 0; printf("%d      node %d: loses the key\n", instant, k) } }
 #endif
 #ifdef FORGETS_COUNTER
-proctype restart(byte k) { d_step { n[k].counter > 0 -> n[k].counter = 0; printf("%d      node %d: forgets the counter\n", instant, k) } }
+proctype restart(byte k) { d_step { n[k].counter > 0 -> n[k].counter = 0; printf("%d      node %d: loses the counter\n", instant, k) } }
 #endif
 
 init {

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
-# Checks the models: without a switch the whole search has to find nothing, and with each it has to find an error.
+# Checks the models. A search without a switch must find no error, and one with a switch
+# must find a counterexample.
 #
-#   model/run.sh          everything, in about four minutes
-#   model/run.sh quick    without the two largest searches, which take half of that
-#   model/run.sh all      larger instances, and switches that are known to break nothing, too: some minutes
-#   model/run.sh traces   writes the counterexamples to model/traces, too
+#   model/run.sh          the standard searches, in about four minutes
+#   model/run.sh quick    skips the two largest, which take half of that time
+#   model/run.sh all      adds larger instances, and switches known to be harmless
+#   model/run.sh traces   also writes the counterexamples to model/traces
 #
-# It needs spin and a C compiler, and at most 3 GB. JOBS (2) is how many searches run at a time.
+# It needs Spin, a C compiler and up to 3 GB per search. JOBS (default 2) searches run at a time.
 # MODEL restricts any mode to one model, for example MODEL=queue.
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -22,13 +23,14 @@ dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cp ./*.pml "$dir"
 
-# Model, switch or "-", instance, and what is expected. README.md explains the instances.
+# Each row is a model, a switch or "-", an instance and the expected result. README.md
+# explains the instances.
 small="-DTOKENS_A=1"
 votes="$small -DFENCES=0 -DRENEWS=0"
 rounds="$small -DFENCES=0"
 fences="$small -DRENEWS=0 -DTTL=2 -DUNEVEN=1"
 left="-DTOKENS_A=1 -DTOKENS_B=0 -DLEFT=1 -DFENCES=0"
-turns="-DSENDS_A=1"
+recheck="-DSENDS_A=1"
 both="-DGRACE -DREPLICAS -DFLUSH"
 rows() {
   [ "$mode" = quick ] || cat << END
@@ -42,29 +44,29 @@ lock|-|$small -DTTL=4 -DSENDS=1|nothing
 lock|-|$small -DCOPIES=1 -DWRITES=0 -DEXTENDS=0|nothing
 lock|-|$small -DBREAKS -DWRITES=0|nothing
 redlock|-|$left|nothing
-queue|-|$turns|nothing
-queue|-|$turns -DREGISTERS_AGAIN -DCHECKS_GAPS|nothing
+queue|-|$recheck|nothing
+queue|-|$recheck -DREGISTERS_AGAIN -DCHECKS_GAPS|nothing
 queue|-|$small -DRENEWS=1|nothing
-queue|-|$turns -DMIXED|nothing
+queue|-|$recheck -DMIXED|nothing
 queue|-|$small -DRENEWS=1 -DMIXED|nothing
-queue|-|$turns -DMIXED -DRELEASED=0|nothing
-queue|-|$turns -DMIXED -DRELEASED=1|nothing
-places|-|-DN=2|nothing
-places|-|-DN=3 -DRESIZES|nothing
-places|COUNTS_LIVE|-DN=2|error
-places|FREES_TWICE|-DN=2|error
-places|NOT_LOWERED|-DN=2|error
-places|KEEPS_PLACE|-DRESIZES|error
-places|COUNTS_ON|-DN=3 -DRESIZES|error
+queue|-|$recheck -DMIXED -DRELEASED=0|nothing
+queue|-|$recheck -DMIXED -DRELEASED=1|nothing
+permits|-|-DN=2|nothing
+permits|-|-DN=3 -DRESIZES|nothing
+permits|COUNTS_LIVE|-DN=2|error
+permits|FREES_TWICE|-DN=2|error
+permits|NOT_LOWERED|-DN=2|error
+permits|KEEPS_PERMIT|-DRESIZES|error
+permits|COUNTS_ON|-DN=3 -DRESIZES|error
 END
   for s in NO_DRIFT FROM_REPLY FORGETS_KEY FORGETS_COUNTER PLAIN_DEL TOKEN_REUSED OWN_NOT_RAISED SHORTENS \
     GRANT_AFTER_DEADLINE HANDOFF_LEAVES_OLD HANDOFF_KEEPS_FENCE HANDOFF_AFTER_DEADLINE \
     FENCE_BEFORE_SET FENCE_AFTER_SET NO_FENCE_CHECK BREAK_AT_ONCE; do
     echo "lock|$s|$small|error"
   done
-  for s in NO_DRIFT FROM_MESSAGE FROM_LAST_SEND TRUSTS_TTL REGISTERS_AGAIN OWN_NOT_RAISED GRANT_AFTER_DEADLINE TOKEN_REUSED PLAIN_END \
-    REVOKES_GRANT RUNS_ON_SHORT; do
-    echo "queue|$s|$turns|error"
+  for s in NO_DRIFT FROM_MESSAGE FROM_LAST_SEND TRUSTS_TTL REGISTERS_AGAIN OWN_NOT_RAISED \
+    GRANT_AFTER_DEADLINE TOKEN_REUSED PLAIN_END REVOKES_GRANT RUNS_ON_SHORT; do
+    echo "queue|$s|$recheck|error"
   done
   cat << END
 redlock|NO_DRIFT|$votes|error
@@ -103,7 +105,7 @@ durability|HOLDER_SURVIVES|-DGRACE -DFLUSH|error
 END
   [ "$mode" != all ] || cat << END
 lock|-|-DCOPIES=1 -DWRITES=0 -DEXTENDS=0|nothing
-queue|-|$turns -DTTL=4|nothing
+queue|-|$recheck -DTTL=4|nothing
 queue|-|-DRENEWS=1|nothing
 durability|-|$both -DRESTART -DSPLIT -DTOKENS=2|nothing
 durability|-|$both -DSPLIT -DTICKETS|nothing
@@ -114,8 +116,8 @@ END
 
 list() { rows | awk -F'|' -v only="$only" 'only == "" || $1 == only'; }
 
-# one makes the search of a line. The whole state space is searched depth first; for an error, breadth first, which
-# finds a shortest one.
+# one runs the search of one row. An exhaustive search is depth first. A search for an
+# error is breadth first, which finds a shortest counterexample.
 one() {
   IFS='|' read -r model switch instance expected <<< "$2"
   d=$dir/$1
@@ -144,15 +146,18 @@ one() {
   states=$(awk '/states, stored/ {print $1}' pan.out)
   depth=$(sed -n 's/.*depth reached \([0-9]*\).*/\1/p' pan.out | tail -1)
   seconds=$(sed -n 's/.*elapsed time \([0-9.]*\).*/\1/p' pan.out)
-  printf '%-10s %-24s %-44s %9s %6s %6s  %s\n' "$model" "$switch" "${instance//-D/}" "$states" "$depth" "$seconds" "$result" > row
+  printf '%-10s %-24s %-44s %9s %6s %6s  %s\n' \
+    "$model" "$switch" "${instance//-D/}" "$states" "$depth" "$seconds" "$result" > row
   [ "$found" = "$expected" ] || tail -q -n 5 spin.out cc.out pan.out >> row
   [ "$found" != error ] || trace > trace.txt
   rm -f pan
 }
 
-# trace is the counterexample that was found, and the invariant it breaks: the comment at the assertion.
+# trace prints the counterexample and the violated invariant, which is the comment on the
+# assertion's line.
 trace() {
-  echo "# $model.pml with -D$switch, instance: ${instance//-D/}. Written by model/run.sh traces; the first column is the time."
+  echo "# $model.pml with -D$switch, instance: ${instance//-D/}." \
+    "Written by model/run.sh traces; the first column is the time."
   # shellcheck disable=SC2086
   spin -t -B -T -DTRACE $flags "$model.pml" > replay 2>&1 || true
   grep -E '^[0-9]+ ' replay

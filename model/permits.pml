@@ -1,30 +1,31 @@
 /*
- * The places of a semaphore, for Spin: which one a script takes. README.md says how to run it, what it leaves out, and which of it the
- * library does.
+ * How the semaphore's scripts allocate permits. README.md explains how to run the model
+ * and what it omits.
  *
- * One place by itself is a lock, and lock.pml is about that: until when its holder may trust it, and what late messages do. Here each holder is
- * taken to trust its place for as long as the server keeps it, and any script may come at any time.
+ * Each permit is a lock, so lock.pml covers deadlines and late messages. Here a holder
+ * trusts its permit for as long as the server keeps it, and any script may run at any
+ * time.
  */
 #ifndef TTL
 #define TTL 3
 #endif
-#define LASTS 2       /* for how long a release gives a place to one who waits */
+#define LASTS 2       /* the TTL of a permit that a release grants to a waiter */
 #ifndef N
-#define N 2           /* places */
+#define N 2           /* permits */
 #endif
 #define TOKENS 4
 
 typedef Token {
-	bool has;         /* there is a field for it, maybe one whose time is over */
-	byte ends;        /* ticks until then */
-	byte place
+	bool has;         /* the token has a field, possibly an expired one */
+	byte ends;        /* ticks until it expires */
+	byte permit
 };
 Token t[TOKENS];
 
-/* the field "places" */
+/* the semaphore's header, stored in the field "places" */
 byte count = N;
 bool resized;
-byte soonest;         /* ticks: before that none comes free by itself */
+byte soonest;         /* no permit expires in fewer ticks than this */
 bool known;           /* soonest was set */
 byte used;
 bool free[N];
@@ -54,17 +55,17 @@ inline countTaken() {
 	i = 0
 }
 
-/* a token's field goes, and its place is free */
+/* Deletes a token's field and frees its permit. */
 inline leave(x) {
 #ifdef FREES_TWICE
-	if :: t[x].place < count -> free[t[x].place] = true :: else fi;
+	if :: t[x].permit < count -> free[t[x].permit] = true :: else fi;
 	t[x].has = false;
 #else
 	if
 	:: t[x].has ->
 		t[x].has = false; t[x].ends = 0;
-		if :: t[x].place < count -> free[t[x].place] = true :: else fi;
-		t[x].place = 0
+		if :: t[x].permit < count -> free[t[x].permit] = true :: else fi;
+		t[x].permit = 0
 	:: else
 	fi;
 #endif
@@ -78,8 +79,8 @@ inline leave(x) {
 	fi
 }
 
-/* frees the places whose time is over, and sees which is the next */
-inline lookAtAll() {
+/* Frees the expired permits, and finds the next expiry. */
+inline sweep() {
 	k = 0;
 	do
 	:: k < TOKENS && t[k].has && t[k].ends == 0 -> leave(k); k++
@@ -95,7 +96,7 @@ inline lookAtAll() {
 	k = 0
 }
 
-/* chosen is the place that is free, or becomes free by x */
+/* Sets chosen to a free permit, or to the one that x is about to free. */
 inline choose(x) {
 	chosen = 0;
 	do
@@ -103,12 +104,12 @@ inline choose(x) {
 	:: else -> break
 	od;
 	if
-#ifdef KEEPS_PLACE
-	:: x < TOKENS && t[x].has -> chosen = t[x].place
+#ifdef KEEPS_PERMIT
+	:: x < TOKENS && t[x].has -> chosen = t[x].permit
 #elif defined(COUNTS_ON)
-	:: x < TOKENS && t[x].has && t[x].place < count -> chosen = t[x].place
+	:: x < TOKENS && t[x].has && t[x].permit < count -> chosen = t[x].permit
 #else
-	:: x < TOKENS && t[x].has && (t[x].place < count || chosen == N) -> chosen = t[x].place
+	:: x < TOKENS && t[x].has && (t[x].permit < count || chosen == N) -> chosen = t[x].permit
 #endif
 	:: else ->
 		if
@@ -118,7 +119,7 @@ inline choose(x) {
 	fi
 }
 
-/* sets the end of a token that has a place */
+/* Sets the expiry of a token's permit. */
 inline write(x, ticks) {
 	t[x].ends = ticks;
 #ifndef NOT_LOWERED
@@ -126,32 +127,32 @@ inline write(x, ticks) {
 #endif
 }
 
-/* x has the place that was chosen. One who takes it over may be one of too many, after there are fewer places. */
+/* Grants the chosen permit to x. After a shrink, a handover may pass on an excess permit. */
 inline begin(x, ticks, takesOver) {
-	printf("%d  token %d has place %d, for %d\n", instant, x, chosen, ticks);
-	assert(takesOver || chosen < count); /* nobody gets a place that there is not */
-	t[x].has = true; t[x].place = chosen; chosen = 0;
+	printf("%d  token %d has permit %d, for %d\n", instant, x, chosen, ticks);
+	assert(takesOver || chosen < count); /* no permit is out of range */
+	t[x].has = true; t[x].permit = chosen; chosen = 0;
 	write(x, ticks);
 	i = 0; taken = 0;
 	do
 	:: i < TOKENS && isLive(i) -> taken++;
-		assert(i == x || t[i].place != t[x].place); /* each has a place of its own */
+		assert(i == x || t[i].permit != t[x].permit); /* no permit has two holders */
 		i++
 	:: i < TOKENS && !isLive(i) -> i++
 	:: else -> break
 	od;
-	assert(takesOver || taken <= count); /* no more get in than there are places */
+	assert(takesOver || taken <= count); /* holders never exceed the limit */
 	i = 0; taken = 0
 }
 
-/* x asks for a place, or asks again */
-inline ask(x) {
+/* x acquires a permit, or retries. */
+inline acquire(x) {
 	if :: t[x].has && t[x].ends == 0 -> leave(x) :: else fi;
 	if
 	:: t[x].has -> write(x, TTL)
 	:: else ->
 		countTaken();
-		if :: taken >= count && soonest == 0 -> lookAtAll(); countTaken() :: else fi;
+		if :: taken >= count && soonest == 0 -> sweep(); countTaken() :: else fi;
 		if
 		:: taken < count -> choose(TOKENS); begin(x, TTL, false)
 		:: else -> taken = 0
@@ -159,42 +160,42 @@ inline ask(x) {
 	fi
 }
 
-/* x gives its place up; heir, who waits, gets it, unless there are more holders than places */
+/* x releases its permit. The waiter heir gets it, unless there are more holders than permits. */
 inline end(x, heir) {
 	countTaken();
 	if
 	:: t[x].has && t[x].ends > 0 && heir != x && !t[heir].has && taken <= count ->
 		choose(x);
-		printf("%d  token %d gives its place on\n", instant, x);
-		t[x].has = false; t[x].ends = 0; t[x].place = 0;
+		printf("%d  token %d releases its permit to a waiter\n", instant, x);
+		t[x].has = false; t[x].ends = 0; t[x].permit = 0;
 		begin(heir, LASTS, false)
 	:: else -> taken = 0; printf("%d  token %d leaves\n", instant, x); leave(x)
 	fi;
 	taken = 0
 }
 
-/* heir has a ticket for x's place */
+/* heir resumes x's permit with a ticket. */
 inline takeOver(x, heir) {
 	choose(x);
-	t[x].has = false; t[x].ends = 0; t[x].place = 0;
+	t[x].has = false; t[x].ends = 0; t[x].permit = 0;
 	begin(heir, TTL, true)
 }
 
 inline resize(n) {
-	lookAtAll();
+	sweep();
 	count = n; resized = true; used = n; j = 0;
 	do
 	:: j < N ->
 		free[j] = j < n; i = 0;
 		do
-		:: i < TOKENS -> if :: t[i].has && t[i].place == j -> free[j] = false :: else fi; i++
+		:: i < TOKENS -> if :: t[i].has && t[i].permit == j -> free[j] = false :: else fi; i++
 		:: else -> break
 		od;
 		j++
 	:: else -> break
 	od;
 	i = 0; j = 0;
-	printf("%d  there are %d places\n", instant, n)
+	printf("%d  resized to %d\n", instant, n)
 }
 
 inline tick() {
@@ -210,11 +211,11 @@ inline tick() {
 
 proctype user(byte me) {
 	do
-	:: d_step { ask(me); taken = 0 }
-	/* renews */
+	:: d_step { acquire(me); taken = 0 }
+	/* renewal */
 	:: d_step { isLive(me) -> write(me, TTL) }
 	:: d_step { isLive(me) && !t[(me + 1) % TOKENS].has -> takeOver(me, (me + 1) % TOKENS) }
-	/* releases, or a late copy does: somebody waits, or nobody */
+	/* a release or its late duplicate, with and without a waiter */
 	:: d_step { end(me, (me + 1) % TOKENS) }
 	:: d_step { end(me, me) }
 	od
@@ -227,11 +228,11 @@ proctype others() {
 	:: d_step { resize(1) }
 	:: d_step { resize(N) }
 #endif
-	/* a place whose holder has died is found when its time is over */
+	/* a dead holder's permit is reclaimed when it expires */
 	:: d_step { isLive(0) || isLive(1) || isLive(2) || isLive(3) ->
 		i = 0;
 		do
-		:: i < TOKENS -> assert(!isLive(i) || soonest <= t[i].ends); /* none comes free before soonest */
+		:: i < TOKENS -> assert(!isLive(i) || soonest <= t[i].ends); /* no permit expires before soonest */
 			i++
 		:: else -> break
 		od;
