@@ -157,7 +157,7 @@ var faultCases = []faultCase{
 			sleep(time.Second)
 		},
 	},
-	{fault: "READONLY: demoted to a replica without a primary", wantErrors: []string{"READONLY"}, inject: func(n *nemesis) {
+	{fault: "READONLY: demoted to an orphaned replica", wantErrors: []string{"READONLY"}, inject: func(n *nemesis) {
 		n.do("replicaof", "127.0.0.1", "1") // nothing to sync from, so the data stays
 		sleep(time.Second)
 		n.do("replicaof", "no", "one")
