@@ -59,8 +59,9 @@ func (c *count) done() bool {
 func (c *count) unwinnable() bool { return c.yes.len()+c.pending.len() < c.need }
 
 // contested reports whether both this token and others have votes, so that an
-// early rollback may let another contender win.
-func (c *count) contested() bool { return (c.held|c.mine) != 0 && c.yes != 0 }
+// early rollback may let another contender win. A quorum must have replied:
+// a vote that ends sooner fails with ErrNoQuorum, and is not retried.
+func (c *count) contested() bool { return (c.held|c.mine) != 0 && c.yes != 0 && c.quorumReplied() }
 
 // refusedForNow reports whether a release failed with retryable errors, and no
 // node that has replied can have deleted the key.
@@ -187,6 +188,14 @@ func (c *count) split() bool {
 // quorumReplied reports whether a quorum either granted the key or found it
 // held.
 func (c *count) quorumReplied() bool { return (c.yes | c.held | c.mine).len() >= c.need }
+
+// mayBeSplit reports whether both this token and others have votes, and the
+// pending replies decide between a split vote and ErrNoQuorum.
+func (c *count) mayBeSplit() bool {
+	others := c.held | c.mine
+	possible := (c.yes | others | c.pending).len() >= c.need
+	return c.yes != 0 && others != 0 && possible && !c.quorumReplied()
+}
 
 // own returns the nodes that already had the token.
 func (c *count) own() (nodes set) {

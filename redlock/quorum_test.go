@@ -197,7 +197,7 @@ func TestOfSeveralThatTryAtTheSameTimeOneGetsTheLock(t *testing.T) {
 			for range runs {
 				synctest.Test(t, func(t *testing.T) {
 					c := newCluster(n)
-					var got, failed atomic.Int32
+					var got atomic.Int32
 					var wg sync.WaitGroup
 					for range contenders {
 						l, links := c.process(t)
@@ -209,13 +209,12 @@ func TestOfSeveralThatTryAtTheSameTimeOneGetsTheLock(t *testing.T) {
 							case err == nil:
 								got.Add(1)
 							case !errors.Is(err, lock.ErrHeld):
-								failed.Add(1)
+								t.Errorf("%d nodes, %d contenders: got %v, want ErrHeld", n, contenders, err)
 							}
 						})
 					}
 					wg.Wait()
 					require.LessOrEqual(t, got.Load(), int32(1))
-					require.Zero(t, failed.Load(), "a vote that stays split is told as such, but does not happen here")
 					won += int(got.Load())
 					c.nodes[0].mu.Lock()
 					votes += c.nodes[0].takes
@@ -432,4 +431,37 @@ func TestALockThatIsHeldFarAwayIsHeld(t *testing.T) {
 		require.ErrorIs(t, err, lock.ErrHeld)
 		testenv.Release(t, lk)
 	})
+}
+
+// The first two replies of five disagree. The vote must wait for a third, because the error
+// ErrNoQuorum would be false and TryAcquire does not retry it.
+func TestTryAcquireAwaitsQuorumInContestedVote(t *testing.T) {
+	for name, tc := range map[string]struct {
+		held, down []int
+		want       error
+	}{
+		"rival has one node":       {held: []int{0}},
+		"rival has a quorum":       {held: []int{0, 2, 3, 4}, want: lock.ErrHeld},
+		"rival has two, two crash": {held: []int{0, 2}, down: []int{3, 4}, want: lock.ErrHeld},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(5)
+				l, links := c.process(t)
+				for i, least := range []time.Duration{1, 1, 5, 5, 5} {
+					links[i].least, links[i].slow = least*time.Millisecond, 0
+				}
+				c.hold("rival", ttl, tc.held...) // a new key, like that of a competing vote
+				for _, i := range tc.down {
+					c.nodes[i].crash()
+				}
+				lk, err := l.TryAcquire(t.Context(), "n")
+				if err == nil {
+					testenv.Release(t, lk)
+				}
+				require.ErrorIs(t, err, tc.want)
+				require.NotErrorIs(t, err, redlock.ErrNoQuorum)
+			})
+		})
+	}
 }

@@ -48,10 +48,10 @@
 // random delay, so one wins even if each makes a single attempt. Two contenders
 // need about three votes in total, and twenty need about six each.
 //
-// A contested vote is abandoned early to let another contender win. But if the
-// other token stays and a slow node could decide the vote, that node gets time in
-// proportion to its recent latency, up to the timeout. A lock is thus not refused
-// just because a free node is far away.
+// Once a quorum has replied, a contested vote is abandoned early to let another
+// contender win. But if the other token stays and a slow node could decide the
+// vote, that node gets time in proportion to its recent latency, up to the
+// timeout. A lock is thus not refused just because a free node is far away.
 //
 // A server listed under two addresses would vote twice. To detect that, votes
 // use a script instead of SET until all nodes are known to be distinct. Up to

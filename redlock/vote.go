@@ -135,7 +135,7 @@ func (v *vote) stageLocked() stage {
 		return verifying
 	case v.op == opRelease && v.refusedForNow() && v.pending != 0: // pending nodes may still delete the key
 		return unwinnable
-	case v.unwinnable() && v.mayBeDone():
+	case v.unwinnable() && (v.mayBeDone() || v.mayBeSplit()):
 		return unwinnable
 	case v.done():
 		return decided

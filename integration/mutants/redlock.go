@@ -332,6 +332,22 @@ var redlockMutants = []Mutant{
 		Package: redlock, Run: "TestContendedRunsAtSpeedOfQuorum/release_reaches_a_node_late",
 	},
 	{
+		Name: "Redlock abandons a contested vote before a quorum replies",
+		File: "redlock/count.go",
+		Old:  "c.yes != 0 && c.quorumReplied()",
+		New:  "c.yes != 0",
+
+		Package: redlock, Run: "TestTryAcquireAwaitsQuorumInContestedVote",
+	},
+	{
+		Name: "Redlock reports no quorum while the last live node is pending",
+		File: "redlock/vote.go",
+		Old:  " || v.mayBeSplit()",
+		New:  "",
+
+		Package: redlock, Run: "TestTryAcquireAwaitsQuorumInContestedVote",
+	},
+	{
 		Name: "stale key taken for a competing vote",
 		File: "redlock/vote.go",
 		Old:  "return v.req.afterRelease",
