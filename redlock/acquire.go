@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/lock/lock/driver"
@@ -106,7 +105,6 @@ func (q *quorum) acquireOnce(
 	r.wantHolder = r.wantHolder || check || rollbacks != nil || q.slow() != 0
 	q.beginAcquire(r.token, q.all)
 	v := q.prepare(ctx, opAcquire, r, q.all)
-	defer v.free()
 	v.check, v.rollbacks = check, rollbacks
 	v.start(q.all)
 	v.wait(ctx)
@@ -164,12 +162,9 @@ func (q *quorum) agree(ctx context.Context, v *vote) (f int64, failed *count) {
 	r := v.req
 	r.fences, r.floor = 0, f
 	back := q.startVote(ctx, opRenew, r, v.yes|v.pending)
-	defer back.free()
 	back.wait(ctx)
 	if !back.won() {
-		c := back.count
-		c.responses = slices.Clone(c.responses)
-		return 0, &c
+		return 0, &back.count
 	}
 	return f, nil
 }
@@ -185,7 +180,6 @@ func (q *quorum) rollBack(ctx context.Context, r request, v *vote, maybe set, aw
 	back := q.release(ctx, opRollback, request{
 		key: r.key, token: r.token, ttl: r.ttl, limit: r.limit, quiet: ctx.Err() == nil,
 	}, maybe, v.yes.len())
-	defer back.free()
 	if await && v.yes != 0 {
 		back.wait(ctx)
 	} else {

@@ -30,6 +30,11 @@ type response struct {
 	err   error
 }
 
+// newCount returns a count that awaits the replies of nodes.
+func (q *quorum) newCount(nodes set) count {
+	return count{need: q.need, pending: nodes, responses: make([]response, len(q.nodes))}
+}
+
 func (c *count) add(i int, reply result, err error) {
 	c.responses[i] = response{reply, err}
 	c.pending.remove(i)

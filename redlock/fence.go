@@ -10,7 +10,6 @@ import (
 // overlaps the quorum of every later grant, which uses the highest fence.
 func (q *quorum) RaiseFence(ctx context.Context, a driver.RaiseRequest) error {
 	v := q.startVote(ctx, opRaise, request{key: a.Key, ttl: a.TTL, limit: nodeTimeout(a.TTL), floor: a.AtLeast}, q.all)
-	defer v.free()
 	v.wait(ctx)
 	if !v.won() {
 		return v.leaseError(ctx)

@@ -37,7 +37,7 @@ func (q *quorum) each(ctx context.Context, ask func(ctx context.Context, i int, 
 // Inspect returns each node's state. The holder is the token on a quorum.
 func (q *quorum) Inspect(ctx context.Context, key driver.Key) (whole driver.Info, err error) {
 	nodes := make([]driver.Info, len(q.nodes))
-	c := q.newCount()
+	c := q.newCount(q.all)
 	for i, err := range q.each(ctx, func(ctx context.Context, i int, in driver.Inspector) (err error) {
 		nodes[i], err = in.Inspect(ctx, key)
 		return err
@@ -110,7 +110,7 @@ func (q *quorum) Break(ctx context.Context, r driver.BreakRequest) error {
 		}
 		return breaker.BreakIf(ctx, r, func(now driver.Info) bool { return now.Token == target })
 	}
-	c := q.newCount()
+	c := q.newCount(q.all)
 	free := 0
 	for i, err := range q.each(ctx, breakAt) {
 		c.add(i, result{}, err)
@@ -131,7 +131,7 @@ func (q *quorum) Break(ctx context.Context, r driver.BreakRequest) error {
 // some. It fails unless a quorum can be scanned.
 func (q *quorum) Keys(ctx context.Context, pattern string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		c := q.newCount()
+		c := q.newCount(q.all)
 		for i, n := range q.nodes {
 			in, ok := n.Store.(driver.Inspector)
 			if !ok {
@@ -152,9 +152,4 @@ func (q *quorum) Keys(ctx context.Context, pattern string) iter.Seq2[string, err
 			yield("", c.noQuorum())
 		}
 	}
-}
-
-// newCount returns a count with all nodes pending.
-func (q *quorum) newCount() *count {
-	return &count{need: q.need, pending: q.all, responses: make([]response, len(q.nodes))}
 }

@@ -97,9 +97,9 @@ func (q *quorum) lastQueueNode(key driver.Key) (node int, ok bool) {
 	}
 	if time.Since(l.surveyed) >= surveyInterval {
 		l.surveyed = time.Now()
-		q.addBusyLocked(1)
+		q.busy.Add(1)
 		go func() {
-			defer q.addBusy(-1)
+			defer q.busy.Add(-1)
 			superseded := q.hasBetterQueue(observe.SubscriptionContext, key, l.node)
 			q.mu.Lock()
 			defer q.mu.Unlock()
@@ -229,7 +229,6 @@ func (q *quorum) enqueue(ctx context.Context, r request, i int) (driver.AcquireR
 	q.beginAcquire(r.token, 1<<i)
 	v := q.prepare(ctx, opEnqueue, r, 1<<i)
 	v.need = 1
-	defer v.free()
 	v.start(1 << i)
 	v.wait(ctx)
 	if v.pending != 0 {
@@ -319,7 +318,6 @@ func (q *quorum) leaveQueue(ctx context.Context, r request) {
 		key: r.key, token: r.token, ttl: r.ttl, limit: r.limit, entry: r.entry,
 	}, q.all, 0)
 	v.detach()
-	v.free()
 }
 
 // afterEnqueue removes the queue entry if the caller left before the reply.

@@ -3,6 +3,8 @@ package redlock
 import (
 	"context"
 	"errors"
+	"math/bits"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -170,7 +172,7 @@ type quorum struct {
 	nodes []*node
 	need  int
 	all   set
-	votes sync.Pool
+	busy  sched.Counter // node calls in flight
 	ids   identities
 
 	firstFailure func() time.Time // returns when it was first called: see connecting
@@ -181,8 +183,6 @@ type quorum struct {
 	tokens    map[string]*tokenState    // tokens with acquires in flight or in doubt
 	rollbacks map[string]map[string]set // nodes with a rollback pending, by key and token hash
 	queues    map[string]*waitQueue     // the queues that this process uses, by key
-	busy      int                       // node calls in flight
-	idle      chan struct{}             // closed when busy reaches 0; nil without waiters
 }
 
 var _ driver.Queuer = (*quorum)(nil)
@@ -200,28 +200,13 @@ func newQuorum(stores []driver.Store) *quorum {
 		})
 	}
 	q.lastQueued.Store(-1)
-	q.votes.New = func() any { return newVote(q) }
 	return q
-}
-
-func (q *quorum) addBusy(n int) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.addBusyLocked(n)
-}
-
-func (q *quorum) addBusyLocked(n int) {
-	q.busy += n
-	if q.busy == 0 && q.idle != nil {
-		close(q.idle)
-		q.idle = nil
-	}
 }
 
 // Wait blocks until no node has background work.
 func (q *quorum) Wait(ctx context.Context) error {
 	for {
-		if err := q.wait(ctx); err != nil {
+		if err := q.busy.Wait(ctx); err != nil {
 			return err
 		}
 		for _, n := range q.nodes {
@@ -238,40 +223,20 @@ func (q *quorum) Wait(ctx context.Context) error {
 	}
 }
 
-func (q *quorum) wait(ctx context.Context) error {
-	q.mu.Lock()
-	if q.busy == 0 {
-		q.mu.Unlock()
-		return nil
-	}
-	if q.idle == nil {
-		q.idle = make(chan struct{})
-	}
-	idle := q.idle
-	q.mu.Unlock()
-	select {
-	case <-idle:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
+// isIdle reports whether no calls or cleanups remain. It checks the calls first,
+// because a call schedules its cleanup before it ends.
 func (q *quorum) isIdle() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for _, n := range q.nodes {
-		if n.sweeper.Pending() > 0 {
-			return false
-		}
+	if q.busy.Count() > 0 {
+		return false
 	}
-	return q.busy == 0
+	return !slices.ContainsFunc(q.nodes, func(n *node) bool { return n.sweeper.Pending() > 0 })
 }
 
 // set is a bit set of node indexes.
 type set uint16
 
 func (s set) has(i int) bool { return s>>i&1 == 1 }
+func (s set) len() int       { return bits.OnesCount16(uint16(s)) }
 
 func (s *set) add(i int)    { *s |= 1 << i }
 func (s *set) remove(i int) { *s &^= 1 << i }

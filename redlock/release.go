@@ -19,7 +19,6 @@ func (q *quorum) Release(ctx context.Context, a driver.ReleaseRequest) (driver.R
 		keep: a.Keep, minHold: a.MinHold, from: a.From, quiet: a.Quiet, entry: a.Place,
 	}
 	v := q.release(ctx, opRelease, r, q.all, q.need)
-	defer v.free()
 	v.wait(ctx)
 	if v.refusedForNow() && v.pending == 0 {
 		q.reopen(v)

@@ -42,7 +42,6 @@ func (q *quorum) Renew(ctx context.Context, as []driver.RenewRequest, done func(
 // one that last agreed.
 func (q *quorum) reserve(ctx context.Context, r request) (reply driver.RenewReply, err error) {
 	v := q.startVote(ctx, opRenew, r, q.all)
-	defer v.free()
 	v.wait(ctx)
 	if err := q.renewalError(ctx, r, &v.count); err != nil {
 		return reply, err
@@ -71,9 +70,7 @@ func (q *quorum) renewalError(ctx context.Context, r request, c *count) error {
 	err := c.leaseError(ctx)
 	if errors.Is(err, driver.ErrLost) && !errors.Is(err, driver.ErrBroken) && (r.held == nil || r.held()) {
 		left := request{key: r.key, token: r.token, ttl: r.ttl, limit: nodeTimeout(r.ttl)}
-		v := q.release(ctx, opRollback, left, q.all, 0)
-		v.detach()
-		v.free()
+		q.release(ctx, opRollback, left, q.all, 0).detach()
 	}
 	return err
 }
@@ -105,7 +102,7 @@ func (q *quorum) renewAll(ctx context.Context, rs []request, done func(k int, pa
 		own := responses[k*len(q.nodes):][:len(q.nodes)]
 		b.tallies[k] = tally{count: count{need: q.need, pending: q.all, responses: own}}
 	}
-	q.addBusy(len(q.nodes))
+	q.busy.Add(len(q.nodes))
 	for i := range q.nodes {
 		go b.send(ctx, i)
 	}
@@ -141,7 +138,7 @@ func (b *batch) settleLocked(ctx context.Context, k int) {
 // send renews the batch on node i. It outlives ctx, up to a timeout, because
 // late replies still show whether the node has the token.
 func (b *batch) send(ctx context.Context, i int) {
-	defer b.q.addBusy(-1)
+	defer b.q.busy.Add(-1)
 	n := b.q.nodes[i]
 	if !n.admit() {
 		for k := range b.rs {

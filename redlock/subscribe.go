@@ -41,7 +41,7 @@ type subscription struct {
 func (q *quorum) Listen(ctx context.Context, key driver.Key, wake func(from string)) (stop func(), err error) {
 	inner, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxNodeTimeout)
 	e := &subscription{q: q, wake: wake, cancel: cancel, changed: make(chan struct{}, len(q.nodes))}
-	q.addBusy(len(q.nodes))
+	q.busy.Add(len(q.nodes))
 	for i := range q.nodes {
 		go e.listen(inner, key, i)
 	}
@@ -61,7 +61,7 @@ func (q *quorum) Listen(ctx context.Context, key driver.Key, wake func(from stri
 }
 
 func (e *subscription) listen(ctx context.Context, key driver.Key, i int) {
-	defer e.q.addBusy(-1)
+	defer e.q.busy.Add(-1)
 	n := e.q.nodes[i]
 	stop, err := func() {}, errBusy
 	if n.admit() {

@@ -48,7 +48,6 @@ func (q *quorum) survey(ctx context.Context, key driver.Key) (nodes []int, rank 
 		return nil, rank
 	}
 	v := q.prepare(ctx, opSurvey, request{key: key, limit: maxNodeTimeout}, asked)
-	defer v.free()
 	v.need = min(q.need, asked.len())
 	v.start(asked)
 	v.wait(ctx)

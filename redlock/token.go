@@ -107,9 +107,9 @@ func (q *quorum) install(r request, i int) {
 		return
 	}
 	t.inFlight[i]++
-	q.addBusyLocked(1)
+	q.busy.Add(1)
 	go func() {
-		defer q.addBusy(-1)
+		defer q.busy.Add(-1)
 		r.wantHolder, r.fence, r.fences, r.limit = true, driver.FenceOff, 0, nodeTimeout(r.ttl)
 		n, err := q.nodes[i], errBusy
 		defer func() { q.endAcquire(&r, i, err) }() // also if a hook ends the goroutine

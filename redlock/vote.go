@@ -3,7 +3,6 @@ package redlock
 import (
 	"context"
 	"errors"
-	"math/bits"
 	"slices"
 	"sync"
 	"time"
@@ -11,13 +10,11 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// vote runs one operation on several nodes and counts the replies. Votes are
-// pooled, because allocating one would cost more than the rest of an acquire.
+// vote runs one operation on several nodes and counts the replies.
 type vote struct {
 	q         *quorum
-	calls     []func()        // one per node, each run in a goroutine
 	changed   chan struct{}   // signalled when the stage changes
-	ctx       context.Context // values only; allocated separately, as go-redis may retain it
+	ctx       context.Context // values only
 	op        *op
 	req       request
 	began     time.Time
@@ -25,39 +22,31 @@ type vote struct {
 	rollbacks []string // hashes of our earlier tokens that nodes may still hold
 
 	mu       sync.Mutex // guards all below; after wait, the caller owns count
-	refs     int        // the caller plus the calls in flight
 	detached bool       // replies are no longer counted
 	count
 	inDoubt map[int]time.Time // for a release: until when each node may still get the key
 }
 
-func newVote(q *quorum) *vote {
-	v := &vote{q: q, changed: make(chan struct{}, 1), count: count{responses: make([]response, len(q.nodes))}}
-	for i := range q.nodes {
-		v.calls = append(v.calls, func() { v.call(i) })
-	}
-	return v
-}
-
-// prepare returns an unstarted vote, which the caller must free. Node calls
-// outlive the caller and ctx, up to r.limit, because a reply can save a
-// cleanup.
+// prepare returns an unstarted vote. Node calls outlive the caller and ctx, up
+// to r.limit, because a reply can save a cleanup.
 func (q *quorum) prepare(ctx context.Context, o *op, r request, nodes set) *vote {
-	v := q.votes.Get().(*vote)
-	v.ctx, v.op, v.req = context.WithoutCancel(ctx), o, r
-	v.began, v.check, v.rollbacks = time.Now(), false, nil
-	v.refs, v.detached, v.inDoubt = 1+nodes.len(), false, nil
-	v.count = count{need: q.need, pending: nodes, responses: v.responses}
-	q.addBusy(nodes.len())
-	return v
+	q.busy.Add(nodes.len())
+	return &vote{
+		q:       q,
+		changed: make(chan struct{}, 1),
+		ctx:     context.WithoutCancel(ctx),
+		op:      o,
+		req:     r,
+		began:   time.Now(),
+		count:   q.newCount(nodes),
+	}
 }
 
-func (s set) len() int { return bits.OnesCount16(uint16(s)) }
-
+// start runs the operation on each of nodes, in a goroutine.
 func (v *vote) start(nodes set) {
-	for i := range v.calls {
+	for i := range v.q.nodes {
 		if nodes.has(i) {
-			go v.calls[i]()
+			go v.call(i)
 		}
 	}
 }
@@ -114,8 +103,7 @@ func (v *vote) record(i int, reply result, err error) {
 	if v.op.after != nil {
 		v.op.after(v, i, reply, err)
 	}
-	v.q.addBusy(-1)
-	v.free()
+	v.q.busy.Add(-1)
 }
 
 // stage is the progress of a vote.
@@ -234,21 +222,4 @@ func (v *vote) detach() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.detached = true
-	select {
-	case <-v.changed: // drain before the vote is reused
-	default:
-	}
-}
-
-// free drops one reference. The last returns the vote to the pool.
-func (v *vote) free() {
-	v.mu.Lock()
-	v.refs--
-	last := v.refs == 0
-	v.mu.Unlock()
-	if last {
-		clear(v.responses)
-		v.ctx, v.req, v.rollbacks = nil, request{}, nil
-		v.q.votes.Put(v)
-	}
 }
