@@ -21,7 +21,7 @@ const (
 
 	// A token seen for longer than this belongs to a holder rather than a
 	// competing vote, even if less than a quorum reports it.
-	holderThreshold = 2 * grace
+	holderThreshold = 2 * minSlowWait
 )
 
 // Acquire runs a vote. If concurrent votes split the nodes, each contender
@@ -33,20 +33,23 @@ func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.A
 		return driver.AcquireReply{}, err
 	}
 	r := request{
-		key: a.Key, token: a.Token, owner: a.Owner, ttl: a.TTL, limit: nodeTimeout(a.TTL), unanswered: a.Unanswered,
-		fence: a.Fence, fences: a.Reserve, wantHolder: a.WantHolder, resent: a.Resent, entry: a.Place,
-		overdue: a.Overdue, ahead: a.Ahead,
+		key: a.Key, token: a.Token, owner: a.Owner, ttl: a.TTL, limit: nodeTimeout(a.TTL),
+		unanswered: a.Unanswered, fence: a.Fence, fences: a.Reserve, wantHolder: a.WantHolder,
+		resent: a.Resent, entry: a.Place, overdue: a.Overdue, ahead: a.Ahead,
 	}
 	if a.Wait {
-		reply, further, err := q.acquireQueued(ctx, r, a.Granted)
-		if !further {
+		reply, fallBack, err := q.acquireQueued(ctx, r, a.Granted)
+		if !fallBack {
 			return reply, err
 		}
-		r.token, r.resent, r.entry = schema.NewToken(), false, ""
+		r.token = schema.NewToken()
+		r.resent = false
+		r.entry = ""
 	}
 	end := time.Now().Add(min(r.ttl/4, maxSplit))
 	var since time.Time // when the holder was first seen
-	holder, connecting := "", false
+	holder := ""
+	connecting := false
 	for jitter := minJitter; ; jitter = min(2*jitter, maxJitter) {
 		got, again, err := q.acquireOnce(ctx, r)
 		if err == nil {
@@ -64,12 +67,19 @@ func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.A
 		} else if holder != "" && again && now.Sub(since) > holderThreshold {
 			return refused, fmt.Errorf("%w: %w", driver.ErrHeld, nodeErrors(NodeErrors(err)))
 		}
-		again = again && (!r.wantHolder || time.Now().Before(end))
-		connecting = (connecting || !errors.Is(err, driver.ErrUnknown)) && q.connecting(r.limit)
-		if !again && !connecting || !sched.Sleep(ctx, rand.N(jitter)) {
+		if r.wantHolder && !time.Now().Before(end) {
+			again = false
+		}
+		if connecting || !errors.Is(err, driver.ErrUnknown) {
+			connecting = q.connecting(r.limit)
+		}
+		retry := again || connecting
+		if !retry || !sched.Sleep(ctx, rand.N(jitter)) {
 			return refused, err
 		}
-		r.token, r.wantHolder, r.resent = schema.NewToken(), true, false
+		r.token = schema.NewToken()
+		r.wantHolder = true
+		r.resent = false
 	}
 }
 
@@ -100,12 +110,14 @@ func (q *quorum) connecting(timeout time.Duration) bool {
 func (q *quorum) acquireOnce(
 	ctx context.Context, r request,
 ) (reply driver.AcquireReply, again bool, err error) {
-	check, rollbacks := !r.resent && !q.ids.known.Load(), q.pendingRollbacks(r.key)
+	check := !r.resent && !q.ids.known.Load()
+	rollbacks := q.pendingRollbacks(r.key)
 	// The first two need the holder's ID, and vote.racing the age of its key.
 	r.wantHolder = r.wantHolder || check || rollbacks != nil || q.slow() != 0
 	q.beginAcquire(r.token, q.all)
 	v := q.prepare(ctx, opAcquire, r, q.all)
-	v.check, v.rollbacks = check, rollbacks
+	v.check = check
+	v.rollbacks = rollbacks
 	v.start(q.all)
 	v.wait(ctx)
 	if check {
@@ -118,7 +130,9 @@ func (q *quorum) acquireOnce(
 			return reply, false, nil
 		}
 	} else {
-		err, again = v.acquireError(ctx), v.split() || !r.wantHolder && v.quorumReplied()
+		holderUnknown := !r.wantHolder && v.quorumReplied()
+		again = v.split() || holderUnknown
+		err = v.acquireError(ctx)
 		reply = v.heldBy()
 	}
 	if r.queueNode != 0 && heldOrSplit(err) {
@@ -160,7 +174,8 @@ func (q *quorum) agree(ctx context.Context, v *vote) (f int64, failed *count) {
 		return f, nil
 	}
 	r := v.req
-	r.fences, r.floor = 0, f
+	r.fences = 0
+	r.floor = f
 	back := q.startVote(ctx, opRenew, r, v.yes|v.pending)
 	back.wait(ctx)
 	if !back.won() {

@@ -56,8 +56,10 @@ func (c *count) add(i int, reply result, err error) {
 
 // done reports whether pending replies can no longer change the outcome.
 func (c *count) done() bool {
-	no, open := (c.held | c.lost).len(), c.pending.len()
-	return c.yes.len() >= c.need || c.unwinnable() && (no >= c.need || no+open < c.need)
+	no := (c.held | c.lost).len()
+	open := c.pending.len()
+	errorKnown := no >= c.need || no+open < c.need
+	return c.won() || (c.unwinnable() && errorKnown)
 }
 
 // unwinnable reports whether a quorum is out of reach.
@@ -71,7 +73,7 @@ func (c *count) contested() bool { return (c.held|c.mine) != 0 && c.yes != 0 && 
 // refusedForNow reports whether a release failed with retryable errors, and no
 // node that has replied can have deleted the key.
 func (c *count) refusedForNow() bool {
-	return c.unwinnable() && c.lost.len() < c.need && c.yes|c.unknown == 0 && !c.permanent()
+	return c.unwinnable() && c.lost.len() < c.need && (c.yes|c.unknown) == 0 && !c.permanent()
 }
 
 // won reports whether a quorum succeeded.
@@ -123,11 +125,11 @@ func (c *count) permanent() bool {
 
 // noQuorum returns the error for a vote in which too few nodes took part.
 func (c *count) noQuorum() error {
-	if err := c.wrap(ErrNoQuorum); !c.permanent() {
-		return err
-	} else {
+	err := c.wrap(ErrNoQuorum)
+	if c.permanent() {
 		return driver.Permanent(err)
 	}
+	return err
 }
 
 // undecided returns the error for a vote that was cut short. The cause of ctx
@@ -143,7 +145,8 @@ func (c *count) undecided(ctx context.Context) error {
 
 // errOwnToken replaces the error of a node that holds an earlier token of ours,
 // which says nothing about who holds the lock.
-var errOwnToken = fmt.Errorf("%w: an earlier vote of this process is still being rolled back", driver.ErrUnknown)
+var errOwnToken = fmt.Errorf(
+	"%w: an earlier vote of this process is still being rolled back", driver.ErrUnknown)
 
 var errTooSlow = errors.New("nodes are too slow")
 
@@ -255,13 +258,16 @@ func (c *count) heldBy() (r driver.AcquireReply) {
 		return r
 	}
 	for i, a := range c.responses {
-		switch {
-		case !c.held.has(i):
-		case a.reply.Holder == "" || r.Holder != "" && r.Holder != a.reply.Holder:
-			return driver.AcquireReply{Remaining: r.Remaining}
-		default:
-			r.Holder, r.Owner, r.Since = a.reply.Holder, a.reply.Owner, a.reply.Since
+		if !c.held.has(i) {
+			continue
 		}
+		disagrees := r.Holder != "" && r.Holder != a.reply.Holder
+		if a.reply.Holder == "" || disagrees {
+			return driver.AcquireReply{Remaining: r.Remaining}
+		}
+		r.Holder = a.reply.Holder
+		r.Owner = a.reply.Owner
+		r.Since = a.reply.Since
 	}
 	return r
 }

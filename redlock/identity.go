@@ -106,7 +106,9 @@ func (q *quorum) checkDistinct(ctx context.Context, v *vote) error {
 // have it. The test is needed because a proxy that duplicates commands causes
 // the same symptom.
 func (q *quorum) confirm(ctx context.Context, r request, i int, others set) error {
-	r.quiet, r.fence, r.fences = true, driver.FenceOff, 0
+	r.quiet = true
+	r.fence = driver.FenceOff
+	r.fences = 0
 	_, err := release(q.nodes[i].Store, ctx, r)
 	for j := range q.nodes {
 		if err != nil || !others.has(j) {

@@ -15,7 +15,9 @@ import (
 
 // each calls ask concurrently for all nodes and waits for every reply.
 // Administrative calls are rare, so their latency does not matter.
-func (q *quorum) each(ctx context.Context, ask func(ctx context.Context, i int, in driver.Inspector) error) []error {
+func (q *quorum) each(
+	ctx context.Context, ask func(ctx context.Context, i int, in driver.Inspector) error,
+) []error {
 	ctx, cancel := context.WithTimeout(ctx, maxNodeTimeout)
 	defer cancel()
 	errs := make([]error, len(q.nodes))
@@ -57,16 +59,21 @@ func (q *quorum) Inspect(ctx context.Context, key driver.Key) (whole driver.Info
 			whole = same[0]
 			whole.Remaining = same[q.need-1].Remaining // until the quorum expires
 			kept := slices.DeleteFunc(slices.Clone(same), func(i driver.Info) bool { return !i.Kept })
-			whole.Held, whole.Kept = len(kept) < q.need, len(kept) >= q.need
+			whole.Kept = len(kept) >= q.need
+			whole.Held = !whole.Kept
 			broken := slices.DeleteFunc(slices.Clone(same), func(i driver.Info) bool { return !i.Broken })
-			whole.Broken, whole.Reason = len(same)-len(broken) < q.need, "" // too few nodes can renew
+			whole.Broken = len(same)-len(broken) < q.need // too few nodes can renew
+			whole.Reason = ""
 			if whole.Broken {
 				whole.Reason = broken[0].Reason
 			}
 			break
 		}
 	}
-	whole.Fence, whole.Waiting, whole.Waiters, whole.Err = 0, 0, nil, nil
+	whole.Fence = 0
+	whole.Waiting = 0
+	whole.Waiters = nil
+	whole.Err = nil
 	for _, i := range nodes { // each process queues on only one node
 		whole.Fence = max(whole.Fence, i.Fence)
 		whole.Waiting += i.Waiting

@@ -38,6 +38,9 @@ type request struct {
 	quiet   bool
 }
 
+// leaseEnded reports whether the holder is known to have ended the lease.
+func (r *request) leaseEnded() bool { return r.held != nil && !r.held() }
+
 // result is the reply of one node. Each operation sets only some fields.
 type result struct {
 	driver.AcquireReply // of an acquire or enqueue; a renewal sets Fence
@@ -101,7 +104,9 @@ func renew(s driver.Store, ctx context.Context, r request) (a result, err error)
 	ctx, cancel := context.WithTimeout(ctx, r.limit)
 	defer cancel()
 	s.Renew(ctx, []driver.RenewRequest{r.renewal()}, func(_ int, reply driver.RenewReply, e error) {
-		a.Fence, a.listeners, err = reply.Fence, reply.Listeners, e
+		a.Fence = reply.Fence
+		a.listeners = reply.Listeners
+		err = e
 	})
 	return a, err
 }

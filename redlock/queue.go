@@ -141,7 +141,8 @@ func (q *quorum) subscribeAt(
 	}
 	if !ready {
 		n.noGrants.Delete(key.Lock)
-		l.surveyed, l.superseded = time.Now(), false
+		l.surveyed = time.Now()
+		l.superseded = false
 	}
 	l.subscribers++
 	return func() {
@@ -215,7 +216,8 @@ func (q *quorum) acquireQueued(
 	case errors.Is(err, driver.ErrDone):
 		// One node's mark proves nothing, so vote. While it lasts this queue gets no
 		// grant, and the waiter has to subscribe to releases on the other nodes.
-		r.entry, reply.Deaf = reply.Place, true
+		r.entry = reply.Place
+		reply.Deaf = true
 		return q.bypassQueue(ctx, r, reply, driver.ErrHeld)
 	case r.entry != "" && q.stalled(r.key, reply.Holder):
 		return q.bypassQueue(ctx, r, reply, err)
@@ -246,7 +248,8 @@ func (q *quorum) voteAsHead(
 	r.queueNode.add(i)
 	longest, _ := q.slowest(q.all &^ q.slow())
 	longest = max(longest, longestPause)
-	r.resent, r.wantHolder = false, false // the other nodes have not seen the token
+	r.resent = false // the other nodes have not seen the token
+	r.wantHolder = false
 	for pause := minJitter; ; pause *= 2 {
 		r.afterRelease = pause <= longest
 		got, again, err := q.acquireOnce(ctx, r)
@@ -263,7 +266,8 @@ func (q *quorum) voteAsHead(
 				TokenSpent: true, Deaf: deaf, Remaining: got.Remaining, Holder: got.Holder,
 			}, !held, err
 		}
-		r.resent, r.wantHolder = true, true
+		r.resent = true
+		r.wantHolder = true
 	}
 }
 
@@ -297,10 +301,14 @@ func (q *quorum) bypassQueue(
 	ctx context.Context, r request, reply driver.AcquireReply, held error,
 ) (driver.AcquireReply, bool, error) {
 	fresh := r
-	fresh.token, fresh.entry, fresh.resent, fresh.wantHolder = schema.NewToken(), "", false, true
+	fresh.token = schema.NewToken()
+	fresh.entry = ""
+	fresh.resent = false
+	fresh.wantHolder = true
 	got, _, err := q.acquireOnce(ctx, fresh)
 	if errors.Is(err, driver.ErrDone) {
-		reply.Deaf, held = false, err
+		reply.Deaf = false
+		held = err
 	}
 	if err != nil {
 		return reply, false, held

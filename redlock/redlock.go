@@ -157,7 +157,8 @@ func check(nodes []redis.UniversalClient) error {
 	seen := map[any]int{}
 	for i, n := range nodes {
 		v := reflect.ValueOf(n)
-		if n == nil || v.Kind() == reflect.Pointer && v.IsNil() {
+		nilPointer := v.Kind() == reflect.Pointer && v.IsNil()
+		if n == nil || nilPointer {
 			return fmt.Errorf("node %d is nil", i)
 		}
 		if !v.Comparable() {
@@ -227,7 +228,8 @@ func (es nodeErrors) Error() string {
 // Is reports whether any node's error matches target. Sentinels that describe
 // the whole lock never match.
 func (es nodeErrors) Is(target error) bool {
-	if target == driver.ErrHeld || target == driver.ErrDone || target == driver.ErrLost || target == driver.ErrUnknown {
+	switch target {
+	case driver.ErrHeld, driver.ErrDone, driver.ErrLost, driver.ErrUnknown:
 		return false
 	}
 	return slices.ContainsFunc(es, func(e *NodeError) bool { return errors.Is(e, target) })

@@ -38,7 +38,8 @@ func (q *quorum) Release(ctx context.Context, a driver.ReleaseRequest) (driver.R
 	reply := driver.ReleaseReply{Listeners: v.listeners(), Partial: v.errs()}
 	for i, a := range v.responses {
 		if v.yes.has(i) {
-			reply.Passed, reply.Ajar = reply.Passed || a.reply.passed, max(reply.Ajar, a.reply.fairnessWindow)
+			reply.Passed = reply.Passed || a.reply.passed
+			reply.Ajar = max(reply.Ajar, a.reply.fairnessWindow)
 			reply.Mute = cmp.Or(reply.Mute, a.reply.publishErr)
 		}
 	}

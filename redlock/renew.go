@@ -10,7 +10,9 @@ import (
 
 // Renew counts the nodes that currently hold the token. If they form a quorum,
 // it restores the token on nodes that lost it.
-func (q *quorum) Renew(ctx context.Context, as []driver.RenewRequest, done func(int, driver.RenewReply, error)) {
+func (q *quorum) Renew(
+	ctx context.Context, as []driver.RenewRequest, done func(int, driver.RenewReply, error),
+) {
 	var wg sync.WaitGroup
 	var plain []request
 	var which []int // their indexes in as
@@ -20,10 +22,13 @@ func (q *quorum) Renew(ctx context.Context, as []driver.RenewRequest, done func(
 			held: a.Held, unanswered: a.Unanswered,
 		}
 		if a.Grants == 0 {
-			plain, which = append(plain, r), append(which, i)
+			plain = append(plain, r)
+			which = append(which, i)
 			continue
 		}
-		r.fences, r.fence, r.floor = a.Grants, a.Fence, a.Floor
+		r.fences = a.Grants
+		r.fence = a.Fence
+		r.floor = a.Floor
 		wg.Go(func() {
 			reply, err := q.reserve(ctx, r)
 			done(i, reply, err)
@@ -68,7 +73,7 @@ func (q *quorum) renewalError(ctx context.Context, r request, c *count) error {
 		return nil
 	}
 	err := c.leaseError(ctx)
-	if errors.Is(err, driver.ErrLost) && !errors.Is(err, driver.ErrBroken) && (r.held == nil || r.held()) {
+	if errors.Is(err, driver.ErrLost) && !errors.Is(err, driver.ErrBroken) && !r.leaseEnded() {
 		left := request{key: r.key, token: r.token, ttl: r.ttl, limit: nodeTimeout(r.ttl)}
 		q.release(ctx, opRollback, left, q.all, 0).detach()
 	}
@@ -96,7 +101,10 @@ type tally struct {
 // renewAll renews leases and calls done with each outcome. partial holds node
 // failures despite overall success.
 func (q *quorum) renewAll(ctx context.Context, rs []request, done func(k int, partial, err error)) {
-	b := &batch{q: q, rs: rs, tallies: make([]tally, len(rs)), done: done, open: len(rs), settled: make(chan struct{})}
+	b := &batch{
+		q: q, rs: rs, done: done,
+		tallies: make([]tally, len(rs)), open: len(rs), settled: make(chan struct{}),
+	}
 	responses := make([]response, len(rs)*len(q.nodes))
 	for k := range rs {
 		own := responses[k*len(q.nodes):][:len(q.nodes)]
@@ -130,7 +138,8 @@ func (b *batch) settleLocked(ctx context.Context, k int) {
 	}
 	t.settled = true
 	b.done(k, t.errs(), b.q.renewalError(ctx, b.rs[k], &t.count))
-	if b.open--; b.open == 0 {
+	b.open--
+	if b.open == 0 {
 		close(b.settled)
 	}
 }
@@ -147,7 +156,8 @@ func (b *batch) send(ctx context.Context, i int) {
 		return
 	}
 	ttl := b.rs[0].ttl
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(max(nodeTimeout(ttl), ttl/3), maxRenewal))
+	timeout := min(max(nodeTimeout(ttl), ttl/3), maxRenewal)
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
 	rs := make([]driver.RenewRequest, len(b.rs))
 	for k := range rs {

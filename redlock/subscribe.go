@@ -63,7 +63,8 @@ func (q *quorum) Listen(ctx context.Context, key driver.Key, wake func(from stri
 func (e *subscription) listen(ctx context.Context, key driver.Key, i int) {
 	defer e.q.busy.Add(-1)
 	n := e.q.nodes[i]
-	stop, err := func() {}, errBusy
+	var stop func()
+	err := errBusy
 	if n.admit() {
 		stop, err = n.Listen(ctx, key, func(from string) { e.receive(i, from) })
 		n.finish(err)
@@ -111,7 +112,8 @@ func joinRefusals(text string, errs []error) error {
 func (e *subscription) end() {
 	e.mu.Lock()
 	stops := e.stops
-	e.stops, e.ended = nil, true
+	e.stops = nil
+	e.ended = true
 	e.mu.Unlock()
 	e.cancel()
 	for _, stop := range stops {
@@ -124,11 +126,15 @@ func (e *subscription) end() {
 // subscriptions may be down. Further messages about that release are redundant.
 func (e *subscription) receive(i int, from string) {
 	e.mu.Lock()
-	if e.woken && (e.nodes.has(i) || from != e.from) {
-		e.pending = false // the next release
+	nextRelease := e.nodes.has(i) || from != e.from
+	if e.woken && nextRelease {
+		e.pending = false
 	}
 	if !e.pending {
-		e.pending, e.woken, e.nodes, e.from = true, false, 0, from
+		e.pending = true
+		e.woken = false
+		e.nodes = 0
+		e.from = from
 		time.AfterFunc(rand.N(maxWakeDelay), e.flush)
 	}
 	if from != e.from {
@@ -147,7 +153,8 @@ func (e *subscription) receive(i int, from string) {
 // flush wakes the waiter for a release that less than a quorum published.
 func (e *subscription) flush() {
 	e.mu.Lock()
-	now, from := e.pending && !e.woken && !e.ended, e.from
+	now := e.pending && !e.woken && !e.ended
+	from := e.from
 	e.pending = false
 	e.mu.Unlock()
 	if now {

@@ -33,7 +33,8 @@ type queueCounter interface {
 // survey returns the nodes on which to queue for key, best first, and a rank for
 // every node: the length of its queue, or -1 if it is slow.
 func (q *quorum) survey(ctx context.Context, key driver.Key) (nodes []int, rank [maxNodes]int) {
-	unusable, slow := q.withoutQueue(key), q.slow()
+	unusable := q.withoutQueue(key)
+	slow := q.slow()
 	var asked set
 	for i, n := range q.nodes {
 		if unusable.has(i) {
@@ -100,8 +101,9 @@ func (q *quorum) slow() (nodes set) {
 		return 0
 	}
 	slices.Sort(times)
+	threshold := 2*times[q.need-1] + slowMargin
 	for i, n := range q.nodes {
-		if n.samples.Load() >= minSamples && time.Duration(n.roundTrip.Load()) > 2*times[q.need-1]+slowMargin {
+		if n.samples.Load() >= minSamples && time.Duration(n.roundTrip.Load()) > threshold {
 			nodes.add(i)
 		}
 	}

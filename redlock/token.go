@@ -32,7 +32,9 @@ func (q *quorum) tokenLocked(name string) *tokenState {
 
 // dropLocked forgets the token once there is nothing left to track.
 func (q *quorum) dropLocked(name string, t *tokenState) {
-	if t.inFlight == [maxNodes]uint8{} && (len(t.inDoubt) == 0 || t.ended != nil) && q.tokens[name] == t {
+	inFlight := t.inFlight != [maxNodes]uint8{}
+	inDoubt := len(t.inDoubt) > 0 && t.ended == nil // a release takes over the calls in doubt
+	if !inFlight && !inDoubt && q.tokens[name] == t {
 		delete(q.tokens, name)
 	}
 }
@@ -98,7 +100,7 @@ func (q *quorum) markInDoubtLocked(name string, t *tokenState, i int, until time
 func (q *quorum) install(r request, i int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if r.held != nil && !r.held() {
+	if r.leaseEnded() {
 		return
 	}
 	t := q.tokenLocked(r.token)
@@ -110,8 +112,12 @@ func (q *quorum) install(r request, i int) {
 	q.busy.Add(1)
 	go func() {
 		defer q.busy.Add(-1)
-		r.wantHolder, r.fence, r.fences, r.limit = true, driver.FenceOff, 0, nodeTimeout(r.ttl)
-		n, err := q.nodes[i], errBusy
+		r.wantHolder = true
+		r.fence = driver.FenceOff
+		r.fences = 0
+		r.limit = nodeTimeout(r.ttl)
+		n := q.nodes[i]
+		err := errBusy
 		defer func() { q.endAcquire(&r, i, err) }() // also if a hook ends the goroutine
 		if n.admit() {
 			err = driver.ErrUnknown
@@ -135,7 +141,9 @@ func (q *quorum) release(ctx context.Context, o *op, r request, nodes set, need 
 				waits.add(i)
 			}
 		}
-		t.ended, t.waits, v.inDoubt = v, waits, t.inDoubt
+		t.ended = v
+		t.waits = waits
+		v.inDoubt = t.inDoubt
 		t.inDoubt = nil
 		q.dropLocked(r.token, t)
 	}
@@ -218,7 +226,8 @@ func (q *quorum) endRollback(key driver.Key, token string, i int) {
 		hashes[h] = nodes &^ (1 << i)
 		return
 	}
-	if delete(hashes, h); len(hashes) == 0 {
+	delete(hashes, h)
+	if len(hashes) == 0 {
 		delete(q.rollbacks, key.Lock)
 	}
 }

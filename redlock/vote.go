@@ -67,12 +67,14 @@ func (v *vote) call(i int) {
 		v.record(i, result{}, errBusy)
 		return
 	}
-	sent, r := time.Now(), v.req
+	sent := time.Now()
+	r := v.req
 	r.unanswered = n.unanswered()
 	if r.queueNode.has(i) {
 		r.resent = true
 	}
-	reply, err := result{}, driver.ErrUnknown
+	var reply result
+	err := driver.ErrUnknown
 	defer func() { // runs even if a hook calls runtime.Goexit
 		n.finish(err)
 		n.recordReply(driver.Unanswered(0, err) == 0)
@@ -140,7 +142,8 @@ func (v *vote) stageLocked() stage {
 // identity check does not if it would hold up a queue.
 func (v *vote) wantsAllReplies() bool {
 	reserves := v.op == opRenew && v.req.fences > 0
-	return reserves || v.op == opSurvey || (v.check && v.req.queueNode == 0)
+	checksIdentity := v.check && v.req.queueNode == 0
+	return reserves || checksIdentity || v.op == opSurvey
 }
 
 // racing reports whether the keys in the way will soon be gone: they are new, like
@@ -152,15 +155,15 @@ func (v *vote) racing() bool {
 		// A key's age shows only if its TTL is known: this vote's, or that of a grant.
 		left := a.reply.Remaining
 		age := min((v.req.ttl - left).Abs(), (maxQueuedTTL - left).Abs())
-		if v.held.has(i) && age > min(grace, v.req.ttl/4) {
+		if v.held.has(i) && age > min(minSlowWait, v.req.ttl/4) {
 			return v.req.afterRelease
 		}
 	}
 	return true
 }
 
-// grace is the minimum wait for slow nodes in a contested or lost vote.
-const grace = 50 * time.Millisecond
+// minSlowWait is the minimum wait for slow nodes in a contested or lost vote.
+const minSlowWait = 50 * time.Millisecond
 
 // maxWaitLocked returns how long to wait for slow nodes: twice their recent
 // latency, or else a consistently slow node would cause endless rollbacks. A
@@ -168,14 +171,14 @@ const grace = 50 * time.Millisecond
 // be won. A vote that is racing another waits only for fast nodes.
 func (v *vote) maxWaitLocked(s stage) time.Duration {
 	latency, known := v.q.slowest(v.pending)
-	least := grace
+	least := minSlowWait
 	switch {
 	case s != verifying && v.contested() && v.racing() && v.pending&v.q.fast() == 0:
 		return min(time.Since(v.began)+slowMargin/2, v.req.limit)
 	case s == contested && !known:
 		return v.req.limit
 	case v.op == opSurvey:
-		return min(max(grace, time.Since(v.began)), v.req.limit)
+		return min(max(minSlowWait, time.Since(v.began)), v.req.limit)
 	case s == verifying:
 		least = max(time.Since(v.began), time.Millisecond) // double the time spent so far
 	}
@@ -199,7 +202,8 @@ func (v *vote) wait(ctx context.Context) {
 		if now != before {
 			timer := time.NewTimer(maxWait)
 			defer timer.Stop()
-			timeout, before = timer.C, now
+			timeout = timer.C
+			before = now
 		}
 		select {
 		case <-v.changed:

@@ -13,7 +13,7 @@ var redlockMutants = []Mutant{
 	{
 		Name: "Redlock reservation rolls back a lease that is already released",
 		File: "redlock/renew.go",
-		Old:  " && (r.held == nil || r.held())",
+		Old:  " && !r.leaseEnded()",
 		New:  "",
 
 		Package: redlock, Run: "TestAProlongationThatTheReleaseOvertakesGivesNothingUp",
@@ -52,8 +52,8 @@ var redlockMutants = []Mutant{
 		Edits: []Edit{
 			{
 				File: "redlock/token.go",
-				Old:  "if r.held != nil && !r.held() {",
-				New:  "if r.held != nil && q == nil {",
+				Old:  "if r.leaseEnded() {",
+				New:  "if q == nil {",
 			},
 			{
 				File: "redlock/token.go",
@@ -67,8 +67,8 @@ var redlockMutants = []Mutant{
 	{
 		Name: "Redlock restores the token after a release",
 		File: "redlock/token.go",
-		Old:  "if r.held != nil && !r.held() {",
-		New:  "if r.held != nil && q == nil {",
+		Old:  "if r.leaseEnded() {",
+		New:  "if q == nil {",
 
 		Package: redlock, Run: "TestRenewAfterReleaseInstalls",
 	},
@@ -77,8 +77,8 @@ var redlockMutants = []Mutant{
 		Edits: []Edit{
 			{
 				File: "redlock/token.go",
-				Old:  "r.wantHolder, r.fence, r.fences, r.limit = true, driver.FenceOff, 0, nodeTimeout(r.ttl)",
-				New:  "r.wantHolder, r.fence, r.fences, r.limit, r.unanswered = true, driver.FenceOff, 0, nodeTimeout(r.ttl), -1",
+				Old:  "r.limit = nodeTimeout(r.ttl)",
+				New:  "r.limit, r.unanswered = nodeTimeout(r.ttl), -1",
 			},
 			{
 				File: "internal/redisstore/acquire.go",
@@ -132,8 +132,8 @@ var redlockMutants = []Mutant{
 	{
 		Name: "Redlock reuses a rolled-back token in the next vote",
 		File: "redlock/acquire.go",
-		Old:  "= schema.NewToken(), true, false",
-		New:  "= r.token+schema.NewToken()[:0], true, false",
+		Old:  "= schema.NewToken()\n\t\tr.wantHolder = true",
+		New:  "= r.token + schema.NewToken()[:0]\n\t\tr.wantHolder = true",
 
 		Package: redlock, Run: "TestNoVoteHasATokenThatWasGivenBack",
 	},
