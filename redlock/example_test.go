@@ -14,7 +14,7 @@ import (
 
 func ExampleNew() {
 	var nodes []redis.UniversalClient
-	var servers []*miniredis.Miniredis // in memory; a service has its own three, on three machines
+	var servers []*miniredis.Miniredis // in production, use three separate machines
 	for range 3 {
 		server := miniredis.NewMiniRedis()
 		if err := server.Start(); err != nil {
@@ -40,9 +40,9 @@ func ExampleNew() {
 	err := locker.TryDo(context.Background(), "settlement", job)
 	fmt.Println("no quorum:", errors.Is(err, redlock.ErrNoQuorum), "held by another:", errors.Is(err, lock.ErrHeld))
 	var node *redlock.NodeError
-	fmt.Println("of a node:", errors.As(err, &node))
+	fmt.Println("node error:", errors.As(err, &node))
 	// Output:
 	// settling accounts
 	// no quorum: true held by another: false
-	// of a node: true
+	// node error: true
 }

@@ -5,35 +5,35 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// Over is New for Stores of any kind.
-func Over(stores []driver.Store, opts ...lock.Option) *lock.Locker {
+// NewWithStores is like New, but accepts any Stores as nodes.
+func NewWithStores(stores []driver.Store, opts ...lock.Option) *lock.Locker {
 	return lock.NewWithStore(newQuorum(stores), opts...)
 }
 
-// Quorum is the Store of Over.
-func Quorum(stores []driver.Store) driver.Store { return newQuorum(stores) }
+// NewQuorum returns the Store that NewWithStores uses.
+func NewQuorum(stores []driver.Store) driver.Store { return newQuorum(stores) }
 
-// Known tells whether all nodes are known to be different servers.
-func Known(s driver.Store) bool { return s.(*quorum).ids.known.Load() }
+// NodesDistinct reports whether all nodes are known to be distinct servers.
+func NodesDistinct(s driver.Store) bool { return s.(*quorum).ids.known.Load() }
 
-// Given returns for how many keys tokens that were given back are remembered.
-func Given(s driver.Store) int {
+// PendingRollbacks returns the number of keys with a rollback pending.
+func PendingRollbacks(s driver.Store) int {
 	q := s.(*quorum)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.rollbacks)
 }
 
-// Tokens returns how many tokens are remembered.
-func Tokens(s driver.Store) int {
+// TrackedTokens returns the number of tokens with acquires in flight or in doubt.
+func TrackedTokens(s driver.Store) int {
 	q := s.(*quorum)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.tokens)
 }
 
-// The bounds on commands under way.
+// The limits on commands in flight per node.
 const (
-	InFlight = maxUnresponsive
-	ManyMore = maxInFlight
+	MaxUnresponsive = maxUnresponsive
+	MaxInFlight     = maxInFlight
 )

@@ -10,27 +10,13 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
-	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/testenv"
 )
-
-// plant stores a new token with a suffix as the lock "n" on nodes, for an hour.
-func (w *world) plant(t *testing.T, suffix string, nodes ...int) (value string) {
-	t.Helper()
-	value = schema.NewToken() + suffix
-	for _, i := range nodes {
-		rdb := redistest.MiniClient(t, w.minis[i])
-		require.NoError(t, rdb.Set(t.Context(), "lock:n", value, time.Hour).Err())
-	}
-	return value
-}
-
-func succeed(context.Context) error { return nil }
 
 func TestOnceIgnoresMinorityMark(t *testing.T) {
 	for marked := range 3 {
 		inVirtualTime(t, 3, func(t *testing.T, w *world) {
-			w.plant(t, ":done", marked)
+			w.setToken(t, ":done", marked)
 			lk, l := testenv.Acquire(t, w.direct(t), "n"), w.locker(t)
 			time.AfterFunc(3*time.Second, func() { _ = lk.Release(t.Context()) })
 			require.NoError(t, l.Once(t.Context(), "n", time.Hour, succeed))
@@ -38,7 +24,7 @@ func TestOnceIgnoresMinorityMark(t *testing.T) {
 			require.Less(t, w.commands("EVALSHA"), 300)
 			require.ErrorIs(t, l.TryOnce(t.Context(), "n", time.Hour, succeed), lock.ErrDone)
 			settle(t, l)
-			require.Zero(t, w.inLine(0, "n"))
+			require.Zero(t, w.queueLen(0, "n"))
 		})
 	}
 }
@@ -46,7 +32,7 @@ func TestOnceIgnoresMinorityMark(t *testing.T) {
 func TestOnceWaitsWhileMarkedNodeIsDown(t *testing.T) {
 	for _, marked := range [][]int{{0, 1}, {1, 0}, {1, 2}} {
 		inVirtualTime(t, 3, func(t *testing.T, w *world) {
-			w.plant(t, ":done", marked...)
+			w.setToken(t, ":done", marked...)
 			down := w.proxies[marked[1]]
 			down.RefuseAll()
 			time.AfterFunc(3*time.Second, down.Heal)
@@ -59,8 +45,8 @@ func TestOnceWaitsWhileMarkedNodeIsDown(t *testing.T) {
 
 func TestTryOnceCountsMarksOfDifferentRuns(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
-		w.plant(t, ":done", 0)
-		w.plant(t, ":done", 1)
+		w.setToken(t, ":done", 0)
+		w.setToken(t, ":done", 1)
 		require.ErrorIs(t, w.locker(t).TryOnce(t.Context(), "n", time.Hour, succeed), lock.ErrDone)
 		require.Less(t, time.Since(w.start), 100*time.Millisecond)
 	})

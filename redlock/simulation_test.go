@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/alicebob/miniredis/v2"
-	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -25,32 +24,32 @@ import (
 )
 
 var (
-	seeds    = flag.Uint64("seeds", 150, "how many runs the simulation makes")
-	fromSeed = flag.Uint64("seed", 1, "the first of them")
+	seeds    = flag.Uint64("seeds", 150, "number of simulation runs")
+	fromSeed = flag.Uint64("seed", 1, "seed of the first simulation run")
 )
 
-// breach is a promise that a simulation leaves out, to see that this is noticed.
+// breach is an assumption that a simulation violates, to show that the checker notices.
 type breach int
 
 const (
-	none    breach = iota
-	drift          // clocks differ by what the drift allows for, and nothing is allowed for it
-	amnesia        // nodes come back at once, without their data
+	none     breach = iota
+	drift           // keys expire early, which cancels the drift allowance
+	dataLoss        // nodes restart at once, without their data
 )
 
-// simulation is a quorum of nodes in memory, processes that want one lock, and faults, in virtual time. Its seed decides
-// about nodes, work, messages and faults; the order of what happens at the same instant, and the jitter of the library,
-// differ from run to run.
+// simulation runs processes that contend for one lock on a faulty quorum, in virtual
+// time. The seed determines nodes, workload, latencies and faults. The order of
+// simultaneous events and the library's jitter differ between runs.
 type simulation struct {
 	seed        uint64
-	rnd         *rand.Rand
+	rng         *rand.Rand
 	ttl         time.Duration
 	fence       lock.Option
 	clockFences bool
 	size        int
-	nodes       []*memory
+	nodes       []*memNode
 	links       []*link
-	calm        bool
+	faultFree   bool
 
 	mu         sync.Mutex // guards all below
 	held       []*lock.Lock
@@ -60,12 +59,12 @@ type simulation struct {
 	violations []string
 }
 
-func newSimulation(seed uint64, mayBeCalm bool) *simulation {
-	s := &simulation{seed: seed, rnd: rand.New(rand.NewPCG(seed, 0)), calm: mayBeCalm && seed%4 == 0}
-	s.ttl = time.Duration(200+s.rnd.IntN(2000)) * time.Millisecond
-	s.size = 3 + 2*s.rnd.IntN(2)
+func newSimulation(seed uint64, mayBeFaultFree bool) *simulation {
+	s := &simulation{seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), faultFree: mayBeFaultFree && seed%4 == 0}
+	s.ttl = time.Duration(200+s.rng.IntN(2000)) * time.Millisecond
+	s.size = 3 + 2*s.rng.IntN(2)
 	s.fence = lock.WithFencing()
-	if s.clockFences = s.rnd.IntN(2) == 0; s.clockFences {
+	if s.clockFences = s.rng.IntN(2) == 0; s.clockFences {
 		s.fence = lock.WithClockFencing()
 	}
 	return s
@@ -73,14 +72,14 @@ func newSimulation(seed uint64, mayBeCalm bool) *simulation {
 
 // process returns a Locker over stores.
 func (s *simulation) process(stores []driver.Store) *lock.Locker {
-	return redlock.Over(stores, s.fence, lock.WithTTL(s.ttl), lock.WithLogger(slog.New(slog.DiscardHandler)))
+	return redlock.NewWithStores(stores, s.fence, lock.WithTTL(s.ttl), lock.WithLogger(slog.New(slog.DiscardHandler)))
 }
 
-// connect returns links of a new process to all nodes.
+// connect returns the links of a new process to all nodes.
 func (s *simulation) connect() []driver.Store {
 	stores := make([]driver.Store, len(s.nodes))
 	for i, n := range s.nodes {
-		l := &link{memory: n, rnd: rand.New(rand.NewPCG(s.seed, uint64(len(s.links)+1))), plain: s.seed%3 == 0}
+		l := &link{memNode: n, rng: rand.New(rand.NewPCG(s.seed, uint64(len(s.links)+1))), noQueue: s.seed%3 == 0}
 		l.set(time.Millisecond, 0)
 		s.links = append(s.links, l)
 		stores[i] = l
@@ -92,7 +91,8 @@ func (s *simulation) violated(format string, args ...any) {
 	s.violations = append(s.violations, fmt.Sprintf(format, args...))
 }
 
-// granted checks the promise at the instant of a grant: nobody else is valid, and the fence is the highest so far.
+// granted checks the guarantee at the instant of a grant: no other holder is valid, and
+// the fence is the highest so far.
 func (s *simulation) granted(lk *lock.Lock) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,7 +102,8 @@ func (s *simulation) granted(lk *lock.Lock) {
 	s.grants++
 	for _, other := range s.held {
 		if other.Valid() {
-			s.violated("two valid holders: one until %v from now, another until %v", time.Until(other.Deadline()), time.Until(lk.Deadline()))
+			s.violated("two valid holders: one until %v from now, another until %v",
+				time.Until(other.Deadline()), time.Until(lk.Deadline()))
 		}
 	}
 	if f := lk.Fence(); f != 0 {
@@ -114,7 +115,8 @@ func (s *simulation) granted(lk *lock.Lock) {
 	s.held = append(s.held, lk)
 }
 
-func (s *simulation) over(lk *lock.Lock) {
+// ended records that the holder of lk has finished its work.
+func (s *simulation) ended(lk *lock.Lock) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, h := range s.held {
@@ -128,89 +130,91 @@ func (s *simulation) over(lk *lock.Lock) {
 	}
 }
 
-// work takes the lock a few times.
-func (s *simulation) work(l *lock.Locker, rnd *rand.Rand) {
-	for range 1 + rnd.IntN(4) {
-		time.Sleep(time.Duration(rnd.Int64N(int64(s.ttl))))
-		ctx, cancel := context.WithTimeout(context.Background(), time.Duration(rnd.Int64N(int64(10*s.ttl))))
+// work acquires and releases the lock a few times.
+func (s *simulation) work(l *lock.Locker, rng *rand.Rand) {
+	for range 1 + rng.IntN(4) {
+		time.Sleep(time.Duration(rng.Int64N(int64(s.ttl))))
+		ctx, cancel := context.WithTimeout(context.Background(), time.Duration(rng.Int64N(int64(10*s.ttl))))
 		lk, err := l.Acquire(ctx, "n")
 		cancel()
 		if err != nil {
 			continue
 		}
 		s.granted(lk)
-		stay := time.NewTimer(time.Duration(rnd.Int64N(int64(s.ttl * 3 / 2))))
+		hold := time.NewTimer(time.Duration(rng.Int64N(int64(s.ttl * 3 / 2))))
 		select {
-		case <-stay.C:
+		case <-hold.C:
 		case <-lk.Context().Done():
 		}
-		stay.Stop()
-		s.over(lk)
+		hold.Stop()
+		s.ended(lk)
 		_ = lk.Release(context.Background())
 	}
 }
 
-// trouble makes faults until ctx ends: of nodes and of links.
-func (s *simulation) trouble(ctx context.Context, b breach) {
-	some := func() time.Duration { return time.Duration(s.rnd.Int64N(int64(s.ttl))) }
+// injectFaults injects node and link faults until ctx ends.
+func (s *simulation) injectFaults(ctx context.Context, b breach) {
+	randDuration := func() time.Duration { return time.Duration(s.rng.Int64N(int64(s.ttl))) }
 	for ctx.Err() == nil {
-		time.Sleep(some() / 4)
-		n, l := s.nodes[s.rnd.IntN(len(s.nodes))], s.links[s.rnd.IntN(len(s.links))]
-		switch s.rnd.IntN(6) {
-		case 0: // slow, and some messages get lost
-			l.set(some()/2, s.rnd.Float64()/2)
-			time.AfterFunc(some(), func() { l.set(time.Millisecond, 0) })
-		case 1: // cut
+		time.Sleep(randDuration() / 4)
+		n, l := s.nodes[s.rng.IntN(len(s.nodes))], s.links[s.rng.IntN(len(s.links))]
+		switch s.rng.IntN(6) {
+		case 0: // a slow, lossy link
+			l.set(randDuration()/2, s.rng.Float64()/2)
+			time.AfterFunc(randDuration(), func() { l.set(time.Millisecond, 0) })
+		case 1: // a link is cut
 			l.set(time.Millisecond, 1)
-			time.AfterFunc(2*some(), func() { l.set(time.Millisecond, 0) })
-		case 2: // a whole process is
-			first := s.rnd.IntN(len(s.links)/len(s.nodes)) * len(s.nodes)
-			away := 2 * some()
+			time.AfterFunc(2*randDuration(), func() { l.set(time.Millisecond, 0) })
+		case 2: // a process is cut off from all nodes
+			first := s.rng.IntN(len(s.links)/len(s.nodes)) * len(s.nodes)
+			downtime := 2 * randDuration()
 			for _, l := range s.links[first : first+len(s.nodes)] {
 				l.set(time.Millisecond, 1)
-				time.AfterFunc(away, func() { l.set(time.Millisecond, 0) })
+				time.AfterFunc(downtime, func() { l.set(time.Millisecond, 0) })
 			}
 		case 3:
-			n.stop()
-			time.AfterFunc(2*some(), n.goOn)
+			n.pause()
+			time.AfterFunc(2*randDuration(), n.resume)
 		case 4:
-			s.restart(n, some(), b == amnesia)
-		case 5: // without its data it stays away until the longest lease is over, by any clock
-			if wipe := b == amnesia || s.clockFences; wipe {
-				s.restart(n, some()+s.ttl*11/10, true)
+			s.restart(n, randDuration(), b == dataLoss)
+		case 5: // a node loses its data, and stays down until every lease has expired
+			if wipe := b == dataLoss || s.clockFences; wipe {
+				s.restart(n, randDuration()+s.ttl*11/10, true)
 			}
 		}
 	}
 }
 
-func (s *simulation) restart(n *memory, away time.Duration, wipe bool) {
-	if n.refuses() {
+func (s *simulation) restart(n *memNode, downtime time.Duration, wipe bool) {
+	if n.isDown() {
 		return
 	}
 	n.crash()
 	if wipe {
 		n.wipe()
 	}
-	time.AfterFunc(away, n.start)
+	time.AfterFunc(downtime, n.start)
 }
 
-// run runs the simulation. connect gives a process its Stores, trouble makes faults until ctx ends, and holder tells who
-// has the lock at a node.
-func (s *simulation) run(connect func() []driver.Store, trouble func(ctx context.Context), holder func(node int) (string, bool)) {
+// run runs the simulation. connect returns the Stores of a new process, injectFaults
+// injects faults until ctx ends, and holder returns the token on a node.
+func (s *simulation) run(
+	connect func() []driver.Store, injectFaults func(ctx context.Context), holder func(node int) (string, bool),
+) {
 	var processes []*lock.Locker
 	var workers sync.WaitGroup
-	for range 2 + s.rnd.IntN(3) {
+	for range 2 + s.rng.IntN(3) {
 		l := s.process(connect())
 		processes = append(processes, l)
-		for range 1 + s.rnd.IntN(2) {
-			rnd := rand.New(rand.NewPCG(s.rnd.Uint64(), 0))
-			workers.Go(func() { s.work(l, rnd) })
+		for range 1 + s.rng.IntN(2) {
+			rng := rand.New(rand.NewPCG(s.rng.Uint64(), 0))
+			workers.Go(func() { s.work(l, rng) })
 		}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var chaos sync.WaitGroup
-	if !s.calm {
-		chaos.Go(func() { trouble(ctx) })
+	if !s.faultFree {
+		chaos.Go(func() { injectFaults(ctx) })
 	}
 	workers.Wait()
 	cancel()
@@ -219,7 +223,7 @@ func (s *simulation) run(connect func() []driver.Store, trouble func(ctx context
 	for _, l := range processes {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 		if err := l.Wait(ctx); err != nil {
-			s.violated("something is left: %v", err)
+			s.violated("background work remains: %v", err)
 		}
 		cancel()
 	}
@@ -232,40 +236,42 @@ func (s *simulation) run(connect func() []driver.Store, trouble func(ctx context
 	ctx, cancel = context.WithTimeout(context.Background(), 10*s.ttl)
 	defer cancel()
 	if lk, err := processes[0].Acquire(ctx, "n"); err != nil {
-		s.violated("when all is well again: %v", err)
+		s.violated("acquire after the faults ended: %v", err)
 	} else {
 		s.granted(lk)
 		_ = lk.Release(context.Background())
 	}
-	if s.calm && s.lost > 0 {
+	if s.faultFree && s.lost > 0 {
 		s.violated("%d lost without a fault", s.lost)
 	}
 	ctx, cancel = context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()
 	if err := processes[0].Wait(ctx); err != nil {
-		s.violated("something is left at the end: %v", err)
+		s.violated("background work remains at the end: %v", err)
 	}
 }
 
-// inMemory runs a simulation over nodes in memory.
+// inMemory runs a simulation on in-memory nodes.
 func inMemory(seed uint64, b breach) *simulation {
 	s := newSimulation(seed, b == none)
-	if b == amnesia {
+	if b == dataLoss {
 		s.clockFences, s.fence = true, lock.WithClockFencing()
 	}
 	for range s.size {
-		m := newMemory((s.rnd.Float64()*2 - 1) / 100)
+		m := newMemNode((s.rng.Float64()*2 - 1) / 100)
 		if b == drift {
-			m.eaten = func(ttl time.Duration) time.Duration { return ttl/100 + 2*time.Millisecond }
+			m.expireEarly = func(ttl time.Duration) time.Duration { return ttl/100 + 2*time.Millisecond }
 		}
 		s.nodes = append(s.nodes, m)
 	}
-	s.run(s.connect, func(ctx context.Context) { s.trouble(ctx, b) }, func(i int) (string, bool) { return s.nodes[i].holder("n") })
+	injectFaults := func(ctx context.Context) { s.injectFaults(ctx, b) }
+	holder := func(i int) (string, bool) { return s.nodes[i].holder("n") }
+	s.run(s.connect, injectFaults, holder)
 	return s
 }
 
-// overMiniredis runs one over the real commands and scripts, with faults on the way.
-func overMiniredis(t *testing.T, seed uint64) *simulation {
+// onMiniredis runs a simulation with the real commands and scripts, and network faults.
+func onMiniredis(t *testing.T, seed uint64) *simulation {
 	s := newSimulation(seed, true)
 	minis := make([]*miniredis.Miniredis, s.size)
 	for i := range minis {
@@ -277,18 +283,18 @@ func overMiniredis(t *testing.T, seed uint64) *simulation {
 		for i, m := range minis {
 			p := redistest.ProxyMini(t, m)
 			proxies = append(proxies, p)
-			stores[i] = lock.NewStore(p.Client(t, at(i), func(o *redis.Options) { o.ContextTimeoutEnabled = true }))
+			stores[i] = lock.NewStore(p.Client(t, withAddr(i), withContextTimeout))
 		}
 		return stores
 	}
-	trouble := func(ctx context.Context) {
-		some := func() time.Duration { return time.Duration(s.rnd.Int64N(int64(s.ttl))) }
+	injectFaults := func(ctx context.Context) {
+		randDuration := func() time.Duration { return time.Duration(s.rng.Int64N(int64(s.ttl))) }
 		for ctx.Err() == nil {
-			time.Sleep(some() / 2)
-			first := s.rnd.IntN(len(proxies)/s.size) * s.size
-			i, n := s.rnd.IntN(s.size), s.rnd.IntN(s.size) // of one process, or of a node
+			time.Sleep(randDuration() / 2)
+			first := s.rng.IntN(len(proxies)/s.size) * s.size
+			i, n := s.rng.IntN(s.size), s.rng.IntN(s.size) // a link of that process, and a node
 			var victims []*redistest.Proxy
-			switch s.rnd.IntN(3) {
+			switch s.rng.IntN(3) {
 			case 0:
 				victims = proxies[first+i : first+i+1]
 			case 1:
@@ -298,9 +304,9 @@ func overMiniredis(t *testing.T, seed uint64) *simulation {
 					victims = append(victims, proxies[k])
 				}
 			}
-			what, slow, away := s.rnd.IntN(4), some()/2, 2*some()
+			kind, slow, downtime := s.rng.IntN(4), randDuration()/2, 2*randDuration()
 			for _, p := range victims {
-				switch what {
+				switch kind {
 				case 0:
 					p.Latency(slow)
 				case 1:
@@ -311,23 +317,26 @@ func overMiniredis(t *testing.T, seed uint64) *simulation {
 				case 3:
 					p.On(redistest.Any(), redistest.DropReply()).Times(2)
 				}
-				time.AfterFunc(away, func() {
+				time.AfterFunc(downtime, func() {
 					p.Latency(0)
 					p.Heal()
 				})
 			}
 		}
 	}
-	s.run(connect, trouble, func(i int) (string, bool) {
+	s.run(connect, injectFaults, func(i int) (string, bool) {
 		token, err := minis[i].Get("lock:n")
 		return token, err == nil
 	})
-	time.Sleep(10 * time.Second) // go-redis still sleeps between dials
+	time.Sleep(10 * time.Second) // outlast go-redis's dial backoff
 	return s
 }
 
-// simulate runs seeds until one is violated, and returns that one; zero if none is.
-func simulate(t *testing.T, from, to uint64, run func(t *testing.T, seed uint64) *simulation) (violated uint64, grants, lost int) {
+// simulate runs seeds until one has a violation. It returns that seed, or zero if there
+// is none.
+func simulate(
+	t *testing.T, from, to uint64, run func(t *testing.T, seed uint64) *simulation,
+) (violated uint64, grants, lost int) {
 	t.Helper()
 	var mu sync.Mutex // guards the results
 	var next atomic.Uint64
@@ -359,35 +368,35 @@ func simulate(t *testing.T, from, to uint64, run func(t *testing.T, seed uint64)
 	return violated, grants, lost
 }
 
-func memories(b breach) func(*testing.T, uint64) *simulation {
+func inMemoryWith(b breach) func(*testing.T, uint64) *simulation {
 	return func(_ *testing.T, seed uint64) *simulation { return inMemory(seed, b) }
 }
 
-func TestSimulationKeepsThePromise(t *testing.T) {
+func TestSimulationKeepsGuarantee(t *testing.T) {
 	n := *seeds
 	if redistest.Race {
-		n = min(n, 100) // what takes long with the race detector; CI runs many more without it
+		n = min(n, 100) // slow under the race detector; CI runs many more without it
 	}
-	violated, grants, lost := simulate(t, *fromSeed, *fromSeed+n, memories(none))
-	require.Zero(t, violated, "run it again with -seed %d -seeds 1", violated)
+	violated, grants, lost := simulate(t, *fromSeed, *fromSeed+n, inMemoryWith(none))
+	require.Zero(t, violated, "rerun with -seed %d -seeds 1", violated)
 	t.Logf("%d runs, %d grants, %d of them lost, no violation", n, grants, lost)
 	require.Greater(t, grants, int(n))
-	require.Greater(t, lost, int(n)/20, "the faults are too weak to show anything")
+	require.Greater(t, lost, int(n)/20, "too few locks were lost to test the guarantee")
 }
 
-func TestSimulationOverMiniredisKeepsThePromise(t *testing.T) {
+func TestSimulationKeepsGuaranteeOnMiniredis(t *testing.T) {
 	n := max(*seeds/50, 1)
-	violated, grants, lost := simulate(t, *fromSeed, *fromSeed+n, overMiniredis)
+	violated, grants, lost := simulate(t, *fromSeed, *fromSeed+n, onMiniredis)
 	require.Zero(t, violated)
 	t.Logf("%d runs, %d grants, %d of them lost, no violation", n, grants, lost)
 }
 
-func TestSimulationFindsWhatIsLeftOut(t *testing.T) {
-	redistest.WithoutRace(t, "it takes long with the race detector")
-	for name, b := range map[string]breach{"the drift allowance": drift, "that nodes remember": amnesia} {
+func TestSimulationDetectsBreaches(t *testing.T) {
+	redistest.WithoutRace(t, "too slow under the race detector")
+	for name, b := range map[string]breach{"no drift allowance": drift, "data loss": dataLoss} {
 		t.Run(name, func(t *testing.T) {
-			violated, _, _ := simulate(t, 1, 50_000, memories(b))
-			require.NotZero(t, violated, "a checker that finds nothing proves nothing")
+			violated, _, _ := simulate(t, 1, 50_000, inMemoryWith(b))
+			require.NotZero(t, violated, "the checker must detect the breach")
 		})
 	}
 }

@@ -8,7 +8,7 @@ var redlockMutants = []Mutant{
 		Old:  "return ttl/100 + 2*time.Millisecond",
 		New:  "return 0 * ttl",
 
-		Package: redlock, Run: "TestAHolderIsToldBeforeClocksThatGainAPercentLetAnotherIn",
+		Package: redlock, Run: "TestLeaseEndsBeforeFastClocksExpireKey",
 	},
 	{
 		Name: "Redlock reservation rolls back a lease that is already released",
@@ -16,7 +16,7 @@ var redlockMutants = []Mutant{
 		Old:  " && !r.leaseEnded()",
 		New:  "",
 
-		Package: redlock, Run: "TestAProlongationThatTheReleaseOvertakesGivesNothingUp",
+		Package: redlock, Run: "TestReserveSkipsRollbackAfterRelease",
 	},
 	{
 		Name: "Redlock renewal counts nodes where it restored the token",
@@ -33,7 +33,7 @@ var redlockMutants = []Mutant{
 			"\t\tb.record(ctx, k, i, err)\n" +
 			"\t})",
 
-		Package: redlock, Run: "TestNodesThatGetTheTokenAgainDoNotCountBefore",
+		Package: redlock, Run: "TestRestoreDoesNotCountTowardQuorum",
 	},
 	{
 		Name: "Redlock writes a fence back without checking the token",
@@ -45,7 +45,7 @@ var redlockMutants = []Mutant{
 			"end\n" +
 			"if not is_held_by(value, token) then",
 
-		Package: redlock, Run: "TestASlowWriteBackOverMiniredisDoesNotMakeAFenceComeTwice",
+		Package: redlock, Run: "TestFenceUniqueAfterSlowWriteBackOnMiniredis",
 	},
 	{
 		Name: "Redlock restores the token during a release",
@@ -62,7 +62,7 @@ var redlockMutants = []Mutant{
 			},
 		},
 
-		Package: redlock, Run: "TestNothingIsReinstalledAfterARelease",
+		Package: redlock, Run: "TestRestoreSkippedAfterRelease",
 	},
 	{
 		Name: "Redlock restores the token after a release",
@@ -70,7 +70,7 @@ var redlockMutants = []Mutant{
 		Old:  "if r.leaseEnded() {",
 		New:  "if q == nil {",
 
-		Package: redlock, Run: "TestRenewAfterReleaseInstalls",
+		Package: redlock, Run: "TestRestoreSkippedOnceLeaseHasEnded",
 	},
 	{
 		Name: "Redlock restores the token over another holder's",
@@ -95,7 +95,7 @@ var redlockMutants = []Mutant{
 			},
 		},
 
-		Package: redlock, Run: "TestANodeThatHasForgottenGetsItsTokenAgain",
+		Package: redlock, Run: "TestRestoreAfterDataLoss",
 	},
 	{
 		Name: "Redlock does not roll back a failed vote",
@@ -103,7 +103,7 @@ var redlockMutants = []Mutant{
 		Old:  "\tif maybe == 0 {\n",
 		New:  "\tif maybe <= q.all {\n",
 
-		Package: redlock, Run: "TestTwoSilentNodesOfThreeFailSoonAndLeaveNothing",
+		Package: redlock, Run: "TestRollbackAfterSilentMajority",
 	},
 	{
 		Name: "Redlock rolls back without waiting for votes in flight",
@@ -111,7 +111,7 @@ var redlockMutants = []Mutant{
 		Old:  "\t\t\t\twaits.add(i)\n",
 		New:  "",
 
-		Package: redlock, Run: "TestALateGrantIsGivenBack",
+		Package: redlock, Run: "TestRollbackDeletesLateGrant",
 	},
 	{
 		Name: "Redlock rollback ignores votes in doubt",
@@ -119,7 +119,7 @@ var redlockMutants = []Mutant{
 		Old:  "\tif unknown {\n\t\tended.markInDoubt(i, until)\n\t}\n",
 		New:  "",
 
-		Package: redlock, Run: "TestALateGrantIsGivenBack",
+		Package: redlock, Run: "TestRollbackDeletesLateGrant",
 	},
 	{
 		Name: "Redlock reuses a rolled-back token in the next attempt",
@@ -127,7 +127,7 @@ var redlockMutants = []Mutant{
 		Old:  "case outcomeSpent:\n\t\treturn token{},",
 		New:  "case outcomeSpent:\n\t\treturn token{value: t.value},",
 
-		Package: redlock, Run: "TestNoVoteHasATokenThatWasGivenBack",
+		Package: redlock, Run: "TestAcquireNeverReusesRolledBackToken",
 	},
 	{
 		Name: "Redlock reuses a rolled-back token in the next vote",
@@ -135,7 +135,7 @@ var redlockMutants = []Mutant{
 		Old:  "= schema.NewToken()\n\t\tr.wantHolder = true",
 		New:  "= r.token + schema.NewToken()[:0]\n\t\tr.wantHolder = true",
 
-		Package: redlock, Run: "TestNoVoteHasATokenThatWasGivenBack",
+		Package: redlock, Run: "TestAcquireNeverReusesRolledBackToken",
 	},
 	{
 		Name: "Redlock reports an in-doubt release as a loss",
@@ -143,7 +143,7 @@ var redlockMutants = []Mutant{
 		Old:  "v.undecided(ctx)",
 		New:  "v.noQuorum()",
 
-		Package: redlock, Run: "TestAReleaseThatOneNodeMayHaveDoneIsUnknown",
+		Package: redlock, Run: "TestReleaseOnMinorityIsErrUnknown",
 	},
 	{
 		Name: "Redlock reports a refused release as in doubt",
@@ -151,7 +151,7 @@ var redlockMutants = []Mutant{
 		Old:  "v.noQuorum()",
 		New:  "v.undecided(ctx)",
 
-		Package: redlock, Run: "TestARefusedReleaseMakesNoSuccessOfALoss",
+		Package: redlock, Run: "TestReleaseReportsLossAfterRefusal",
 	},
 	{
 		Name: "Redlock decides a refused release before all nodes reply",
@@ -159,7 +159,7 @@ var redlockMutants = []Mutant{
 		Old:  "case v.op == opRelease && v.refusedForNow() && v.pending != 0:",
 		New:  "case v.op == opRelease && v.refusedForNow() && v.pending > v.q.all:",
 
-		Package: redlock, Run: "TestARefusedReleaseMakesNoSuccessOfALoss",
+		Package: redlock, Run: "TestReleaseReportsLossAfterRefusal",
 	},
 	{
 		Name: "Redlock finishes a refused release in the background",
@@ -167,7 +167,7 @@ var redlockMutants = []Mutant{
 		Old:  "q.reopen(v)",
 		New:  "for i := range q.nodes {\n\t\t\tv.ensureReleased(i, v.noQuorum())\n\t\t}",
 
-		Package: redlock, Run: "TestAReleaseThatNodesRefuseIsLeftToTheCaller",
+		Package: redlock, Run: "TestReleaseRefusedIsLeftToCaller",
 	},
 	{
 		Name: "Redlock ignores late votes after a refused release",
@@ -175,7 +175,7 @@ var redlockMutants = []Mutant{
 		Old:  "\t\tq.reopen(v)\n",
 		New:  "",
 
-		Package: redlock, Run: "TestAReleaseAfterARefusedOneKnowsOfTakesWithoutAnAnswer",
+		Package: redlock, Run: "TestInDoubtAcquireDeletedAfterRefusedRelease",
 	},
 	{
 		Name: "Redlock matches ErrNoQuorum in a context cause",
@@ -183,7 +183,7 @@ var redlockMutants = []Mutant{
 		Old:  "ErrNoQuorum = errwrap.Sentinel(",
 		New:  "ErrNoQuorum = errors.New(",
 
-		Package: redlock, Run: "TestACauseOfAContextSaysNothingOfTheQuorum",
+		Package: redlock, Run: "TestContextCauseDoesNotMatchQuorumErrors",
 	},
 	{
 		Name: "Redlock does not log a hook panic on one node",
@@ -191,7 +191,7 @@ var redlockMutants = []Mutant{
 		Old:  "cmp.Or(err, reply.Partial)",
 		New:  "err",
 
-		Package: redlock, Run: "TestAHookThatPanicsAtOneNodeIsLogged",
+		Package: redlock, Run: "TestHookPanicOnOneNodeIsLogged",
 	},
 	{
 		Name: "Redlock treats its own votes as another holder's",
@@ -199,7 +199,7 @@ var redlockMutants = []Mutant{
 		Old:  `if reply.Holder != "" && slices.Contains(v.rollbacks, reply.Holder) {`,
 		New:  `if reply.Holder == "?" && slices.Contains(v.rollbacks, reply.Holder) {`,
 
-		Package: redlock, Run: "TestOwnVotesThatAreBeingGivenBackAreNotHeldByAnother",
+		Package: redlock, Run: "TestPendingRollbackIsNotErrHeld",
 	},
 	{
 		Name: "Redlock rolls back before a slow free node replies",
@@ -207,7 +207,7 @@ var redlockMutants = []Mutant{
 		Old:  "latency, known := v.q.slowest(v.pending)",
 		New:  "latency, known := time.Duration(0), true",
 
-		Package: redlock, Run: "TestAFreeNodeThatIsFarAwayIsWaitedFor",
+		Package: redlock, Run: "TestVoteWaitsForDistantFreeNode",
 	},
 	{
 		Name: "Redlock does not roll back a vote after a proxy error",
@@ -215,7 +215,7 @@ var redlockMutants = []Mutant{
 		Old:  `return Unknown, ""`,
 		New:  `return Permanent, ""`,
 
-		Package: redlock, Run: "TestVotesWithAnErrorOfAProxyAreGivenBack",
+		Package: redlock, Run: "TestRollbackAfterProxyError",
 	},
 	{
 		Name: "Redlock counts a node twice",
@@ -223,7 +223,7 @@ var redlockMutants = []Mutant{
 		Old:  "if others := q.ids.suspects(i, v.yes); others != 0 {",
 		New:  "if others := q.ids.suspects(i, v.yes); others == q.all {",
 
-		Package: redlock, Run: "TestANodeNamedTwiceIsRefused",
+		Package: redlock, Run: "TestDuplicateNodeFailsAcquire",
 	},
 	{
 		Name: "Redlock treats a queue grant on one node as a quorum",
@@ -239,7 +239,7 @@ var redlockMutants = []Mutant{
 		Old:  "same := l.holder == holder && holder != \"\"\n",
 		New:  "same := l.holder == \"?\"\n",
 
-		Package: redlock, Run: "TestALeftoverAtTheLinesNodeDoesNotStopTheLine",
+		Package: redlock, Run: "TestQueueBypassesStaleKey",
 	},
 	{
 		Name: "Redlock waiter stays in a queue that the holder does not serve",
@@ -247,7 +247,7 @@ var redlockMutants = []Mutant{
 		Old:  "Deaf: deaf,",
 		New:  "Deaf: deaf && false,",
 
-		Package: redlock, Run: "TestAProcessThatStandsInAnotherLineIsNotStarved",
+		Package: redlock, Run: "TestQueueOnOtherNodeIsNotStarved",
 	},
 	{
 		Name: "Redlock queue head gives up while a release is in flight",
@@ -255,7 +255,7 @@ var redlockMutants = []Mutant{
 		Old:  "errors.Is(err, driver.ErrHeld) || errors.Is(err, ErrSplit)",
 		New:  "errors.Is(err, driver.ErrHeld)",
 
-		Package: redlock, Run: "TestTheNextInLineIsServedAlsoIfAReleaseReachesANodeLate",
+		Package: redlock, Run: "TestQueueHeadRetriesWhileReleaseInFlight",
 	},
 	{
 		Name: "Redlock treats a node that refuses one key as unresponsive",
@@ -263,7 +263,7 @@ var redlockMutants = []Mutant{
 		Old:  "case !errors.Is(err, driver.ErrUnknown) && errors.As(err, new(redis.Error)):",
 		New:  "case false && errors.As(err, new(redis.Error)):",
 
-		Package: redlock, Run: "TestANameWhoseKeyIsOfAnotherTypeCostsNobodyThePlaceInLine",
+		Package: redlock, Run: "TestQueueEntrySurvivesWrongTypeOnOtherKey",
 	},
 	{
 		Name: "Redlock frees a broken lock before its holder releases",
@@ -272,7 +272,7 @@ var redlockMutants = []Mutant{
 		New:  "errors.Is(err, driver.ErrLost) &&",
 
 		Package: redlock,
-		Run:     "TestConformanceOverFiveMiniredisInVirtualTime/Break_frees_the_lock_when_its_holder_releases",
+		Run:     "TestConformanceOnMiniredis/Break_frees_the_lock_when_its_holder_releases",
 	},
 	{
 		Name: "Redlock applies a refused enqueue to every key",
@@ -353,7 +353,7 @@ var redlockMutants = []Mutant{
 		Old:  "return v.req.afterRelease",
 		New:  "return true",
 
-		Package: redlock, Run: "TestAFreeNodeThatIsFarAwayIsWaitedFor",
+		Package: redlock, Run: "TestVoteWaitsForDistantFreeNode",
 	},
 	{
 		Name: "silent waiters stay in a Redlock queue",
@@ -361,7 +361,7 @@ var redlockMutants = []Mutant{
 		Old:  "Overdue: r.overdue, ",
 		New:  "",
 
-		Package: redlock, Run: "TestSilentWaitersCostOneTTLInAll",
+		Package: redlock, Run: "TestQueueDropsSilentWaitersWithinOneTTL",
 	},
 	{
 		Name: "one node's refusal makes subscribing unsupported",

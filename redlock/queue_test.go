@@ -14,24 +14,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// commands returns how many the nodes have got that are about a lock.
-func (w *world) commands(name string) (n int) {
-	for _, p := range w.proxies {
-		n += p.Count(func(args []string) bool {
-			return redistest.Arg(schema.LockKey("", name))(args) && !redistest.Cmd("SSUBSCRIBE", "SUBSCRIBE")(args)
-		})
-	}
-	return n
-}
-
-// inLine returns how many wait at a node.
-func (w *world) inLine(node int, name string) int {
-	_, queue := schema.LockAndQueueKeys("", name)
-	waiting, _ := w.minis[node].List(queue)
-	return len(waiting)
-}
-
-func TestTheNextInLineCostsOneCommandMoreThanAFreeLock(t *testing.T) {
+func TestQueueHeadNeedsOneVote(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 			inVirtualTime(t, n, func(t *testing.T, w *world) {
@@ -41,8 +24,8 @@ func TestTheNextInLineCostsOneCommandMoreThanAFreeLock(t *testing.T) {
 				for i := range 3 {
 					waiters = append(waiters, testenv.Wait(t, w.locker(t, opts...), "n"))
 					synctest.Wait()
-					require.Equal(t, i+1, w.inLine(0, "n"))
-					require.Zero(t, w.inLine(1, "n"))
+					require.Equal(t, i+1, w.queueLen(0, "n"))
+					require.Zero(t, w.queueLen(1, "n"))
 				}
 				// Equal latency makes a release reach every node before the next vote.
 				// Without it the scheduler decides, and a vote that is early is repeated.
@@ -64,18 +47,19 @@ func TestTheNextInLineCostsOneCommandMoreThanAFreeLock(t *testing.T) {
 	}
 }
 
-// The next has the key of the line's node, and asks another that has not heard of the release yet.
-func TestTheNextInLineIsServedAlsoIfAReleaseReachesANodeLate(t *testing.T) {
-	for _, reason := range []string{"", "LOADING Redis is loading the dataset in memory"} { // why the third node does not answer
+// The queue head has the queue node's key, and its vote reaches another node before the
+// release does.
+func TestQueueHeadRetriesWhileReleaseInFlight(t *testing.T) {
+	for _, reason := range []string{"", "LOADING Redis is loading the dataset in memory"} { // node 0's error, if any
 		inVirtualTime(t, 3, func(t *testing.T, w *world) {
 			lk := testenv.Acquire(t, w.locker(t), "n")
-			synctest.Wait() // it has the key of the last node as well
+			synctest.Wait() // until the last node has the token too
 			w.proxies[2].Latency(2 * time.Millisecond)
 			w.minis[0].SetError(reason)
 			var waiters []*testenv.Waiter
 			for range 3 {
 				waiters = append(waiters, testenv.Wait(t, w.direct(t), "n"))
-				time.Sleep(time.Second) // it is in line
+				time.Sleep(time.Second) // until the waiter is queued
 			}
 			start := testenv.SkipFairnessWindow()
 			testenv.Release(t, lk)
@@ -89,8 +73,109 @@ func TestTheNextInLineIsServedAlsoIfAReleaseReachesANodeLate(t *testing.T) {
 	}
 }
 
-// A node that refuses a command for its key still answers.
-func TestANameWhoseKeyIsOfAnotherTypeCostsNobodyThePlaceInLine(t *testing.T) {
+func TestQueueHeadSubscribesWhenLockStaysHeld(t *testing.T) {
+	for _, cancels := range []bool{false, true} { // whether the first waiter gives up
+		inVirtualTime(t, 3, func(t *testing.T, w *world) {
+			lk := testenv.Acquire(t, w.direct(t), "n")
+			waiter, next := testenv.Wait(t, w.locker(t), "n"), testenv.Wait(t, w.locker(t), "n")
+			synctest.Wait()
+			w.minis[0].Del("lock:n") // the queue head now gets this node's key
+			time.Sleep(2 * time.Second)
+			require.True(t, lk.Valid())
+			token, _ := w.minis[0].Get("lock:n")
+			held, _ := w.minis[1].Get("lock:n")
+			require.NotEqual(t, held, token)
+			waiters := []*testenv.Waiter{waiter, next}
+			if cancels {
+				waiter.Cancel()
+				require.Nil(t, <-waiter.Result)
+				waiters = waiters[1:]
+			}
+			start := time.Now()
+			testenv.Release(t, lk)
+			releaseEach(t, waiters...) // in either order
+			require.Less(t, time.Since(start), time.Second)
+			time.Sleep(time.Second)
+			require.Zero(t, w.nodesHolding("n"))
+		})
+	}
+}
+
+func TestAcquireFromQueueSetsWholeTTLOnEveryNode(t *testing.T) {
+	// A node grants the shortest of these TTLs in full, but is no quorum.
+	for ttl, waited := range map[time.Duration]time.Duration{
+		time.Second: 0, time.Minute: 0, time.Hour: 3 * time.Second,
+	} {
+		inVirtualTime(t, 3, func(t *testing.T, w *world) {
+			lk := testenv.Acquire(t, w.direct(t), "n")
+			waiter := testenv.Wait(t, w.locker(t, lock.WithTTL(ttl)), "n")
+			for _, p := range w.proxies {
+				p.Latency(time.Millisecond)
+			}
+			time.Sleep(waited)
+			testenv.Release(t, lk)
+			lk = waiter.Lock(t)
+			synctest.Wait()
+			for i, m := range w.minis {
+				require.Greater(t, m.TTL("lock:n"), ttl-100*time.Millisecond, "node %d, TTL %v", i, ttl)
+			}
+			testenv.Release(t, lk)
+		})
+	}
+}
+
+func TestQueueGrantToSilentWaiterIsShort(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		lk := testenv.Acquire(t, w.direct(t), "n")
+		testenv.Wait(t, w.locker(t), "n")
+		w.silence(t)
+		testenv.Release(t, lk)
+		synctest.Wait()
+		require.Equal(t, 1600*time.Millisecond, w.minis[0].TTL("lock:n"))
+	})
+}
+
+func TestQueueDropsSilentWaitersWithinOneTTL(t *testing.T) {
+	const ttl, checkInterval = 2 * time.Second, 700 * time.Millisecond
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		time.Sleep(100 * time.Millisecond) // the lease will end outside a fairness window
+		testenv.Acquire(t, w.locker(t, lock.WithTTL(ttl)), "n")
+		first := testenv.Wait(t, w.direct(t), "n")
+		for range 8 {
+			testenv.Wait(t, w.locker(t, lock.WithTTL(ttl)), "n")
+		}
+		last := testenv.Wait(t, w.direct(t), "n")
+		start := time.Now()
+		w.silence(t)
+		releaseEach(t, first, last)
+		require.LessOrEqual(t, time.Since(start), ttl+checkInterval)
+		require.Zero(t, w.queueLen(0, "n"), "no release may grant the queue node to a silent waiter")
+	})
+}
+
+func TestQueueEntryRemovedOnCancelDuringEnqueue(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		for _, p := range w.proxies {
+			p.Latency(2 * time.Millisecond)
+		}
+		lk, l := testenv.Acquire(t, w.direct(t), "n"), w.locker(t)
+		first, second := testenv.Wait(t, l, "n"), testenv.Wait(t, l, "n")
+		for w.queueLen(0, "n") == 0 {
+			time.Sleep(100 * time.Microsecond)
+		}
+		first.Cancel()
+		<-first.Result
+		time.Sleep(300 * time.Millisecond)
+		require.Equal(t, 1, w.queueLen(0, "n"))
+		start := testenv.SkipFairnessWindow()
+		testenv.Release(t, lk)
+		testenv.Release(t, second.Lock(t))
+		require.Less(t, time.Since(start), 50*time.Millisecond)
+	})
+}
+
+// A node that refuses commands for one key is still responsive.
+func TestQueueEntrySurvivesWrongTypeOnOtherKey(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		// Only two nodes refuse, so that each vote waits for the queue's node. A node
 		// that replies late gets a rollback, whose reply shows that it is responsive.
@@ -109,30 +194,18 @@ func TestANameWhoseKeyIsOfAnotherTypeCostsNobodyThePlaceInLine(t *testing.T) {
 			require.Error(t, err)
 			synctest.Wait() // the rollback frees the third node for the next vote
 		}
-		time.Sleep(time.Second) // the first has asked again whether it is in line
-		require.Equal(t, 2, w.inLine(0, "n"), "without its entry, the first could still win a race")
+		time.Sleep(time.Second) // until the first waiter has checked its queue entry
+		require.Equal(t, 2, w.queueLen(0, "n"), "without its entry, the first could still win a race")
 		testenv.Release(t, lk)
-		time.Sleep(20 * time.Millisecond) // the release may reach a node after the vote of the next
+		time.Sleep(20 * time.Millisecond) // the release may reach a node after the queue head's vote
 		require.True(t, first.Served())
 		testenv.Release(t, first.Lock(t))
 		testenv.Release(t, second.Lock(t))
 	})
 }
 
-// serve releases the lock for each of the waiters, in whatever order they get it.
-func serve(t *testing.T, waiters ...*testenv.Waiter) {
-	t.Helper()
-	served := make(chan *lock.Lock)
-	for _, w := range waiters {
-		go func() { served <- w.Lock(t) }()
-	}
-	for range waiters {
-		testenv.Release(t, <-served)
-	}
-}
-
-func TestTheLineMovesToAnotherNode(t *testing.T) {
-	for name, harm := range map[string]func(p *redistest.Proxy){
+func TestQueueMovesOffFailedNode(t *testing.T) {
+	for name, fault := range map[string]func(p *redistest.Proxy){
 		"refusing": func(p *redistest.Proxy) { p.RefuseAll(); p.Cut() },
 		"silent":   func(p *redistest.Proxy) { p.Silence() },
 	} {
@@ -141,13 +214,13 @@ func TestTheLineMovesToAnotherNode(t *testing.T) {
 				lk := testenv.Acquire(t, w.direct(t), "n")
 				first, second := testenv.Wait(t, w.locker(t), "n"), testenv.Wait(t, w.locker(t), "n")
 				synctest.Wait()
-				require.Equal(t, 2, w.inLine(0, "n"))
-				harm(w.proxies[0])
+				require.Equal(t, 2, w.queueLen(0, "n"))
+				fault(w.proxies[0])
 				time.Sleep(3 * time.Second)
-				require.Equal(t, 2, w.inLine(1, "n"))
+				require.Equal(t, 2, w.queueLen(1, "n"))
 				start := time.Now()
 				testenv.Release(t, lk)
-				serve(t, first, second)
+				releaseEach(t, first, second)
 				require.Less(t, time.Since(start), time.Second)
 				w.proxies[0].Cut()
 				w.proxies[0].Heal()
@@ -156,8 +229,8 @@ func TestTheLineMovesToAnotherNode(t *testing.T) {
 	}
 }
 
-// One node keeps the key of a vote that nobody gives back, as its process has died.
-func TestALeftoverAtTheLinesNodeDoesNotStopTheLine(t *testing.T) {
+// The queue node keeps the key of a dead process's vote, which nobody rolls back.
+func TestQueueBypassesStaleKey(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		lk := testenv.Acquire(t, w.direct(t), "n")
 		waiter := testenv.Wait(t, w.locker(t), "n")
@@ -172,49 +245,21 @@ func TestALeftoverAtTheLinesNodeDoesNotStopTheLine(t *testing.T) {
 	})
 }
 
-func TestWhoseTurnItIsButFindsTheLockHeldIsToldOfItsRelease(t *testing.T) {
-	for _, gives := range []bool{false, true} { // up, before the lock is free
-		inVirtualTime(t, 3, func(t *testing.T, w *world) {
-			lk := testenv.Acquire(t, w.direct(t), "n")
-			waiter, next := testenv.Wait(t, w.locker(t), "n"), testenv.Wait(t, w.locker(t), "n")
-			synctest.Wait()
-			w.minis[0].Del("lock:n") // so it is free there: the first in line gets that node's key
-			time.Sleep(2 * time.Second)
-			require.True(t, lk.Valid())
-			token, _ := w.minis[0].Get("lock:n")
-			held, _ := w.minis[1].Get("lock:n")
-			require.NotEqual(t, held, token)
-			waiters := []*testenv.Waiter{waiter, next}
-			if gives {
-				waiter.Cancel()
-				require.Nil(t, <-waiter.Result)
-				waiters = waiters[1:]
-			}
-			start := time.Now()
-			testenv.Release(t, lk)
-			serve(t, waiters...) // chance decides who is first
-			require.Less(t, time.Since(start), time.Second)
-			time.Sleep(time.Second)
-			require.Zero(t, w.holding("n"))
-		})
-	}
-}
-
 // One process cannot reach the queue's node, so it queues on the second. Like a
 // client that polls, it acquires about once a second, and does not delay the others.
-func TestAProcessThatStandsInAnotherLineIsNotStarved(t *testing.T) {
+func TestQueueOnOtherNodeIsNotStarved(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		w.proxies[0].RefuseAll()
-		away, near := w.locker(t), w.direct(t)
+		remote, near := w.locker(t), w.direct(t)
 		ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
 		defer cancel()
-		turns := map[string]int{}
+		grants := map[string]int{}
 		done := make(chan bool)
-		for name, l := range map[string]*lock.Locker{"away": away, "near": near, "near too": w.direct(t)} {
+		for name, l := range map[string]*lock.Locker{"remote": remote, "near": near, "near 2": w.direct(t)} {
 			go func() {
 				for ctx.Err() == nil {
 					_ = l.Do(ctx, "n", func(context.Context) error {
-						turns[name]++ // the lock guards it
+						grants[name]++ // guarded by the lock under test
 						time.Sleep(5 * time.Millisecond)
 						return nil
 					})
@@ -225,14 +270,14 @@ func TestAProcessThatStandsInAnotherLineIsNotStarved(t *testing.T) {
 		for range 3 {
 			<-done
 		}
-		for name, least := range map[string]int{"away": 6, "near": 400, "near too": 400} {
-			require.GreaterOrEqual(t, turns[name], least, "%v", turns)
+		for name, least := range map[string]int{"remote": 6, "near": 400, "near 2": 400} {
+			require.GreaterOrEqual(t, grants[name], least, "%v", grants)
 		}
 		w.proxies[0].Heal()
 	})
 }
 
-func TestALinesNodeThatRefusesWritesIsNotAskedAgainAndAgain(t *testing.T) {
+func TestQueueAvoidsNodeThatRefusesWrites(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		w.proxies[0].On(redistest.Cmd("EVAL", "EVALSHA", "SET"), redistest.ReplyError(testenv.OutOfMemory))
 		for _, p := range w.proxies {
@@ -259,12 +304,12 @@ func TestRefusedEnqueueAffectsOnlyItsKey(t *testing.T) {
 		refused := testenv.Wait(t, l, "bad")
 		time.Sleep(time.Second) // virtual time: covers the retry backoff
 		synctest.Wait()
-		require.Equal(t, 1, w.inLine(1, "bad"), "the refused key moves to the next node")
+		require.Equal(t, 1, w.queueLen(1, "bad"), "the refused key moves to the next node")
 
 		unaffected := testenv.Wait(t, l, "good")
 		synctest.Wait()
-		require.Equal(t, 1, w.inLine(0, "good"))
-		require.Zero(t, w.inLine(1, "good"))
+		require.Equal(t, 1, w.queueLen(0, "good"))
+		require.Zero(t, w.queueLen(1, "good"))
 
 		w.minis[0].Del(queue)
 		testenv.Release(t, bad)
@@ -274,38 +319,22 @@ func TestRefusedEnqueueAffectsOnlyItsKey(t *testing.T) {
 	})
 }
 
-func TestWhoGivesUpWhileGettingInLineLeavesNoPlace(t *testing.T) {
-	inVirtualTime(t, 3, func(t *testing.T, w *world) {
-		for _, p := range w.proxies {
-			p.Latency(2 * time.Millisecond)
-		}
-		lk, l := testenv.Acquire(t, w.direct(t), "n"), w.locker(t)
-		first, second := testenv.Wait(t, l, "n"), testenv.Wait(t, l, "n")
-		for w.inLine(0, "n") == 0 {
-			time.Sleep(100 * time.Microsecond)
-		}
-		first.Cancel()
-		<-first.Result
-		time.Sleep(300 * time.Millisecond)
-		require.Equal(t, 1, w.inLine(0, "n"))
-		start := testenv.SkipFairnessWindow()
-		testenv.Release(t, lk)
-		testenv.Release(t, second.Lock(t))
-		require.Less(t, time.Since(start), 50*time.Millisecond)
-	})
-}
-
-// Those who wait are counted at one node only.
-func TestAnotherProcessIsNoticedAlsoIfTheLinesNodeIsTheSlowest(t *testing.T) {
+// Only the queue node counts the waiters, so the holder needs its reply to notice another
+// process.
+func TestQueueOnSlowestNodeEndsHandoffs(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		for i, p := range w.proxies {
 			p.Latency([]time.Duration{time.Millisecond, 300 * time.Microsecond, 300 * time.Microsecond}[i])
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		busy, other := w.locker(t), w.locker(t)
+		work := func(context.Context) error {
+			time.Sleep(5 * time.Millisecond)
+			return nil
+		}
 		for range 8 {
 			go func() {
-				for busy.Do(ctx, "n", func(context.Context) error { time.Sleep(5 * time.Millisecond); return nil }) == nil {
+				for busy.Do(ctx, "n", work) == nil {
 				}
 			}()
 		}

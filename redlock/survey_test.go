@@ -20,13 +20,13 @@ func (w *world) inOrder(t *testing.T, order []int, ownAddresses bool, opts ...lo
 	t.Helper()
 	var nodes []redis.UniversalClient
 	for position, i := range order {
-		address := at(i)
+		address := withAddr(i)
 		if ownAddresses {
-			address = at(position)
+			address = withAddr(position)
 		}
-		nodes = append(nodes, w.proxies[i].Client(t, address, func(o *redis.Options) { o.ContextTimeoutEnabled = true }))
+		nodes = append(nodes, w.proxies[i].Client(t, address, withContextTimeout))
 	}
-	return w.over(t, nodes, opts)
+	return w.newLocker(t, nodes, opts)
 }
 
 // contend runs empty sections on all Lockers for d. It returns their number and
@@ -115,7 +115,7 @@ func TestQueueSharedDespiteOrderAndAddresses(t *testing.T) {
 			for _, order := range [][]int{{2, 1, 0}, {0, 1, 2}, {1, 0, 2}} {
 				waiters = append(waiters, testenv.Wait(t, w.inOrder(t, order, ownAddresses), "n"))
 			}
-			require.Equal(t, 3, w.inLine(wantNode, "n"))
+			require.Equal(t, 3, w.queueLen(wantNode, "n"))
 			for _, next := range waiters {
 				testenv.Release(t, lk)
 				lk = next.Lock(t)
