@@ -21,7 +21,7 @@ import (
 func TestTryAcquireHasOneWinner(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		for _, contenders := range []int{2, 5, 20} {
-			const runs = 50
+			runs := scaled(50, 3)
 			won, votes, most := 0, 0, 0
 			for range runs {
 				synctest.Test(t, func(t *testing.T) {
@@ -55,14 +55,14 @@ func TestTryAcquireHasOneWinner(t *testing.T) {
 				})
 			}
 			t.Logf("%d nodes, %d contenders: %.1f votes each on average, %.1f in the worst of %d runs", n, contenders,
-				float64(votes)/runs/float64(contenders), float64(most)/float64(contenders), runs)
+				float64(votes)/float64(runs)/float64(contenders), float64(most)/float64(contenders), runs)
 			require.Equal(t, runs, won, "%d nodes, %d contenders", n, contenders)
 		}
 	}
 }
 
 func TestAcquireResolvesSplitVotes(t *testing.T) {
-	for _, contenders := range []int{2, 5, 20} {
+	for _, contenders := range scaled([]int{2, 5, 20}, []int{2, 5}) {
 		inVirtualTime(t, 5, func(t *testing.T, w *world) {
 			for i, p := range w.proxies {
 				p.Latency(time.Duration(i+1) * time.Millisecond)

@@ -70,14 +70,14 @@ func TestConformanceOnServers(t *testing.T) {
 
 func TestConformanceOnMiniredis(t *testing.T) {
 	locktest.RunInBubbles(t, func(t *testing.T) locktest.Backend {
-		minis := make([]*miniredis.Miniredis, 5)
-		direct := make([]*redis.Client, 5)
+		minis := make([]*miniredis.Miniredis, scaled(5, 3))
+		direct := make([]*redis.Client, len(minis))
 		for i := range minis {
 			minis[i] = redistest.Mini(t)
 			direct[i] = redistest.MiniClient(t, minis[i])
 		}
 		return backend(t, direct, func(t *testing.T) []redis.UniversalClient {
-			nodes := make([]redis.UniversalClient, 5)
+			nodes := make([]redis.UniversalClient, len(minis))
 			for i, m := range minis {
 				nodes[i] = redistest.MiniClient(t, m, withAddr(i))
 			}

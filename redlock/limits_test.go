@@ -49,6 +49,7 @@ func TestInFlightLimitOnSilentNode(t *testing.T) {
 // A burst reaches a node that has only just fallen silent, or a slow node that still
 // replies.
 func TestInFlightLimitInBurst(t *testing.T) {
+	skipIfShort(t)
 	for name, slow := range map[string]bool{"silent": false, "slow": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -83,6 +84,7 @@ func TestInFlightLimitInBurst(t *testing.T) {
 }
 
 func TestInFlightLimitCoversSubscriptions(t *testing.T) {
+	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(3)
 		other, _ := c.process(t)
@@ -125,7 +127,7 @@ func TestConcurrentAcquiresIgnoreSilentNode(t *testing.T) {
 		settle(t, l)
 		w.proxies[0].Silence()
 		var wg sync.WaitGroup
-		for i := range 300 {
+		for i := range scaled(300, 30) {
 			wg.Go(func() {
 				lk, err := l.Acquire(context.Background(), fmt.Sprint(i))
 				if err != nil {

@@ -23,6 +23,22 @@ func TestMain(m *testing.M) {
 
 const ttl = testenv.TTL
 
+// skipIfShort skips a test that takes about a second or more.
+func skipIfShort(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("too slow for -short")
+	}
+}
+
+// scaled returns full, or short under -short.
+func scaled[T any](full, short T) T {
+	if testing.Short() {
+		return short
+	}
+	return full
+}
+
 // settle waits for the background work of l.
 func settle(t *testing.T, l *lock.Locker) {
 	t.Helper()

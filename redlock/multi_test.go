@@ -35,7 +35,7 @@ func startNodes(tb testing.TB) (nodes []redis.UniversalClient) {
 func TestDoAllReleasesManyNamesOnSlowNode(t *testing.T) {
 	for _, cancelled := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			c, names := newCluster(3), numberedNames(10_000)
+			c, names := newCluster(3), numberedNames(scaled(10_000, 200))
 			l, links := c.process(t, lock.WithTTL(time.Hour))
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
@@ -61,7 +61,7 @@ func TestDoAllReleasesManyNamesOnSlowNode(t *testing.T) {
 func TestDoAllReleasesManyNamesOnServers(t *testing.T) {
 	nodes := startNodes(t)
 	l := redlock.New(nodes, lock.WithTTL(30*time.Second))
-	require.NoError(t, l.DoAll(t.Context(), numberedNames(10_000), succeed))
+	require.NoError(t, l.DoAll(t.Context(), numberedNames(scaled(10_000, 200)), succeed))
 	settle(t, l)
 	for _, node := range nodes {
 		require.Zero(t, len(node.Keys(t.Context(), "*").Val()))

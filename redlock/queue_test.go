@@ -248,6 +248,7 @@ func TestQueueBypassesStaleKey(t *testing.T) {
 // One process cannot reach the queue's node, so it queues on the second. Like a
 // client that polls, it acquires about once a second, and does not delay the others.
 func TestQueueOnOtherNodeIsNotStarved(t *testing.T) {
+	skipIfShort(t)
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		w.proxies[0].RefuseAll()
 		remote, near := w.locker(t), w.direct(t)
@@ -322,6 +323,7 @@ func TestRefusedEnqueueAffectsOnlyItsKey(t *testing.T) {
 // Only the queue node counts the waiters, so the holder needs its reply to notice another
 // process.
 func TestQueueOnSlowestNodeEndsHandoffs(t *testing.T) {
+	skipIfShort(t)
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		for i, p := range w.proxies {
 			p.Latency([]time.Duration{time.Millisecond, 300 * time.Microsecond, 300 * time.Microsecond}[i])

@@ -63,7 +63,7 @@ func TestLockToleratesFaultyMinority(t *testing.T) {
 		"silent":   func(p *redistest.Proxy) { p.Silence() },
 		"slow":     func(p *redistest.Proxy) { p.Latency(5 * time.Second) },
 	} {
-		for n, bad := range map[int]int{3: 1, 5: 2} {
+		for n, bad := range scaled(map[int]int{3: 1, 5: 2}, map[int]int{3: 1}) {
 			t.Run(fmt.Sprintf("%s/%d", name, n), func(t *testing.T) {
 				inVirtualTime(t, n, func(t *testing.T, w *world) {
 					for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
@@ -78,7 +78,7 @@ func TestLockToleratesFaultyMinority(t *testing.T) {
 						require.Zero(t, time.Since(start), "the healthy nodes decide the vote")
 						require.NoError(t, lk.Extend(t.Context(), ttl))
 						require.Zero(t, time.Since(start))
-						time.Sleep(5 * time.Minute)
+						time.Sleep(scaled(5*time.Minute, 2*ttl))
 						require.True(t, lk.Valid())
 						start = testenv.SkipFairnessWindow()
 						testenv.Release(t, lk)

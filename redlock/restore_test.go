@@ -203,7 +203,7 @@ func TestRestoreSkippedOnceLeaseHasEnded(t *testing.T) {
 
 func TestRestoreSkippedAfterRelease(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
-		for range 30 {
+		for range scaled(30, 3) {
 			l := w.locker(t)
 			lk := testenv.Acquire(t, l, "n")
 			synctest.Wait()

@@ -373,7 +373,7 @@ func inMemoryWith(b breach) func(*testing.T, uint64) *simulation {
 }
 
 func TestSimulationKeepsGuarantee(t *testing.T) {
-	n := *seeds
+	n := scaled(*seeds, min(*seeds, 12))
 	if redistest.Race {
 		n = min(n, 100) // slow under the race detector; CI runs many more without it
 	}
@@ -385,13 +385,14 @@ func TestSimulationKeepsGuarantee(t *testing.T) {
 }
 
 func TestSimulationKeepsGuaranteeOnMiniredis(t *testing.T) {
-	n := max(*seeds/50, 1)
+	n := scaled(max(*seeds/50, 1), 1)
 	violated, grants, lost := simulate(t, *fromSeed, *fromSeed+n, onMiniredis)
 	require.Zero(t, violated)
 	t.Logf("%d runs, %d grants, %d of them lost, no violation", n, grants, lost)
 }
 
 func TestSimulationDetectsBreaches(t *testing.T) {
+	skipIfShort(t)
 	redistest.WithoutRace(t, "too slow under the race detector")
 	for name, b := range map[string]breach{"no drift allowance": drift, "data loss": dataLoss} {
 		t.Run(name, func(t *testing.T) {

@@ -75,6 +75,9 @@ func TestContendedRunsAtSpeedOfQuorum(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "far node first" {
+				skipIfShort(t)
+			}
 			inVirtualTime(t, 3, func(t *testing.T, w *world) {
 				var lockers []*lock.Locker
 				for _, order := range rotated {
