@@ -25,12 +25,6 @@ func (s *env) costs() {
 	}
 	row("Uncontended cycle", costClients)
 	row("Contended cycle", costClients/4)
-
-	const hold = 2 * time.Second
-	j := job{URL: s.url, Hold: &holdJob{Locks: 100 * s.ops, TTL: hold, Hold: hold}}
-	h := must(resultOf[held](j.command(s.ctx)))
-	perRenewal := func(cpu float64) string { return brief(time.Duration(1e9 * cpu / h.Renewals)) }
-	t.Add("Batched renewal", perRenewal(h.ServerCPU), perRenewal(h.CPU), "", "")
 }
 
 // saturate has the clients cycle as fast as they can on the given number of names, and

@@ -191,7 +191,7 @@ inline raiseTTL() {
 #define refused(t, resume) inPeriod
 #endif
 
-/* grace.lua, then acquire.lua or enter.lua */
+/* acquire.lua or enter.lua, with lib/grace.lua */
 inline acquireScript(t, resume) {
 	readEpoch();
 	if
@@ -218,7 +218,7 @@ inline acquireScript(t, resume) {
 #define replaceable (age + here.ttl < TTL)
 #endif
 
-inline restorePrelude(t, renews) {
+inline restoreKey(t, renews) {
 	readEpoch();
 	if
 	:: inPeriod && here.key != t && (here.key == 0 || renews && replaceable) ->
@@ -350,10 +350,10 @@ proctype client(byte self) {
 	:: command(finished, "release\n", releaseScript(self))
 	:: d_step { !finished -> printf("%d  token %d: ends\n", instant, self); finish(self) }
 #if GRACE
-	:: command(holding, "restore and renew\n", restorePrelude(self, true); renew(self))
+	:: command(holding, "restore and renew\n", restoreKey(self, true); renew(self))
 	:: command(holding || ended, "restore and renew, reply unread\n",
-		restorePrelude(self, true); renewScript(self))
-	:: command(ended, "restore and release\n", restorePrelude(self, false); releaseScript(self))
+		restoreKey(self, true); renewScript(self))
+	:: command(ended, "restore and release\n", restoreKey(self, false); releaseScript(self))
 #endif
 #if TICKETS
 	:: d_step { self == TICKET && holding ->

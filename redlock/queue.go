@@ -97,14 +97,12 @@ func (q *quorum) lastQueueNode(key driver.Key) (node int, ok bool) {
 	}
 	if time.Since(l.surveyed) >= surveyInterval {
 		l.surveyed = time.Now()
-		q.busy.Add(1)
-		go func() {
-			defer q.busy.Add(-1)
+		q.busy.Go(func() {
 			superseded := q.hasBetterQueue(observe.SubscriptionContext, key, l.node)
 			q.mu.Lock()
 			defer q.mu.Unlock()
 			l.superseded = superseded
-		}()
+		})
 	}
 	return l.node, true
 }

@@ -85,7 +85,7 @@ var acquireMutants = []Mutant{
 		Old:  "if r.outcome == outcomeLate {",
 		New:  "if r.outcome == outcomeLate && !r.unknown {",
 
-		Package: redlock, Run: "TestHeldNoQuorumAndLateAreThreeErrors",
+		Package: redlock, Run: "TestAcquireDistinguishesHeldNoQuorumAndLate",
 	},
 	{
 		Name: "nearly expired grant returned",
