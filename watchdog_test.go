@@ -110,7 +110,8 @@ func TestExpiryCancelsHolderBeforeNextGrant(t *testing.T) {
 func TestRenewThreeTimesPerTTL(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
-		time.Sleep(3 * time.Hour)
+		hours := testenv.Scale(3, 0.25)
+		time.Sleep(time.Duration(hours * float64(time.Hour)))
 		synctest.Wait()
 		require.True(t, lk.Valid())
 		var last time.Time
@@ -126,7 +127,7 @@ func TestRenewThreeTimesPerTTL(t *testing.T) {
 			last = c.At
 			n++
 		}
-		require.InDelta(t, 3*3600/testenv.TTL.Seconds()*3*1.05, n, 150)
+		require.InDelta(t, hours*3600/testenv.TTL.Seconds()*3*1.05, n, 50*hours)
 		testenv.Release(t, lk)
 		time.Sleep(time.Hour)
 		require.Equal(t, n+2, w.Proxy.Count(redistest.Cmd("EVALSHA", "EVAL")), "after the release nothing renews")
@@ -350,7 +351,7 @@ func TestRenewManyLeasesThroughOutage(t *testing.T) {
 		w := testenv.NewWorld(t, true)
 		l := w.Locker(t)
 		var held []*lock.Lock
-		for i := range 500 {
+		for i := range testenv.Scale(500, 50) {
 			held = append(held, testenv.Acquire(t, l, fmt.Sprint(i)))
 		}
 		time.Sleep(testenv.TTL)

@@ -123,7 +123,7 @@ func TestASecondBreakIsForAnotherHolder(t *testing.T) {
 
 func TestManyWhoWaitFillWhatACrashHasFreed(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		const n = 50
+		n := testenv.Scale(50, 10)
 		dies := semaphore.New(w.Client, n, lock.WithFencing())
 		fill(t, dies, n)
 		w.Proxy.Silence()

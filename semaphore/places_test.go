@@ -244,8 +244,8 @@ func TestNeverMoreThanNInACrowd(t *testing.T) {
 				for range 6 {
 					lockers = append(lockers, process(t, w, n))
 				}
-				taken := crowd(t, lockers, n, 40, 50*time.Millisecond)
-				require.Greater(t, taken, 400)
+				rounds := testenv.Scale(40, 5)
+				require.Greater(t, crowd(t, lockers, n, rounds, 50*time.Millisecond), 10*rounds)
 				testenv.Settle(t, lockers[0])
 				require.Empty(t, slices.DeleteFunc(w.Mini.Keys(), func(key string) bool { return key == schema.FenceKey(prefix, "crowd") }))
 			})

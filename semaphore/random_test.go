@@ -13,6 +13,7 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/semaphore"
 )
 
@@ -100,7 +101,7 @@ func (g *game) release(token string) {
 }
 
 func TestWhateverIsAskedInWhateverOrderEachHasAPlaceOfItsOwn(t *testing.T) {
-	for seed := range uint64(100) {
+	for seed := range testenv.Scale[uint64](100, 10) {
 		synctest.Test(t, func(t *testing.T) {
 			rdb := redistest.MiniClient(t, redistest.Mini(t))
 			g := game{t: t, dice: rand.New(rand.NewPCG(seed, 1)), until: map[string]time.Time{}, place: map[string]int64{}}

@@ -12,7 +12,7 @@ import (
 )
 
 func TestArgsAccepted(t *testing.T) {
-	s := newShell(t)
+	s := newShortShell(t)
 	for line, want := range map[string]string{
 		`run h echo ran`:                                  "ran\n",
 		`run help echo ran`:                               "ran\n",
@@ -41,7 +41,7 @@ func TestArgsAccepted(t *testing.T) {
 }
 
 func TestArgsReleasedForms(t *testing.T) {
-	s := newShell(t)
+	s := newShortShell(t)
 	for line, want := range map[string]string{
 		`--url $REDIS_URL`:              "Subcommands:",
 		`-h --json`:                     "Subcommands:",
@@ -65,7 +65,7 @@ func TestArgsReleasedForms(t *testing.T) {
 }
 
 func TestArgsRefusedBeforeLocking(t *testing.T) {
-	s := newShell(t)
+	s := newShortShell(t)
 	proxy := s.proxy()
 	for line, want := range map[string]string{
 		`-h ${ADDR%:*} -p ${ADDR#*:} run j -- true`: "--url",

@@ -18,7 +18,7 @@ import (
 )
 
 func TestShowHeldLock(t *testing.T) {
-	s := newShell(t)
+	s := newShortShell(t)
 	s.hold(s.locker(), "job")
 	s.expect(`lock show job`, 0, "job is held by api 7")
 	require.Regexp(t, `job +held +api 7 +\d+s +\S+ +0\n`, s.expect(`lock ls 'j*'`, 0))
@@ -96,7 +96,7 @@ func TestOutputQuotesText(t *testing.T) {
 }
 
 func TestWatchNameWithoutScan(t *testing.T) {
-	s := newShell(t)
+	s := newShortShell(t)
 	proxy, lk := s.proxy(), s.hold(s.locker(), "j*")
 	p := s.start(`exec lock watch --every 50ms 'j\*'`)
 	s.await("output", "j*  held by api 7")
@@ -119,7 +119,7 @@ func TestListShowsProgress(t *testing.T) {
 }
 
 func TestBreakConfirmation(t *testing.T) {
-	s := newShell(t)
+	s := newShortShell(t)
 	lk := s.hold(s.locker(), "j")
 	s.expect(`lock break j`, exitUsage, "--yes")
 	ask := func(flags string) *session {

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
@@ -49,35 +50,59 @@ func TestMain(m *testing.M) {
 type shell struct {
 	t           *testing.T
 	server      *redistest.Server
+	addr        string
 	dir, prefix string
 	env         []string
 }
 
 // newShell makes the test parallel, and returns a shell on the shared server.
 func newShell(t *testing.T) *shell {
+	s := newUnconnectedShell(t)
+	s.use(redistest.Shared(t, redistest.Redis7))
+	return s
+}
+
+// newShortShell is newShell for a test that also runs under -short. The shell
+// then uses miniredis, and its server field is nil.
+func newShortShell(t *testing.T) *shell {
+	if !testing.Short() {
+		return newShell(t)
+	}
+	s := newUnconnectedShell(t)
+	s.connect(redistest.ProxyMini(t, redistest.Mini(t)).Listen(t))
+	return s
+}
+
+func newUnconnectedShell(t *testing.T) *shell {
 	t.Parallel()
 	s := &shell{t: t, dir: t.TempDir(), prefix: rand.Text() + ":"}
 	for _, name := range []string{"lock", "lock-group"} {
 		require.NoError(t, os.Symlink(testenv.Must(os.Executable()), s.path(name)))
 	}
 	s.env = []string{"PATH=" + s.dir + ":" + os.Getenv("PATH"), "LOCK_PREFIX=" + s.prefix}
-	s.use(redistest.Shared(t, redistest.Redis7))
 	return s
 }
 
 func (s *shell) use(server *redistest.Server) {
 	s.server = server
-	s.env = append(s.env, "REDIS_URL=redis://"+server.Addr(), "ADDR="+server.Addr())
+	s.connect(server.Addr())
+}
+
+func (s *shell) connect(addr string) {
+	s.addr = addr
+	s.env = append(s.env, "REDIS_URL=redis://"+addr, "ADDR="+addr)
 }
 
 func (s *shell) proxy() *redistest.Proxy {
-	p := redistest.ProxyTo(s.t, s.server.Addr())
+	p := redistest.ProxyTo(s.t, s.addr)
 	s.env = append(s.env, "REDIS_URL=redis://"+p.Listen(s.t))
 	return p
 }
 
 func (s *shell) locker() *lock.Locker {
-	return lock.New(s.server.Client(s.t), lock.WithPrefix(s.prefix), lock.WithOwner("api 7"))
+	rdb := redis.NewClient(&redis.Options{Addr: s.addr})
+	s.t.Cleanup(func() { _ = rdb.Close() })
+	return lock.New(rdb, lock.WithPrefix(s.prefix), lock.WithOwner("api 7"))
 }
 
 // hold acquires a lock until the test ends.

@@ -27,7 +27,7 @@ const stubborn = `exec 2>/dev/null; trap '' HUP; trap 'trap "" TERM; sleep 0.3; 
 func (s *shell) script(name, text string) { s.write(name, "#!/bin/sh\n"+text+"\n") }
 
 func TestRunPassesThrough(t *testing.T) {
-	s := newShell(t)
+	s := newShortShell(t)
 	out := s.expect(`printf in | lock run --fence 'a name' -c 'cat; echo ":$LOCK_NAME:$LOCK_FENCE"; exit 7'`, 7)
 	require.Regexp(t, `^in:a name:\d+\n$`, out)
 	require.Equal(t, "oops\n", s.expect(`lock run j -c 'echo oops >&2' >/dev/null`, 0))
@@ -54,7 +54,7 @@ func TestRunConflict(t *testing.T) {
 }
 
 func TestRunInterruptedWhileWaiting(t *testing.T) {
-	s := newShell(t)
+	s := newShortShell(t)
 	l := s.locker()
 	s.hold(l, "j")
 	queued := func() bool { return testenv.Must(l.Inspect(t.Context(), "j")).Waiting > 0 }
@@ -125,11 +125,11 @@ func TestRunStopsLeftovers(t *testing.T) {
 }
 
 func TestRunMaxHold(t *testing.T) {
-	newShell(t).expect(`lock run --max-hold 200ms j sleep 60`, exitLost, "--max-hold")
+	newShortShell(t).expect(`lock run --max-hold 200ms j sleep 60`, exitLost, "--max-hold")
 }
 
 func TestRunResumesStoppedCommand(t *testing.T) {
-	s := newShell(t)
+	s := newShortShell(t)
 	s.expect(`lock run j -c 'kill -STOP $$; echo resumed'`, 0, "resumed")
 	p := s.start(`set -m; lock run j -c 'echo ready; read x; echo "<$x>"' | cat`)
 	s.await("output", "ready")

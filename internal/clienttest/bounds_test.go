@@ -68,7 +68,7 @@ func TestCallsOnFrozenServerEndInTimeAtAnyLoad(t *testing.T) {
 		},
 	} {
 		for _, n := range []int{500, 5000} {
-			if n > 500 && (redistest.Race || name == "Extend") {
+			if n > 500 && (redistest.Race || testing.Short() || name == "Extend") {
 				continue // too slow, or more callers than a pool serves in virtual time
 			}
 			t.Run(fmt.Sprint(name, "/", n), func(t *testing.T) {

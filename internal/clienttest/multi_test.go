@@ -600,6 +600,7 @@ func TestAcquireAllRollbackDoesNotBlockWaiters(t *testing.T) {
 }
 
 func TestDoAllLeavesFairnessWindow(t *testing.T) {
+	testenv.SkipIfShort(t, "runs thousands of scripts")
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var busy sync.WaitGroup
 		end := time.Now().Add(30 * time.Second)

@@ -95,6 +95,7 @@ func TestRenewAfterPoolTimeout(t *testing.T) {
 }
 
 func renewWithoutMainPool(t *testing.T, poolTimeout time.Duration) {
+	testenv.SkipIfShort(t, "waits for seconds of real time")
 	t.Parallel()
 	const ttl = 3 * time.Second
 	rdb := redistest.MiniClient(t, redistest.Mini(t), func(o *redis.Options) {

@@ -32,7 +32,7 @@ var (
 // options while commands fail. No name may have two holders, and no local
 // queue, context or lock key may remain at the end.
 func TestRandomCallsUnderFaults(t *testing.T) {
-	for seed := *fromSeed; seed < *fromSeed+*seeds; seed++ {
+	for seed := *fromSeed; seed < *fromSeed+testenv.Scale(*seeds, min(*seeds, 3)); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { newParty(t, seed).play() })
 		})

@@ -40,7 +40,7 @@ func cellStride(store routeStore, mix optionMix) int {
 	switch {
 	case *allCells:
 		return 1
-	case redistest.Race:
+	case redistest.Race, testing.Short():
 		return 13
 	case store.servers > 0 && len(mix.waiter) > 1:
 		return 3

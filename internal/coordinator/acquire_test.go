@@ -301,6 +301,7 @@ func TestAcquireLeavesNoKeyAfterCancel(t *testing.T) {
 }
 
 func TestDoDistinguishesOutageFromHeld(t *testing.T) {
+	testenv.SkipIfShort(t, "waits for dials in real time")
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"}) // nothing listens there
 	defer rdb.Close()
 	l := lock.New(rdb, lock.WithTTL(time.Second))

@@ -293,6 +293,7 @@ func TestAcquireNeverRequeuesGrantedToken(t *testing.T) {
 
 // Clients of other libraries poll instead of queueing.
 func TestFairnessWindowAdmitsPollingClient(t *testing.T) {
+	testenv.SkipIfShort(t, "runs thousands of scripts")
 	for _, told := range []bool{false, true} { // whether WithPollers is set
 		synctest.Test(t, func(t *testing.T) {
 			// By default the window is short, so a poll may take long to hit
@@ -335,6 +336,7 @@ func TestFairnessWindowAdmitsPollingClient(t *testing.T) {
 // Versions without a queue, and processes that are denied access to it,
 // subscribe to the key's channel. See testenv.WithoutQueue.
 func TestQueueSharesLockWithQueueUnawareProcesses(t *testing.T) {
+	testenv.SkipIfShort(t, "runs thousands of scripts")
 	for _, more := range []bool{false, true} { // adds a second process that queues
 		synctest.Test(t, func(t *testing.T) {
 			w := testenv.NewWorld(t, true)

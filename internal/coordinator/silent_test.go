@@ -184,6 +184,9 @@ func TestSilentWaitersCostOneTTLInAll(t *testing.T) {
 		"far back":             {strings.Repeat("s", 60) + "lsl", 3 * time.Second, 0, false, 3100 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if len(c.order) > 10 {
+				testenv.SkipIfShort(t, "queues many processes")
+			}
 			onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
 				rdb := redistest.MiniClient(t, w.Mini)
 				if c.silentHolder {

@@ -289,7 +289,7 @@ func (*granting) Wait(context.Context) error { return nil }
 func TestReleaseFreesPerNameMemory(t *testing.T) {
 	l := lock.NewWithStore(&granting{})
 	names := 300_000
-	if redistest.Race {
+	if redistest.Race || testing.Short() {
 		names = 30_000
 	}
 	heap := func() uint64 {

@@ -18,6 +18,14 @@ func Missing(tb testing.TB, why string) {
 	tb.Skip(why)
 }
 
+// skipIfShort skips a test that needs a real server under -short, even in CI.
+func skipIfShort(tb testing.TB) {
+	tb.Helper()
+	if testing.Short() {
+		tb.Skip("needs a real server, which -short excludes")
+	}
+}
+
 func missing(tb testing.TB, what, command string) {
 	tb.Helper()
 	Missing(tb, fmt.Sprintf("%s is missing, to get it run: %s", what, command))
@@ -36,6 +44,7 @@ func Program(tb testing.TB, name, debian string) string {
 // Fetched returns the path of a program that servers.sh fetches.
 func Fetched(tb testing.TB, name string) string {
 	tb.Helper()
+	skipIfShort(tb)
 	path, err := filepath.EvalSymlinks(filepath.Join(cacheDir(), name))
 	if err != nil {
 		missing(tb, name, fetchCommand)

@@ -201,8 +201,11 @@ func (s *Server) Restart(tb testing.TB) {
 	}
 }
 
+// need skips the test under -short, and calls [Missing] if the server is not
+// installed. Every function that starts or shares a server calls it first.
 func need(tb testing.TB, kind Kind) {
 	tb.Helper()
+	skipIfShort(tb)
 	if _, err := exec.LookPath(kind.binary()); err != nil {
 		missing(tb, string(kind), fetchCommand)
 	}

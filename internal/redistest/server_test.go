@@ -2,9 +2,11 @@ package redistest_test
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"os/exec"
 	"runtime"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -126,6 +128,7 @@ func TestASentinelReplacesADeadPrimary(t *testing.T) {
 }
 
 func TestAMissingServerSkipsTheTestUnlessInCI(t *testing.T) {
+	setShort(t, false)
 	t.Setenv("LOCK_REDISTEST_DIR", t.TempDir())
 	t.Setenv("CI", "")
 	t.Run("skipped", func(t *testing.T) {
@@ -141,6 +144,31 @@ func TestAMissingServerSkipsTheTestUnlessInCI(t *testing.T) {
 	}()
 	<-done
 	assert.Contains(t, tb.msg, "bash internal/redistest/servers.sh")
+}
+
+func TestServersSkipUnderShortEvenInCI(t *testing.T) {
+	setShort(t, true)
+	t.Setenv("CI", "true")
+	for name, start := range map[string]func(t *testing.T){
+		"Start":         func(t *testing.T) { redistest.Start(t, redistest.Redis7) },
+		"StartCluster":  func(t *testing.T) { redistest.StartCluster(t, redistest.Redis7, 3) },
+		"StartSentinel": func(t *testing.T) { redistest.StartSentinel(t) },
+		"Shared":        func(t *testing.T) { redistest.Shared(t, redistest.Redis7) },
+		"SharedCluster": func(t *testing.T) { redistest.SharedCluster(t) },
+		"Fetched":       func(t *testing.T) { redistest.Fetched(t, "postgres15-server") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			start(t)
+			t.Error("the test was not skipped")
+		})
+	}
+}
+
+// setShort overrides -short until the test ends. The test must not be parallel.
+func setShort(t *testing.T, short bool) {
+	previous := testing.Short()
+	require.NoError(t, flag.Set("test.short", strconv.FormatBool(short)))
+	t.Cleanup(func() { require.NoError(t, flag.Set("test.short", strconv.FormatBool(previous))) })
 }
 
 // fatalTB notes a Fatal instead of failing.

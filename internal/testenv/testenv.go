@@ -162,6 +162,23 @@ func User(t *testing.T, server *redistest.Server, name string, rules ...string) 
 	return server.Client(t, func(o *redis.Options) { o.Username, o.Password = name, "secret" })
 }
 
+// SkipIfShort skips a slow test under -short. Tests that start a real server
+// need not call it, because package redistest skips them.
+func SkipIfShort(t *testing.T, why string) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("skipped under -short: " + why)
+	}
+}
+
+// Scale returns the size of a workload: full, or short under -short.
+func Scale[T any](full, short T) T {
+	if testing.Short() {
+		return short
+	}
+	return full
+}
+
 // Must returns v, or panics if err is not nil.
 func Must[T any](v T, err error) T {
 	if err != nil {
