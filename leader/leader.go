@@ -30,15 +30,18 @@ import (
 
 // Run waits until this process is the leader for name, then calls lead. If lead
 // returns nil, Run gives up leadership and returns nil. If lead fails or
-// leadership is lost, Run rejoins the election after a backoff of up to a
-// second. It returns an error only when ctx ends or Locker.Acquire fails
-// permanently. It waits through a grace period or a lack of replicas.
+// leadership is lost, Run rejoins the election after a backoff of up to
+// 250 ms. It returns an error only if lead is nil, ctx ends or Locker.Acquire
+// fails permanently. It waits through a grace period or a lack of replicas.
 //
 // The context passed to lead is cancelled when ctx ends or leadership is lost,
 // and lead should then return promptly. Run ignores WithMaxWait. Errors from
 // lead are logged to slog.Default(), at most once a minute. A semaphore with
 // several permits is refused.
 func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context.Context) error) error {
+	if lead == nil {
+		return l.Do(ctx, name, nil) // reports the nil function without locking
+	}
 	l = l.With(lock.WithMaxWait(0), lock.WithExclusive())
 	// This marker keeps lockprom and lockotel from reporting the lock as stuck.
 	// The key's type is unnamed so that modules can share it without an import.

@@ -65,6 +65,17 @@ func TestRunReturnsWhatWaitingDoesNotHeal(t *testing.T) {
 	require.ErrorIs(t, err, lock.ErrNoDefault)
 }
 
+func TestRunRejectsNilFunction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, start := locktest.New(t), time.Now()
+		store.Take("n", time.Hour)
+		err := leader.Run(t.Context(), lock.NewWithStore(store), "n", nil)
+		require.ErrorAs(t, err, new(*lock.Error))
+		require.EqualError(t, err, `lock: do "n": nil function`)
+		require.Zero(t, time.Since(start), "Run must not wait for the lock")
+	})
+}
+
 func TestRunKeepsLeadingAfterFlush(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Replicate(t)
