@@ -18,8 +18,8 @@ import (
 
 // Memory is an in-memory Store for tests. Create it with [New] and pass it to
 // lock.NewWithStore. Several Lockers on one Memory simulate several processes.
-// It has no wait queue, so they acquire in arbitrary order. It follows the
-// virtual time of testing/synctest, and is safe for concurrent use.
+// Inspect reports those that wait, but they acquire in arbitrary order. A Memory
+// follows the virtual time of testing/synctest, and is safe for concurrent use.
 //
 // Lose and Take accept a lock's name. With lock.WithPrefix or lock.WithKey,
 // pass the result of Locker.Key instead.
@@ -30,8 +30,9 @@ type Memory struct {
 	leases   map[string]*lease
 	fences   map[string]int64
 	wakes    map[string]map[*func(string)]bool
-	healed   chan struct{} // closed by Heal; nil unless silenced
-	failures []error       // returned by the next calls
+	waiters  map[string][]waiter // in order of arrival
+	healed   chan struct{}       // closed by Heal; nil unless silenced
+	failures []error             // returned by the next calls
 }
 
 // lease is the value of a key.
@@ -50,12 +51,18 @@ var (
 	_ driver.FenceRaiser = (*Memory)(nil)
 	_ driver.Inspector   = (*Memory)(nil)
 	_ driver.Mover       = (*Memory)(nil)
+	_ driver.Queuer      = (*Memory)(nil)
 )
 
 // New returns a Memory. The test fails if a lock is still held when it ends.
 func New(tb testing.TB) *Memory {
 	tb.Helper()
-	m := &Memory{leases: map[string]*lease{}, fences: map[string]int64{}, wakes: map[string]map[*func(string)]bool{}}
+	m := &Memory{
+		leases:  map[string]*lease{},
+		fences:  map[string]int64{},
+		wakes:   map[string]map[*func(string)]bool{},
+		waiters: map[string][]waiter{},
+	}
 	tb.Cleanup(func() {
 		tb.Helper()
 		if names := m.Held(); len(names) > 0 {
@@ -207,6 +214,9 @@ func (m *Memory) Acquire(ctx context.Context, r driver.AcquireRequest) (reply dr
 			return reply, driver.ErrHeld
 		}
 		reply.Remaining, reply.Holder = l.ends.Sub(now), schema.TokenHash(l.token)
+		if r.Wait {
+			reply.Place = m.enqueueLocked(&r)
+		}
 		if l.done && !l.minHold {
 			return reply, driver.ErrDone
 		}
@@ -215,6 +225,7 @@ func (m *Memory) Acquire(ctx context.Context, r driver.AcquireRequest) (reply dr
 		}
 		return reply, driver.ErrHeld
 	}
+	m.dequeueLocked(r.Key.Lock, r.Token)
 	m.leases[r.Key.Lock] = &lease{token: r.Token, owner: r.Owner, since: now, ends: now.Add(r.TTL)}
 	reply.Fence = m.countLocked(r.Key.Fence, r.Fence, 1+r.Reserve, 0)
 	return reply, nil
@@ -261,6 +272,11 @@ func (m *Memory) renew(r *driver.RenewRequest) (reply driver.RenewReply, err err
 
 // Release implements driver.Store.
 func (m *Memory) Release(ctx context.Context, r driver.ReleaseRequest) (reply driver.ReleaseReply, err error) {
+	// Faults spare a departing waiter. Otherwise it would use up a failure meant
+	// for another call, or keep retrying after the test has ended.
+	if r.Place != "" && m.dequeue(r.Key.Lock, r.Token) {
+		return reply, nil
+	}
 	if err := m.injectFault(ctx, r.Limit); err != nil {
 		return reply, err
 	}
@@ -343,6 +359,10 @@ func (m *Memory) Inspect(ctx context.Context, key driver.Key) (i driver.Info, er
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	i.Fence = m.fences[key.Fence]
+	i.Waiting = len(m.waiters[key.Lock])
+	for _, w := range m.waiters[key.Lock][:min(i.Waiting, maxListedWaiters)] {
+		i.Waiters = append(i.Waiters, w.Waiter)
+	}
 	if l := m.liveLocked(key.Lock); l != nil {
 		i.Held, i.Kept, i.Broken, i.Reason = !l.done, l.done, l.broken, l.reason
 		i.Foreign = l.token == foreignToken
