@@ -7,24 +7,26 @@ import (
 	"time"
 )
 
-// flushLimit bounds how long a closed bufferedConn goes on writing what was written before the Close.
+// flushLimit bounds how long a closed bufferedConn keeps flushing earlier
+// writes.
 const flushLimit = 250 * time.Millisecond
 
-// bufferedConn is a conn whose Write returns at once. A net.Pipe has no buffer: a client that writes a long pipeline
-// before it reads the first reply, as they all do, blocks a server that writes the first reply before it reads on. The
-// kernel's buffers prevent that on a socket; this one, which has no limit, prevents it on a pipe.
+// bufferedConn is a connection whose Write never blocks. A net.Pipe has no
+// buffer, so a client that writes a long pipeline before reading deadlocks with
+// a server that replies before reading on. On a socket the kernel's buffers
+// prevent that; on a pipe this unbounded buffer does.
 //
-// As on a socket, what was written before Close still arrives.
+// As on a socket, data written before Close is still delivered.
 type bufferedConn struct {
-	net.Conn // read from directly; written to by flush alone
+	net.Conn // read directly; written only by flush
 
 	mu            sync.Mutex // guards the fields below
 	unsent        []byte
-	err           error // what Write answers, once set
+	err           error // returned by Write, once set
 	closed        bool
 	writeDeadline time.Time
 
-	wake chan struct{} // tells flush that there is something to do
+	wake chan struct{} // signals flush
 }
 
 func buffered(conn net.Conn) *bufferedConn {
@@ -60,7 +62,8 @@ func (c *bufferedConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Close ends reads and writes at once, and the connection as soon as the rest has been written.
+// Close fails reads and writes at once, and closes the connection once the
+// buffer is flushed.
 func (c *bufferedConn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -90,7 +93,7 @@ func (c *bufferedConn) SetReadDeadline(t time.Time) error {
 	return c.Conn.SetReadDeadline(t)
 }
 
-// SetWriteDeadline is not passed on: it bounds the caller's Write, and the buffer takes that at once.
+// SetWriteDeadline applies only to Write, not to the wrapped connection.
 func (c *bufferedConn) SetWriteDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -108,11 +111,12 @@ func (c *bufferedConn) notify() {
 	}
 }
 
-// flush writes the buffer out until the connection is closed or broken. It owns closing the wrapped connection.
+// flush drains the buffer until the connection is closed or fails. It then
+// closes the wrapped connection.
 func (c *bufferedConn) flush() {
 	defer c.Conn.Close()
 	for range c.wake {
-		chunk, last := c.take()
+		chunk, last := c.drain()
 		if len(chunk) > 0 {
 			if _, err := c.Conn.Write(chunk); err != nil {
 				c.fail(err)
@@ -125,8 +129,8 @@ func (c *bufferedConn) flush() {
 	}
 }
 
-// take returns what is to be written, and whether nothing can follow.
-func (c *bufferedConn) take() (chunk []byte, last bool) {
+// drain empties the buffer, and reports whether the chunk is the last.
+func (c *bufferedConn) drain() (chunk []byte, last bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	chunk, c.unsent = c.unsent, nil

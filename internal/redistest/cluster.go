@@ -16,12 +16,12 @@ const slotCount = 16384
 
 // Cluster is a Redis Cluster of primaries without replicas, each with an equal range of slots.
 type Cluster struct {
-	// Servers holds the nodes by the order of their slots.
+	// Servers holds the nodes in slot order.
 	Servers []*Server
 }
 
-// StartCluster runs a cluster until the test ends. It takes about two seconds, the time for which a new node refuses to
-// take part.
+// StartCluster runs a cluster until the test ends. It takes about two seconds,
+// because a new node waits that long before it serves requests.
 func StartCluster(tb testing.TB, kind Kind, primaries int) *Cluster {
 	tb.Helper()
 	c := &Cluster{}
@@ -44,7 +44,7 @@ var nodeArgs = []string{
 	"--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.1", "--cluster-node-timeout", "2000",
 }
 
-// form makes one cluster of the nodes, and returns when all of them see it whole.
+// form joins the nodes into a cluster, and waits until all of them are ready.
 func (c *Cluster) form() error {
 	ctx, stop := context.WithTimeout(context.Background(), waitLimit)
 	defer stop()
@@ -54,14 +54,14 @@ func (c *Cluster) form() error {
 		}
 	}
 	for _, s := range c.Servers {
-		if err := poll(ctx, func() error { return c.whole(ctx, s) }); err != nil {
+		if err := poll(ctx, func() error { return c.checkReady(ctx, s) }); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// join gives the i-th node its slots and makes it known to the first.
+// join assigns the ith node its slots and introduces it to the first.
 func (c *Cluster) join(ctx context.Context, i int, s *Server) error {
 	n := len(c.Servers)
 	first, last := i*slotCount/n, (i+1)*slotCount/n-1
@@ -78,8 +78,8 @@ func (c *Cluster) join(ctx context.Context, i int, s *Server) error {
 	return c.Servers[0].do(ctx, "CLUSTER", "MEET", host, port, s.BusPort())
 }
 
-// whole returns nil when a node sees all the others and all slots.
-func (c *Cluster) whole(ctx context.Context, s *Server) error {
+// checkReady returns nil if s knows all other nodes and all slots.
+func (c *Cluster) checkReady(ctx context.Context, s *Server) error {
 	info, err := s.text(ctx, "CLUSTER", "INFO")
 	if err != nil {
 		return err
@@ -91,7 +91,7 @@ func (c *Cluster) whole(ctx context.Context, s *Server) error {
 	return nil
 }
 
-// BusPort returns the port at which a node that was started by StartNode talks to others.
+// BusPort returns the cluster bus port of a server started by StartNode.
 func (s *Server) BusPort() string { return s.arg("--cluster-port") }
 
 // Addrs returns the addresses of all nodes.
@@ -103,7 +103,7 @@ func (c *Cluster) Addrs() []string {
 	return addrs
 }
 
-// Client returns a client that the test closes.
+// Client returns a client that is closed when the test ends.
 func (c *Cluster) Client(tb testing.TB, opts ...func(*redis.ClusterOptions)) *redis.ClusterClient {
 	tb.Helper()
 	o := &redis.ClusterOptions{Addrs: c.Addrs()}

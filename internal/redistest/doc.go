@@ -1,14 +1,19 @@
-// Package redistest gives tests a Redis of every kind, and a network that fails on demand.
+// Package redistest provides Redis servers for tests, and a proxy that injects
+// network faults.
 //
-// For virtual time there is [Mini], an in-memory server, with [MiniClient]: both work inside a testing/synctest bubble,
-// where hours pass in no time, and outside it.
+// [Mini] is an in-memory server, and [MiniClient] its client. Both work inside
+// a testing/synctest bubble, in virtual time, as well as outside one.
 //
-// For the real thing there are [Start], [StartCluster] and [StartSentinel], which run private server processes, and
-// [Shared], one server for a whole test process; a TestMain that calls [Main] ends it. The binaries come from Debian
-// and conda-forge by way of servers.sh in this folder. Where one is missing a test is skipped, or fails if CI=true.
+// [Start], [StartCluster] and [StartSentinel] run private server processes.
+// [Shared] runs one server per test process, which a TestMain stops by calling
+// [Main]. The script servers.sh installs the binaries from Debian and
+// conda-forge. If one is missing, the test is skipped, or fails if CI=true.
+// Under -short, a test that needs a real server is always skipped.
 //
-// A [Proxy] stands between a client and either of them. It understands the protocol, so that a [Rule] can lose the
-// reply of exactly the third SET, or let a command arrive after its sender has given up.
+// A [Proxy] sits between a client and either kind of server. It parses the
+// protocol, so a [Rule] can drop the reply to exactly the third SET, or deliver
+// a command after its sender has given up.
 //
-// Everything is closed by the Cleanup of the test that opened it. Inside a bubble that is still inside the bubble.
+// Everything is closed by the Cleanup of the test that opened it, which for a
+// test in a bubble runs inside the bubble.
 package redistest

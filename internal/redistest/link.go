@@ -9,13 +9,14 @@ import (
 	"time"
 )
 
-// link is one connection through a proxy. Four goroutines move it: one reads commands and one delivers them, one reads
-// replies and one delivers those. The readers never wait for a delivery, so that neither side can block the other.
+// link is one connection through a proxy. Each direction has one goroutine that
+// reads and one that delivers. Readers never wait for a delivery, so neither
+// side can block the other.
 type link struct {
 	proxy          *Proxy
 	client, server net.Conn
-	requests       *line
-	replies        *line
+	requests       *delayQueue
+	replies        *delayQueue
 	done           chan struct{} // closed by kill
 	killed         sync.Once
 
@@ -24,40 +25,41 @@ type link struct {
 	subscribed bool
 	muted      bool          // nothing more reaches the client
 	finished   bool          // no command follows
-	forgotten  chan struct{} // never closed; nil unless nothing passes any more, in either direction
+	blocked    chan struct{} // never closed; nil unless the link is half-open
 }
 
 // exchange is a command whose reply is outstanding.
 type exchange struct {
-	args  []string
-	rule  *Rule // nil if none applies
-	left  int   // frames that the reply still consists of
-	begun bool
+	args      []string
+	rule      *Rule // nil if none applies
+	remaining int   // reply frames still expected
+	started   bool
 }
 
 func newLink(p *Proxy, client, server net.Conn) *link {
 	l := &link{proxy: p, client: client, server: server, done: make(chan struct{})}
-	l.requests, l.replies = newLine(l.gate), newLine(l.gate)
+	l.requests, l.replies = newDelayQueue(l.gate), newDelayQueue(l.gate)
 	return l
 }
 
-// gate returns what opens when parcels may pass.
+// gate returns a channel that is closed when frames may pass, or nil if they
+// may pass now.
 func (l *link) gate() <-chan struct{} {
 	l.mu.Lock()
-	forgotten := l.forgotten
+	blocked := l.blocked
 	l.mu.Unlock()
-	if forgotten != nil {
-		return forgotten
+	if blocked != nil {
+		return blocked
 	}
 	return l.proxy.gate()
 }
 
-// forget lets nothing pass any more. Both sides see an open connection.
-func (l *link) forget() {
+// halfOpen blocks all traffic, while both sides still see an open connection.
+func (l *link) halfOpen() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.forgotten == nil {
-		l.forgotten = make(chan struct{})
+	if l.blocked == nil {
+		l.blocked = make(chan struct{})
 	}
 }
 
@@ -72,7 +74,7 @@ func (l *link) run() {
 	wg.Wait()
 }
 
-// kill ends the connection on both sides at once. What is on its way is lost.
+// kill closes both sides at once, and drops the frames in transit.
 func (l *link) kill() {
 	l.killed.Do(func() {
 		close(l.done)
@@ -81,7 +83,7 @@ func (l *link) kill() {
 	})
 }
 
-// readRequests sends the client's commands on their way, and after the last of them the end of the connection.
+// readRequests queues the client's commands, followed by the close.
 func (l *link) readRequests() {
 	r := bufio.NewReader(l.client)
 	for {
@@ -90,35 +92,35 @@ func (l *link) readRequests() {
 			break
 		}
 	}
-	l.requests.send(parcel{due: l.oneWay(), arrive: l.finish, last: true})
+	l.requests.send(frame{due: l.arrivalTime(), deliver: l.finish, last: true})
 }
 
-// request reports whether the connection takes further commands.
+// request queues a command, and reports whether to read further ones.
 func (l *link) request(args []string, raw []byte) bool {
 	if len(args) == 0 {
 		return true // an empty line, which a server ignores
 	}
-	rule := l.proxy.command(args)
-	x := &exchange{args: args, rule: rule, left: frames(args)}
-	p := parcel{due: l.oneWay(), arrive: func() { l.pass(x, raw) }}
+	rule := l.proxy.record(args)
+	x := &exchange{args: args, rule: rule, remaining: replyFrames(args)}
+	f := frame{due: l.arrivalTime(), deliver: func() { l.forward(x, raw) }}
 	if rule == nil {
-		l.requests.send(p)
+		l.requests.send(f)
 		return true
 	}
-	switch rule.action.fate {
+	switch rule.action.kind {
 	case requestDelayed:
-		p.due = p.due.Add(rule.action.after)
+		f.due = f.due.Add(rule.action.after)
 	case requestHeld:
-		p.hold = rule.released
-	case answered, refused:
-		p.arrive = func() { l.keep(x) }
+		f.hold = rule.released
+	case replyInjected, requestRefused:
+		f.deliver = func() { l.intercept(x) }
 	}
-	l.requests.send(p)
-	return rule.action.fate != refused
+	l.requests.send(f)
+	return rule.action.kind != requestRefused
 }
 
-// pass hands a command to the server.
-func (l *link) pass(x *exchange, raw []byte) {
+// forward sends a command to the server.
+func (l *link) forward(x *exchange, raw []byte) {
 	l.mu.Lock()
 	l.pending = append(l.pending, x)
 	l.subscribed = l.subscribed || isConfirmation(strings.ToLower(x.args[0]))
@@ -126,33 +128,35 @@ func (l *link) pass(x *exchange, raw []byte) {
 	_, _ = l.server.Write(raw) // readReplies notices a broken connection
 }
 
-// keep queues a command that the proxy answers by itself, behind the replies that come before.
-func (l *link) keep(x *exchange) {
+// intercept queues a command that the proxy handles itself, behind the
+// outstanding ones.
+func (l *link) intercept(x *exchange) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.pending = append(l.pending, x)
-	l.answerLocked()
+	l.replyLocallyLocked()
 }
 
-// answerLocked answers the commands that the proxy answers by itself and whose turn has come.
-func (l *link) answerLocked() {
-	for len(l.pending) > 0 && l.pending[0].answeredHere() {
+// replyLocallyLocked handles the intercepted commands at the head of pending.
+func (l *link) replyLocallyLocked() {
+	for len(l.pending) > 0 && l.pending[0].intercepted() {
 		rule := l.pending[0].rule
 		l.pending = l.pending[1:]
-		if rule.action.fate == refused {
-			l.hangUpLocked()
+		if rule.action.kind == requestRefused {
+			l.disconnectLocked()
 			continue
 		}
-		l.sendLocked(parcel{due: l.oneWay(), arrive: l.write([]byte(rule.action.reply))})
+		l.sendLocked(frame{due: l.arrivalTime(), deliver: l.write([]byte(rule.action.reply))})
 	}
 }
 
-func (x *exchange) answeredHere() bool {
-	return x.rule != nil && (x.rule.action.fate == answered || x.rule.action.fate == refused)
+func (x *exchange) intercepted() bool {
+	return x.rule != nil && (x.rule.action.kind == replyInjected || x.rule.action.kind == requestRefused)
 }
 
-// finish tells the server that no command follows. It has to run those that it got before it learns that its client is
-// gone: a socket can say so by half closing. A pipe cannot, there the last reply has to be awaited.
+// finish signals to the server that no command follows. The server must run
+// those that it has received before it sees the client disconnect. A socket can
+// be half-closed for that; a pipe stays open until the last reply.
 func (l *link) finish() {
 	if half, ok := l.server.(interface{ CloseWrite() error }); ok {
 		_ = half.CloseWrite()
@@ -170,7 +174,7 @@ func (l *link) closeIfIdleLocked() {
 	}
 }
 
-// readReplies sends the server's replies on their way, and after the last of them the end of the connection.
+// readReplies queues the server's replies, followed by the close.
 func (l *link) readReplies() {
 	r := bufio.NewReader(l.server)
 	for {
@@ -183,54 +187,56 @@ func (l *link) readReplies() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.muted {
-		l.replies.send(parcel{arrive: func() {}, last: true})
+		l.replies.send(frame{deliver: func() {}, last: true})
 		return
 	}
-	l.replies.send(parcel{due: l.oneWay(), arrive: l.closeClient, last: true})
+	l.replies.send(frame{due: l.arrivalTime(), deliver: l.closeClient, last: true})
 }
 
-// reply sends a frame on its way to the client, as the rule for its command demands.
+// reply queues a frame for the client, applying the rule of its command.
 func (l *link) reply(raw []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	p := parcel{due: l.oneWay(), arrive: l.write(raw)}
-	x := l.settleLocked(raw)
-	if x != nil && x.rule != nil && x.rule.aboutReply() && !x.begun {
-		l.bendLocked(x.rule, &p)
+	f := frame{due: l.arrivalTime(), deliver: l.write(raw)}
+	x := l.matchLocked(raw)
+	if x != nil && x.rule != nil && x.rule.appliesToReply() && !x.started {
+		l.applyRuleLocked(x.rule, &f)
 	}
 	if x != nil {
-		x.begun = true
+		x.started = true
 	}
-	l.sendLocked(p)
-	l.answerLocked()
+	l.sendLocked(f)
+	l.replyLocallyLocked()
 	l.closeIfIdleLocked()
 }
 
-// bendLocked does to a reply what a rule says. A reply that is not to arrive finds the connection muted.
-func (l *link) bendLocked(rule *Rule, p *parcel) {
+// applyRuleLocked applies a rule to a reply. To drop the reply, it mutes the
+// link.
+func (l *link) applyRuleLocked(rule *Rule, f *frame) {
 	rule.hit() // before the client can notice anything
-	switch rule.action.fate {
+	switch rule.action.kind {
 	case replyDelayed:
-		p.due = p.due.Add(rule.action.after)
+		f.due = f.due.Add(rule.action.after)
 	case replyHeld:
-		p.hold = rule.released
+		f.hold = rule.released
 	case replyReplaced:
-		p.arrive = l.write([]byte(rule.action.reply))
+		f.deliver = l.write([]byte(rule.action.reply))
 	case replySwallowed:
 		l.muted = true
 	case replyDropped:
-		l.hangUpLocked()
+		l.disconnectLocked()
 	}
 }
 
-// settleLocked returns the command that a frame answers, or nil if none: it is a message then.
-func (l *link) settleLocked(raw []byte) *exchange {
+// matchLocked returns the command that a frame replies to, or nil for a
+// message.
+func (l *link) matchLocked(raw []byte) *exchange {
 	kind := ""
 	if raw[0] == '>' || l.subscribed {
 		kind = firstString(raw)
 	}
 	if raw[0] == '>' || isMessage(kind) || isConfirmation(kind) {
-		return l.confirmLocked(kind)
+		return l.matchConfirmationLocked(kind)
 	}
 	if len(l.pending) == 0 {
 		return nil
@@ -240,27 +246,29 @@ func (l *link) settleLocked(raw []byte) *exchange {
 	return x
 }
 
-// confirmLocked settles one of the frames that answer a SUBSCRIBE or its like, one for each channel.
-func (l *link) confirmLocked(kind string) *exchange {
+// matchConfirmationLocked matches a reply to SUBSCRIBE or a similar command,
+// which has one frame per channel.
+func (l *link) matchConfirmationLocked(kind string) *exchange {
 	if len(l.pending) == 0 || !isConfirmation(kind) || !strings.EqualFold(l.pending[0].args[0], kind) {
 		return nil
 	}
 	x := l.pending[0]
-	if x.left--; x.left == 0 {
+	if x.remaining--; x.remaining == 0 {
 		l.pending = l.pending[1:]
 	}
 	return x
 }
 
-// hangUpLocked closes the client's side once it has what is on its way. Commands that are on theirs still arrive.
-func (l *link) hangUpLocked() {
-	l.sendLocked(parcel{due: l.oneWay(), arrive: l.closeClient})
+// disconnectLocked closes the client's side after the replies in transit.
+// Commands in transit still reach the server.
+func (l *link) disconnectLocked() {
+	l.sendLocked(frame{due: l.arrivalTime(), deliver: l.closeClient})
 	l.muted = true
 }
 
-func (l *link) sendLocked(p parcel) {
+func (l *link) sendLocked(f frame) {
 	if !l.muted {
-		l.replies.send(p)
+		l.replies.send(f)
 	}
 }
 
@@ -270,13 +278,13 @@ func (l *link) write(raw []byte) func() {
 
 func (l *link) closeClient() { _ = l.client.Close() }
 
-// oneWay returns when something that is sent now arrives.
-func (l *link) oneWay() time.Time {
+// arrivalTime returns when a frame sent now arrives.
+func (l *link) arrivalTime() time.Time {
 	return time.Now().Add(l.proxy.latency() / 2)
 }
 
-// frames returns how many frames answer a command.
-func frames(args []string) int {
+// replyFrames returns the number of frames in the reply to a command.
+func replyFrames(args []string) int {
 	if isConfirmation(strings.ToLower(args[0])) {
 		return max(1, len(args)-1)
 	}

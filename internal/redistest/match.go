@@ -7,27 +7,28 @@ import (
 	"strings"
 )
 
-// Match picks the commands that a [Rule] applies to. args is the command with its name, as it was sent.
+// Match selects the commands that a [Rule] applies to. args is the command as
+// sent, including its name.
 type Match func(args []string) bool
 
-// Any matches every command but those of the handshake that clients open a connection with (HELLO, AUTH, SELECT,
-// READONLY, CLIENT ...), so that a rule for the first command finds the first that the test itself sent. To fail a
-// handshake name its command with [Cmd].
+// Any matches every command outside the connection handshake (HELLO, AUTH,
+// SELECT, READONLY and CLIENT), so a rule for the first command applies to the
+// first that the test sends. To fail a handshake, name its command with [Cmd].
 func Any() Match {
 	return func(args []string) bool {
 		return !slices.Contains([]string{"HELLO", "AUTH", "SELECT", "READONLY", "CLIENT"}, verb(args))
 	}
 }
 
-// Cmd matches commands by name, in any case: Cmd("SET", "GET").
+// Cmd matches commands by name, ignoring case: Cmd("SET", "GET").
 func Cmd(names ...string) Match {
 	return func(args []string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, verb(args)) })
 	}
 }
 
-// Script matches the runs of a Lua script, given as its text or its SHA1: EVALSHA of it, and EVAL of that text. A part of
-// the text does too, for EVAL only.
+// Script matches EVAL and EVALSHA of a Lua script, given as its text or its
+// SHA1. A part of the text matches only EVAL.
 func Script(script string) Match {
 	sum := sha1.Sum([]byte(script))
 	sha := hex.EncodeToString(sum[:])
@@ -50,14 +51,14 @@ func Arg(arg string) Match {
 	return func(args []string) bool { return len(args) > 0 && slices.Contains(args[1:], arg) }
 }
 
-// All matches what each of ms matches.
+// All matches the commands that all of ms match.
 func All(ms ...Match) Match {
 	return func(args []string) bool {
 		return !slices.ContainsFunc(ms, func(m Match) bool { return !m(args) })
 	}
 }
 
-// Not matches what m does not.
+// Not matches the commands that m does not.
 func Not(m Match) Match {
 	return func(args []string) bool { return !m(args) }
 }

@@ -12,69 +12,73 @@ import (
 	"github.com/redis/go-redis/v9/maintnotifications"
 )
 
-// noAddr is what clients that bring their own dialer are told to connect to. It must be a literal: a host name is looked
-// up by NewClient, which is fatal in the second bubble of a process.
+// noAddr is the placeholder address of clients with a custom dialer. It must be
+// an IP literal: NewClient resolves a host name, which is fatal in the second
+// bubble of a process.
 const noAddr = "127.0.0.1:6379"
 
-// Mini returns an in-memory Redis whose keys expire by time.Now, which is virtual inside a synctest bubble. It listens
-// on no port: connect with [MiniClient] or [ProxyMini].
+// Mini returns an in-memory Redis whose keys expire by time.Now, which is
+// virtual inside a synctest bubble. It listens on no port: connect with
+// [MiniClient] or [ProxyMini].
 func Mini(tb testing.TB) *miniredis.Miniredis {
 	tb.Helper()
 	m := miniredis.NewMiniRedis()
 	m.ClockTTL(true)
-	d := new(door)
-	doors.Store(m, d)
+	g := new(dialGuard)
+	dialGuards.Store(m, g)
 	tb.Cleanup(func() {
-		d.shut()
+		g.close()
 		m.Close()
-		doors.Delete(m)
+		dialGuards.Delete(m)
 	})
 	return m
 }
 
-// doors has a door for each Mini. Whoever dials while one is closed would use its WaitGroup in a way that is fatal in a
-// bubble.
-var doors sync.Map
+// dialGuards maps each Mini to its dialGuard. Dialing a server while it closes
+// misuses its WaitGroup, which is fatal in a bubble.
+var dialGuards sync.Map
 
-// door lets connections in until it is shut.
-type door struct {
+// dialGuard admits connections until it is closed.
+type dialGuard struct {
 	mu     sync.Mutex // guards closed
 	closed bool
 }
 
-func (d *door) shut() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.closed = true
+func (g *dialGuard) close() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.closed = true
 }
 
-// enter connects to m, unless that is being closed.
-func enter(m *miniredis.Miniredis) (net.Conn, error) {
-	d, ok := doors.Load(m)
+// dialGuarded connects to m, unless m is closing.
+func dialGuarded(m *miniredis.Miniredis) (net.Conn, error) {
+	v, ok := dialGuards.Load(m)
 	if !ok {
 		return nil, syscall.ECONNREFUSED
 	}
-	d.(*door).mu.Lock()
-	defer d.(*door).mu.Unlock()
-	if d.(*door).closed {
+	g := v.(*dialGuard)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.closed {
 		return nil, syscall.ECONNREFUSED
 	}
 	return m.Dial()
 }
 
-// MiniClient returns a client of m that works inside and outside of a bubble. It carries pipelines of any length.
-// Waiting for its pool does not work in two bubbles of one process, because go-redis reuses timers between them: a test
-// that exhausts the pool belongs outside.
+// MiniClient returns a client of m that works inside and outside a bubble, with
+// pipelines of any length. A test that exhausts the pool must run outside a
+// bubble, because go-redis would share its pool timers between bubbles.
 func MiniClient(tb testing.TB, m *miniredis.Miniredis, opts ...func(*redis.Options)) *redis.Client {
 	tb.Helper()
-	return newClient(tb, noAddr, func(ctx context.Context, _, _ string) (net.Conn, error) { return dialMini(ctx, m) }, opts)
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return dialMini(ctx, m) }
+	return newClient(tb, noAddr, dial, opts)
 }
 
 func dialMini(ctx context.Context, m *miniredis.Miniredis) (net.Conn, error) {
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	conn, err := enter(m)
+	conn, err := dialGuarded(m)
 	if err != nil {
 		return nil, err
 	}
@@ -83,13 +87,15 @@ func dialMini(ctx context.Context, m *miniredis.Miniredis) (net.Conn, error) {
 
 type dialer = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// newClient makes a client that the test closes. A nil dial is the client's own.
+// newClient returns a client that is closed when the test ends. A nil dial
+// selects the default dialer.
 func newClient(tb testing.TB, addr string, dial dialer, opts []func(*redis.Options)) *redis.Client {
 	tb.Helper()
-	o := &redis.Options{Addr: addr, Dialer: dial, PoolSize: 20} // also on a machine of one core
+	o := &redis.Options{Addr: addr, Dialer: dial, PoolSize: 20} // regardless of the number of cores
 	if dial != nil {
-		o.PoolSize = 1000 // nobody waits for it: see MiniClient
-		// With them go-redis waits for a silent server with a mutex locked, which stops virtual time.
+		o.PoolSize = 1000 // never exhausted: see MiniClient
+		// With maintenance notifications, go-redis holds a mutex while it waits
+		// for a silent server, which stops virtual time.
 		o.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
 	}
 	for _, opt := range opts {

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Missing ends a test that can't run on this machine: it is skipped. In CI nothing may be missing, so there it fails. why says what is missing,
-// and how to get it.
+// Missing skips a test that cannot run on this machine, or fails it in CI,
+// where nothing may be missing. why states what is missing and how to get it.
 func Missing(tb testing.TB, why string) {
 	tb.Helper()
 	if os.Getenv("CI") == "true" {
@@ -28,10 +28,10 @@ func skipIfShort(tb testing.TB) {
 
 func missing(tb testing.TB, what, command string) {
 	tb.Helper()
-	Missing(tb, fmt.Sprintf("%s is missing, to get it run: %s", what, command))
+	Missing(tb, fmt.Sprintf("%s is missing; run: %s", what, command))
 }
 
-// Program returns the path of a program that a test needs, and that is in a package of Debian.
+// Program returns the path of a program from the given Debian package.
 func Program(tb testing.TB, name, debian string) string {
 	tb.Helper()
 	path, err := exec.LookPath(name)
@@ -41,7 +41,7 @@ func Program(tb testing.TB, name, debian string) string {
 	return path
 }
 
-// Fetched returns the path of a program that servers.sh fetches.
+// Fetched returns the path of a server that servers.sh installs.
 func Fetched(tb testing.TB, name string) string {
 	tb.Helper()
 	skipIfShort(tb)
@@ -52,7 +52,8 @@ func Fetched(tb testing.TB, name string) string {
 	return path
 }
 
-// RedisPy returns a Python that has redis-py. It is Debian's, as another one on the PATH may not have it.
+// RedisPy returns the path of a Python that has redis-py. It is Debian's,
+// because another on the PATH may lack the module.
 func RedisPy(tb testing.TB) string {
 	tb.Helper()
 	const python = "/usr/bin/python3"
@@ -62,7 +63,8 @@ func RedisPy(tb testing.TB) string {
 	return python
 }
 
-// WithoutRace skips a test that is worth nothing with the race detector, and says why. The script .ci/run runs such tests without it, too.
+// WithoutRace skips a test that is meaningless under the race detector. CI also
+// runs the tests without it.
 func WithoutRace(tb testing.TB, why string) {
 	tb.Helper()
 	if Race {

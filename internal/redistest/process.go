@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// process is a running server process, for as long as the test process lives.
+// process is a server process, which does not outlive the test process.
 type process struct {
 	cmd    *exec.Cmd
 	exited chan struct{}
@@ -28,7 +28,8 @@ func startProcess(log string, argv []string) (*process, error) {
 	return p, <-started
 }
 
-// run keeps the thread that starts the child: the child dies with it (see childAttr).
+// run stays on the thread that starts the child, because the child dies with
+// that thread (see childAttr).
 func (p *process) run(started chan<- error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -44,7 +45,7 @@ func (p *process) signal(sig syscall.Signal) error {
 	return p.cmd.Process.Signal(sig)
 }
 
-// kill returns when the process is gone. A stopped process is no exception.
+// kill ends the process, even a stopped one, and waits for it to exit.
 func (p *process) kill() {
 	_ = p.signal(syscall.SIGKILL)
 	<-p.exited

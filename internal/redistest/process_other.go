@@ -4,5 +4,5 @@ package redistest
 
 import "syscall"
 
-// childAttr knows no way here to end a child with a test process that is killed.
+// childAttr returns nil: only Linux can kill a child along with its parent.
 func childAttr() *syscall.SysProcAttr { return nil }

@@ -16,14 +16,16 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Proxy stands between clients and a server, and fails where it is told to. Rules, made with [Proxy.On], apply to single
-// commands. The modes Silence, RefuseAll and Latency apply to everything, also to what is already on its way.
+// Proxy injects faults between clients and a server. Rules, added with
+// [Proxy.On], apply to individual commands. Silence, RefuseAll and Latency
+// apply to all traffic, including that in transit.
 //
-// It counts frames of the protocol and not bytes or packets, so that a rule means the same in a pipeline. Delays are
-// those of package time, and thus virtual inside a synctest bubble. All of its methods may be called from any goroutine.
+// It counts protocol frames rather than bytes or packets, so a rule means the
+// same in a pipeline. Delays use package time, and are therefore virtual inside
+// a synctest bubble. A Proxy is safe for concurrent use.
 //
-// CLIENT REPLY, MONITOR and the replication commands, which break the pattern of a reply for each command, are not
-// understood.
+// It does not support CLIENT REPLY, MONITOR or the replication commands, which
+// break the pattern of one reply per command.
 type Proxy struct {
 	upstream func(context.Context) (net.Conn, error)
 	ctx      context.Context // ends with the proxy
@@ -34,7 +36,7 @@ type Proxy struct {
 	rules     []*Rule
 	commands  []Command
 	links     map[*link]struct{}
-	made      int // links so far
+	accepted  int // links so far
 	listeners []net.Listener
 	silent    chan struct{} // closed by Heal; nil unless silent
 	refusing  bool
@@ -43,11 +45,11 @@ type Proxy struct {
 
 // Command is a command that a proxy has seen.
 type Command struct {
-	Args []string // with its name, as it was sent
+	Args []string // as sent, including the name
 	At   time.Time
 }
 
-// NewProxy returns a proxy in front of the server that upstream connects to, once for each connection of a client.
+// NewProxy returns a proxy that calls upstream once per client connection.
 func NewProxy(tb testing.TB, upstream func(ctx context.Context) (net.Conn, error)) *Proxy {
 	tb.Helper()
 	ctx, stop := context.WithCancel(context.Background())
@@ -68,20 +70,23 @@ func ProxyTo(tb testing.TB, addr string) *Proxy {
 // ProxyMini returns a proxy in front of m.
 func ProxyMini(tb testing.TB, m *miniredis.Miniredis) *Proxy {
 	tb.Helper()
-	return NewProxy(tb, func(context.Context) (net.Conn, error) { return enter(m) })
+	return NewProxy(tb, func(context.Context) (net.Conn, error) { return dialGuarded(m) })
 }
 
-// Client returns a client that connects through the proxy. The caveat of [MiniClient] about pools applies in a bubble.
+// Client returns a client that connects through the proxy. In a bubble,
+// [MiniClient]'s caveat about pools applies.
 func (p *Proxy) Client(tb testing.TB, opts ...func(*redis.Options)) *redis.Client {
 	tb.Helper()
 	return newClient(tb, noAddr, p.Dial, opts)
 }
 
-// Dial connects through the proxy, whatever the address. It is a dialer for [redis.Options].
+// Dial connects through the proxy, ignoring the address. It is a dialer for
+// [redis.Options].
 //
-// In one respect the connection differs from a socket: a client cannot look, before it uses a pooled connection,
-// whether that was closed. It learns it from the first command, where on a socket it would silently connect again.
-// Clients that come by way of [Proxy.Listen] behave as usual.
+// The connection differs from a socket in one respect: a client cannot check
+// whether it was closed before reusing it. The next command fails, whereas on a
+// socket the client would silently reconnect. Connections to [Proxy.Listen]
+// behave as usual.
 func (p *Proxy) Dial(ctx context.Context, network, _ string) (net.Conn, error) {
 	if err := p.awaitDial(ctx); err != nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
@@ -101,7 +106,7 @@ func (p *Proxy) Dial(ctx context.Context, network, _ string) (net.Conn, error) {
 func (p *Proxy) awaitDial(ctx context.Context) error {
 	gate := p.gate()
 	if ctx.Err() != nil || gate == nil {
-		return ctx.Err() // nil: connect finds out about RefuseAll
+		return ctx.Err() // if nil, connect checks for RefuseAll
 	}
 	select {
 	case <-gate:
@@ -113,8 +118,9 @@ func (p *Proxy) awaitDial(ctx context.Context) error {
 	}
 }
 
-// Listen opens a TCP port for clients that cannot use Dial, such as child processes, and returns its address. There
-// RefuseAll shows as a connection that is closed at once.
+// Listen opens a TCP port for clients that cannot use Dial, such as child
+// processes, and returns its address. On that port, RefuseAll closes each
+// connection as soon as it is accepted.
 func (p *Proxy) Listen(tb testing.TB) string {
 	tb.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -145,7 +151,7 @@ func (p *Proxy) accept(l net.Listener) {
 	}
 }
 
-// connect reports whether it has linked two connections. It closes them otherwise.
+// connect links two connections, or closes them and returns false.
 func (p *Proxy) connect(client, server net.Conn) bool {
 	l := newLink(p, client, server)
 	p.mu.Lock()
@@ -155,7 +161,7 @@ func (p *Proxy) connect(client, server net.Conn) bool {
 		return false
 	}
 	p.links[l] = struct{}{}
-	p.made++
+	p.accepted++
 	p.running.Go(func() {
 		l.run()
 		p.mu.Lock()
@@ -165,8 +171,8 @@ func (p *Proxy) connect(client, server net.Conn) bool {
 	return true
 }
 
-// On makes the action apply to the commands that match. Where several rules match, the one made first applies; where
-// that is used up (see [Rule.Times]), the next.
+// On applies the action to matching commands. If several rules match, the
+// oldest that is not used up applies (see [Rule.Times]).
 func (p *Proxy) On(match Match, action Action) *Rule {
 	r := newRule(match, action)
 	p.mu.Lock()
@@ -175,9 +181,9 @@ func (p *Proxy) On(match Match, action Action) *Rule {
 	return r
 }
 
-// Silence lets nothing through, in either direction, until [Proxy.Heal]. Connections stay open and take what is written
-// to them. New ones wait. What was sent meanwhile arrives afterwards, as TCP makes it: to lose it instead, call Cut
-// before Heal.
+// Silence blocks traffic in both directions until [Proxy.Heal]. Connections
+// stay open and accept writes, and new dials block. As with TCP, data sent
+// meanwhile arrives afterwards. To drop it instead, call Cut before Heal.
 func (p *Proxy) Silence() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -205,7 +211,8 @@ func (p *Proxy) Heal() {
 	}
 }
 
-// Cut closes all connections on both sides, once. What is on its way is lost, also what a rule has delayed.
+// Cut closes all current connections on both sides. Frames in transit are lost,
+// including those that a rule has delayed.
 func (p *Proxy) Cut() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -214,18 +221,19 @@ func (p *Proxy) Cut() {
 	}
 }
 
-// HalfOpen makes all connections dead that there are, as a NAT does that has forgotten them: they stay open, and nothing
-// passes any more. New ones work.
+// HalfOpen makes all current connections half-open, as when a NAT drops their
+// state: they stay open, but carry no traffic. New connections work.
 func (p *Proxy) HalfOpen() {
 	p.mu.Lock()
 	links := slices.Collect(maps.Keys(p.links))
 	p.mu.Unlock() // a link locks its own mutex first, then this one
 	for _, l := range links {
-		l.forget()
+		l.halfOpen()
 	}
 }
 
-// Latency makes each round trip take d longer, half of it in each direction. Pipelined commands share it.
+// Latency adds d to each round trip, half in each direction. Pipelined commands
+// share it.
 func (p *Proxy) Latency(d time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -236,11 +244,11 @@ func (p *Proxy) Latency(d time.Duration) {
 func (p *Proxy) Connections() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.made
+	return p.accepted
 }
 
-// Commands returns all commands so far that clients have sent, in the order in which they came to the proxy. Those of
-// the handshake are among them, and so are those that a rule keeps from the server.
+// Commands returns the commands that clients have sent, in order of arrival. It
+// includes handshakes, and commands that a rule kept from the server.
 func (p *Proxy) Commands() []Command {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -258,19 +266,19 @@ func (p *Proxy) Count(match Match) int {
 	return n
 }
 
-// command records a command and returns the rule that applies to it, if any.
-func (p *Proxy) command(args []string) *Rule {
+// record logs a command and returns the rule that applies to it, if any.
+func (p *Proxy) record(args []string) *Rule {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.commands = append(p.commands, Command{Args: args, At: time.Now()})
 	for _, r := range p.rules {
-		if !r.takes(args) {
+		if !r.consume(args) {
 			continue
 		}
-		if !r.aboutReply() {
+		if !r.appliesToReply() {
 			r.hit()
 		}
-		if r.action.fate != watched {
+		if r.action.kind != watched {
 			return r
 		}
 	}
@@ -289,7 +297,8 @@ func (p *Proxy) latency() time.Duration {
 	return p.roundTrip
 }
 
-// Close ends the proxy and all connections, and forgets the commands. The end of the test does it too.
+// Close closes the proxy and its connections, and discards the recorded
+// commands. It is also called when the test ends.
 func (p *Proxy) Close() {
 	p.mu.Lock()
 	p.stop()
@@ -302,11 +311,12 @@ func (p *Proxy) Close() {
 	p.running.Wait()
 }
 
-// pipeEnd is the client's end of a pipe, with the errors of a socket: clients tell them apart.
+// pipeEnd is the client's end of a pipe. It returns the errors of a socket,
+// because clients distinguish between them.
 type pipeEnd struct {
 	net.Conn
-	mu   sync.Mutex // guards gone
-	gone bool
+	mu     sync.Mutex // guards closed
+	closed bool
 }
 
 func (c *pipeEnd) Read(b []byte) (int, error) {
@@ -321,7 +331,7 @@ func (c *pipeEnd) Write(b []byte) (int, error) {
 
 func (c *pipeEnd) Close() error {
 	c.mu.Lock()
-	c.gone = true
+	c.closed = true
 	c.mu.Unlock()
 	return c.Conn.Close()
 }
@@ -334,7 +344,7 @@ func (c *pipeEnd) translate(op string, err error) error {
 	defer c.mu.Unlock()
 	if errors.Is(err, io.ErrClosedPipe) {
 		err = syscall.EPIPE
-		if c.gone {
+		if c.closed {
 			err = net.ErrClosed
 		}
 	}

@@ -2,5 +2,6 @@
 
 package redistest
 
-// Race tells whether the race detector is on, which changes what is allocated.
+// Race reports whether the race detector is on, which changes allocation
+// counts.
 const Race = false

@@ -51,7 +51,7 @@ func (c *Cluster) StartReplica(tb testing.TB, primary *Server) *Server {
 func (s *Server) Switchover(tb testing.TB) {
 	tb.Helper()
 	await(tb, func(ctx context.Context) error { return s.do(ctx, "CLUSTER", "FAILOVER") })
-	await(tb, func(ctx context.Context) error { return s.sees(ctx, "role:master") })
+	await(tb, func(ctx context.Context) error { return s.checkReplication(ctx, "role:master") })
 	s.AwaitReplica(tb)
 }
 
@@ -60,7 +60,7 @@ func (s *Server) Switchover(tb testing.TB) {
 func (s *Server) AwaitReplica(tb testing.TB) {
 	tb.Helper()
 	client := s.Client(tb, func(o *redis.Options) { o.PoolSize = 1 })
-	await(tb, func(ctx context.Context) error { return s.sees(ctx, "state=online") })
+	await(tb, func(ctx context.Context) error { return s.checkReplication(ctx, "state=online") })
 	await(tb, func(ctx context.Context) error {
 		// WAIT needs a write on its connection. This one has no key, so it suits
 		// any node of a cluster.

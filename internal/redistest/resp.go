@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// readCommand reads one client command, and the bytes it came as.
+// readCommand reads one client command, and also returns its raw bytes.
 func readCommand(r *bufio.Reader) (args []string, raw []byte, err error) {
 	raw, err = readValue(r, nil)
 	if err != nil {
@@ -33,7 +33,8 @@ func readCommand(r *bufio.Reader) (args []string, raw []byte, err error) {
 	return args, raw, nil
 }
 
-// readValue appends one whole RESP2 or RESP3 value, with all that is nested in it, to dst, byte for byte.
+// readValue appends the raw bytes of one RESP2 or RESP3 value, including nested
+// values, to dst.
 func readValue(r *bufio.Reader, dst []byte) ([]byte, error) {
 	line, err := r.ReadBytes('\n')
 	if err != nil {
@@ -47,7 +48,7 @@ func readValue(r *bufio.Reader, dst []byte) ([]byte, error) {
 		return readNested(r, dst, line, 1, 0)
 	case '%':
 		return readNested(r, dst, line, 2, 0)
-	case '|': // an attribute stands before the value that it belongs to
+	case '|': // an attribute precedes its value
 		return readNested(r, dst, line, 2, 1)
 	}
 	return dst, nil
@@ -64,7 +65,7 @@ func readBlob(r *bufio.Reader, dst, line []byte) ([]byte, error) {
 	return dst, err
 }
 
-// readNested reads the per*length+more values that an aggregate consists of.
+// readNested reads the per*length+more values of an aggregate.
 func readNested(r *bufio.Reader, dst, line []byte, per, more int) ([]byte, error) {
 	n, err := length(line)
 	for range n*per + more {
@@ -84,8 +85,8 @@ func length(line []byte) (int, error) {
 	return n, nil
 }
 
-// firstString returns the string that an array or push begins with, in lower case: what kind of message it is. It is
-// empty for any other value.
+// firstString returns the first string of an array or push, in lower case,
+// which is the kind of message. It returns "" for any other value.
 func firstString(raw []byte) string {
 	if raw[0] != '*' && raw[0] != '>' {
 		return ""
@@ -98,7 +99,7 @@ func firstString(raw []byte) string {
 	return strings.ToLower(s)
 }
 
-// cutString cuts the string that raw begins with off the rest.
+// cutString splits raw into its leading string and the rest.
 func cutString(raw []byte) (s string, rest []byte, err error) {
 	header, rest := cutLine(raw)
 	if strings.HasPrefix(header, "+") {

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAValueIsReadToItsEndAndNoFurther(t *testing.T) {
+func TestReadValueStopsAtEndOfValue(t *testing.T) {
 	for _, value := range []string{
 		"+OK\r\n", "-ERR no\r\n", ":1\r\n", "_\r\n", "#t\r\n", ",1.5\r\n", "(12345678901234567890\r\n",
 		"$-1\r\n", "$0\r\n\r\n", "$4\r\na\r\nb\r\n", "=7\r\ntxt:abc\r\n", "!5\r\nERR x\r\n",
@@ -26,14 +26,14 @@ func TestAValueIsReadToItsEndAndNoFurther(t *testing.T) {
 	}
 }
 
-func TestABrokenValueIsAnError(t *testing.T) {
+func TestReadValueRejectsMalformedInput(t *testing.T) {
 	for _, value := range []string{"", "+OK", "$5\r\nabc", "$x\r\n", "*2\r\n:1\r\n", "*x\r\n", "*1\r\n$9\r\nab\r\n"} {
 		_, err := readValue(bufio.NewReader(strings.NewReader(value)), nil)
 		assert.Error(t, err, "%q", value)
 	}
 }
 
-func TestCommandsAreReadAsArraysAndAsLines(t *testing.T) {
+func TestReadCommandAcceptsArrayAndInline(t *testing.T) {
 	r := bufio.NewReader(strings.NewReader("*2\r\n$3\r\nGET\r\n$3\r\na\r\n\r\nPING  hello\r\n"))
 	args, raw, err := readCommand(r)
 	require.NoError(t, err)

@@ -8,15 +8,15 @@ import (
 
 // Action is what a [Rule] does to a command. The zero value lets it pass.
 type Action struct {
-	fate  fate
-	reply string        // for answered and replyReplaced
+	kind  actionKind
+	reply string        // for replyInjected and replyReplaced
 	after time.Duration // for the two delays
 }
 
-type fate int
+type actionKind int
 
 const (
-	watched fate = iota
+	watched actionKind = iota
 	requestDelayed
 	requestHeld
 	replyDelayed
@@ -24,45 +24,50 @@ const (
 	replyDropped
 	replySwallowed
 	replyReplaced
-	answered
-	refused
+	replyInjected
+	requestRefused
 )
 
-// Watch only counts. A command that it matches is still offered to later rules.
-func Watch() Action { return Action{fate: watched} }
+// Watch only counts. Later rules still apply to the commands that it matches.
+func Watch() Action { return Action{kind: watched} }
 
-// DropReply lets the server run the command, then closes the connection instead of passing the reply on.
-func DropReply() Action { return Action{fate: replyDropped} }
+// DropReply lets the server run the command, then closes the connection instead
+// of forwarding the reply.
+func DropReply() Action { return Action{kind: replyDropped} }
 
-// SwallowReply lets the server run the command, but neither its reply nor anything else comes back on that connection
-// from then on. It stays open, half dead: what the client sends still arrives.
-func SwallowReply() Action { return Action{fate: replySwallowed} }
+// SwallowReply lets the server run the command, then drops its reply and all
+// later ones on that connection. The connection stays open, and commands still
+// reach the server.
+func SwallowReply() Action { return Action{kind: replySwallowed} }
 
-// ReplaceReply lets the server run the command, and answers with an error instead of its reply, as a proxy does that has
-// waited for too long: "ERR upstream request timeout".
-func ReplaceReply(msg string) Action { return Action{fate: replyReplaced, reply: "-" + msg + "\r\n"} }
+// ReplaceReply lets the server run the command, then replaces the reply with an
+// error, as a proxy does after a timeout: "ERR upstream request timeout".
+func ReplaceReply(msg string) Action { return Action{kind: replyReplaced, reply: "-" + msg + "\r\n"} }
 
-// DelayReply lets the server run the command at once and brings the reply, and what follows it on that connection, d later.
-func DelayReply(d time.Duration) Action { return Action{fate: replyDelayed, after: d} }
+// DelayReply lets the server run the command at once, and delays by d the reply
+// and whatever follows it on that connection.
+func DelayReply(d time.Duration) Action { return Action{kind: replyDelayed, after: d} }
 
 // HoldReply is DelayReply until [Rule.Release].
-func HoldReply() Action { return Action{fate: replyHeld} }
+func HoldReply() Action { return Action{kind: replyHeld} }
 
-// DelayRequest lets the command, and what follows it on that connection, reach the server d later: also if the client
-// has closed the connection by then, as a packet in the network would.
-func DelayRequest(d time.Duration) Action { return Action{fate: requestDelayed, after: d} }
+// DelayRequest delays by d the command and whatever follows it on that
+// connection. Like a packet in the network, it arrives even if the client has
+// closed the connection by then.
+func DelayRequest(d time.Duration) Action { return Action{kind: requestDelayed, after: d} }
 
 // HoldRequest is DelayRequest until [Rule.Release].
-func HoldRequest() Action { return Action{fate: requestHeld} }
+func HoldRequest() Action { return Action{kind: requestHeld} }
 
-// Refuse closes the connection instead of passing the command on. Commands before it are answered first.
-func Refuse() Action { return Action{fate: refused} }
+// Refuse closes the connection instead of forwarding the command. Earlier
+// commands get their replies first.
+func Refuse() Action { return Action{kind: requestRefused} }
 
-// ReplyError answers with an error, such as "READONLY You can't write against a read only replica.", instead of passing
-// the command on.
-func ReplyError(msg string) Action { return Action{fate: answered, reply: "-" + msg + "\r\n"} }
+// ReplyError replies with an error, such as "READONLY You can't write against a
+// read only replica.", instead of forwarding the command.
+func ReplyError(msg string) Action { return Action{kind: replyInjected, reply: "-" + msg + "\r\n"} }
 
-// Rule applies an action to the commands that match it. Without further calls that is all of them.
+// Rule applies an action to matching commands: by default, to all of them.
 type Rule struct {
 	match  Match
 	action Action
@@ -85,7 +90,7 @@ func newRule(match Match, action Action) *Rule {
 	}
 }
 
-// Times limits the rule to n commands. The rules after it apply to the others.
+// Times limits the rule to n commands. Later rules apply to the rest.
 func (r *Rule) Times(n int) *Rule {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -101,19 +106,20 @@ func (r *Rule) Skip(n int) *Rule {
 	return r
 }
 
-// Off ends the rule for commands to come, and releases what it holds.
+// Off disables the rule and releases what it holds.
 func (r *Rule) Off() {
 	r.Times(0)
 	r.Release()
 }
 
-// Release lets everything that the rule holds go on, now and in the future.
+// Release delivers everything that the rule holds, now and in the future.
 func (r *Rule) Release() {
 	r.release.Do(func() { close(r.released) })
 }
 
-// Hits returns to how many commands the rule has applied. A rule about replies counts a command when the server has
-// answered it, any other when the proxy has it.
+// Hits returns the number of commands that the rule has applied to. A rule for
+// replies counts a command when the server replies, any other rule when the
+// proxy receives it.
 func (r *Rule) Hits() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -135,10 +141,11 @@ func (r *Rule) Hit(n int) <-chan struct{} {
 	return ch
 }
 
-// waitLimit bounds waiting for things that should be near. It is virtual in a bubble.
+// waitLimit bounds waits that should be short. It is virtual in a bubble.
 const waitLimit = 30 * time.Second
 
-// Wait blocks until the n-th hit. It fails the test after 30 seconds: to wait for longer, in virtual time, use [Rule.Hit].
+// Wait blocks until the n-th hit, and fails the test after 30 seconds. To wait
+// longer in virtual time, use [Rule.Hit].
 func (r *Rule) Wait(tb testing.TB, n int) {
 	tb.Helper()
 	timer := time.NewTimer(waitLimit)
@@ -150,8 +157,9 @@ func (r *Rule) Wait(tb testing.TB, n int) {
 	}
 }
 
-// takes reports whether the rule applies to a command, and uses up one of its times if so.
-func (r *Rule) takes(args []string) bool {
+// consume reports whether the rule applies to a command, and if so counts it
+// against Times.
+func (r *Rule) consume(args []string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.left == 0 || !r.match(args) {
@@ -176,9 +184,9 @@ func (r *Rule) hit() {
 	}
 }
 
-// aboutReply reports whether the rule waits for the server's answer.
-func (r *Rule) aboutReply() bool {
-	switch r.action.fate {
+// appliesToReply reports whether the rule acts on the server's reply.
+func (r *Rule) appliesToReply() bool {
+	switch r.action.kind {
 	case replyDelayed, replyHeld, replyDropped, replySwallowed, replyReplaced:
 		return true
 	}

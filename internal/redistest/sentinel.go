@@ -13,12 +13,12 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// SentinelName is what the sentinel of [StartSentinel] calls what it watches.
+// SentinelName is the master name that [StartSentinel] configures.
 const SentinelName = "main"
 
-// Sentinel is a primary with one replica, and the sentinels that decide which is which.
+// Sentinel is a primary with one replica, and the sentinels that monitor them.
 type Sentinel struct {
-	// Sentinel is the sentinel that the methods ask.
+	// Sentinel is the one that the methods query.
 	Sentinel *Server
 	// All holds every sentinel.
 	All []*Server
@@ -26,8 +26,9 @@ type Sentinel struct {
 	data []*Server
 }
 
-// StartSentinel runs a sentinel and what it watches, of kind [Redis7], until the test ends. The sentinel takes a primary
-// for dead after one second without an answer.
+// StartSentinel runs a sentinel, a primary and a replica, all of kind [Redis7],
+// until the test ends. The sentinel considers the primary down after one second
+// without a reply.
 func StartSentinel(tb testing.TB) *Sentinel {
 	tb.Helper()
 	return StartSentinels(tb, 1)
@@ -41,11 +42,12 @@ func StartSentinels(tb testing.TB, n int) *Sentinel {
 	replica := Start(tb, Redis7, "--replicaof", host+" "+port)
 	ctx, stop := context.WithTimeout(context.Background(), waitLimit)
 	defer stop()
-	// A sentinel that meets a replica before its link is up looks at it again only ten seconds later.
-	if err := poll(ctx, func() error { return replica.sees(ctx, "master_link_status:up") }); err != nil {
+	// A sentinel that finds a replica before its link is up checks it again
+	// only after ten seconds.
+	if err := poll(ctx, func() error { return replica.checkReplication(ctx, "master_link_status:up") }); err != nil {
 		tb.Fatal("redistest: replica:", err)
 	}
-	if err := poll(ctx, func() error { return primary.sees(ctx, "state=online") }); err != nil {
+	if err := poll(ctx, func() error { return primary.checkReplication(ctx, "state=online") }); err != nil {
 		tb.Fatal("redistest: primary:", err)
 	}
 	s := &Sentinel{data: []*Server{primary, replica}}
@@ -54,8 +56,8 @@ func StartSentinels(tb testing.TB, n int) *Sentinel {
 	}
 	s.Sentinel = s.All[0]
 	for _, sentinel := range s.All {
-		await(tb, func(ctx context.Context) error { return sentinel.knows(ctx, "REPLICAS", 1) })
-		await(tb, func(ctx context.Context) error { return sentinel.knows(ctx, "SENTINELS", n-1) })
+		await(tb, func(ctx context.Context) error { return sentinel.checkDiscovered(ctx, "REPLICAS", 1) })
+		await(tb, func(ctx context.Context) error { return sentinel.checkDiscovered(ctx, "SENTINELS", n-1) })
 	}
 	return s
 }
@@ -63,7 +65,7 @@ func StartSentinels(tb testing.TB, n int) *Sentinel {
 func startSentinel(tb testing.TB, host, port string, quorum int) *Server {
 	tb.Helper()
 	dir := tb.TempDir()
-	conf := filepath.Join(dir, confFile) // it writes what it learns into it
+	conf := filepath.Join(dir, confFile) // the sentinel rewrites it
 	text := fmt.Sprintf(`sentinel monitor %[1]s %[2]s %[3]s %[4]d
 sentinel down-after-milliseconds %[1]s 1000
 sentinel failover-timeout %[1]s 5000
@@ -74,7 +76,8 @@ sentinel failover-timeout %[1]s 5000
 	return startIn(tb, Redis7, dir, []string{"--sentinel"})
 }
 
-func (s *Server) sees(ctx context.Context, text string) error {
+// checkReplication returns nil if INFO replication contains text.
+func (s *Server) checkReplication(ctx context.Context, text string) error {
 	info, err := s.text(ctx, "INFO", "replication")
 	if err == nil && !strings.Contains(info, text) {
 		err = fmt.Errorf("%s: no %q in %s", s.addr, text, info)
@@ -82,8 +85,9 @@ func (s *Server) sees(ctx context.Context, text string) error {
 	return err
 }
 
-// knows returns nil once the sentinel s has found n replicas or other sentinels.
-func (s *Server) knows(ctx context.Context, what string, n int) error {
+// checkDiscovered returns nil if the sentinel s has found n replicas or other
+// sentinels.
+func (s *Server) checkDiscovered(ctx context.Context, what string, n int) error {
 	list, err := s.command(ctx, "SENTINEL", what, SentinelName).Slice()
 	if err == nil && len(list) < n {
 		err = fmt.Errorf("sentinel %s has found %d of %d %s", s.addr, len(list), n, what)
@@ -100,7 +104,7 @@ func (s *Sentinel) Addrs() []string {
 	return addrs
 }
 
-// Client returns a client that asks the sentinel where the primary is, and that the test closes.
+// Client returns a failover client that is closed when the test ends.
 func (s *Sentinel) Client(tb testing.TB, opts ...func(*redis.FailoverOptions)) *redis.Client {
 	tb.Helper()
 	o := &redis.FailoverOptions{MasterName: SentinelName, SentinelAddrs: s.Addrs()}
@@ -112,7 +116,7 @@ func (s *Sentinel) Client(tb testing.TB, opts ...func(*redis.FailoverOptions)) *
 	return client
 }
 
-// Primary returns the server that the sentinel says is the primary.
+// Primary returns the server that the sentinel reports as the primary.
 func (s *Sentinel) Primary(tb testing.TB) *Server {
 	tb.Helper()
 	ctx, stop := context.WithTimeout(context.Background(), waitLimit)
@@ -143,36 +147,37 @@ func (s *Sentinel) primary(ctx context.Context) (*Server, error) {
 			return d, nil
 		}
 	}
-	return nil, fmt.Errorf("the primary is said to be at %q", at)
+	return nil, fmt.Errorf("the sentinel reports an unknown primary at %q", at)
 }
 
-// Failover makes the replica the primary, and returns when the sentinel says so and the server itself does. The old
-// primary becomes a replica a little later.
+// Failover promotes the replica, and returns once both it and the sentinel
+// report that. The old primary becomes a replica a little later.
 func (s *Sentinel) Failover(tb testing.TB) {
 	tb.Helper()
 	old := s.Primary(tb)
 	ctx, stop := context.WithTimeout(context.Background(), waitLimit)
 	defer stop()
-	demand := func() error { return s.Sentinel.do(ctx, "SENTINEL", "FAILOVER", SentinelName) }
-	if err := poll(ctx, demand); err != nil {
+	request := func() error { return s.Sentinel.do(ctx, "SENTINEL", "FAILOVER", SentinelName) }
+	if err := poll(ctx, request); err != nil {
 		tb.Fatal("redistest: failover:", err)
 	}
-	if err := s.awaitOther(ctx, old); err != nil {
+	if err := s.awaitNewPrimary(ctx, old); err != nil {
 		tb.Fatal("redistest: failover:", err)
 	}
 }
 
-// AwaitFailover returns when the sentinel has replaced old, a primary that the test has killed or paused.
+// AwaitFailover waits until the sentinel has replaced old, a primary that the
+// test has killed or paused.
 func (s *Sentinel) AwaitFailover(tb testing.TB, old *Server) {
 	tb.Helper()
 	ctx, stop := context.WithTimeout(context.Background(), waitLimit)
 	defer stop()
-	if err := s.awaitOther(ctx, old); err != nil {
+	if err := s.awaitNewPrimary(ctx, old); err != nil {
 		tb.Fatal("redistest: failover:", err)
 	}
 }
 
-func (s *Sentinel) awaitOther(ctx context.Context, old *Server) error {
+func (s *Sentinel) awaitNewPrimary(ctx context.Context, old *Server) error {
 	return poll(ctx, func() error {
 		now, err := s.primary(ctx)
 		if err != nil {
@@ -181,6 +186,6 @@ func (s *Sentinel) awaitOther(ctx context.Context, old *Server) error {
 		if now == old {
 			return errors.New("the primary is still the same")
 		}
-		return now.sees(ctx, "role:master")
+		return now.checkReplication(ctx, "role:master")
 	})
 }

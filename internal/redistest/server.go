@@ -19,10 +19,10 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Kind is a server program. Its value is fit for the name of a subtest.
+// Kind is a server program. Its value can serve as the name of a subtest.
 type Kind string
 
-// What servers.sh brings.
+// The servers that servers.sh installs.
 const (
 	Redis6  Kind = "redis6"  // Redis 6.2: no sharded pub/sub, and not for StartCluster
 	Redis7  Kind = "redis7"  // Redis 7.0
@@ -30,18 +30,19 @@ const (
 	Valkey9 Kind = "valkey9" // Valkey 9.1
 )
 
-// Kinds returns every kind there is.
+// Kinds returns all kinds.
 func Kinds() []Kind { return []Kind{Redis6, Redis7, Redis8, Valkey9} }
 
 const (
 	fetchCommand = "bash internal/redistest/servers.sh"
-	pollPause    = 5 * time.Millisecond // between two looks at a server that cannot tell by itself
+	pollInterval = 5 * time.Millisecond // between checks of a server's state
 	startTries   = 3                    // another program may take a port before the server does
 )
 
-// Server is a server process of the test's own. Real servers need real time: they are of no use in a bubble.
+// Server is a server process. It needs real time, so it cannot be used in a
+// bubble.
 type Server struct {
-	// Kind is what program it runs.
+	// Kind is the program that it runs.
 	Kind Kind
 
 	addr  string
@@ -53,8 +54,9 @@ type Server struct {
 	proc *process
 }
 
-// Start runs a server on a free port of 127.0.0.1 until the test ends. It persists nothing unless args, which are those
-// of the program's command line ("--appendonly", "yes"), say so.
+// Start runs a server on a free port of 127.0.0.1 until the test ends. args are
+// added to its command line. It persists nothing unless they enable that, as
+// "--appendonly", "yes" does.
 func Start(tb testing.TB, kind Kind, args ...string) *Server {
 	tb.Helper()
 	return startIn(tb, kind, tb.TempDir(), args)
@@ -63,7 +65,7 @@ func Start(tb testing.TB, kind Kind, args ...string) *Server {
 // startIn runs a server with its files in dir.
 func startIn(tb testing.TB, kind Kind, dir string, args []string) *Server {
 	tb.Helper()
-	need(tb, kind)
+	requireServer(tb, kind)
 	s, err := launch(kind, dir, args)
 	if err != nil {
 		tb.Fatal("redistest:", err)
@@ -72,10 +74,11 @@ func startIn(tb testing.TB, kind Kind, dir string, args []string) *Server {
 	return s
 }
 
-// confFile is the configuration file in a server's folder, usually empty. What args say goes first.
+// confFile is the configuration file in a server's directory, usually empty.
+// Command-line arguments override it.
 const confFile = "server.conf"
 
-// launch runs a server and returns once it answers.
+// launch runs a server and waits until it replies.
 func launch(kind Kind, dir string, args []string) (s *Server, err error) {
 	conf, err := os.OpenFile(filepath.Join(dir, confFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -115,7 +118,7 @@ func (s *Server) configure(conf string, args []string) error {
 	return nil
 }
 
-// close ends the server for good.
+// close kills the server and frees its ports.
 func (s *Server) close() {
 	s.Kill()
 	s.releasePorts()
@@ -147,17 +150,19 @@ func (s *Server) start() error {
 // Addr returns host and port.
 func (s *Server) Addr() string { return s.addr }
 
-// Client returns a client that the test closes.
+// Client returns a client that is closed when the test ends.
 func (s *Server) Client(tb testing.TB, opts ...func(*redis.Options)) *redis.Client {
 	tb.Helper()
 	return newClient(tb, s.addr, nil, opts)
 }
 
-// Pause stops the process without ending it. Its connections stay open, and the kernel makes new ones on its behalf.
+// Pause suspends the process. Its connections stay open, and the kernel still
+// accepts new ones.
 func (s *Server) Pause() { s.signal(syscall.SIGSTOP) }
 
-// Silence makes the server look like a machine that has lost power: neither old nor new connections get an answer. It
-// pauses the process and fills its accept queue, after which the kernel drops connection requests. Resume ends it.
+// Silence simulates a machine that has lost power: neither old nor new
+// connections get a reply. It pauses the process and fills its accept queue,
+// after which the kernel drops connection requests. Resume undoes it.
 func (s *Server) Silence(tb testing.TB) {
 	tb.Helper()
 	s.Pause()
@@ -173,10 +178,11 @@ func (s *Server) Silence(tb testing.TB) {
 	tb.Fatal("redistest: the accept queue does not fill up")
 }
 
-// Resume lets a paused process go on, with all that has come in since.
+// Resume continues a paused process, which then handles what it has received
+// meanwhile.
 func (s *Server) Resume() { s.signal(syscall.SIGCONT) }
 
-// signal panics where the process is gone: that is a mistake in a test.
+// signal panics if the process has exited, which is a mistake in the test.
 func (s *Server) signal(sig syscall.Signal) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -185,14 +191,15 @@ func (s *Server) signal(sig syscall.Signal) {
 	}
 }
 
-// Kill ends the process as a crash would, and returns when it is gone.
+// Kill ends the process as a crash would, and waits for it to exit.
 func (s *Server) Kill() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.proc.kill()
 }
 
-// Restart kills the process, if it runs, and starts it again with the same port, folder and arguments.
+// Restart kills the process, if it is running, and starts it again with the
+// same port, directory and arguments.
 func (s *Server) Restart(tb testing.TB) {
 	tb.Helper()
 	s.Kill()
@@ -201,9 +208,10 @@ func (s *Server) Restart(tb testing.TB) {
 	}
 }
 
-// need skips the test under -short, and calls [Missing] if the server is not
-// installed. Every function that starts or shares a server calls it first.
-func need(tb testing.TB, kind Kind) {
+// requireServer skips the test under -short, and calls [Missing] if the server
+// is not installed. Every function that starts or shares a server calls it
+// first.
+func requireServer(tb testing.TB, kind Kind) {
 	tb.Helper()
 	skipIfShort(tb)
 	if _, err := exec.LookPath(kind.binary()); err != nil {
@@ -233,7 +241,8 @@ func cacheDir() string {
 	return filepath.Join(dir, "lock-redistest")
 }
 
-// awaitPing returns once the server answers to PING, be it that a password is needed.
+// awaitPing waits until the server replies to PING, if only to ask for a
+// password.
 func awaitPing(addr string, exited <-chan struct{}) error {
 	ctx, stop := context.WithTimeout(context.Background(), waitLimit)
 	defer stop()
@@ -270,9 +279,10 @@ func ping(ctx context.Context, addr string) error {
 // permanentError ends a poll.
 type permanentError struct{ error }
 
-// poll calls try until it succeeds, and returns its last error where it does not before ctx ends.
+// poll calls try until it succeeds. If ctx ends first, it returns the last
+// error.
 func poll(ctx context.Context, try func() error) error {
-	tick := time.NewTicker(pollPause)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
 		err := try()

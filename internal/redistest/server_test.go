@@ -18,7 +18,7 @@ import (
 	"github.com/lock/lock/internal/redistest"
 )
 
-func TestAServerOfEachKindRunsScriptsAndForgetsOnRestart(t *testing.T) {
+func TestStartEachKind(t *testing.T) {
 	for _, kind := range redistest.Kinds() {
 		t.Run(string(kind), func(t *testing.T) {
 			s := redistest.Start(t, kind)
@@ -35,7 +35,7 @@ func TestAServerOfEachKindRunsScriptsAndForgetsOnRestart(t *testing.T) {
 	}
 }
 
-func TestArgsOverrideWhatAServerIsStartedWith(t *testing.T) {
+func TestStartArgsOverrideDefaults(t *testing.T) {
 	s := redistest.Start(t, redistest.Redis7, "--appendonly", "yes", "--appendfsync", "always")
 	client := s.Client(t)
 	require.NoError(t, client.Set(t.Context(), "k", "v", 0).Err())
@@ -43,13 +43,13 @@ func TestArgsOverrideWhatAServerIsStartedWith(t *testing.T) {
 	assert.Equal(t, "v", client.Get(t.Context(), "k").Val())
 }
 
-func TestAServerThatAsksForAPasswordStarts(t *testing.T) {
+func TestStartWithPassword(t *testing.T) {
 	s := redistest.Start(t, redistest.Redis7, "--requirepass", "secret")
 	client := s.Client(t, func(o *redis.Options) { o.Password = "secret" })
 	require.NoError(t, client.Ping(t.Context()).Err())
 }
 
-func TestAPausedServerAnswersWhenItIsResumed(t *testing.T) {
+func TestResumeRunsPendingCommands(t *testing.T) {
 	s := redistest.Start(t, redistest.Redis7)
 	client := s.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled, o.MaxRetries = true, -1 })
 	require.NoError(t, client.Ping(t.Context()).Err())
@@ -59,32 +59,35 @@ func TestAPausedServerAnswersWhenItIsResumed(t *testing.T) {
 	defer stop()
 	assert.Error(t, client.Set(ctx, "late", "v", 0).Err())
 	s.Resume()
-	// Redis serves its connections in no particular order: what was sent before the pause ended lands in any case.
-	require.Eventually(t, func() bool { return client.Get(t.Context(), "late").Val() == "v" }, 5*time.Second, time.Millisecond)
+	// Redis serves connections in no particular order, so the SET may run after
+	// a GET.
+	require.Eventually(t, func() bool {
+		return client.Get(t.Context(), "late").Val() == "v"
+	}, 5*time.Second, time.Millisecond)
 }
 
-func TestAKilledServerRefusesConnections(t *testing.T) {
+func TestKillRefusesConnections(t *testing.T) {
 	s := redistest.Start(t, redistest.Redis7)
 	client := s.Client(t, func(o *redis.Options) { o.MaxRetries, o.DialerRetries = -1, 1 })
 	s.Kill()
 	assert.ErrorContains(t, client.Ping(t.Context()).Err(), "refused")
-	s.Kill() // again, which does nothing
+	s.Kill() // a second Kill does nothing
 }
 
-func TestAPausedServerCanBeKilled(t *testing.T) {
+func TestRestartWhilePaused(t *testing.T) {
 	s := redistest.Start(t, redistest.Redis7)
 	s.Pause()
 	s.Restart(t)
 	require.NoError(t, s.Client(t).Ping(t.Context()).Err())
 }
 
-func TestAllTestsShareOneServerOfAKind(t *testing.T) {
+func TestSharedReturnsSameServer(t *testing.T) {
 	s := redistest.Shared(t, redistest.Redis7)
 	assert.Same(t, s, redistest.Shared(t, redistest.Redis7))
 	require.NoError(t, s.Client(t).Ping(t.Context()).Err())
 }
 
-func TestAClusterServesEveryNodesSlots(t *testing.T) {
+func TestStartClusterServesAllSlots(t *testing.T) {
 	t.Parallel()
 	c := redistest.StartCluster(t, redistest.Redis7, 3)
 	require.Len(t, c.Addrs(), 3)
@@ -101,7 +104,7 @@ func TestAClusterServesEveryNodesSlots(t *testing.T) {
 	assert.EqualValues(t, 5, keys)
 }
 
-func TestASentinelsClientFollowsAFailover(t *testing.T) {
+func TestSentinelClientFollowsFailover(t *testing.T) {
 	t.Parallel()
 	s := redistest.StartSentinel(t)
 	client := s.Client(t)
@@ -118,7 +121,7 @@ func TestASentinelsClientFollowsAFailover(t *testing.T) {
 	}, 10*time.Second, 10*time.Millisecond)
 }
 
-func TestASentinelReplacesADeadPrimary(t *testing.T) {
+func TestSentinelReplacesDeadPrimary(t *testing.T) {
 	t.Parallel()
 	s := redistest.StartSentinel(t)
 	old := s.Primary(t)
@@ -127,7 +130,7 @@ func TestASentinelReplacesADeadPrimary(t *testing.T) {
 	assert.NotSame(t, old, s.Primary(t))
 }
 
-func TestAMissingServerSkipsTheTestUnlessInCI(t *testing.T) {
+func TestMissingServerSkipsUnlessInCI(t *testing.T) {
 	setShort(t, false)
 	t.Setenv("LOCK_REDISTEST_DIR", t.TempDir())
 	t.Setenv("CI", "")
@@ -171,7 +174,7 @@ func setShort(t *testing.T, short bool) {
 	t.Cleanup(func() { require.NoError(t, flag.Set("test.short", strconv.FormatBool(previous))) })
 }
 
-// fatalTB notes a Fatal instead of failing.
+// fatalTB records a Fatal instead of failing the test.
 type fatalTB struct {
 	testing.TB
 	msg string
@@ -182,7 +185,7 @@ func (tb *fatalTB) Fatal(args ...any) {
 	runtime.Goexit()
 }
 
-func TestTheScriptExplainsItself(t *testing.T) {
+func TestServersScriptPrintsUsage(t *testing.T) {
 	out, err := exec.Command("bash", "servers.sh", "-h").CombinedOutput()
 	require.NoError(t, err)
 	assert.Contains(t, string(out), "LOCK_REDISTEST_DIR")

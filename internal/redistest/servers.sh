@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Brings the servers that the tests run against: Redis 6.2 from conda-forge, the others from Debian's packages.
+# Installs the servers that the tests run against: Redis 6.2 from conda-forge, the others from Debian's packages.
 set -euo pipefail
 
 usage() {
@@ -92,7 +92,7 @@ fetch_from_suite() {
 	say "fetching $name from $suite into $cache"
 	mkdir -p "$cache"
 	work=$(mktemp -d "$cache/$name.XXXXXX")
-	# shellcheck disable=SC2064 # the folder of now
+	# shellcheck disable=SC2064 # expand $work now
 	trap "rm -rf '$work'" EXIT
 	download "$work" "$suite" "$package"
 	for deb in "$work"/debs/*.deb; do dpkg -x "$deb" "$work/root"; done
@@ -101,7 +101,7 @@ fetch_from_suite() {
 	for program in "$@"; do wrap "$cache/$name" "$folder" "$program"; done
 	program=$cache/$name/$folder/${1%=*}
 	"$program" --version >&2
-	ln -sfn "$program" "$cache/$name-server" # the last step: what is there is whole
+	ln -sfn "$program" "$cache/$name-server" # last, so that the link implies a complete install
 	rm -rf "$work"
 	trap - EXIT
 }
@@ -113,7 +113,7 @@ wrap() {
 	local root=$1 program=$1/$2/${3%=*} alias=${3#*=} loader machine
 	[[ $3 == *=* ]] || alias=$program
 	loader=$(find "$root" -name 'ld-linux*.so.*' -path '*/lib/*-linux-gnu*' | head -n 1)
-	[[ $loader && -x $program ]] || fail "the package is not what it was: no loader or no $program"
+	[[ $loader && -x $program ]] || fail "unexpected package layout: no loader or no $program"
 	machine=$(basename "${loader%/*}") # such as x86_64-linux-gnu
 	mv "$program" "$program.real"
 	printf '#!/bin/sh\nexec "%s" --argv0 "%s" --library-path "%s" "%s" "$@"\n' \
@@ -181,7 +181,7 @@ trust() {
 start() {
 	local dir=$cache/run/$1
 	command -v redis-server >/dev/null || fail 'redis-server is missing: run servers.sh fetch'
-	if redis-cli -p "$1" ping >/dev/null 2>&1; then fail "something answers on port $1 already"; fi
+	if redis-cli -p "$1" ping >/dev/null 2>&1; then fail "port $1 is already in use"; fi
 	mkdir -p "$dir"
 	redis-server --port "$1" --bind 127.0.0.1 --save '' --appendonly no --dir "$dir" \
 		--daemonize yes --pidfile "$dir/pid" --logfile "$dir/log" >/dev/null
@@ -193,7 +193,7 @@ start() {
 		sleep 0.1
 	done
 	tail "$dir/log" >&2
-	fail "no answer on port $1"
+	fail "no reply on port $1"
 }
 
 stop() {

@@ -18,12 +18,13 @@ var shared struct {
 	cluster *Cluster
 }
 
-// Shared returns the one server of a kind that all tests of the process use, and starts it for the first. Tests keep out
-// of each other's way by names that only they use, and leave its life and its configuration alone: for anything else
-// there is [Start]. The package needs a TestMain that calls [Main].
+// Shared returns the server of a kind that all tests of the process share, and
+// starts it on first use. Tests must use unique names, and must not stop or
+// reconfigure it; use [Start] for that. The package needs a TestMain that calls
+// [Main].
 func Shared(tb testing.TB, kind Kind) *Server {
 	tb.Helper()
-	need(tb, kind)
+	requireServer(tb, kind)
 	shared.mu.Lock()
 	defer shared.mu.Unlock()
 	if !shared.open {
@@ -40,10 +41,10 @@ func Shared(tb testing.TB, kind Kind) *Server {
 	return s
 }
 
-// SharedCluster returns the one cluster that all tests of the process use, as [Shared] does for a server.
+// SharedCluster is like [Shared], but returns a cluster.
 func SharedCluster(tb testing.TB) *Cluster {
 	tb.Helper()
-	need(tb, Redis7)
+	requireServer(tb, Redis7)
 	shared.mu.Lock()
 	defer shared.mu.Unlock()
 	if !shared.open {
@@ -96,36 +97,38 @@ func launchShared(kind Kind, args []string) (*Server, error) {
 	return s, err
 }
 
-// sideBySide is how many parallel tests run at a time. They wait for leases to end, and hardly work, unless the race detector does.
-func sideBySide() string {
+// parallelism returns how many tests may run in parallel. They mostly wait for
+// leases to expire, and use little CPU except under the race detector.
+func parallelism() string {
 	if Race {
 		return strconv.Itoa(12 * runtime.NumCPU())
 	}
 	return "100"
 }
 
-// Main runs the tests, ends the servers of [Shared] and returns the exit code:
+// Main runs the tests, stops the servers of [Shared] and returns the exit code:
 //
 //	func TestMain(m *testing.M) { os.Exit(redistest.Main(m)) }
 //
-// It lets more parallel tests run at a time than there are cores, unless the flag -parallel says how many. Garbage is
-// collected less often: miniredis makes an interpreter for each script, and otherwise that took a third of all the time.
+// Unless -parallel is set, it runs more tests in parallel than there are cores.
+// It also collects garbage less often: miniredis creates an interpreter per
+// script, and at the default setting collection takes a third of the time.
 func Main(m *testing.M) int {
 	flag.Parse()
-	asked := false
-	flag.Visit(func(f *flag.Flag) { asked = asked || f.Name == "test.parallel" })
-	if !asked {
-		_ = flag.Set("test.parallel", sideBySide())
+	explicit := false
+	flag.Visit(func(f *flag.Flag) { explicit = explicit || f.Name == "test.parallel" })
+	if !explicit {
+		_ = flag.Set("test.parallel", parallelism())
 	}
 	debug.SetGCPercent(400)
 	shared.mu.Lock()
 	shared.open, shared.servers = true, make(map[Kind]*Server)
 	shared.mu.Unlock()
-	defer endShared()
+	defer stopShared()
 	return m.Run()
 }
 
-func endShared() {
+func stopShared() {
 	shared.mu.Lock()
 	defer shared.mu.Unlock()
 	for _, s := range shared.servers {

@@ -18,7 +18,7 @@ type Replication struct {
 	Replicas atomic.Int64 // the reply to WAIT
 }
 
-// Replicate makes the server answer INFO and WAIT like a primary with one
+// Replicate makes the server reply to INFO and WAIT like a primary with one
 // replica.
 func (w *World) Replicate(t *testing.T) *Replication {
 	t.Helper()

@@ -109,7 +109,7 @@ func Settle(t *testing.T, l *lock.Locker) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	require.NoError(t, l.Wait(ctx), "a lease or a clean-up is left")
+	require.NoError(t, l.Wait(ctx), "a lease or cleanup is still pending")
 }
 
 // Elapsed returns how long the test has run.
@@ -232,7 +232,7 @@ func (w *Waiter) Lock(t *testing.T) *lock.Lock {
 		require.NoError(t, w.Err)
 		return lk
 	case <-time.After(10 * time.Minute):
-		require.FailNow(t, "the waiter never gets the lock")
+		require.FailNow(t, "the waiter did not acquire the lock")
 		return nil
 	}
 }
@@ -317,17 +317,17 @@ type LogBuffer struct {
 }
 
 // Write adds a line.
-func (j *LogBuffer) Write(line []byte) (int, error) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.text.Write(line)
+func (b *LogBuffer) Write(line []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(line)
 }
 
 // String returns what was written.
-func (j *LogBuffer) String() string {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.text.String()
+func (b *LogBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
 }
 
 // Main implements TestMain for packages that use testenv. It raises test

@@ -17,8 +17,10 @@ import (
 
 const orphanEnv = "REDISTEST_ORPHAN"
 
-func TestServersDieWithATestProcessThatIsKilled(t *testing.T) {
-	server := redistest.Start(t, redistest.Redis7) // the parent does not use its own, but is skipped too where there is none to start
+func TestServerDiesWithKilledTestProcess(t *testing.T) {
+	// The parent starts a server too, so that it is skipped whenever the child
+	// would be.
+	server := redistest.Start(t, redistest.Redis7)
 	if os.Getenv(orphanEnv) != "" {
 		fmt.Println("\naddr", server.Addr())
 		select {} // until killed
