@@ -11,9 +11,10 @@ import (
 	"github.com/lock/lock/leader"
 )
 
-// A control loop that runs in one process at a time. What it writes has a fence, so one that was stopped and wakes up late changes nothing.
+// A control loop runs in one process at a time. Its writes are fenced, so a
+// leader that resumes after a long pause changes nothing.
 func ExampleRun() {
-	server := miniredis.NewMiniRedis() // in memory; a service has its own
+	server := miniredis.NewMiniRedis() // in memory, for the example
 	if err := server.Start(); err != nil {
 		panic(err)
 	}
@@ -26,18 +27,18 @@ func ExampleRun() {
 		held, _ := lock.FromContext(ctx)
 		for wanted := 1; wanted <= 3 && ctx.Err() == nil; wanted++ {
 			if err := held.Fence().Set(ctx, rdb, "replicas", fmt.Sprint(wanted)); err != nil {
-				return err // ErrStale: another leads
+				return err // ErrStale: another process leads
 			}
 		}
-		return ctx.Err() // nil: it resigns
+		return ctx.Err() // nil resigns
 	})
 	fmt.Println(err, rdb.Get(context.Background(), "replicas").Val())
 	// Output: <nil> 3
 }
 
-// Others can see who leads.
+// Any process can watch who leads.
 func ExampleWatch() {
-	server := miniredis.NewMiniRedis() // in memory; a service has its own
+	server := miniredis.NewMiniRedis() // in memory, for the example
 	if err := server.Start(); err != nil {
 		panic(err)
 	}
@@ -49,7 +50,7 @@ func ExampleWatch() {
 	_ = leader.Run(context.Background(), locker, "scaler", func(ctx context.Context) error {
 		for info, err := range leader.Watch(ctx, locker, "scaler") {
 			fmt.Println(info.Owner, err)
-			break // it would go on with the next leader
+			break // otherwise the loop continues with the next leader
 		}
 		return nil
 	})

@@ -17,12 +17,12 @@ import (
 
 func TestMain(m *testing.M) { testenv.Main(m) }
 
-func TestTheNextLeadsAfterAResignationAndAfterASilence(t *testing.T) {
+func TestRunFailsOverAfterResignationAndPartition(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		leads, resign, ended := make(chan string), make(chan error), make(chan error, 2)
-		var cut time.Time // when the first was told that it leads no longer
+		var cancelled time.Time // when a leader's context ended
 		process := func(name string, l *lock.Locker) {
 			ended <- leader.Run(ctx, l, "n", func(ctx context.Context) error {
 				leads <- name
@@ -30,7 +30,7 @@ func TestTheNextLeadsAfterAResignationAndAfterASilence(t *testing.T) {
 				case err := <-resign:
 					return err
 				case <-ctx.Done():
-					cut = time.Now()
+					cancelled = time.Now()
 					return context.Cause(ctx)
 				}
 			})
@@ -40,17 +40,17 @@ func TestTheNextLeadsAfterAResignationAndAfterASilence(t *testing.T) {
 		go process("b", w.Direct(t))
 		time.Sleep(time.Minute)
 		resign <- errors.New("failed")
-		require.Equal(t, "b", <-leads, "it was next in line")
+		require.Equal(t, "b", <-leads, "b was next in the wait queue")
 		resign <- nil
 		require.NoError(t, <-ended)
-		require.Equal(t, "a", <-leads, "it has waited again")
+		require.Equal(t, "a", <-leads, "a has rejoined the election")
 
 		go process("b", w.Direct(t))
 		time.Sleep(time.Minute)
 		w.Proxy.Silence()
 		start := time.Now()
 		require.Equal(t, "b", <-leads)
-		require.False(t, cut.IsZero())
+		require.False(t, cancelled.IsZero())
 		require.Less(t, time.Since(start), testenv.TTL+50*time.Millisecond)
 		cancel()
 		w.Proxy.Heal()
@@ -60,7 +60,7 @@ func TestTheNextLeadsAfterAResignationAndAfterASilence(t *testing.T) {
 	})
 }
 
-func TestRunReturnsWhatWaitingDoesNotHeal(t *testing.T) {
+func TestRunReturnsPermanentError(t *testing.T) {
 	err := leader.Run(t.Context(), lock.Default(), "n", func(context.Context) error { panic("ran") })
 	require.ErrorIs(t, err, lock.ErrNoDefault)
 }
@@ -81,7 +81,7 @@ func TestRunKeepsLeadingAfterFlush(t *testing.T) {
 		w.Replicate(t)
 		l, start, terms := w.Locker(t, lock.WithGracePeriod(testenv.TTL)), time.Now(), 0
 		require.NoError(t, leader.Run(t.Context(), l, "n", func(ctx context.Context) error {
-			require.GreaterOrEqual(t, time.Since(start), testenv.TTL, "the first use costs a period")
+			require.GreaterOrEqual(t, time.Since(start), testenv.TTL, "the first use waits for a grace period")
 			if terms++; terms == 1 {
 				w.Mini.FlushAll()
 			}
@@ -109,42 +109,42 @@ func TestRunRejoinsWhenReplicaReturns(t *testing.T) {
 	})
 }
 
-func TestWatchTellsWhoLeadsAndEachChange(t *testing.T) {
+func TestWatchYieldsLeaderAndChanges(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, watcher := w.Direct(t), w.Locker(t)
-		told := make(chan string)
+		owners := make(chan string)
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() {
-			defer close(told)
+			defer close(owners)
 			for info, err := range leader.Watch(ctx, watcher, "n") {
 				if err != nil {
-					told <- "error"
+					owners <- "error"
 				} else {
-					told <- info.Owner
+					owners <- info.Owner
 				}
 			}
 		}()
-		require.Empty(t, <-told)
+		require.Empty(t, <-owners)
 		for _, name := range []string{"a", "b"} {
 			lk := testenv.Acquire(t, l.With(lock.WithOwner(name)), "n")
-			require.Equal(t, name, <-told)
+			require.Equal(t, name, <-owners)
 			time.Sleep(time.Minute)
 			testenv.Release(t, lk)
-			require.Empty(t, <-told)
+			require.Empty(t, <-owners)
 		}
 		w.Proxy.RefuseAll()
 		w.Proxy.Cut()
-		require.Equal(t, "error", <-told)
+		require.Equal(t, "error", <-owners)
 		time.Sleep(time.Minute)
 		w.Proxy.Heal()
-		require.Empty(t, <-told)
+		require.Empty(t, <-owners)
 		cancel()
-		_, more := <-told
+		_, more := <-owners
 		require.False(t, more)
 	})
 }
 
-func TestWatchTellsTheEndAlsoIfTheNameIsKept(t *testing.T) {
+func TestWatchYieldsResignationDuringMinHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := lock.NewWithStore(locktest.New(t), lock.WithMinHold(time.Minute))
 		lk, err := l.Acquire(t.Context(), "n")

@@ -172,16 +172,18 @@ var adminTests = []test{
 	}},
 }
 
-// requireHolder checks that take fails with ErrHeld and names the owner. It
+// requireHolder checks that acquire fails with ErrHeld and names the owner. It
 // retries, because a process short of CPU may time out before it learns the
 // owner.
-func requireHolder(t *testing.T, take func(context.Context, string) (*lock.Lock, error), name, owner, from string) {
+func requireHolder(
+	t *testing.T, acquire func(context.Context, string) (*lock.Lock, error), name, owner, from string,
+) {
 	t.Helper()
 	ctx := testContext(t)
 	var e *lock.Error
 	for e == nil || e.Holder == nil {
 		require.NoError(t, ctx.Err(), "%s: %v", from, e)
-		_, err := take(ctx, name)
+		_, err := acquire(ctx, name)
 		require.ErrorAs(t, err, &e, from)
 	}
 	require.ErrorIs(t, e, lock.ErrHeld, from)

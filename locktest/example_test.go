@@ -23,8 +23,8 @@ func job(ctx context.Context) error {
 	return nil
 }
 
-// Does the job stop when it loses its lock? Time in the bubble is not real: the test takes a millisecond.
-func TestTheJobStopsWhenTheLockIsLost(t *testing.T) {
+// Time in the bubble is virtual, so the test takes about a millisecond.
+func TestJobStopsWhenLockIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		locks := locktest.New(t)
 		locker := lock.NewWithStore(locks)

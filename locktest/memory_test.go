@@ -15,21 +15,25 @@ import (
 	"github.com/lock/lock/locktest"
 )
 
-func TestMemoryDoesAllThatAStorePromises(t *testing.T) {
+func TestConformanceOnMemory(t *testing.T) {
 	locktest.RunInBubbles(t, func(t *testing.T) locktest.Backend {
 		m := locktest.New(t)
 		return locktest.Backend{
-			New:       func(_ *testing.T, opts ...lock.Option) *lock.Locker { return lock.NewWithStore(m, opts...) },
-			Delete:    func(_ *testing.T, name string) { m.Lose(name) },
-			Overwrite: func(t *testing.T, name string) { m.Take(name, time.Minute); t.Cleanup(func() { m.Lose(name) }) },
+			New:    func(_ *testing.T, opts ...lock.Option) *lock.Locker { return lock.NewWithStore(m, opts...) },
+			Delete: func(_ *testing.T, name string) { m.Lose(name) },
+			Overwrite: func(t *testing.T, name string) {
+				m.Take(name, time.Minute)
+				t.Cleanup(func() { m.Lose(name) })
+			},
 			SetFence: func(t *testing.T, name string, n lock.Fence) {
-				require.NoError(t, m.RaiseFence(t.Context(), driver.RaiseRequest{Key: driver.Key{Fence: schema.FenceKey("", name)}, AtLeast: int64(n)}))
+				key := driver.Key{Fence: schema.FenceKey("", name)}
+				require.NoError(t, m.RaiseFence(t.Context(), driver.RaiseRequest{Key: key, AtLeast: int64(n)}))
 			},
 		}
 	})
 }
 
-func TestMemoryFailsAsItIsTold(t *testing.T) {
+func TestMemoryInjectsFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := locktest.New(t)
 		l := lock.NewWithStore(m)
@@ -51,8 +55,8 @@ func TestMemoryFailsAsItIsTold(t *testing.T) {
 	})
 }
 
-func TestALockThatIsLeftFailsTheTest(t *testing.T) {
-	tb := &left{TB: t}
+func TestNewFailsTestIfLockIsHeld(t *testing.T) {
+	tb := &recordingTB{TB: t}
 	m := locktest.New(tb)
 	m.Take("another's", time.Minute)
 	tb.cleanup()
@@ -64,42 +68,42 @@ func TestALockThatIsLeftFailsTheTest(t *testing.T) {
 	require.NoError(t, lk.Release(t.Context()))
 }
 
-// A test names a lock by its name or, where an option chooses the key, by its key.
-func TestTakeAndLoseFindTheLock(t *testing.T) {
+// A test identifies a lock by name or, if an option changes the key, by key.
+func TestTakeAndLoseAcceptNameOrKey(t *testing.T) {
 	for _, c := range []struct {
-		name, told string
-		opt        lock.Option
+		name, target string
+		opt          lock.Option
 	}{
 		{"n", "n", lock.WithPrefix("")},
 		{"clock:tick", "clock:tick", lock.WithPrefix("")},
 		{"n", "app:lock:n", lock.WithPrefix("app:")},
 		{"n", "mutex/n", lock.WithKey(func(name string) string { return "mutex/" + name })},
 	} {
-		t.Run(c.told, func(t *testing.T) {
+		t.Run(c.target, func(t *testing.T) {
 			m := locktest.New(t)
 			l := lock.NewWithStore(m, c.opt)
-			m.Take(c.told, time.Minute)
+			m.Take(c.target, time.Minute)
 			_, err := l.TryAcquire(t.Context(), c.name)
 			require.ErrorIs(t, err, lock.ErrHeld)
-			m.Lose(c.told)
+			m.Lose(c.target)
 			lk, err := l.TryAcquire(t.Context(), c.name)
 			require.NoError(t, err)
-			m.Lose(c.told)
+			m.Lose(c.target)
 			require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
 		})
 	}
 }
 
-// left is a test that can fail.
-type left struct {
+// recordingTB captures the cleanup and records failures.
+type recordingTB struct {
 	testing.TB
 	cleanup func()
 	failed  bool
 }
 
-func (l *left) Cleanup(f func())      { l.cleanup = f }
-func (l *left) Errorf(string, ...any) { l.failed = true }
-func (l *left) Helper()               {}
+func (tb *recordingTB) Cleanup(f func())      { tb.cleanup = f }
+func (tb *recordingTB) Errorf(string, ...any) { tb.failed = true }
+func (tb *recordingTB) Helper()               {}
 
 func BenchmarkDo(b *testing.B) {
 	l := lock.NewWithStore(locktest.New(b))

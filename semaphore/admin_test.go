@@ -33,7 +33,7 @@ func permitRequest(ttl time.Duration) driver.AcquireRequest {
 func TestBreakNowFreesBrokenThenKeptThenHeld(t *testing.T) {
 	onEmptyRedis(t, func(t *testing.T, rdb *redis.Client) {
 		ctx, s, l := t.Context(), semaphore.NewStore(rdb, 5), semaphore.New(rdb, 5)
-		take := func(owner string, ttl, keep time.Duration) string {
+		acquire := func(owner string, ttl, keep time.Duration) string {
 			r := permitRequest(ttl)
 			r.Owner = owner
 			testenv.Must(s.Acquire(ctx, r))
@@ -45,9 +45,9 @@ func TestBreakNowFreesBrokenThenKeptThenHeld(t *testing.T) {
 			return r.Token
 		}
 		order := []string{
-			take("dead", 2*time.Minute, 0), take("hung", 3*time.Minute, 0),
-			take("kept briefly", time.Hour, time.Minute), take("kept long", time.Hour, time.Hour),
-			take("live", 4*time.Minute, 0),
+			acquire("dead", 2*time.Minute, 0), acquire("hung", 3*time.Minute, 0),
+			acquire("kept briefly", time.Hour, time.Minute), acquire("kept long", time.Hour, time.Hour),
+			acquire("live", 4*time.Minute, 0),
 		}
 		for _, owner := range []string{"dead", "hung"} {
 			require.Equal(t, owner, testenv.Must(l.Inspect(ctx, "x")).Owner)
@@ -184,4 +184,18 @@ func TestOnceRefusesResizeWhileQueued(t *testing.T) {
 			require.Equal(t, !granted, info.Held, "a grant is rolled back")
 		})
 	}
+}
+
+func TestBreakTwiceRevokesTwoHolders(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := process(t, w, 2)
+		held := fill(t, l, 2)
+		for range held {
+			require.NoError(t, l.Break(t.Context(), "x", "all have to go"))
+			time.Sleep(4 * time.Second)
+		}
+		for _, lk := range held {
+			require.ErrorIs(t, lk.Release(t.Context()), lock.ErrBroken)
+		}
+	})
 }

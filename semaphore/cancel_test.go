@@ -28,8 +28,8 @@ func (c *countdown) Err() error {
 	return c.Context.Err()
 }
 
-// While the queue head's command is in flight, other callers ask Redis
-// themselves. Their context can end between any two checks.
+// While the queue head's command is in flight, other callers send their
+// own. Their context can end between any two checks.
 func TestAcquireReportsCancellationAtEveryCheck(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := semaphore.New(w.Client, 2)

@@ -12,9 +12,10 @@ import (
 	"github.com/lock/lock/semaphore"
 )
 
-// Two at a time may call the service, of all processes. Each is told which of the two it is.
+// At most two callers, across all processes, use the service at a time. Each
+// can find out which permit it holds.
 func ExampleNew() {
-	server := miniredis.NewMiniRedis() // in memory; a service has its own
+	server := miniredis.NewMiniRedis() // in memory, for the example
 	if err := server.Start(); err != nil {
 		panic(err)
 	}
@@ -26,14 +27,14 @@ func ExampleNew() {
 	ctx := context.Background()
 	err := two.Do(ctx, "exchange rates", func(ctx context.Context) error {
 		held, _ := lock.FromContext(ctx)
-		fmt.Println("one has place", semaphore.Place(held))
+		fmt.Println("one has permit", semaphore.Place(held))
 
 		another, err := two.Acquire(context.Background(), "exchange rates") // as another process would
 		if err != nil {
 			return err
 		}
 		defer another.Release(ctx)
-		fmt.Println("another has place", semaphore.Place(another))
+		fmt.Println("another has permit", semaphore.Place(another))
 
 		_, err = two.TryAcquire(context.Background(), "exchange rates")
 		fmt.Println("a third has to wait:", errors.Is(err, lock.ErrHeld))
@@ -41,13 +42,14 @@ func ExampleNew() {
 	})
 	fmt.Println(err)
 	// Output:
-	// one has place 0
-	// another has place 1
+	// one has permit 0
+	// another has permit 1
 	// a third has to wait: true
 	// <nil>
 }
 
-// The service behind it takes more calls now. Old and new processes go on side by side.
+// The service can now take more calls. Processes with the old and the new
+// number of permits keep running side by side.
 func ExampleResize() {
 	server := miniredis.NewMiniRedis()
 	if err := server.Start(); err != nil {

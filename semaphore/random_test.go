@@ -17,120 +17,127 @@ import (
 	"github.com/lock/lock/semaphore"
 )
 
-// game sends commands to a Store at random, and knows what each has to do.
-type game struct {
-	t     *testing.T
-	dice  *rand.Rand
-	store driver.Store
-	key   driver.Key
-	count int                  // how many places there are
-	until map[string]time.Time // of those who hold one
-	place map[string]int64     // theirs
-	fence int64                // the last
-	log   []string
+// model sends commands to a Store, and predicts their results.
+type model struct {
+	t       *testing.T
+	rng     *rand.Rand
+	store   driver.Store
+	key     driver.Key
+	permits int
+	expiry  map[string]time.Time // by holder's token
+	permit  map[string]int64     // by holder's token
+	fence   int64                // the latest
+	log     []string
 }
 
-// live returns how many hold a place for certain, after it has checked that each has its own.
-func (g *game) live() int {
+// live checks that the unexpired holders have distinct permits, and returns
+// their number.
+func (m *model) live() int {
 	seen := map[int64]string{}
-	for token, until := range g.until {
-		if until.After(time.Now()) {
-			require.Empty(g.t, seen[g.place[token]], "%v", g.log)
-			seen[g.place[token]] = token
+	for token, expiry := range m.expiry {
+		if expiry.After(time.Now()) {
+			require.Empty(m.t, seen[m.permit[token]], "%v", m.log)
+			seen[m.permit[token]] = token
 		}
 	}
 	return len(seen)
 }
 
-// any returns the token of a holder, if there is one.
-func (g *game) any() string {
+// someHolder returns a holder's token, or a new token if there is none.
+func (m *model) someHolder() string {
 	first := ""
-	for token := range g.until { // in any order: so the smallest, to play the same game again
+	for token := range m.expiry { // the smallest, so that a seed is reproducible
 		if first == "" || token < first {
 			first = token
 		}
 	}
 	if first == "" {
-		return g.token()
+		return m.token()
 	}
 	return first
 }
 
-func (g *game) token() string {
+func (m *model) token() string {
 	var id uuid.UUID
 	for i := range id {
-		id[i] = byte(g.dice.Uint32())
+		id[i] = byte(m.rng.Uint32())
 	}
 	id[6], id[8] = id[6]&0x0f|0x80, id[8]&0x3f|0x80
 	return id.String()
 }
 
-// take asks for a place or, with from, takes one over.
-func (g *game) take(from string, ttl time.Duration) {
-	before, token := g.live(), g.token()
-	got, err := g.store.Acquire(g.t.Context(), driver.AcquireRequest{
-		Key: g.key, Token: token, From: from, TTL: ttl, Fence: driver.FenceCounter, WantHolder: true, Resent: true,
+// acquire requests a permit or, with from, takes over that holder's.
+func (m *model) acquire(from string, ttl time.Duration) {
+	before, token := m.live(), m.token()
+	got, err := m.store.Acquire(m.t.Context(), driver.AcquireRequest{
+		Key: m.key, Token: token, From: from, TTL: ttl, Fence: driver.FenceCounter, WantHolder: true, Resent: true,
 	})
-	g.log = append(g.log, fmt.Sprintf("take from %q for %v: %v, %v", from, ttl, got.Fence, err))
+	m.log = append(m.log, fmt.Sprintf("acquire from %q for %v: %v, %v", from, ttl, got.Fence, err))
 	if from == "" {
-		require.Equal(g.t, before < g.count, err == nil, "%d of %d: %v", before, g.count, g.log)
-		require.Less(g.t, got.Fence%1000, int64(g.count))
+		require.Equal(m.t, before < m.permits, err == nil, "%d of %d: %v", before, m.permits, m.log)
+		require.Less(m.t, got.Fence%1000, int64(m.permits))
 	}
 	if err == nil {
-		require.Greater(g.t, got.Fence, g.fence)
-		delete(g.until, from)
-		g.fence, g.until[token], g.place[token] = got.Fence, time.Now().Add(ttl), got.Fence%1000
+		require.Greater(m.t, got.Fence, m.fence)
+		delete(m.expiry, from)
+		m.fence, m.expiry[token], m.permit[token] = got.Fence, time.Now().Add(ttl), got.Fence%1000
 	}
 }
 
-func (g *game) renew(token string, ttl time.Duration) {
-	g.store.Renew(g.t.Context(), []driver.RenewRequest{{Key: g.key, Token: token, TTL: ttl}}, func(_ int, _ driver.RenewReply, err error) {
-		g.log = append(g.log, fmt.Sprintf("renew for %v: %v", ttl, err))
-		until, holds := g.until[token]
-		require.Equal(g.t, holds && until.After(time.Now()), err == nil, "%v", g.log)
-		if later := time.Now().Add(ttl); err == nil && later.After(until) {
-			g.until[token] = later
+func (m *model) renew(token string, ttl time.Duration) {
+	requests := []driver.RenewRequest{{Key: m.key, Token: token, TTL: ttl}}
+	m.store.Renew(m.t.Context(), requests, func(_ int, _ driver.RenewReply, err error) {
+		m.log = append(m.log, fmt.Sprintf("renew for %v: %v", ttl, err))
+		expiry, holds := m.expiry[token]
+		require.Equal(m.t, holds && expiry.After(time.Now()), err == nil, "%v", m.log)
+		if later := time.Now().Add(ttl); err == nil && later.After(expiry) {
+			m.expiry[token] = later
 		}
 	})
 }
 
-func (g *game) release(token string) {
-	_, err := g.store.Release(g.t.Context(), driver.ReleaseRequest{Key: g.key, Token: token, TTL: time.Minute})
-	g.log = append(g.log, fmt.Sprint("release: ", err))
-	delete(g.until, token)
+func (m *model) release(token string) {
+	_, err := m.store.Release(m.t.Context(), driver.ReleaseRequest{Key: m.key, Token: token, TTL: time.Minute})
+	m.log = append(m.log, fmt.Sprint("release: ", err))
+	delete(m.expiry, token)
 }
 
-func TestWhateverIsAskedInWhateverOrderEachHasAPlaceOfItsOwn(t *testing.T) {
+func TestStoreMatchesModelUnderRandomCommands(t *testing.T) {
 	for seed := range testenv.Scale[uint64](100, 10) {
 		synctest.Test(t, func(t *testing.T) {
 			rdb := redistest.MiniClient(t, redistest.Mini(t))
-			g := game{t: t, dice: rand.New(rand.NewPCG(seed, 1)), until: map[string]time.Time{}, place: map[string]int64{}}
-			g.count = 1 + g.dice.IntN(5)
-			g.store = semaphore.NewStore(rdb, g.count)
-			g.key.Lock, g.key.Queue = schema.LockAndQueueKeys(prefix, "x")
-			g.key.Fence = schema.FenceKey(prefix, "x")
+			m := model{
+				t:      t,
+				rng:    rand.New(rand.NewPCG(seed, 1)),
+				expiry: map[string]time.Time{},
+				permit: map[string]int64{},
+			}
+			m.permits = 1 + m.rng.IntN(5)
+			m.store = semaphore.NewStore(rdb, m.permits)
+			m.key.Lock, m.key.Queue = schema.LockAndQueueKeys(prefix, "x")
+			m.key.Fence = schema.FenceKey(prefix, "x")
 			for range 60 {
-				ttl := time.Duration(1+g.dice.IntN(20)) * time.Second
-				switch g.dice.IntN(10) {
+				ttl := time.Duration(1+m.rng.IntN(20)) * time.Second
+				switch m.rng.IntN(10) {
 				case 0, 1, 2, 3:
-					g.take("", ttl)
+					m.acquire("", ttl)
 				case 4:
-					g.take(g.any(), ttl)
+					m.acquire(m.someHolder(), ttl)
 				case 5, 6:
-					g.renew(g.any(), ttl)
+					m.renew(m.someHolder(), ttl)
 				case 7:
-					g.release(g.any())
+					m.release(m.someHolder())
 				case 8:
-					time.Sleep(time.Duration(g.dice.IntN(8000)) * time.Millisecond)
+					time.Sleep(time.Duration(m.rng.IntN(8000)) * time.Millisecond)
 				case 9:
-					if g.dice.IntN(3) == 0 {
-						time.Sleep(time.Millisecond) // an earlier Resize does not count any more
-						g.count = 1 + g.dice.IntN(5)
-						require.NoError(t, semaphore.Resize(t.Context(), rdb, g.key.Lock, g.count))
-						g.log = append(g.log, fmt.Sprintf("%d places", g.count))
+					if m.rng.IntN(3) == 0 {
+						time.Sleep(time.Millisecond) // orders this Resize after the previous one
+						m.permits = 1 + m.rng.IntN(5)
+						require.NoError(t, semaphore.Resize(t.Context(), rdb, m.key.Lock, m.permits))
+						m.log = append(m.log, fmt.Sprintf("%d permits", m.permits))
 					}
 				}
-				g.live()
+				m.live()
 			}
 		})
 	}

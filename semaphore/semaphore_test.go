@@ -21,8 +21,9 @@ func TestMain(m *testing.M) { testenv.Main(m) }
 
 const prefix = "semaphore:"
 
-// ofOne is a semaphore with one place: that is a lock, and has to do all that one does.
-func ofOne(direct redis.UniversalClient, client func(t *testing.T) redis.UniversalClient) locktest.Backend {
+// onePermit returns the Backend of a semaphore with one permit, which must
+// behave like a lock.
+func onePermit(direct redis.UniversalClient, client func(t *testing.T) redis.UniversalClient) locktest.Backend {
 	ctx := context.Background()
 	b := locktest.OnRedis(direct, client)
 	b.FenceStep = 1000
@@ -38,7 +39,8 @@ func ofOne(direct redis.UniversalClient, client func(t *testing.T) redis.Univers
 		t.Helper()
 		ends, key := time.Now().Add(time.Minute).UnixMilli(), schema.LockKey(prefix, name)
 		require.NoError(t, direct.Del(ctx, key).Err())
-		require.NoError(t, direct.HSet(ctx, key, "places", fmt.Sprintf("1 0 %d 1 ", ends), "another", fmt.Sprintf("%d 0 0", ends)).Err())
+		header, holder := fmt.Sprintf("1 0 %d 1 ", ends), fmt.Sprintf("%d 0 0", ends)
+		require.NoError(t, direct.HSet(ctx, key, "places", header, "another", holder).Err())
 		require.NoError(t, direct.PExpire(ctx, key, time.Minute).Err())
 	}
 	b.SetFence = func(t *testing.T, name string, n lock.Fence) {
@@ -55,27 +57,27 @@ func ofOne(direct redis.UniversalClient, client func(t *testing.T) redis.Univers
 	return b
 }
 
-func TestOnePlaceIsALockInVirtualTime(t *testing.T) {
+func TestConformanceWithOnePermitInVirtualTime(t *testing.T) {
 	locktest.RunInBubbles(t, func(t *testing.T) locktest.Backend {
 		m := redistest.Mini(t)
 		client := func(t *testing.T) redis.UniversalClient { return redistest.MiniClient(t, m) }
-		return ofOne(client(t), client)
+		return onePermit(client(t), client)
 	})
 }
 
-func TestOnePlaceIsALockOnServers(t *testing.T) {
+func TestConformanceWithOnePermitOnServers(t *testing.T) {
 	for _, kind := range redistest.Kinds() {
 		t.Run(fmt.Sprint(kind), func(t *testing.T) {
 			t.Parallel()
 			server := redistest.Shared(t, kind)
 			client := func(t *testing.T) redis.UniversalClient { return server.Client(t) }
-			locktest.Run(t, func(t *testing.T) locktest.Backend { return ofOne(client(t), client) })
+			locktest.Run(t, func(t *testing.T) locktest.Backend { return onePermit(client(t), client) })
 		})
 	}
 	t.Run("Cluster", func(t *testing.T) {
 		t.Parallel()
 		cluster := redistest.SharedCluster(t)
 		client := func(t *testing.T) redis.UniversalClient { return cluster.Client(t) }
-		locktest.Run(t, func(t *testing.T) locktest.Backend { return ofOne(client(t), client) })
+		locktest.Run(t, func(t *testing.T) locktest.Backend { return onePermit(client(t), client) })
 	})
 }

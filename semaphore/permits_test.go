@@ -22,7 +22,7 @@ import (
 	"github.com/lock/lock/semaphore"
 )
 
-// process returns a Locker with a client of its own.
+// process returns a Locker with its own client.
 func process(t *testing.T, w *testenv.World, n int, opts ...lock.Option) *lock.Locker {
 	t.Helper()
 	l := semaphore.New(redistest.MiniClient(t, w.Mini), n, append([]lock.Option{lock.WithFencing()}, opts...)...)
@@ -36,7 +36,7 @@ func requireFull(t *testing.T, l *lock.Locker) {
 	require.ErrorIs(t, err, lock.ErrHeld)
 }
 
-// fill takes all places, and checks that each is another.
+// fill acquires all n permits, and checks that they are distinct.
 func fill(t *testing.T, l *lock.Locker, n int) []*lock.Lock {
 	t.Helper()
 	all := make([]*lock.Lock, n)
@@ -50,7 +50,7 @@ func fill(t *testing.T, l *lock.Locker, n int) []*lock.Lock {
 	return all
 }
 
-func TestUpToNHoldEachAPlaceOfItsOwn(t *testing.T) {
+func TestAcquireAssignsDistinctPermits(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		a, b := process(t, w, 3), process(t, w, 3)
 		held := fill(t, a, 3)
@@ -69,10 +69,10 @@ func TestUpToNHoldEachAPlaceOfItsOwn(t *testing.T) {
 	})
 }
 
-func TestAGrantWhoseReplyWasLostKeepsItsFence(t *testing.T) {
+func TestAcquireKeepsFenceAfterLostReply(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		a, b := semaphore.New(w.Client, 2, lock.WithFencing()), process(t, w, 2)
-		testenv.Release(t, testenv.Must(a.Acquire(t.Context(), "x"))) // the server knows the scripts
+		testenv.Release(t, testenv.Must(a.Acquire(t.Context(), "x"))) // loads the scripts
 		w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.DropReply()).Times(1)
 		first := testenv.Wait(t, a, "x")
 		second := testenv.Must(b.TryAcquire(t.Context(), "x"))
@@ -85,16 +85,16 @@ func TestAGrantWhoseReplyWasLostKeepsItsFence(t *testing.T) {
 	})
 }
 
-func TestThoseWhoWaitForAPlaceGetThemInOrder(t *testing.T) {
+func TestAcquireServesWaitersInOrder(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		held := fill(t, process(t, w, 3), 3)
-		var line []*testenv.Waiter
+		var waiters []*testenv.Waiter
 		for range 5 {
-			line = append(line, testenv.Wait(t, process(t, w, 3), "x"))
+			waiters = append(waiters, testenv.Wait(t, process(t, w, 3), "x"))
 			time.Sleep(time.Millisecond)
 		}
-		for i, waiter := range line {
-			for _, later := range line[i:] {
+		for i, waiter := range waiters {
+			for _, later := range waiters[i:] {
 				require.False(t, later.Served())
 			}
 			lk := held[i%3]
@@ -108,29 +108,30 @@ func TestThoseWhoWaitForAPlaceGetThemInOrder(t *testing.T) {
 	})
 }
 
-func TestAPlaceComesFreeWhenItsProcessHasDied(t *testing.T) {
+func TestAcquireRecoversPermitsOfCrashedHolder(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		dies := semaphore.New(w.Client, 2, lock.WithFencing())
-		lost := fill(t, dies, 2)
+		crashed := semaphore.New(w.Client, 2, lock.WithFencing())
+		lost := fill(t, crashed, 2)
 		w.Proxy.Silence()
 		began, l := time.Now(), process(t, w, 2)
 		first, second := testenv.Wait(t, l, "x"), testenv.Wait(t, l, "x")
 		for _, waiter := range []*testenv.Waiter{first, second} {
 			lk := waiter.Lock(t)
-			require.ErrorIs(t, context.Cause(lost[semaphore.Place(lk)].Context()), lock.ErrLost, "it has heard before")
+			require.ErrorIs(t, context.Cause(lost[semaphore.Place(lk)].Context()), lock.ErrLost,
+				"the holder is cancelled first")
 			require.LessOrEqual(t, time.Since(began), 11*time.Second)
 			defer testenv.Release(t, lk)
 		}
 		w.Proxy.Heal()
-		testenv.Settle(t, dies)
+		testenv.Settle(t, crashed)
 	})
 }
 
-func TestOneWhoHasDiedInLineHoldsNobodyUpForATTL(t *testing.T) {
+func TestAcquireSkipsSilentWaiterBeforeTTL(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		held := fill(t, process(t, w, 2), 2)
-		dies := semaphore.New(w.Client, 2, lock.WithFencing())
-		dead := testenv.Wait(t, dies, "x")
+		crashed := semaphore.New(w.Client, 2, lock.WithFencing())
+		dead := testenv.Wait(t, crashed, "x")
 		time.Sleep(2 * time.Second) // a newer waiter is granted its whole TTL
 		w.Proxy.Silence()
 		next := testenv.Wait(t, process(t, w, 2), "x")
@@ -144,65 +145,25 @@ func TestOneWhoHasDiedInLineHoldsNobodyUpForATTL(t *testing.T) {
 		dead.Cancel()
 		w.Proxy.Heal()
 		<-dead.Result
-		testenv.Settle(t, dies)
+		testenv.Settle(t, crashed)
 	})
 }
 
-func TestAllHaveToSayTheSameNumber(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		two, three, key := process(t, w, 2), process(t, w, 3), ""
-		key = two.Key("x")
-		held := fill(t, two, 2)
-		_, err := three.Acquire(t.Context(), "x")
-		require.ErrorIs(t, err, semaphore.ErrPlaces)
-		require.NotErrorIs(t, err, lock.ErrUnknown)
-		require.ErrorContains(t, err, "2")
-
-		rdb := redistest.MiniClient(t, w.Mini)
-		require.NoError(t, semaphore.Resize(t.Context(), rdb, key, 3))
-		more := testenv.Must(three.TryAcquire(t.Context(), "x"))
-		require.Equal(t, 2, semaphore.Place(more))
-		requireFull(t, two)
-
-		require.NoError(t, semaphore.Resize(t.Context(), rdb, key, 1))
-		waiter := testenv.Wait(t, three, "x")
-		for _, lk := range append(held, more) {
-			time.Sleep(time.Minute)
-			require.False(t, waiter.Served())
-			require.NoError(t, lk.Context().Err())
-			testenv.Release(t, lk)
-		}
-		last := waiter.Lock(t)
-		require.Zero(t, semaphore.Place(last))
-		requireFull(t, two)
-		testenv.Release(t, last)
-
-		require.NoError(t, semaphore.Resize(t.Context(), rdb, key, 4))
-		for _, lk := range fill(t, two, 4) {
-			testenv.Release(t, lk)
-		}
-		time.Sleep(25 * time.Hour)
-		for _, lk := range fill(t, two, 2) {
-			testenv.Release(t, lk)
-		}
-		require.Error(t, semaphore.Resize(t.Context(), rdb, key, 0))
-	})
-}
-
-// crowd has lockers take places at random, hold them for a while, and give them up in all ways, and checks that nobody has another's. It
-// returns how many places were taken.
-func crowd(t *testing.T, lockers []*lock.Locker, n, rounds int, most time.Duration) int {
+// contend makes the lockers acquire permits with random timeouts and hold them
+// briefly. It checks that no permit has two holders, and returns the number of
+// acquisitions.
+func contend(t *testing.T, lockers []*lock.Locker, n, rounds int, maxHold time.Duration) int {
 	t.Helper()
 	var wg sync.WaitGroup
 	var sections, inside atomic.Int64
-	in, fences := make([]atomic.Int64, n), make([]atomic.Int64, n)
+	holders, fences := make([]atomic.Int64, n), make([]atomic.Int64, n)
 	for i, l := range lockers {
 		for j := range 4 {
-			rnd := rand.New(rand.NewPCG(uint64(i), uint64(j)))
+			rng := rand.New(rand.NewPCG(uint64(i), uint64(j)))
 			wg.Go(func() {
 				for range rounds {
-					ctx, cancel := context.WithTimeout(t.Context(), time.Duration(rnd.Int64N(int64(40*most))))
-					lk, err := l.Acquire(ctx, "crowd")
+					ctx, cancel := context.WithTimeout(t.Context(), time.Duration(rng.Int64N(int64(40*maxHold))))
+					lk, err := l.Acquire(ctx, "x")
 					cancel()
 					if err != nil {
 						if !errors.Is(err, context.DeadlineExceeded) {
@@ -210,19 +171,19 @@ func crowd(t *testing.T, lockers []*lock.Locker, n, rounds int, most time.Durati
 						}
 						continue
 					}
-					place := semaphore.Place(lk)
-					if others := in[place].Add(1); others != 1 {
-						t.Errorf("%d at place %d", others, place)
+					permit := semaphore.Place(lk)
+					if others := holders[permit].Add(1); others != 1 {
+						t.Errorf("%d holders of permit %d", others, permit)
 					}
-					if last := fences[place].Swap(int64(lk.Fence())); last >= int64(lk.Fence()) {
+					if last := fences[permit].Swap(int64(lk.Fence())); last >= int64(lk.Fence()) {
 						t.Errorf("fence %d after %d", lk.Fence(), last)
 					}
 					if inside.Add(1) > int64(n) {
-						t.Error("too many")
+						t.Error("more holders than permits")
 					}
-					time.Sleep(time.Duration(rnd.Int64N(int64(most))))
+					time.Sleep(time.Duration(rng.Int64N(int64(maxHold))))
 					inside.Add(-1)
-					in[place].Add(-1)
+					holders[permit].Add(-1)
 					if err := lk.Release(context.Background()); err != nil {
 						t.Error(err)
 					}
@@ -235,7 +196,7 @@ func crowd(t *testing.T, lockers []*lock.Locker, n, rounds int, most time.Durati
 	return int(sections.Load())
 }
 
-func TestNeverMoreThanNInACrowd(t *testing.T) {
+func TestAcquireUnderContentionInVirtualTime(t *testing.T) {
 	for _, n := range []int{1, 2, 5, 16} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -245,15 +206,16 @@ func TestNeverMoreThanNInACrowd(t *testing.T) {
 					lockers = append(lockers, process(t, w, n))
 				}
 				rounds := testenv.Scale(40, 5)
-				require.Greater(t, crowd(t, lockers, n, rounds, 50*time.Millisecond), 10*rounds)
+				require.Greater(t, contend(t, lockers, n, rounds, 50*time.Millisecond), 10*rounds)
 				testenv.Settle(t, lockers[0])
-				require.Empty(t, slices.DeleteFunc(w.Mini.Keys(), func(key string) bool { return key == schema.FenceKey(prefix, "crowd") }))
+				isCounter := func(key string) bool { return key == schema.FenceKey(prefix, "x") }
+				require.Empty(t, slices.DeleteFunc(w.Mini.Keys(), isCounter))
 			})
 		})
 	}
 }
 
-func TestNeverMoreThanNOnServers(t *testing.T) {
+func TestAcquireUnderContentionOnServers(t *testing.T) {
 	run := func(name string, client func(t *testing.T) redis.UniversalClient) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -261,7 +223,7 @@ func TestNeverMoreThanNOnServers(t *testing.T) {
 			for range 5 {
 				lockers = append(lockers, semaphore.New(client(t), 4, lock.WithFencing()))
 			}
-			require.NotZero(t, crowd(t, lockers, 4, 25, 4*time.Millisecond))
+			require.NotZero(t, contend(t, lockers, 4, 25, 4*time.Millisecond))
 			for _, l := range lockers {
 				testenv.Settle(t, l)
 			}
@@ -271,4 +233,81 @@ func TestNeverMoreThanNOnServers(t *testing.T) {
 		run(fmt.Sprint(kind), func(t *testing.T) redis.UniversalClient { return redistest.Shared(t, kind).Client(t) })
 	}
 	run("Cluster", func(t *testing.T) redis.UniversalClient { return redistest.SharedCluster(t).Client(t) })
+}
+
+func TestAcquireRefillsAllPermitsAfterCrash(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		n := testenv.Scale(50, 10)
+		crashed := semaphore.New(w.Client, n, lock.WithFencing())
+		fill(t, crashed, n)
+		w.Proxy.Silence()
+		began := time.Now()
+		var waiters []*testenv.Waiter
+		for range n {
+			waiters = append(waiters, testenv.Wait(t, process(t, w, n), "x"))
+		}
+		for _, waiter := range waiters {
+			lk := waiter.Lock(t)
+			defer testenv.Release(t, lk)
+		}
+		require.Less(t, time.Since(began), 13*time.Second, "a TTL, and a second or two until the next check")
+		w.Proxy.Heal()
+		testenv.Settle(t, crashed)
+	})
+}
+
+func TestAcquireExcludesPlainLockOnSameKey(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		key := lock.WithKey(func(string) string { return "k" })
+		plain, sem := w.Direct(t, key), process(t, w, 2, key)
+		first := testenv.Must(plain.Acquire(t.Context(), "x"))
+		waiter := testenv.Wait(t, w.Direct(t, key), "x")
+		time.Sleep(100 * time.Millisecond)
+		w.Mini.Del("k") // simulates expiry
+		one, err := sem.TryAcquire(t.Context(), "x")
+		require.NoError(t, err)
+		two, err := sem.TryAcquire(t.Context(), "x")
+		require.NoError(t, err)
+		testenv.Release(t, one)
+		time.Sleep(time.Millisecond)
+		require.False(t, waiter.Served())
+		testenv.Release(t, two)
+		testenv.Release(t, waiter.Lock(t))
+		require.ErrorIs(t, first.Release(t.Context()), lock.ErrLost)
+	})
+}
+
+// A renewal that does not find its token reports a loss, even if the key is now
+// in use with another number of permits.
+func TestRenewReportsLossDespiteDifferentSize(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := process(t, w, 1)
+		lk := testenv.Must(l.Acquire(t.Context(), "x"))
+		require.NoError(t, l.BreakNow(t.Context(), "x"))
+		began := time.Now()
+		other := testenv.Must(process(t, w, 2).TryAcquire(t.Context(), "x"))
+		<-lk.Context().Done()
+		require.Less(t, time.Since(began), 4*time.Second)
+		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
+		testenv.Release(t, other)
+	})
+}
+
+func TestResumeRejectsReservedField(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := process(t, w, 2)
+		held := fill(t, l, 2)
+		_, err := l.Resume(t.Context(), "places:x")
+		require.ErrorIs(t, err, lock.ErrLost)
+		for _, lk := range held {
+			testenv.Release(t, lk)
+		}
+	})
+}
+
+func TestOnceRejectsSeveralPermits(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		err := process(t, w, 2).Once(t.Context(), "x", time.Hour, func(context.Context) error { return nil })
+		require.ErrorContains(t, err, "semaphore")
+	})
 }
