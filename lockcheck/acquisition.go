@@ -11,7 +11,7 @@ import (
 	"golang.org/x/tools/go/cfg"
 )
 
-// acquires has the functions of the library that return a lock, or several, and an error.
+// acquires lists the library's functions that return locks and an error.
 var acquires = map[string]bool{
 	"Locker.Acquire": true, "Locker.TryAcquire": true, "Locker.AcquireAll": true, "Locker.Resume": true,
 }
@@ -20,14 +20,15 @@ var acquires = map[string]bool{
 type acquisition struct {
 	pass  *analysis.Pass
 	stmt  ast.Node       // the statement, which is a node of flow
-	lock  *types.Var     // the variable with the lock
-	err   *types.Var     // the variable with the error; nil if the error is ignored
+	lock  *types.Var     // holds the lock
+	err   *types.Var     // holds the error; nil if that is ignored
 	scope *ast.BlockStmt // the body of the function
-	flow  *cfg.CFG       // the order in which the statements of the function may run
+	flow  *cfg.CFG       // the function's control-flow graph
 }
 
-// newAcquisition returns the acquisition that a call belongs to. It returns nil if the lock is stored elsewhere, passed on or returned: then
-// other code has to release it.
+// newAcquisition returns the acquisition that a call belongs to. It returns nil
+// if the lock is stored elsewhere, passed on or returned, because other code
+// must then release it.
 func newAcquisition(pass *analysis.Pass, call inspector.Cursor) *acquisition {
 	a := &acquisition{pass: pass, stmt: call.Parent().Node()}
 	names := targets(a.stmt)
@@ -42,7 +43,8 @@ func newAcquisition(pass *analysis.Pass, call inspector.Cursor) *acquisition {
 	return a
 }
 
-// function returns the body of the innermost function around a node, and its flow. Both are nil outside of functions.
+// function returns the body and control-flow graph of the innermost function
+// around a node. Both are nil outside a function.
 func function(pass *analysis.Pass, c inspector.Cursor) (*ast.BlockStmt, *cfg.CFG) {
 	flows := pass.ResultOf[ctrlflow.Analyzer].(*ctrlflow.CFGs)
 	for fn := range c.Enclosing((*ast.FuncDecl)(nil), (*ast.FuncLit)(nil)) {
@@ -68,7 +70,8 @@ func targets(stmt ast.Node) (names []ast.Expr) {
 	return names
 }
 
-// variable returns the variable that an expression is, or nil if it is something else: a field, or _.
+// variable returns the variable that e names, or nil for anything else, such as
+// a field or _.
 func variable(info *types.Info, e ast.Expr) *types.Var {
 	if id, ok := ast.Unparen(e).(*ast.Ident); ok && id.Name != "_" {
 		v, _ := info.ObjectOf(id).(*types.Var)
@@ -77,8 +80,10 @@ func variable(info *types.Info, e ast.Expr) *types.Var {
 	return nil
 }
 
-// uses returns how the lock is used below a node. For a method that is its name, as in "Release", and for lk.Context().Done() it is
-// "Context.Done". Any other use is "": the lock is passed on, stored or returned, for example. A comparison with nil does not count.
+// uses lists the uses of the lock within n. A method appears by name, as in
+// "Release", and lk.Context().Done() as "Context.Done". Any other use, such as
+// passing, storing or returning the lock, appears as "". Comparisons with nil
+// are omitted.
 func (a *acquisition) uses(n ast.Node) (methods []string) {
 	ast.Inspect(n, func(n ast.Node) bool {
 		switch n := n.(type) {
@@ -103,7 +108,7 @@ func (a *acquisition) uses(n ast.Node) (methods []string) {
 	return methods
 }
 
-// isOwnContext tells whether an expression is a call of the lock's method Context.
+// isOwnContext reports whether e is a call of the lock's Context method.
 func (a *acquisition) isOwnContext(e ast.Expr) bool {
 	call, ok := ast.Unparen(e).(*ast.CallExpr)
 	if !ok {
@@ -113,7 +118,7 @@ func (a *acquisition) isOwnContext(e ast.Expr) bool {
 	return ok && sel.Sel.Name == "Context" && variable(a.pass.TypesInfo, sel.X) == a.lock
 }
 
-// comparesWithNil tells whether an expression is v == nil or v != nil, in either order.
+// comparesWithNil reports whether e is v == nil or v != nil, in either order.
 func (a *acquisition) comparesWithNil(e *ast.BinaryExpr, v *types.Var) bool {
 	info := a.pass.TypesInfo
 	return (e.Op == token.EQL || e.Op == token.NEQ) && v != nil &&

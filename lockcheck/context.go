@@ -42,7 +42,7 @@ func parameter(info *types.Info, fn *ast.FuncLit) *types.Var {
 	return nil
 }
 
-// mentions tells whether one of the variables is used below a node.
+// mentions reports whether any of vars is used within n.
 func mentions(info *types.Info, n ast.Node, vars ...*types.Var) bool {
 	found := false
 	ast.Inspect(n, func(n ast.Node) bool {
@@ -55,8 +55,9 @@ func mentions(info *types.Info, n ast.Node, vars ...*types.Var) bool {
 	return found
 }
 
-// contextFromOutside returns the first context that a function works with although it comes from elsewhere. Deferred calls do not
-// count, as cleaning up has to go on after a loss.
+// contextFromOutside returns the first context from outside fn that fn uses for
+// work. Deferred calls do not count, because cleanup must continue after a
+// loss.
 func contextFromOutside(info *types.Info, fn *ast.FuncLit) (found ast.Expr) {
 	ast.Inspect(fn.Body, func(n ast.Node) bool {
 		switch n := n.(type) {
@@ -72,7 +73,8 @@ func contextFromOutside(info *types.Info, fn *ast.FuncLit) (found ast.Expr) {
 	return found
 }
 
-// isFromOutside tells whether a context was made outside of a function. The context of a Lock does not count, as it ends with that lock.
+// isFromOutside reports whether ctx was created outside fn. A Lock's context
+// does not count, because it ends with that lock.
 func isFromOutside(info *types.Info, ctx ast.Expr, fn *ast.FuncLit) bool {
 	if isWithoutCancel(info, ctx) {
 		return false

@@ -36,19 +36,22 @@ func checkFences(pass *analysis.Pass) (any, error) {
 	return nil, nil
 }
 
-// comparesFences tells whether an expression asks which of two fences is higher. A comparison with a constant asks whether there is one.
+// comparesFences reports whether e orders two fences. A comparison with a
+// constant only checks that a fence is set.
 func comparesFences(info *types.Info, e *ast.BinaryExpr) bool {
-	return isOrder(e.Op) && !isConstant(info, e.X) && !isConstant(info, e.Y) && (isFence(info, e.X) || isFence(info, e.Y))
+	return isOrder(e.Op) && !isConstant(info, e.X) && !isConstant(info, e.Y) &&
+		(isFence(info, e.X) || isFence(info, e.Y))
 }
 
-// writeAfter returns the first work after a comparison, in the same function, that is given a fence. Without one the comparison may explain
-// what the resource has decided before.
+// writeAfter returns the first work after a comparison, in the same function,
+// that receives a fence. If there is none, the comparison may only explain an
+// earlier decision of the resource.
 func writeAfter(info *types.Info, comparison inspector.Cursor) *ast.CallExpr {
 	for fn := range comparison.Enclosing((*ast.FuncDecl)(nil), (*ast.FuncLit)(nil)) {
 		for c := range fn.Preorder((*ast.CallExpr)(nil)) {
 			call := c.Node().(*ast.CallExpr)
-			isWrite := work(info, call) != nil && slices.ContainsFunc(call.Args, func(e ast.Expr) bool { return isFence(info, e) })
-			if isWrite && call.Pos() > comparison.Node().End() {
+			hasFence := slices.ContainsFunc(call.Args, func(e ast.Expr) bool { return isFence(info, e) })
+			if hasFence && work(info, call) != nil && call.Pos() > comparison.Node().End() {
 				return call
 			}
 		}
@@ -63,7 +66,8 @@ func isOrder(op token.Token) bool {
 
 func isConstant(info *types.Info, e ast.Expr) bool { return info.Types[e].Value != nil }
 
-// isFence tells whether an expression is a lock.Fence, or one that is converted to another type, as in int64(fence).
+// isFence reports whether e is a lock.Fence or a conversion of one, such as
+// int64(fence).
 func isFence(info *types.Info, e ast.Expr) bool {
 	e = ast.Unparen(e)
 	if conversion, ok := e.(*ast.CallExpr); ok && info.Types[conversion.Fun].IsType() {
@@ -72,8 +76,9 @@ func isFence(info *types.Info, e ast.Expr) bool {
 	return isOf(info.TypeOf(e), library, "Fence")
 }
 
-// isSynchronized tells whether a node is in a function that uses package sync or sync/atomic. Then the function may be the resource
-// itself, which compares and writes under a mutex.
+// isSynchronized reports whether a node is in a function that uses sync or
+// sync/atomic. Such a function may be the resource itself, which compares and
+// writes under a mutex.
 func isSynchronized(info *types.Info, c inspector.Cursor) bool {
 	for fn := range c.Enclosing((*ast.FuncDecl)(nil), (*ast.FuncLit)(nil)) {
 		for call := range fn.Preorder((*ast.CallExpr)(nil)) {

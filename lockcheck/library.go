@@ -14,10 +14,11 @@ import (
 	"golang.org/x/tools/go/types/typeutil"
 )
 
-// library is the import path of the checked library. Its package leader is below it.
+// library is the import path of the checked library.
 const library = "github.com/lock/lock"
 
-// runsFunction has the functions of the library that run their last argument, a function, under a lock.
+// runsFunction lists the library's functions that call their last argument
+// under a lock.
 var runsFunction = map[string]bool{
 	"lock.Do": true, "lock.TryDo": true,
 	"Locker.Do": true, "Locker.TryDo": true, "Locker.DoAll": true, "Locker.Once": true, "Locker.TryOnce": true,
@@ -25,8 +26,8 @@ var runsFunction = map[string]bool{
 	"leader.Run": true,
 }
 
-// called returns which function of the library a call is of: "Locker.Do" for a method, "leader.Run" for a function. It
-// returns "" for a call of anything else.
+// called returns the name of the library function that call invokes, such as
+// "Locker.Do" or "leader.Run". It returns "" for any other call.
 func called(info *types.Info, call *ast.CallExpr) string {
 	f := typeutil.StaticCallee(info, call)
 	if f == nil || f.Pkg() == nil || f.Pkg().Path() != library && f.Pkg().Path() != library+"/leader" {
@@ -38,7 +39,7 @@ func called(info *types.Info, call *ast.CallExpr) string {
 	return path.Base(f.Pkg().Path()) + "." + f.Name()
 }
 
-// underLock returns the function literal that a call of the library runs under a lock, or nil if there is none.
+// underLock returns the function literal that call runs under a lock, or nil.
 func underLock(info *types.Info, call *ast.CallExpr) *ast.FuncLit {
 	if !runsFunction[called(info, call)] {
 		return nil
@@ -47,7 +48,8 @@ func underLock(info *types.Info, call *ast.CallExpr) *ast.FuncLit {
 	return fn
 }
 
-// named returns the declared name of a type, or of the type that it points to. It returns nil for a type without a name.
+// named returns the declared name of t, or of the type that t points to. It
+// returns nil for an unnamed type.
 func named(t types.Type) *types.TypeName {
 	if p, ok := types.Unalias(t).(*types.Pointer); ok {
 		t = p.Elem()
@@ -58,13 +60,14 @@ func named(t types.Type) *types.TypeName {
 	return nil
 }
 
-// isOf tells whether a type, or the type that it points to, is declared in a package under one of the names.
+// isOf reports whether t, or the type that t points to, is declared in pkg
+// under one of the names.
 func isOf(t types.Type, pkg string, names ...string) bool {
 	n := named(t)
 	return n != nil && n.Pkg() != nil && n.Pkg().Path() == pkg && slices.Contains(names, n.Name())
 }
 
-// all returns the nodes of type N in the files of a package, each with a cursor that knows what is around the node.
+// all yields the package's nodes of type N, each with its cursor.
 func all[N ast.Node](pass *analysis.Pass) iter.Seq2[inspector.Cursor, N] {
 	return func(yield func(inspector.Cursor, N) bool) {
 		var kind N
@@ -76,8 +79,8 @@ func all[N ast.Node](pass *analysis.Pass) iter.Seq2[inspector.Cursor, N] {
 	}
 }
 
-// isTest tells whether a node is in code for tests: in a file whose name ends with _test.go, or that imports testing. Tests misuse locks
-// on purpose, for example to see what happens after a crash.
+// isTest reports whether a node is in a _test.go file or a file that imports
+// testing. Tests misuse locks on purpose, for example to simulate a crash.
 func isTest(pass *analysis.Pass, c inspector.Cursor) bool {
 	for file := range c.Enclosing((*ast.File)(nil)) {
 		file := file.Node().(*ast.File)

@@ -8,8 +8,9 @@ import (
 	"golang.org/x/tools/go/analysis/analysistest"
 )
 
-// The folder testdata has wrong and right code for each rule. Comments there say what is to be reported.
-func TestEachRuleReportsWhatIsWrongAndNothingElse(t *testing.T) {
+// The testdata directory has correct and incorrect code for each rule. Its
+// "want" comments give the expected diagnostics.
+func TestAnalyzersMatchTestdata(t *testing.T) {
 	download(t)
 	for _, a := range Analyzers {
 		t.Run(a.Name, func(t *testing.T) {
@@ -18,7 +19,8 @@ func TestEachRuleReportsWhatIsWrongAndNothingElse(t *testing.T) {
 	}
 }
 
-// download gets the modules that testdata needs, as analysistest does not.
+// download fetches the modules that testdata needs, which analysistest does
+// not.
 func download(t *testing.T) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "go", "list", "-deps", "./...")

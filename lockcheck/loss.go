@@ -26,7 +26,7 @@ func checkLosses(pass *analysis.Pass) (any, error) {
 			continue
 		}
 		a := newAcquisition(pass, c)
-		if a == nil || a.hearsOfLoss() {
+		if a == nil || a.observesLoss() {
 			continue
 		}
 		if ctx := a.workUnderLock(); ctx != nil {
@@ -37,9 +37,12 @@ func checkLosses(pass *analysis.Pass) (any, error) {
 	return nil, nil
 }
 
-// hearsOfLoss tells whether the function does more with the lock than to release it and to say its name.
-func (a *acquisition) hearsOfLoss() bool {
-	return slices.ContainsFunc(a.uses(a.scope), func(method string) bool { return method != "Release" && method != "Name" })
+// observesLoss reports whether the function uses the lock for anything but
+// Release and Name.
+func (a *acquisition) observesLoss() bool {
+	return slices.ContainsFunc(a.uses(a.scope), func(method string) bool {
+		return method != "Release" && method != "Name"
+	})
 }
 
 // workUnderLock returns the context of the first work between the acquisition and the release.
@@ -54,8 +57,9 @@ func (a *acquisition) workUnderLock() (ctx ast.Expr) {
 	return ctx
 }
 
-// workIn returns the context of the first work that a statement does itself. What it defers, or leaves to a closure, may run after the
-// release. A call that makes a context of another is no work yet.
+// workIn returns the context of the first work that stmt does directly.
+// Deferred calls and closures may run after the release, and deriving a context
+// is not work.
 func (a *acquisition) workIn(stmt ast.Node) (ctx ast.Expr) {
 	ast.Inspect(stmt, func(n ast.Node) bool {
 		switch n := n.(type) {

@@ -9,12 +9,13 @@ import (
 	"golang.org/x/tools/go/types/typeutil"
 )
 
-// follow calls visit for the statements that may run after the acquisition. Where the function branches it follows each path, and a path
-// ends when visit returns false. Paths on which the lock was not acquired, or may not have been, are left out.
+// follow calls visit for each statement that may run after the acquisition,
+// along every path. A path ends when visit returns false. Paths on which the
+// lock may not have been acquired are skipped.
 func (a *acquisition) follow(visit func(ast.Node) bool) {
 	for _, b := range a.flow.Blocks {
 		if i := slices.Index(b.Nodes, a.stmt); i >= 0 {
-			w := walk{a, visit, map[place]bool{}}
+			w := walk{a, visit, map[visitKey]bool{}}
 			w.nodes(b, b.Nodes[i+1:], a.err != nil)
 			return
 		}
@@ -25,40 +26,43 @@ func (a *acquisition) follow(visit func(ast.Node) bool) {
 type walk struct {
 	*acquisition
 	visit func(ast.Node) bool
-	seen  map[place]bool
+	seen  map[visitKey]bool
 }
 
-// A place is the begin of a block on a path. Two paths that come to the same place go on in the same way, so one of them is enough.
-type place struct {
-	block *cfg.Block
-	told  bool // the variable err still has the error of the acquisition, so a comparison with nil tells whether there is a lock
+// A visitKey is the state of a path at the start of a block. Paths with equal
+// keys continue alike, so only one is followed.
+type visitKey struct {
+	block   *cfg.Block
+	errLive bool // err still holds the acquisition's error, so it shows whether there is a lock
 }
 
-// nodes visits the last nodes of a block, and then the blocks that may follow.
-func (w *walk) nodes(b *cfg.Block, nodes []ast.Node, told bool) {
+// nodes visits the remaining nodes of a block, and then its successors.
+func (w *walk) nodes(b *cfg.Block, nodes []ast.Node, errLive bool) {
 	for i, n := range nodes {
-		if n == w.stmt || !w.visit(n) { // in a loop a path can come back to stmt, where the variable gets another lock
+		// A loop can lead back to stmt, which assigns another lock to the
+		// variable.
+		if n == w.stmt || !w.visit(n) {
 			return
 		}
 		isCondition := len(b.Succs) == 2 && i == len(nodes)-1
-		if told && !isCondition && w.copiesError(n) {
+		if errLive && !isCondition && w.copiesError(n) {
 			return
 		}
-		told = told && !w.replacesError(n)
+		errLive = errLive && !w.replacesError(n)
 	}
-	absentIfTrue, absentIfFalse := w.absent(b, told)
+	absentIfTrue, absentIfFalse := w.absent(b, errLive)
 	for i, next := range b.Succs {
-		to := place{next, told}
+		to := visitKey{next, errLive}
 		if i == 0 && absentIfTrue || i == 1 && absentIfFalse || w.seen[to] {
 			continue
 		}
 		w.seen[to] = true
-		w.nodes(next, next.Nodes, told)
+		w.nodes(next, next.Nodes, errLive)
 	}
 }
 
-// copiesError tells whether a statement computes something from the error that later conditions may depend on, as in
-// ok := err == nil, or switch kind(err).
+// copiesError reports whether n derives a value from the error that later
+// conditions may depend on, as in ok := err == nil or switch kind(err).
 func (w *walk) copiesError(n ast.Node) bool {
 	switch n := n.(type) {
 	case *ast.AssignStmt:
@@ -69,13 +73,14 @@ func (w *walk) copiesError(n ast.Node) bool {
 	return false
 }
 
-// replacesError tells whether a statement assigns to the variable of the error.
+// replacesError reports whether n assigns to the error variable.
 func (w *walk) replacesError(n ast.Node) bool {
 	return slices.ContainsFunc(targets(n), func(e ast.Expr) bool { return variable(w.pass.TypesInfo, e) == w.err })
 }
 
-// absent tells whether there may be no lock if the condition at the end of a block is true, and if it is false.
-func (w *walk) absent(b *cfg.Block, told bool) (ifTrue, ifFalse bool) {
+// absent reports, for each outcome of the condition that ends b, whether there
+// may be no lock.
+func (w *walk) absent(b *cfg.Block, errLive bool) (ifTrue, ifFalse bool) {
 	if len(b.Succs) != 2 || len(b.Nodes) == 0 {
 		return false, false
 	}
@@ -84,20 +89,21 @@ func (w *walk) absent(b *cfg.Block, told bool) (ifTrue, ifFalse bool) {
 		return false, false
 	}
 	c := *w.acquisition
-	if !told {
+	if !errLive {
 		c.err = nil
 	}
 	return c.absentAfter(condition)
 }
 
-// absentAfter tells whether there may be no lock if a condition is true, and if it is false.
+// absentAfter reports, for each outcome of a condition, whether there may be no
+// lock.
 func (a *acquisition) absentAfter(condition ast.Expr) (ifTrue, ifFalse bool) {
 	switch e := ast.Unparen(condition).(type) {
 	case *ast.UnaryExpr:
 		ifFalse, ifTrue = a.absentAfter(e.X)
 		return ifTrue, ifFalse
 	case *ast.BinaryExpr:
-		return a.absentAfterBoth(e)
+		return a.absentAfterBinary(e)
 	case *ast.CallExpr:
 		if a.isErrorsIs(e) {
 			return true, false
@@ -107,8 +113,8 @@ func (a *acquisition) absentAfter(condition ast.Expr) (ifTrue, ifFalse bool) {
 	return unclear, unclear
 }
 
-// absentAfterBoth is absentAfter for a condition that has two sides.
-func (a *acquisition) absentAfterBoth(e *ast.BinaryExpr) (ifTrue, ifFalse bool) {
+// absentAfterBinary is absentAfter for a binary expression.
+func (a *acquisition) absentAfterBinary(e *ast.BinaryExpr) (ifTrue, ifFalse bool) {
 	switch {
 	case a.comparesWithNil(e, a.err):
 		return e.Op == token.NEQ, e.Op == token.EQL
@@ -123,11 +129,13 @@ func (a *acquisition) absentAfterBoth(e *ast.BinaryExpr) (ifTrue, ifFalse bool) 
 	case token.LOR:
 		return xTrue && yTrue, xFalse || yFalse
 	}
-	return xTrue || yTrue, xFalse || yFalse // a comparison, such as err == lock.ErrHeld: it is not worked out what that means
+	// Other comparisons, such as err == lock.ErrHeld, are not interpreted.
+	return xTrue || yTrue, xFalse || yFalse
 }
 
-// isErrorsIs tells whether a call is errors.Is or errors.As with the error of the acquisition. If such a call returns true there is an
-// error, and so no lock. If it returns false there may be another error.
+// isErrorsIs reports whether call is errors.Is or errors.As on the
+// acquisition's error. If such a call returns true, there is no lock. If it
+// returns false, there may still be another error.
 func (a *acquisition) isErrorsIs(call *ast.CallExpr) bool {
 	f := typeutil.StaticCallee(a.pass.TypesInfo, call)
 	return f != nil && (f.FullName() == "errors.Is" || f.FullName() == "errors.As") &&

@@ -21,7 +21,8 @@ ErrReentrant.`,
 	Run:      checkReentry,
 }
 
-// takesName has the functions of the library whose second argument is the name that they lock.
+// takesName lists the library's functions whose second argument is the lock's
+// name.
 var takesName = map[string]bool{
 	"lock.Do": true, "lock.TryDo": true,
 	"Locker.Do": true, "Locker.TryDo": true, "Locker.Once": true, "Locker.TryOnce": true,
@@ -48,7 +49,8 @@ func checkReentry(pass *analysis.Pass) (any, error) {
 	return nil, nil
 }
 
-// expectsReentry tells whether the declared function around a node mentions ErrReentrant. Then it shows or tests that error.
+// expectsReentry reports whether the enclosing function declaration mentions
+// ErrReentrant, and so demonstrates or tests that error.
 func expectsReentry(info *types.Info, c inspector.Cursor) bool {
 	for decl := range c.Enclosing((*ast.FuncDecl)(nil)) {
 		for id := range decl.Preorder((*ast.Ident)(nil)) {
@@ -61,16 +63,19 @@ func expectsReentry(info *types.Info, c inspector.Cursor) bool {
 	return false
 }
 
-// isSameLock tells whether two calls lock the same constant name with the same Locker.
+// isSameLock reports whether two calls lock the same constant name with the
+// same Locker.
 func isSameLock(info *types.Info, a, b *ast.CallExpr) bool {
 	if len(a.Args) < 2 || len(b.Args) < 2 { // the arguments are the results of another call
 		return false
 	}
 	x, y := info.Types[a.Args[1]].Value, info.Types[b.Args[1]].Value
-	return x != nil && y != nil && constant.StringVal(x) == constant.StringVal(y) && isSame(info, receiver(a), receiver(b))
+	return x != nil && y != nil && constant.StringVal(x) == constant.StringVal(y) &&
+		isSame(info, receiver(a), receiver(b))
 }
 
-// receiver returns what stands before the name of the called function: a Locker, or the package.
+// receiver returns the qualifier of the called function: a Locker or the
+// package.
 func receiver(call *ast.CallExpr) ast.Expr {
 	if sel, ok := ast.Unparen(call.Fun).(*ast.SelectorExpr); ok {
 		return sel.X
@@ -78,7 +83,8 @@ func receiver(call *ast.CallExpr) ast.Expr {
 	return nil
 }
 
-// isSame tells whether two expressions are the same variable, or the same field of the same variable.
+// isSame reports whether x and y are the same variable, or the same field of
+// the same variable.
 func isSame(info *types.Info, x, y ast.Expr) bool {
 	switch x := x.(type) {
 	case *ast.Ident:
@@ -91,7 +97,8 @@ func isSame(info *types.Info, x, y ast.Expr) bool {
 	return false
 }
 
-// contextsOf returns the variables with contexts that come from the one that a function is given: these belong to the holder.
+// contextsOf returns the variables that hold fn's context or one derived from
+// it. These identify the holder.
 func contextsOf(info *types.Info, fn *ast.FuncLit) []*types.Var {
 	holders := []*types.Var{parameter(info, fn)}
 	ast.Inspect(fn.Body, func(n ast.Node) bool {
@@ -108,7 +115,7 @@ func contextsOf(info *types.Info, fn *ast.FuncLit) []*types.Var {
 	return holders
 }
 
-// afterAssignment returns the variables with contexts of the holder after a statement that may change them.
+// afterAssignment returns holders as updated by stmt.
 func afterAssignment(info *types.Info, stmt *ast.AssignStmt, holders []*types.Var) []*types.Var {
 	inherits := slices.ContainsFunc(stmt.Rhs, func(e ast.Expr) bool { return mentions(info, e, holders...) })
 	for _, e := range stmt.Lhs {

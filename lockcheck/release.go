@@ -19,8 +19,9 @@ its lease has expired.`,
 	Run:      checkReleases,
 }
 
-// keepsLock has the methods after which a lock has yet to be released. Valid and Context.Done are not among them, as they may say that the
-// lock is lost, and a lost lock need not be released.
+// keepsLock lists the methods after which a lock must still be released. It
+// omits Valid and Context.Done, which may report a loss: a lost lock need not
+// be released.
 var keepsLock = []string{"Context", "Deadline", "Extend", "Fence", "Name"}
 
 func checkReleases(pass *analysis.Pass) (any, error) {
@@ -39,7 +40,7 @@ func checkReleases(pass *analysis.Pass) (any, error) {
 	return nil, nil
 }
 
-// isDropped tells whether a statement ignores the lock that a call in it returns.
+// isDropped reports whether stmt discards the lock that its call returns.
 func isDropped(stmt ast.Node) bool {
 	switch stmt.(type) {
 	case *ast.ExprStmt, *ast.GoStmt, *ast.DeferStmt:
@@ -53,11 +54,12 @@ func isDropped(stmt ast.Node) bool {
 	return ok && id.Name == "_"
 }
 
-// reportLeak reports the acquisition if a return can be reached from it without a release.
+// reportLeak reports the acquisition if it can reach a return without a
+// release.
 func (a *acquisition) reportLeak() {
 	var leak *ast.ReturnStmt
 	a.follow(func(n ast.Node) bool {
-		if leak != nil || a.givesUp(n) {
+		if leak != nil || a.disposes(n) {
 			return false
 		}
 		leak, _ = n.(*ast.ReturnStmt)
@@ -70,17 +72,17 @@ func (a *acquisition) reportLeak() {
 	}
 }
 
-// givesUp tells whether the lock is released below a node, or given to somebody who can release it.
-func (a *acquisition) givesUp(n ast.Node) bool {
+// disposes reports whether n releases the lock, or passes it to code that can.
+func (a *acquisition) disposes(n ast.Node) bool {
 	return slices.ContainsFunc(a.uses(n), func(method string) bool { return !slices.Contains(keepsLock, method) })
 }
 
-// isReleasedBefore tells whether a closure that stands before the acquisition can release the lock. It may be deferred, and so run on every
-// path.
+// isReleasedBefore reports whether a closure that precedes the acquisition can
+// release the lock. It may be deferred, and so run on every path.
 func (a *acquisition) isReleasedBefore() (released bool) {
 	ast.Inspect(a.scope, func(n ast.Node) bool {
 		if fn, ok := n.(*ast.FuncLit); ok && fn.Pos() < a.stmt.Pos() {
-			released = released || a.givesUp(fn)
+			released = released || a.disposes(fn)
 		}
 		return !released
 	})

@@ -27,7 +27,7 @@ func checkTTLs(pass *analysis.Pass) (any, error) {
 		}
 		value := pass.TypesInfo.Types[call.Args[0]].Value
 		if value == nil {
-			continue // it is known only when the program runs
+			continue // not a constant
 		}
 		ns, _ := constant.Int64Val(constant.ToInt(value))
 		switch ttl := time.Duration(ns); {

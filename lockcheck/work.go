@@ -7,10 +7,13 @@ import (
 	"golang.org/x/tools/go/types/typeutil"
 )
 
-// work returns the context that a call works with, or nil if the call need not end when a lock is lost.
+// work returns the context that a call uses, or nil if the call need not stop
+// when a lock is lost.
 //
-// A call is work if it takes a context and can return an error. Other calls with a context only read its values, as logs and counters do.
-// Most calls of this library are no work either: Release, for example, is right with any context.
+// A call is work if it takes a context and can return an error. Other calls,
+// such as those of loggers and counters, only read the context's values. Most
+// of the library's own calls are not work either: Release, for example, accepts
+// any context.
 func work(info *types.Info, call *ast.CallExpr) ast.Expr {
 	sig := signature(info, call)
 	if sig == nil || !canFail(sig.Results()) || isWithoutCancel(info, call) {
@@ -27,7 +30,8 @@ func work(info *types.Info, call *ast.CallExpr) ast.Expr {
 	return nil
 }
 
-// makesContext tells whether a call returns a context, as context.WithTimeout and errgroup.WithContext do.
+// makesContext reports whether call returns a context, as context.WithTimeout
+// and errgroup.WithContext do.
 func makesContext(info *types.Info, call *ast.CallExpr) bool {
 	sig := signature(info, call)
 	if sig == nil {
@@ -41,7 +45,8 @@ func makesContext(info *types.Info, call *ast.CallExpr) bool {
 	return false
 }
 
-// signature returns the parameters and results of a called function, or nil if the call is a conversion.
+// signature returns the signature of the called function, or nil for a
+// conversion.
 func signature(info *types.Info, call *ast.CallExpr) *types.Signature {
 	if info.Types[call.Fun].IsType() {
 		return nil
@@ -52,8 +57,8 @@ func signature(info *types.Info, call *ast.CallExpr) *types.Signature {
 
 func isContext(t types.Type) bool { return isOf(t, "context", "Context") }
 
-// canFail tells whether one of the results is an error or has one: a command of go-redis, a context and an exec.Cmd have an Err, and
-// a gorm.DB has an Error.
+// canFail reports whether a result is or contains an error. A go-redis command,
+// a context and an exec.Cmd have an Err, and a gorm.DB has an Error.
 func canFail(results *types.Tuple) bool {
 	for v := range results.Variables() {
 		if isError(v.Type()) || hasError(v.Type(), "Err") || hasError(v.Type(), "Error") {
@@ -63,7 +68,8 @@ func canFail(results *types.Tuple) bool {
 	return false
 }
 
-// hasError tells whether a type has an error as a field with the name, or as the result of such a method without parameters.
+// hasError reports whether t has an error field with that name, or such a
+// method that takes no parameters and returns an error.
 func hasError(t types.Type, name string) bool {
 	switch m, _, _ := types.LookupFieldOrMethod(t, true, nil, name); m := m.(type) {
 	case *types.Var:
@@ -77,7 +83,8 @@ func hasError(t types.Type, name string) bool {
 
 func isError(t types.Type) bool { return types.Identical(t, types.Universe.Lookup("error").Type()) }
 
-// isWithoutCancel tells whether an expression is a call of context.WithoutCancel. Whoever writes that wants the work to go on.
+// isWithoutCancel reports whether e is a call of context.WithoutCancel, which
+// shows that the work is meant to continue.
 func isWithoutCancel(info *types.Info, e ast.Expr) bool {
 	call, ok := ast.Unparen(e).(*ast.CallExpr)
 	if !ok {

@@ -24,14 +24,16 @@ import (
 )
 
 const (
-	asProcess = "LOCKCRON_TEST" // has the address of Redis and "locker" or "elector": then the test's binary is a process of a fleet
-	period    = 500 * time.Millisecond
-	periods   = 8
+	// childEnv makes the test binary run a scheduler. Its value is the address
+	// of Redis, followed by "locker" or "elector".
+	childEnv = "LOCKCRON_TEST"
+	period   = 500 * time.Millisecond
+	periods  = 8
 )
 
 func TestMain(m *testing.M) {
-	if text := os.Getenv(asProcess); text != "" {
-		if err := process(strings.Fields(text)); err != nil {
+	if text := os.Getenv(childEnv); text != "" {
+		if err := runScheduler(strings.Fields(text)); err != nil {
 			panic(err)
 		}
 		os.Exit(0)
@@ -39,8 +41,8 @@ func TestMain(m *testing.M) {
 	os.Exit(redistest.Main(m))
 }
 
-// process runs a job in each period, which counts its runs in Redis.
-func process(args []string) error {
+// runScheduler runs a job once per period, and counts the runs in Redis.
+func runScheduler(args []string) error {
 	rdb := redis.NewClient(&redis.Options{Addr: args[0]})
 	defer rdb.Close()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -58,8 +60,10 @@ func process(args []string) error {
 		at := time.Now().Round(period).UnixMilli()
 		rdb.HIncrBy(ctx, args[1], fmt.Sprint(at), 1)
 	}
-	first := time.Now().Truncate(time.Second).Add(2 * time.Second) // the same for all, mostly
-	if _, err := s.NewJob(gocron.DurationJob(period), gocron.NewTask(job), gocron.WithName("job"), gocron.WithStartAt(gocron.WithStartDateTime(first))); err != nil {
+	first := time.Now().Truncate(time.Second).Add(2 * time.Second) // usually the same in all processes
+	_, err = s.NewJob(gocron.DurationJob(period), gocron.NewTask(job),
+		gocron.WithName("job"), gocron.WithStartAt(gocron.WithStartDateTime(first)))
+	if err != nil {
 		return err
 	}
 	s.Start()
@@ -71,16 +75,16 @@ func process(args []string) error {
 	return l.Wait(context.Background())
 }
 
-func TestOfThreeProcessesOneRunsTheJobInEachPeriod(t *testing.T) {
+func TestSchedulersRunJobOncePerPeriod(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	rdb := server.Client(t)
 	exe, err := os.Executable()
 	require.NoError(t, err)
 	var all sync.WaitGroup
-	for _, how := range []string{"locker", "elector"} {
+	for _, mode := range []string{"locker", "elector"} {
 		for range 3 {
 			c := exec.Command(exe)
-			c.Env = append(os.Environ(), asProcess+"="+server.Addr()+" "+how)
+			c.Env = append(os.Environ(), childEnv+"="+server.Addr()+" "+mode)
 			all.Go(func() {
 				if out, err := c.CombinedOutput(); err != nil {
 					t.Errorf("%v: %s", err, out)
@@ -89,34 +93,36 @@ func TestOfThreeProcessesOneRunsTheJobInEachPeriod(t *testing.T) {
 		}
 	}
 	all.Wait()
-	for _, how := range []string{"locker", "elector"} {
-		runs := rdb.HGetAll(t.Context(), how).Val()
-		require.GreaterOrEqual(t, len(runs), periods/2, how)
+	for _, mode := range []string{"locker", "elector"} {
+		runs := rdb.HGetAll(t.Context(), mode).Val()
+		require.GreaterOrEqual(t, len(runs), periods/2, mode)
 		for at, n := range runs {
-			require.Equal(t, "1", n, "%s: at %s, of %v", how, at, runs)
+			require.Equal(t, "1", n, "%s: at %s, of %v", mode, at, runs)
 		}
 	}
 }
 
-type panics struct{ redis.Hook }
+type panicHook struct{ redis.Hook }
 
-func (panics) DialHook(n redis.DialHook) redis.DialHook { return n }
+func (panicHook) DialHook(n redis.DialHook) redis.DialHook { return n }
 
-func (panics) ProcessHook(redis.ProcessHook) redis.ProcessHook {
+func (panicHook) ProcessHook(redis.ProcessHook) redis.ProcessHook {
 	return func(context.Context, redis.Cmder) error { panic("hook") }
 }
 
-func (panics) ProcessPipelineHook(n redis.ProcessPipelineHook) redis.ProcessPipelineHook { return n }
+func (panicHook) ProcessPipelineHook(n redis.ProcessPipelineHook) redis.ProcessPipelineHook { return n }
 
-func TestACampaignOutlivesAHookThatPanics(t *testing.T) {
+func TestCampaignSurvivesHookPanic(t *testing.T) {
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
 	defer rdb.Close()
-	rdb.AddHook(panics{})
+	rdb.AddHook(panicHook{})
 	e := lockcron.Campaign(t.Context(), lock.New(rdb), "n")
-	require.Eventually(t, func() bool { return strings.Contains(e.IsLeader(t.Context()).Error(), "panic: hook") }, 10*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool {
+		return strings.Contains(e.IsLeader(t.Context()).Error(), "panic: hook")
+	}, 10*time.Second, time.Millisecond)
 }
 
-func TestAnOldFailureIsNotWhyAnotherLeads(t *testing.T) {
+func TestIsLeaderOmitsStaleFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := locktest.New(t)
 		m.Fail(1, driver.Permanent(errors.New("NOPERM for a moment")))

@@ -18,11 +18,12 @@ import (
 	"github.com/lock/lock/lockotel"
 )
 
-func TestSpansAndMetricsSayWhatHasHappened(t *testing.T) {
+func TestObserveRecordsSpansAndMetrics(t *testing.T) {
 	spans, reader := tracetest.NewSpanRecorder(), sdkmetric.NewManualReader()
 	tracing := sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans))
 	telemetry, err := lockotel.New(
-		lockotel.WithTracerProvider(tracing), lockotel.WithMeterProvider(sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))),
+		lockotel.WithTracerProvider(tracing),
+		lockotel.WithMeterProvider(sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))),
 		lockotel.WithGroup(func(string) string { return "jobs" }),
 	)
 	require.NoError(t, err)
@@ -32,7 +33,7 @@ func TestSpansAndMetricsSayWhatHasHappened(t *testing.T) {
 
 	ctx, caller := tracing.Tracer("test").Start(t.Context(), "caller")
 	require.NoError(t, l.Do(ctx, "n", func(context.Context) error {
-		time.Sleep(150 * time.Millisecond) // it is renewed meanwhile
+		time.Sleep(150 * time.Millisecond) // long enough for a renewal
 		return nil
 	}))
 	require.ErrorIs(t, l.Do(ctx, "n", func(ctx context.Context) error {
@@ -44,7 +45,7 @@ func TestSpansAndMetricsSayWhatHasHappened(t *testing.T) {
 	require.NoError(t, err)
 	require.ErrorIs(t, l.TryDo(ctx, "n", func(context.Context) error { return nil }), lock.ErrHeld)
 	require.NoError(t, lk.Release(t.Context()))
-	require.NoError(t, l.Do(t.Context(), "n", func(context.Context) error { return nil }), "it belongs to no trace")
+	require.NoError(t, l.Do(t.Context(), "n", func(context.Context) error { return nil }), "outside any trace")
 	require.NoError(t, l.Wait(t.Context()))
 	caller.End()
 
@@ -61,7 +62,7 @@ func TestSpansAndMetricsSayWhatHasHappened(t *testing.T) {
 	require.Equal(t, ended[0].SpanContext().SpanID(), ended[1].Links()[0].SpanContext.SpanID())
 	require.GreaterOrEqual(t, ended[1].EndTime().Sub(ended[1].StartTime()), 150*time.Millisecond)
 	require.Equal(t, codes.Error, ended[3].Status().Code)
-	require.Equal(t, codes.Unset, ended[4].Status().Code, "that another has it is no fault")
+	require.Equal(t, codes.Unset, ended[4].Status().Code, "contention is not an error")
 
 	var all metricdata.ResourceMetrics
 	require.NoError(t, reader.Collect(t.Context(), &all))
@@ -86,9 +87,10 @@ func TestSpansAndMetricsSayWhatHasHappened(t *testing.T) {
 	}, counts)
 }
 
-func TestRenewalsHaveSpansThatSaySo(t *testing.T) {
+func TestHookTracesOnlyRenewals(t *testing.T) {
 	spans := tracetest.NewSpanRecorder()
-	telemetry, err := lockotel.New(lockotel.WithTracerProvider(sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans))))
+	tracing := sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans))
+	telemetry, err := lockotel.New(lockotel.WithTracerProvider(tracing))
 	require.NoError(t, err)
 	rdb := redis.NewClient(&redis.Options{Addr: miniredis.RunT(t).Addr()})
 	t.Cleanup(func() { _ = rdb.Close() })
@@ -100,6 +102,6 @@ func TestRenewalsHaveSpansThatSaySo(t *testing.T) {
 	}))
 	require.NoError(t, l.Wait(t.Context()))
 	for _, span := range spans.Ended() {
-		require.Equal(t, "lock renewal", span.Name(), "what is sent for the caller needs no span")
+		require.Equal(t, "lock renewal", span.Name(), "a caller's own commands get no span")
 	}
 }

@@ -31,7 +31,8 @@ import (
 	"github.com/lock/lock/locktest"
 )
 
-// observed runs some sections, and returns a registry with what was counted.
+// observed runs some critical sections, and returns a registry with their
+// metrics.
 func observed(t *testing.T) *prometheus.Registry {
 	t.Helper()
 	metrics := lockprom.New(lockprom.WithGroup(func(name string) string { return strings.Split(name, ":")[0] }))
@@ -44,8 +45,8 @@ func observed(t *testing.T) *prometheus.Registry {
 
 	ctx := t.Context()
 	require.NoError(t, l.Do(ctx, "job:1", func(ctx context.Context) error {
-		require.ErrorIs(t, other.TryDo(context.Background(), "job:1", nil2), lock.ErrHeld)
-		require.ErrorIs(t, l.TryDo(context.Background(), "job:1", nil2), lock.ErrHeld)
+		require.ErrorIs(t, other.TryDo(context.Background(), "job:1", noop), lock.ErrHeld)
+		require.ErrorIs(t, l.TryDo(context.Background(), "job:1", noop), lock.ErrHeld)
 		require.Eventually(t, func() bool {
 			return value(t, registry, "lock_renewal_slack_ratio") > 0
 		}, 10*time.Second, 10*time.Millisecond)
@@ -59,7 +60,7 @@ func observed(t *testing.T) *prometheus.Registry {
 	lk, err := other.Acquire(ctx, "tenant:1")
 	require.NoError(t, err)
 	waiting := make(chan error)
-	go func() { waiting <- l.Do(ctx, "tenant:1", nil2) }()
+	go func() { waiting <- l.Do(ctx, "tenant:1", noop) }()
 	require.Eventually(t, func() bool {
 		return value(t, registry, "lock_waiting") == 1
 	}, 10*time.Second, time.Millisecond)
@@ -69,7 +70,7 @@ func observed(t *testing.T) *prometheus.Registry {
 	return registry
 }
 
-func nil2(context.Context) error { return nil }
+func noop(context.Context) error { return nil }
 
 // value returns the sum of a gauge or counter over its labels.
 func value(t *testing.T, g prometheus.Gatherer, name string) (sum float64) {
@@ -86,13 +87,14 @@ func value(t *testing.T, g prometheus.Gatherer, name string) (sum float64) {
 	return sum
 }
 
-func TestMetricsSayWhatHasHappened(t *testing.T) {
+func TestObserveRecordsMetrics(t *testing.T) {
 	registry := observed(t)
 	problems, err := testutil.GatherAndLint(registry)
 	require.NoError(t, err)
 	require.Empty(t, problems)
 	for name, want := range map[string]float64{
-		"lock_wait_seconds": 3, "lock_hold_seconds": 3, "lock_refusals_total": 1, "lock_losses_total": 1, "lock_held": 0, "lock_waiting": 0,
+		"lock_wait_seconds": 3, "lock_hold_seconds": 3, "lock_refusals_total": 1, "lock_losses_total": 1,
+		"lock_held": 0, "lock_waiting": 0,
 	} {
 		require.Equal(t, want, value(t, registry, name), name)
 	}
@@ -107,12 +109,12 @@ func TestObserveDataLoss(t *testing.T) {
 		m, store := lockprom.New(), locktest.New(t)
 		l := lock.NewWithStore(store, lock.WithObserver(m.Observe))
 		store.Fail(5, &lock.GracePeriodError{Remaining: time.Second})
-		require.ErrorIs(t, l.TryDo(t.Context(), "n", nil2), lock.ErrGracePeriod)
+		require.ErrorIs(t, l.TryDo(t.Context(), "n", noop), lock.ErrGracePeriod)
 		require.ErrorIs(t, l.Do(t.Context(), "n", func(ctx context.Context) error {
 			store.Fail(1000, lock.ErrNotReplicated)
 			return hang(ctx)
 		}), lock.ErrLost)
-		require.ErrorIs(t, l.TryDo(t.Context(), "other", nil2), lock.ErrNotReplicated)
+		require.ErrorIs(t, l.TryDo(t.Context(), "other", noop), lock.ErrNotReplicated)
 		store.Heal()
 		require.NoError(t, l.Wait(t.Context()))
 		m.Observe(lock.Event{Kind: lock.Restored})
@@ -124,8 +126,8 @@ func TestObserveDataLoss(t *testing.T) {
 	})
 }
 
-// known are the names of all time series.
-func known(t *testing.T) map[string]bool {
+// seriesNames returns the names of all time series.
+func seriesNames(t *testing.T) map[string]bool {
 	ch := make(chan *prometheus.Desc, 100)
 	lockprom.New().Describe(ch)
 	close(ch)
@@ -138,7 +140,7 @@ func known(t *testing.T) map[string]bool {
 	return names
 }
 
-// requireQuery checks that a query can be read, and asks for metrics that there are.
+// requireQuery checks that a query parses and uses only exported metrics.
 func requireQuery(t *testing.T, names map[string]bool, query string) {
 	t.Helper()
 	query = strings.NewReplacer("$__rate_interval", "5m").Replace(query)
@@ -154,7 +156,7 @@ func requireQuery(t *testing.T, names map[string]bool, query string) {
 	require.Positive(t, found, query)
 }
 
-// queries are those of the dashboard.
+// queries returns the dashboard's queries.
 func queries(t *testing.T) (all []string) {
 	t.Helper()
 	text, err := os.ReadFile("dashboard.json")
@@ -172,13 +174,13 @@ func queries(t *testing.T) (all []string) {
 	return all
 }
 
-func TestTheDashboardAsksForMetricsThatThereAre(t *testing.T) {
+func TestDashboardQueriesKnownMetrics(t *testing.T) {
 	for _, query := range queries(t) {
-		requireQuery(t, known(t), query)
+		requireQuery(t, seriesNames(t), query)
 	}
 }
 
-func TestEachAlertHasAMetricAndAnAnswer(t *testing.T) {
+func TestAlertsHaveMetricAndRunbook(t *testing.T) {
 	text, err := os.ReadFile("alerts.yml")
 	require.NoError(t, err)
 	guide, err := os.ReadFile("../docs/operations.md")
@@ -194,19 +196,24 @@ func TestEachAlertHasAMetricAndAnAnswer(t *testing.T) {
 	require.NoError(t, yaml.Unmarshal(text, &rules))
 	require.Len(t, rules.Groups[0].Rules, 6)
 	for _, r := range rules.Groups[0].Rules {
-		requireQuery(t, known(t), r.Expr)
+		requireQuery(t, seriesNames(t), r.Expr)
 		require.Equal(t, "docs/operations.md#"+strings.ToLower(r.Alert), r.Annotations["runbook"])
 		require.Contains(t, string(guide), "\n### "+r.Alert+"\n")
 	}
 }
 
-func TestAlertsAreRaisedByWhatTheyAreFor(t *testing.T) {
-	out, err := exec.Command(redistest.Program(t, "promtool", "prometheus"), "test", "rules", "alerts_test.yml").CombinedOutput()
+func TestAlertsPassRuleTests(t *testing.T) {
+	promtool := redistest.Program(t, "promtool", "prometheus")
+	out, err := exec.Command(promtool, "test", "rules", "alerts_test.yml").CombinedOutput()
 	require.NoError(t, err, "%s", out)
 }
 
-// A Prometheus looks at what a service shows, and answers each query of the dashboard.
-func TestTheDashboardHasDataFromARealPrometheus(t *testing.T) {
+// A real Prometheus scrapes a service, and must have data for every query of
+// the dashboard.
+func TestDashboardHasDataOnPrometheus(t *testing.T) {
+	if testing.Short() {
+		t.Skip("needs a real server, which -short excludes")
+	}
 	program := redistest.Program(t, "prometheus", "prometheus")
 	service := httptest.NewServer(promhttp.HandlerFor(observed(t), promhttp.HandlerOpts{}))
 	defer service.Close()
@@ -215,9 +222,12 @@ func TestTheDashboardHasDataFromARealPrometheus(t *testing.T) {
 	addr := listener.Addr().String()
 	require.NoError(t, listener.Close())
 	dir := t.TempDir()
-	config := fmt.Sprintf("scrape_configs: [{job_name: service, scrape_interval: 200ms, static_configs: [{targets: [%q]}]}]", service.Listener.Addr())
+	config := fmt.Sprintf(
+		"scrape_configs: [{job_name: service, scrape_interval: 200ms, static_configs: [{targets: [%q]}]}]",
+		service.Listener.Addr())
 	require.NoError(t, os.WriteFile(dir+"/prometheus.yml", []byte(config), 0o600))
-	server := exec.Command(program, "--config.file="+dir+"/prometheus.yml", "--storage.tsdb.path="+dir+"/data", "--web.listen-address="+addr, "--log.level=error")
+	server := exec.Command(program, "--config.file="+dir+"/prometheus.yml",
+		"--storage.tsdb.path="+dir+"/data", "--web.listen-address="+addr, "--log.level=error")
 	server.Stderr = os.Stderr
 	require.NoError(t, server.Start())
 	defer func() {
@@ -233,8 +243,8 @@ func TestTheDashboardHasDataFromARealPrometheus(t *testing.T) {
 				return false
 			}
 			defer response.Body.Close()
-			var answer struct{ Data struct{ Result []any } }
-			return json.NewDecoder(response.Body).Decode(&answer) == nil && len(answer.Data.Result) > 0
+			var reply struct{ Data struct{ Result []any } }
+			return json.NewDecoder(response.Body).Decode(&reply) == nil && len(reply.Data.Result) > 0
 		}, 30*time.Second, 100*time.Millisecond, query)
 	}
 }

@@ -102,13 +102,13 @@ func TestAgesStuckAmongHealthy(t *testing.T) {
 		require.NoError(t, err)
 		defer stuck.Release(t.Context()) // or the cleanup would hang after a failure
 		for range 5 {
-			require.NoError(t, l.Do(t.Context(), "healthy", nil2))
-			require.ErrorIs(t, l.TryDo(t.Context(), "stuck", nil2), lock.ErrHeld)
+			require.NoError(t, l.Do(t.Context(), "healthy", noop))
+			require.ErrorIs(t, l.TryDo(t.Context(), "stuck", noop), lock.ErrHeld)
 			time.Sleep(time.Minute)
 		}
 		requireAges(t, m, 5*time.Minute, 0)
 		for range 2 {
-			go l.Do(t.Context(), "stuck", nil2)
+			go l.Do(t.Context(), "stuck", noop)
 			time.Sleep(time.Minute)
 		}
 		requireAges(t, m, 7*time.Minute, 2*time.Minute)
@@ -204,7 +204,7 @@ func TestAgesFollowHolder(t *testing.T) {
 				l := newLocker(t, m)
 				held := acquire(t, l)
 				defer held.Release(t.Context())
-				require.NoError(t, newLocker(t, m).Do(t.Context(), "n", nil2)) // on another store
+				require.NoError(t, newLocker(t, m).Do(t.Context(), "n", noop)) // on another store
 				time.Sleep(time.Minute)
 				requireAges(t, m, time.Minute, 0)
 				require.NoError(t, held.Release(t.Context()))

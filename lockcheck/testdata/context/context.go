@@ -1,4 +1,5 @@
-// Package context has functions under a lock that work with the right context, and with others.
+// Package context has critical sections that use the right and the wrong
+// context.
 package context
 
 import (
@@ -12,9 +13,9 @@ import (
 	"github.com/lock/lock/leader"
 )
 
-func work(context.Context) error         { return nil }
-func count(context.Context, int)         {}
-func goOn(context.Context, string) error { return nil }
+func work(context.Context) error             { return nil }
+func count(context.Context, int)             {}
+func detached(context.Context, string) error { return nil }
 
 type service struct {
 	ctx    context.Context
@@ -24,7 +25,8 @@ type service struct {
 
 func (s *service) wrong(ctx context.Context, lk *lock.Lock) {
 	_ = s.locker.Do(ctx, "n", func(context.Context) error {
-		return work(ctx) // want `this call continues after the lock is lost: pass the context that Locker.Do provides, not ctx`
+		// want +1 `this call continues after the lock is lost: pass the context that Locker.Do provides, not ctx`
+		return work(ctx)
 	})
 	_ = lock.TryDo(ctx, "n", func(_ context.Context) error {
 		return work(context.Background()) // want `the context that lock.TryDo provides, not context.Background\(\)`
@@ -51,21 +53,22 @@ func (s *service) right(ctx context.Context, lk *lock.Lock) {
 	_ = s.locker.Do(ctx, "n", work)
 	_ = s.locker.Do(ctx, "n", func(inner context.Context) error {
 		_ = work(inner)
-		return work(ctx) // a function that uses its context knows what it does
+		return work(ctx) // deliberate, since the function also uses its own context
 	})
 	_ = s.locker.Do(ctx, "n", func(context.Context) error {
-		count(ctx, 1) // only reads values, as it can't tell that it has ended early
+		count(ctx, 1) // not work: it cannot report cancellation
 		slog.InfoContext(ctx, "nothing to do")
 		return nil
 	})
 	_ = lk.Do(func(context.Context) error { return work(lk.Context()) })
 	_ = s.locker.Do(ctx, "n", func(context.Context) error {
-		defer work(ctx) // cleans up, also after a loss
-		return goOn(context.WithoutCancel(ctx), "on purpose")
+		defer work(ctx) // cleanup continues after a loss
+		return detached(context.WithoutCancel(ctx), "on purpose")
 	})
 	_ = s.locker.Do(ctx, "n", func(context.Context) error { return lk.Release(ctx) })
 	_ = s.locker.Do(ctx, "n", func(context.Context) error {
-		return each(func(ctx context.Context) error { return work(ctx) }) // it is not known where each has its context from
+		// The origin of this context is unknown.
+		return each(func(ctx context.Context) error { return work(ctx) })
 	})
 }
 

@@ -6,7 +6,7 @@ import (
 	"github.com/lock/lock"
 )
 
-// Test files are left out, also those that do not import testing.
+// Test files are skipped, even those that do not import testing.
 func Example() {
 	ctx := context.Background()
 	_ = lock.Do(ctx, "n", func(context.Context) error { return work(ctx) })

@@ -7,7 +7,7 @@ import (
 	"github.com/lock/lock"
 )
 
-// Helper belongs to tests, as it imports testing, so it is left out.
+// Helper is skipped, because its file imports testing.
 func Helper(t *testing.T) {
 	_ = lock.Do(t.Context(), "n", func(context.Context) error { return work(t.Context()) })
 }

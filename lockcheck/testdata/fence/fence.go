@@ -13,7 +13,8 @@ import (
 var errStale = errors.New("stale")
 
 func comparesFirst(ctx context.Context, db *sql.DB, lk *lock.Lock, stored int64) error {
-	if int64(lk.Fence()) < stored { // want `a newer holder can write between this comparison and line 19: compare and write atomically, with Fence.Set or UPDATE ... WHERE fence <= \?`
+	// want +1 `a newer holder can write between this comparison and line 20: compare and write atomically`
+	if int64(lk.Fence()) < stored {
 		return errStale
 	}
 	_, err := db.ExecContext(ctx, "UPDATE t SET fence = ?", lk.Fence())
@@ -21,14 +22,15 @@ func comparesFirst(ctx context.Context, db *sql.DB, lk *lock.Lock, stored int64)
 }
 
 func comparesAround(ctx context.Context, db *sql.DB, fence, stored lock.Fence) (err error) {
-	if fence >= stored { // want `between this comparison and line 25`
+	// want +1 `and line 27: compare and write atomically, with Fence.Set or UPDATE ... WHERE fence <= \?`
+	if fence >= stored {
 		_, err = db.ExecContext(ctx, "UPDATE t SET fence = ?", int64(fence))
 	}
 	return err
 }
 
 func comparesAfterwards(ctx context.Context, db *sql.DB, fence lock.Fence) error {
-	if fence <= 0 { // is there one?
+	if fence <= 0 { // only checks that it is set
 		return lock.ErrNoFence
 	}
 	if _, err := db.ExecContext(ctx, "UPDATE t SET fence = ? WHERE fence <= ?", fence, fence); err != nil {
@@ -46,12 +48,12 @@ func comparesAfterwards(ctx context.Context, db *sql.DB, fence lock.Fence) error
 
 func setsAnyway(ctx context.Context, fence, stored lock.Fence) error {
 	if fence < stored {
-		return errStale // saves a round trip, as Set would say the same
+		return errStale // saves a round trip, as Set would also fail
 	}
 	return fence.Set(ctx, nil, "k", "v")
 }
 
-// A resource compares and writes in one step, as nobody else has the mutex.
+// A resource compares and writes atomically, under its mutex.
 type resource struct {
 	mu    sync.Mutex
 	fence lock.Fence

@@ -1,4 +1,4 @@
-// Package loss has functions that acquire a lock and then hear of its loss, or do not.
+// Package loss has functions that do and do not notice the loss of their lock.
 package loss
 
 import (
@@ -11,7 +11,7 @@ import (
 func work(context.Context) error              { return nil }
 func write(context.Context, lock.Fence) error { return nil }
 
-func deaf(ctx context.Context, l *lock.Locker) error {
+func ignoresLoss(ctx context.Context, l *lock.Locker) error {
 	lk, err := l.Acquire(ctx, "n")
 	if err != nil {
 		return err
@@ -20,7 +20,7 @@ func deaf(ctx context.Context, l *lock.Locker) error {
 	return work(ctx) // want `this call continues after the lock is lost: pass lk.Context\(\), not ctx, or use Do`
 }
 
-func deafWithTimeout(ctx context.Context, l *lock.Locker) error {
+func ignoresLossWithTimeout(ctx context.Context, l *lock.Locker) error {
 	all, err := l.AcquireAll(ctx, []string{"n", "m"})
 	if err != nil {
 		return err
@@ -32,7 +32,7 @@ func deafWithTimeout(ctx context.Context, l *lock.Locker) error {
 	return err
 }
 
-func hears(ctx context.Context, l *lock.Locker) error {
+func usesContext(ctx context.Context, l *lock.Locker) error {
 	lk, err := l.Acquire(ctx, "n")
 	if err != nil {
 		return err
@@ -41,7 +41,7 @@ func hears(ctx context.Context, l *lock.Locker) error {
 	return work(lk.Context())
 }
 
-func asksNowAndThen(ctx context.Context, l *lock.Locker) error {
+func pollsValid(ctx context.Context, l *lock.Locker) error {
 	lk, err := l.Acquire(ctx, "n")
 	if err != nil {
 		return err
@@ -70,7 +70,7 @@ func worksOnlyWithoutTheLock(ctx context.Context, l *lock.Locker) error {
 	if err != nil {
 		return work(ctx)
 	}
-	other, err := l.Acquire(ctx, "m") // is no work
+	other, err := l.Acquire(ctx, "m") // not work
 	if err == nil {
 		_ = other.Release(ctx)
 	}

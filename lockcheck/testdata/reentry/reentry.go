@@ -1,4 +1,4 @@
-// Package reentry takes locks under others, and under themselves.
+// Package reentry nests locks of the same and of different names.
 package reentry
 
 import (
@@ -17,13 +17,15 @@ func work(context.Context) error { return nil }
 
 func (s *service) wrong(ctx context.Context) {
 	_ = s.locker.Do(ctx, "n", func(ctx context.Context) error {
-		return s.locker.Do(ctx, name, work) // want `this call returns ErrReentrant because line 19 holds "n" already: acquire the lock once and pass its context down`
+		// want +1 `this call returns ErrReentrant because line 19 holds "n" already`
+		return s.locker.Do(ctx, name, work)
 	})
 	_ = lock.Do(ctx, name, func(held context.Context) error {
 		ctx, cancel := context.WithTimeout(held, time.Second)
 		defer cancel()
 		return lock.Do(ctx, "m", func(ctx context.Context) error {
-			return lock.TryDo(ctx, "n", work) // want `because line 22 holds name already`
+			// want +1 `because line 23 holds name already: acquire the lock once and pass its context down`
+			return lock.TryDo(ctx, "n", work)
 		})
 	})
 	_ = s.locker.TryDo(ctx, "n", func(ctx context.Context) error {
@@ -41,7 +43,7 @@ func (s *service) right(ctx context.Context, n string) {
 		_ = s.other.Do(inner, "n", work)
 		_ = s.locker.Do(inner, n, work)
 		inner = context.Background()
-		return s.locker.TryDo(inner, "n", work) // fails with ErrHeld: it does not know that the caller is the holder
+		return s.locker.TryDo(inner, "n", work) // ErrHeld: this context does not identify the holder
 	})
 	_ = s.locker.Do(ctx, "n", work)
 }

@@ -1,4 +1,4 @@
-// Package release has functions that release the locks they acquire on every path, and others.
+// Package release has functions that do and do not release their locks on every path.
 package release
 
 import (
@@ -13,16 +13,18 @@ func work(context.Context) error { return nil }
 func done() bool                 { return false }
 
 func dropped(ctx context.Context, l *lock.Locker) error {
-	l.Acquire(ctx, "n")                 // want `the lock that Locker.Acquire returns is discarded: release it, use Do, or call Inspect to see the holder`
+	// want +1 `the lock that Locker.Acquire returns is discarded: release it, use Do`
+	l.Acquire(ctx, "n")
 	go l.AcquireAll(ctx, []string{"n"}) // want `Locker.AcquireAll returns`
 	_, _ = l.Resume(ctx, "ticket")      // want `Locker.Resume returns`
 	var _, failed = l.Acquire(ctx, "n") // want `Locker.Acquire returns`
-	_, err := l.TryAcquire(ctx, "n")    // want `Locker.TryAcquire returns`
+	_, err := l.TryAcquire(ctx, "n")    // want `Locker.TryAcquire returns .*, or call Inspect to see the holder`
 	return errors.Join(err, failed)
 }
 
 func never(ctx context.Context, l *lock.Locker) error {
-	lk, err := l.Acquire(ctx, "n") // want `lk is not released before the return on line 29: add defer lk.Release\(ctx\) after the error check, or use Do`
+	// want +1 `lk is not released before the return on line 31`
+	lk, err := l.Acquire(ctx, "n")
 	if err != nil {
 		return err
 	}
@@ -30,7 +32,8 @@ func never(ctx context.Context, l *lock.Locker) error {
 }
 
 func notOnOnePath(ctx context.Context, l *lock.Locker) error {
-	lk, err := l.Acquire(ctx, "n") // want `before the return on line 38`
+	// want +1 `before the return on line 41: add defer lk.Release\(ctx\) after the error check, or use Do`
+	lk, err := l.Acquire(ctx, "n")
 	if err != nil {
 		return err
 	}
@@ -42,28 +45,28 @@ func notOnOnePath(ctx context.Context, l *lock.Locker) error {
 }
 
 func afterAnotherError(ctx context.Context, l *lock.Locker) error {
-	lk, err := l.Acquire(ctx, "n") // want `before the return on line 51`
+	lk, err := l.Acquire(ctx, "n") // want `before the return on line 54`
 	if err != nil {
 		return err
 	}
 	err = work(lk.Context())
-	if err != nil { // this error is another
+	if err != nil { // no longer the error of Acquire
 		return err
 	}
 	return lk.Release(ctx)
 }
 
 func unlessHeld(ctx context.Context, l *lock.Locker) error {
-	lk, err := l.TryAcquire(ctx, "n") // want `before the return on line 61`
+	lk, err := l.TryAcquire(ctx, "n") // want `before the return on line 64`
 	if errors.Is(err, lock.ErrHeld) {
 		return nil
 	}
-	return work(lk.Context()) // err may be another, but it may be nil too
+	return work(lk.Context()) // err may be nil
 }
 
 func inALoop(ctx context.Context, l *lock.Locker) {
 	for _, name := range []string{"a", "b"} {
-		lk, err := l.Acquire(ctx, name) // want `before the return on line 72`
+		lk, err := l.Acquire(ctx, name) // want `before the return on line 75`
 		if err != nil {
 			continue
 		}
@@ -161,7 +164,7 @@ func untilItIsLost(ctx context.Context, l *lock.Locker) error {
 
 type session struct{ lk *lock.Lock }
 
-// The others have the lock now, and have to release it.
+// These functions pass the lock to other code, which must release it.
 
 func returned(ctx context.Context, l *lock.Locker) (*lock.Lock, error) {
 	lk, err := l.Acquire(ctx, "n")
