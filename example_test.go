@@ -51,7 +51,7 @@ func Example() {
 	// done
 }
 
-// With go-redis's default timeouts, a client keeps asking a silent machine for
+// With go-redis's default timeouts, a client keeps retrying a silent machine for
 // longer than a lease lasts.
 func ExampleNew_cluster() {
 	rdb := redis.NewClusterClient(&redis.ClusterOptions{
@@ -234,7 +234,7 @@ func ExampleLock_Context() {
 		fmt.Println(err)
 		return
 	}
-	rdb.Del(ctx, "lock:stream") // somebody flushes the wrong database
+	rdb.Del(ctx, "lock:stream") // as if the database were flushed
 
 	<-held.Context().Done() // within a third of the TTL
 	fmt.Println(errors.Is(context.Cause(held.Context()), lock.ErrLost))
@@ -380,7 +380,7 @@ func ExampleWithMaxHold() {
 	defer stop()
 	locker := lock.New(rdb, lock.WithTTL(time.Second), lock.WithMaxHold(time.Second))
 	err := locker.Do(context.Background(), "report", func(ctx context.Context) error {
-		<-ctx.Done() // it waits for an answer that never comes
+		<-ctx.Done() // waits for a reply that never comes
 		return ctx.Err()
 	})
 	fmt.Println(errors.Is(err, lock.ErrLost))

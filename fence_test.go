@@ -80,7 +80,8 @@ func TestFenceIncreasesAcrossGrants(t *testing.T) {
 			lk := testenv.Acquire(t, l, name)
 			want++
 			require.Equal(t, want, lk.Fence())
-			require.EqualValues(t, want, testenv.Must(rdb.Get(ctx, schema.FenceKey("", name)).Int64()), "each equals the stored value")
+			require.EqualValues(t, want, testenv.Must(rdb.Get(ctx, schema.FenceKey("", name)).Int64()),
+				"each equals the stored value")
 			return lk
 		}
 		for range 4 {
@@ -107,7 +108,8 @@ func TestFenceUnchangedAfterLostReply(t *testing.T) {
 			lk := testenv.Acquire(t, l, name)
 			require.Greater(t, lk.Fence(), first.Fence())
 			stored := testenv.Must(w.Mini.Get(schema.FenceKey("", name)))
-			require.EqualValues(t, testenv.Must(redis.NewStringResult(stored, nil).Int64()), lk.Fence(), "the current one, and not a second")
+			require.EqualValues(t, testenv.Must(redis.NewStringResult(stored, nil).Int64()), lk.Fence(),
+				"the retry must not use a second fence")
 			testenv.Release(t, lk)
 		}
 	})
@@ -206,7 +208,9 @@ func TestRaiseFenceValidatesAndRetries(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		const high = lock.Fence(1<<62 - 1)
 		l := w.Locker(t, lock.WithPrefix("p:"), lock.WithFencing())
-		for atLeast, want := range map[lock.Fence]string{0: "without fencing", -1: "without fencing", high + 1: "too high"} {
+		for atLeast, want := range map[lock.Fence]string{
+			0: "without fencing", -1: "without fencing", high + 1: "too high",
+		} {
 			err := l.RaiseFence(t.Context(), "n", atLeast)
 			require.Error(t, err)
 			if atLeast <= 0 {
@@ -227,7 +231,7 @@ func TestRaiseFenceValidatesAndRetries(t *testing.T) {
 		require.Equal(t, high+1, lk.Fence())
 		testenv.Release(t, lk)
 		w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.ReplyError("READONLY You can't write")).Times(1)
-		require.NoError(t, l.RaiseFence(t.Context(), "n", 1), "it may pass")
+		require.NoError(t, l.RaiseFence(t.Context(), "n", 1), "the error may be transient")
 		clock := w.Locker(t, lock.WithPrefix("p:"), lock.WithClockFencing())
 		lk = testenv.Acquire(t, clock, "n")
 		require.Greater(t, lk.Fence(), high+1)
@@ -239,7 +243,8 @@ func TestRaiseFenceValidatesAndRetries(t *testing.T) {
 		err := l.RaiseFence(ctx, "n", 1)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		w.Proxy.Heal()
-		require.ErrorIs(t, lock.NewWithStore(struct{ lock.Store }{lock.NewStore(w.Client)}).RaiseFence(t.Context(), "n", 1), errors.ErrUnsupported)
+		noRaiser := lock.NewWithStore(struct{ lock.Store }{lock.NewStore(w.Client)})
+		require.ErrorIs(t, noRaiser.RaiseFence(t.Context(), "n", 1), errors.ErrUnsupported)
 	})
 }
 

@@ -42,7 +42,7 @@ func TestDoFollowsCallerContext(t *testing.T) {
 			return context.Cause(ctx)
 		})
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.NotErrorIs(t, err, lock.ErrLost, "the caller's own deadline is no loss")
+		require.NotErrorIs(t, err, lock.ErrLost, "the caller's own deadline is not a loss")
 		require.Equal(t, time.Second, w.Elapsed())
 		require.False(t, w.Mini.Exists("lock:n"))
 	})
@@ -97,9 +97,9 @@ func TestMaxWaitReturnsCause(t *testing.T) {
 		synctest.Wait()
 		_, err = l.Acquire(t.Context(), "n")
 		require.Error(t, err)
-		require.NotErrorIs(t, err, lock.ErrHeld, "an outage is no contention")
+		require.NotErrorIs(t, err, lock.ErrHeld, "an outage is not contention")
 		var dial *net.OpError
-		require.ErrorAs(t, err, &dial, "the client's error is there, also if a dial was cut off")
+		require.ErrorAs(t, err, &dial, "the client's error is kept, even if a dial was interrupted")
 		if w.Client.Options().ContextTimeoutEnabled {
 			require.NotErrorIs(t, err, lock.ErrUnknown, "nothing was sent")
 		}
@@ -115,7 +115,8 @@ func TestMaxWaitReturnsCause(t *testing.T) {
 
 func TestMaxWaitDoesNotBoundTheWork(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		require.NoError(t, w.Locker(t, lock.WithMaxWait(time.Second)).Do(t.Context(), "n", func(ctx context.Context) error {
+		l := w.Locker(t, lock.WithMaxWait(time.Second))
+		require.NoError(t, l.Do(t.Context(), "n", func(ctx context.Context) error {
 			time.Sleep(time.Minute)
 			return ctx.Err()
 		}))
@@ -130,7 +131,8 @@ func TestDoHoldsLockUntilFnReturns(t *testing.T) {
 		require.NoError(t, w.Locker(t).Do(ctx, "n", func(ctx context.Context) error {
 			for range 10 { // fn ignores its context
 				time.Sleep(testenv.TTL)
-				require.ErrorIs(t, other.TryDo(t.Context(), "n", func(context.Context) error { return nil }), lock.ErrHeld)
+				err := other.TryDo(t.Context(), "n", func(context.Context) error { return nil })
+				require.ErrorIs(t, err, lock.ErrHeld)
 			}
 			require.ErrorIs(t, ctx.Err(), context.DeadlineExceeded)
 			return nil
@@ -194,7 +196,7 @@ func TestBreakGrantsNextAfterHolderEnds(t *testing.T) {
 			require.False(t, next.Served())
 			if !hangs {
 				time.Sleep(time.Second)
-				require.False(t, next.Served(), "the holder is not out yet")
+				require.False(t, next.Served(), "the holder is still running")
 				end = testenv.SkipFairnessWindow()
 				require.ErrorIs(t, lk.Release(t.Context()), lock.ErrBroken)
 			}
@@ -224,7 +226,7 @@ func TestBreakDelayedSparesLaterHolder(t *testing.T) {
 func TestTryAcquireUnansweredHolderLookupIsUnknown(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
-		w.Proxy.On(testenv.Runs("acquire"), redistest.HoldReply()).Times(1) // it asks who has the lock
+		w.Proxy.On(testenv.Runs("acquire"), redistest.HoldReply()).Times(1) // the holder lookup
 		_, err := w.Locker(t, lock.WithOwner("me")).TryAcquire(t.Context(), "n")
 		require.ErrorIs(t, err, lock.ErrUnknown)
 		testenv.Release(t, lk)
@@ -252,11 +254,11 @@ func TestAcquireRejectsReentry(t *testing.T) {
 				require.True(t, ok)
 				require.Equal(t, "b", lk.Name())
 				testenv.Release(t, lk)
-				require.EqualError(t, l.Do(context.WithoutCancel(ctx), "b", none), "ran", "it is not held any more")
+				require.EqualError(t, l.Do(context.WithoutCancel(ctx), "b", none), "ran", "the lock is no longer held")
 				return nil
 			})
 		})
-		require.NoError(t, err, "an early release is no loss")
+		require.NoError(t, err, "an early release is not a loss")
 		require.Zero(t, w.Elapsed())
 		_, ok := lock.FromContext(t.Context())
 		require.False(t, ok)
@@ -353,7 +355,8 @@ func TestOwnerStoredWithoutExtraCommand(t *testing.T) {
 		}
 		require.Len(t, value(), 36, "without an owner it is the token alone")
 		require.Regexp(t, fmt.Sprintf(`^.{36} %d api 7$`, w.Start.Unix()), value(lock.WithOwner("api 7")))
-		require.Regexp(t, fmt.Sprintf(`^.{36} %d api 7$`, w.Start.Unix()), value(lock.WithOwner("api 7"), lock.WithFencing()))
+		require.Regexp(t, fmt.Sprintf(`^.{36} %d api 7$`, w.Start.Unix()),
+			value(lock.WithOwner("api 7"), lock.WithFencing()))
 	})
 	require.Contains(t, lock.ProcessOwner(), fmt.Sprint("/", os.Getpid()))
 	lock.Default().With(lock.WithOwner(lock.ProcessOwner())) // it is valid
@@ -379,7 +382,8 @@ func TestAcquireReleaseAllocations(t *testing.T) {
 	rdb := server.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	script := redis.NewScript(`if redis.call("get", KEYS[1]) == ARGV[1] then return redis.call("del", KEYS[1]) end return 0`)
+	script := redis.NewScript(
+		`if redis.call("get", KEYS[1]) == ARGV[1] then return redis.call("del", KEYS[1]) end return 0`)
 	var failed error
 	raw := testing.AllocsPerRun(500, func() {
 		token := uuid.NewString()
@@ -456,7 +460,9 @@ func TestAcquireAcceptsAnyNonEmptyName(t *testing.T) {
 		_, err := l.Acquire(t.Context(), "")
 		require.ErrorContains(t, err, "empty name")
 		require.Zero(t, w.Proxy.Count(redistest.Any()))
-		for _, name := range []string{"a", "a\x00b", "\xff", "\xfe", "é", "e\u0301", "a b", "a\r\nb", strings.Repeat("x", 1<<16)} {
+		for _, name := range []string{
+			"a", "a\x00b", "\xff", "\xfe", "é", "e\u0301", "a b", "a\r\nb", strings.Repeat("x", 1<<16),
+		} {
 			lk := testenv.Acquire(t, l, name)
 			require.Equal(t, []string{"p:lock:" + name}, w.Mini.Keys())
 			_, err := w.Direct(t, lock.WithPrefix("p:")).TryAcquire(t.Context(), name)
@@ -497,7 +503,9 @@ func TestTTLMaximumAcceptedByServer(t *testing.T) {
 
 func TestTTLHasMillisecondPrecision(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		for _, d := range []time.Duration{1500 * time.Millisecond, 500 * time.Millisecond, 15500 * time.Microsecond, 10 * time.Millisecond} {
+		for _, d := range []time.Duration{
+			1500 * time.Millisecond, 500 * time.Millisecond, 15500 * time.Microsecond, 10 * time.Millisecond,
+		} {
 			l := w.Locker(t, lock.WithTTL(d))
 			start := time.Now()
 			lk := testenv.Acquire(t, l, "n")

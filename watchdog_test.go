@@ -45,7 +45,7 @@ func TestDeadlineCountsFromAcquireSend(t *testing.T) {
 		require.Equal(t, 900*time.Millisecond, time.Since(sent))
 		whole := lease.WithDrift(time.Minute)
 		require.Equal(t, sent.Add(whole-testenv.Drift(whole)), lk.Deadline())
-		require.False(t, lk.Deadline().Before(sent.Add(time.Minute)), "it is trusted for what was asked")
+		require.False(t, lk.Deadline().Before(sent.Add(time.Minute)), "the lease is trusted for the requested TTL")
 		testenv.Release(t, lk)
 	})
 }
@@ -190,13 +190,14 @@ func TestRenewBacksOffUntilDeadline(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		deadline := lk.Deadline()
-		failing := w.Proxy.On(redistest.Any(), redistest.ReplyError("READONLY You can't write against a read only replica."))
+		failing := w.Proxy.On(redistest.Any(),
+			redistest.ReplyError("READONLY You can't write against a read only replica."))
 		<-lk.Context().Done()
 		require.Equal(t, deadline, time.Now())
 		cause := context.Cause(lk.Context())
 		require.ErrorIs(t, cause, lock.ErrLost)
 		require.ErrorIs(t, cause, lock.ErrUnknown)
-		require.ErrorContains(t, cause, "READONLY", "the last renewal's error is there")
+		require.ErrorContains(t, cause, "READONLY", "the last renewal's error is included")
 		require.Greater(t, failing.Hits(), 3)
 		require.Less(t, failing.Hits(), 30)
 		failing.Off()
@@ -248,7 +249,8 @@ func TestRenewLateReplyDoesNotReviveLease(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		require.NoError(t, lk.Extend(t.Context(), testenv.TTL)) // the server knows the script
-		slow := w.Proxy.On(redistest.Arg(strconv.FormatInt(lease.WithDrift(time.Minute).Milliseconds(), 10)), redistest.DelayReply(500*time.Millisecond))
+		slowTTL := strconv.FormatInt(lease.WithDrift(time.Minute).Milliseconds(), 10)
+		slow := w.Proxy.On(redistest.Arg(slowTTL), redistest.DelayReply(500*time.Millisecond))
 		answer := make(chan error)
 		go func() { answer <- lk.Extend(t.Context(), time.Minute) }()
 		<-slow.Hit(1)
@@ -338,7 +340,7 @@ func TestRenewStopsForLeakedLock(t *testing.T) {
 		require.Equal(t, 2, strings.Count(log.String(), "no longer renewed"))
 		require.Contains(t, log.String(), "name=forgotten")
 		require.True(t, kept.Valid())
-		require.NoError(t, ctx.Err(), "whoever has the context has the lock")
+		require.NoError(t, ctx.Err(), "a reference to the context keeps the lock")
 		lk, ok := lock.FromContext(ctx)
 		require.True(t, ok)
 		testenv.Release(t, lk)
@@ -424,7 +426,9 @@ func TestLockerIsCollectedWhenIdle(t *testing.T) {
 			return n
 		}
 		// A subscription lingers for a second; a lease timer would take ten.
-		require.Eventually(t, func() bool { return kept() == 0 }, 5*time.Second, 100*time.Millisecond, "something is kept")
+		require.Eventually(t, func() bool {
+			return kept() == 0
+		}, 5*time.Second, 100*time.Millisecond, "memory is still retained")
 	}
 }
 
@@ -492,7 +496,9 @@ func TestObserverReceivesLifecycleEvents(t *testing.T) {
 		<-lk.Context().Done()
 		_ = lk.Release(t.Context())
 		events = slices.DeleteFunc(drain(t), func(e lock.Event) bool { return e.Kind == lock.Renewed })
-		require.Equal(t, []lock.EventKind{lock.Waiting, lock.Waiting, lock.Granted, lock.Released, lock.Granted, lock.Lost, lock.CleanedUp}, kinds(events))
+		require.Equal(t, []lock.EventKind{
+			lock.Waiting, lock.Waiting, lock.Granted, lock.Released, lock.Granted, lock.Lost, lock.CleanedUp,
+		}, kinds(events))
 		require.Equal(t, lock.Passed, events[2].From)
 		require.GreaterOrEqual(t, events[2].Took, time.Second)
 		require.Equal(t, lock.Handoff, events[4].From)

@@ -139,7 +139,7 @@ func TestConnectRedlockWithSilentNode(t *testing.T) {
 	s.expect(cmd+" run j "+cmd+" show j", 0, "j is held", "node 2: held")
 }
 
-// outages are the ways in which one node of several can fail to answer.
+// outages are the ways in which one node of several can fail to reply.
 var outages = map[string]func(*redistest.Server, testing.TB){
 	"hung":   func(s *redistest.Server, _ testing.TB) { s.Pause() },
 	"silent": (*redistest.Server).Silence,

@@ -49,13 +49,15 @@ func TestAcquireRetriesStaleProvidedCredentials(t *testing.T) {
 		password.Store("old")
 		provided := w.Proxy.Client(t, func(o *redis.Options) {
 			o.ContextTimeoutEnabled = w.Inline
-			o.CredentialsProviderContext = func(context.Context) (string, string, error) { return "", password.Load().(string), nil }
+			o.CredentialsProviderContext = func(context.Context) (string, string, error) {
+				return "", password.Load().(string), nil
+			}
 		})
 		constant := w.Proxy.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled, o.Password = w.Inline, "old" })
 		_, err := lock.New(constant).Acquire(t.Context(), "n")
 		require.ErrorContains(t, err, "WRONGPASS")
 		require.NotErrorIs(t, err, lock.ErrUnknown)
-		require.Less(t, w.Elapsed(), time.Second, "waiting does not heal it")
+		require.Less(t, w.Elapsed(), time.Second, "the error is permanent")
 		waiter := testenv.Wait(t, lock.New(provided), "n")
 		time.Sleep(1500 * time.Millisecond)
 		require.False(t, waiter.Served())

@@ -145,14 +145,19 @@ func TestTryAcquireSendsNothingAfterTimeout(t *testing.T) {
 	for _, inline := range []bool{false, true} {
 		t.Run(fmt.Sprint(inline), func(t *testing.T) {
 			s := redistest.Start(t, redistest.Redis7)
-			rdb := s.Client(t, func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize, o.ContextTimeoutEnabled = 3, -1, inline })
+			rdb := s.Client(t, func(o *redis.Options) {
+				o.PoolSize, o.PipelinePoolSize, o.ContextTimeoutEnabled = 3, -1, inline
+			})
 			other := s.Client(t)
 			l := lock.New(rdb, lock.WithTTL(300*time.Millisecond))
 			var block sync.WaitGroup
 			for range 3 {
 				block.Go(func() { rdb.BLPop(context.Background(), 600*time.Millisecond, "nothing") })
 			}
-			require.Eventually(t, func() bool { s := rdb.PoolStats(); return s.TotalConns == 3 && s.IdleConns == 0 }, time.Minute, time.Millisecond)
+			require.Eventually(t, func() bool {
+				s := rdb.PoolStats()
+				return s.TotalConns == 3 && s.IdleConns == 0
+			}, time.Minute, time.Millisecond)
 			var wg sync.WaitGroup
 			var unknown atomic.Int64
 			start := time.Now()

@@ -26,7 +26,9 @@ func warm(t *testing.T, w *testenv.World, n int) {
 	for range n {
 		all.Go(func() { require.NoError(t, w.Client.Ping(t.Context()).Err()) })
 		all.Go(func() {
-			_, err := w.Client.Pipelined(t.Context(), func(p redis.Pipeliner) error { return p.Ping(t.Context()).Err() })
+			_, err := w.Client.Pipelined(t.Context(), func(p redis.Pipeliner) error {
+				return p.Ping(t.Context()).Err()
+			})
 			require.NoError(t, err)
 		})
 	}
@@ -73,7 +75,8 @@ func TestRenewLimitsConnectionsToStalledServer(t *testing.T) {
 		l := w.Locker(t)
 		var held []*lock.Lock
 		for i := range 100 {
-			held = append(held, testenv.Acquire(t, l.With(lock.WithTTL(testenv.TTL+time.Duration(i)*time.Second)), fmt.Sprint("n", i)))
+			ttl := testenv.TTL + time.Duration(i)*time.Second
+			held = append(held, testenv.Acquire(t, l.With(lock.WithTTL(ttl)), fmt.Sprint("n", i)))
 		}
 		before := w.Proxy.Connections()
 		w.Proxy.Silence()
@@ -136,7 +139,9 @@ func TestLeaseSurvivesHalfOpenClusterAndWrapperConnections(t *testing.T) {
 					p := redistest.ProxyTo(t, server.Addr())
 					var rdb redis.UniversalClient = oneNode(t, p, inline)
 					if kind == "wrapper" {
-						rdb = &houseClient{p.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled, o.PoolSize = inline, 30 })}
+						rdb = &houseClient{p.Client(t, func(o *redis.Options) {
+							o.ContextTimeoutEnabled, o.PoolSize = inline, 30
+						})}
 					}
 					l := lock.New(rdb, lock.WithTTL(lasts))
 					idle := func() { // leaves ten half-open connections in each pool
@@ -145,7 +150,9 @@ func TestLeaseSurvivesHalfOpenClusterAndWrapperConnections(t *testing.T) {
 						for range 10 {
 							all.Go(func() { _ = rdb.Get(t.Context(), "x").Err() })
 							all.Go(func() {
-								_, _ = rdb.Pipelined(t.Context(), func(p redis.Pipeliner) error { return p.Get(t.Context(), "x").Err() })
+								_, _ = rdb.Pipelined(t.Context(), func(p redis.Pipeliner) error {
+									return p.Get(t.Context(), "x").Err()
+								})
 							})
 						}
 						all.Wait()
@@ -180,7 +187,8 @@ func TestLeaseSurvivesHalfOpenClusterAndWrapperConnections(t *testing.T) {
 func TestTryAcquireHidesContextErrorOfEarlierDial(t *testing.T) {
 	for _, inline := range []bool{false, true} { // real time, because the pool is exhausted
 		rdb := redis.NewClient(&redis.Options{
-			Addr: "127.0.0.1:1", PoolSize: 2, DialTimeout: 100 * time.Millisecond, ContextTimeoutEnabled: inline, DialerRetries: 1,
+			Addr: "127.0.0.1:1", PoolSize: 2, DialTimeout: 100 * time.Millisecond,
+			ContextTimeoutEnabled: inline, DialerRetries: 1,
 			// The dial hangs, as on a network that drops packets.
 			Dialer: func(ctx context.Context, _, _ string) (net.Conn, error) {
 				<-ctx.Done()

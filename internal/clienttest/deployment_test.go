@@ -93,10 +93,10 @@ func TestConformanceWithHooksAndProxies(t *testing.T) {
 		"a hook that traces": {hook: tracing{}},
 		"a Limiter":          {options: func(o *redis.Options) { o.Limiter = permit{} }},
 		"a second database":  {options: func(o *redis.Options) { o.DB = 1 }},
-		"a proxy whose errors nobody knows": {rule: func(p *redistest.Proxy) {
+		"a proxy with unrecognized errors": {rule: func(p *redistest.Proxy) {
 			p.On(every(3, testenv.Renewals), redistest.ReplyError("ERR upstream request timeout"))
 		}},
-		"connections that were forgotten": {
+		"half-open connections": {
 			options: func(o *redis.Options) { o.ReadTimeout = time.Second },
 			rule: func(p *redistest.Proxy) {
 				// Retries use EVAL. Holding those too could hit both tries of one Extend.

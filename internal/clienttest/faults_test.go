@@ -22,7 +22,9 @@ import (
 // a proxy's error.
 func proxied(answer string) func(w *testenv.World) {
 	return func(w *testenv.World) {
-		w.Client.AddHook(testenv.Hook(func(_ context.Context, cmd redis.Cmder, send func() error) error {
+		w.Client.AddHook(testenv.Hook(func(
+			_ context.Context, cmd redis.Cmder, send func() error,
+		) error {
 			err := send()
 			if name := cmd.Name(); cmd.Err() == nil && (name == "set" || name == "eval" || name == "evalsha") {
 				cmd.SetErr(testenv.Reply(answer))
@@ -51,7 +53,10 @@ func TestTryAcquireOneFaultSameErrorOnEveryClient(t *testing.T) {
 		clean bool // nothing is left to clean up
 	}{
 		{"no connection", refusing(&net.OpError{Op: "dial", Err: errors.New("refused")}), nil, "other", true},
-		{"a certificate that is refused", refusing(errors.New("tls: failed to verify certificate")), nil, "other", true},
+		{
+			"a certificate that is refused", refusing(errors.New("tls: failed to verify certificate")), nil,
+			"other", true,
+		},
 		{"a dial that hangs", func(o *redis.Options) {
 			o.Dialer = func(ctx context.Context, _, _ string) (net.Conn, error) {
 				<-ctx.Done()
@@ -59,12 +64,19 @@ func TestTryAcquireOneFaultSameErrorOnEveryClient(t *testing.T) {
 			}
 		}, nil, "other", true},
 		{"the breaker is open", func(o *redis.Options) { o.Limiter = open }, nil, "other", true},
-		{"a wrong password", func(o *redis.Options) { o.Password = "wrong" }, func(w *testenv.World) { w.Mini.RequireAuth("secret") }, "other", true},
-		{"no answer to the handshake", nil, func(w *testenv.World) { w.Proxy.Cut(); w.Proxy.Silence() }, "other", true},
-		{"no answer", nil, func(w *testenv.World) { w.Proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), redistest.SwallowReply()) }, "ErrUnknown", false},
-		{"lost answers", nil, func(w *testenv.World) { w.Proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), redistest.DropReply()) }, "ErrUnknown", false},
-		{"a proxy's words, with ERR", nil, proxied("ERR Connection timed out"), "ErrUnknown", false},
-		{"a proxy's words", nil, proxied("upstream failure"), "ErrUnknown", false},
+		{
+			"a wrong password", func(o *redis.Options) { o.Password = "wrong" },
+			func(w *testenv.World) { w.Mini.RequireAuth("secret") }, "other", true,
+		},
+		{"no reply to the handshake", nil, func(w *testenv.World) { w.Proxy.Cut(); w.Proxy.Silence() }, "other", true},
+		{"no reply", nil, func(w *testenv.World) {
+			w.Proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), redistest.SwallowReply())
+		}, "ErrUnknown", false},
+		{"lost replies", nil, func(w *testenv.World) {
+			w.Proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), redistest.DropReply())
+		}, "ErrUnknown", false},
+		{"a proxy's error, with ERR", nil, proxied("ERR Connection timed out"), "ErrUnknown", false},
+		{"a proxy's error", nil, proxied("upstream failure"), "ErrUnknown", false},
 		{"Redis's words", nil, func(w *testenv.World) {
 			w.Proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), redistest.ReplyError(testenv.OutOfMemory))
 		}, "other", true},
@@ -79,7 +91,8 @@ func TestTryAcquireOneFaultSameErrorOnEveryClient(t *testing.T) {
 				if redistest.Race && hooked != bounded {
 					continue // slow with -race; CI also runs this test without it
 				}
-				column := fmt.Sprintf("%s, ContextTimeoutEnabled=%v, hooked=%v, a deadline=%v, %d at a time", c.fault, inline, hooked, bounded, n)
+				column := fmt.Sprintf("%s, ContextTimeoutEnabled=%v, hooked=%v, a deadline=%v, %d at a time",
+					c.fault, inline, hooked, bounded, n)
 				synctest.Test(t, func(t *testing.T) {
 					t.Cleanup(func() { time.Sleep(time.Minute) })
 					w := &testenv.World{Mini: redistest.Mini(t), Start: time.Now()}
@@ -91,7 +104,9 @@ func TestTryAcquireOneFaultSameErrorOnEveryClient(t *testing.T) {
 						}
 					})
 					if hooked {
-						w.Client.AddHook(testenv.Hook(func(_ context.Context, cmd redis.Cmder, send func() error) error {
+						w.Client.AddHook(testenv.Hook(func(
+							_ context.Context, cmd redis.Cmder, send func() error,
+						) error {
 							_ = fmt.Sprint(cmd.Args(), cmd.String())
 							return send()
 						}))
@@ -100,7 +115,7 @@ func TestTryAcquireOneFaultSameErrorOnEveryClient(t *testing.T) {
 					if c.opt == nil {
 						var warm sync.WaitGroup
 						for i := range n {
-							warm.Go(func() { _ = l.Do(context.Background(), fmt.Sprint(i), func(context.Context) error { return nil }) })
+							warm.Go(func() { _ = l.Do(context.Background(), fmt.Sprint(i), succeed) })
 						}
 						warm.Wait()
 					}
@@ -125,7 +140,8 @@ func TestTryAcquireOneFaultSameErrorOnEveryClient(t *testing.T) {
 					began := time.Now()
 					all.Wait()
 					start := time.Now()
-					require.LessOrEqual(t, start.Sub(began), 2*time.Second+50*time.Millisecond, "%s: two sends at most", column)
+					require.LessOrEqual(t, start.Sub(began), 2*time.Second+50*time.Millisecond,
+						"%s: two sends at most", column)
 					for i, got := range words {
 						if !bounded && (c.word == "ErrUnknown" || c.clean) {
 							require.Contains(t, got, c.word, "%s: %d", column, i)

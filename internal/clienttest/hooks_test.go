@@ -48,7 +48,9 @@ func TestReleaseWakesUnqueuedWaitersWithPrefixHook(t *testing.T) {
 }
 
 func TestReleaseWakesWaitersWithPrefixHook(t *testing.T) {
-	for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}, {lock.WithClockFencing()}, {lock.WithMinHold(time.Millisecond)}} {
+	for _, opts := range [][]lock.Option{
+		nil, {lock.WithFencing()}, {lock.WithClockFencing()}, {lock.WithMinHold(time.Millisecond)},
+	} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			a, b := w.Hooked(t, testenv.Hook(tenant), opts...), w.Hooked(t, testenv.Hook(tenant), opts...)
 			lk := testenv.Acquire(t, a, "n")
@@ -124,7 +126,7 @@ var contextHooks = map[string]testenv.Hook{
 			return ctx.Err()
 		}
 	},
-	"is told of the end": func(ctx context.Context, _ redis.Cmder, send func() error) error {
+	"observes cancellation": func(ctx context.Context, _ redis.Cmder, send func() error) error {
 		var ended atomic.Bool
 		stop := context.AfterFunc(ctx, func() { ended.Store(true) })
 		defer stop()
@@ -172,7 +174,7 @@ func keeping(t *testing.T, inner testenv.Hook) testenv.Hook {
 				}
 				for range 3 {
 					if ctx.Err() == nil || context.Cause(ctx) == nil {
-						t.Error("Done is closed, and Err says nothing")
+						t.Error("Done is closed, but Err is nil")
 					}
 					_ = ctx.Value("anything")
 					time.Sleep(time.Second)
@@ -196,8 +198,12 @@ func TestHookMayUseAndRetainContext(t *testing.T) {
 					"short": func() (context.Context, context.CancelFunc) {
 						return context.WithTimeout(context.Background(), time.Second/2)
 					},
-					"cancellable": func() (context.Context, context.CancelFunc) { return context.WithCancel(context.Background()) },
-					"without end": func() (context.Context, context.CancelFunc) { return context.Background(), func() {} },
+					"cancellable": func() (context.Context, context.CancelFunc) {
+						return context.WithCancel(context.Background())
+					},
+					"without end": func() (context.Context, context.CancelFunc) {
+						return context.Background(), func() {}
+					},
 					"has a reason": func() (context.Context, context.CancelFunc) {
 						return context.WithTimeoutCause(context.Background(), time.Second/2, redis.Nil)
 					},
@@ -352,7 +358,8 @@ func TestHookArgumentsMarshalAsSent(t *testing.T) {
 		}))
 		lk := testenv.Acquire(t, l, "n")
 		token, _ := w.Mini.Get("lock:n")
-		require.JSONEq(t, fmt.Sprintf(`["set","lock:n",%q,"px",%d,"nx"]`, token, testenv.TTL.Milliseconds()), string(seen))
+		require.JSONEq(t, fmt.Sprintf(`["set","lock:n",%q,"px",%d,"nx"]`, token, testenv.TTL.Milliseconds()),
+			string(seen))
 		testenv.Release(t, lk)
 	})
 }
@@ -400,7 +407,7 @@ func TestHookRewritesArgumentsOnce(t *testing.T) {
 			var many sync.WaitGroup
 			for i := range 60 {
 				many.Go(func() {
-					require.NoError(t, a.Do(t.Context(), fmt.Sprint("many", i), func(context.Context) error { return nil }))
+					require.NoError(t, a.Do(t.Context(), fmt.Sprint("many", i), succeed))
 				})
 			}
 			many.Wait()
@@ -500,7 +507,8 @@ func TestTryAcquireWrongPasswordWithHookThatReadsArguments(t *testing.T) {
 				_, err := l.TryAcquire(ctx, fmt.Sprint("n", i))
 				mu.Lock()
 				defer mu.Unlock()
-				outcomes[fmt.Sprintf("unknown=%v permanent=%v after %v: %v", errors.Is(err, lock.ErrUnknown), driver.IsPermanent(err), time.Since(start).Round(time.Second), errors.Unwrap(err))]++
+				outcomes[fmt.Sprintf("unknown=%v permanent=%v after %v: %v", errors.Is(err, lock.ErrUnknown),
+					driver.IsPermanent(err), time.Since(start).Round(time.Second), errors.Unwrap(err))]++
 			})
 		}
 		wg.Wait()
@@ -581,7 +589,8 @@ func TestHookSeesCorrectCallerAndArguments(t *testing.T) {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if caller != nil && !strings.Contains(text, fmt.Sprint("lock:", caller, " ")) && !strings.Contains(text, fmt.Sprint("lock:", caller, "}")) {
+			key := fmt.Sprint("lock:", caller)
+			if caller != nil && !strings.Contains(text, key+" ") && !strings.Contains(text, key+"}") {
 				wrong = append(wrong, fmt.Sprint(caller, " had: ", text))
 			}
 			if strings.Contains(text, "0xc0") || strings.Contains(text, "&{") {

@@ -51,7 +51,7 @@ func TestMutualExclusionWithRedisPy(t *testing.T) {
 	require.Equal(t, "True", ask("acquire"))
 	_, err = l.TryAcquire(t.Context(), name)
 	require.ErrorIs(t, err, lock.ErrHeld)
-	require.NoError(t, ours.Release(t.Context()), "it was released before, and that is all")
+	require.NoError(t, ours.Release(t.Context()), "a repeated release has no effect")
 	require.Equal(t, "released", ask("release"), "its lock was not harmed")
 
 	ours, err = l.TryAcquire(t.Context(), name)

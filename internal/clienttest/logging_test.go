@@ -22,14 +22,16 @@ import (
 // deafAndMute makes the server deny subscriptions, and returns a hook that
 // simulates a denied PUBLISH.
 func deafAndMute(w *testenv.World) testenv.Hook {
-	w.Proxy.On(redistest.Cmd("SUBSCRIBE", "SSUBSCRIBE"), redistest.ReplyError("NOPERM User u has no permissions to run the 'subscribe' command"))
+	w.Proxy.On(redistest.Cmd("SUBSCRIBE", "SSUBSCRIBE"),
+		redistest.ReplyError("NOPERM User u has no permissions to run the 'subscribe' command"))
 	return func(_ context.Context, cmd redis.Cmder, send func() error) error {
 		if args := cmd.Args(); cmd.Name() == "evalsha" || cmd.Name() == "eval" {
 			if !isTTL(args[5]) { // the release script, on a server where PUBLISH is forbidden
 				args[0] = "eval"
 				args[1] = `if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
 					redis.call('DEL', KEYS[1])
-					return ARGV[2] == 'tell nobody' and {} or {'NOPERM this user has no permissions to access the channel'}`
+					return ARGV[2] == 'tell nobody' and {}
+						or {'NOPERM this user has no permissions to access the channel'}`
 			}
 		}
 		return send()
@@ -68,11 +70,11 @@ func TestLogHandlerMayLockBlockOrPanicOnPubSubDenial(t *testing.T) {
 			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 				s := &world2{hang: make(chan struct{})}
 				var handled sync.WaitGroup
-				told := map[string]int{}
+				logged := map[string]int{}
 				var mu sync.Mutex
 				m := &meddler{Handler: slog.DiscardHandler, do: func(message string) {
 					mu.Lock()
-					told[message]++
+					logged[message]++
 					mu.Unlock()
 					handled.Add(1)
 					defer handled.Done()
@@ -102,8 +104,8 @@ func TestLogHandlerMayLockBlockOrPanicOnPubSubDenial(t *testing.T) {
 				handled.Wait()
 				mu.Lock()
 				defer mu.Unlock()
-				require.Len(t, told, 3, "%v", told)
-				for message, n := range told {
+				require.Len(t, logged, 3, "%v", logged)
+				for message, n := range logged {
 					require.Equal(t, 1, n, message)
 				}
 			})
@@ -185,11 +187,12 @@ func TestAcquireLogsFailuresOncePerMinute(t *testing.T) {
 		holder := testenv.Acquire(t, l, "held")
 		behind := testenv.Wait(t, w.Direct(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))), "held")
 		time.Sleep(5 * time.Minute)
-		require.Empty(t, log.String(), "to wait for another is no failure")
+		require.Empty(t, log.String(), "contention is not a failure")
 		testenv.Release(t, holder)
 		testenv.Release(t, behind.Lock(t))
 
-		loading := w.Proxy.On(redistest.Cmd("SET", "EVALSHA", "EVAL"), redistest.ReplyError("LOADING Redis is loading the dataset in memory"))
+		loading := w.Proxy.On(redistest.Cmd("SET", "EVALSHA", "EVAL"),
+			redistest.ReplyError("LOADING Redis is loading the dataset in memory"))
 		first, second := testenv.Wait(t, l, "n"), testenv.Wait(t, l, "m")
 		time.Sleep(5*time.Minute + 30*time.Second)
 		lines := strings.Split(strings.TrimSpace(log.String()), "\n")

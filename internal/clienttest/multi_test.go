@@ -59,14 +59,14 @@ func TestAcquireAllAndReleaseTakeOneRoundTripEach(t *testing.T) {
 
 // faults lists the ways a command can fail.
 var faults = map[string]redistest.Action{
-	"the request is lost":    redistest.Refuse(),
-	"the reply is lost":      redistest.DropReply(),
-	"no answer":              redistest.SwallowReply(),
-	"a late answer":          redistest.DelayReply(1500 * time.Millisecond),
-	"a late request":         redistest.DelayRequest(1500 * time.Millisecond),
-	"a proxy's error":        redistest.ReplaceReply("ERR upstream request timeout"),
-	"a refusal":              redistest.ReplyError(testenv.OutOfMemory),
-	"a script was forgotten": redistest.ReplyError("NOSCRIPT No matching script. Please use EVAL."),
+	"the request is lost": redistest.Refuse(),
+	"the reply is lost":   redistest.DropReply(),
+	"no reply":            redistest.SwallowReply(),
+	"a late reply":        redistest.DelayReply(1500 * time.Millisecond),
+	"a late request":      redistest.DelayRequest(1500 * time.Millisecond),
+	"a proxy's error":     redistest.ReplaceReply("ERR upstream request timeout"),
+	"a refusal":           redistest.ReplyError(testenv.OutOfMemory),
+	"a flushed script":    redistest.ReplyError("NOSCRIPT No matching script. Please use EVAL."),
 }
 
 func TestDoAllLeavesNoKeysAfterFault(t *testing.T) {
@@ -75,11 +75,19 @@ func TestDoAllLeavesNoKeysAfterFault(t *testing.T) {
 			t.Run(fmt.Sprint(name, len(opts)), func(t *testing.T) {
 				testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 					l, other := w.Locker(t, opts...), w.Direct(t)
-					taking := redistest.Match(func(args []string) bool { return slices.Contains(args, "nx") || testenv.Runs("acquire")(args) })
+					acquiring := redistest.Match(func(args []string) bool {
+						return slices.Contains(args, "nx") || testenv.Runs("acquire")(args)
+					})
 					for _, at := range []struct {
 						match redistest.Match
 						skip  int
-					}{{taking, 0}, {taking, 1}, {taking, 4}, {testenv.Runs("pass_each"), 0}, {testenv.Runs("pass_each"), 1}} {
+					}{
+						{acquiring, 0},
+						{acquiring, 1},
+						{acquiring, 4},
+						{testenv.Runs("pass_each"), 0},
+						{testenv.Runs("pass_each"), 1},
+					} {
 						require.NoError(t, acquireAll(t, l, several...).Release(t.Context()))
 						rule := w.Proxy.On(at.match, fault).Skip(at.skip).Times(1)
 						for range 2 {
@@ -463,10 +471,11 @@ func TestAcquireAllUsesClientWrapper(t *testing.T) {
 // The first lock is lost while the second is retried.
 func TestAcquireAllReturnsNoLostLock(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := w.Locker(t, lock.WithFencing(), lock.WithTTL(300*time.Millisecond), lock.WithLogger(slog.New(slog.DiscardHandler)))
+		l := w.Locker(t, lock.WithFencing(), lock.WithTTL(300*time.Millisecond),
+			lock.WithLogger(slog.New(slog.DiscardHandler)))
 		require.NoError(t, acquireAll(t, l, "a", "b").Release(t.Context()))
 		b := redistest.All(testenv.Runs("acquire"), redistest.Arg("lock:b"))
-		w.Proxy.On(b, faults["a script was forgotten"]).Times(1)
+		w.Proxy.On(b, faults["a flushed script"]).Times(1)
 		w.Proxy.On(b, redistest.DelayReply(200*time.Millisecond)).Times(1)
 		time.AfterFunc(20*time.Millisecond, func() { w.Mini.Del("lock:a") })
 		all := acquireAll(t, l, "a", "b")
@@ -533,7 +542,9 @@ func TestAcquireAllMaxWaitBoundsRollback(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, other := w.Locker(t, lock.WithMaxWait(100*time.Millisecond)), w.Direct(t)
 		a := testenv.Acquire(t, other, "a")
-		w.Proxy.On(func(args []string) bool { return testenv.Runs("pass_each")(args) || testenv.Runs("pass")(args) }, redistest.SwallowReply())
+		w.Proxy.On(func(args []string) bool {
+			return testenv.Runs("pass_each")(args) || testenv.Runs("pass")(args)
+		}, redistest.SwallowReply())
 		start := time.Now()
 		_, err := l.AcquireAll(t.Context(), []string{"a", "b"})
 		require.ErrorIs(t, err, lock.ErrHeld)
@@ -595,7 +606,7 @@ func TestAcquireAllRollbackDoesNotBlockWaiters(t *testing.T) {
 		a := testenv.Acquire(t, other, "a")
 		w.Proxy.On(passes, redistest.SwallowReply()).Times(1)
 		time.AfterFunc(100*time.Millisecond, func() { _ = a.Release(context.Background()) })
-		require.NoError(t, acquireAll(t, l, "a", "b").Release(t.Context()), "nobody has held a for 200 ms")
+		require.NoError(t, acquireAll(t, l, "a", "b").Release(t.Context()), "a is free for the last 200 ms of the wait")
 	})
 }
 
@@ -608,7 +619,10 @@ func TestDoAllLeavesFairnessWindow(t *testing.T) {
 			l := w.Direct(t, lock.WithPollers())
 			busy.Go(func() {
 				for time.Now().Before(end) {
-					_ = l.DoAll(context.Background(), []string{"a", "b"}, func(context.Context) error { time.Sleep(23 * time.Millisecond); return nil })
+					_ = l.DoAll(context.Background(), []string{"a", "b"}, func(context.Context) error {
+						time.Sleep(23 * time.Millisecond)
+						return nil
+					})
 				}
 			})
 		}
@@ -717,7 +731,9 @@ func TestDoAllDuringSlotMigration(t *testing.T) {
 	for i := range 3 {
 		from := owner(t, cluster, names[0])
 		before := grants.Load()
-		require.Eventually(t, func() bool { return grants.Load() > before+50 }, 20*time.Second, time.Millisecond, "after %d moves", i)
+		require.Eventually(t, func() bool {
+			return grants.Load() > before+50
+		}, 20*time.Second, time.Millisecond, "after %d moves", i)
 		move(t, cluster, "lock:"+names[0], from, cluster.Servers[(slices.Index(cluster.Servers, from)+1)%3])
 	}
 	over.Store(true)

@@ -47,8 +47,10 @@ func TestOnceUnconfirmedMark(t *testing.T) {
 	}{
 		"connection cut": {func(w *testenv.World) { w.Proxy.RefuseAll(); w.Proxy.Cut() }, lock.ErrUnknown},
 		"no reply":       {func(w *testenv.World) { w.Proxy.Silence() }, lock.ErrUnknown},
-		"writes refused": {func(w *testenv.World) { w.Proxy.On(hold, redistest.ReplyError("READONLY no")) }, lock.ErrUnknown},
-		"key deleted":    {func(w *testenv.World) { w.Mini.Del("lock:n") }, lock.ErrLost},
+		"writes refused": {func(w *testenv.World) {
+			w.Proxy.On(hold, redistest.ReplyError("READONLY no"))
+		}, lock.ErrUnknown},
+		"key deleted": {func(w *testenv.World) { w.Mini.Del("lock:n") }, lock.ErrLost},
 		"key deleted and reply lost": {func(w *testenv.World) {
 			w.Mini.Del("lock:n")
 			w.Proxy.On(hold, redistest.DropReply()).Times(1)

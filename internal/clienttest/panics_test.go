@@ -99,7 +99,7 @@ func requireClean(t *testing.T, w *testenv.World, l *lock.Locker) {
 	require.LessOrEqual(t, time.Since(start), testenv.TTL/5)
 	synctest.Wait()
 	require.Empty(t, w.Mini.Keys())
-	require.Empty(t, w.Mini.PubSubChannels("*"), "nobody listens")
+	require.Empty(t, w.Mini.PubSubChannels("*"), "no subscriber is left")
 }
 
 func TestHookPanicDuringRelease(t *testing.T) {
@@ -230,7 +230,8 @@ func TestHookPanicDuringRenewal(t *testing.T) {
 		fu.left.Store(1000)
 		time.Sleep(2 * testenv.TTL)
 		require.ErrorIs(t, context.Cause(lost.Context()), lock.ErrLost)
-		require.ErrorIs(t, lost.Extend(t.Context(), testenv.TTL), lock.ErrLost, "nobody else's panic")
+		require.ErrorIs(t, lost.Extend(t.Context(), testenv.TTL), lock.ErrLost,
+			"another caller's panic must not propagate")
 		require.ErrorIs(t, lost.Release(t.Context()), lock.ErrLost)
 		require.ErrorIs(t, l.Do(t.Context(), "do", func(ctx context.Context) error {
 			<-ctx.Done()
@@ -332,7 +333,7 @@ func TestHookPanicDuringSubscribe(t *testing.T) {
 			testenv.Release(t, holder)
 			testenv.Release(t, first.Lock(t))
 			testenv.Release(t, second.Lock(t))
-			require.LessOrEqual(t, time.Since(start), time.Second+10*time.Millisecond, "they ask")
+			require.LessOrEqual(t, time.Since(start), time.Second+10*time.Millisecond, "waiters fall back to polling")
 			fu.left.Store(0)
 			requireClean(t, w, l)
 		}

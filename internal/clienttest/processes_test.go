@@ -72,7 +72,9 @@ func TestHolderProcess(t *testing.T) {
 }
 
 // holder starts a child that holds the lock "n", and returns when it does.
-func holder(t *testing.T, server *redistest.Server, TTL time.Duration) (cmd *exec.Cmd, ask func() string, line func() string) {
+func holder(
+	t *testing.T, server *redistest.Server, TTL time.Duration,
+) (cmd *exec.Cmd, ask func() string, line func() string) {
 	t.Helper()
 	cmd = exec.Command(os.Args[0], "-test.run=^TestHolderProcess$", "-test.timeout=2m")
 	cmd.Env = append(os.Environ(), holderAddr+"="+server.Addr(), holderTTL+"="+TTL.String())
@@ -137,9 +139,9 @@ func TestFrozenHolderDetectsLossAndIsFenced(t *testing.T) {
 	lk := testenv.Acquire(t, lock.New(rdb, lock.WithFencing(), lock.WithTTL(time.Minute)), "n")
 	require.NoError(t, lk.Fence().Set(t.Context(), rdb, "value", "next"))
 	require.NoError(t, cmd.Process.Signal(syscall.SIGCONT))
-	answer := ask()
-	require.Contains(t, answer, "false", "Valid looks at the clock")
-	require.Contains(t, answer, "stale fence")
+	reply := ask()
+	require.Contains(t, reply, "false", "Valid checks the clock")
+	require.Contains(t, reply, "stale fence")
 	require.Contains(t, line(), "lost")
 	require.Equal(t, "next", rdb.Get(t.Context(), "value").Val())
 	require.True(t, lk.Valid())

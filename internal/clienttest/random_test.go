@@ -34,13 +34,13 @@ var (
 func TestRandomCallsUnderFaults(t *testing.T) {
 	for seed := *fromSeed; seed < *fromSeed+testenv.Scale(*seeds, min(*seeds, 3)); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { newParty(t, seed).play() })
+			synctest.Test(t, func(t *testing.T) { newScenario(t, seed).run() })
 		})
 	}
 }
 
-// party is the state of the run for one seed.
-type party struct {
+// scenario is the state of the run for one seed.
+type scenario struct {
 	t       *testing.T
 	w       *testenv.World
 	seed    uint64
@@ -54,43 +54,46 @@ type party struct {
 	from []context.Context     // parent contexts, which outlive the run
 }
 
-func newParty(t *testing.T, seed uint64) *party {
-	p := &party{t: t, w: testenv.NewWorld(t, seed%2 == 0), seed: seed, last: map[string]*lock.Lock{}}
-	r := p.dice(0)
-	opts := []lock.Option{lock.WithLogger(slog.New(slog.DiscardHandler)), lock.WithTTL(time.Duration(1+r.IntN(10)) * time.Second)}
+func newScenario(t *testing.T, seed uint64) *scenario {
+	s := &scenario{t: t, w: testenv.NewWorld(t, seed%2 == 0), seed: seed, last: map[string]*lock.Lock{}}
+	r := s.rng(0)
+	opts := []lock.Option{
+		lock.WithLogger(slog.New(slog.DiscardHandler)), lock.WithTTL(time.Duration(1+r.IntN(10)) * time.Second),
+	}
 	for _, opt := range []lock.Option{
-		lock.WithFencing(), lock.WithOwner("me"), lock.WithMaxHandoffs(r.IntN(3)), lock.WithObserver(func(lock.Event) {}),
+		lock.WithFencing(), lock.WithOwner("me"),
+		lock.WithMaxHandoffs(r.IntN(3)), lock.WithObserver(func(lock.Event) {}),
 	} {
 		if r.IntN(3) == 0 {
 			opts = append(opts, opt)
 		}
 	}
-	p.fuse = &fuse{match: named("set", "evalsha", "eval"), after: r.IntN(2) == 0, value: &mine{"hook"}}
+	s.fuse = &fuse{match: named("set", "evalsha", "eval"), after: r.IntN(2) == 0, value: &mine{"hook"}}
 	if r.IntN(2) == 0 {
-		p.fuse.value = nil
+		s.fuse.value = nil
 	}
-	p.lockers = []*lock.Locker{p.w.Locker(t, opts...), p.w.Hooked(t, p.fuse, opts...), p.w.Direct(t, opts...)}
+	s.lockers = []*lock.Locker{s.w.Locker(t, opts...), s.w.Hooked(t, s.fuse, opts...), s.w.Direct(t, opts...)}
 	if r.IntN(6) == 0 {
-		p.lockers[2] = testenv.WithoutQueue(t, p.w.Client, opts...)
+		s.lockers[2] = testenv.WithoutQueue(t, s.w.Client, opts...)
 	}
-	p.names = strings.Fields("a b c d e f")[:2+r.IntN(5)]
-	p.w.Proxy.Latency(time.Duration(r.IntN(3)*r.IntN(20)) * time.Millisecond)
-	return p
+	s.names = strings.Fields("a b c d e f")[:2+r.IntN(5)]
+	s.w.Proxy.Latency(time.Duration(r.IntN(3)*r.IntN(20)) * time.Millisecond)
+	return s
 }
 
-func (p *party) dice(of uint64) *rand.Rand { return rand.New(rand.NewPCG(p.seed, of)) }
+func (s *scenario) rng(stream uint64) *rand.Rand { return rand.New(rand.NewPCG(s.seed, stream)) }
 
-func (p *party) play() {
+func (s *scenario) run() {
 	over := make(chan struct{})
 	var faults, callers sync.WaitGroup
-	if r := p.dice(1); r.IntN(4) > 0 {
-		faults.Go(func() { p.fail(r, over) })
+	if r := s.rng(1); r.IntN(4) > 0 {
+		faults.Go(func() { s.fail(r, over) })
 	}
-	for i := range 3 + p.dice(0).IntN(12) {
-		r := p.dice(uint64(2 + i))
+	for i := range 3 + s.rng(0).IntN(12) {
+		r := s.rng(uint64(2 + i))
 		callers.Go(func() {
 			for range 4 + r.IntN(12) {
-				apart(func() { p.call(r) })
+				isolated(func() { s.call(r) })
 				time.Sleep(time.Duration(r.IntN(3)*r.IntN(40)) * time.Millisecond)
 			}
 		})
@@ -98,16 +101,16 @@ func (p *party) play() {
 	callers.Wait()
 	close(over)
 	faults.Wait()
-	p.w.Proxy.Latency(0)
-	p.fuse.left.Store(0)
-	for _, rule := range p.rules {
+	s.w.Proxy.Latency(0)
+	s.fuse.left.Store(0)
+	for _, rule := range s.rules {
 		rule.Off()
 	}
-	p.checkEnd()
+	s.checkEnd()
 }
 
 // fail injects faults until over is closed.
-func (p *party) fail(r *rand.Rand, over <-chan struct{}) {
+func (s *scenario) fail(r *rand.Rand, over <-chan struct{}) {
 	commands := []redistest.Match{redistest.Cmd("SET"), redistest.Cmd("SET", "EVAL", "EVALSHA")}
 	for _, script := range []string{"pass_each", "pass", "enter", "acquire", "renew"} {
 		commands = append(commands, testenv.Runs(script))
@@ -124,18 +127,19 @@ func (p *party) fail(r *rand.Rand, over <-chan struct{}) {
 		}
 		switch r.IntN(20) {
 		case 0:
-			p.w.Proxy.Cut()
+			s.w.Proxy.Cut()
 		case 1:
-			p.fuse.left.Store(1)
+			s.fuse.left.Store(1)
 		default:
-			rule := p.w.Proxy.On(commands[r.IntN(len(commands))], actions[r.IntN(len(actions))]).Skip(r.IntN(4)).Times(1 + r.IntN(2))
-			p.rules = append(p.rules, rule)
+			match, action := commands[r.IntN(len(commands))], actions[r.IntN(len(actions))]
+			rule := s.w.Proxy.On(match, action).Skip(r.IntN(4)).Times(1 + r.IntN(2))
+			s.rules = append(s.rules, rule)
 		}
 	}
 }
 
-// apart calls f, which may panic or end its goroutine.
-func apart(f func()) {
+// isolated calls f, which may panic or end its goroutine.
+func isolated(f func()) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -146,33 +150,34 @@ func apart(f func()) {
 }
 
 // enter records new holders and checks that the previous locks have ended.
-func (p *party) enter(all ...*lock.Lock) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (s *scenario) enter(all ...*lock.Lock) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, lk := range all {
-		before := p.last[lk.Name()]
+		before := s.last[lk.Name()]
 		if !lk.Valid() || before == lk { // it was lost just now
 			continue
 		}
 		if before != nil {
-			assert.Error(p.t, before.Context().Err(), "two holders of %s", lk.Name())
-			assert.False(p.t, before.Valid(), "two holders of %s", lk.Name())
-			assert.True(p.t, lk.Fence() == 0 || before.Fence() == 0 || lk.Fence() > before.Fence(), "fence of %s", lk.Name())
+			assert.Error(s.t, before.Context().Err(), "two holders of %s", lk.Name())
+			assert.False(s.t, before.Valid(), "two holders of %s", lk.Name())
+			assert.True(s.t, lk.Fence() == 0 || before.Fence() == 0 || lk.Fence() > before.Fence(),
+				"fence of %s", lk.Name())
 		}
-		p.last[lk.Name()] = lk
+		s.last[lk.Name()] = lk
 	}
 }
 
 // context returns a random kind of context, a bound on the caller's wait, and
 // the cause used if the context is cancelled.
-func (p *party) context(r *rand.Rand) (ctx context.Context, cancel func(), within time.Duration, reason error) {
+func (s *scenario) context(r *rand.Rand) (ctx context.Context, cancel func(), within time.Duration, reason error) {
 	ctx, cancel, reason = context.Background(), func() {}, fmt.Errorf("reason %d", r.Uint64())
 	if r.IntN(2) == 0 {
 		outer, end := context.WithCancel(ctx)
-		p.t.Cleanup(end)
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		ctx, p.from = outer, append(p.from, outer)
+		s.t.Cleanup(end)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		ctx, s.from = outer, append(s.from, outer)
 	}
 	switch within = time.Duration(1+r.IntN(2000)) * time.Millisecond; r.IntN(4) {
 	case 0:
@@ -189,35 +194,36 @@ func (p *party) context(r *rand.Rand) (ctx context.Context, cancel func(), withi
 
 // call acquires locks through a random method, holds them briefly and releases
 // them.
-func (p *party) call(r *rand.Rand) {
-	l := p.lockers[r.IntN(len(p.lockers))]
+func (s *scenario) call(r *rand.Rand) {
+	l := s.lockers[r.IntN(len(s.lockers))]
 	for _, opt := range []lock.Option{
-		lock.WithMaxWait(time.Duration(1+r.IntN(1000)) * time.Millisecond), lock.WithMaxHold(time.Duration(1+r.IntN(3000)) * time.Millisecond),
+		lock.WithMaxWait(time.Duration(1+r.IntN(1000)) * time.Millisecond),
+		lock.WithMaxHold(time.Duration(1+r.IntN(3000)) * time.Millisecond),
 		lock.WithMinHold(time.Duration(1+r.IntN(300)) * time.Millisecond),
 	} {
 		if r.IntN(6) == 0 {
 			l = l.With(opt)
 		}
 	}
-	ctx, cancel, within, reason := p.context(r)
+	ctx, cancel, within, reason := s.context(r)
 	defer cancel()
-	names := make([]string, 1+r.IntN(len(p.names)))
+	names := make([]string, 1+r.IntN(len(s.names)))
 	for i := range names {
-		names[i] = p.names[r.IntN(len(p.names))]
+		names[i] = s.names[r.IntN(len(s.names))]
 	}
 	began, in, err := time.Now(), false, error(nil)
 	defer func() {
 		if in {
 			return
 		}
-		assert.LessOrEqual(p.t, time.Since(began), within+1500*time.Millisecond, "the context was not obeyed")
+		assert.LessOrEqual(s.t, time.Since(began), within+1500*time.Millisecond, "the context was not obeyed")
 		if err != nil && strings.Contains(err.Error(), "reason") {
-			assert.ErrorIs(p.t, err, reason, "that is another's")
+			assert.ErrorIs(s.t, err, reason, "the cause belongs to another caller")
 		}
 	}()
 	hold := func(ctx context.Context, all ...*lock.Lock) {
 		in = true
-		p.enter(all...)
+		s.enter(all...)
 		select {
 		case <-time.After(time.Duration(r.IntN(4)*r.IntN(100)) * time.Millisecond):
 		case <-ctx.Done():
@@ -248,21 +254,21 @@ func (p *party) call(r *rand.Rand) {
 	default:
 		var all lock.Locks
 		if all, err = l.AcquireAll(ctx, names); err == nil {
-			apart(func() { hold(all.Context(), all...) })
-			p.releaseAll(r, all)
+			isolated(func() { hold(all.Context(), all...) })
+			s.releaseAll(r, all)
 		}
 	}
 }
 
 // releaseAll tries until the outcome is definite.
-func (p *party) releaseAll(r *rand.Rand, all lock.Locks) {
+func (s *scenario) releaseAll(r *rand.Rand, all lock.Locks) {
 	ctx := context.Background()
 	if r.IntN(2) == 0 {
 		ctx = all.Context()
 	}
 	for range 10 {
 		err := errors.New("the goroutine has ended")
-		apart(func() { err = all.Release(ctx) })
+		isolated(func() { err = all.Release(ctx) })
 		if err == nil || errors.Is(err, lock.ErrLost) {
 			return
 		}
@@ -271,29 +277,29 @@ func (p *party) releaseAll(r *rand.Rand, all lock.Locks) {
 
 // checkEnd checks that each lock can be acquired promptly and that nothing
 // leaks.
-func (p *party) checkEnd() {
-	for _, l := range p.lockers {
-		testenv.Settle(p.t, l)
+func (s *scenario) checkEnd() {
+	for _, l := range s.lockers {
+		testenv.Settle(s.t, l)
 	}
 	time.Sleep(3 * time.Second) // lets delayed requests arrive
-	for _, l := range p.lockers {
-		for _, name := range p.names {
+	for _, l := range s.lockers {
+		for _, name := range s.names {
 			start := time.Now()
-			assert.Zero(p.t, testenv.Waiting(l, name))
-			testenv.Release(p.t, testenv.Acquire(p.t, l, name))
-			assert.LessOrEqual(p.t, time.Since(start), 3*time.Second)
+			assert.Zero(s.t, testenv.Waiting(l, name))
+			testenv.Release(s.t, testenv.Acquire(s.t, l, name))
+			assert.LessOrEqual(s.t, time.Since(start), 3*time.Second)
 		}
 	}
 	time.Sleep(time.Second) // a local queue is kept while it yields to other processes
 	synctest.Wait()
-	for _, l := range p.lockers {
-		assert.Zero(p.t, size(l, "core", "coordinator", "queue", "byKey"), "turns are left")
+	for _, l := range s.lockers {
+		assert.Zero(s.t, size(l, "core", "coordinator", "queue", "byKey"), "local queues are left")
 	}
-	for _, ctx := range p.from {
-		assert.Zero(p.t, size(ctx, "children"), "contexts are left")
+	for _, ctx := range s.from {
+		assert.Zero(s.t, size(ctx, "children"), "contexts are left")
 	}
-	for _, key := range p.w.Mini.Keys() {
-		assert.Contains(p.t, key, "fence:")
+	for _, key := range s.w.Mini.Keys() {
+		assert.Contains(s.t, key, "fence:")
 	}
 }
 

@@ -46,7 +46,7 @@ func awaitListener(t *testing.T, name string, servers ...*redistest.Server) {
 			}
 		}
 		return false
-	}, 30*time.Second, 5*time.Millisecond, "nobody listens to %s", name)
+	}, 30*time.Second, 5*time.Millisecond, "no subscriber for %s", name)
 }
 
 // owner returns the node that has a lock's slot.
@@ -147,7 +147,7 @@ func TestReleaseWakesWaitersOnWrappedClusterClient(t *testing.T) {
 			testenv.Release(t, lk)
 			testenv.Release(t, waiters[i].Lock(t))
 		}
-		require.Less(t, time.Since(start), 2*time.Second, "woken, as who asks instead takes three quarters of a second each")
+		require.Less(t, time.Since(start), 2*time.Second, "polling would take 750 ms per round")
 	}
 }
 

@@ -37,7 +37,7 @@ func rounds(t *testing.T, n int, name string, a, b *lock.Locker, servers ...*red
 		waited += time.Since(start)
 	}
 	testenv.Release(t, held)
-	require.Less(t, waited, time.Duration(n)*400*time.Millisecond, "the fallback is at three quarters of a second at least")
+	require.Less(t, waited, time.Duration(n)*400*time.Millisecond, "polling would take at least 750 ms per round")
 }
 
 func TestReleaseWakesWaiterOnServers(t *testing.T) {
@@ -45,7 +45,8 @@ func TestReleaseWakesWaiterOnServers(t *testing.T) {
 		server := redistest.Shared(t, kind)
 		for _, protocol := range []int{2, 3} {
 			opt := func(o *redis.Options) { o.Protocol = protocol }
-			rounds(t, 10, fmt.Sprint("woken", protocol), lock.New(server.Client(t, opt)), lock.New(server.Client(t, opt), lock.WithFencing()), server)
+			rounds(t, 10, fmt.Sprint("woken", protocol),
+				lock.New(server.Client(t, opt)), lock.New(server.Client(t, opt), lock.WithFencing()), server)
 		}
 	}
 }
@@ -166,14 +167,17 @@ func TestAcquirePollsWhenPubSubDenied(t *testing.T) {
 	testenv.Settle(t, l)
 	testenv.Settle(t, listening)
 	for _, words := range []string{"cannot subscribe to releases", "cannot publish releases"} {
-		require.Eventually(t, func() bool { return strings.Contains(log.String(), words) }, 10*time.Second, time.Millisecond)
+		require.Eventually(t, func() bool {
+			return strings.Contains(log.String(), words)
+		}, 10*time.Second, time.Millisecond)
 		require.Equal(t, 1, strings.Count(log.String(), words), log.String())
 	}
 	denied := 0
 	for _, entry := range server.Client(t).ACLLog(t.Context(), 100).Val() {
 		denied += int(entry.Count)
 	}
-	require.LessOrEqual(t, denied, 6, "each way is tried once; a release that leaves the lock free for a moment does not learn of it")
+	require.LessOrEqual(t, denied, 6,
+		"each kind of pub/sub is tried once; a release in the fairness window does not notice the denial")
 }
 
 func TestReleaseWakesWaitersWhenQueueDenied(t *testing.T) {
@@ -181,15 +185,18 @@ func TestReleaseWakesWaitersWhenQueueDenied(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	var log testenv.LogBuffer
 	process := func(name string) *lock.Locker {
-		return lock.New(testenv.User(t, server, name, "+@all", "allchannels", "~lock:*"), lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		return lock.New(testenv.User(t, server, name, "+@all", "allchannels", "~lock:*"),
+			lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 	}
 	a, b := process("a"), process("b")
 	rounds(t, 10, "n", a, b, server)
 	testenv.Settle(t, a)
 	testenv.Settle(t, b)
 	const words = "cannot use the wait queue"
-	require.Eventually(t, func() bool { return strings.Contains(log.String(), words) }, 10*time.Second, time.Millisecond)
-	require.LessOrEqual(t, strings.Count(log.String(), words), 2, "once a process")
+	require.Eventually(t, func() bool {
+		return strings.Contains(log.String(), words)
+	}, 10*time.Second, time.Millisecond)
+	require.LessOrEqual(t, strings.Count(log.String(), words), 2, "once per process")
 }
 
 // A waiter in another process gets the lock at the next release, however soon
@@ -237,7 +244,7 @@ func TestContenderProcess(t *testing.T) {
 			for ctx.Err() == nil {
 				err := l.Do(ctx, "n", func(context.Context) error {
 					if rdb.Incr(context.Background(), "inside").Val() != 1 {
-						fmt.Println("two are inside")
+						fmt.Println("two holders")
 					}
 					defer rdb.Decr(context.Background(), "inside")
 					n, _ := rdb.Get(context.Background(), "count").Int()
@@ -270,7 +277,7 @@ func TestDoIsFairAcrossProcesses(t *testing.T) {
 	sum := 0
 	for i, cmd := range children {
 		require.NoError(t, cmd.Wait(), outputs[i].String())
-		require.NotContains(t, outputs[i].String(), "two are inside")
+		require.NotContains(t, outputs[i].String(), "two holders")
 		_, line, ok := strings.Cut(outputs[i].String(), "counts ")
 		require.True(t, ok, outputs[i].String())
 		counts := make([]int, 4)
@@ -278,12 +285,12 @@ func TestDoIsFairAcrossProcesses(t *testing.T) {
 		require.NoError(t, err)
 		t.Log("sections of a process, by goroutine:", counts)
 		for _, n := range counts {
-			require.Positive(t, n, "everybody gets in")
+			require.Positive(t, n, "every contender acquires")
 			sum += n
 		}
 	}
 	total, err := server.Client(t).Get(t.Context(), "count").Int()
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, total, sum)
-	require.LessOrEqual(t, total, sum+12, "at most one a goroutine was cut off by the end")
+	require.LessOrEqual(t, total, sum+12, "the end interrupts at most one call per goroutine")
 }

@@ -15,7 +15,9 @@ import (
 
 func TestNewRejectsPipelineAndNilClient(t *testing.T) {
 	client := reflect.TypeFor[redis.UniversalClient]()
-	for _, pipe := range []reflect.Type{reflect.TypeFor[redis.Pipeliner](), reflect.TypeFor[*redis.Pipeline](), reflect.TypeFor[*redis.Tx]()} {
+	for _, pipe := range []reflect.Type{
+		reflect.TypeFor[redis.Pipeliner](), reflect.TypeFor[*redis.Pipeline](), reflect.TypeFor[*redis.Tx](),
+	} {
 		require.False(t, pipe.Implements(client), "%v would have to be refused by New", pipe)
 	}
 	require.Panics(t, func() { lock.New(nil) })

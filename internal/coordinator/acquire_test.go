@@ -133,7 +133,7 @@ func TestAcquireRollsBackWhenReplyFollowsDeadline(t *testing.T) {
 		defer cancel()
 		l := lock.New(&struct{ *redis.Client }{w.Client})
 		lk, err := l.Acquire(ctx, "n")
-		require.Equal(t, 110*time.Millisecond, w.Elapsed(), "the answer came")
+		require.Equal(t, 110*time.Millisecond, w.Elapsed(), "the reply arrived")
 		require.Nil(t, lk)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.NotErrorIs(t, err, lock.ErrHeld)
@@ -202,7 +202,7 @@ func TestTryAcquireRenewsNearlyExpiredGrant(t *testing.T) {
 		w.Proxy.On(redistest.Cmd("SET"), redistest.DelayReply(950*time.Millisecond)).Times(1)
 		lk, err := w.Locker(t, lock.WithTTL(short)).TryAcquire(context.Background(), "n")
 		require.NoError(t, err)
-		require.Greater(t, time.Until(lk.Deadline()), short/2, "asked for again, and renewed by that")
+		require.Greater(t, time.Until(lk.Deadline()), short/2, "the retry renews the key")
 		require.Less(t, time.Until(lk.Deadline()), w.Mini.TTL("lock:n"))
 		testenv.Release(t, lk)
 	})
@@ -241,7 +241,7 @@ func TestAcquireLeavesNoKeyAfterLostReplies(t *testing.T) {
 			next, err := other.TryAcquire(t.Context(), "n")
 			require.NoError(t, err, "well before the TTL")
 			testenv.Settle(t, l)
-			require.True(t, next.Valid(), "the clean-up touches nobody else's lock")
+			require.True(t, next.Valid(), "the cleanup spares the next holder")
 			require.NoError(t, next.Extend(t.Context(), time.Minute))
 			testenv.Release(t, next)
 		})
@@ -257,7 +257,8 @@ func TestTryAcquireRecognisesOwnTokenAfterLostReply(t *testing.T) {
 				lk, err := l.TryAcquire(t.Context(), "n")
 				require.NoError(t, err)
 				if opts != nil {
-					require.EqualValues(t, testenv.Must(w.Client.Get(t.Context(), "fence:{lock:n}:n").Int64()), lk.Fence())
+					counter := testenv.Must(w.Client.Get(t.Context(), "fence:{lock:n}:n").Int64())
+					require.EqualValues(t, counter, lk.Fence())
 				}
 				time.Sleep(3 * testenv.TTL)
 				require.True(t, lk.Valid(), "the watchdog runs")
@@ -305,7 +306,9 @@ func TestDoDistinguishesOutageFromHeld(t *testing.T) {
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"}) // nothing listens there
 	defer rdb.Close()
 	l := lock.New(rdb, lock.WithTTL(time.Second))
-	for name, do := range map[string]func(context.Context, string, func(context.Context) error) error{"Do": l.Do, "TryDo": l.TryDo} {
+	for name, do := range map[string]func(context.Context, string, func(context.Context) error) error{
+		"Do": l.Do, "TryDo": l.TryDo,
+	} {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		err := do(ctx, "n", func(context.Context) error { panic("ran") })
 		cancel()

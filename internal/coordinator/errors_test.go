@@ -29,10 +29,11 @@ func TestAcquireReportsErrorOfQueueHead(t *testing.T) {
 			require.NotErrorIs(t, waiter.Err, context.DeadlineExceeded)
 		}
 		testenv.Release(t, lk)
-		w.Proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), redistest.ReplyError("LOADING Redis is loading the dataset in memory"))
+		w.Proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"),
+			redistest.ReplyError("LOADING Redis is loading the dataset in memory"))
 		for _, waiter := range testenv.Waiters(t, l, "loading", 3) {
 			<-waiter.Result
-			require.NotErrorIs(t, waiter.Err, lock.ErrHeld, "nobody knows")
+			require.NotErrorIs(t, waiter.Err, lock.ErrHeld, "the holder is unknown")
 			require.ErrorContains(t, waiter.Err, "LOADING")
 		}
 		w.Proxy.Heal()
@@ -69,18 +70,20 @@ func TestAcquireBacksOffAndRecoversAfterErrors(t *testing.T) {
 
 // causes are context causes that could be mistaken for the result of a command.
 var causes = []error{
-	redis.Nil, redis.ErrClosed, redis.ErrPoolTimeout, io.EOF, testenv.Reply("WRONGTYPE Operation against a key"), testenv.Reply("NOSCRIPT No"),
-	lock.ErrHeld, lock.ErrLost, lock.ErrReleased, lock.ErrStale, &lock.Error{Op: "hold", Name: "another", Err: lock.ErrLost},
+	redis.Nil, redis.ErrClosed, redis.ErrPoolTimeout, io.EOF,
+	testenv.Reply("WRONGTYPE Operation against a key"), testenv.Reply("NOSCRIPT No"),
+	lock.ErrHeld, lock.ErrLost, lock.ErrReleased, lock.ErrStale,
+	&lock.Error{Op: "hold", Name: "another", Err: lock.ErrLost},
 }
 
-// says returns the sentinels that err matches.
-func says(err error) (said []error) {
+// sentinelsOf returns the sentinels that err matches.
+func sentinelsOf(err error) (matched []error) {
 	for _, s := range []error{lock.ErrHeld, lock.ErrLost, lock.ErrReleased, lock.ErrStale, lock.ErrUnknown} {
 		if errors.Is(err, s) {
-			said = append(said, s)
+			matched = append(matched, s)
 		}
 	}
-	return said
+	return matched
 }
 
 func TestContextCauseNotMistakenForReply(t *testing.T) {
@@ -100,7 +103,7 @@ func TestContextCauseNotMistakenForReply(t *testing.T) {
 				deadline = lk.Deadline()
 				w.Proxy.Silence() // affects the open connections
 				err := do()
-				require.Equal(t, unknown, says(err), "%v", cause)
+				require.Equal(t, unknown, sentinelsOf(err), "%v", cause)
 				require.ErrorIs(t, err, context.Canceled)
 			}
 			silently(func() error { return lk.Extend(testenv.CancelAfter(t, 100*time.Millisecond, cause), time.Hour) })
@@ -166,14 +169,16 @@ func TestAcquireHidesContextErrorOfOtherWaiter(t *testing.T) {
 			w.Proxy.Silence()
 			first := make(chan error)
 			go func() { _, err := l.Acquire(testenv.CancelAfter(t, 500*time.Millisecond, cause), "n"); first <- err }()
-			require.Eventually(t, func() bool { return w.Proxy.Count(redistest.Arg("lock:n")) > 0 }, time.Second, time.Millisecond)
+			require.Eventually(t, func() bool {
+				return w.Proxy.Count(redistest.Arg("lock:n")) > 0
+			}, time.Second, time.Millisecond)
 			ctx, cancel := context.WithTimeout(context.Background(), 700*time.Millisecond)
 			defer cancel()
 			_, err := l.Acquire(ctx, "n")
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 			require.NotErrorIs(t, err, context.Canceled)
 			require.NotErrorIs(t, err, why)
-			require.NotErrorIs(t, err, lock.ErrHeld, "nobody holds it")
+			require.NotErrorIs(t, err, lock.ErrHeld, "the lock is free")
 			require.ErrorIs(t, <-first, context.Canceled)
 			w.Proxy.Cut()
 			w.Proxy.Heal()
@@ -260,7 +265,7 @@ func TestUncomparableContextCauseNotMistakenForReply(t *testing.T) {
 			_, err := l.TryAcquire(ctx, fmt.Sprint("n", i))
 			cancel()
 			require.ErrorIs(t, err, lock.ErrUnknown)
-			require.NotErrorIs(t, err, lock.ErrHeld, "nobody holds it")
+			require.NotErrorIs(t, err, lock.ErrHeld, "the lock is free")
 		}
 		w.Proxy.Heal()
 	})
@@ -277,14 +282,15 @@ func TestAcquireReportsHeldWhenWaitEndsDuringCheck(t *testing.T) {
 				start := time.Now()
 				for _, waiter := range testenv.Waiters(t, l.With(lock.WithMaxWait(wait)), "n", 2) {
 					<-waiter.Result
-					require.Equal(t, []error{lock.ErrHeld}, says(waiter.Err), "WithMaxWait(%v): %v", wait, waiter.Err)
+					require.Equal(t, []error{lock.ErrHeld}, sentinelsOf(waiter.Err),
+						"WithMaxWait(%v): %v", wait, waiter.Err)
 				}
 				require.InDelta(t, wait, time.Since(start), float64(21*time.Millisecond))
 
 				ctx, cancel := context.WithTimeout(t.Context(), wait)
 				_, err := l.Acquire(ctx, "n")
 				cancel()
-				require.Equal(t, []error{lock.ErrHeld}, says(err), "deadline of %v: %v", wait, err)
+				require.Equal(t, []error{lock.ErrHeld}, sentinelsOf(err), "deadline of %v: %v", wait, err)
 				require.ErrorIs(t, err, context.DeadlineExceeded)
 			}
 		}

@@ -178,7 +178,7 @@ func TestLossOfBargedLockKeepsQueueOrder(t *testing.T) {
 		w.Mini.Del("lock:n")
 		require.ErrorIs(t, lk.Extend(t.Context(), testenv.TTL), lock.ErrLost)
 		synctest.Wait()
-		require.False(t, second.Served(), "it is the first's turn still")
+		require.False(t, second.Served(), "the first waiter is still ahead")
 		slow.Release()
 		got := first.Lock(t)
 		require.False(t, second.Served())
@@ -212,18 +212,18 @@ type lateEars struct {
 	lock.Store
 	late time.Duration
 
-	mu   sync.Mutex // guards ears
-	ears map[*func(string)]bool
+	mu          sync.Mutex // guards subscribers
+	subscribers map[*func(string)]bool
 }
 
 func (s *lateEars) Listen(_ context.Context, _ driver.Key, wake func(string)) (func(), error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.ears[&wake] = true
+	s.subscribers[&wake] = true
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		delete(s.ears, &wake)
+		delete(s.subscribers, &wake)
 	}, nil
 }
 
@@ -231,8 +231,8 @@ func (s *lateEars) Release(ctx context.Context, r driver.ReleaseRequest) (driver
 	time.AfterFunc(s.late, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		for ear := range s.ears {
-			(*ear)(r.From)
+		for wake := range s.subscribers {
+			(*wake)(r.From)
 		}
 	})
 	return s.Store.Release(ctx, r)
@@ -245,14 +245,16 @@ func TestYieldIgnoresOwnReleaseMessage(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Proxy.Latency(time.Millisecond)
 		l := lock.NewWithStore(&lateEars{
-			Store: lock.NewStore(redistest.MiniClient(t, w.Mini)), late: 500 * time.Microsecond, ears: map[*func(string)]bool{},
+			Store:       lock.NewStore(redistest.MiniClient(t, w.Mini)),
+			late:        500 * time.Microsecond,
+			subscribers: map[*func(string)]bool{},
 		})
-		for _, name := range []string{"in line", "newcomer"} {
+		for _, name := range []string{"queued", "newcomer"} {
 			lk := testenv.Acquire(t, l, name)
 			foreign := testenv.Wait(t, testenv.WithoutQueue(t, w.Client), name)
 			time.Sleep(100 * time.Millisecond) // the remote waiter subscribes
 			var own *testenv.Waiter
-			if name == "in line" {
+			if name == "queued" {
 				// The different TTL rules out a handoff.
 				own = testenv.Wait(t, l.With(lock.WithTTL(time.Minute)), name)
 				testenv.Release(t, lk)

@@ -50,7 +50,7 @@ func TestHandoffInvalidatesPreviousLock(t *testing.T) {
 		lk := next.Lock(t)
 		require.False(t, old.Valid())
 		require.ErrorIs(t, old.Extend(t.Context(), time.Hour), lock.ErrReleased)
-		require.NoError(t, old.Release(t.Context()), "it was released, and says so again")
+		require.NoError(t, old.Release(t.Context()), "a repeated Release succeeds")
 		require.Equal(t, deadline, old.Deadline())
 		require.Greater(t, lk.Fence(), old.Fence())
 		time.Sleep(time.Minute)
@@ -122,7 +122,7 @@ func TestHandoffStreakLossAffectsOnlyHolder(t *testing.T) {
 		third := ws[1].Lock(t) // without a release
 		require.Greater(t, third.Fence(), second.Fence())
 		require.ErrorIs(t, second.Release(t.Context()), lock.ErrLost)
-		require.True(t, third.Valid(), "the loss of the one is not that of the other")
+		require.True(t, third.Valid(), "one holder's loss does not affect the other")
 		require.NoError(t, first.Release(t.Context()))
 		testenv.Release(t, third)
 		testenv.Release(t, ws[2].Lock(t))

@@ -94,7 +94,7 @@ func TestCleanupSkippedForConfirmedAttempt(t *testing.T) {
 		testenv.Release(t, lk)
 		n := w.Commands()
 		testenv.Settle(t, l)
-		require.Equal(t, n, w.Commands(), "nothing may come any more that has to be deleted")
+		require.Equal(t, n, w.Commands(), "no send is in doubt, so no cleanup runs")
 		require.Less(t, w.Elapsed(), time.Second)
 	})
 }
@@ -130,7 +130,10 @@ func TestAcquireInheritsAttemptOnlyWithEqualOptions(t *testing.T) {
 		{next: []lock.Option{lock.WithFencing()}, ttl: testenv.TTL, fenced: true},
 		{next: []lock.Option{lock.WithTTL(time.Minute)}, ttl: time.Minute},
 		{head: []lock.Option{lock.WithFencing()}, ttl: testenv.TTL},
-		{head: []lock.Option{lock.WithFencing()}, next: []lock.Option{lock.WithClockFencing()}, ttl: testenv.TTL, fenced: true},
+		{
+			head: []lock.Option{lock.WithFencing()}, next: []lock.Option{lock.WithClockFencing()},
+			ttl: testenv.TTL, fenced: true,
+		},
 	} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			l := w.Locker(t)
@@ -245,7 +248,8 @@ func TestCleanupLastsForExtendedTTL(t *testing.T) {
 			lk := testenv.Acquire(t, l, "n")
 			require.NoError(t, lk.Extend(t.Context(), testenv.TTL)) // loads the script
 			if !extended {
-				w.Proxy.On(redistest.Arg(strconv.FormatInt(lease.WithDrift(time.Hour).Milliseconds(), 10)), redistest.DropReply())
+				w.Proxy.On(redistest.Arg(strconv.FormatInt(lease.WithDrift(time.Hour).Milliseconds(), 10)),
+					redistest.DropReply())
 			}
 			err := lk.Extend(t.Context(), time.Hour)
 			require.Equal(t, extended, err == nil)
@@ -261,7 +265,7 @@ func TestCleanupLastsForExtendedTTL(t *testing.T) {
 }
 
 func TestCleanupCoversDelayedAcquireAfterLoss(t *testing.T) {
-	for _, told := range []bool{true, false} { // whether the loss is detected before Release
+	for _, detected := range []bool{true, false} { // whether the loss is detected before Release
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			l := w.Locker(t)
 			w.Proxy.On(redistest.Cmd("SET"), redistest.DelayRequest(6*time.Second)).Times(1)
@@ -270,7 +274,7 @@ func TestCleanupCoversDelayedAcquireAfterLoss(t *testing.T) {
 			lk, err := l.Acquire(ctx, "n") // the retry succeeds after a second
 			require.NoError(t, err)
 			w.Mini.Del("lock:n")
-			if told {
+			if detected {
 				<-lk.Context().Done()
 			}
 			require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
@@ -283,13 +287,13 @@ func TestCleanupCoversDelayedAcquireAfterLoss(t *testing.T) {
 
 func TestAcquireFailsFastOnBadPassword(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7, "--requirepass", "secret")
-	for password, said := range map[string]string{"wrong": "WRONGPASS", "": "(NOAUTH|unauthenticated)"} {
+	for password, pattern := range map[string]string{"wrong": "WRONGPASS", "": "(NOAUTH|unauthenticated)"} {
 		for _, inline := range []bool{false, true} {
 			rdb := server.Client(t, func(o *redis.Options) { o.Password, o.ContextTimeoutEnabled = password, inline })
 			for _, fencing := range []lock.Option{lock.WithFencing(), lock.WithClockFencing(), lock.WithOwner("me")} {
 				// Acquire must return although its context never ends.
 				_, err := lock.New(rdb, fencing).Acquire(t.Context(), "n")
-				require.Regexp(t, said, err)
+				require.Regexp(t, pattern, err)
 				require.NotErrorIs(t, err, lock.ErrUnknown)
 			}
 		}
@@ -310,7 +314,9 @@ func TestAcquireStopsWaitingWhenPasswordRequired(t *testing.T) {
 			result <- err
 		}()
 		_, queue := schema.LockAndQueueKeys("", "n")
-		require.Eventually(t, func() bool { return admin.Exists(t.Context(), queue).Val() > 0 }, 10*time.Second, time.Millisecond)
+		require.Eventually(t, func() bool {
+			return admin.Exists(t.Context(), queue).Val() > 0
+		}, 10*time.Second, time.Millisecond)
 		require.NoError(t, admin.ConfigSet(t.Context(), "requirepass", "new").Err())
 		require.NoError(t, admin.Do(t.Context(), "CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes").Err())
 		require.Regexp(t, "NOAUTH|unauthenticated", <-result)

@@ -46,7 +46,7 @@ func TestLocalQueuePopIf(t *testing.T) {
 	require.Nil(t, q.popIf("k", func(info int) bool { return info != 7 }))
 	require.Equal(t, 1, q.waiting("k"), "the waiter stays queued")
 	require.Same(t, w, q.popIf("k", func(info int) bool { return info == 7 }))
-	require.Nil(t, q.popIf("k", func(int) bool { return true }), "nobody is left")
+	require.Nil(t, q.popIf("k", func(int) bool { return true }), "the queue is empty")
 	w.deliver("state")
 	got, isHead := w.wait(t.Context())
 	require.True(t, isHead)

@@ -53,7 +53,9 @@ func TestQueueServesProcessesInOrder(t *testing.T) {
 
 func TestQueueGrantDeadlineCountsFromLastCheck(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		for _, after := range []time.Duration{0, 100 * time.Millisecond, 450 * time.Millisecond, 10 * time.Second, time.Minute} {
+		for _, after := range []time.Duration{
+			0, 100 * time.Millisecond, 450 * time.Millisecond, 10 * time.Second, time.Minute,
+		} {
 			lk := testenv.Acquire(t, w.Direct(t), "n")
 			waiter := testenv.Wait(t, w.Locker(t), "n")
 			time.Sleep(after)
@@ -183,7 +185,7 @@ func TestAcquireIgnoresWaitersInOtherDatabase(t *testing.T) {
 				testenv.Release(t, waiter.Lock(t))
 			}
 		}
-		require.Zero(t, time.Since(start), "nobody stands back")
+		require.Zero(t, time.Since(start), "no process yields")
 		testenv.Settle(t, l)
 		testenv.Release(t, elsewhere)
 		testenv.Release(t, waiting.Lock(t))
@@ -196,7 +198,10 @@ func TestHandoffStreakAdmitsNewRemoteWaiter(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		for range 8 {
 			go func() {
-				for l.Do(ctx, "n", func(context.Context) error { time.Sleep(5 * time.Millisecond); return nil }) == nil {
+				for l.Do(ctx, "n", func(context.Context) error {
+					time.Sleep(5 * time.Millisecond)
+					return nil
+				}) == nil {
 				}
 			}()
 		}
@@ -234,8 +239,12 @@ type lateMessages struct {
 	late time.Duration
 }
 
-func (s lateMessages) Attend(ctx context.Context, key driver.Key, ready bool, told func(driver.Grant)) (func(), error) {
-	return s.Store.(driver.Queuer).Attend(ctx, key, ready, func(g driver.Grant) { time.AfterFunc(s.late, func() { told(g) }) })
+func (s lateMessages) Attend(
+	ctx context.Context, key driver.Key, ready bool, notify func(driver.Grant),
+) (func(), error) {
+	return s.Store.(driver.Queuer).Attend(ctx, key, ready, func(g driver.Grant) {
+		time.AfterFunc(s.late, func() { notify(g) })
+	})
 }
 
 // A waiter is cut off while it is granted the lock, and another process gets
@@ -294,12 +303,12 @@ func TestAcquireNeverRequeuesGrantedToken(t *testing.T) {
 // Clients of other libraries poll instead of queueing.
 func TestFairnessWindowAdmitsPollingClient(t *testing.T) {
 	testenv.SkipIfShort(t, "runs thousands of scripts")
-	for _, told := range []bool{false, true} { // whether WithPollers is set
+	for _, pollers := range []bool{false, true} { // whether WithPollers is set
 		synctest.Test(t, func(t *testing.T) {
 			// By default the window is short, so a poll may take long to hit
 			// it.
 			w, opts, soon := testenv.NewWorld(t, true), []lock.Option(nil), time.Minute
-			if told {
+			if pollers {
 				opts, soon = []lock.Option{lock.WithPollers()}, 5250*time.Millisecond
 			}
 			ctx, cancel := context.WithCancel(t.Context())
@@ -307,7 +316,10 @@ func TestFairnessWindowAdmitsPollingClient(t *testing.T) {
 			for _, l := range busy {
 				for range 4 {
 					go func() {
-						for l.Do(ctx, "n", func(context.Context) error { time.Sleep(37 * time.Millisecond); return nil }) == nil {
+						for l.Do(ctx, "n", func(context.Context) error {
+							time.Sleep(37 * time.Millisecond)
+							return nil
+						}) == nil {
 						}
 					}()
 				}
@@ -317,7 +329,7 @@ func TestFairnessWindowAdmitsPollingClient(t *testing.T) {
 					time.Sleep(time.Millisecond)
 				}
 				start := time.Now()
-				for i := 0; i < 400 && !w.Client.SetNX(t.Context(), "lock:n", "another library's", time.Second).Val(); i++ {
+				for i := 0; i < 400 && !w.Client.SetNX(t.Context(), "lock:n", "foreign", time.Second).Val(); i++ {
 					time.Sleep(time.Duration(50+(i*73)%200) * time.Millisecond)
 				}
 				require.Less(t, time.Since(start), soon)
@@ -340,7 +352,11 @@ func TestQueueSharesLockWithQueueUnawareProcesses(t *testing.T) {
 	for _, more := range []bool{false, true} { // adds a second process that queues
 		synctest.Test(t, func(t *testing.T) {
 			w := testenv.NewWorld(t, true)
-			lockers := map[string]*lock.Locker{"new": w.Locker(t), "old": testenv.WithoutQueue(t, w.Client), "old too": testenv.WithoutQueue(t, redistest.MiniClient(t, w.Mini))}
+			lockers := map[string]*lock.Locker{
+				"new":     w.Locker(t),
+				"old":     testenv.WithoutQueue(t, w.Client),
+				"old too": testenv.WithoutQueue(t, redistest.MiniClient(t, w.Mini)),
+			}
 			if more {
 				lockers["new too"] = w.Direct(t)
 			}
@@ -348,14 +364,14 @@ func TestQueueSharesLockWithQueueUnawareProcesses(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), lasts)
 			defer cancel()
 			// The lock under test guards both maps.
-			turns, longest := map[string]int{}, map[string]time.Duration{}
+			grants, longest := map[string]int{}, map[string]time.Duration{}
 			var all sync.WaitGroup
 			for name, l := range lockers {
 				all.Go(func() {
 					for ctx.Err() == nil {
 						start := time.Now()
 						_ = l.Do(ctx, "n", func(context.Context) error {
-							turns[name]++
+							grants[name]++
 							longest[name] = max(longest[name], time.Since(start))
 							time.Sleep(rand.N(10 * time.Millisecond))
 							return nil
@@ -364,9 +380,9 @@ func TestQueueSharesLockWithQueueUnawareProcesses(t *testing.T) {
 				})
 			}
 			all.Wait()
-			t.Log(turns, longest)
+			t.Log(grants, longest)
 			for name := range lockers {
-				require.Greater(t, turns[name], 4*int(lasts.Seconds()), "%v", turns)
+				require.Greater(t, grants[name], 4*int(lasts.Seconds()), "%v", grants)
 				require.Less(t, longest[name], 2500*time.Millisecond, "%v", longest)
 			}
 		})

@@ -70,7 +70,7 @@ func TestReleaseSucceedsAfterLostReply(t *testing.T) {
 			w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.DropReply()).Times(1)
 			return own
 		}))
-		require.Empty(t, log.String(), "no loss was told")
+		require.Empty(t, log.String(), "no loss was logged")
 
 		// Another process acquires the lock between the two deletes.
 		lk = testenv.Acquire(t, l, "n")
@@ -88,7 +88,8 @@ func TestReleaseSucceedsAfterLostReply(t *testing.T) {
 
 func TestReleaseAfterExpiryKeepsNextHolder(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		a := testenv.Acquire(t, w.Locker(t, lock.WithTTL(300*time.Millisecond), lock.WithMaxHold(time.Millisecond)), "n")
+		unrenewed := w.Locker(t, lock.WithTTL(300*time.Millisecond), lock.WithMaxHold(time.Millisecond))
+		a := testenv.Acquire(t, unrenewed, "n")
 		time.Sleep(400 * time.Millisecond)
 		other := w.Direct(t)
 		b := testenv.Acquire(t, other, "n")
@@ -247,7 +248,7 @@ func TestDoReportsLossAfterContextEnded(t *testing.T) {
 				return ctx.Err()
 			})
 		},
-		"an early release that nobody has confirmed": func(w *testenv.World, l *lock.Locker) error {
+		"an unconfirmed early release": func(w *testenv.World, l *lock.Locker) error {
 			return l.Do(context.Background(), "n", func(ctx context.Context) error {
 				lk, _ := lock.FromContext(ctx)
 				w.Proxy.Cut()

@@ -108,7 +108,7 @@ func TestReleaseReportsLossAfterRefusedAttempt(t *testing.T) {
 		require.ErrorContains(t, lk.Release(t.Context()), "OOM")
 		refused.Off()
 		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
-		require.ErrorIs(t, context.Cause(lk.Context()), lock.ErrLost, "all say the same")
+		require.ErrorIs(t, context.Cause(lk.Context()), lock.ErrLost, "the context reports the same loss")
 		require.ErrorIs(t, lk.Extend(t.Context(), testenv.TTL), lock.ErrLost)
 		w.Mini.Del("lock:n")
 
@@ -152,9 +152,11 @@ func TestReleaseTimeoutIsNotContextError(t *testing.T) {
 }
 
 func TestLossReportedConsistentlyInAnyCallOrder(t *testing.T) {
-	ask := map[string]func(lk *lock.Lock) bool{ // each reports whether it sees the loss
+	checks := map[string]func(lk *lock.Lock) bool{ // each reports whether it sees the loss
 		"Release": func(lk *lock.Lock) bool { return errors.Is(lk.Release(context.Background()), lock.ErrLost) },
-		"Extend":  func(lk *lock.Lock) bool { return errors.Is(lk.Extend(context.Background(), testenv.TTL), lock.ErrLost) },
+		"Extend": func(lk *lock.Lock) bool {
+			return errors.Is(lk.Extend(context.Background(), testenv.TTL), lock.ErrLost)
+		},
 		"cause": func(lk *lock.Lock) bool {
 			return lk.Context().Err() == nil || errors.Is(context.Cause(lk.Context()), lock.ErrLost)
 		},
@@ -165,16 +167,16 @@ func TestLossReportedConsistentlyInAnyCallOrder(t *testing.T) {
 		"another's": func(w *testenv.World, _ *lock.Lock) { _ = w.Mini.Set("lock:n", "another's") },
 		"suspended": func(_ *testenv.World, lk *lock.Lock) { testenv.Suspend(lk, testenv.TTL) },
 	} {
-		for first := range ask {
+		for first := range checks {
 			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 				lk := testenv.Acquire(t, w.Locker(t), "n")
 				lose(w, lk)
 				if what == "suspended" || first == "Release" || first == "Extend" {
-					require.True(t, ask[first](lk), "%s, %s is asked first", what, first)
+					require.True(t, checks[first](lk), "%s, %s is called first", what, first)
 				}
-				require.True(t, ask["Release"](lk), "%s, after %s", what, first)
-				for then := range ask {
-					require.True(t, ask[then](lk), "%s, first %s and then %s", what, first, then)
+				require.True(t, checks["Release"](lk), "%s, after %s", what, first)
+				for then := range checks {
+					require.True(t, checks[then](lk), "%s, first %s and then %s", what, first, then)
 				}
 				w.Mini.Del("lock:n")
 			})
@@ -263,7 +265,8 @@ func TestMinHoldLogsLateRelease(t *testing.T) {
 			}
 			time.Sleep(2 * testenv.TTL)
 			w.Proxy.Heal()
-			require.NoError(t, w.Direct(t).TryDo(t.Context(), "n", func(context.Context) error { return nil }), "another got in")
+			require.NoError(t, w.Direct(t).TryDo(t.Context(), "n", func(context.Context) error { return nil }),
+				"another process acquires")
 			require.Contains(t, log.String(), "WithMinHold")
 		})
 	}

@@ -152,10 +152,11 @@ func TestReleaseDistinguishesExpiryInFlightFromLoss(t *testing.T) {
 			if !c.ranOut {
 				w.Mini.Del("lock:n")
 			}
-			w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.DelayRequest(time.Until(lk.Deadline())+c.arrives)).Times(1)
+			w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"),
+				redistest.DelayRequest(time.Until(lk.Deadline())+c.arrives)).Times(1)
 			err := lk.Release(t.Context())
 			if c.ranOut {
-				require.NoError(t, err, "it was given up in time, and nobody else was there before it ended")
+				require.NoError(t, err, "released in time, with no other holder before the expiry")
 				require.NoError(t, lk.Release(t.Context()))
 				return
 			}

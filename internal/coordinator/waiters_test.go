@@ -20,7 +20,9 @@ import (
 )
 
 func TestAcquireServesLocalWaitersInOrder(t *testing.T) {
-	for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}, {lock.WithMaxHandoffs(0)}, {lock.WithFencing(), lock.WithMaxHandoffs(3)}} {
+	for _, opts := range [][]lock.Option{
+		nil, {lock.WithFencing()}, {lock.WithMaxHandoffs(0)}, {lock.WithFencing(), lock.WithMaxHandoffs(3)},
+	} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			l := w.Locker(t, opts...)
 			held := testenv.Acquire(t, l, "n")

@@ -36,7 +36,7 @@ func TestContextIncludesCause(t *testing.T) {
 	}
 	require.NoError(t, errwrap.Context(t.Context()))
 	require.Equal(t, context.Canceled, cancelled(nil))
-	require.EqualError(t, cancelled(errors.New("context canceled")), "context canceled", "nothing is said twice")
+	require.EqualError(t, cancelled(errors.New("context canceled")), "context canceled", "the text is not repeated")
 
 	theirs := errors.New("theirs")
 	err := cancelled(theirs)

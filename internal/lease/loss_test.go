@@ -114,7 +114,9 @@ func TestRenewStopsAfterRelease(t *testing.T) {
 	}
 	wg.Wait()
 	testenv.Settle(t, l)
-	require.Eventually(t, func() bool { return rdb.DBSize(t.Context()).Val() == 0 }, 10*time.Second, TTL, "no key is left")
+	require.Eventually(t, func() bool {
+		return rdb.DBSize(t.Context()).Val() == 0
+	}, 10*time.Second, TTL, "no key is left")
 	n := p.Count(redistest.Cmd("EVALSHA", "EVAL"))
 	timer := time.NewTimer(3 * TTL)
 	<-timer.C
@@ -125,22 +127,22 @@ func TestDoCancelsBeforeNextHolderOnPartition(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		const TTL = 2 * time.Second
 		other := w.Direct(t)
-		var told time.Time
+		var cancelled time.Time
 		next := make(chan *lock.Lock)
 		err := w.Locker(t, lock.WithTTL(TTL)).Do(t.Context(), "n", func(ctx context.Context) error {
 			go func() { next <- testenv.Acquire(t, other, "n") }()
 			time.Sleep(time.Second)
 			w.Proxy.Silence()
 			<-ctx.Done()
-			told = time.Now()
+			cancelled = time.Now()
 			require.ErrorIs(t, context.Cause(ctx), lock.ErrLost)
 			lk := <-next
-			require.True(t, told.Before(time.Now()), "told before the other got in")
+			require.True(t, cancelled.Before(time.Now()), "cancelled before the next holder acquired")
 			time.Sleep(6*time.Second - w.Elapsed())
 			w.Proxy.Heal()
 			time.Sleep(time.Second)
 			require.True(t, lk.Valid())
-			require.NoError(t, lk.Extend(context.Background(), time.Minute), "the healed network brings the other no harm")
+			require.NoError(t, lk.Extend(context.Background(), time.Minute), "delayed commands spare the next holder")
 			testenv.Release(t, lk)
 			return nil
 		})
@@ -187,7 +189,8 @@ func TestRenewWhileCallerBlocksOnlyConnection(t *testing.T) {
 					return err
 				}
 				require.ErrorIs(t, popped, redis.Nil)
-				require.ErrorIs(t, other.TryDo(context.Background(), name, func(context.Context) error { return nil }), lock.ErrHeld)
+				err := other.TryDo(context.Background(), name, func(context.Context) error { return nil })
+				require.ErrorIs(t, err, lock.ErrHeld)
 				return nil
 			})
 			require.NoError(t, err, "renewed meanwhile")
@@ -236,5 +239,6 @@ func TestValidFalseImpliesContextDone(t *testing.T) {
 		testenv.Release(t, lk)
 		over.Wait()
 	}
-	require.Equal(t, "lock.Context", fmt.Sprint(testenv.Acquire(t, l, t.Name()).Context()), "to print it reads nothing that others write")
+	require.Equal(t, "lock.Context", fmt.Sprint(testenv.Acquire(t, l, t.Name()).Context()),
+		"printing must not read shared state")
 }

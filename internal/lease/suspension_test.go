@@ -20,7 +20,8 @@ func TestExtendChecksLockStateThenTTL(t *testing.T) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		for _, invalid := range []time.Duration{-1, 0, time.Millisecond, 1<<63 - 1} {
 			require.ErrorContains(t, lk.Extend(t.Context(), invalid), "a TTL of "+invalid.String()+" is not between")
-			require.PanicsWithValue(t, "lock: WithTTL: a TTL of "+invalid.String()+" is not between 10ms and 87600h0m0s",
+			require.PanicsWithValue(t,
+				"lock: WithTTL: a TTL of "+invalid.String()+" is not between 10ms and 87600h0m0s",
 				func() { w.Locker(t, lock.WithTTL(invalid)) })
 		}
 		require.NoError(t, lk.Extend(t.Context(), time.Minute+time.Microsecond))
@@ -63,7 +64,7 @@ func TestDoReportsSuspensionAfterEarlyRelease(t *testing.T) {
 		var silent *redistest.Rule
 		silence := func() { silent = w.Proxy.On(redistest.Cmd("EVAL", "EVALSHA"), redistest.SwallowReply()) }
 		for name, finish := range map[string]func(context.CancelFunc){
-			"the next delete tells": func(context.CancelFunc) {},
+			"the next delete reports it": func(context.CancelFunc) {},
 			"Do's context ends while the next is under way": func(cancel context.CancelFunc) {
 				silent.Off()
 				silence()
@@ -114,15 +115,15 @@ func TestDoCallsParentContextWithoutMutexHeld(t *testing.T) {
 	defer cancel()
 	var held atomic.Pointer[lock.Lock]
 	ctx := &asking{parent, func() {
-		lk, answered := held.Load(), make(chan struct{})
+		lk, returned := held.Load(), make(chan struct{})
 		if lk == nil {
 			return
 		}
-		go func() { lk.Valid(); close(answered) }()
+		go func() { lk.Valid(); close(returned) }()
 		select {
-		case <-answered:
+		case <-returned:
 		case <-time.After(5 * time.Second):
-			t.Error("the lock does not answer")
+			t.Error("the lock's mutex is held")
 		}
 	}}
 	section := func(lost bool) error {
@@ -192,7 +193,7 @@ func TestSuspensionExpiresLease(t *testing.T) {
 		l := w.Locker(t)
 		for what, during := range map[string]func(){
 			"the key is gone":       func() { w.Mini.FastForward(testenv.TTL) },
-			"the server says not":   w.Proxy.Silence,
+			"the server is silent":  w.Proxy.Silence,
 			"it can not be reached": func() { w.Proxy.RefuseAll(); w.Proxy.Cut() },
 		} {
 			err := l.Do(t.Context(), what, func(ctx context.Context) error {
@@ -208,7 +209,7 @@ func TestSuspensionExpiresLease(t *testing.T) {
 			lk, _ := lock.FromContext(ctx)
 			testenv.Suspend(lk, testenv.TTL)
 			return nil
-		}), lock.ErrLost, "as Valid would have said, whatever the server says")
+		}), lock.ErrLost, "consistent with Valid, whatever the server replies")
 
 		lk := testenv.Acquire(t, l, "extended")
 		require.NoError(t, lk.Extend(t.Context(), time.Hour))
@@ -273,13 +274,13 @@ func TestReleaseReportsSuspensionDetectedInFlight(t *testing.T) {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			lk := testenv.Acquire(t, w.Locker(t), "n")
 			held := w.Proxy.On(redistest.Cmd("evalsha", "eval"), redistest.HoldRequest()).Times(1)
-			told := make(chan error)
-			go func() { told <- lk.Release(t.Context()) }()
+			result := make(chan error)
+			go func() { result <- lk.Release(t.Context()) }()
 			held.Wait(t, 1)
 			testenv.Suspend(lk, time.Hour)
 			during(w)
 			held.Release()
-			require.ErrorIs(t, <-told, lock.ErrLost, what)
+			require.ErrorIs(t, <-result, lock.ErrLost, what)
 		})
 	}
 }

@@ -57,7 +57,7 @@ func TestSubscribeDeliversUntilStopped(t *testing.T) {
 		a, stopA := env.listen(t, "a")
 		again, stopAgain := env.listen(t, "a")
 		b, stopB := env.listen(t, "b")
-		require.EqualValues(t, 1, env.publish(t, "a"), "one connection, whoever listens")
+		require.EqualValues(t, 1, env.publish(t, "a"), "subscribers share one connection")
 		require.Equal(t, []int{1, 1, 0}, []int{*a, *again, *b})
 		stopA()
 		stopA()
@@ -139,7 +139,7 @@ func TestSubscribeFailsOnTimeoutOrRefusal(t *testing.T) {
 		env.proxy.RefuseAll()
 		_, err = env.hub.Subscribe(t.Context(), "a", false, func(string) {})
 		require.Error(t, err)
-		require.NotErrorIs(t, err, errors.ErrUnsupported, "it may help to ask again")
+		require.NotErrorIs(t, err, errors.ErrUnsupported, "a retry may succeed")
 		env.proxy.Heal()
 
 		env.proxy.On(redistest.Cmd("SUBSCRIBE"), redistest.ReplyError("NOPERM this user has no permissions"))
@@ -162,13 +162,14 @@ func TestHubClosesIdleConnection(t *testing.T) {
 			}
 		}
 		require.Equal(t, 3, env.proxy.Count(redistest.Cmd("SUBSCRIBE")))
-		require.Equal(t, 2, env.proxy.Count(redistest.Cmd("HELLO")), "one for the server that has no sharded pub/sub, and one")
+		require.Equal(t, 2, env.proxy.Count(redistest.Cmd("HELLO")),
+			"one connection tries sharded pub/sub, the next classic")
 		time.Sleep(2 * time.Second)
 		_, stop := env.listen(t, "a")
 		require.Equal(t, 3, env.proxy.Count(redistest.Cmd("HELLO")))
 		stop()
 		start := time.Now()
-		require.NoError(t, env.hub.Wait(t.Context()), "which waits for no lingering")
+		require.NoError(t, env.hub.Wait(t.Context()), "Wait does not wait for the linger period")
 		require.Zero(t, time.Since(start))
 	})
 }

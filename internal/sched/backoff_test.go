@@ -35,7 +35,7 @@ func TestBackoffCappedAtLeaseExpiry(t *testing.T) {
 	}
 }
 
-func TestSleepEndsWithTheContext(t *testing.T) {
+func TestSleepEndsWithContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()

@@ -31,7 +31,8 @@ func TestFenceKeyOfMatchesFenceKey(t *testing.T) {
 			require.Equal(t, fence, schema.FenceKeyOf(prefix+name, queue))
 			require.Equal(t, fence, schema.FenceKeyOf(prefix+name, schema.SemaphoreQueueKey(queue)))
 			if schema.CheckPrefix(prefix) == nil {
-				require.Equal(t, schema.FenceKey(prefix, name), schema.FenceKeyOf(schema.LockAndQueueKeys(prefix, name)))
+				require.Equal(t, schema.FenceKey(prefix, name),
+					schema.FenceKeyOf(schema.LockAndQueueKeys(prefix, name)))
 			}
 		}
 	}

@@ -13,19 +13,22 @@ import (
 var prefixes = []string{"", "app1:", "{tenant}:", "a{t}b{u}", "}", "}}x", "é:", "lock:", "fence:"}
 
 var names = []string{
-	"job", "a", "a\x00b", "\xff", "\xfe", "é", "e\u0301", "with space", "two\nlines", "}", "}x", "{", "{}", "{}}", "{{}",
-	"a}b{c", "{u1}:cart", "{{x}}", "{x}}", "{}{x}", "}{", "}{x}", "lock:", "fence:{lock:a}:a", strings.Repeat("x", 1<<20),
+	"job", "a", "a\x00b", "\xff", "\xfe", "é", "e\u0301",
+	"with space", "two\nlines", "}", "}x", "{", "{}", "{}}", "{{}",
+	"a}b{c", "{u1}:cart", "{{x}}", "{x}}", "{}{x}", "}{", "}{x}",
+	"lock:", "fence:{lock:a}:a", strings.Repeat("x", 1<<20),
 	strings.Repeat("}", 100), "{\x00}", "0", "}0", "a{",
 }
 
 func TestSlotMatchesClusterSpecification(t *testing.T) {
 	for key, slot := range map[string]int{
-		"123456789": 12739, "lock:job": 3647, "{lock:job}": 3647, "fence:job": 594, "": 0, "foo{}{bar}": Slot("foo{}{bar}"),
+		"123456789": 12739, "lock:job": 3647, "{lock:job}": 3647,
+		"fence:job": 594, "": 0, "foo{}{bar}": Slot("foo{}{bar}"),
 		"{user1000}.following": Slot("user1000"), "foo{{bar}}zap": Slot("{bar"), "foo{bar}{zap}": Slot("bar"),
 	} {
 		assert.Equal(t, slot, Slot(key), key)
 	}
-	assert.NotEqual(t, Slot("bar"), Slot("foo{}{bar}"), "an empty tag is none, and the next is not looked at")
+	assert.NotEqual(t, Slot("bar"), Slot("foo{}{bar}"), "an empty tag does not count, and later ones are ignored")
 }
 
 func TestLockKeyPreservesPrefixAndName(t *testing.T) {
@@ -141,7 +144,8 @@ func FuzzKeysShareSlotAndAreReversible(f *testing.F) {
 		checkName(t, prefix, name)
 		checkMark(t, prefix+name)
 		queue, fence := DerivedKeys(prefix + name)
-		require.Equal(t, []int{Slot(prefix + name), Slot(prefix + name)}, []int{Slot(queue), Slot(fence)}, "%q, %q", queue, fence)
+		require.Equal(t, []int{Slot(prefix + name), Slot(prefix + name)}, []int{Slot(queue), Slot(fence)},
+			"%q, %q", queue, fence)
 	})
 }
 

@@ -199,7 +199,9 @@ func TestBatchClassifiesFailures(t *testing.T) {
 		make  func(c *batchEnv)
 		class transport.Class
 	}{
-		"replies are lost": {func(c *batchEnv) { c.proxy.On(redistest.Cmd("set"), redistest.DropReply()) }, transport.Unknown},
+		"replies are lost": {func(c *batchEnv) {
+			c.proxy.On(redistest.Cmd("set"), redistest.DropReply())
+		}, transport.Unknown},
 		"no connection": {func(c *batchEnv) {
 			c.proxy.Cut()
 			c.proxy.RefuseAll()
@@ -210,7 +212,7 @@ func TestBatchClassifiesFailures(t *testing.T) {
 			c.mini.RequireAuth("secret")
 			c.warmUp()
 		}, transport.Permanent},
-		"nobody answers": {func(c *batchEnv) { c.proxy.Silence() }, transport.Unknown},
+		"no reply": {func(c *batchEnv) { c.proxy.Silence() }, transport.Unknown},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withBatchEnv(t, func(t *testing.T, c *batchEnv) {
@@ -225,12 +227,14 @@ func TestBatchClassifiesFailures(t *testing.T) {
 				}
 				require.LessOrEqual(t, time.Since(start), 520*time.Millisecond)
 				require.Zero(t, classes[transport.Done])
-				if f.class == transport.Unknown { // a pipeline may have waited for a connection: what is in there was not sent
+				// A pipeline that was still waiting for a connection was not sent.
+				if f.class == transport.Unknown {
 					classes[transport.Unknown] += classes[transport.Retryable]
 				}
 				require.Greater(t, classes[f.class], many*9/10, "%v", classes)
 				if f.class != transport.Unknown {
-					require.LessOrEqual(t, classes[transport.Unknown], 2*runtime.GOMAXPROCS(0), "of those that are sent by themselves: %v", classes)
+					require.LessOrEqual(t, classes[transport.Unknown], 2*runtime.GOMAXPROCS(0),
+						"of those that are sent by themselves: %v", classes)
 				}
 				c.proxy.Heal()
 			})
@@ -301,7 +305,9 @@ func TestBatchAbandonedDoesNotBlockQueue(t *testing.T) {
 				}) // forces later commands into batches
 				time.Sleep(time.Millisecond)
 				for k := range 4 {
-					w.Go(func() { c.each(t.Context(), 1, func(int) []any { return []any{"set", fmt.Sprint("lost", k), 1} }) })
+					w.Go(func() {
+						c.each(t.Context(), 1, func(int) []any { return []any{"set", fmt.Sprint("lost", k), 1} })
+					})
 					time.Sleep(time.Millisecond / 2)
 				}
 				w.Wait()
@@ -360,7 +366,8 @@ func TestBatchSurvivesGoexitInHook(t *testing.T) {
 		ends.Store(true)
 		for _, err := range c.each(t.Context(), many, set) {
 			if err != nil {
-				require.Equal(t, transport.Retryable, transport.ClassOf(err), "the arguments were read, but not written")
+				require.Equal(t, transport.Retryable, transport.ClassOf(err),
+					"the arguments were read, but not written")
 			}
 		}
 		ends.Store(false)
@@ -386,7 +393,8 @@ func TestBatchPartlyWithdrawn(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range many {
 			all.Go(func() {
-				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(1+i%2*99)*10*time.Millisecond) // 10 ms, or a second
+				// 10 ms, or a second.
+				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(1+i%2*99)*10*time.Millisecond)
 				defer cancel()
 				err := c.Process(ctx, message(ctx, set(i)...), 0)
 				if i%2 == 0 {
@@ -452,7 +460,7 @@ func TestBatchPerClusterPrimary(t *testing.T) {
 			require.NoError(t, err)
 			of[primary], primaries[primary] = true, true
 		}
-		require.Len(t, of, 1, "a pipeline to several returns when the slowest has answered")
+		require.Len(t, of, 1, "a pipeline to several returns when the slowest has replied")
 		shared += len(cmds)
 	}
 	require.Greater(t, shared, 4*len(seen.sent))

@@ -54,7 +54,8 @@ func TestClassifyClientErrors(t *testing.T) {
 			require.Equal(t, c.unsent, classify(err, false, true), "%v, not sent", err)
 		}
 	}
-	require.Equal(t, Unknown, classify(tcp("write", syscall.EPIPE), true, false), "others of its pipeline may have been written")
+	require.Equal(t, Unknown, classify(tcp("write", syscall.EPIPE), true, false),
+		"others of its pipeline may have been written")
 	require.Equal(t, Done, ClassOf(nil))
 	require.Equal(t, Done, ClassOf(redis.Nil))
 	require.Equal(t, Unknown, ClassOf(fmt.Errorf("not from here: %w", redis.Nil)))
@@ -72,8 +73,14 @@ func TestClassifyReplyTrustsOnlyKnownRefusals(t *testing.T) {
 		{"LOADING Redis is loading the dataset in memory", Retryable},
 		{"LOADING Valkey is loading the dataset in memory", Retryable},
 		{"MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.", Retryable},
-		{"MISCONF Redis is configured to save RDB snapshots, but it is currently not able to persist on disk.", Retryable},
-		{"MISCONF Valkey is configured to save RDB snapshots, but it's currently unable to persist to disk.", Retryable},
+		{
+			"MISCONF Redis is configured to save RDB snapshots, but it is currently not able to persist on disk.",
+			Retryable,
+		},
+		{
+			"MISCONF Valkey is configured to save RDB snapshots, but it's currently unable to persist to disk.",
+			Retryable,
+		},
 		{"MISCONF Errors writing to the AOF file: No space left on device", Retryable},
 		{"BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.", Retryable},
 		{"BUSY Valkey is busy running a module command.", Retryable},
@@ -116,7 +123,8 @@ func TestClassifyReplyTrustsOnlyKnownRefusals(t *testing.T) {
 		{"OOM command not allowed when used memory > 'maxmemory'." + behind, Retryable},
 		{"ERR The user executing the script can't run this command or subcommand" + behind, Permanent},
 		{"ERR user_script:1: attempt to compare number with nil" + behind, Permanent},
-		{"ERR OOM command not allowed when used memory > 'maxmemory'. script: on @user_script:1.", Retryable}, // Valkey 9.1
+		// Valkey 9.1.
+		{"ERR OOM command not allowed when used memory > 'maxmemory'. script: on @user_script:1.", Retryable},
 
 		// Proxies, although the server may have run the command.
 		{"ERR Connection timed out", Unknown},
@@ -128,7 +136,7 @@ func TestClassifyReplyTrustsOnlyKnownRefusals(t *testing.T) {
 		{"ERR unsupported response from backend", Unknown},
 		{"ERR auth backend timed out", Unknown},
 		{"ERR value is not available yet", Unknown},
-		{"ERR upstream said NOSCRIPT", Unknown},
+		{"ERR upstream returned NOSCRIPT", Unknown},
 		{"ERR server closed: NOAUTH", Unknown},
 		{"ERR Proxy: WRONGTYPE", Unknown},
 		{"ERR Proxy: WRONGTYPE Operation against a key holding the wrong kind of value", Unknown},
@@ -181,7 +189,9 @@ func TestClassifyRealServerReplies(t *testing.T) {
 					continue // Redis 6.2.6 does not apply it to scripts
 				}
 				require.NoError(t, do(c.state), c.state)
-				for _, err := range []error{do(c.command), do(c.command, "EVAL", "return redis.call(unpack(ARGV))", 0)} {
+				for _, err := range []error{
+					do(c.command), do(c.command, "EVAL", "return redis.call(unpack(ARGV))", 0),
+				} {
 					require.Error(t, err, c.command)
 					require.Equal(t, c.class, classify(err, true, true), "%s, %s: %v", c.state, c.command, err)
 				}
@@ -201,7 +211,8 @@ func TestHasCodeMatchesOnlyRefusals(t *testing.T) {
 	const wrongType = "WRONGTYPE Operation against a key holding the wrong kind of value"
 	require.True(t, HasCode(failed(reply("NOSCRIPT No matching script.")), "NOSCRIPT"))
 	require.True(t, HasCode(failed(reply(wrongType)), "WRONGTYPE"))
-	require.True(t, HasCode(failed(reply("ERR Error running script (call to f_8b19): @user_script:1: "+wrongType)), "WRONGTYPE"))
+	inScript := reply("ERR Error running script (call to f_8b19): @user_script:1: " + wrongType)
+	require.True(t, HasCode(failed(inScript), "WRONGTYPE"))
 	require.False(t, HasCode(failed(reply("ERR Proxy: "+wrongType)), "WRONGTYPE"))
 	require.False(t, HasCode(failed(reply("NOSCRIPT, says a proxy")), "NOSCRIPT"))
 	require.False(t, HasCode(nil, "ERR"))
@@ -215,7 +226,8 @@ func TestClassifyIgnoresContextCause(t *testing.T) {
 	ours := errwrap.Sentinel("ours")
 	for _, cause := range []error{
 		redis.Nil, redis.ErrClosed, redis.ErrPoolTimeout, ours,
-		reply("WRONGTYPE Operation against a key holding the wrong kind of value"), reply("NOSCRIPT No matching script."),
+		reply("WRONGTYPE Operation against a key holding the wrong kind of value"),
+		reply("NOSCRIPT No matching script."),
 		&net.OpError{Op: "dial", Err: io.EOF},
 	} {
 		ctx, cancel := context.WithCancelCause(t.Context())
@@ -228,8 +240,8 @@ func TestClassifyIgnoresContextCause(t *testing.T) {
 		m.Marker("k")
 		_, werr := m.marker.MarshalBinary()
 		require.NoError(t, werr)
-		for _, said := range []error{cause, fmt.Errorf("hook: %w", cause), context.Canceled} {
-			err = e.commandError(ctx, m, result{err: said}, true)
+		for _, returned := range []error{cause, fmt.Errorf("hook: %w", cause), context.Canceled} {
+			err = e.commandError(ctx, m, result{err: returned}, true)
 			require.Equal(t, Unknown, ClassOf(err), "%v", cause)
 			require.ErrorIs(t, err, context.Canceled)
 			require.False(t, HasCode(err, "WRONGTYPE") || HasCode(err, "NOSCRIPT"))

@@ -127,7 +127,9 @@ func TestProcessTimesOut(t *testing.T) {
 
 			p.Cut()
 			p.Heal()
-			require.Eventually(t, func() bool { return errors.Is(get(t.Context(), c), redis.Nil) }, time.Minute, time.Second)
+			require.Eventually(t, func() bool {
+				return errors.Is(get(t.Context(), c), redis.Nil)
+			}, time.Minute, time.Second)
 			p.Silence()
 			ctx, cancel = context.WithTimeout(t.Context(), 100*time.Millisecond)
 			start = time.Now()

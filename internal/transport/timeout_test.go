@@ -65,7 +65,9 @@ func TestProcessLimitsBackgroundContext(t *testing.T) {
 		c := transport.New(rdb)
 		require.NoError(t, c.Process(context.Background(), ping(), 0))
 		p.Silence()
-		for limit, want := range map[time.Duration]time.Duration{0: sched.Timeout, time.Second / 2: time.Second / 2} {
+		for limit, want := range map[time.Duration]time.Duration{
+			0: sched.Timeout, time.Second / 2: time.Second / 2,
+		} {
 			start := time.Now()
 			err := c.Process(context.Background(), ping(), limit)
 			require.Equal(t, transport.Unknown, transport.ClassOf(err))
