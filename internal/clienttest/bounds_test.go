@@ -231,6 +231,7 @@ func TestReleaseDoesNotWaitForSlowHandshake(t *testing.T) {
 
 // The queue needs three seconds, but Redis keeps replying.
 func TestReleaseWaitsItsTurnOnHealthyServer(t *testing.T) {
+	testenv.SkipIfShort(t, "releases thousands of locks")
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		const n = 3000
 		l := w.Locker(t, lock.WithTTL(time.Hour))

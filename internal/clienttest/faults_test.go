@@ -38,6 +38,7 @@ func proxied(answer string) func(w *testenv.World) {
 // A fault yields the same error for every client, hook and load. The error
 // matches ErrUnknown only if a command was sent.
 func TestTryAcquireOneFaultSameErrorOnEveryClient(t *testing.T) {
+	testenv.SkipIfShort(t, "crosses every fault with every client")
 	refusing := func(err error) func(o *redis.Options) {
 		return func(o *redis.Options) {
 			o.Dialer = func(context.Context, string, string) (net.Conn, error) { return nil, err }

@@ -210,6 +210,7 @@ func TestSilentWaitersCostOneTTLInAll(t *testing.T) {
 
 // Other callers take the lock after each expiry, before a waiter sees it free.
 func TestSilentWaitersCostOneGrantUnderTraffic(t *testing.T) {
+	testenv.SkipIfShort(t, "runs thousands of scripts")
 	nothing := func(context.Context) error { return nil }
 	for name, c := range map[string]struct {
 		order string
