@@ -80,6 +80,9 @@ func newUnconnectedShell(t *testing.T) *shell {
 		require.NoError(t, os.Symlink(testenv.Must(os.Executable()), s.path(name)))
 	}
 	s.env = []string{"PATH=" + s.dir + ":" + os.Getenv("PATH"), "LOCK_PREFIX=" + s.prefix}
+	if dir := os.Getenv("GOCOVERDIR"); dir != "" { // under -cover, the command would warn without it
+		s.env = append(s.env, "GOCOVERDIR="+dir)
+	}
 	return s
 }
 
