@@ -30,6 +30,7 @@ var adminTests = []test{
 		require.False(t, i.Held)
 		require.Empty(t, i.Owner)
 		lk := acquire(t, one, n)
+		awaitAllNodes(t, other, n)
 		got := make(chan *lock.Lock)
 		go func() {
 			lk, err := other.Acquire(testContext(t), n)

@@ -2,6 +2,7 @@ package locktest
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -50,8 +51,9 @@ var queueTests = []test{
 		if b.Waiting == nil {
 			return // no wait queue, so the order is arbitrary
 		}
-		n, held := b.name(), (*lock.Lock)(nil)
-		held = acquire(t, b.locker(t), n)
+		n, holder := b.name(), b.locker(t)
+		held := acquire(t, holder, n)
+		awaitAllNodes(t, holder, n)
 		served := make(chan int, 5)
 		for i := range 5 {
 			l := b.locker(t)
@@ -124,4 +126,15 @@ var queueTests = []test{
 		wg.Wait()
 		require.Equal(t, 80, count)
 	}},
+}
+
+// awaitAllNodes waits until every reachable node of a quorum has the lock. A
+// waiter that overtakes the holder on a node may wait outside the queue.
+func awaitAllNodes(t *testing.T, l *lock.Locker, name string) {
+	lags := func(node lock.Info) bool { return node.Err == nil && !node.Held }
+	for ctx := testContext(t); ctx.Err() == nil; time.Sleep(time.Millisecond) {
+		if info, _ := l.Inspect(ctx, name); !slices.ContainsFunc(info.Nodes, lags) {
+			return
+		}
+	}
 }
