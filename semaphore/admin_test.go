@@ -199,3 +199,15 @@ func TestBreakTwiceRevokesTwoHolders(t *testing.T) {
 		}
 	})
 }
+
+func TestInspectReportsPermitWhileOthersAreFree(t *testing.T) {
+	onEmptyRedis(t, func(t *testing.T, rdb *redis.Client) {
+		l := semaphore.New(rdb, 3, lock.WithTTL(time.Hour), lock.WithFencing())
+		first, second := testenv.Acquire(t, l.With(lock.WithTTL(time.Minute)), "x"), testenv.Acquire(t, l, "x")
+		defer testenv.Release(t, first)
+		defer testenv.Release(t, second)
+		info := testenv.Must(l.Inspect(t.Context(), "x"))
+		require.InDelta(t, time.Minute, info.Remaining, float64(30*time.Second))
+		require.EqualValues(t, first.Fence(), info.Fence)
+	})
+}

@@ -112,3 +112,10 @@ func TestAcquireRequiresSameSizeUnlessResized(t *testing.T) {
 		require.Error(t, semaphore.Resize(t.Context(), rdb, key, 0))
 	})
 }
+
+func TestResizeRejectsEmptyKey(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		require.EqualError(t, semaphore.Resize(t.Context(), w.Client, "", 2), "semaphore: resize: empty key")
+		require.Empty(t, w.Mini.Keys())
+	})
+}
