@@ -34,7 +34,8 @@ func TestScriptsReloadAfterFlushOnEveryPath(t *testing.T) {
 	lk := testenv.Acquire(t, l, "n")
 	flush()
 	first := lk.Deadline()
-	require.Eventually(t, func() bool { return lk.Deadline().After(first) }, 10*time.Second, 10*time.Millisecond, "renewed")
+	renewed := func() bool { return lk.Deadline().After(first) }
+	require.Eventually(t, renewed, 10*time.Second, 10*time.Millisecond)
 	flush()
 	require.NoError(t, lk.Extend(t.Context(), time.Minute))
 	flush()
@@ -50,7 +51,8 @@ func TestLockSurvivesRestartWithData(t *testing.T) {
 	lk := testenv.Acquire(t, l, "n")
 	server.Kill()
 	server.Restart(t)
-	require.Eventually(t, func() bool { return lk.Extend(t.Context(), time.Minute) == nil }, 10*time.Second, 50*time.Millisecond)
+	extended := func() bool { return lk.Extend(t.Context(), time.Minute) == nil }
+	require.Eventually(t, extended, 10*time.Second, 50*time.Millisecond)
 	require.NoError(t, lk.Release(t.Context()))
 	next := testenv.Acquire(t, l, "n")
 	require.Greater(t, next.Fence(), lk.Fence())
@@ -59,18 +61,20 @@ func TestLockSurvivesRestartWithData(t *testing.T) {
 
 func TestACLDenialInScriptLeavesNoLock(t *testing.T) {
 	server := redistest.Shared(t, redistest.Redis7)
-	noIncr := testenv.User(t, server, "noincr", "resetchannels", "-@all", "+hello", "+client", "+set", "+get", "+pttl", "+pexpire", "+del", "+evalsha", "+eval", "~*")
+	noIncr := testenv.User(t, server, "noincr", "resetchannels", "-@all", "+hello", "+client",
+		"+set", "+get", "+pttl", "+pexpire", "+del", "+evalsha", "+eval", "~*")
 	_, err := lock.New(noIncr, lock.WithFencing()).Acquire(t.Context(), "denied")
 	require.Error(t, err)
 	require.NotErrorIs(t, err, lock.ErrUnknown)
 	require.Zero(t, server.Client(t).Exists(t.Context(), "lock:denied").Val())
 
-	noDel := testenv.User(t, server, "nodel", "resetchannels", "-@all", "+hello", "+client", "+set", "+get", "+pttl", "+pexpire", "+evalsha", "+eval", "~*")
+	noDel := testenv.User(t, server, "nodel", "resetchannels", "-@all", "+hello", "+client",
+		"+set", "+get", "+pttl", "+pexpire", "+evalsha", "+eval", "~*")
 	lk := testenv.Acquire(t, lock.New(noDel, lock.WithTTL(time.Second)), "nodel")
 	err = lk.Release(t.Context())
 	require.Error(t, err)
 	require.NotErrorIs(t, err, lock.ErrLost)
-	require.NotErrorIs(t, err, lock.ErrUnknown, "it certainly was not done")
+	require.NotErrorIs(t, err, lock.ErrUnknown, "the delete was refused")
 }
 
 // luaSources returns the text of every Lua file by its path.
@@ -201,7 +205,8 @@ func TestKeysShareClusterSlot(t *testing.T) {
 	var slots []*redis.IntCmd
 	for i, name := range all {
 		prefix := []string{"", "p:", "{t}:", "}"}[i%4]
-		for _, key := range []string{schema.LockKey(prefix, name), schema.FenceKey(prefix, name), name, schema.FenceMarkKey(name)} {
+		keys := []string{schema.LockKey(prefix, name), schema.FenceKey(prefix, name), name, schema.FenceMarkKey(name)}
+		for _, key := range keys {
 			slots = append(slots, pipe.ClusterKeySlot(t.Context(), key))
 		}
 	}
@@ -271,7 +276,8 @@ func TestReplicaReplyIsNotLoss(t *testing.T) {
 			behind.Renew(ctx, []driver.RenewRequest{r}, func(_ int, _ driver.RenewReply, err error) { readOnly(err) })
 		}
 		for _, again := range []bool{false, true} {
-			_, err := behind.Acquire(ctx, driver.AcquireRequest{Key: key, Token: "mine", TTL: time.Minute, WantHolder: again})
+			r := driver.AcquireRequest{Key: key, Token: "mine", TTL: time.Minute, WantHolder: again}
+			_, err := behind.Acquire(ctx, r)
 			readOnly(err)
 		}
 	}
@@ -297,7 +303,8 @@ func TestReplicaReplyIsNotLoss(t *testing.T) {
 func awaitReplica(t *testing.T, follower *redistest.Server, key string) {
 	t.Helper()
 	rdb := follower.Client(t)
-	require.Eventually(t, func() bool { return rdb.Exists(t.Context(), key).Val() == 1 }, 30*time.Second, 10*time.Millisecond)
+	copied := func() bool { return rdb.Exists(t.Context(), key).Val() == 1 }
+	require.Eventually(t, copied, 30*time.Second, 10*time.Millisecond)
 }
 
 func TestClusterReadOnlyClientUsesPrimary(t *testing.T) {
@@ -336,9 +343,9 @@ func TestFailoverLosesUnreplicatedLock(t *testing.T) {
 	require.ErrorIs(t, context.Cause(lk.Context()), lock.ErrLost)
 	require.Less(t, time.Since(start), TTL, "noticed at the next renewal")
 	require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
-	require.True(t, other.Valid(), "and the other is left alone")
+	require.True(t, other.Valid(), "the new holder is unaffected")
 	require.NoError(t, other.Extend(t.Context(), time.Minute))
-	require.LessOrEqual(t, other.Fence(), lk.Fence(), "the counter has gone back with the data: documented")
+	require.LessOrEqual(t, other.Fence(), lk.Fence(), "the counter is lost with the data")
 	testenv.Release(t, other)
 }
 
@@ -357,7 +364,7 @@ func TestOutOfMemoryRefusesNewLockKeepsHeld(t *testing.T) {
 	testenv.Release(t, held)
 	testenv.Release(t, kept)
 	require.Zero(t, rdb.Exists(t.Context(), "lock:new", "lock:held").Val())
-	require.Greater(t, rdb.PTTL(t.Context(), "lock:kept").Val(), 50*time.Second, "MinHold keeps its promise")
+	require.Greater(t, rdb.PTTL(t.Context(), "lock:kept").Val(), 50*time.Second, "WithMinHold still applies")
 }
 
 func TestWrongKeyTypeIsPermanentError(t *testing.T) {
@@ -431,7 +438,8 @@ func TestOnceMarksDoneWhenOutOfMemory(t *testing.T) {
 		return rdb.ConfigSet(ctx, "maxmemory", "1").Err()
 	}))
 	require.NoError(t, rdb.ConfigSet(t.Context(), "maxmemory", "0").Err())
-	require.ErrorIs(t, lock.New(rdb).TryOnce(t.Context(), "n", time.Hour, func(context.Context) error { return nil }), lock.ErrDone)
+	err := lock.New(rdb).TryOnce(t.Context(), "n", time.Hour, func(context.Context) error { return nil })
+	require.ErrorIs(t, err, lock.ErrDone)
 }
 
 // subscribe returns a confirmed sharded subscription.

@@ -34,7 +34,8 @@ var fenceMutants = []Mutant{
 					"\tgot, err := s.readAcquireResult(reply, sent, err, r)\n" +
 					"\tif err == nil && fenced {\n" +
 					"\t\traised := redis.NewIntCmd(ctx, \"incrby\", r.Key.Fence, r.Reserve+1)\n" +
-					"\t\tif err := s.outcome(s.client.Process(ctx, &transport.Message{Cmder: raised}, r.Limit)); err != nil {\n" +
+					"\t\tm := &transport.Message{Cmder: raised}\n" +
+					"\t\tif err := s.outcome(s.client.Process(ctx, m, r.Limit)); err != nil {\n" +
 					"\t\t\treturn acquireResult{err: err}\n" +
 					"\t\t}\n" +
 					"\t\tgot.Fence = raised.Val()\n" +
@@ -58,7 +59,8 @@ var fenceMutants = []Mutant{
 				Old:  "\treply, sent, err := s.acquireClient(",
 				New: "\traised := redis.NewIntCmd(ctx, \"incrby\", r.Key.Fence, r.Reserve+1)\n" +
 					"\tif r.Fence != driver.FenceOff {\n" +
-					"\t\tif err := s.outcome(s.client.Process(ctx, &transport.Message{Cmder: raised}, r.Limit)); err != nil {\n" +
+					"\t\tm := &transport.Message{Cmder: raised}\n" +
+					"\t\tif err := s.outcome(s.client.Process(ctx, m, r.Limit)); err != nil {\n" +
 					"\t\t\treturn acquireResult{err: err}\n" +
 					"\t\t}\n" +
 					"\t\tr.Fence = driver.FenceOff\n" +

@@ -16,7 +16,7 @@ var semaphoreMutants = []Mutant{
 		Old:  " or permit.expires < sem.next_expiry",
 		New:  "",
 
-		Package: semaphore, Run: "TestOneWhoHasDiedInLineHoldsNobodyUpForATTL",
+		Package: semaphore, Run: "TestAcquireSkipsSilentWaiterBeforeTTL",
 	},
 	{
 		Name: "permit removed by Resize granted again",
@@ -24,7 +24,7 @@ var semaphoreMutants = []Mutant{
 		Old:  " and (sem.current.index < sem.size or sem.free == '')",
 		New:  "",
 
-		Package: semaphore, Run: "TestAllHaveToSayTheSameNumber",
+		Package: semaphore, Run: "TestAcquireRequiresSameSizeUnlessResized",
 	},
 	{
 		Name: "permit granted while there are too many holders",
@@ -32,7 +32,7 @@ var semaphoreMutants = []Mutant{
 		Old:  "if sem.current and count_permits(sem) > sem.size then",
 		New:  "if false then",
 
-		Package: semaphore, Run: "TestAllHaveToSayTheSameNumber",
+		Package: semaphore, Run: "TestAcquireRequiresSameSizeUnlessResized",
 	},
 	{
 		Name: "retry after a lost reply returns another permit's fence",
@@ -40,7 +40,7 @@ var semaphoreMutants = []Mutant{
 		Old:  "if sem.current then",
 		New:  "if false then",
 
-		Package: semaphore, Run: "TestAGrantWhoseReplyWasLostKeepsItsFence",
+		Package: semaphore, Run: "TestAcquireKeepsFenceAfterLostReply",
 	},
 	{
 		Name: "handover after Resize takes another holder's permit",
@@ -48,7 +48,7 @@ var semaphoreMutants = []Mutant{
 		Old:  "(sem.current.index < sem.size or sem.free == '')",
 		New:  "sem.current.index < sem.size",
 
-		Package: semaphore, Run: "TestAPlaceThatIsHandedOverAfterResizeStaysWhatItWas",
+		Package: semaphore, Run: "TestHandoverKeepsPermitAfterResize",
 	},
 	{
 		Name: "process limited to one permit",
@@ -56,6 +56,6 @@ var semaphoreMutants = []Mutant{
 		Old:  "if l.Terms.Shared() {",
 		New:  "if false {",
 
-		Package: semaphore, Run: "TestAPlaceComesFreeWhenItsProcessHasDied",
+		Package: semaphore, Run: "TestAcquireRecoversPermitsOfCrashedHolder",
 	},
 }

@@ -38,8 +38,8 @@ func TestGoldenLockOutcomes(t *testing.T) {
 	require.NoError(t, err)
 	for _, quorum := range []bool{false, true} {
 		for _, inline := range []bool{false, true} {
-			if redistest.Race && (quorum || inline) {
-				continue // slow with -race; CI also runs this test without it
+			if (redistest.Race || testing.Short()) && (quorum || inline) {
+				continue // too slow; CI also runs the whole table
 			}
 			t.Run(fmt.Sprintf("Redlock=%v/ContextTimeoutEnabled=%v", quorum, inline), func(t *testing.T) {
 				t.Parallel()
@@ -54,46 +54,46 @@ var goldenEnds = []struct {
 	name, rule string
 	end        func(g *golden)
 }{
-	{"held", "Nothing has ended: everything works, and a context that ends takes nothing away.", func(*golden) {}},
-	{"released", "Release is nil again and again; nothing else goes on.", func(g *golden) {
+	{"held", "Every method works, and the end of its context does not end the lock.", func(*golden) {}},
+	{"released", "Release keeps returning nil; other methods report the release.", func(g *golden) {
 		require.NoError(g.t, g.lk.Release(context.Background()))
 	}},
-	{"passed on", "As released: the next of the process has it.", func(g *golden) {
+	{"handed off", "Like released; another goroutine holds the lock.", func(g *golden) {
 		next := testenv.Wait(g.t, g.l, "n")
 		require.NoError(g.t, g.lk.Release(context.Background()))
 		synctest.Wait() // the handoff is complete
 		g.after = append(g.after, func() { _ = next.Lock(g.t).Release(context.Background()) })
 	}},
-	{"lost by reply", "The server said that the key is gone: all say ErrLost.", func(g *golden) {
+	{"lost by reply", "The server reported the key missing: ErrLost.", func(g *golden) {
 		g.each(func(w *testenv.World) { w.Mini.Del("lock:n") })
 		<-g.lk.Context().Done()
 		synctest.Wait()
 	}},
-	{"lost by time", "No renewal was confirmed: ErrLost, with ErrUnknown beside it.", func(g *golden) {
+	{"lost by time", "No renewal was confirmed: ErrLost and ErrUnknown.", func(g *golden) {
 		g.each(func(w *testenv.World) { w.Proxy.Silence() })
 		<-g.lk.Context().Done()
 		time.Sleep(2 * testenv.TTL)
 		g.heal()
 	}},
-	{"expired unseen", "The machine was suspended: the first who asks finds it out, whoever it is.", func(g *golden) {
+	{"expired, undetected", "The machine was suspended: any method detects the expiry.", func(g *golden) {
 		testenv.Suspend(g.lk, 2*testenv.TTL)
 	}},
-	{"gone unseen", "The key is gone, and no renewal has told yet: Release and Extend find it out.", func(g *golden) {
+	{"deleted, undetected", "The key was deleted since the last renewal: Release and Extend detect that.", func(g *golden) {
 		g.each(func(w *testenv.World) { w.Mini.Del("lock:n") })
 	}},
-	{"parent cancelled", "The context has ended with its parent; the lock is held until it is released.", func(g *golden) {
+	{"parent cancelled", "The context has ended, but the lock is held until its release.", func(g *golden) {
 		g.cancel()
 		synctest.Wait()
 	}},
-	{"parent cancelled, then lost", "The context ended with its parent; the loss is told all the same.", func(g *golden) {
+	{"parent cancelled, then lost", "The context ended first; the loss is still reported.", func(g *golden) {
 		g.cancel()
 		g.each(func(w *testenv.World) { w.Mini.Del("lock:n") })
 		time.Sleep(testenv.TTL)
 	}},
-	{"WithMaxHold over", "As lost: it was held for as long as it may be.", func(g *golden) {
+	{"WithMaxHold over", "The limit was reached: ErrLost.", func(g *golden) {
 		time.Sleep(2 * testenv.TTL)
 	}},
-	{"client closed", "Nothing can be asked: the client's error, as long as the lease is good.", func(g *golden) {
+	{"client closed", "The client's error, for as long as the lease is valid.", func(g *golden) {
 		g.each(func(w *testenv.World) { _ = w.Client.Close() })
 	}},
 }
@@ -155,7 +155,9 @@ var goldenMethods = []struct {
 		return word(g.l.TryDo(ctx, "free", func(context.Context) error { return nil }))
 	}, false},
 	{"Valid", func(g *golden, _ context.Context) string { return fmt.Sprint(g.lk.Valid()) }, true},
-	{"Deadline passed", func(g *golden, _ context.Context) string { return fmt.Sprint(time.Now().After(g.lk.Deadline())) }, true},
+	{"Deadline passed", func(g *golden, _ context.Context) string {
+		return fmt.Sprint(time.Now().After(g.lk.Deadline()))
+	}, true},
 	{"the cause", func(g *golden, _ context.Context) string { return word(context.Cause(g.lk.Context())) }, true},
 	{"the cause, after Release", func(g *golden, _ context.Context) string {
 		_ = g.lk.Release(context.Background())
@@ -186,8 +188,9 @@ func word(err error) string {
 		err  error
 		word string
 	}{
-		{lock.ErrHeld, "ErrHeld"}, {lock.ErrLost, "ErrLost"}, {lock.ErrReleased, "ErrReleased"}, {lock.ErrUnknown, "ErrUnknown"},
-		{lock.ErrReentrant, "ErrReentrant"}, {context.Canceled, "Canceled"}, {context.DeadlineExceeded, "Deadline"}, {redis.ErrClosed, "closed"},
+		{lock.ErrHeld, "ErrHeld"}, {lock.ErrLost, "ErrLost"}, {lock.ErrReleased, "ErrReleased"},
+		{lock.ErrUnknown, "ErrUnknown"}, {lock.ErrReentrant, "ErrReentrant"},
+		{context.Canceled, "Canceled"}, {context.DeadlineExceeded, "Deadline"}, {redis.ErrClosed, "closed"},
 	} {
 		if errors.Is(err, known.err) {
 			words = append(words, known.word)

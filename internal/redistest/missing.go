@@ -1,6 +1,7 @@
 package redistest
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -19,9 +20,10 @@ func Missing(tb testing.TB, why string) {
 }
 
 // skipIfShort skips a test that needs a real server under -short, even in CI.
+// The benchmark program starts servers too, and has no such flag.
 func skipIfShort(tb testing.TB) {
 	tb.Helper()
-	if testing.Short() {
+	if testing.Testing() && flag.Parsed() && testing.Short() {
 		tb.Skip("needs a real server, which -short excludes")
 	}
 }
