@@ -322,7 +322,7 @@ func TestRenewStopsForLeakedLock(t *testing.T) {
 		l := w.Locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 		kept := testenv.Acquire(t, l, "kept")
 		ctx := testenv.Acquire(t, l, "context kept").Context()
-		func() { _ = testenv.Acquire(t, l, "forgotten") }()
+		func() { _ = testenv.Acquire(t, l, "leaked") }()
 		func() { // events carry contexts, which may reference the lock
 			var request struct{ lk *lock.Lock }
 			var err error
@@ -335,10 +335,10 @@ func TestRenewStopsForLeakedLock(t *testing.T) {
 		runtime.GC()
 		time.Sleep(2 * testenv.TTL)
 		synctest.Wait()
-		require.False(t, w.Mini.Exists("lock:forgotten"))
+		require.False(t, w.Mini.Exists("lock:leaked"))
 		require.False(t, w.Mini.Exists("lock:observed"))
 		require.Equal(t, 2, strings.Count(log.String(), "no longer renewed"))
-		require.Contains(t, log.String(), "name=forgotten")
+		require.Contains(t, log.String(), "name=leaked")
 		require.True(t, kept.Valid())
 		require.NoError(t, ctx.Err(), "a reference to the context keeps the lock")
 		lk, ok := lock.FromContext(ctx)

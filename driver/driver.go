@@ -130,14 +130,14 @@ type Grouper interface {
 // Wait joins the queue, and a Release grants the key to the first waiter.
 type Queuer interface {
 	// Attend subscribes to grants of the key. Once it has returned, the
-	// callback told receives every grant to a waiter of this Store, and an
+	// callback notify receives every grant to a waiter of this Store, and an
 	// empty Grant whenever one may have been missed. stop unsubscribes. Neither
-	// told nor stop may block.
+	// notify nor stop may block.
 	//
 	// If ready is set, Attend fails unless it can return at once, without a
 	// command. errors.ErrUnsupported means that the key's queue is currently
 	// unavailable, and waiters then use Listen.
-	Attend(ctx context.Context, key Key, ready bool, told func(Grant)) (stop func(), err error)
+	Attend(ctx context.Context, key Key, ready bool, notify func(Grant)) (stop func(), err error)
 }
 
 // Grant is a notification to a queued waiter. The waiter may trust it without

@@ -12,7 +12,7 @@
 --   5  fence mode: "counter", "clock" or ""
 --   6  the token that hands the lock over, or ""
 --   7  grace period in ms, or 0
---   8  a semaphore's number of permits
+--   8  the number of permits; required for a semaphore
 --   9  1 if that number must be 1 even after a Resize, else 0
 -- Replies:
 --   fence           acquired; the last fence reserved, "0" without fencing

@@ -17,7 +17,7 @@
 --   9   if the lease that the previous reply described has had time to expire,
 --       the position in that reply; else 0
 --   10  grace period in ms, or 0
---   11  a semaphore's number of permits
+--   11  the number of permits; required for a semaphore
 --   12  1 if that number must be 1 even after a Resize, else 0
 -- Replies:
 --   fence           acquired; the last fence reserved, "0" without fencing

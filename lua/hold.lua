@@ -4,15 +4,15 @@
 -- Keys:
 --   1     lock
 --   2     wait queue; optional
---   last  epoch key; only with arguments 6 and 7
--- Arguments:
+--   last  epoch key; only with a grace period
+-- Arguments, optional from 6 on:
 --   1  token
 --   2  message to publish, or "tell nobody"
 --   3  release channel
 --   4  how long to keep the key, in ms
 --   5  mark: ":done" for Once, ":kept" for WithMinHold
---   6  grace period in ms; only to restore a lost key (see lib/restore.lua)
---   7  with 6: TTL in ms
+--   6  grace period in ms, to restore a lost key (see lib/restore.lua); or 0
+--   7  with a grace period: TTL in ms
 -- Replies:
 --   n > 0, or a list  ended; see announce_release in lib/publish.lua
 --   0                 the key is gone or has another token, or a break
@@ -21,10 +21,10 @@
 --   A retry finds the mark, leaves the key as it is, and succeeds as well.
 
 local token, message, channel, keep_ms, mark = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
-local grace_ms, ttl_ms = tonumber(ARGV[6]), ARGV[7]
+local grace_ms, ttl_ms = tonumber(ARGV[6]) or 0, ARGV[7]
 
 local lock_key = KEYS[1]
-local epoch_key = grace_ms and KEYS[#KEYS]
+local epoch_key = grace_ms > 0 and KEYS[#KEYS]
 local queue_key = KEYS[2] ~= epoch_key and KEYS[2]
 
 --@include lib/publish.lua
@@ -37,7 +37,7 @@ local queue_key = KEYS[2] ~= epoch_key and KEYS[2]
 
 local MARK_DONE = ':done'
 
-if grace_ms then
+if grace_ms > 0 then
 --@include lib/restore.lua
   local failure = restore_for_release(lock_key, epoch_key, grace_ms, token, ttl_ms)
   if failure then

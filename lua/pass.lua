@@ -5,15 +5,15 @@
 --   1     lock
 --   2     wait queue
 --   3     fence counter; with fencing, or after "need counter"
---   last  epoch key; only with arguments 6 and 7
+--   last  epoch key; only with a grace period
 -- Arguments, optional from 4 on:
 --   1  token
 --   2  message to publish, or "tell nobody"
 --   3  release channel
 --   4  the caller's queue entry, or ""
 --   5  queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua)
---   6  grace period in ms; only to restore a lost key (see lib/restore.lua)
---   7  with 6: TTL in ms
+--   6  grace period in ms, to restore a lost key (see lib/restore.lua); or 0
+--   7  with a grace period: TTL in ms
 -- Replies:
 --   n > 0, or a list  released; see announce_release in lib/publish.lua
 --   1                 also: the caller's entry was removed
@@ -27,17 +27,17 @@
 
 local token, message, channel = ARGV[1], ARGV[2], ARGV[3]
 local entry, unaware = ARGV[4] or '', ARGV[5] or ''
-local grace_ms, ttl_ms = tonumber(ARGV[6]), ARGV[7]
+local grace_ms, ttl_ms = tonumber(ARGV[6]) or 0, ARGV[7]
 
 local lock_key, queue_key = KEYS[1], KEYS[2]
-local epoch_key = grace_ms and KEYS[#KEYS]
+local epoch_key = grace_ms > 0 and KEYS[#KEYS]
 local counter_key = KEYS[3] ~= epoch_key and KEYS[3]
 
 -- Lua creates a script's functions on every run, so files are included only
 -- where they are needed. One that is included in a block is visible there alone.
 --@include storage/lock.lua
 
-if grace_ms then
+if grace_ms > 0 then
 --@include lib/restore.lua
   local failure = restore_for_release(lock_key, epoch_key, grace_ms, token, ttl_ms)
   if failure then

@@ -5,7 +5,7 @@
 --   lock
 --   fence counter; only with fencing
 --   wait queue; only if argument 4 is "queue"
---   epoch key; only with arguments 8 and 9
+--   epoch key; only with a grace period
 -- Arguments, optional from 5 on:
 --   1  token
 --   2  TTL in ms
@@ -14,8 +14,8 @@
 --   5  how many fences to reserve
 --   6  the highest fence that the client knows
 --   7  fence mode: "counter", "clock" or ""
---   8  grace period in ms; only to restore a lost key (see lib/restore.lua)
---   9  with 8: owner suffix (see lib/value.lua), or ""
+--   8  grace period in ms, to restore a lost key (see lib/restore.lua); or 0
+--   9  with a grace period: owner suffix (see lib/value.lua), or ""
 -- Replies:
 --   {contenders, fence}  renewed; contenders is -1 if PUBSUB is refused; fence
 --                        is the last one reserved, "0" without fencing
@@ -27,12 +27,12 @@
 
 local token, ttl_ms, channel, has_queue = ARGV[1], ARGV[2], ARGV[3], ARGV[4] == 'queue'
 local fence_count, highest_fence, fence_mode = ARGV[5], ARGV[6], ARGV[7] or ''
-local grace_ms, owner_suffix = tonumber(ARGV[8]), ARGV[9]
+local grace_ms, owner_suffix = tonumber(ARGV[8]) or 0, ARGV[9]
 
 local lock_key = KEYS[1]
 local counter_key = fence_mode ~= '' and KEYS[2]
 local queue_key = has_queue and KEYS[counter_key and 3 or 2]
-local epoch_key = grace_ms and KEYS[#KEYS]
+local epoch_key = grace_ms > 0 and KEYS[#KEYS]
 
 --@include lib/counter.lua
 --@include lib/renewal.lua
@@ -42,7 +42,7 @@ local epoch_key = grace_ms and KEYS[#KEYS]
 
 local CONTENDERS_UNKNOWN = -1
 
-if grace_ms then
+if grace_ms > 0 then
 --@include lib/restore.lua
   local failure = restore_for_renewal(lock_key, epoch_key, grace_ms, token, ttl_ms, owner_suffix)
   if failure then

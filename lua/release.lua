@@ -2,13 +2,13 @@
 --
 -- Keys:
 --   1  lock
---   2  epoch key; only with arguments 4 and 5
--- Arguments:
+--   2  epoch key; only with a grace period
+-- Arguments, optional from 4 on:
 --   1  token
 --   2  message to publish, or "tell nobody"
 --   3  release channel
---   4  grace period in ms; only to restore a lost key (see lib/restore.lua)
---   5  with 4: TTL in ms
+--   4  grace period in ms, to restore a lost key (see lib/restore.lua); or 0
+--   5  with a grace period: TTL in ms
 -- Replies:
 --   n > 0, or a list  released; see announce_release in lib/publish.lua
 --   0                 the key is gone or has another token
@@ -18,7 +18,7 @@
 
 local lock_key, epoch_key = KEYS[1], KEYS[2]
 local token, message, channel = ARGV[1], ARGV[2], ARGV[3]
-local grace_ms, ttl_ms = tonumber(ARGV[4]), ARGV[5]
+local grace_ms, ttl_ms = tonumber(ARGV[4]) or 0, ARGV[5]
 
 --@include lib/publish.lua
 --@include lib/replica.lua
@@ -28,7 +28,7 @@ local grace_ms, ttl_ms = tonumber(ARGV[4]), ARGV[5]
 -- With no queue to serve, only the announcement can wake a classic subscriber.
 local CHECK_CLASSIC = true
 
-if grace_ms then
+if grace_ms > 0 then
 --@include lib/restore.lua
   local failure = restore_for_release(lock_key, epoch_key, grace_ms, token, ttl_ms)
   if failure then

@@ -2,12 +2,12 @@
 --
 -- Keys:
 --   1  lock
---   2  epoch key; only with arguments 3 and 4
--- Arguments:
+--   2  epoch key; only with a grace period
+-- Arguments, optional from 3 on:
 --   1  token
 --   2  TTL in ms
---   3  grace period in ms; only to restore a lost key (see lib/restore.lua)
---   4  with 3: owner suffix (see lib/value.lua), or ""
+--   3  grace period in ms, to restore a lost key (see lib/restore.lua); or 0
+--   4  with a grace period: owner suffix (see lib/value.lua), or ""
 -- Replies:
 --   1                   renewed
 --   0                   the key is gone or has another token
@@ -18,14 +18,14 @@
 
 local lock_key, epoch_key = KEYS[1], KEYS[2]
 local token, ttl_ms = ARGV[1], ARGV[2]
-local grace_ms, owner_suffix = tonumber(ARGV[3]), ARGV[4]
+local grace_ms, owner_suffix = tonumber(ARGV[3]) or 0, ARGV[4]
 
 --@include lib/renewal.lua
 --@include lib/ttl.lua
 --@include lib/value.lua
 --@include storage/lock.lua
 
-if grace_ms then
+if grace_ms > 0 then
 --@include lib/restore.lua
   local failure = restore_for_renewal(lock_key, epoch_key, grace_ms, token, ttl_ms, owner_suffix)
   if failure then

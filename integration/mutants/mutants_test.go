@@ -160,7 +160,7 @@ func TestEveryMutantIsCaught(t *testing.T) {
 }
 
 // A failure on a mutant counts only if the test passes on the original source.
-func TestWhatCatchesTheMutantsPassesWithoutThem(t *testing.T) {
+func TestMutantTestsPassOnOriginal(t *testing.T) {
 	patterns, keep := map[string]map[string]string{}, map[string][]string{}
 	for _, m := range All {
 		if patterns[m.Package] == nil {

@@ -12,7 +12,7 @@ import (
 )
 
 // TestMutantsMatchSource compares text and builds nothing. Subtest names exist
-// only at run time, so TestWhatCatchesTheMutantsPassesWithoutThem checks those.
+// only at run time, so TestMutantTestsPassOnOriginal checks those.
 func TestMutantsMatchSource(t *testing.T) {
 	names, declared := map[string]bool{}, map[string][]string{}
 	for _, m := range All {

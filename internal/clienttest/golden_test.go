@@ -78,7 +78,7 @@ var goldenEnds = []struct {
 	{"expired, undetected", "The machine was suspended: any method detects the expiry.", func(g *golden) {
 		testenv.Suspend(g.lk, 2*testenv.TTL)
 	}},
-	{"deleted, undetected", "The key was deleted since the last renewal: Release and Extend detect that.", func(g *golden) {
+	{"deleted, undetected", "No renewal has noticed yet: Release and Extend detect it.", func(g *golden) {
 		g.each(func(w *testenv.World) { w.Mini.Del("lock:n") })
 	}},
 	{"parent cancelled", "The context has ended, but the lock is held until its release.", func(g *golden) {

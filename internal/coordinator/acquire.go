@@ -131,8 +131,8 @@ func (q *acquisition) try() (*lease.Grant, error) {
 // head. To the local queue the caller looks like another process. final means
 // that waiting would not help.
 func (q *acquisition) barge() (g *lease.Grant, final bool, err error) {
-	params := q.req
-	params.Try = true
+	request := q.req
+	request.Try = true
 	var unfinished *attempt
 	var l *lease.Lease
 	defer func() {
@@ -140,7 +140,7 @@ func (q *acquisition) barge() (g *lease.Grant, final bool, err error) {
 			unfinished.close()
 		}
 	}()
-	if l = q.tryFirst(q.waiting, &params, contention{}, &unfinished); l == nil {
+	if l = q.tryFirst(q.waiting, &request, contention{}, &unfinished); l == nil {
 		unfinished.barging = true
 		if l = unfinished.retry(q.waiting); l == nil {
 			return nil, unfinished.last.final, unfinished.errs.explain(q.caller, q.waiting)
@@ -188,16 +188,16 @@ func (q *acquisition) hold(l *lease.Lease) *lease.Grant {
 // contend tries until it has a lease, or gives up and returns nil. It then leaves
 // the attempt in head, for the next head to continue.
 func (q *acquisition) contend(head *headState) *lease.Lease {
-	params := &q.req
+	request := &q.req
 	if d, ok := q.waiting.Deadline(); ok && !head.notBefore.Before(d) {
 		head.notBefore = time.Time{} // the yield would outlast the wait, so try now
 	}
 	if head.attempt == nil && !head.notBefore.IsZero() && !q.req.Try {
-		head.attempt = attempt{Coordinator: q.Coordinator, params: *params, nextTry: head.notBefore}.forWaiting()
+		head.attempt = attempt{Coordinator: q.Coordinator, request: *request, nextTry: head.notBefore}.forWaiting()
 	}
 	if head.attempt != nil {
-		head.attempt.adopt(params, head.contention)
-	} else if l := q.tryFirst(q.waiting, params, head.contention, &head.attempt); l != nil {
+		head.attempt.adopt(request, head.contention)
+	} else if l := q.tryFirst(q.waiting, request, head.contention, &head.attempt); l != nil {
 		return l
 	}
 	q.notifyWait()

@@ -16,7 +16,7 @@ import (
 // because the token may already hold the lock.
 type attempt struct {
 	*Coordinator
-	params     Request
+	request    Request
 	contention contention
 	barging    bool // the caller is not the queue head
 
@@ -49,7 +49,7 @@ func (a attempt) forWaiting() *attempt {
 func (c *Coordinator) tryFirst(
 	ctx context.Context, p *Request, others contention, unfinished **attempt,
 ) (l *lease.Lease) {
-	a := attempt{Coordinator: c, params: *p, contention: others}
+	a := attempt{Coordinator: c, request: *p, contention: others}
 	if c.queuer != nil && !p.Try && time.Now().UnixNano()-c.lastQueued.Load() <= int64(time.Second) {
 		a.sub.inbox = newInbox()
 		_ = a.subscribeGrants(context.Background(), true) // otherwise it is a plain try
@@ -68,7 +68,7 @@ func (c *Coordinator) tryFirst(
 func (a *attempt) try(ctx context.Context) *lease.Lease {
 	if a.errs.own == nil {
 		var cancel context.CancelFunc
-		ctx, cancel = a.params.firstTryContext(ctx)
+		ctx, cancel = a.request.firstTryContext(ctx)
 		defer cancel()
 	}
 	if t := &a.token; t.state == stateOffered && ctx.Err() == nil && !a.mustClaim() {
@@ -90,7 +90,7 @@ func (a *attempt) try(ctx context.Context) *lease.Lease {
 // mustClaim reports whether an offer needs a command before the caller may run.
 // That command confirms the grant and gives the key its whole TTL.
 func (a *attempt) mustClaim() bool {
-	p := &a.params
+	p := &a.request
 	return (p.Exclusive && p.Terms.Shared()) || // the semaphore may have been resized meanwhile
 		p.Key.Durability != nil || // a release checks neither the epoch nor the replicas
 		!a.token.trustsOffer(p.Terms.TTL, time.Now())
@@ -98,7 +98,7 @@ func (a *attempt) mustClaim() bool {
 
 // nextRequest returns the request for the next try.
 func (a *attempt) nextRequest() driver.AcquireRequest {
-	p, t := &a.params, &a.token
+	p, t := &a.request, &a.token
 	switch {
 	case t.value != "":
 	case a.queuer == nil || a.noQueue.Has(p.Key.Lock):
@@ -123,9 +123,9 @@ func (a *attempt) nextRequest() driver.AcquireRequest {
 func (a *attempt) handleReply(
 	ctx context.Context, req *driver.AcquireRequest, sent lease.Instant, reply *driver.AcquireReply, err error,
 ) *lease.Lease {
-	a.panics.Record(a.params.Hold.Logger, req.Key.Lock, reply.Partial)
+	a.panics.Record(a.request.Hold.Logger, req.Key.Lock, reply.Partial)
 	a.unanswered = driver.Unanswered(a.unanswered, err)
-	r := decode(ctx, &a.params, req, sent, reply, err)
+	r := decode(ctx, &a.request, req, sent, reply, err)
 	return a.apply(&r)
 }
 
@@ -135,7 +135,7 @@ func (a *attempt) apply(r *result) *lease.Lease {
 	a.advance(r)
 	if r.outcome == outcomeGranted {
 		return lease.New(a.schedule, &lease.Acquired{
-			Key: a.params.Key, Terms: a.params.Terms, Token: a.token.value, InDoubt: a.token.inDoubt,
+			Key: a.request.Key, Terms: a.request.Terms, Token: a.token.value, InDoubt: a.token.inDoubt,
 			Sent: r.sent, Fence: r.Fence, Reserved: int64(r.reserved), FromQueue: r.fromQueue,
 			StreakLimit: a.contention.streakLimit, Yields: a.contention.yields,
 		})
@@ -148,10 +148,10 @@ func (a *attempt) apply(r *result) *lease.Lease {
 		a.errs.inDoubt = nil
 	}
 	if errors.Is(r.err, driver.ErrDone) {
-		a.dismissOnce(a.params.Key.Lock, r.sent.Time)
+		a.dismissOnce(a.request.Key.Lock, r.sent.Time)
 	}
-	if r.grace != nil && a.params.Hold.Observer != nil {
-		a.params.Hold.Observer.GracePeriod(r.grace)
+	if r.grace != nil && a.request.Hold.Observer != nil {
+		a.request.Hold.Observer.GracePeriod(r.grace)
 	}
 	return nil
 }
@@ -182,13 +182,13 @@ func (a *attempt) leave() error {
 // adopt continues the attempt for a new caller. It starts over unless that
 // caller would have sent the same request.
 func (a *attempt) adopt(p *Request, others contention) {
-	was, now := &a.params.Terms, &p.Terms
-	if was.TTL != now.TTL || was.Fence != now.Fence || was.Owner != now.Owner || a.params.From != p.From {
+	was, now := &a.request.Terms, &p.Terms
+	if was.TTL != now.TTL || was.Fence != now.Fence || was.Owner != now.Owner || a.request.From != p.From {
 		if a.token.state != stateUnsent {
 			a.nextTry = time.Time{}
 		}
 		a.replaceToken()
 		a.errs = errorHistory{}
 	}
-	a.params, a.contention = *p, others
+	a.request, a.contention = *p, others
 }

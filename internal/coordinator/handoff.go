@@ -53,11 +53,12 @@ func (c *Coordinator) reserve(l *lease.Lease, req driver.RenewRequest) {
 
 // discard releases a handed-off grant that its recipient cannot use. Any
 // command is sent in the background.
-func (c *Coordinator) discard(g *lease.Grant) {
-	r := c.NewReleaser(g)
+func (q *acquisition) discard(g *lease.Grant) {
+	g.Begin(lease.HoldOptions{Logger: q.req.Hold.Logger})
+	r := q.NewReleaser(g)
 	start := r.begin()
 	r.started = &start
-	c.schedule.Busy.Go(func() {
+	q.schedule.Busy.Go(func() {
 		ctx, cancel := context.WithTimeout(observe.CleanupContext, sched.Timeout)
 		defer cancel()
 		_, _ = r.Release(ctx) // it retries in the background

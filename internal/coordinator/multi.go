@@ -30,16 +30,16 @@ func (c *Coordinator) AcquireFree(
 	ctx context.Context, reqs []Request, done func(i int, g *lease.Grant, err error),
 ) {
 	c = c.forKey(&reqs[0].Key)
-	params := make([]*Request, 0, len(reqs)) // locks for which the caller is the queue head
+	heads := make([]*Request, 0, len(reqs)) // locks for which the caller is the queue head
 	for i := range reqs {
 		reqs[i].Try, reqs[i].pending = true, nil
 		if !c.tryEnter(reqs[i].Key.Lock) {
 			break
 		}
-		params = append(params, &reqs[i])
+		heads = append(heads, &reqs[i])
 	}
 	waiting, cancel := reqs[0].waitContext(ctx)
-	replied, granted := make([]bool, len(params)), make([]bool, len(reqs))
+	replied, granted := make([]bool, len(heads)), make([]bool, len(reqs))
 	onReply := func(i int, l *lease.Lease, unfinished *attempt) {
 		replied[i], granted[i] = true, l != nil
 		if l != nil {
@@ -55,9 +55,9 @@ func (c *Coordinator) AcquireFree(
 	}
 	defer func() { // also if the store panicked
 		defer func() { c.keepFirstPending(reqs, granted, cancel) }()
-		c.tryFirstSeparately(waiting, params, replied, onReply)
+		c.tryFirstSeparately(waiting, heads, replied, onReply)
 	}()
-	c.tryFirstBatch(waiting, params, onReply)
+	c.tryFirstBatch(waiting, heads, onReply)
 }
 
 // tryEnter makes the caller the queue head for key, unless there is a head or
@@ -155,17 +155,17 @@ func (c *Coordinator) BeginReleases(ctx context.Context, all []*Releaser) {
 // store supports that. It calls done, with the results that tryFirst would
 // give, for each lock that it tried. The caller must use tryFirst for the rest.
 func (c *Coordinator) tryFirstBatch(
-	ctx context.Context, params []*Request, done func(i int, l *lease.Lease, unfinished *attempt),
+	ctx context.Context, heads []*Request, done func(i int, l *lease.Lease, unfinished *attempt),
 ) {
 	store, ok := c.store.(driver.Grouper)
-	if !ok || len(params) < 2 {
+	if !ok || len(heads) < 2 {
 		return
 	}
-	ctx, cancel := params[0].firstTryContext(ctx)
+	ctx, cancel := heads[0].firstTryContext(ctx)
 	defer cancel()
-	reqs, replied := make([]driver.AcquireRequest, len(params)), make([]bool, len(params))
-	for i, p := range params {
-		a := attempt{Coordinator: c, params: *p}
+	reqs, replied := make([]driver.AcquireRequest, len(heads)), make([]bool, len(heads))
+	for i, p := range heads {
+		a := attempt{Coordinator: c, request: *p}
 		reqs[i] = a.nextRequest()
 	}
 	sent := lease.Now()
@@ -175,7 +175,7 @@ func (c *Coordinator) tryFirstBatch(
 		if errors.Is(err, errors.ErrUnsupported) && !reply.PlaceLost {
 			return
 		}
-		a := attempt{Coordinator: c, params: *params[i], token: token{value: reqs[i].Token}}
+		a := attempt{Coordinator: c, request: *heads[i], token: token{value: reqs[i].Token}}
 		if l := a.handleReply(ctx, &reqs[i], sent, &reply, err); l != nil {
 			done(i, l, nil)
 		} else {

@@ -29,7 +29,7 @@ type keyQueue[K, T any] struct {
 // localWaiter is a goroutine queued behind the head.
 type localWaiter[K, T any] struct {
 	queue     *localQueue[K, T]
-	key       *keyQueue[K, T]
+	owner     *keyQueue[K, T]
 	info      K
 	element   *list.Element // nil once the waiter is removed
 	dismissed bool          // removed from the queue without becoming the head
@@ -45,7 +45,7 @@ func (q *localQueue[K, T]) enter(key string, info K) (*localWaiter[K, T], T) {
 	if free {
 		return nil, kq.state
 	}
-	w := &localWaiter[K, T]{queue: q, key: kq, info: info, result: make(chan T, 1)}
+	w := &localWaiter[K, T]{queue: q, owner: kq, info: info, result: make(chan T, 1)}
 	w.element = kq.waiters.PushBack(w)
 	return w, kq.state
 }
@@ -132,7 +132,7 @@ func (q *localQueue[K, T]) passLocked(key string, t T) bool {
 		return false
 	}
 	w.removeLocked()
-	w.key.state = t
+	w.owner.state = t
 	w.deliver(t)
 	return true
 }
@@ -202,7 +202,7 @@ func waiterAt[K, T any](e *list.Element) *localWaiter[K, T] {
 }
 
 func (w *localWaiter[K, T]) removeLocked() {
-	w.key.waiters.Remove(w.element)
+	w.owner.waiters.Remove(w.element)
 	w.element = nil
 }
 
@@ -220,7 +220,7 @@ func (w *localWaiter[K, T]) wait(ctx context.Context) (T, bool) {
 	}
 	w.queue.mu.Lock()
 	if w.element != nil {
-		state := w.key.state
+		state := w.owner.state
 		w.removeLocked()
 		w.queue.mu.Unlock()
 		return state, false

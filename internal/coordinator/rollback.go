@@ -17,12 +17,12 @@ func (a *attempt) rollBack(t *token) {
 		return
 	}
 	req := driver.ReleaseRequest{
-		Key: a.params.Key, TTL: a.params.Terms.TTL, Unanswered: a.unanswered, Token: t.value, Place: t.entry,
+		Key: a.request.Key, TTL: a.request.Terms.TTL, Unanswered: a.unanswered, Token: t.value, Place: t.entry,
 	}
 	if t.entry != "" {
 		t.inDoubt.Last = time.Now() // the token can be granted until it leaves the queue
 	}
-	a.startRollback(req, *t, a.params.Hold.Observer)
+	a.startRollback(req, *t, a.request.Hold.Observer)
 }
 
 // rollBackLeaseInDoubt rolls back in-doubt acquires of l's token, which could

@@ -3,6 +3,7 @@ package coordinator_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -21,6 +22,8 @@ import (
 type scriptedStore struct {
 	onAcquire, onRenew, onRelease func(n int) error
 	onWait                        func(n int)
+	onUnsubscribe                 func()
+	publishErr                    error // of every release
 
 	mu                                  sync.Mutex // guards all below
 	acquires, renewals, releases, waits int
@@ -48,10 +51,13 @@ func (s *scriptedStore) Renew(_ context.Context, rs []driver.RenewRequest, done 
 }
 
 func (s *scriptedStore) Release(context.Context, driver.ReleaseRequest) (driver.ReleaseReply, error) {
-	return driver.ReleaseReply{}, s.ask(&s.releases, s.onRelease)
+	return driver.ReleaseReply{Mute: s.publishErr}, s.ask(&s.releases, s.onRelease)
 }
 
 func (s *scriptedStore) Listen(context.Context, driver.Key, func(string)) (func(), error) {
+	if s.onUnsubscribe != nil {
+		return s.onUnsubscribe, nil
+	}
 	return func() {}, nil
 }
 
@@ -297,6 +303,41 @@ func TestHandoffReceivedLateIsDiscarded(t *testing.T) {
 		require.False(t, testenv.SameLease(lk, got))
 		require.Greater(t, time.Until(got.Deadline()), testenv.TTL/2)
 		testenv.Release(t, got)
+		testenv.Settle(t, l)
+	})
+}
+
+func TestHandoffToCancelledWaiterLogsToItsLogger(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log testenv.LogBuffer
+		s := &scriptedStore{publishErr: errors.New("NOPERM")}
+		l := lock.NewWithStore(s, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		lk := testenv.Acquire(t, l, "n")
+		parent, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		ctx := &stoppingContext{Context: parent}
+		go func() { _, _ = l.Acquire(ctx, "n") }()
+		synctest.Wait()
+		ctx.stopAt(&ctx.onErr, cancel)
+		testenv.Release(t, lk)
+		testenv.Settle(t, l)
+		synctest.Wait()
+		require.Contains(t, log.String(), "cannot publish releases")
+	})
+}
+
+func TestWaitReturnsAfterStorePanicsOnUnsubscribe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &scriptedStore{onAcquire: func(n int) error {
+			if n == 1 {
+				return lock.ErrHeld
+			}
+			return nil
+		}}
+		var once sync.Once
+		s.onUnsubscribe = func() { once.Do(func() { panic("store") }) }
+		l := lock.NewWithStore(s)
+		require.Panics(t, func() { _, _ = l.Acquire(t.Context(), "n") })
 		testenv.Settle(t, l)
 	})
 }

@@ -110,23 +110,23 @@ func (a *attempt) subscribe(ctx context.Context) bool {
 			return false
 		}
 		ttl := refusal.Remaining(queueErr)
-		a.noQueue.Add(a.params.Key.Lock, queueErr, ttl)
+		a.noQueue.Add(a.request.Key.Lock, queueErr, ttl)
 		s.requeueAt = time.Now().Add(ttl)
 	}
-	stop, err := a.store.Listen(ctx, a.params.Key, func(from string) {
+	stop, err := a.store.Listen(ctx, a.request.Key, func(from string) {
 		if from != a.id { // the local queue handles this Coordinator's releases
 			s.wake()
 		}
 	})
 	if err == nil {
 		s.stop = stop
-		a.queueDenied.report(queueErr, a.params.Hold.Observer, a.params.Hold.Logger, a.params.Terms.Name,
+		a.queueDenied.report(queueErr, a.request.Hold.Observer, a.request.Hold.Logger, a.request.Terms.Name,
 			"lock: cannot use the wait queue; processes acquire in arbitrary order")
 		return true
 	}
 	s.backOff(ctx)
 	if errors.Is(err, errors.ErrUnsupported) {
-		a.subscribeDenied.report(err, a.params.Hold.Observer, a.params.Hold.Logger, a.params.Terms.Name,
+		a.subscribeDenied.report(err, a.request.Hold.Observer, a.request.Hold.Logger, a.request.Terms.Name,
 			"lock: cannot subscribe to releases; polling a few times a second")
 	}
 	return false
@@ -135,7 +135,7 @@ func (a *attempt) subscribe(ctx context.Context) bool {
 // subscribeGrants subscribes to the wait queue's grant messages. With ready, it
 // succeeds only if that needs no command.
 func (a *attempt) subscribeGrants(ctx context.Context, ready bool) error {
-	stop, err := a.queuer.Attend(ctx, a.params.Key, ready, a.sub.receive)
+	stop, err := a.queuer.Attend(ctx, a.request.Key, ready, a.sub.receive)
 	if err == nil {
 		a.sub.stop, a.sub.toGrants = stop, true
 	}
@@ -149,7 +149,7 @@ func (a *attempt) subscribeExtra(ctx context.Context) {
 	if s.stopExtra != nil || time.Now().Before(s.retryAt) {
 		return
 	}
-	stop, err := a.store.Listen(ctx, a.params.Key, func(string) { s.wake() })
+	stop, err := a.store.Listen(ctx, a.request.Key, func(string) { s.wake() })
 	if err != nil {
 		s.backOff(ctx)
 		return

@@ -54,14 +54,14 @@ func (a *attempt) retry(ctx context.Context) *lease.Lease {
 	}
 	for again := false; ; again = true {
 		if a.last.err != nil {
-			exhausted := a.params.Try && (again || !a.worthSecondTry())
+			exhausted := a.request.Try && (again || !a.worthSecondTry())
 			if a.last.final || ctx.Err() != nil || exhausted {
 				return nil
 			}
 			a.reportFailure()
 			a.nextTry = time.Now().Add(a.prepareRetry(ctx))
 		}
-		if !a.sleep(ctx) && (a.errs.own != nil || !a.params.mayTry()) {
+		if !a.sleep(ctx) && (a.errs.own != nil || !a.request.mayTry()) {
 			return nil
 		}
 		if l := a.try(ctx); l != nil {
@@ -75,7 +75,7 @@ func (a *attempt) retry(ctx context.Context) *lease.Lease {
 // can also identify the holder for users of WithOwner, which a refused SET does
 // not.
 func (a *attempt) worthSecondTry() bool {
-	wantsOwner := a.params.Terms.Owner != "" && a.last.held && a.last.Holder == ""
+	wantsOwner := a.request.Terms.Owner != "" && a.last.held && a.last.Holder == ""
 	return wantsOwner || (a.last.unknown && a.token.state != stateUnsent)
 }
 
@@ -84,7 +84,7 @@ func (a *attempt) worthSecondTry() bool {
 // failure, nor is a grace period.
 func (a *attempt) reportFailure() {
 	if !a.barging {
-		a.queue.setState(a.params.Key.Lock, headState{lastErr: a.errs.shared})
+		a.queue.setState(a.request.Key.Lock, headState{lastErr: a.errs.shared})
 	}
 	switch {
 	case a.last.held, a.last.grace != nil:
@@ -96,8 +96,8 @@ func (a *attempt) reportFailure() {
 	a.failureLog.Add()
 	if time.Since(a.failingSince) >= logFailuresAfter {
 		if n, due := a.failureLog.Due(); due {
-			go observe.Warn(a.params.Hold.Logger, "lock: cannot acquire, still trying",
-				"name", a.params.Terms.Name, "error", a.last.err, "tries", n)
+			go observe.Warn(a.request.Hold.Logger, "lock: cannot acquire, still trying",
+				"name", a.request.Terms.Name, "error", a.last.err, "tries", n)
 		}
 	}
 }
@@ -110,7 +110,7 @@ func (a *attempt) prepareRetry(ctx context.Context) time.Duration {
 	switch {
 	case !r.held:
 		return a.delayAfterFailure(ctx)
-	case a.params.Try, r.outcome == outcomeEntryLost:
+	case a.request.Try, r.outcome == outcomeEntryLost:
 		return 0
 	case r.outcome == outcomeQueued:
 		a.lastQueued.Store(time.Now().UnixNano())

@@ -140,7 +140,6 @@ func New(schedule *Schedule, t *Acquired) *Lease {
 	l.first = Grant{Lease: l, Fence: t.Fence - t.Reserved}
 	l.holder = &l.first
 	l.streak = newStreak(t)
-	schedule.Busy.Add(1) // until endLocked
 	return l
 }
 
@@ -153,6 +152,7 @@ func (l *Lease) IsHead() bool { return !l.Barged && !l.Terms.Shared() }
 
 // Begin schedules the first renewal and the alarm at the deadline.
 func (l *Lease) Begin() {
+	l.schedule.Busy.Add(1) // until endLocked
 	l.mu.Lock()
 	defer l.unlock()
 	if l.ended == nil { // a waiter's call to Held may already have found it expired
