@@ -18,5 +18,9 @@ require (
 	go.yaml.in/yaml/v3 v3.0.5 // indirect
 )
 
-// Can give a lock to two holders after a switchover, slot migration or repeated command.
-retract v0.0.0-20261220205427-aeeb604ee004
+retract (
+	// Can give a lock to two holders after a switchover, slot migration or repeated command.
+	v0.0.0-20261220205427-aeeb604ee004
+	// Can give a lock to two holders: these commits have the faults of release aeeb604.
+	[v0.0.0-20261217162347-c217e08a344e, v0.0.0-20261225011713-793488af3159]
+)

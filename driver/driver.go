@@ -5,7 +5,8 @@
 // A lease is a key with a random token and a TTL. The Locker derives the key,
 // generates the token, schedules renewals, retries, and cleans up after unknown
 // outcomes. A Store makes one attempt per call. The other interfaces are
-// optional capabilities of a Store.
+// optional capabilities of a Store. A wrapper that does not forward them loses
+// them silently, and with [Queuer] the wait queue.
 //
 // Some names differ from the usual terms:
 //

@@ -1,5 +1,5 @@
--- An epoch is a span of time in which the server has lost no data. The value of
--- the epoch key is
+-- An epoch is a span of time in which no loss of data was detected. The value
+-- of the epoch key is
 --
 --   <master_replid> <when the epoch began, in ms since 1970>
 --
