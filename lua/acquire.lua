@@ -34,9 +34,6 @@ local counter_key = fence_mode ~= '' and KEYS[2]
 local epoch_key = grace_ms > 0 and KEYS[#KEYS]
 
 --@include lib/counter.lua
---@include lib/holder.lua
---@include lib/replica.lua
---@include lib/ttl.lua
 --@include lib/value.lua
 --@include storage/counter.lua
 --@include storage/lock.lua
@@ -66,6 +63,12 @@ if available then
   write_lock(lock, token .. owner_suffix, ttl_ms)
   return fence or NO_FENCE
 end
+
+-- Lua creates a script's functions on every run. These are included here so
+-- that a free lock does not pay for them.
+--@include lib/holder.lua
+--@include lib/replica.lua
+--@include lib/ttl.lua
 
 if is_held_by(value, token) then
   raise_ttl(lock, ttl_ms)
