@@ -62,7 +62,7 @@ var outageMutants = []Mutant{
 		Name: "release waits for a slow handshake",
 		File: "internal/redisstore/release.go",
 		Old:  "cmp.Or(r.Limit, sched.Timeout)",
-		New:  "cmp.Or(r.Limit)",
+		New:  "cmp.Or(r.Limit, 0*sched.Timeout)",
 
 		Package: clienttest, Run: "TestReleaseDoesNotWaitForSlowHandshake",
 	},
@@ -110,7 +110,7 @@ var outageMutants = []Mutant{
 		Name: "silent renewal keeps the slot map",
 		File: "internal/transport/pipeline.go",
 		Old:  "time.AfterFunc(sched.Timeout, c.reloadSlots)",
-		New:  "time.AfterFunc(time.Hour, c.reloadSlots)",
+		New:  "time.AfterFunc(time.Hour+sched.Timeout, c.reloadSlots)",
 
 		Package: transport, Run: "TestPipelineRefreshesTopologyWhileWaiting",
 	},

@@ -144,7 +144,7 @@ var transportMutants = []Mutant{
 		Name: "cached clone misses later hooks",
 		File: "internal/transport/options.go",
 		Old:  "\treturn client\n",
-		New:  "\treturn client.WithTimeout(Timeout)\n",
+		New:  "\treturn client.WithTimeout(time.Second)\n",
 
 		Package: transport, Run: "TestProcessRunsAllHooks",
 	},
