@@ -462,6 +462,7 @@ func TestHookContextFollowsContextContract(t *testing.T) {
 			require.NotErrorIs(t, err, lock.ErrUnknown, "nothing was sent")
 			require.LessOrEqual(t, time.Since(start), min(within, time.Second)+20*time.Millisecond)
 		}
+		testenv.Must(l.Inspect(t.Context(), "n")) // after a quick reply, the next command runs inline
 		_, err := l.TryAcquire(context.WithValue(context.Background(), key{}, "v"), "n")
 		require.Error(t, err)
 		require.LessOrEqual(t, w.Elapsed(), 3*time.Second)
