@@ -289,10 +289,14 @@ func TestAcquireFailsFastOnBadPassword(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7, "--requirepass", "secret")
 	for password, pattern := range map[string]string{"wrong": "WRONGPASS", "": "(NOAUTH|unauthenticated)"} {
 		for _, inline := range []bool{false, true} {
-			rdb := server.Client(t, func(o *redis.Options) { o.Password, o.ContextTimeoutEnabled = password, inline })
-			for _, fencing := range []lock.Option{lock.WithFencing(), lock.WithClockFencing(), lock.WithOwner("me")} {
+			for _, option := range []lock.Option{lock.WithFencing(), lock.WithClockFencing(), lock.WithOwner("me")} {
+				// Each call has its own client. Redis closes the connection after a protocol
+				// error, and a command that reused it in that instant would be in doubt.
+				rdb := server.Client(t, func(o *redis.Options) {
+					o.Password, o.ContextTimeoutEnabled = password, inline
+				})
 				// Acquire must return although its context never ends.
-				_, err := lock.New(rdb, fencing).Acquire(t.Context(), "n")
+				_, err := lock.New(rdb, option).Acquire(t.Context(), "n")
 				require.Regexp(t, pattern, err)
 				require.NotErrorIs(t, err, lock.ErrUnknown)
 			}
