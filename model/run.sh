@@ -58,7 +58,11 @@ permits|FREES_TWICE|-DN=2|error
 permits|NOT_LOWERED|-DN=2|error
 permits|KEEPS_PERMIT|-DRESIZES|error
 permits|COUNTS_ON|-DN=3 -DRESIZES|error
+claim|-||nothing
 END
+  for s in BACKGROUND_DELETE DELETES_UNREPLICATED HIDES_LATE_DELETE REUSES_AFTER_UNKNOWN SHORTENS OWN_NOT_RAISED; do
+    echo "claim|$s||error"
+  done
   for s in NO_DRIFT FROM_REPLY FORGETS_KEY FORGETS_COUNTER PLAIN_DEL TOKEN_REUSED OWN_NOT_RAISED SHORTENS \
     GRANT_AFTER_DEADLINE HANDOFF_LEAVES_OLD HANDOFF_KEEPS_FENCE HANDOFF_AFTER_DEADLINE \
     FENCE_BEFORE_SET FENCE_AFTER_SET NO_FENCE_CHECK BREAK_AT_ONCE; do
@@ -156,7 +160,8 @@ one() {
 # trace prints the counterexample and the violated invariant, which is the comment on the
 # assertion's line.
 trace() {
-  echo "# $model.pml with -D$switch, instance: ${instance//-D/}." \
+  local name=${instance//-D/}
+  echo "# $model.pml with -D$switch, instance: ${name:-default}." \
     "Written by model/run.sh traces; the first column is the time."
   # shellcheck disable=SC2086
   spin -t -B -T -DTRACE $flags "$model.pml" > replay 2>&1 || true
