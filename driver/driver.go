@@ -143,7 +143,7 @@ type Queuer interface {
 
 // Grant is a notification to a queued waiter. The waiter may trust it without
 // checking, so a Store must never revoke one. If Lasts is less than
-// AcquireRequest.TTL, the waiter first claims the grant with Acquire.
+// AcquireRequest.TTL, the waiter first confirms the grant with Acquire.
 type Grant struct {
 	Token string        // the new holder; if empty, the waiter should retry
 	Lasts time.Duration // the key's TTL; without Token, the delay before the retry
@@ -186,7 +186,7 @@ type AcquireRequest struct {
 
 	Wait    bool   // join the queue if the key is held; the caller has called Attend
 	Place   string // the queue entry that the token may have, from an earlier reply
-	Granted bool   // this request claims a Grant that the caller received
+	Granted bool   // this request confirms a Grant that the caller received
 
 	// Overdue means that the lease which the previous reply described has had time
 	// to expire; Ahead is that reply's. If the key is free and the queue has not

@@ -15,7 +15,7 @@
  * A grant lasts for the waiter's whole TTL or for LASTS. The script chooses by the
  * waiter's age, which it reads from two clocks, so the model chooses freely. That
  * includes the script of release ffd54d9, which always grants what the entry asks for. A
- * waiter claims a short grant with a command. Clearing the queue after an expiry is a
+ * waiter confirms a short grant with a command. Clearing the queue after an expiry is a
  * series of "leaves the queue" steps.
  *
  *   default         current scripts; waiters trust only final grants of the whole TTL
@@ -209,9 +209,9 @@ proctype client(byte x; byte last) {
 		clearGrant(c[x].token);
 		begin(x, f, i); i = 0 }
 
-	/* the enter script claims an unmarked grant, which may be revoked, or a short one */
+	/* the enter script confirms an unmarked grant, which may be revoked, or a short one */
 	:: d_step { c[x].at == TRY && published[c[x].token].lasts > 0 && !acceptable(c[x].token) && maySend(x) ->
-		printf("%d  %c: claims a grant\n", instant, NAME(x));
+		printf("%d  %c: confirms a grant\n", instant, NAME(x));
 		clearGrant(c[x].token); sendEnter(x) }
 
 	/* gives up, releases the lock, or loses it at the deadline */

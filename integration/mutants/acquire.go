@@ -128,12 +128,12 @@ var acquireMutants = []Mutant{
 		Package: coordinator, Run: "TestAcquireReportsUnknownWhenLastReplyLost",
 	},
 	{
-		Name: "claim cut off by WithMaxWait",
+		Name: "confirmation cut off by WithMaxWait",
 		File: "internal/coordinator/wait.go",
 		Old:  "a.errs.own, a.errs.shared = nil, nil",
 		New:  "",
 
-		Package: coordinator, Run: "TestAcquireCompletesClaimAfterMaxWait",
+		Package: coordinator, Run: "TestAcquireCompletesConfirmationAfterMaxWait",
 	},
 	{
 		Name: "waiter receives the refusal of another's options",

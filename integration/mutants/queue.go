@@ -164,7 +164,7 @@ var queueMutants = []Mutant{
 		Package: coordinator, Run: "TestFencedWaiterKeepsPosition",
 	},
 	{
-		Name: "new waiter has to claim its grant",
+		Name: "new waiter has to confirm its grant",
 		File: "lua/lib/grant.lua",
 		Old:  "if not is_new and",
 		New:  "if",
@@ -177,10 +177,10 @@ var queueMutants = []Mutant{
 		Old:  "math.abs(now_s - waiter.since)",
 		New:  "now_s - waiter.since",
 
-		Package: coordinator, Run: "TestAcquireClaimsGrantDespiteClockSkew",
+		Package: coordinator, Run: "TestAcquireConfirmsGrantDespiteClockSkew",
 	},
 	{
-		Name: "claim leaves the short TTL",
+		Name: "confirmation leaves the short TTL",
 		File: "lua/enter.lua",
 		Old:  "  raise_ttl(lock, ttl_ms)\n",
 		New:  "",

@@ -71,7 +71,7 @@ func (a *attempt) try(ctx context.Context) *lease.Lease {
 		ctx, cancel = a.request.firstTryContext(ctx)
 		defer cancel()
 	}
-	if t := &a.token; t.state == stateOffered && ctx.Err() == nil && !a.mustClaim() {
+	if t := &a.token; t.state == stateOffered && ctx.Err() == nil && !a.mustConfirm() {
 		r := result{outcome: outcomeGranted, sent: t.checked, reserved: t.reserved, fromQueue: true}
 		r.Fence = t.offer.Fence
 		return a.apply(&r)
@@ -87,9 +87,9 @@ func (a *attempt) try(ctx context.Context) *lease.Lease {
 	return a.handleReply(ctx, &req, sent, &reply, err)
 }
 
-// mustClaim reports whether an offer needs a command before the caller may run.
+// mustConfirm reports whether an offer needs a command before the caller may run.
 // That command confirms the grant and gives the key its whole TTL.
-func (a *attempt) mustClaim() bool {
+func (a *attempt) mustConfirm() bool {
 	p := &a.request
 	return (p.Exclusive && p.Terms.Shared()) || // the semaphore may have been resized meanwhile
 		p.Key.Durability != nil || // a release checks neither the epoch nor the replicas

@@ -32,7 +32,7 @@
 //	         held               queued            offered
 //	unsent --------> unqueued --------> queued ------------> offered
 //	  ^ |               |                 |    <------------    |
-//	  | |               |                 |     failed claim    |
+//	  | |               |                 |     not confirmed   |
 //	  | '---------------+--------+--------+---------------------'
 //	  |                          | granted, late
 //	  |                          '--------------> granted
@@ -44,7 +44,7 @@
 // doubt when a token is given up is rolled back in the background (rollback.go).
 //
 // An offer is a grant message that is not yet accepted. Unless it is for the
-// whole TTL, a try claims it before the caller runs (attempt.mustClaim).
+// whole TTL, a try confirms it before the caller runs (attempt.mustConfirm).
 //
 // # Releasing
 //

@@ -297,7 +297,7 @@ func TestAcquireReportsHeldWhenWaitEndsDuringCheck(t *testing.T) {
 	})
 }
 
-func TestAcquireCompletesClaimAfterMaxWait(t *testing.T) {
+func TestAcquireCompletesConfirmationAfterMaxWait(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
 		waiter := testenv.Wait(t, w.Locker(t, lock.WithMaxWait(3*time.Second)), "n")

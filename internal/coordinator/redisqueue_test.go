@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	given   = 1600 * time.Millisecond // the TTL of a grant that has to be claimed
+	given   = 1600 * time.Millisecond // the TTL of a grant that has to be confirmed
 	oldAge  = 2 * time.Second         // a waiter this old is granted only that
 	atCheck = 700 * time.Millisecond  // bounds the check interval of a short queue
 )

@@ -54,7 +54,7 @@ func onEachStore(t *testing.T, f func(t *testing.T, w *testenv.World, newLocker 
 
 func TestAcquireFromQueueProtectsPausedHolderForTTL(t *testing.T) {
 	const ttl = 30 * time.Second
-	for waited, wantClaims := range map[time.Duration]int{0: 0, 900 * time.Millisecond: 0, oldAge: 1, time.Minute: 1} {
+	for waited, wantCommands := range map[time.Duration]int{0: 0, 900 * time.Millisecond: 0, oldAge: 1, time.Minute: 1} {
 		t.Run(waited.String(), func(t *testing.T) {
 			onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
 				rival := newLocker(redistest.MiniClient(t, w.Mini))
@@ -66,7 +66,7 @@ func TestAcquireFromQueueProtectsPausedHolderForTTL(t *testing.T) {
 				testenv.Release(t, lk)
 				paused := waiter.Lock(t)
 				w.Proxy.Silence()
-				require.Equal(t, wantClaims, w.Commands()-before)
+				require.Equal(t, wantCommands, w.Commands()-before)
 				require.Greater(t, time.Until(paused.Deadline()), ttl-testenv.Drift(ttl)-atCheck)
 
 				testenv.Release(t, testenv.Acquire(t, rival, "n"))
@@ -80,8 +80,8 @@ func TestAcquireFromQueueProtectsPausedHolderForTTL(t *testing.T) {
 func TestAcquireFromQueueGetsWholeTTLOnRedis(t *testing.T) {
 	t.Parallel()
 	rdb := redistest.Start(t, redistest.Redis7).Client(t)
-	for _, claims := range []bool{false, true} {
-		name := fmt.Sprint(claims)
+	for _, confirms := range []bool{false, true} {
+		name := fmt.Sprint(confirms)
 		key, queue := schema.LockAndQueueKeys("", name)
 		holder, waiter := lock.New(rdb), lock.New(rdb, lock.WithTTL(time.Hour))
 		lk, start := testenv.Acquire(t, holder, name), time.Now()
@@ -94,7 +94,7 @@ func TestAcquireFromQueueGetsWholeTTLOnRedis(t *testing.T) {
 			})
 		}()
 		require.Eventually(t, func() bool {
-			return rdb.LLen(t.Context(), queue).Val() == 1 && (!claims || time.Since(start) > oldAge+time.Second)
+			return rdb.LLen(t.Context(), queue).Val() == 1 && (!confirms || time.Since(start) > oldAge+time.Second)
 		}, time.Minute, 5*time.Millisecond)
 		testenv.Release(t, lk)
 		require.Greater(t, <-left, 59*time.Minute)
@@ -102,12 +102,12 @@ func TestAcquireFromQueueGetsWholeTTLOnRedis(t *testing.T) {
 	}
 }
 
-func TestAcquireClaimsGrantDespiteClockSkew(t *testing.T) {
+func TestAcquireConfirmsGrantDespiteClockSkew(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, skew := range []time.Duration{-time.Hour, time.Hour} {
 			lk := testenv.Acquire(t, w.Direct(t), "n")
 			waiter := testenv.Wait(t, w.Locker(t), "n")
-			claim := w.Proxy.On(testenv.Runs("enter"), redistest.HoldRequest())
+			confirmation := w.Proxy.On(testenv.Runs("enter"), redistest.HoldRequest())
 			entry := testenv.Must(w.Mini.Pop("queue:{lock:n}"))
 			since, skewed := fmt.Sprint(time.Now().Unix()), fmt.Sprint(time.Now().Add(skew).Unix())
 			testenv.Must(w.Mini.Push("queue:{lock:n}", strings.Replace(entry, since, skewed, 1)))
@@ -115,7 +115,7 @@ func TestAcquireClaimsGrantDespiteClockSkew(t *testing.T) {
 			synctest.Wait()
 			require.Equal(t, given, w.Mini.TTL("lock:n"))
 			require.False(t, waiter.Served())
-			claim.Off()
+			confirmation.Off()
 			lk = waiter.Lock(t)
 			require.Equal(t, testenv.TTL, w.Mini.TTL("lock:n"))
 			require.NoError(t, lk.Release(t.Context()))

@@ -115,7 +115,7 @@ func TestReleaseWakesWaiter(t *testing.T) {
 		released := time.Now()
 		got := waiter.Lock(t)
 		require.Zero(t, time.Since(released))
-		require.LessOrEqual(t, w.Commands(), n+1, "but the claim, if it has waited for long")
+		require.LessOrEqual(t, w.Commands(), n+1, "but the confirmation, if it has waited for long")
 		testenv.Release(t, got)
 	})
 }
