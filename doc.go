@@ -9,8 +9,9 @@
 // [New] creates a [Locker] on a go-redis client. [Locker.Do] waits for a lock,
 // runs a function and releases the lock. [Locker.Acquire] returns a [Lock] that
 // outlives the call. [Locker.DoAll] locks several names, and [Locker.Once] runs
-// a job until it has succeeded once. Packages semaphore, leader and redlock
-// build on this one, and locktest replaces Redis in tests.
+// a job until it has succeeded once. A [Claim] has a fixed TTL and is released
+// by its token. Packages semaphore, leader and redlock build on this one, and
+// locktest replaces Redis in tests.
 //
 // # Leases
 //
@@ -47,7 +48,8 @@
 // A command that got no reply may have taken effect, or may do so later. Unless
 // a retry settles the outcome, the error matches [ErrUnknown]. Any key that
 // such an acquire or release leaves behind is deleted in the background, by its
-// token; [Locker.Wait] waits for that.
+// token; [Locker.Wait] waits for that. Claims differ: see [Locker.Claim] and
+// [Locker.ReleaseClaim].
 //
 // # Waiting
 //

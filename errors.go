@@ -62,7 +62,7 @@ var (
 
 	// ErrUnknown means that a command got no reply, so it may have taken effect
 	// or may do so later. Any key that such an acquire leaves behind is deleted
-	// in the background.
+	// in the background, unless the caller chose its token: see Locker.Claim.
 	ErrUnknown = driver.ErrUnknown
 
 	// ErrReentrant means that the context belongs to a holder of the same lock,

@@ -47,7 +47,8 @@ const (
 	// NotRenewed means that a renewal failed. It is retried until the deadline.
 	NotRenewed EventKind = "not renewed"
 	// Released means that the holder released the lock. If Err is set, Redis
-	// has not confirmed the release.
+	// has not confirmed the release. It also marks where the process stops
+	// tracking a lock: at Handover, and right after the grant of a Claim.
 	Released EventKind = "released"
 	// Lost means that the lease expired, the key was gone, or the lock was
 	// broken (Err matches ErrBroken).
@@ -118,20 +119,31 @@ func (em *emitter) waiting(ctx context.Context) {
 
 // acquireDone emits Granted or Refused.
 func (em *emitter) acquireDone(ctx context.Context, g *lease.Grant, err error) {
-	took := time.Since(em.event.At)
 	if err != nil {
-		em.emit(ctx, Event{Kind: Refused, Took: took, Waited: em.waited.Load(), Err: err})
+		em.refused(ctx, err)
 		return
 	}
+	em.granted(ctx, Fence(g.Fence), originOf(g))
+}
+
+func (em *emitter) refused(ctx context.Context, err error) {
+	em.emit(ctx, Event{Kind: Refused, Took: time.Since(em.event.At), Waited: em.waited.Load(), Err: err})
+}
+
+func (em *emitter) granted(ctx context.Context, fence Fence, from Origin) {
+	took := time.Since(em.event.At)
 	em.waitTime.Store(int64(took))
-	e := Event{Kind: Granted, Took: took, Waited: em.waited.Load(), Fence: Fence(g.Fence), From: Free}
+	em.emit(ctx, Event{Kind: Granted, Took: took, Waited: em.waited.Load(), Fence: fence, From: from})
+}
+
+func originOf(g *lease.Grant) Origin {
 	switch {
 	case g != g.Lease.First():
-		e.From = Handoff
+		return Handoff
 	case g.Lease.FromQueue:
-		e.From = Passed
+		return Passed
 	}
-	em.emit(ctx, e)
+	return Free
 }
 
 // Renewed emits Renewed or NotRenewed.

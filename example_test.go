@@ -387,6 +387,27 @@ func ExampleWithMaxHold() {
 	// Output: true
 }
 
+// One request reserves a seat for ten minutes. A later one, perhaps in another
+// process, ends the reservation with the token.
+func ExampleLocker_TryClaim() {
+	rdb, stop := newClient()
+	defer stop()
+	ctx := context.Background()
+	one, other := lock.New(rdb), lock.New(rdb)
+
+	claim, err := one.TryClaim(ctx, "seat:12A", "", 10*time.Minute)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	_, err = other.TryClaim(ctx, "seat:12A", "", 10*time.Minute)
+	fmt.Println("taken:", errors.Is(err, lock.ErrHeld))
+	fmt.Println("released:", other.ReleaseClaim(ctx, "seat:12A", claim.Token) == nil)
+	// Output:
+	// taken: true
+	// released: true
+}
+
 // Make the lease cover a step that must not be interrupted.
 func ExampleLock_Extend() {
 	rdb, stop := newClient()

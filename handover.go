@@ -36,7 +36,7 @@ func (lk *Lock) Handover(ctx context.Context) (ticket string, err error) {
 		lk.gate.leave(nil, handedOver)
 	}()
 	l := lk.grant.Lease
-	if _, ok := lk.core.store.(driver.Mover); !ok {
+	if !lk.core.moves {
 		return "", &Error{Op: "hand over", Name: lk.Name(), Err: errNoMover}
 	}
 	if err := lk.Extend(ctx, l.Terms.TTL); err != nil {
@@ -65,7 +65,7 @@ func (l *Locker) Resume(ctx context.Context, ticket string) (*Lock, error) {
 	if !ok || token == "" {
 		return nil, &Error{Op: "resume", Name: name, Err: errNoTicket}
 	}
-	if _, ok := l.core.store.(driver.Mover); !ok {
+	if !l.core.moves {
 		return nil, &Error{Op: "resume", Name: name, Err: errNoMover}
 	}
 	if ctx.Err() != nil {

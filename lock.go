@@ -33,6 +33,7 @@ type core struct {
 	coordinator *coordinator.Coordinator
 	events      sched.Counter // not yet delivered to an observer
 	hasQueue    bool          // the store has wait queues
+	moves       bool          // it can transfer a key between tokens
 	permits     int           // see lease.Terms
 }
 
@@ -72,6 +73,7 @@ func NewWithStore(s Store, opts ...Option) *Locker {
 	}
 	w.onLost = c.coordinator.LeaseLost
 	_, c.hasQueue = s.(driver.Queuer)
+	_, c.moves = s.(driver.Mover)
 	if semaphore, ok := s.(driver.Semaphore); ok {
 		c.permits = max(semaphore.Places(), 1)
 	}

@@ -198,6 +198,14 @@ type AcquireRequest struct {
 	// Exclusive makes a Semaphore fail with a permanent ErrPlaces unless the
 	// key has exactly one permit. Other Stores ignore it.
 	Exclusive bool
+
+	// Claim means that the key will not be renewed, and may be left to expire.
+	Claim bool
+
+	// Reusable means that the token is the caller's: it may hold the key from an
+	// earlier call, or in a later one. The Store must then never delete it on its
+	// own. Only a Mover gets such a request.
+	Reusable bool
 }
 
 // AcquireReply is the result of Store.Acquire.
@@ -269,6 +277,10 @@ type ReleaseRequest struct {
 	// release then succeeds even if the key is missing. It never replaces
 	// another token.
 	Restore bool
+
+	// Reusable means that the token may hold the key again later, so the Store
+	// must not repeat the delete in the background.
+	Reusable bool
 }
 
 // ReleaseReply is the result of Store.Release.

@@ -41,7 +41,7 @@ type Info struct {
 
 	Held    bool   // the lock is taken; its holder may be dead
 	Holder         // the current holder
-	Foreign bool   // the holder uses another library
+	Foreign bool   // the token is from another library, or a claim's own without WithOwner
 	Kept    bool   // released, but Once or WithMinHold blocks the name for Remaining
 	Broken  bool   // revoked by Break, so renewals fail
 	Reason  string // the reason passed to Break

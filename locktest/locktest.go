@@ -80,7 +80,7 @@ type test struct {
 	run  func(t *testing.T, b *harness)
 }
 
-var tests = slices.Concat(lifecycleTests, queueTests, lossTests, fenceTests, adminTests, featureTests)
+var tests = slices.Concat(lifecycleTests, queueTests, lossTests, fenceTests, adminTests, featureTests, claimTests)
 
 // harness adds test helpers to a Backend.
 type harness struct{ Backend }

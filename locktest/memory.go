@@ -41,10 +41,12 @@ type lease struct {
 	since, ends          time.Time
 	done, broken         bool
 	minHold              bool // with done: the key is only blocked
+	claim                bool // it may be left to expire
 }
 
-// foreignToken is the token of a holder that does not use a Locker.
-const foreignToken = "another"
+// foreignToken is the token of a holder that does not use a Locker. No claim can
+// have it, because of the space.
+const foreignToken = "another library"
 
 var (
 	_ driver.Store       = (*Memory)(nil)
@@ -54,7 +56,8 @@ var (
 	_ driver.Queuer      = (*Memory)(nil)
 )
 
-// New returns a Memory. The test fails if a lock is still held when it ends.
+// New returns a Memory. The test fails if a lock other than a claim is still
+// held when it ends.
 func New(tb testing.TB) *Memory {
 	tb.Helper()
 	m := &Memory{
@@ -65,7 +68,7 @@ func New(tb testing.TB) *Memory {
 	}
 	tb.Cleanup(func() {
 		tb.Helper()
-		if names := m.Held(); len(names) > 0 {
+		if names := m.held(false); len(names) > 0 {
 			tb.Errorf("locks are still held: %q", names)
 		}
 	})
@@ -73,11 +76,13 @@ func New(tb testing.TB) *Memory {
 }
 
 // Held returns the sorted names that Lockers hold. It omits those set by Take.
-func (m *Memory) Held() (names []string) {
+func (m *Memory) Held() (names []string) { return m.held(true) }
+
+func (m *Memory) held(withClaims bool) (names []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for key := range m.leases {
-		if l := m.liveLocked(key); l != nil && !l.done && l.token != foreignToken {
+		if l := m.liveLocked(key); l != nil && !l.done && l.token != foreignToken && (withClaims || !l.claim) {
 			names = append(names, strings.TrimPrefix(key, "lock:"))
 		}
 	}
@@ -226,7 +231,7 @@ func (m *Memory) Acquire(ctx context.Context, r driver.AcquireRequest) (reply dr
 		return reply, driver.ErrHeld
 	}
 	m.dequeueLocked(r.Key.Lock, r.Token)
-	m.leases[r.Key.Lock] = &lease{token: r.Token, owner: r.Owner, since: now, ends: now.Add(r.TTL)}
+	m.leases[r.Key.Lock] = &lease{token: r.Token, owner: r.Owner, since: now, ends: now.Add(r.TTL), claim: r.Claim}
 	reply.Fence = m.countLocked(r.Key.Fence, r.Fence, 1+r.Reserve, 0)
 	return reply, nil
 }

@@ -114,3 +114,16 @@ func BenchmarkDo(b *testing.B) {
 		}
 	}
 }
+
+func TestMemoryLetsClaimsOutliveTest(t *testing.T) {
+	m := locktest.New(t) // its cleanup must not fail the test
+	l := lock.NewWithStore(m)
+	for name, token := range map[string]string{"own": "another", "random": ""} {
+		_, err := l.Claim(t.Context(), name, token, time.Hour)
+		require.NoError(t, err)
+	}
+	require.Equal(t, []string{"own", "random"}, m.Held())
+
+	m.Take("own", time.Hour)
+	require.ErrorIs(t, l.ReleaseClaim(t.Context(), "own", "another"), lock.ErrLost)
+}

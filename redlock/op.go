@@ -32,10 +32,11 @@ type request struct {
 
 	held func() bool
 
-	keep    time.Duration
-	minHold bool
-	from    string
-	quiet   bool
+	keep     time.Duration
+	minHold  bool
+	from     string
+	quiet    bool
+	reusable bool
 }
 
 // leaseEnded reports whether the holder is known to have ended the lease.

@@ -8,7 +8,8 @@ import (
 )
 
 // Release deletes the token on all nodes and returns once the vote is decided.
-// Failed nodes are retried in the background for as long as the key may exist.
+// Failed nodes are retried in the background for as long as the key may exist,
+// unless the token is reusable.
 //
 // If nodes fail with retryable errors and none has deleted the key, retrying is
 // left to the caller. A missing key then proves a loss, which a background
@@ -16,7 +17,7 @@ import (
 func (q *quorum) Release(ctx context.Context, a driver.ReleaseRequest) (driver.ReleaseReply, error) {
 	r := request{
 		key: a.Key, token: a.Token, ttl: a.TTL, limit: nodeTimeout(a.TTL), unanswered: a.Unanswered,
-		keep: a.Keep, minHold: a.MinHold, from: a.From, quiet: a.Quiet, entry: a.Place,
+		keep: a.Keep, minHold: a.MinHold, from: a.From, quiet: a.Quiet, entry: a.Place, reusable: a.Reusable,
 	}
 	v := q.release(ctx, opRelease, r, q.all, q.need)
 	v.wait(ctx)

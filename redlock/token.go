@@ -184,12 +184,12 @@ func (v *vote) afterRelease(i int, err error) {
 }
 
 // ensureReleased schedules a cleanup on node i if its release failed or a
-// delayed command may still set the key.
+// delayed command may still set the key. A reusable token is left to expire.
 func (v *vote) ensureReleased(i int, err error) {
 	v.mu.Lock()
 	expiry, inDoubt := v.inDoubt[i]
 	v.mu.Unlock()
-	if !inDoubt && releaseIsFinal(err) {
+	if v.req.reusable || (!inDoubt && releaseIsFinal(err)) {
 		v.q.endRollback(v.req.key, v.req.token, i)
 		return
 	}

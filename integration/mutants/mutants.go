@@ -52,6 +52,7 @@ const (
 var All = slices.Concat(
 	acquireMutants,
 	breakMutants,
+	claimMutants,
 	durabilityMutants,
 	fenceMutants,
 	handoffMutants,

@@ -92,6 +92,7 @@ func (a *attempt) try(ctx context.Context) *lease.Lease {
 func (a *attempt) mustConfirm() bool {
 	p := &a.request
 	return (p.Exclusive && p.Terms.Shared()) || // the semaphore may have been resized meanwhile
+		p.Claim || // the deadline would count from the last check, and is never renewed
 		p.Key.Durability != nil || // a release checks neither the epoch nor the replicas
 		!a.token.trustsOffer(p.Terms.TTL, time.Now())
 }
@@ -109,7 +110,7 @@ func (a *attempt) nextRequest() driver.AcquireRequest {
 	req := driver.AcquireRequest{
 		Key: p.Key, From: p.From, TTL: p.Terms.TTL, Fence: p.Terms.Fence, Owner: p.Terms.Owner,
 		Token: t.value, Place: t.entry, Resent: t.state != stateUnsent, Granted: t.state == stateOffered,
-		Wait: a.sub.toGrants && !p.Try, Exclusive: p.Exclusive, Unanswered: a.unanswered,
+		Wait: a.sub.toGrants && !p.Try, Exclusive: p.Exclusive, Claim: p.Claim, Unanswered: a.unanswered,
 		Overdue: t.state == stateQueued && a.holder.overdue(), Ahead: a.holder.ahead,
 	}
 	req.WantHolder = req.Resent || a.errs.own != nil || p.Once

@@ -52,6 +52,9 @@ type result struct {
 // next try finds its own token in the key and resets the TTL.
 var errLate = fmt.Errorf("%w: granted too late to use the lease", driver.ErrUnknown)
 
+// ErrStopped means that Request.StopAt holds the lock.
+var ErrStopped = errwrap.Narrower("lock held under the awaited token", driver.ErrHeld)
+
 // decode interprets the store's reply to req, which was sent for p under ctx.
 func decode(
 	ctx context.Context, p *Request, req *driver.AcquireRequest,
@@ -88,6 +91,9 @@ func (r *result) setError(ctx context.Context, p *Request, err error) {
 	r.held = errors.Is(err, driver.ErrHeld)
 	r.unknown = errors.Is(err, driver.ErrUnknown)
 	r.final = panicked || driver.IsPermanent(err) || (p.Once && errors.Is(err, driver.ErrDone))
+	if r.held && p.StopAt != "" && r.Holder == p.StopAt {
+		r.err, r.final = driver.Permanent(ErrStopped), true // permanent, so that no other waiter sees it
+	}
 	if errors.Is(err, driver.ErrGracePeriod) { // unlike As, this ignores a context's cause
 		r.grace, _ = errors.AsType[*driver.GracePeriodError](err)
 	}

@@ -17,7 +17,9 @@ type Request struct {
 	Try       bool              // do not wait for another holder
 	Once      bool              // return ErrDone at a done mark instead of waiting
 	Exclusive bool              // see driver.AcquireRequest
+	Claim     bool              // see driver.AcquireRequest; the lease must start with a whole TTL
 	From      string            // see driver.AcquireRequest
+	StopAt    string            // the ID of a holder that ends the wait with ErrStopped; optional
 	OnWait    func()            // optional; called at least once if the caller has to wait
 
 	MaxWait time.Duration   // see lock.WithMaxWait

@@ -34,6 +34,13 @@ func (c *Coordinator) rollBackLeaseInDoubt(l *lease.Lease) {
 	}
 }
 
+// RollBackDetached deletes the key of a detached lease in the background.
+func (c *Coordinator) RollBackDetached(l *lease.Lease, observer lease.Observer) {
+	now := lease.Now() // as for a queue entry, one definite reply accounts for the key
+	t := token{inDoubt: lease.InDoubt{Sends: l.InDoubt.Sends, Last: now.Time}, checked: now}
+	c.startRollback(driver.ReleaseRequest{Key: l.Key, Token: l.Token, TTL: l.Terms.TTL}, t, observer)
+}
+
 // startRollback repeats req in the background until each in-doubt send of t is
 // accounted for, a TTL has passed since the last, or an error is permanent. Each
 // deleted key accounts for one send, and a late reply for an only send. If t is

@@ -54,7 +54,7 @@ func onEachStore(t *testing.T, f func(t *testing.T, w *testenv.World, newLocker 
 
 func TestAcquireFromQueueProtectsPausedHolderForTTL(t *testing.T) {
 	const ttl = 30 * time.Second
-	for waited, wantCommands := range map[time.Duration]int{0: 0, 900 * time.Millisecond: 0, oldAge: 1, time.Minute: 1} {
+	for waited, want := range map[time.Duration]int{0: 0, 900 * time.Millisecond: 0, oldAge: 1, time.Minute: 1} {
 		t.Run(waited.String(), func(t *testing.T) {
 			onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
 				rival := newLocker(redistest.MiniClient(t, w.Mini))
@@ -66,7 +66,7 @@ func TestAcquireFromQueueProtectsPausedHolderForTTL(t *testing.T) {
 				testenv.Release(t, lk)
 				paused := waiter.Lock(t)
 				w.Proxy.Silence()
-				require.Equal(t, wantCommands, w.Commands()-before)
+				require.Equal(t, want, w.Commands()-before)
 				require.Greater(t, time.Until(paused.Deadline()), ttl-testenv.Drift(ttl)-atCheck)
 
 				testenv.Release(t, testenv.Acquire(t, rival, "n"))

@@ -10,6 +10,7 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -118,7 +119,7 @@ func (s *Store) confirm(
 		case s.client.IsCluster() && results[i].message.Key() != r.Key.Lock:
 			failures[i] = errKeyRewritten
 		default:
-			r.From = "-" // a handover from no token: the repeat cannot take a free key
+			r.From = schema.NoToken // the repeat cannot take a free key
 			repeats, indexes = append(repeats, r), append(indexes, i)
 		}
 	}
@@ -177,8 +178,12 @@ func (s *Store) sendRepeats(
 	return sets, client.Pipeline(ctx, ms)
 }
 
-// rollBack deletes the key that r has acquired, and returns the error for r.
+// rollBack deletes the key that r has acquired, and returns the error for r. It
+// spares a reusable token, which another call may have reported as the holder.
 func (s *Store) rollBack(ctx context.Context, r *driver.AcquireRequest, cause error) error {
+	if r.Reusable {
+		return fmt.Errorf("%w; %w: the key may remain", cause, driver.ErrUnknown)
+	}
 	_, err := s.Release(ctx, driver.ReleaseRequest{Key: r.Key, Token: r.Token, TTL: r.TTL})
 	if err == nil || errors.Is(err, driver.ErrLost) {
 		return cause

@@ -56,30 +56,42 @@ func ParseOwnerSuffix(text string) (owner string, since time.Time) {
 	return owner, time.Unix(n, 0)
 }
 
+// The marks that can follow a token.
+const (
+	markBroken = ":broken" // after Break, which also adds the reason
+	markDone   = ":done"   // after Once
+	markKept   = ":kept"   // under WithMinHold
+)
+
 // valuePattern matches the values that this library and its scripts write:
 //
 //	<token>[<mark>][ <since> <owner>][\n<reason>]
 //
-// The mark is ":done" after Once, ":kept" under WithMinHold, or ":broken" after
-// Break, which also adds the reason. WithOwner adds the owner and since, the
-// time of acquisition in Unix seconds.
+// WithOwner adds the owner and since, the time of acquisition in Unix seconds.
 var valuePattern = regexp.MustCompile(
 	`^([0-9a-f]{8}-[0-9a-f]{4}-[48][0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12})` +
 		`(:done|:kept|:broken|)( [^\n]*)?(\n.*)?$`)
+
+// claimPattern is valuePattern for a claim with its caller's token. Without the
+// owner, such a value cannot be told from another library's.
+var claimPattern = regexp.MustCompile(`^([^ \n]+?)(:broken|)( \d{9,} [^\n]*)(\n.*)?$`)
 
 // ParseValue decodes the value of a lock key. It also returns the token that
 // releases the lock.
 func ParseValue(value string) (i driver.Info, token string) {
 	parts := valuePattern.FindStringSubmatch(value)
 	if parts == nil {
-		before, reason, broken := strings.Cut(value, ":broken\n")
+		parts = claimPattern.FindStringSubmatch(value)
+	}
+	if parts == nil {
+		before, reason, broken := strings.Cut(value, markBroken+"\n")
 		return driver.Info{
 			Held: true, Foreign: true, Broken: broken, Reason: reason, Token: TokenHash(before),
 		}, value
 	}
 	token = parts[1]
-	i.Kept = parts[2] == ":done" || parts[2] == ":kept"
-	i.Held, i.Broken, i.Token = !i.Kept, parts[2] == ":broken", TokenHash(token)
+	i.Kept = parts[2] == markDone || parts[2] == markKept
+	i.Held, i.Broken, i.Token = !i.Kept, parts[2] == markBroken, TokenHash(token)
 	if i.Kept {
 		token += parts[2]
 	}

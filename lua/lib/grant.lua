@@ -9,8 +9,8 @@
 --
 -- A waiter that has just joined is as surely alive as a new holder, and is
 -- granted its whole TTL. An older one may have gone silent, so its grant is
--- short, and it confirms it with enter.lua before it runs. The age comes from
--- two clocks, but their skew only chooses between these two safe paths.
+-- short, and it confirms the grant with enter.lua before it runs. The age comes
+-- from two clocks, but their skew only chooses between these two safe paths.
 
 --@include counter.lua
 --@include publish.lua

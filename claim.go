@@ -1,0 +1,350 @@
+package lock
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/coordinator"
+	"github.com/lock/lock/internal/errwrap"
+	"github.com/lock/lock/internal/lease"
+	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/schema"
+)
+
+// A Claim is a lock with a fixed TTL, which any process that knows its token can
+// extend or release. Nothing renews it, and nothing tells the holder that it has
+// expired or was lost, so the work must end by Deadline. Prefer [Locker.Do],
+// unless expiry is the contract or another request releases the lock.
+type Claim struct {
+	Name     string
+	Token    string    // anyone who has it can release the claim
+	Deadline time.Time // the claim lasts at least until then: the TTL, less the allowance for drift
+	Fence    Fence     // zero without fencing
+}
+
+// Claim waits like [Locker.Acquire], and then holds name for ttl under token.
+// Without [WithOwner], the key's value is exactly the token. If the token holds
+// name already, Claim succeeds with the same fence and never shortens the TTL.
+//
+// An empty token asks for a random one. Any other has up to 256 bytes, is not "-",
+// and contains no space, control character, ":broken", ":done" or ":kept".
+// All who use one token count as one holder.
+//
+// The errors are those of Acquire. After [ErrUnknown], a token that the caller
+// chose may hold the key, and is not deleted in the background. Claim again, or
+// call [Locker.ReleaseClaim]; otherwise the name may stay locked for ttl.
+//
+// ttl is at least 10 ms and at most the grace period, and replaces [WithTTL] and
+// [WithMaxHold]. [errors.ErrUnsupported] is returned with [WithMinHold], for a
+// caller's token on Redlock, and for one on a semaphore unless it has 36 bytes.
+func (l *Locker) Claim(ctx context.Context, name, token string, ttl time.Duration) (Claim, error) {
+	return l.claim(ctx, name, token, ttl, false)
+}
+
+// TryClaim is like [Locker.Claim] but does not wait: if another token holds the
+// lock, the error matches [ErrHeld].
+func (l *Locker) TryClaim(ctx context.Context, name, token string, ttl time.Duration) (Claim, error) {
+	return l.claim(ctx, name, token, ttl, true)
+}
+
+// ExtendClaim makes the claim last for at least ttl from now. It never shortens
+// it, and never takes the lock again: if token does not hold name, the error
+// matches [ErrLost]. Fence is the claim's own, or on Redlock a higher one.
+// Redlock does not restore the token on nodes that have lost it.
+//
+// It retries like [Lock.Extend]. After any other error, such as [ErrUnknown] or
+// [ErrGracePeriod], the previous deadline stands.
+func (l *Locker) ExtendClaim(ctx context.Context, name, token string, ttl time.Duration) (Claim, error) {
+	l.core.watchdog.Busy.Add(1)
+	defer l.core.watchdog.Busy.Add(-1)
+	c, err := l.newClaimer(context.Background(), name, token, ttl)
+	if err = cmp.Or(err, schema.CheckToken(token), errwrap.Context(ctx)); err != nil {
+		return Claim{}, opError("extend", name, err)
+	}
+	var claim Claim
+	c.end = time.Now()
+	err = coordinator.Retry(ctx, func(int) (err error) {
+		claim, err = c.extend(ctx)
+		return err
+	})
+	return claim, opError("extend", name, err)
+}
+
+// ReleaseClaim frees name and grants it to the next waiter. If token does not
+// hold name, the error matches [ErrLost]. It treats ctx as [Lock.Release] does,
+// but never continues in the background.
+//
+// The error matches [ErrUnknown] if any delete got no reply, even if a retry
+// freed the lock. That delete may still arrive and end a later claim, so do not
+// claim name with this token again. Calling ReleaseClaim again is safe.
+func (l *Locker) ReleaseClaim(ctx context.Context, name, token string) error {
+	l.core.watchdog.Busy.Add(1)
+	defer l.core.watchdog.Busy.Add(-1)
+	c, err := l.newClaimer(context.Background(), name, token, l.opts.ttl)
+	if err = cmp.Or(err, schema.CheckToken(token)); err != nil {
+		return opError("release", name, err)
+	}
+	budget, detached, cancel := releaseBudget(ctx)
+	defer cancel()
+	if err = c.release(budget); detached && err != nil && !errors.Is(err, ErrLost) {
+		err = errwrap.WithContext(ctx, errwrap.Background(err)) // ctx's error, not our own timeout
+	}
+	return opError("release", name, err)
+}
+
+// claimer is the state of one call on a claim.
+//
+// A caller's token may be used again, so a delete that arrives late could end a
+// later claim. The wait queue and the rollbacks rely on such deletes, and so never
+// see that token. The caller waits under a random one, and then transfers the key
+// as Resume does. model/claim.pml shows what fails without each rule.
+type claimer struct {
+	*core
+	req        coordinator.Request // for the wait under a random token
+	token      string
+	ttl        time.Duration
+	end        time.Time // if set, commands end by then, or after a second if that is later
+	from       Origin
+	reply      driver.AcquireReply // to the last acquire with token
+	unanswered int                 // see driver.Unanswered
+	inDoubt    error               // of the last command with token whose outcome is unknown
+}
+
+// newClaimer validates a call, except for the token.
+func (l *Locker) newClaimer(ctx context.Context, name, token string, ttl time.Duration) (*claimer, error) {
+	req, err := l.newRequest(ctx, name)
+	if err = cmp.Or(err, checkTTL(ttl)); err != nil {
+		return nil, err
+	}
+	ttl = ttl.Truncate(time.Millisecond)
+	switch limit := leaseTTL(ttl, req.Key.Durability); {
+	case limit < ttl:
+		return nil, fmt.Errorf("%v is longer than the grace period of %v", ttl, limit)
+	case l.opts.minHold > 0:
+		return nil, fmt.Errorf("%w: WithMinHold does not apply to claims", errors.ErrUnsupported)
+	case l.opts.grace > 0 && !l.core.moves: // see extend
+		return nil, fmt.Errorf("%w: claims with WithGracePeriod need a driver.Mover", errors.ErrUnsupported)
+	}
+	req.Terms.Handoffs = 0
+	return &claimer{core: l.core, req: req, token: token, ttl: ttl, from: Free}, nil
+}
+
+// checkOwnToken returns an error unless the store can claim with a caller's token.
+func (c *claimer) checkOwnToken() error {
+	switch {
+	case !c.moves:
+		return fmt.Errorf("%w: this Store claims only with an empty token", errors.ErrUnsupported)
+	case c.permits > 0 && len(c.token) != schema.UUIDLen:
+		return fmt.Errorf("%w: a semaphore needs a token of %d bytes", errors.ErrUnsupported, schema.UUIDLen)
+	}
+	return nil
+}
+
+// claim implements Claim or, if try is set, TryClaim.
+func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duration, try bool) (Claim, error) {
+	l.core.watchdog.Busy.Add(1)
+	defer l.core.watchdog.Busy.Add(-1)
+	c, err := l.newClaimer(ctx, name, token, ttl)
+	if err == nil && token != "" {
+		err = cmp.Or(schema.CheckToken(token), c.checkOwnToken())
+	}
+	if err != nil {
+		return Claim{}, opError("acquire", name, err)
+	}
+	c.req.Try = try
+	events := l.newEmitter(name)
+	if events != nil {
+		events.event.TTL = c.ttl
+		c.req.OnWait, c.req.Hold.Observer = func() { events.waiting(ctx) }, events
+	}
+	acquire := c.withOwnToken
+	if token == "" {
+		acquire = c.withRandomToken
+	}
+	claim, err := acquire(ctx)
+	if err != nil {
+		err = c.explain(ctx, err)
+		if events != nil {
+			events.refused(ctx, err)
+		}
+		repanic(err)
+		return Claim{}, acquireError(name, err)
+	}
+	if events != nil {
+		events.granted(ctx, claim.Fence, c.from)
+		events.Ended(ctx, nil)
+	}
+	return claim, nil
+}
+
+// withRandomToken acquires an ordinary lock and stops renewing it.
+func (c *claimer) withRandomToken(ctx context.Context) (Claim, error) {
+	c.req.Claim, c.req.Terms.TTL = true, c.ttl
+	g, err := c.acquireDetached(ctx, c.req)
+	if err != nil {
+		return Claim{}, err
+	}
+	return Claim{c.req.Terms.Name, g.Lease.Token, g.Deadline(), Fence(g.Fence)}, nil
+}
+
+// withOwnToken tries to claim directly, and otherwise waits and transfers the key.
+func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
+	wait := c.req
+	if wait.MaxWait > 0 {
+		c.end = time.Now().Add(wait.MaxWait)
+	}
+	wait.Terms.Fence = driver.FenceOff // the transfer takes the fence
+	final := func(err error) bool {
+		_, panicked := errwrap.Panicked(err)
+		late := c.req.MaxWait > 0 && !time.Now().Before(c.end)
+		return err == nil || panicked || driver.IsPermanent(err) || late || ctx.Err() != nil
+	}
+	for backoff := (sched.Backoff{}); ; sched.Sleep(ctx, backoff.Next(0)) {
+		claim, err := c.send(ctx, "")
+		if c.req.Try && errors.Is(err, ErrUnknown) && !final(err) {
+			claim, err = c.send(ctx, "")
+		}
+		if c.req.Try || final(err) {
+			return claim, err
+		}
+		// The token may get the key during the wait, from a command in doubt or from
+		// another call. If it is the holder now and was refused, it has been broken.
+		if wait.StopAt = schema.TokenHash(c.token); wait.StopAt == c.reply.Holder && errors.Is(err, ErrHeld) {
+			wait.StopAt = ""
+		}
+		if wait.MaxWait > 0 {
+			wait.MaxWait = max(time.Until(c.end), 1)
+		}
+		g, err := c.acquireDetached(ctx, wait)
+		if errors.Is(err, coordinator.ErrStopped) {
+			continue
+		}
+		if err != nil {
+			return Claim{}, err
+		}
+		if claim, err = c.send(ctx, g.Lease.Token); err != nil || c.reply.AlreadyOurs {
+			c.coordinator.RollBackDetached(g.Lease, wait.Hold.Observer) // it was not transferred
+		}
+		if final(err) {
+			return claim, err
+		}
+	}
+}
+
+// acquireDetached returns a grant that is neither renewed nor released.
+func (c *claimer) acquireDetached(ctx context.Context, req coordinator.Request) (*lease.Grant, error) {
+	g, err := c.coordinator.Acquire(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	c.from = originOf(g)
+	releaser := c.coordinator.NewReleaser(g)
+	return g, releaser.Detach()
+}
+
+// send makes one attempt with the caller's token. It takes a free key or, if from
+// is set, only one that from holds. If the token has the key, its TTL is raised.
+func (c *claimer) send(ctx context.Context, from string) (Claim, error) {
+	step, cancel := c.stepContext(ctx)
+	defer cancel()
+	terms, sent := &c.req.Terms, lease.Now()
+	reply, err := c.store.Acquire(step, driver.AcquireRequest{
+		Key: c.req.Key, Token: c.token, From: from, TTL: c.ttl, Fence: terms.Fence, Owner: terms.Owner,
+		Exclusive: c.req.Exclusive, Unanswered: c.unanswered,
+		Resent: true, WantHolder: true, Claim: true, Reusable: true,
+	})
+	c.reply = reply
+	if grace, ok := errors.AsType[*GracePeriodError](err); ok && c.req.Hold.Observer != nil {
+		c.req.Hold.Observer.GracePeriod(grace)
+	}
+	return c.result(sent.OrAt(reply.Sent), reply.Fence, schema.WithHolder(hideStepTimeout(ctx, step, err), &reply))
+}
+
+// extend makes one attempt to extend the claim. It prefers an acquire that can take
+// no key to a renewal, because that checks the epoch and returns the fence.
+func (c *claimer) extend(ctx context.Context) (Claim, error) {
+	if !c.moves {
+		return c.renew(ctx, c.req.Terms.Fence)
+	}
+	claim, err := c.send(ctx, schema.NoToken)
+	if !errors.Is(err, ErrHeld) {
+		return claim, err
+	}
+	if _, err := c.renew(ctx, driver.FenceOff); errors.Is(err, ErrBroken) { // for the reason
+		return Claim{}, err
+	}
+	return Claim{}, ErrLost
+}
+
+// renew sends one renewal, which with fencing reserves a new fence.
+func (c *claimer) renew(ctx context.Context, fence driver.FenceMode) (claim Claim, err error) {
+	r := driver.RenewRequest{
+		Key: c.req.Key, Token: c.token, TTL: c.ttl, Owner: c.req.Terms.Owner, Unanswered: c.unanswered,
+		Held: func() bool { return false }, // so the store neither restores nor deletes the key
+	}
+	if fence != driver.FenceOff {
+		r.Fence, r.Grants = fence, 1
+	}
+	step, cancel := c.stepContext(ctx)
+	defer cancel()
+	sent := lease.Now()
+	c.store.Renew(step, []driver.RenewRequest{r}, func(_ int, reply driver.RenewReply, e error) {
+		claim, err = c.result(sent.OrAt(reply.Sent), reply.Fence, hideStepTimeout(ctx, step, e))
+	})
+	return claim, err
+}
+
+// stepContext returns the context for one command, including its connection.
+func (c *claimer) stepContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	if c.end.IsZero() {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, max(time.Until(c.end), sched.Timeout))
+}
+
+// result returns the outcome of a command that was sent to start the TTL.
+func (c *claimer) result(sent lease.Instant, fence int64, err error) (Claim, error) {
+	if c.record(err) != nil {
+		return Claim{}, err
+	}
+	if !sent.Usable(c.ttl, time.Now()) {
+		c.inDoubt = fmt.Errorf("%w: granted too late to use the claim", ErrUnknown)
+		return Claim{}, c.inDoubt
+	}
+	return Claim{c.req.Terms.Name, c.token, sent.Time.Add(c.ttl - lease.Drift(c.ttl)), Fence(fence)}, nil
+}
+
+// release deletes the key, and reports any delete that may still arrive.
+func (c *claimer) release(ctx context.Context) error {
+	r := driver.ReleaseRequest{Key: c.req.Key, Token: c.token, TTL: c.ttl, Reusable: true}
+	err := coordinator.Retry(ctx, func(unanswered int) error {
+		r.Unanswered = unanswered
+		_, err := c.store.Release(ctx, r)
+		return c.record(err)
+	})
+	if c.inDoubt != nil && (err == nil || errors.Is(err, ErrLost)) {
+		return fmt.Errorf("the token no longer holds the lock, but a delete may still arrive: %w", c.inDoubt)
+	}
+	return err
+}
+
+// record notes the error of a command with the caller's token, and returns it.
+func (c *claimer) record(err error) error {
+	c.unanswered = driver.Unanswered(c.unanswered, err)
+	if errors.Is(err, ErrUnknown) {
+		c.inDoubt = err
+	}
+	return err
+}
+
+// explain adds to err that ctx has ended, or that the token may hold the key.
+func (c *claimer) explain(ctx context.Context, err error) error {
+	if c.inDoubt != nil && !errors.Is(err, ErrUnknown) {
+		err = fmt.Errorf("%w; earlier error: %w", err, c.inDoubt)
+	}
+	return errwrap.WithContext(ctx, err)
+}

@@ -1,0 +1,429 @@
+package lock_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/semaphore"
+)
+
+// deletesOf matches the commands that could delete token.
+func deletesOf(token string) redistest.Match {
+	return redistest.All(redistest.Arg(token), func(args []string) bool {
+		return testenv.Runs("pass")(args) || testenv.Runs("release")(args)
+	})
+}
+
+// acquiresOf matches the commands that claim or extend with token.
+func acquiresOf(token string) redistest.Match {
+	return redistest.All(redistest.Arg(token), testenv.Runs("acquire"))
+}
+
+// claimResult is what a call to Claim returned.
+type claimResult struct {
+	lock.Claim
+	err error
+}
+
+// startClaim claims "n" for an hour, and returns once the call is blocked or done.
+func startClaim(ctx context.Context, l *lock.Locker, token string) <-chan claimResult {
+	result := make(chan claimResult, 1)
+	go func() {
+		c, err := l.Claim(ctx, "n", token, time.Hour)
+		result <- claimResult{c, err}
+	}()
+	synctest.Wait()
+	return result
+}
+
+func value(w *testenv.World) string {
+	v, _ := w.Mini.Get("lock:n")
+	return v
+}
+
+// warm loads the scripts, so that each later call is one command.
+func warm(t *testing.T, l *lock.Locker) {
+	testenv.Must(l.Claim(t.Context(), "warm", "w", time.Second))
+	require.NoError(t, l.ReleaseClaim(t.Context(), "warm", "w"))
+}
+
+func TestClaimLeavesNothingRunning(t *testing.T) {
+	for _, token := range []string{"", "mine"} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			var log testenv.LogBuffer
+			l := w.Locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+			warm(t, l)
+			before := w.Commands()
+			c := testenv.Must(l.Claim(t.Context(), "n", token, time.Minute))
+			testenv.Settle(t, l)
+			require.Zero(t, w.Elapsed(), "Wait has nothing to wait for")
+			require.Equal(t, c.Token, value(w))
+			require.Equal(t, time.Minute, w.Mini.TTL("lock:n"))
+			time.Sleep(time.Hour)
+			require.Equal(t, 1, w.Commands()-before)
+			require.Empty(t, log.String())
+			testenv.Release(t, testenv.Must(l.TryAcquire(t.Context(), "n")))
+		})
+	}
+}
+
+func TestClaimRejectsBadInput(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l, ctx := w.Locker(t), t.Context()
+		for token, want := range map[string]string{
+			"a b": "spaces", "a\n": "control", "a\t": "control", "a\x00": "control", "-": "reserved",
+			"a:broken": ":broken", "a:brokenly": ":broken", "a:done": ":done", "a:kept": ":kept",
+			strings.Repeat("a", 257): "between 1 and 256",
+		} {
+			_, err := l.Claim(ctx, "n", token, time.Second)
+			require.ErrorContains(t, err, want)
+			_, err = l.ExtendClaim(ctx, "n", token, time.Second)
+			require.ErrorContains(t, err, want)
+			require.ErrorContains(t, l.ReleaseClaim(ctx, "n", token), want)
+		}
+		_, err := l.ExtendClaim(ctx, "n", "", time.Second)
+		require.ErrorContains(t, err, "0 bytes")
+		require.ErrorContains(t, l.ReleaseClaim(ctx, "n", ""), "0 bytes")
+		for _, ttl := range []time.Duration{-time.Second, 0, 9 * time.Millisecond, 1 << 62} {
+			_, err = l.TryClaim(ctx, "n", "", ttl)
+			require.ErrorContains(t, err, "a TTL of")
+			_, err = l.ExtendClaim(ctx, "n", "mine", ttl)
+			require.ErrorContains(t, err, "a TTL of")
+		}
+		_, err = l.Claim(ctx, "", "mine", time.Second)
+		require.ErrorContains(t, err, "empty name")
+		_, err = l.With(lock.WithGracePeriod(time.Second)).Claim(ctx, "n", "", time.Minute)
+		require.ErrorContains(t, err, "longer than the grace period")
+		_, err = semaphore.New(w.Proxy.Client(t), 2).Claim(ctx, "n", "mine", time.Second)
+		require.ErrorIs(t, err, errors.ErrUnsupported)
+		require.Zero(t, w.Commands())
+
+		testenv.Must(l.Claim(ctx, "n", strings.Repeat("a", 256), 10*time.Millisecond))
+	})
+}
+
+func TestClaimInsideDoIsReentrant(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		require.NoError(t, l.Do(t.Context(), "n", func(ctx context.Context) error {
+			_, err := l.Claim(ctx, "n", "mine", time.Second)
+			require.ErrorIs(t, err, lock.ErrReentrant)
+			require.ErrorIs(t, l.ReleaseClaim(ctx, "n", "mine"), lock.ErrLost)
+			return nil
+		}))
+	})
+}
+
+func TestClaimsAreServedInOrder(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		releaser := w.Direct(t)
+		holder := testenv.Must(releaser.Claim(t.Context(), "n", "first", time.Hour))
+		var results []<-chan claimResult
+		for _, token := range []string{"second", "", uuid.NewString(), "fifth"} {
+			results = append(results, startClaim(t.Context(), w.Locker(t), token))
+		}
+		for _, result := range results {
+			time.Sleep(3 * time.Second)
+			released := testenv.SkipFairnessWindow()
+			require.NoError(t, releaser.ReleaseClaim(t.Context(), "n", holder.Token))
+			next := <-result
+			require.NoError(t, next.err)
+			require.Zero(t, time.Since(released))
+			require.Equal(t, next.Token, value(w))
+			require.Equal(t, time.Hour, w.Mini.TTL("lock:n"))
+			holder = next.Claim
+		}
+	})
+}
+
+func TestClaimStopsWaitingWhenItsTokenHolds(t *testing.T) {
+	tokens := []string{"mine", uuid.NewString(), uuid.NewString() + ":retry"}
+	for _, token := range tokens {
+		for _, owner := range []string{"", "me"} {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				lk := testenv.Acquire(t, w.Direct(t), "n")
+				l := w.Locker(t, lock.WithFencing(), lock.WithOwner(owner))
+				other := w.Locker(t, lock.WithFencing(), lock.WithOwner(owner))
+				results := []<-chan claimResult{
+					startClaim(t.Context(), l, token), startClaim(t.Context(), l, token),
+					startClaim(t.Context(), other, token),
+				}
+				testenv.Release(t, lk)
+				for _, result := range results {
+					got := <-result
+					require.NoError(t, got.err)
+					require.EqualValues(t, 1, got.Fence)
+				}
+				require.Less(t, w.Elapsed(), 2*time.Second)
+			})
+		}
+	}
+}
+
+func TestClaimHonorsMaxWait(t *testing.T) {
+	for _, token := range []string{"", "mine"} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			testenv.Must(w.Direct(t, lock.WithOwner("the holder")).Claim(t.Context(), "n", "theirs", time.Hour))
+			_, err := w.Locker(t, lock.WithMaxWait(time.Second)).Claim(t.Context(), "n", token, time.Hour)
+			require.ErrorIs(t, err, lock.ErrHeld)
+			require.NotErrorIs(t, err, lock.ErrUnknown)
+			require.ErrorContains(t, err, "the holder")
+			require.Equal(t, time.Second, w.Elapsed())
+		})
+	}
+}
+
+func TestClaimCallsAreBoundedOnSilentServer(t *testing.T) {
+	for _, connected := range []bool{false, true} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l, ctx := w.Locker(t, lock.WithMaxWait(time.Millisecond)), t.Context()
+			if connected {
+				warm(t, l)
+			}
+			w.Proxy.Silence()
+			defer w.Proxy.Heal()
+			within := func(limit time.Duration, call func() error) {
+				start, err := time.Now(), call()
+				require.Error(t, err)
+				require.NotErrorIs(t, err, context.DeadlineExceeded, "the caller's context has not ended")
+				require.LessOrEqual(t, time.Since(start), limit+100*time.Millisecond)
+			}
+			for _, token := range []string{"mine", ""} {
+				within(time.Second, func() error { _, err := l.Claim(ctx, "n", token, time.Second); return err })
+			}
+			within(2*time.Second, func() error { _, err := l.ExtendClaim(ctx, "n", "mine", time.Second); return err })
+			within(2*time.Second, func() error { return l.ReleaseClaim(ctx, "n", "mine") })
+		})
+	}
+}
+
+func TestClaimWaitsOutAnOutage(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Proxy.RefuseAll()
+		time.AfterFunc(5*time.Second, w.Proxy.Heal)
+		require.Equal(t, "mine", testenv.Must(w.Locker(t).Claim(t.Context(), "n", "mine", time.Hour)).Token)
+		require.Equal(t, "mine", value(w))
+	})
+}
+
+func TestClaimResolvesLostReply(t *testing.T) {
+	for _, try := range []bool{false, true} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := w.Locker(t, lock.WithFencing())
+			warm(t, l)
+			w.Proxy.On(acquiresOf("mine"), redistest.DropReply()).Times(1)
+			claim := l.Claim
+			if try {
+				claim = l.TryClaim
+			}
+			require.EqualValues(t, 1, testenv.Must(claim(t.Context(), "n", "mine", time.Hour)).Fence)
+			require.Less(t, w.Elapsed(), time.Second)
+		})
+	}
+}
+
+func TestClaimNeverDeletesCallersToken(t *testing.T) {
+	for name, fail := range map[string]func(t *testing.T, w *testenv.World, l *lock.Locker) error{
+		"lost replies": func(t *testing.T, w *testenv.World, l *lock.Locker) error {
+			defer w.Proxy.On(acquiresOf("mine"), redistest.DropReply()).Off()
+			_, err := l.TryClaim(t.Context(), "n", "mine", time.Hour)
+			return err
+		},
+		"late reply": func(t *testing.T, w *testenv.World, l *lock.Locker) error {
+			testenv.Must(l.Claim(t.Context(), "n", "mine", time.Hour))
+			defer w.Proxy.On(acquiresOf("mine"), redistest.DelayReply(90*time.Millisecond)).Off()
+			_, err := l.TryClaim(t.Context(), "n", "mine", 100*time.Millisecond)
+			return err
+		},
+		"deadline during the transfer": func(t *testing.T, w *testenv.World, l *lock.Locker) error {
+			lk := testenv.Acquire(t, w.Direct(t), "n")
+			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+			defer cancel()
+			result := startClaim(ctx, l, "mine")
+			defer w.Proxy.On(acquiresOf("mine"), redistest.SwallowReply()).Off()
+			testenv.Release(t, lk)
+			return (<-result).err
+		},
+		"missing replica": func(t *testing.T, w *testenv.World, l *lock.Locker) error {
+			replication := w.Replicate(t)
+			l = l.With(lock.WithReplicas(1))
+			testenv.Must(l.Claim(t.Context(), "n", "mine", time.Hour))
+			replication.Replicas.Store(0)
+			_, err := l.TryClaim(t.Context(), "n", "mine", time.Hour)
+			require.ErrorIs(t, err, lock.ErrNotReplicated)
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				l := w.Locker(t)
+				warm(t, l)
+				require.ErrorIs(t, fail(t, w, l), lock.ErrUnknown)
+				testenv.Settle(t, l)
+				require.Zero(t, w.Proxy.Count(deletesOf("mine")))
+				require.Equal(t, "mine", value(w))
+				require.NoError(t, l.ReleaseClaim(t.Context(), "n", "mine"))
+			})
+		})
+	}
+}
+
+func TestClaimReportsCommandThatMayStillArrive(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		warm(t, l)
+		lk := testenv.Acquire(t, w.Direct(t), "n")
+		w.Proxy.On(acquiresOf("mine"), redistest.DelayRequest(5*time.Second)).Times(1)
+		_, err := l.TryClaim(t.Context(), "n", "mine", time.Hour)
+		require.ErrorIs(t, err, lock.ErrHeld)
+		require.ErrorIs(t, err, lock.ErrUnknown)
+		testenv.Release(t, lk)
+		time.Sleep(time.Minute)
+		require.Equal(t, "mine", value(w))
+	})
+}
+
+func TestClaimRollsBackRandomTokens(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		warm(t, l)
+		drop := w.Proxy.On(redistest.Not(testenv.Runs("pass")), redistest.DropReply())
+		_, err := l.TryClaim(t.Context(), "n", "", 20*time.Second)
+		require.ErrorIs(t, err, lock.ErrUnknown)
+		drop.Off()
+		time.Sleep(time.Second)
+		require.Empty(t, value(w), "the caller never learns this token")
+		testenv.Settle(t, l)
+
+		lk := testenv.Acquire(t, w.Direct(t), "n")
+		result := startClaim(t.Context(), l, "mine")
+		w.Proxy.On(acquiresOf("mine"), redistest.ReplyError("NOPERM No permissions to access a key"))
+		released := testenv.SkipFairnessWindow()
+		testenv.Release(t, lk)
+		require.ErrorContains(t, (<-result).err, "NOPERM")
+		testenv.Settle(t, l)
+		require.Empty(t, value(w), "the token that waited")
+		require.Less(t, time.Since(released), 2*time.Second)
+	})
+}
+
+func TestClaimOnSemaphoreTakesOnePermitPerToken(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		two := func() *lock.Locker { return semaphore.New(w.Proxy.Client(t), 2) }
+		holder, first, second, token := two(), two(), two(), uuid.NewString()
+		permits := lock.Locks{testenv.Acquire(t, holder, "n"), testenv.Acquire(t, holder, "n")}
+		results := []<-chan claimResult{startClaim(t.Context(), first, token), startClaim(t.Context(), second, token)}
+		for i, result := range results {
+			testenv.Release(t, permits[i])
+			require.NoError(t, (<-result).err)
+		}
+		testenv.Settle(t, first)
+		testenv.Settle(t, second)
+		require.Less(t, w.Elapsed(), testenv.TTL/2)
+		testenv.Release(t, testenv.Must(holder.TryAcquire(t.Context(), "n")))
+		testenv.Settle(t, holder)
+	})
+}
+
+func TestReleaseClaimReportsDeleteThatMayStillArrive(t *testing.T) {
+	for name, fault := range map[string]redistest.Action{
+		"lost reply": redistest.DropReply(), "delayed request": redistest.DelayRequest(5 * time.Second),
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				l := w.Locker(t)
+				warm(t, l)
+				testenv.Must(l.Claim(t.Context(), "n", "mine", time.Hour))
+				w.Proxy.On(deletesOf("mine"), fault).Times(1)
+				err := l.ReleaseClaim(t.Context(), "n", "mine")
+				require.ErrorIs(t, err, lock.ErrUnknown)
+				require.NotErrorIs(t, err, lock.ErrLost)
+				require.Empty(t, value(w), "the retry frees the lock")
+				time.Sleep(time.Minute)
+			})
+		})
+	}
+}
+
+func TestReleaseClaimStopsWhenItReturns(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		testenv.Must(l.Claim(t.Context(), "n", "mine", time.Hour))
+		busy := w.Proxy.On(deletesOf("mine"), redistest.ReplyError("LOADING Redis is loading the dataset in memory"))
+		err := l.ReleaseClaim(t.Context(), "n", "mine")
+		require.ErrorContains(t, err, "LOADING")
+		require.NotErrorIs(t, err, lock.ErrUnknown)
+		busy.Off()
+		time.Sleep(time.Minute)
+		require.Equal(t, "mine", value(w))
+
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		require.NoError(t, l.ReleaseClaim(ended, "n", "mine"), "a deferred release has a second of its own")
+	})
+}
+
+func TestClaimCanBeInspectedAndBroken(t *testing.T) {
+	for _, token := range []string{"", "mine", uuid.NewString(), "job:42", "é\xff"} {
+		for _, owner := range []string{"", "me 1"} {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				l, admin, ctx := w.Locker(t, lock.WithOwner(owner)), w.Direct(t), t.Context()
+				c := testenv.Must(l.Claim(ctx, "n", token, time.Hour))
+				info := testenv.Must(admin.Inspect(ctx, "n"))
+				require.True(t, info.Held)
+				require.Equal(t, owner, info.Owner)
+				_, err := admin.TryClaim(ctx, "n", "other", time.Hour)
+				require.ErrorIs(t, err, lock.ErrHeld)
+				require.ErrorContains(t, err, owner)
+
+				require.NoError(t, admin.Break(ctx, "n", "stuck"))
+				_, err = l.ExtendClaim(ctx, "n", c.Token, 2*time.Hour)
+				require.ErrorIs(t, err, lock.ErrBroken)
+				require.ErrorContains(t, err, "stuck")
+				before := w.Commands()
+				_, err = l.With(lock.WithMaxWait(time.Second)).Claim(ctx, "n", c.Token, 2*time.Hour)
+				require.ErrorIs(t, err, lock.ErrHeld)
+				require.Less(t, w.Proxy.Count(acquiresOf(c.Token)), 5, "it waits like any other token")
+				require.Less(t, w.Commands()-before, 30)
+				require.Less(t, w.Mini.TTL("lock:n"), time.Hour+time.Second)
+				testenv.Settle(t, l)
+
+				require.NoError(t, l.ReleaseClaim(ctx, "n", c.Token))
+				require.Empty(t, value(w))
+			})
+		}
+	}
+}
+
+// After a failover the key may be that of a claim which was released on the old
+// primary, while the next holder is still at work.
+func TestExtendClaimIsRefusedInGracePeriod(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		replication := w.Replicate(t)
+		l := w.Locker(t, lock.WithGracePeriod(time.Minute))
+		testenv.Must(l.Claim(t.Context(), "n", "mine", time.Minute))
+		require.Equal(t, time.Minute, w.Elapsed().Truncate(time.Second), "Claim waits out the first period")
+		replication.ID.Add(1)
+		for _, lost := range []bool{false, true} {
+			if lost {
+				w.Mini.Del("lock:n")
+			}
+			_, err := l.ExtendClaim(t.Context(), "n", "mine", time.Minute)
+			require.ErrorIs(t, err, lock.ErrGracePeriod)
+			_, err = l.TryClaim(t.Context(), "n", "mine", time.Minute)
+			require.ErrorIs(t, err, lock.ErrGracePeriod)
+		}
+		require.Empty(t, value(w))
+	})
+}

@@ -1,0 +1,109 @@
+package mutants
+
+// claimMutants cover claims.
+var claimMutants = []Mutant{
+	{
+		Name: "unreplicated claim deleted",
+		File: "internal/redisstore/replicas.go",
+		Old:  "if r.Reusable {",
+		New:  "if false {",
+
+		Package: root, Run: "TestClaimNeverDeletesCallersToken",
+	},
+	{
+		Name: "ReleaseClaim hides a delete in doubt",
+		File: "claim.go",
+		Old:  "c.inDoubt != nil && (err == nil || errors.Is(err, ErrLost))",
+		New:  "false",
+
+		Package: root, Run: "TestReleaseClaimReportsDeleteThatMayStillArrive",
+	},
+	{
+		Name: "refused claim hides a command in doubt",
+		File: "claim.go",
+		Old:  "c.inDoubt != nil && !errors.Is(err, ErrUnknown)",
+		New:  "false",
+
+		Package: root, Run: "TestClaimReportsCommandThatMayStillArrive",
+	},
+	{
+		Name: "ExtendClaim takes a free key",
+		File: "claim.go",
+		Old:  "c.send(ctx, schema.NoToken)",
+		New:  "c.send(ctx, \"\")",
+
+		Package: clienttest, Run: conformance + "a_claim_excludes_others_until_any_process_releases_it",
+	},
+	{
+		Name: "ExtendClaim ignores the grace period",
+		File: "claim.go",
+		Old:  "if !c.moves {\n\t\treturn c.renew",
+		New:  "if true {\n\t\treturn c.renew",
+
+		Package: root, Run: "TestExtendClaimIsRefusedInGracePeriod",
+	},
+	{
+		Name: "late claim accepted",
+		File: "claim.go",
+		Old:  "!sent.Usable(c.ttl, time.Now())",
+		New:  "false",
+
+		Package: root, Run: "TestClaimNeverDeletesCallersToken",
+	},
+	{
+		Name: "claim waits for its own token",
+		File: "internal/coordinator/outcome.go",
+		Old:  "r.held && p.StopAt != \"\"",
+		New:  "false",
+
+		Package: root, Run: "TestClaimStopsWaitingWhenItsTokenHolds",
+	},
+	{
+		Name: "claim trusts a grant message",
+		File: "internal/coordinator/attempt.go",
+		Old:  "p.Claim ||",
+		New:  "false ||",
+
+		Package: clienttest, Run: "TestClaimBehavesTheSameOnEveryRoute/single/queue/random",
+	},
+	{
+		Name: "untransferred key kept",
+		File: "claim.go",
+		Old:  "err != nil || c.reply.AlreadyOurs",
+		New:  "c.reply.AlreadyOurs",
+
+		Package: root, Run: "TestClaimRollsBackRandomTokens",
+	},
+	{
+		Name: "spare permit kept",
+		File: "claim.go",
+		Old:  "err != nil || c.reply.AlreadyOurs",
+		New:  "err != nil",
+
+		Package: root, Run: "TestClaimOnSemaphoreTakesOnePermitPerToken",
+	},
+	{
+		Name: "claim with an owner cannot be broken",
+		File: "internal/schema/value.go",
+		Old:  "parts = claimPattern.FindStringSubmatch(value)",
+		New:  "parts = nil",
+
+		Package: root, Run: "TestClaimCanBeInspectedAndBroken",
+	},
+	{
+		Name: "Redlock deletes a claim in the background",
+		File: "redlock/token.go",
+		Old:  "v.req.reusable ||",
+		New:  "false ||",
+
+		Package: redlock, Run: "TestReleaseClaimLeavesFailedNodeAlone",
+	},
+	{
+		Name: "Redlock cleans up after ExtendClaim",
+		File: "claim.go",
+		Old:  "func() bool { return false }",
+		New:  "func() bool { return true }",
+
+		Package: redlock, Run: "TestExtendClaimChangesNoOtherKey",
+	},
+}

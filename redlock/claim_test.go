@@ -1,0 +1,62 @@
+package redlock_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+)
+
+func TestClaimSurvivesFailedNode(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		l := w.locker(t, lock.WithFencing())
+		w.proxies[0].RefuseAll()
+		c := testenv.Must(l.Claim(t.Context(), "n", "", time.Minute))
+		extended := testenv.Must(l.ExtendClaim(t.Context(), "n", c.Token, time.Hour))
+		require.Greater(t, extended.Fence, c.Fence)
+		w.proxies[0].Heal()
+		time.Sleep(30 * time.Minute)
+		other := w.direct(t, lock.WithFencing())
+		_, err := other.TryAcquire(t.Context(), "n")
+		require.ErrorIs(t, err, lock.ErrHeld)
+		require.NoError(t, other.ReleaseClaim(t.Context(), "n", c.Token))
+		lk := testenv.Acquire(t, other, "n")
+		require.Greater(t, lk.Fence(), extended.Fence)
+		testenv.Release(t, lk)
+	})
+}
+
+func TestReleaseClaimLeavesFailedNodeAlone(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		l, token := w.locker(t), w.setToken(t, "", 0, 1, 2)
+		refusal := w.proxies[0].On(redistest.Cmd("EVAL", "EVALSHA"), redistest.ReplyError(oom))
+		require.NoError(t, l.ReleaseClaim(t.Context(), "n", token))
+		synctest.Wait()
+		refusal.Off()
+		settle(t, l)
+		require.Equal(t, 1, w.nodesHolding("n"))
+	})
+}
+
+// A renewal would restore the token on a minority, and delete what remains of a
+// lost lock.
+func TestExtendClaimChangesNoOtherKey(t *testing.T) {
+	for _, nodes := range [][]int{{0}, {0, 1}} {
+		inVirtualTime(t, 3, func(t *testing.T, w *world) {
+			l, token := w.locker(t), w.setToken(t, "", nodes...)
+			_, err := l.ExtendClaim(t.Context(), "n", token, time.Hour)
+			if len(nodes) == 1 {
+				require.ErrorIs(t, err, lock.ErrLost)
+			} else {
+				require.NoError(t, err)
+			}
+			settle(t, l)
+			require.Equal(t, len(nodes), w.nodesHolding("n"))
+		})
+	}
+}
