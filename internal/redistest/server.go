@@ -27,11 +27,12 @@ const (
 	Redis6  Kind = "redis6"  // Redis 6.2: no sharded pub/sub, and not for StartCluster
 	Redis7  Kind = "redis7"  // Redis 7.0
 	Redis8  Kind = "redis8"  // Redis 8.0
+	Redis88 Kind = "redis88" // Redis 8.8
 	Valkey9 Kind = "valkey9" // Valkey 9.1
 )
 
 // Kinds returns all kinds.
-func Kinds() []Kind { return []Kind{Redis6, Redis7, Redis8, Valkey9} }
+func Kinds() []Kind { return []Kind{Redis6, Redis7, Redis8, Redis88, Valkey9} }
 
 const (
 	fetchCommand = "bash internal/redistest/servers.sh"
@@ -223,7 +224,7 @@ func (k Kind) binary() string {
 	switch k {
 	case Redis7:
 		return "redis-server"
-	case Redis6, Redis8, Valkey9:
+	case Redis6, Redis8, Redis88, Valkey9:
 		return filepath.Join(cacheDir(), string(k)+"-server")
 	}
 	panic(fmt.Sprintf("redistest: unknown kind %q", k))

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the servers that the tests run against: Redis 6.2 from conda-forge, the others from Debian's packages.
+# Installs the servers that the tests run against: Redis 6.2 and 8.8 from conda-forge, the others from Debian.
 set -euo pipefail
 
 usage() {
@@ -8,7 +8,7 @@ usage: servers.sh [fetch | versions | start PORT | stop PORT]
 
   fetch       get what is missing of Redis 7.0 (installed by apt-get, which takes root), Redis 8.0, Valkey 9.1,
               PostgreSQL 15 and MariaDB 10.11 (unpacked into the cache, without touching the system),
-              and Redis 6.2 (into the cache, if micromamba is installed); the default
+              and Redis 6.2 and 8.8 (into the cache, if micromamba is installed); the default
   versions    print them, as lines of a table
   start PORT  run a Redis 7 in the background, and print its URL
   stop PORT   end it
@@ -39,7 +39,8 @@ main() {
 
 fetch() {
 	fetch_redis7
-	fetch_redis6
+	fetch_from_conda redis6 6.2
+	fetch_from_conda redis88 8.8
 	# These servers are in the packages of their tools. The program is server or tool, depending on the name it is called by.
 	fetch_from_suite redis8 trixie redis-tools usr/bin redis-check-rdb=redis-server
 	fetch_from_suite valkey9 sid valkey-tools usr/bin valkey-check-rdb=valkey-server
@@ -68,19 +69,21 @@ fetch_redis7() {
 	DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >&2
 }
 
-# No Debian release has Redis 6.2. Without it its tests are skipped, or fail in CI.
-fetch_redis6() {
-	[[ -x $cache/redis6-server ]] && return
+# fetch_from_conda NAME VERSION installs a Redis that no stable Debian release has into $cache/NAME, and links
+# $cache/NAME-server to it. Without micromamba its tests are skipped, or fail in CI.
+fetch_from_conda() {
+	local name=$1 version=$2
+	[[ -x $cache/$name-server ]] && return
 	if ! command -v micromamba >/dev/null; then
-		say "skipping Redis 6.2: install micromamba, or link a build to $cache/redis6-server"
+		say "skipping Redis $version: install micromamba, or link a build to $cache/$name-server"
 		return
 	fi
-	say "fetching redis6 from conda-forge into $cache"
+	say "fetching $name from conda-forge into $cache"
 	mkdir -p "$cache"
-	rm -rf "${cache:?}/redis6"
-	micromamba create -q -y -p "$cache/redis6" --override-channels -c conda-forge 'redis-server=6.2' >&2
-	"$cache/redis6/bin/redis-server" --version >&2
-	ln -sfn "$cache/redis6/bin/redis-server" "$cache/redis6-server"
+	rm -rf "${cache:?}/$name"
+	micromamba create -q -y -p "$cache/$name" --override-channels -c conda-forge "redis-server=$version" >&2
+	"$cache/$name/bin/redis-server" --version >&2
+	ln -sfn "$cache/$name/bin/redis-server" "$cache/$name-server"
 }
 
 # fetch_from_suite NAME SUITE PACKAGE FOLDER PROGRAM... unpacks PACKAGE into $cache/NAME, makes each PROGRAM in FOLDER run
