@@ -43,7 +43,9 @@ func TestLockerBypassesCommandMethodsOfWrapper(t *testing.T) {
 		rdb := &prefixingClient{w.Client}
 		require.True(t, rdb.SetNX(t.Context(), "n", "old", time.Minute).Val())
 
-		lk := testenv.Acquire(t, lock.New(rdb, lock.WithKey(func(name string) string { return name })), "n")
+		l := lock.New(rdb, lock.WithKey(func(name string) string { return name }))
+		lk, err := l.TryAcquire(t.Context(), "n")
+		require.NoError(t, err)
 		require.NoError(t, lk.Extend(t.Context(), time.Hour))
 		require.ElementsMatch(t, []string{"app:n", "n"}, w.Mini.Keys())
 		testenv.Release(t, lk)
