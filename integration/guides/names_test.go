@@ -29,8 +29,14 @@ var undeclared = []string{
 	// go-redis
 	"ContextTimeoutEnabled", "OnNewNode", "Options.Limiter", "ReadTimeout", "RelaxedTimeout",
 	"WithTimeout", "DialTimeout", "Dialer", "TLSConfig", "tls.Dialer", "MinIdleConns",
+	"Cmdable", "Eval", "EvalSha", "SetNX",
+	// other Redis clients
+	"DialDatabase", "SelectDB",
 	// other lock libraries
 	"ForceWithContext", "KeyPrefix", "NoLoopTracking", "TryNextAfter", "WithSetNXOnExtend",
+	"ErrExtendFailed", "ErrFailed", "ErrLockAlreadyExpired", "ErrLockNotHeld", "ErrNotObtained", "ErrTaken",
+	"Metadata", "NewMutex", "Obtain", "ObtainMulti", "Refresh", "RetryStrategy", "TryLock", "Unlock", "Until",
+	"WithExpiry", "WithGenValueFunc", "WithTries", "WithValue",
 	// OpenTelemetry metrics
 	"hold.duration", "release.failures", "renewal.failures", "renewal.slack", "wait.duration",
 	"grace_period.hits",
