@@ -31,8 +31,9 @@ var (
 func parseArgs(args []string) (cmd subcommand, o *options, err error) {
 	o = &options{
 		given: map[string]bool{}, prefix: os.Getenv("LOCK_PREFIX"),
-		ttl: 10 * time.Second, every: time.Second, conflictStatus: exitHeld,
+		ttl: 10 * time.Second, every: time.Second, conflictStatus: exitHeld, separator: -1,
 	}
+	o.verbatim, _ = strconv.ParseBool(strings.TrimSpace(os.Getenv("LOCK_VERBATIM"))) // false if invalid
 	for len(args) > 0 && err == nil {
 		arg := args[0]
 		args = args[1:]
@@ -41,10 +42,11 @@ func parseArgs(args []string) (cmd subcommand, o *options, err error) {
 		switch word := strings.TrimSpace(arg); {
 		case word == "--":
 			if cmd.name != "" {
+				o.separator = len(o.args)
 				o.args, args = append(o.args, args...), nil
 			}
 		case word == "-h" && len(args) > 0 && o.isHost(args[0]):
-			err = o.unknownFlag("h")
+			err = o.unknownFlag(cmd, "h", false)
 		case atCommand && arg == "-c" && len(args) == 1: // the line may be empty
 			o.args, args = append(o.args, arg, args[0]), nil
 		case flagPattern.MatchString(word):
@@ -92,9 +94,9 @@ func (o *options) expectsName() bool { return o.given["shell"] || o.yes || o.jso
 // hasTypographicDash reports whether word is "--" or a flag whose dashes a word
 // processor has replaced.
 func (o *options) hasTypographicDash(cmd subcommand, word string) bool {
-	name, _, _ := strings.Cut(strings.TrimLeft(word, "–—−-"), "=")
+	name, _, _ := strings.Cut(strings.TrimLeft(word, dashes+"-"), "=")
 	_, known := findFlag(append(o.globalFlags(), cmd.flags...), name)
-	return strings.IndexAny(word, "–—−") == 0 && (known || name == "")
+	return strings.IndexAny(word, dashes) == 0 && (known || name == "")
 }
 
 // parseFlag sets the flag arg, and returns rest without the flag's value.
@@ -102,10 +104,7 @@ func (o *options) parseFlag(cmd subcommand, arg string, rest []string) ([]string
 	name, value, hasValue := strings.Cut(strings.TrimPrefix(arg[1:], "-"), "=")
 	f, ok := findFlag(append(o.globalFlags(), cmd.flags...), strings.TrimSpace(name))
 	if !ok {
-		if !strings.HasPrefix(arg, "--") && len(name) > 1 {
-			name = string([]rune(name)[0]) + "..." // it may be -aPASSWORD
-		}
-		return nil, o.unknownFlag(name)
+		return nil, o.unknownFlag(cmd, name, strings.HasPrefix(arg, "--"))
 	}
 	if f.value != "" && !hasValue {
 		if len(rest) == 0 {
@@ -126,33 +125,6 @@ func findFlag(flags []flagSpec, name string) (flagSpec, bool) {
 		return flagSpec{}, false
 	}
 	return flags[i], true
-}
-
-// unknownFlag returns a usage error, with the equivalent if the flag is one of
-// redis-cli or flock.
-func (o *options) unknownFlag(name string) error {
-	name, _, _ = strings.Cut(name, " ")
-	hint := "see lock help"
-	switch name {
-	case "h", "p", "host", "port", "db":
-		hint = "use --url redis://HOST:PORT/DB"
-	case "a", "pass", "password", "user":
-		hint = "put the user and password in REDIS_URL; see lock help"
-	case "w", "timeout", "nb", "nonblock", "nowait":
-		hint = "use --wait TIME, or -n not to wait"
-	}
-	for _, cmd := range o.subcommands() {
-		if _, ok := findFlag(cmd.flags, name); ok {
-			hint = "it belongs after lock " + cmd.name
-			break
-		}
-	}
-	if strings.HasSuffix(name, "...") {
-		hint = "separate options and values with spaces, as in -n -E 0"
-	} else if len(name) > 1 {
-		name = "-" + name
-	}
-	return usagef("unexpected option -%s: %s", name, hint)
 }
 
 func setString(p *string) func(string) error {

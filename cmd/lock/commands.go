@@ -11,13 +11,15 @@ import (
 
 // options is a parsed command line.
 type options struct {
-	args  []string        // positional arguments after the subcommand
-	given map[string]bool // the long names of the flags that were given
+	args      []string        // positional arguments after the subcommand
+	given     map[string]bool // the long names of the flags that were given
+	separator int             // how many of args precede "--", or -1 without one
 
 	urls                               []string
 	tls                                tlsOptions
 	prefix                             string
 	cluster, keys, json, help, version bool
+	verbatim                           bool
 
 	ttl, wait, grace, minHold, maxHold, every time.Duration
 	gracePeriod                               time.Duration
@@ -37,9 +39,15 @@ type subcommand struct {
 }
 
 const overview = `Connects to --url, REDIS_URL or localhost:6379. A URL is HOST:PORT or
-redis://user:password@host:6379/0. Use rediss:// for TLS, and add
-?master_name=NAME for Sentinel. Put passwords in REDIS_URL, because other
-users can see command lines. A TIME is 30 (seconds), 500ms, 5m or 1h30m.
+redis://user:password@host:6379/0. Use rediss:// for TLS. For Sentinel, use
+'redis://host:26379?master_name=NAME&addr=host2:26379&password=PASSWORD'; a
+password before an @ is then the Sentinels' own. Put passwords in REDIS_URL,
+because other users can see command lines. A TIME is 30 (seconds), 500ms, 5m
+or 1h30m.
+
+Names and prefixes are never trimmed. run refuses one that is in quotes, has
+white space at either end or has an unexpanded variable, and an empty
+REDIS_URL. --verbatim or LOCK_VERBATIM=1 turns these checks and warnings off.
 
 Exit status (otherwise 0, or that of the command under run):
   1    nothing was broken, or doctor found a problem
@@ -82,6 +90,7 @@ func (o *options) globalFlags() []flagSpec {
 		{"cluster", "", "", "require a Redis Cluster", setBool(&o.cluster)},
 		{"prefix", "", "TEXT", "key prefix (default $LOCK_PREFIX)", setString(&o.prefix)},
 		{"keys", "", "", "treat names as complete keys, as in WithKey", setBool(&o.keys)},
+		{"verbatim", "", "", "accept odd names and settings (default $LOCK_VERBATIM)", setBool(&o.verbatim)},
 		{"json", "", "", "print JSON lines from ls, show, watch and doctor", setBool(&o.json)},
 		{"tls", "", "", "use TLS; implied by the next six options", setBool(&o.tls.enabled)},
 		{"cacert", "", "FILE", "trusted CA certificates", setString(&o.tls.caFile)},

@@ -34,7 +34,7 @@ func TestEndpointsHidePassword(t *testing.T) {
 		"redis://u:secret", "redis://u:secret@h:x", "http://u:secret@h", "secret",
 	} {
 		_, err := (&options{urls: []string{url}}).endpoints()
-		require.ErrorContains(t, err, "percent-encode", url)
+		require.ErrorContains(t, err, "invalid URL in --url", url)
 		_, clusterErr := (&options{urls: []string{url}, cluster: true}).endpoints()
 		require.NotContains(t, fmt.Sprint(err, clusterErr), "secret")
 	}

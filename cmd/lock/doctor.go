@@ -42,6 +42,7 @@ func unusable(err error) finding {
 }
 
 func doctor(ctx context.Context, o *options) error {
+	o.warnOfSlips(o.settingSlips())
 	endpoints, err := o.endpoints()
 	if err != nil {
 		return err

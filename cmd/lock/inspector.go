@@ -53,6 +53,7 @@ type inspector struct {
 }
 
 func newInspector(ctx context.Context, o *options, opts ...lock.Option) (*inspector, error) {
+	o.warnOfSlips(o.settingSlips())
 	clients, err := o.connect(ctx)
 	if err != nil {
 		return nil, err

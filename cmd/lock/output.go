@@ -41,8 +41,18 @@ func escape(s string) string {
 // some other argument, or a server's reply to an AUTH that it does not know.
 var credentials = regexp.MustCompile(`(?i)(://)\S*(@)|(password=)\S+|(args beginning with: ).*`)
 
+// placeholder matches the credentials of the sample URLs in hints.
+var placeholder = regexp.MustCompile(`^(://(USER)?:PASSWORD@|password=PASSWORD'?[;:]?)$`)
+
 // redact removes passwords from a diagnostic.
-func redact(s string) string { return credentials.ReplaceAllString(s, "${1}${3}${4}xxxxx${2}") }
+func redact(s string) string {
+	return credentials.ReplaceAllStringFunc(s, func(match string) string {
+		if placeholder.MatchString(match) {
+			return match
+		}
+		return credentials.ReplaceAllString(match, "${1}${3}${4}xxxxx${2}")
+	})
+}
 
 // warnf prints one line on standard error.
 func warnf(format string, args ...any) {

@@ -36,6 +36,9 @@ func run(ctx context.Context, o *options) error {
 	// unlike a handled one, would be inherited by the command.
 	notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 
+	if err := o.checkRunSlips(); err != nil {
+		return err
+	}
 	l, err := o.runLocker(ctx)
 	if err != nil {
 		return err
@@ -98,7 +101,7 @@ func (o *options) resolveRunFlags() error {
 		o.grace = o.ttl / 4
 	}
 	if o.grace > o.ttl/2 {
-		return usagef("--grace must be at most half of --ttl: add --ttl %v", 2*o.grace)
+		return usagef("--grace must be at most half of --ttl: add --ttl %v, or did you mean --grace-period?", 2*o.grace)
 	}
 	return nil
 }
@@ -201,7 +204,8 @@ func (o *options) acquire(ctx context.Context, l *lock.Locker, name string) (*lo
 	}
 	lk, err := l.TryAcquire(ctx, name)
 	if nested && errors.Is(err, lock.ErrHeld) {
-		err = fmt.Errorf("%w: an enclosing lock run appears to hold it, so waiting would deadlock", err)
+		err = fmt.Errorf("%w: an enclosing lock run appears to hold it, so waiting would deadlock; "+
+			"if that run has ended or uses another server, unset %s", err, heldVariable)
 	}
 	return lk, err
 }

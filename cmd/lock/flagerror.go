@@ -1,0 +1,79 @@
+package main
+
+import (
+	"cmp"
+	"strings"
+	"unicode"
+)
+
+// unknownFlag returns the usage error for a flag that cmd lacks. long reports
+// whether it had two dashes.
+func (o *options) unknownFlag(cmd subcommand, name string, long bool) error {
+	if i := strings.IndexFunc(name, unicode.IsSpace); i >= 0 {
+		name = name[:i]
+		if f, ok := findFlag(append(o.globalFlags(), cmd.flags...), name); ok {
+			return usagef("--%s and what follows it are one argument: separate them with a plain, unquoted space",
+				f.name)
+		}
+	}
+	hint := cmp.Or(o.flagOwners(cmd, name), foreignFlag(name), o.similarFlag(cmd, name))
+	switch {
+	case len(name) <= 1:
+	case long:
+		name = "-" + name
+	default:
+		name = string([]rune(name)[0]) + "..." // it may be -aPASSWORD
+		hint = cmp.Or(hint, "separate options and values with spaces, as in -n -E 0")
+	}
+	return usagef("unexpected option -%s: %s", name, cmp.Or(hint, "see lock help"))
+}
+
+// flagOwners names the subcommands that have a flag, or returns "".
+func (o *options) flagOwners(cmd subcommand, name string) string {
+	if cmd.name == "run" && name == "semaphore" {
+		return "use --permits N"
+	}
+	var owners []string
+	for _, c := range o.subcommands() {
+		if _, ok := findFlag(c.flags, name); ok {
+			owners = append(owners, "lock "+c.name)
+		}
+	}
+	if owners == nil {
+		return ""
+	}
+	hint := "it belongs after " + strings.Join(owners, " or ")
+	if other := foreignFlag(name); other != "" {
+		hint += "; " + other
+	}
+	return hint
+}
+
+// foreignFlag returns the equivalent of a flag of redis-cli or flock, or "".
+func foreignFlag(name string) string {
+	switch name {
+	case "h", "host", "port", "db":
+		return "use --url redis://HOST:PORT/DB"
+	case "p":
+		return "use --url redis://HOST:PORT/DB, or --prefix"
+	case "n":
+		return "for a database, use --url redis://HOST:PORT/DB"
+	case "c":
+		return "for a cluster, use --cluster"
+	case "a", "pass", "password", "user":
+		return "put the user and password in REDIS_URL; see lock help"
+	case "w", "timeout", "nb", "nonblock", "nowait":
+		return "use --wait TIME, or -n not to wait"
+	}
+	return ""
+}
+
+// similarFlag suggests the flag that name may be a misspelling of, or returns "".
+func (o *options) similarFlag(cmd subcommand, name string) string {
+	for _, f := range append(o.globalFlags(), cmd.flags...) {
+		if len(name) > 2 && similar(name, f.name) {
+			return "did you mean --" + f.name + "?"
+		}
+	}
+	return ""
+}

@@ -1,0 +1,139 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"regexp"
+	"strings"
+	"unicode/utf8"
+)
+
+// The explanations in this file replace the errors of net/url and go-redis.
+// Those quote parts of the URL, and any part of a malformed URL may belong to
+// the password.
+
+const (
+	urlForms     = "HOST:PORT or redis://HOST:PORT/DB"
+	sentinelForm = "'redis://HOST:PORT?master_name=NAME&addr=HOST:PORT&password=PASSWORD'"
+	encodeHint   = "percent-encode special characters in a password " +
+		"(/ as %2F, # as %23, ? as %3F, & as %26, % as %25, + as %2B, ; as %3B, a space as %20)"
+	oneURLHint = "several Sentinels or cluster nodes go in one URL, with addr=HOST:PORT for each further one"
+	listHint   = "for Sentinels, use " + sentinelForm +
+		"; for a cluster, --cluster and addr= likewise; for a Redlock, one --url per node"
+)
+
+var (
+	urlListPattern  = regexp.MustCompile(`(?i)[,;\s]rediss?://|@[\w.-]+:\d+[,;\s].*@`)
+	schemePattern   = regexp.MustCompile(`^(rediss?|unix)$`)
+	passwordOption  = regexp.MustCompile(`(?s)([?&]password=).*`)
+	userinfoPattern = regexp.MustCompile(`(?s)^([\w+-]+://)?.*@`)
+)
+
+// urlFaults are the faults that show in a URL without its password.
+var urlFaults = []struct {
+	pattern *regexp.Regexp
+	cause   string
+}{
+	{regexp.MustCompile(`^$`), "it is empty; use " + urlForms},
+	{variablePattern, "it has an unexpanded variable"},
+	{regexp.MustCompile(`[\r\n]`), "it has more than one line"},
+	{regexp.MustCompile(`\s[#;]`), "it is followed by a comment"},
+	{regexp.MustCompile(`(?i)^[\w+-]*sentinel[\w+-]*://`), "for Sentinels, use " + sentinelForm},
+	{regexp.MustCompile(`(?:[,;]\s*|\s+)(?:[\w.-]+|\[.*\]):\d|^[^?]*,[\w.-]+(?:[/?]|$)`),
+		"it lists several servers; " + listHint},
+	{regexp.MustCompile(`[` + invisible + `]`), "it has a space or an invisible character"},
+	{regexp.MustCompile(`[` + quotes + `]`), "it has a stray quote"},
+	{regexp.MustCompile(`^[^?]*&|\?.*;`), "begin the options with ?, and separate them with & alone"},
+	{regexp.MustCompile(`^[\w.-]+$`), "it has no port; use " + urlForms},
+	{regexp.MustCompile(`(?i)^(?:rediss?://[^/?]*|[\w.-]+:\d+)/\d*[^\d?#]`),
+		"the database after the / must be a number"},
+}
+
+// explainText returns why text is not a URL.
+func explainText(text string) string {
+	text = trimURL(text)
+	if first, _ := utf8.DecodeRuneInString(text); strings.ContainsRune(quotes, first) {
+		return "it is in quotes; remove them"
+	}
+	if strings.HasPrefix(text, "=") || strings.HasPrefix(text, "REDIS_URL=") {
+		return "it starts with a part of its assignment"
+	}
+	if urlListPattern.MatchString(text) {
+		return "it lists several servers; " + listHint
+	}
+	public := userinfoPattern.ReplaceAllString(passwordOption.ReplaceAllString(text, "${1}x"), "$1")
+	for _, f := range urlFaults {
+		if f.pattern.MatchString(public) {
+			return f.cause
+		}
+	}
+	if scheme, _, ok := strings.Cut(strings.ToLower(public), "://"); ok && !schemePattern.MatchString(scheme) {
+		return "it must start with redis://, rediss:// or unix://"
+	}
+	switch _, ok := parseURL(public); {
+	case ok && variablePattern.MatchString(text):
+		return "the user or password has an unexpanded variable, or else " + encodeHint
+	case ok && public != text, !ok && strings.Contains(public, "password"):
+		return encodeHint
+	default:
+		return "use " + urlForms
+	}
+}
+
+// explainOptions returns why go-redis rejected an option in u's query, or "" if
+// the fault is elsewhere. It gives the position instead of the name if the
+// option may be the rest of a password.
+func explainOptions(u url.URL, cluster bool) string {
+	query, base := u.RawQuery, ""
+	if !cluster && u.Query().Get("master_name") != "" {
+		base = "master_name=m&"
+	}
+	rejects := func(option string) bool {
+		u.RawQuery = base + option
+		_, err := newEndpoint(&u, cluster)
+		return err != nil
+	}
+	if rejects("") {
+		return ""
+	}
+	secret := strings.Contains(query, "@")
+	options := strings.Split(query, "&")
+	for i, option := range options {
+		name, value, hasValue := strings.Cut(option, "=")
+		switch {
+		case !rejects(option):
+			secret = secret || name == "password"
+		case secret || !hasValue:
+			return fmt.Sprintf("option %d after the ? is unknown or invalid; %s", i+1, encodeHint)
+		case name == "addr" && (cluster || base != ""):
+			return "addr takes one HOST:PORT; repeat it for each server"
+		case !rejects(name + "="):
+			return fmt.Sprintf("the option %q has an invalid or unsupported value", name)
+		default:
+			return cmp.Or(misplacedOption(name, value, cluster), fmt.Sprintf("the option %q is unknown", name))
+		}
+	}
+	return ""
+}
+
+// misplacedOption explains an option that another kind of URL would accept.
+func misplacedOption(name, value string, cluster bool) string {
+	switch {
+	case name == "master_name" && cluster:
+		return "master_name is for Sentinel; omit it or --cluster"
+	case name == "master_name" && value == "":
+		return "master_name is empty"
+	case name != "master_name" && similar(name, "master_name"):
+		return fmt.Sprintf("the option %q is unknown; did you mean master_name?", name)
+	case name == "addr":
+		return "addr needs master_name for Sentinel, or --cluster"
+	case name == "username", name == "password":
+		return name + " needs master_name for Sentinel; otherwise use redis://USER:PASSWORD@HOST:PORT"
+	case name == "db" && cluster:
+		return "a cluster has only database 0; omit db"
+	case name == "skip_verify":
+		return "skip_verify needs rediss:// or --tls"
+	}
+	return ""
+}

@@ -1,0 +1,84 @@
+//go:build linux
+
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestEndpointsNameFault(t *testing.T) {
+	for cause, urls := range map[string][]string{
+		"in quotes":           {`"redis://:secret@h:1"`, `'h:1'`, "“redis://h”", "\"redis://h:1\"\r", `""`},
+		"stray quote":         {`redis://h:1/0"`},
+		"it is empty":         {"", " \r"},
+		"assignment":          {"REDIS_URL=redis://:secret@h", "=redis://h"},
+		"unexpanded variable": {"$REDIS_URL", "redis://${HOST}:1", "redis://h:$PORT", "redis://:${secret}@h"},
+		"more than one line":  {"redis://h:1\rOTHER=secret"},
+		"comment":             {"redis://h:1/0 # production"},
+		"invisible":           {"redis://h:1\u200b", "redis://h :1", "\u200bredis://h"},
+		"no port":             {"secret", "cache.internal"},
+		"must be a number":    {"redis://h/x", "h:1/db1", "redis://:secret@h/-1", "redis://h/0/1"},
+		"must start with":     {"tcp://h:1", "http://u:secret@h"},
+		"with & alone":        {"redis://h:1/0&password=secret", "h:1?master_name=m&amp;db=1"},
+		"&addr=HOST:PORT&password=PASSWORD'": {
+			"redis://a:1,b:1,c:1?master_name=m&password=secret", "redis://:secret@a,b/0", "a:1 b:1", "a:1;b:1",
+			"redis://:secret@a:1,redis://:secret@b:1", "[::1]:1,[::2]:1", "redis+sentinel://:secret@a:1/m",
+		},
+		"percent-encode": {
+			"redis://u:secret/x@h", "redis://:12/secret@h", "redis://:12#secret@h", "redis://:12?secret=@h",
+			"redis://:a secret@h", `redis://:a,b:1"secret@h`, "redis://:%secret@h",
+			"h:1?master_name=m&password=a&secret=b", "h:1?master_name=m&password=a#secret",
+			"h:1?master_name=m&password=%secret", "h:1?master_name=m&password=a;secret",
+		},
+		"addr takes one":           {"a:1?master_name=m&addr=b:1,c:1", "a:1?master_name=m&addr=b"},
+		"addr needs master_name":   {"a:1?addr=b:1"},
+		"USER:PASSWORD@":           {"h:1?password=secret"},
+		"did you mean master_name": {"h:1?masterName=m", "h:1?master-name=m"},
+		"master_name is empty":     {"h:1?master_name="},
+		"needs rediss://":          {"h:1?skip_verify=true"},
+		`"db" has an invalid`:      {"h:1?db=one"},
+		`"database" is unknown`:    {"h:1?database=1"},
+		"use HOST:PORT":            {"redis://u:secret", "redis://u:secret@h:x", "h:65536"},
+	} {
+		for _, url := range urls {
+			_, err := (&options{urls: []string{url}}).endpoints()
+			require.Error(t, err, url)
+			assert.Equal(t, exitUsage, exitStatus(err), url)
+			assert.Contains(t, redact(err.Error()), cause, url)
+			assert.NotContains(t, err.Error(), "secret", url)
+			if !strings.Contains(url, "secret") {
+				assert.NotContains(t, err.Error(), "percent-encode", url)
+			}
+		}
+	}
+}
+
+func TestEndpointsNameSource(t *testing.T) {
+	t.Setenv("REDIS_URL", `"redis://h"`)
+	for want, o := range map[string]*options{
+		"in REDIS_URL: it is in quotes": {},
+		"in the --url of node 2":        {urls: []string{"a:1", "b:1", ""}},
+		"addr=HOST:PORT":                {urls: []string{"a:1", "b:1"}},
+		"omit it or --cluster":          {urls: []string{"a:1?master_name=m"}, cluster: true},
+		"only database 0":               {urls: []string{"a:1?db=1"}, cluster: true},
+	} {
+		_, err := o.endpoints()
+		assert.ErrorContains(t, err, want)
+	}
+}
+
+func TestRedactKeepsOnlyPlaceholders(t *testing.T) {
+	for text, want := range map[string]string{
+		"redis://:PASSWORD@HOST":   "redis://:PASSWORD@HOST",
+		sentinelForm + "; more":    sentinelForm + "; more",
+		"redis://:PASSWORD1@h":     "redis://xxxxx@h",
+		"redis://:PASSWORD@x@h":    "redis://xxxxx@h",
+		"h?password=PASSWORD'more": "h?password=xxxxx",
+	} {
+		assert.Equal(t, want, redact(text))
+	}
+}
