@@ -32,6 +32,9 @@ func (o *options) connect(ctx context.Context) ([]redis.UniversalClient, error) 
 			return nil, usagef("the server is a cluster node: %v", err)
 		}
 	}
+	if clusterNode && len(endpoints) > 1 {
+		warnf("repeating --url makes a Redlock of independent servers; %s", oneURLHint)
+	}
 	var clients []redis.UniversalClient
 	for _, e := range endpoints {
 		clients = append(clients, e.client())

@@ -109,7 +109,7 @@ func TestConnectSentinel(t *testing.T) {
 	s.expect(`lock -u $ADDR?master_name=`+redistest.SentinelName+` run j true`, 0)
 	s.expect(`lock -u $ADDR?master_name=m run j true`, exitUnreachable, `not know master_name "m"`)
 	s.expect(`lock run j true`, exitUnreachable, "?master_name=")
-	s.expect(`lock doctor`, exitFailure, "?master_name=")
+	s.expect(`lock doctor`, exitFailure, sentinelForm)
 }
 
 func TestConnectCluster(t *testing.T) {

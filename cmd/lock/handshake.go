@@ -2,11 +2,9 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -32,7 +30,7 @@ func (e endpoint) handshake(ctx context.Context) (clusterNode bool, err error) {
 	case err != nil:
 		return false, e.diagnose(err)
 	case mode == "sentinel":
-		return false, exitf(exitUnreachable, "the server is a Sentinel: add ?master_name=NAME to the URL")
+		return false, exitf(exitUnreachable, "the server is a Sentinel: use %s", sentinelForm)
 	}
 	return mode == "cluster", nil
 }
@@ -68,41 +66,6 @@ func (e endpoint) serverMode(ctx context.Context) (string, error) {
 	return "", err
 }
 
-// diagnose adds the likely cause to a handshake error. It returns nil for a
-// reply that does not rule out locking, such as a proxy's refusal of HELLO.
-func (e endpoint) diagnose(err error) error {
-	fatal := func(hint string) error { return exitf(exitUnreachable, "%s: %v", hint, err) }
-	has := func(text string) bool { return strings.Contains(err.Error(), text) }
-	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
-	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
-	_, replied := errors.AsType[redis.Error](err)
-	op, _ := errors.AsType[*net.OpError](err)
-	switch {
-	case untrusted:
-		return fatal("cannot verify the server; check --cacert and --sni")
-	case notTLS:
-		return fatal("the server does not use TLS")
-	case has("remote error: tls:"):
-		return fatal("the server rejected the TLS connection; check --cert and --key")
-	case has("NOAUTH"), has("WRONGPASS"):
-		return fatal("check the user and password in the URL")
-	case e.sentinel != nil && (errors.Is(err, redis.Nil) || has(redis.Nil.Error())):
-		return exitf(exitUnreachable, "Sentinel does not know master_name %q", e.sentinel.MasterName)
-	case e.sentinel != nil && has("unknown command") && has("sentinel"):
-		return exitf(exitUnreachable, "the URL has a master_name, but the server is not a Sentinel")
-	case e.cluster != nil && (has("cluster support disabled") || has("unknown command")):
-		return fatal("the server is not a cluster node; omit --cluster")
-	case replied:
-		return nil
-	case op != nil && op.Op == "dial":
-		return fmt.Errorf("cannot reach Redis: %w", err)
-	case e.tlsConfig() == nil:
-		return fmt.Errorf("no reply from Redis (does it need --tls?): %w", err)
-	default:
-		return fmt.Errorf("no reply from Redis (is this a TLS port, and does it need --cert?): %w", err)
-	}
-}
-
 // handshakeQuorum returns as soon as a majority of the handshakes has succeeded
 // or can no longer succeed. Its error is an exitError only if configuration
 // mistakes alone rule out a majority.
@@ -112,13 +75,17 @@ func handshakeQuorum(ctx context.Context, endpoints []endpoint) (clusterNode boo
 		err         error
 	}
 	results := make(chan result, len(endpoints))
-	for _, e := range endpoints {
+	for i, e := range endpoints {
 		go func() {
 			clusterNode, err := e.handshake(ctx)
+			if err != nil && len(endpoints) > 1 {
+				err = fmt.Errorf("node %d: %w", i, err)
+			}
 			results <- result{clusterNode, err}
 		}()
 	}
-	var succeeded, failed int
+	var succeeded int
+	var failures []error
 	for {
 		var r result
 		select {
@@ -132,11 +99,18 @@ func handshakeQuorum(ctx context.Context, endpoints []endpoint) (clusterNode boo
 			}
 			continue
 		}
-		if err == nil || isExit(err) {
-			err = r.err
-		}
-		if failed++; len(endpoints)-failed <= len(endpoints)/2 {
-			return false, err
+		failures = append(failures, r.err)
+		if len(endpoints)-len(failures) <= len(endpoints)/2 {
+			return false, joinFailures(failures)
 		}
 	}
+}
+
+// joinFailures reports every failure, in an exitError only if all of them are.
+func joinFailures(failures []error) error {
+	joined := errors.Join(failures...)
+	if slices.ContainsFunc(failures, func(err error) bool { return !isExit(err) }) {
+		return errors.New(joined.Error())
+	}
+	return joined
 }
