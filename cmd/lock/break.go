@@ -23,7 +23,7 @@ func breakLock(ctx context.Context, o *options) error {
 	if err != nil {
 		return err
 	}
-	fmt.Print(describe(e))
+	fmt.Print(describe(e, freeHint))
 	target, err := breakTarget(e, o.now)
 	if err != nil {
 		return err
@@ -49,7 +49,7 @@ func breakLock(ctx context.Context, o *options) error {
 	}
 	after, err := in.lookup(ctx, e.Name)
 	if err == nil {
-		fmt.Print(describe(after[0]))
+		fmt.Print(describe(after[0], ""))
 	}
 	return err
 }
@@ -66,7 +66,8 @@ func breakTarget(e entry, now bool) (lock.Info, error) {
 	case !e.inUse():
 		return e.Info, errNotBroken
 	case !now && e.Held && e.Remaining < 0:
-		return e.Info, exitf(exitUnreachable, "the key never expires: stop its holder, then use --now")
+		return e.Info, exitf(exitUnreachable,
+			"the key never expires, so it may be other data; if it is a lock, stop its holder, then use --now")
 	case !now || len(e.holders) <= 1:
 		return e.Info, nil
 	}
@@ -110,6 +111,9 @@ func confirmBreak(ctx context.Context, in *inspector, e entry, target lock.Info)
 	entries, err := in.lookup(ctx, e.Name)
 	if err != nil {
 		return err
+	}
+	if !entries[0].inUse() {
+		return exitf(exitHeld, "the lock has become free; nothing was broken")
 	}
 	if current, err := breakTarget(entries[0], in.opts.now); err != nil || current.Token != target.Token {
 		return exitf(exitHeld, "the holder has changed; nothing was broken")

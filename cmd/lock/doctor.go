@@ -37,8 +37,14 @@ func (f finding) print(asJSON bool) {
 }
 
 func unusable(err error) finding {
-	return finding{"bad", "cannot use the server: " + err.Error(), "",
-		"Check the address, the password and the network."}
+	f := finding{Level: "bad", What: "cannot use the server: " + err.Error()}
+	switch {
+	case isDenied(err):
+		f.Do = "Allow the refused command, or connect as an administrator and pass --as USER."
+	case !isExit(err) && !isReply(err): // those name their own causes
+		f.Do = "Check the address, the server and the network."
+	}
+	return f
 }
 
 func doctor(ctx context.Context, o *options) error {
@@ -128,8 +134,10 @@ func examine(
 			"Use a longer TTL or a closer server."}
 	}
 	report(f)
+	asked := time.Now()
 	if now, err := c.Time(ctx).Result(); err == nil {
-		if ahead := time.Until(now).Round(time.Millisecond); ahead.Abs() > time.Second {
+		tolerance := time.Second + time.Since(asked) // a slow reply is no sign of a wrong clock
+		if ahead := time.Until(now).Round(time.Millisecond); ahead.Abs() > tolerance {
 			report(finding{"warn", fmt.Sprintf("the server's clock differs from this machine's by %v", ahead),
 				"Leases are unaffected, but WithClockFencing needs servers whose clocks agree.",
 				"Synchronise the clocks with NTP."})
@@ -144,8 +152,11 @@ func examine(
 	}
 	text, err := c.Info(ctx).Result()
 	if err != nil {
-		report(finding{"warn", "cannot check eviction, replicas or persistence: " + err.Error(), "",
-			"Run it as an administrator."})
+		do := "Check them in the server's configuration."
+		if isDenied(err) {
+			do = "Run it as an administrator."
+		}
+		report(finding{"warn", "cannot check eviction, replicas or persistence: " + err.Error(), "", do})
 		return nil, true
 	}
 	info = map[string]string{}
@@ -183,7 +194,7 @@ func judge(info map[string]string, cluster bool) (all []finding) {
 	if info["role"] == "slave" {
 		add("bad", "the server is a replica",
 			"A replica refuses writes and may be out of date.",
-			"Connect to the primary, or through Sentinel (?master_name=...).")
+			"Connect to the primary, or through Sentinel (?master_name=..., without replica_only).")
 	}
 	if info["cluster_enabled"] == "1" && !cluster {
 		add("bad", "the server is a cluster node",
@@ -266,7 +277,7 @@ func probe(ctx context.Context, o *options, clients []redis.UniversalClient) fin
 	if fell != nil {
 		return finding{"warn", "the test lock worked, but needed a fallback: " + fell.Error(),
 			"Waiters may be slower to get a lock.",
-			"Allow the refused command."}
+			"Allow the refused command or channel."}
 	}
 	return finding{Level: "ok", What: "the test lock excluded a second caller until it was released"}
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -90,4 +91,36 @@ func TestDoctorSuggestsSufficientACL(t *testing.T) {
 	for _, entry := range testenv.Must(admin.ACLLog(t.Context(), 10).Result()) {
 		t.Errorf("refused: %+v", entry)
 	}
+}
+
+func TestDoctorAdviceFitsCause(t *testing.T) {
+	s := newShell(t)
+	s.use(redistest.Start(t, redistest.Redis7))
+	for _, command := range []string{"ping", "eval", "info", "acl"} {
+		testenv.User(t, s.server, "no"+command, "+@all", "~*", "&*", "-"+command)
+	}
+	without := func(command string) string {
+		return "-u " + redistest.Start(t, redistest.Redis7, "--rename-command", command, "").Addr()
+	}
+	for _, c := range []struct{ flags, want, wrong string }{
+		{"-u noping:secret@$ADDR", "Allow the refused command", "network"},
+		{"-u noping:wrong@$ADDR", "check the user and password", "network"},
+		{"-u $ADDR/99", "out of range", "network"},
+		{"-u noeval:secret@$ADDR", "Allow EVAL", "INFO and TIME"},
+		{"-u noinfo:secret@$ADDR", "Run it as an administrator.", "configuration"},
+		{"-u noacl:secret@$ADDR", "as an administrator with --as noacl", "Redis 7"},
+		{"--as nobody", "Check the name after --as", "administrator"},
+		{without("INFO"), "server's configuration", "administrator"},
+		{without("ACL"), "can be disabled", "administrator"},
+		{without("LPOS"), "lacks that command", "administrator"},
+		{"-u " + redistest.Shared(t, redistest.Redis6).Addr(), "came with Redis 7", "administrator"},
+	} {
+		assert.NotContains(t, s.expect("lock doctor "+c.flags+"; true", 0, c.want), c.wrong, c.flags)
+	}
+}
+
+func TestDoctorSlowReplyIsNotWrongClock(t *testing.T) {
+	s := newShell(t)
+	s.proxy().On(redistest.Cmd("TIME"), redistest.DelayReply(1100*time.Millisecond))
+	require.NotContains(t, s.expect(`lock doctor`, 0), "clock differs")
 }

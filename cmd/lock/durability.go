@@ -41,8 +41,11 @@ func checkGracePeriod(ctx context.Context, c redis.UniversalClient, o *options, 
 	}
 	switch {
 	case err != nil:
-		return finding{"warn", "WithGracePeriod is unavailable: " + err.Error(), need,
-			"Allow INFO and TIME in scripts, or use WithClockFencing."}
+		do := "Allow INFO and TIME in scripts, or use WithClockFencing."
+		if mentions(err, "'eval'") {
+			do = "Allow EVAL, which every lock needs."
+		}
+		return finding{"warn", "WithGracePeriod is unavailable: " + err.Error(), need, do}
 	case cluster && !hasHashTag(o.prefix):
 		return finding{"warn", "WithGracePeriod is unavailable: the prefix has no hash tag", need,
 			"Use a prefix such as {app}: in every process. All its locks are then on one node."}

@@ -40,14 +40,21 @@ func TestShowSuggestsName(t *testing.T) {
 	s.expect(`lock ls $ADDR`, 0, "use --url")
 	s.expect(`lock show mutex`, 0, "pass --keys")
 	s.expect(`lock show 'j*'`, 0, "lock ls")
+	s.expect(`lock show '"job"'`, 0, "is in quotes")
+	s.expect(`lock show --keys job`, 0, "omit --keys")
+	s.expect(`lock show --semaphore job`, 0, "omit --semaphore")
+	sem := semaphore.New(s.server.Client(t), 2, lock.WithPrefix(s.prefix))
+	s.hold(sem, "pool")
+	s.expect(`lock show `+sem.Key("pool"), 0, "did you mean pool?")
 }
 
 func TestShowKeyWithoutTTL(t *testing.T) {
 	s := newShell(t)
 	require.NoError(t, s.server.Client(t).Set(t.Context(), s.prefix+"lock:j", "x", 0).Err())
 	s.expect(`lock show j; lock ls`, 0, "never expires", "forever")
-	s.expect(`lock break -y j`, exitUnreachable, "--now")
-	s.expect(`lock break -y --now j`, 0, "j is free")
+	s.expect(`lock break -y j`, exitUnreachable, "may be other data", "--now")
+	s.expect(`lock break -y --now j`, 0, "j is free.\n")
+	s.expect(`lock show j`, 0, "If you expected a holder")
 }
 
 func TestShowAndBreakSemaphore(t *testing.T) {
@@ -76,6 +83,7 @@ func TestListWithoutSemaphorePermissions(t *testing.T) {
 	s.hold(semaphore.New(s.server.Client(t), 2, lock.WithPrefix(s.prefix)), "k")
 	s.expect(`lock -u u:secret@$ADDR ls`, 0, "api 7", "skipping semaphores")
 	s.expect(`lock -u u:secret@$ADDR show j`, 0, "api 7")
+	require.NotContains(t, s.expect(`lock -u u:secret@$ADDR --prefix other show j`, exitUnreachable), "semaphores")
 }
 
 func TestOutputQuotesText(t *testing.T) {
@@ -132,7 +140,14 @@ func TestBreakConfirmation(t *testing.T) {
 		p.press(keys)
 		p.exits(status)
 	}
-	p := ask("--now")
+	p := ask("")
+	require.NoError(t, lk.Release(t.Context()))
+	p.press("y\n")
+	p.exits(exitHeld)
+	s.await("output", "has become free")
+
+	lk = s.hold(s.locker(), "j")
+	p = ask("--now")
 	require.NoError(t, lk.Release(t.Context()))
 	lk = s.hold(s.locker(), "j")
 	p.press("y\n")

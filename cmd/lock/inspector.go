@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -80,8 +79,10 @@ func (in *inspector) lookup(ctx context.Context, name string) ([]entry, error) {
 	}
 	sem, err := in.semaphore(ctx, name)
 	switch {
+	case lockErr != nil && (err != nil || !sem.inUse()):
+		return nil, lockErr
 	case err != nil || !sem.inUse():
-		return []entry{plain}, cmp.Or(lockErr, in.skipDenied(err))
+		return []entry{plain}, in.skipDenied(err)
 	case plain.inUse() && !in.opts.keys: // with --keys, both are the same key
 		return []entry{plain, sem}, nil
 	default:
@@ -207,31 +208,4 @@ func literalName(pattern string) (string, bool) {
 		name = append(name, pattern[i])
 	}
 	return string(name), pattern != ""
-}
-
-// addressPattern matches HOST:PORT, but not a typical name such as order:1234.
-var addressPattern = regexp.MustCompile(`^((localhost|[\d.]{7,}):\d+|[\w.-]+:2?63(79|80))$`)
-
-// suggest prints what the user may have meant by a name that is not in use.
-func (in *inspector) suggest(ctx context.Context, name string) {
-	inUse := func(l *lock.Locker, name string) bool {
-		i, err := l.Inspect(ctx, name)
-		return err == nil && entry{Info: i}.inUse()
-	}
-	prefix, rest, keyLike := strings.Cut(name, "lock:")
-	prefix = strings.TrimSuffix(prefix, semaphoreNamespace)
-	_, literal := literalName(name)
-	isKey := inUse(in.locks.With(namesAreKeys), name)
-	switch trimmed := strings.TrimSpace(name); {
-	case keyLike && prefix == in.opts.prefix && (isKey || !literal || inUse(in.locks, rest)):
-		warnf("%s is a key, not a name; did you mean %s?", quote(name), quote(rest))
-	case keyLike && isKey:
-		warnf("%s is a key, not a name; did you mean --prefix %q %s?", quote(name), prefix, quote(rest))
-	case isKey:
-		warnf("a key named %s exists; if it is the lock, pass --keys", quote(name))
-	case trimmed != name && inUse(in.locks, trimmed):
-		warnf("did you mean %s, without the white space?", quote(trimmed))
-	case addressPattern.MatchString(name):
-		warnf("%s is taken as a lock's name; to select a server, use --url", quote(name))
-	}
 }

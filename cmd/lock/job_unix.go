@@ -74,6 +74,10 @@ func startJob(argv, env []string) (*job, error) {
 	if errors.Is(err, os.ErrPermission) {
 		return nil, exitf(exitNotExecutable, "%v", err)
 	}
+	if _, missing := os.Stat(c.Path); c.Err == nil && missing == nil && errors.Is(err, os.ErrNotExist) {
+		return nil, exitf(exitNotFound,
+			"%s exists, but its interpreter does not; check its #! line, also for a carriage return", c.Path)
+	}
 	return nil, exitf(exitNotFound, "%v", err)
 }
 

@@ -104,9 +104,7 @@ func checkPermissions(ctx context.Context, c redis.UniversalClient, o *options) 
 	for _, f := range features(o.prefix, o.cluster) {
 		missing, err := dryRun(ctx, c, user, f.commands)
 		if err != nil {
-			return append(all, finding{"warn", "cannot check the permissions of " + user + ": " + err.Error(),
-				"This needs Redis 7 and permission to run ACL DRYRUN.",
-				"Run it as an administrator with --as " + user + ", or with --probe."})
+			return append(all, uncheckedPermissions(user, err))
 		}
 		allowed := len(missing) == 0
 		if !allowed && f.fallback != nil {
@@ -121,6 +119,25 @@ func checkPermissions(ctx context.Context, c redis.UniversalClient, o *options) 
 		all = append(all, finding{f.level, user + " may not " + f.what, f.impact, strings.Join(fix, " ")})
 	}
 	return all
+}
+
+// uncheckedPermissions explains an error of ACL DRYRUN.
+func uncheckedPermissions(user string, err error) finding {
+	f := finding{Level: "warn", What: "cannot check the permissions of " + user + ": " + err.Error()}
+	switch {
+	case isDenied(err):
+		f.Why = "This needs permission to run ACL DRYRUN."
+		f.Do = "Run it as an administrator with --as " + user + ", or with --probe."
+	case mentions(err, "ERR User"):
+		f.Do = "Check the name after --as; ACL USERS lists the users."
+	case mentions(err, "ERR Command"):
+		f.Why = "The server lacks that command, so the remaining checks were skipped."
+		f.Do = "Run it as " + user + " with --probe."
+	case isReply(err):
+		f.Why = "This needs ACL DRYRUN, which came with Redis 7 and can be disabled."
+		f.Do = "Run it as " + user + " with --probe."
+	}
+	return f
 }
 
 // dryRun returns an ACL rule for each of commands that user may not run.

@@ -34,6 +34,9 @@ func TestRunPassesThrough(t *testing.T) {
 	s.expect(`lock run j -c 'kill -9 $$'`, 128+9)
 	s.expect(`lock run j no-such-command`, 127, "no-such-command")
 	s.expect(`touch plain; lock run j ./plain`, 126)
+	s.write("crlf", "#!/bin/sh\r\n")
+	s.expect(`lock run j ./crlf`, 127, "its interpreter")
+	s.expect(`lock run j ./missing`, 127, "no such file")
 }
 
 func TestRunConflict(t *testing.T) {
@@ -42,7 +45,7 @@ func TestRunConflict(t *testing.T) {
 	s.expect(`lock run j -n -- true`, exitHeld, "api 7")
 	s.expect(`lock run --wait 2 -E 3 j true`, 3)
 	require.Empty(t, s.expect(`lock run -n -E 0 j echo ran`, 0))
-	s.expect(`lock run k lock run k true`, exitHeld, "would deadlock")
+	s.expect(`lock run k lock run k true`, exitHeld, "would deadlock", "unset LOCK_HELD")
 	s.expect(`LOCK_HELD=$'\n'${LOCK_PREFIX}k lock run k true`, 0)
 	s.expect(`lock run --min-hold 1h m true && lock show m && lock run -n m true`, exitHeld, "m is kept")
 	s.expect(`r="lock run --permits 2 j"; $r $r sh -c "echo two; $r true"`, exitHeld, "two\n")

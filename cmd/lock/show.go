@@ -22,7 +22,7 @@ func show(ctx context.Context, o *options) error {
 	if o.json {
 		return printJSON(e.json())
 	}
-	_, err = fmt.Print(describe(e))
+	_, err = fmt.Print(describe(e, freeHint))
 	return err
 }
 
@@ -43,11 +43,15 @@ func (in *inspector) resolve(ctx context.Context, name string) (entry, error) {
 	return entries[0], nil
 }
 
-func describe(e entry) string {
+// freeHint follows the report of a free lock, unless break has just freed it.
+const freeHint = " If you expected a holder, check the URL and its database, the prefix and --keys."
+
+// describe returns the text of show. ifFree ends the first line for a free lock.
+func describe(e entry, ifFree string) string {
 	w, name := new(strings.Builder), quote(e.Name)
 	switch {
 	case !e.inUse():
-		fmt.Fprintf(w, "%s is free. If you expected a holder, check --url, --prefix and --keys.\n", name)
+		fmt.Fprintf(w, "%s is free.%s\n", name, ifFree)
 	case e.permits > 0:
 		fmt.Fprintf(w, "%s is a semaphore with %d of %d permits in use:\n", name, len(e.holders), e.permits)
 		for _, h := range e.holders {
