@@ -51,6 +51,10 @@ type core struct {
 // one. New panics on any other go-redis client, because one that switches
 // servers, as redis.Ring and redis.MultiDBClient do, can give a lock two
 // holders. It also panics if rdb is nil or an option is invalid.
+//
+// A wrapper that prefixes keys in its own SetNX, Eval or EvalSha is bypassed, so
+// the Locker would lock another key than code that calls those methods. Pass the
+// embedded client, and add the prefix with [WithKey].
 func New(rdb redis.UniversalClient, opts ...Option) *Locker {
 	return NewWithStore(NewStore(rdb), opts...)
 }

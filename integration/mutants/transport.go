@@ -261,7 +261,7 @@ var transportMutants = []Mutant{
 	{
 		Name: "caller blocked while the slot map loads",
 		File: "internal/transport/batch.go",
-		Old:  " || !ps.routable.Load()",
+		Old:  " || !b.keepsKeys.Load()",
 		New:  "",
 
 		Package: transport, Run: "TestBatchDeadlineBeforeSlotMapLoads",
@@ -281,5 +281,13 @@ var transportMutants = []Mutant{
 		New:  "case t == reflect.TypeFor[redis.Ring](),",
 
 		Package: clienttest, Run: "TestNewRefusesMultiDBClient",
+	},
+	{
+		Name: "batch bypasses a wrapper that rewrites keys",
+		File: "internal/transport/batch.go",
+		Old:  "c.IsPlain() || c.IsCluster()",
+		New:  "true",
+
+		Package: clienttest, Run: "TestAcquireUsesProcessOfWrapperUnderLoad",
 	},
 }

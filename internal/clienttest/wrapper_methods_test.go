@@ -2,6 +2,10 @@ package clienttest_test
 
 import (
 	"context"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -66,5 +70,28 @@ func TestWithKeySharesKeyOfPrefixingWrapper(t *testing.T) {
 		require.True(t, rdb.SetNX(t.Context(), "n", "old", time.Minute).Val())
 		_, err := l.TryAcquire(t.Context(), "n")
 		require.ErrorIs(t, err, lock.ErrHeld)
+	})
+}
+
+// A batch would bypass the wrapper's Process, and lock a different key under load.
+func TestAcquireUsesProcessOfWrapperUnderLoad(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Proxy.Latency(time.Millisecond)
+		l := lock.New(&namespaced{w.Proxy.Client(t)})
+		testenv.Release(t, testenv.Acquire(t, l, "first"))
+		locks := make([]*lock.Lock, 4*runtime.GOMAXPROCS(0)+10)
+		var all sync.WaitGroup
+		for i := range locks {
+			all.Go(func() { locks[i] = testenv.Must(l.TryAcquire(t.Context(), strconv.Itoa(i))) })
+		}
+		all.Wait()
+		keys := w.Mini.Keys()
+		for _, lk := range locks {
+			testenv.Release(t, lk)
+		}
+		require.Len(t, keys, len(locks))
+		for _, key := range keys {
+			require.False(t, strings.HasPrefix(key, "lock:"), "%s was not rewritten", key)
+		}
 	})
 }

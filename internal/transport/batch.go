@@ -26,6 +26,7 @@ type Batcher struct {
 	active    atomic.Int64 // commands queued or in flight
 	maxDirect int64        // active commands above this number are batched
 	primaries *primaries   // set only on a cluster's top-level Batcher
+	keepsKeys atomic.Bool  // see Process
 
 	mu       sync.Mutex // guards the fields below, and all requests and batches
 	queue    list.List  // of *request
@@ -46,9 +47,8 @@ const (
 
 // primaries holds the Batcher of each primary of a cluster.
 type primaries struct {
-	routable atomic.Bool // see Process
-	mu       sync.Mutex  // guards byNode
-	byNode   map[*redis.Client]*Batcher
+	mu     sync.Mutex // guards byNode
+	byNode map[*redis.Client]*Batcher
 }
 
 // request is a command that is sent as part of a batch.
@@ -74,14 +74,16 @@ func NewBatcher(c *Client) *Batcher {
 	if c.Addr() == "" {
 		return &Batcher{Client: c, primaries: new(primaries)}
 	}
-	return &Batcher{Client: c, maxDirect: 2 * int64(runtime.GOMAXPROCS(0))}
+	b := &Batcher{Client: c, maxDirect: 2 * int64(runtime.GOMAXPROCS(0))}
+	b.keepsKeys.Store(c.IsPlain() || c.IsCluster()) // a cluster's own Batcher has checked
+	return b
 }
 
 // Primary returns the Batcher of the primary that owns key. That is b itself
 // outside a cluster, or if the primary is unknown. It does no I/O.
 func (b *Batcher) Primary(key string) *Batcher {
 	ps := b.primaries
-	if ps == nil || key == "" || !ps.routable.Load() {
+	if ps == nil || key == "" || !b.keepsKeys.Load() {
 		return b
 	}
 	node := b.Node(context.Background(), key)
@@ -105,17 +107,19 @@ func (b *Batcher) Primary(key string) *Batcher {
 // context without the caller's values. Time in the queue counts against the
 // limit unless the server keeps replying.
 //
-// A cluster's commands are told apart by primary once a reply has shown that the
-// slot map is loaded and no hook rewrites keys. Until then none is batched.
+// A batch bypasses a wrapper's Process and a cluster client's hooks, so it could
+// lock other keys than a direct command. On those clients nothing is batched until
+// a reply has shown that keys are not rewritten. A cluster has then loaded its slot
+// map, and its commands are told apart by primary.
 func (b *Batcher) Process(ctx context.Context, m *Message, limit time.Duration) error {
-	if b.primaries != nil {
+	if b.primaries != nil || !b.keepsKeys.Load() {
 		key := m.Key()
 		if primary := b.Primary(key); primary != b {
 			return primary.Process(ctx, m, limit)
 		}
 		err := b.Client.Process(ctx, m, limit)
 		if ClassOf(err) == Done && key != "" && m.Key() == key {
-			b.primaries.routable.Store(true)
+			b.keepsKeys.Store(true)
 		}
 		return err
 	}
