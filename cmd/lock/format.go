@@ -26,7 +26,7 @@ func holder(i lock.Info) string {
 	case i.Owner != "":
 		return quote(i.Owner)
 	case i.Foreign:
-		return "another library"
+		return "a claim or another library"
 	default:
 		return "an unnamed owner"
 	}
