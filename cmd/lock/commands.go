@@ -45,9 +45,10 @@ password before an @ is then the Sentinels' own. Put passwords in REDIS_URL,
 because other users can see command lines. A TIME is 30 (seconds), 500ms, 5m
 or 1h30m.
 
-Names and prefixes are never trimmed. run refuses one that is in quotes, has
-white space at either end or has an unexpanded variable, and an empty
-REDIS_URL. --verbatim or LOCK_VERBATIM=1 turns these checks and warnings off.
+Names and prefixes are never trimmed. run refuses a prefix that is in quotes,
+has white space at either end or has an unexpanded variable, and an empty
+REDIS_URL. It warns of such a name. --verbatim or LOCK_VERBATIM=1 turns these
+checks off.
 
 Exit status (otherwise 0, or that of the command under run):
   1    nothing was broken, or doctor found a problem

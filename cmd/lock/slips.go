@@ -97,11 +97,12 @@ var invisibleEnds = regexp.MustCompile(`^[` + invisible + `]+|[` + invisible + `
 
 func trimInvisible(s string) string { return invisibleEnds.ReplaceAllString(s, "") }
 
-// nameSlips checks the name that run is to lock.
+// nameSlips checks the name that run is to lock. None is certain, because a script
+// may derive the name from data, such as a file name.
 func (o *options) nameSlips() []slip {
 	name := o.args[0]
 	if slips := textSlips("the name", name); slips != nil {
-		return slips
+		return []slip{{cause: slips[0].cause}}
 	}
 	switch {
 	case strings.HasSuffix(name, ":"), strings.HasSuffix(name, "-"):

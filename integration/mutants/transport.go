@@ -261,8 +261,8 @@ var transportMutants = []Mutant{
 	{
 		Name: "caller blocked while the slot map loads",
 		File: "internal/transport/batch.go",
-		Old:  " || !b.keepsKeys.Load()",
-		New:  "",
+		Old:  `key == "" || !b.keepsKeys.Load()`,
+		New:  `key == ""`,
 
 		Package: transport, Run: "TestBatchDeadlineBeforeSlotMapLoads",
 	},
