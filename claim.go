@@ -22,7 +22,7 @@ import (
 type Claim struct {
 	Name     string
 	Token    string    // anyone who has it can release the claim
-	Deadline time.Time // the claim lasts at least until then: the TTL, less the allowance for drift
+	Deadline time.Time // the claim lasts at least until then: the TTL, less 1% and 2 ms for clock drift
 	Fence    Fence     // zero without fencing
 }
 
@@ -80,7 +80,8 @@ func (l *Locker) ExtendClaim(ctx context.Context, name, token string, ttl time.D
 //
 // The error matches [ErrUnknown] if any delete got no reply, even if a retry
 // freed the lock. That delete may still arrive and end a later claim, so do not
-// claim name with this token again. Calling ReleaseClaim again is safe.
+// claim name with this token again. Calling ReleaseClaim again is safe, and gives
+// ErrLost if the first call freed the lock.
 func (l *Locker) ReleaseClaim(ctx context.Context, name, token string) error {
 	l.core.watchdog.Busy.Add(1)
 	defer l.core.watchdog.Busy.Add(-1)

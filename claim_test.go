@@ -155,9 +155,9 @@ func TestClaimStopsWaitingWhenItsTokenHolds(t *testing.T) {
 				lk := testenv.Acquire(t, w.Direct(t), "n")
 				l := w.Locker(t, lock.WithFencing(), lock.WithOwner(owner))
 				other := w.Locker(t, lock.WithFencing(), lock.WithOwner(owner))
+				ctx := testenv.Within(t)
 				results := []<-chan claimResult{
-					startClaim(t.Context(), l, token), startClaim(t.Context(), l, token),
-					startClaim(t.Context(), other, token),
+					startClaim(ctx, l, token), startClaim(ctx, l, token), startClaim(ctx, other, token),
 				}
 				testenv.Release(t, lk)
 				for _, result := range results {
@@ -331,7 +331,9 @@ func TestClaimOnSemaphoreTakesOnePermitPerToken(t *testing.T) {
 		testenv.Settle(t, first)
 		testenv.Settle(t, second)
 		require.Less(t, w.Elapsed(), testenv.TTL/2)
-		testenv.Release(t, testenv.Must(holder.TryAcquire(t.Context(), "n")))
+		lk, err := holder.TryAcquire(t.Context(), "n")
+		require.NoError(t, err, "the second permit is free")
+		testenv.Release(t, lk)
 		testenv.Settle(t, holder)
 	})
 }
