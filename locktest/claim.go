@@ -1,11 +1,15 @@
 package locktest
 
 import (
+	"context"
 	"errors"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -52,6 +56,38 @@ var claimTests = []test{
 			require.Greater(t, second.Fence, first.Fence)
 			require.NoError(t, one.ReleaseClaim(testContext(t), n, second.Token))
 		}
+	}},
+	{"claims with reused tokens and locks take turns", func(t *testing.T, b *harness) {
+		n, reuse := b.name(), len(b.tokens(t)) > 1
+		var holders atomic.Int32
+		section := func(context.Context) error {
+			defer holders.Add(-1)
+			if holders.Add(1) > 1 {
+				return errors.New("two holders")
+			}
+			time.Sleep(time.Millisecond)
+			return nil
+		}
+		var all sync.WaitGroup
+		for _, l := range []*lock.Locker{b.locker(t), b.locker(t)} {
+			ctx, token := testContext(t), ""
+			if reuse {
+				token = uuid.NewString()
+			}
+			all.Go(func() {
+				for range 5 {
+					assert.NoError(t, l.Do(ctx, n, section))
+				}
+			})
+			all.Go(func() {
+				for range 5 {
+					if c, err := l.Claim(ctx, n, token, time.Hour); assert.NoError(t, err) {
+						assert.NoError(t, errors.Join(section(ctx), l.ReleaseClaim(ctx, n, c.Token)))
+					}
+				}
+			})
+		}
+		all.Wait()
 	}},
 	{"a claim is extended and never shortened", func(t *testing.T, b *harness) {
 		tokens := b.tokens(t)
