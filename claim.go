@@ -36,7 +36,8 @@ type Claim struct {
 //
 // The errors are those of Acquire. After [ErrUnknown], a token that the caller
 // chose may hold the key, and is not deleted in the background. Claim again, or
-// call [Locker.ReleaseClaim]; otherwise the name may stay locked for ttl.
+// call [Locker.ReleaseClaim]; otherwise the name may stay locked for ttl. With any
+// token, a command that is delayed past its retry and the release can also do that.
 //
 // ttl is at least 10 ms and at most the grace period, and replaces [WithTTL] and
 // [WithMaxHold]. [errors.ErrUnsupported] is returned with [WithMinHold], for a
@@ -53,8 +54,10 @@ func (l *Locker) TryClaim(ctx context.Context, name, token string, ttl time.Dura
 
 // ExtendClaim makes the claim last for at least ttl from now. It never shortens
 // it, and never takes the lock again: if token does not hold name, the error
-// matches [ErrLost]. Fence is the claim's own, or on Redlock a higher one.
-// Redlock does not restore the token on nodes that have lost it.
+// matches [ErrLost]. Redlock does not restore it on nodes that have lost it.
+//
+// Fence is the claim's own, or on Redlock a higher one. Do not use it if the claim
+// was made without fencing, as by another library: it may be an earlier holder's.
 //
 // It retries like [Lock.Extend]. After any other error, such as [ErrUnknown] or
 // [ErrGracePeriod], the previous deadline stands.
@@ -76,7 +79,9 @@ func (l *Locker) ExtendClaim(ctx context.Context, name, token string, ttl time.D
 
 // ReleaseClaim frees name and grants it to the next waiter. If token does not
 // hold name, the error matches [ErrLost]. It treats ctx as [Lock.Release] does,
-// but never continues in the background.
+// but does not continue in the background. Only Redlock does, for the Locker's TTL,
+// if the token is a UUID and a minority of nodes fails. A node that still misses
+// the release gives no votes until the claim expires.
 //
 // The error matches [ErrUnknown] if any delete got no reply, even if a retry
 // freed the lock. That delete may still arrive and end a later claim, so do not
@@ -272,13 +277,17 @@ func (c *claimer) extend(ctx context.Context) (Claim, error) {
 		return c.renew(ctx, c.req.Terms.Fence)
 	}
 	claim, err := c.send(ctx, schema.NoToken)
-	if !errors.Is(err, ErrHeld) {
+	if !errors.Is(err, ErrHeld) && !driver.IsPermanent(err) {
 		return claim, err
 	}
-	if _, err := c.renew(ctx, driver.FenceOff); errors.Is(err, ErrBroken) { // for the reason
-		return Claim{}, err
+	_, reason := c.renew(ctx, driver.FenceOff) // tells a broken lock, or a key of another type
+	if _, panicked := errwrap.Panicked(reason); panicked || errors.Is(reason, ErrLost) {
+		return Claim{}, reason
 	}
-	return Claim{}, ErrLost
+	if errors.Is(err, ErrHeld) {
+		err = ErrLost
+	}
+	return Claim{}, err
 }
 
 // renew sends one renewal, which with fencing reserves a new fence.
@@ -321,7 +330,9 @@ func (c *claimer) result(sent lease.Instant, fence int64, err error) (Claim, err
 
 // release deletes the key, and reports any delete that may still arrive.
 func (c *claimer) release(ctx context.Context) error {
-	r := driver.ReleaseRequest{Key: c.req.Key, Token: c.token, TTL: c.ttl, Reusable: true}
+	// A store that cannot transfer keys never claims with a UUID twice.
+	info, _ := schema.ParseValue(c.token)
+	r := driver.ReleaseRequest{Key: c.req.Key, Token: c.token, TTL: c.ttl, Reusable: c.moves || info.Foreign}
 	err := coordinator.Retry(ctx, func(unanswered int) error {
 		r.Unanswered = unanswered
 		_, err := c.store.Release(ctx, r)

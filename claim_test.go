@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -171,6 +172,20 @@ func TestClaimStopsWaitingWhenItsTokenHolds(t *testing.T) {
 	}
 }
 
+func TestClaimStopsWaitingBehindAnotherToken(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk, l, ctx := testenv.Acquire(t, w.Direct(t), "n"), w.Locker(t), testenv.Within(t)
+		first, other, again := startClaim(ctx, l, "mine"), startClaim(ctx, l, "other"), startClaim(ctx, l, "mine")
+		testenv.Release(t, lk)
+		require.NoError(t, (<-first).err)
+		require.NoError(t, (<-again).err)
+		require.Less(t, w.Elapsed(), 2*time.Second)
+		require.Empty(t, other)
+		require.NoError(t, l.ReleaseClaim(ctx, "n", "mine"))
+		require.NoError(t, (<-other).err)
+	})
+}
+
 func TestClaimHonorsMaxWait(t *testing.T) {
 	for _, token := range []string{"", "mine"} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
@@ -316,6 +331,40 @@ func TestClaimRollsBackRandomTokens(t *testing.T) {
 		require.Empty(t, value(w), "the token that waited")
 		require.Less(t, time.Since(released), 2*time.Second)
 	})
+}
+
+func TestClaimRollbackEndsLongBeforeTTL(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		testenv.Must(w.Direct(t).Claim(t.Context(), "n", "theirs", time.Hour))
+		w.Proxy.On(redistest.Cmd("SET"), redistest.DropReply()).Times(1)
+		_, err := l.TryClaim(t.Context(), "n", "", time.Hour)
+		require.ErrorIs(t, err, lock.ErrHeld)
+		require.NoError(t, l.Wait(t.Context()))
+		require.InDelta(t, time.Minute, w.Elapsed(), float64(5*time.Second))
+	})
+}
+
+func TestExtendClaimOfAnotherTypeIsLost(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Mini.HSet("lock:n", "field", "value")
+		_, err := w.Locker(t).ExtendClaim(t.Context(), "n", "mine", time.Hour)
+		require.ErrorIs(t, err, lock.ErrLost)
+	})
+}
+
+func TestExtendClaimPropagatesHookPanic(t *testing.T) {
+	for _, script := range []string{"acquire", "renew"} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := w.Hooked(t, testenv.Hook(func(_ context.Context, cmd redis.Cmder, send func() error) error {
+				if testenv.IsScript(script, cmd.Args()) {
+					panic("hook")
+				}
+				return send()
+			}))
+			require.PanicsWithValue(t, "hook", func() { _, _ = l.ExtendClaim(t.Context(), "n", "mine", time.Hour) })
+		})
+	}
 }
 
 func TestClaimOnSemaphoreTakesOnePermitPerToken(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -31,16 +32,22 @@ func TestClaimSurvivesFailedNode(t *testing.T) {
 	})
 }
 
-func TestReleaseClaimLeavesFailedNodeAlone(t *testing.T) {
-	inVirtualTime(t, 3, func(t *testing.T, w *world) {
-		l, token := w.locker(t), w.setToken(t, "", 0, 1, 2)
-		refusal := w.proxies[0].On(redistest.Cmd("EVAL", "EVALSHA"), redistest.ReplyError(oom))
-		require.NoError(t, l.ReleaseClaim(t.Context(), "n", token))
-		synctest.Wait()
-		refusal.Off()
-		settle(t, l)
-		require.Equal(t, 1, w.nodesHolding("n"))
-	})
+// Another library may reuse its token, so only a UUID is deleted in the background.
+func TestReleaseClaimRetriesFailedNodeOnlyForUUID(t *testing.T) {
+	for token, left := range map[string]int{uuid.NewString(): 0, "theirs": 1} {
+		inVirtualTime(t, 3, func(t *testing.T, w *world) {
+			for _, m := range w.minis {
+				require.NoError(t, m.Set("lock:n", token))
+			}
+			l := w.locker(t)
+			refusal := w.proxies[0].On(redistest.Cmd("EVAL", "EVALSHA"), redistest.ReplyError(oom))
+			require.NoError(t, l.ReleaseClaim(t.Context(), "n", token))
+			synctest.Wait()
+			refusal.Off()
+			settle(t, l)
+			require.Equal(t, left, w.nodesHolding("n"))
+		})
+	}
 }
 
 // A renewal would restore the token on a minority, and delete what remains of a

@@ -59,6 +59,22 @@ var claimMutants = []Mutant{
 		Package: root, Run: "TestClaimStopsWaitingWhenItsTokenHolds",
 	},
 	{
+		Name: "claim waits for its own token behind the queue head",
+		File: "internal/coordinator/head.go",
+		Old:  "return w.stopAt == holder",
+		New:  "return false",
+
+		Package: root, Run: "TestClaimStopsWaitingBehindAnotherToken",
+	},
+	{
+		Name: "rollback of a claim lasts for its TTL",
+		File: "internal/coordinator/rollback.go",
+		Old:  "t.claim = a.request.Claim",
+		New:  "",
+
+		Package: root, Run: "TestClaimRollbackEndsLongBeforeTTL",
+	},
+	{
 		Name: "claim trusts a grant message",
 		File: "internal/coordinator/attempt.go",
 		Old:  "p.Claim ||",
@@ -96,7 +112,7 @@ var claimMutants = []Mutant{
 		Old:  "v.req.reusable ||",
 		New:  "false ||",
 
-		Package: redlock, Run: "TestReleaseClaimLeavesFailedNodeAlone",
+		Package: redlock, Run: "TestReleaseClaimRetriesFailedNodeOnlyForUUID",
 	},
 	{
 		Name: "Redlock cleans up after ExtendClaim",

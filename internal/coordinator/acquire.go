@@ -63,7 +63,11 @@ func (q *acquisition) shouldBarge() bool {
 // wait waits in the local queue until the caller is the head. Unless it
 // receives the lock by handoff, it then acquires the lock from the store.
 func (q *acquisition) wait() (*lease.Grant, error) {
-	key, info := q.req.Key.Lock, waiterInfo{terms: q.req.Terms}
+	key, info := q.req.Key.Lock, waiterInfo{terms: q.req.Terms, stopAt: q.req.StopAt}
+	if info.stopAt != "" {
+		q.stoppable.Add(1)
+		defer q.stoppable.Add(-1)
+	}
 	if q.req.Once {
 		info.onceSince = time.Now()
 	}

@@ -151,6 +151,9 @@ func (a *attempt) apply(r *result) *lease.Lease {
 	if errors.Is(r.err, driver.ErrDone) {
 		a.dismissOnce(a.request.Key.Lock, r.sent.Time)
 	}
+	if r.held {
+		a.dismissStopped(a.request.Key.Lock, r.Holder)
+	}
 	if r.grace != nil && a.request.Hold.Observer != nil {
 		a.request.Hold.Observer.GracePeriod(r.grace)
 	}

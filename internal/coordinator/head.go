@@ -30,6 +30,7 @@ type contention struct {
 type waiterInfo struct {
 	terms     lease.Terms
 	onceSince time.Time // when a caller of Once began to wait; zero for other callers
+	stopAt    string    // see Request.StopAt
 }
 
 // dismissOnce returns ErrDone to the callers of Once that were already waiting
@@ -39,6 +40,14 @@ func (c *Coordinator) dismissOnce(key string, marked time.Time) {
 	c.queue.dismiss(key, func(w waiterInfo) bool {
 		return !w.onceSince.IsZero() && !w.onceSince.After(marked)
 	}, headState{lastErr: driver.ErrDone})
+}
+
+// dismissStopped returns ErrStopped to the waiters whose wait holder ends. They
+// cannot find that out behind the queue head.
+func (c *Coordinator) dismissStopped(key, holder string) {
+	if holder != "" && c.stoppable.Load() > 0 {
+		c.queue.dismiss(key, func(w waiterInfo) bool { return w.stopAt == holder }, headState{lastErr: ErrStopped})
+	}
 }
 
 // passHead makes the next waiter the queue head. If there is none, it closes

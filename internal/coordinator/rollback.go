@@ -10,6 +10,10 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
+// maxClaimDelay is how long a rollback waits for a claim's in-doubt acquire to
+// arrive. Other rollbacks wait for a TTL, but a claim's may be hours.
+const maxClaimDelay = time.Minute
+
 // rollBack removes t's wait queue entry, and any key that it may hold, in the
 // background.
 func (a *attempt) rollBack(t *token) {
@@ -22,6 +26,7 @@ func (a *attempt) rollBack(t *token) {
 	if t.entry != "" {
 		t.inDoubt.Last = time.Now() // the token can be granted until it leaves the queue
 	}
+	t.claim = a.request.Claim
 	a.startRollback(req, *t, a.request.Hold.Observer)
 }
 
@@ -75,7 +80,7 @@ func (c *Coordinator) startRollback(req driver.ReleaseRequest, t token, observer
 		case err == nil:
 			inDoubt.Sends--
 		}
-		if settled || inDoubt.Sends <= 0 {
+		if settled || inDoubt.Sends <= 0 || (t.claim && time.Since(inDoubt.Last) >= maxClaimDelay) {
 			return sched.Complete
 		}
 		return sched.Incomplete

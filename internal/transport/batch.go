@@ -109,8 +109,9 @@ func (b *Batcher) Primary(key string) *Batcher {
 //
 // A batch bypasses a wrapper's Process and a cluster client's hooks, so it could
 // lock other keys than a direct command. On those clients nothing is batched until
-// a reply has shown that keys are not rewritten. A cluster has then loaded its slot
-// map, and its commands are told apart by primary.
+// a command comes back with its key unchanged, which catches those that rewrite
+// every key in place. A cluster has then loaded its slot map, and its commands are
+// told apart by primary.
 func (b *Batcher) Process(ctx context.Context, m *Message, limit time.Duration) error {
 	if b.primaries != nil || !b.keepsKeys.Load() {
 		key := m.Key()
