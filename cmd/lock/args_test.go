@@ -80,6 +80,7 @@ func TestArgsRefusedBeforeLocking(t *testing.T) {
 		`ls -n 3`:                                   "for a database",
 		`--ttl 5 doctor`:                            "lock run or lock doctor",
 		`run --semaphore j true`:                    "--permits",
+		`run --pass:secret j true`:                  "option --pass: put",
 		`run --prefx a j true`:                      "did you mean --prefix?",
 		`run -prefx a j true`:                       "did you mean --prefix?",
 		`run '--prefix a' j true`:                   "are one argument",

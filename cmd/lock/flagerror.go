@@ -16,6 +16,7 @@ func (o *options) unknownFlag(cmd subcommand, name string, long bool) error {
 				f.name)
 		}
 	}
+	name, _, _ = strings.Cut(name, ":") // it may be --pass:PASSWORD
 	hint := cmp.Or(o.flagOwners(cmd, name), foreignFlag(name), o.similarFlag(cmd, name))
 	switch {
 	case len(name) <= 1:
