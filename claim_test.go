@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/semaphore"
@@ -476,5 +477,48 @@ func TestExtendClaimIsRefusedInGracePeriod(t *testing.T) {
 			require.ErrorIs(t, err, lock.ErrGracePeriod)
 		}
 		require.Empty(t, value(w))
+	})
+}
+
+func TestTryClaimReportsGracePeriodToObserver(t *testing.T) {
+	for _, token := range []string{"", "mine"} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			w.Replicate(t)
+			var kinds []lock.EventKind
+			l := w.Locker(t, lock.WithGracePeriod(time.Minute),
+				lock.WithObserver(func(e lock.Event) { kinds = append(kinds, e.Kind) }))
+			_, err := l.TryClaim(t.Context(), "n", token, time.Minute)
+			require.ErrorIs(t, err, lock.ErrGracePeriod)
+			testenv.Settle(t, l)
+			require.Equal(t, []lock.EventKind{lock.GracePeriod, lock.Refused}, kinds)
+		})
+	}
+}
+
+// durableOnly is a Store wrapper that does not forward driver.Mover.
+type durableOnly struct {
+	driver.Store
+	driver.Durable
+}
+
+// Such a Store could only renew, which does not check the epoch.
+func TestExtendClaimWithGracePeriodNeedsMover(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		require.NoError(t, w.Mini.Set("lock:n", "mine"))
+		store := lock.NewStore(w.Client)
+		l := lock.NewWithStore(&durableOnly{store, store.(driver.Durable)})
+		_, err := l.With(lock.WithGracePeriod(time.Minute)).ExtendClaim(t.Context(), "n", "mine", time.Minute)
+		require.ErrorIs(t, err, errors.ErrUnsupported)
+		_, err = l.ExtendClaim(t.Context(), "n", "mine", time.Minute)
+		require.NoError(t, err)
+	})
+}
+
+func TestClaimWithExclusiveRefusesSemaphore(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		for _, token := range []string{"", uuid.NewString()} {
+			_, err := semaphore.New(w.Client, 2, lock.WithExclusive()).Claim(t.Context(), "n", token, time.Minute)
+			require.ErrorIs(t, err, semaphore.ErrPlaces)
+		}
 	})
 }

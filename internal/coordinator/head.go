@@ -42,8 +42,8 @@ func (c *Coordinator) dismissOnce(key string, marked time.Time) {
 	}, headState{lastErr: driver.ErrDone})
 }
 
-// dismissStopped returns ErrStopped to the waiters whose wait holder ends. They
-// cannot find that out behind the queue head.
+// dismissStopped returns ErrStopped to the waiters whose StopAt is holder. Behind
+// the queue head, they cannot find that out themselves.
 func (c *Coordinator) dismissStopped(key, holder string) {
 	if holder != "" && c.stoppable.Load() > 0 {
 		c.queue.dismiss(key, func(w waiterInfo) bool { return w.stopAt == holder }, headState{lastErr: ErrStopped})
