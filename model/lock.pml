@@ -33,6 +33,9 @@
 #ifdef BREAK_AT_ONCE
 #define BREAKS
 #endif
+#if defined(LINGER_AFTER_DEADLINE) || defined(LINGER_IGNORES_TIMER) || defined(LINGER_LEAVES_OLD)
+#define LINGERS
+#endif
 #ifdef NO_DRIFT
 #define D 0
 #else
@@ -46,6 +49,7 @@
 #define IDLE 0
 #define TRY  1
 #define HOLD 2
+#define LINGER 3      /* the process has the lease, but no caller does; only with LINGERS */
 /* the command whose reply a client awaits */
 #define NOTHING 0
 #define ACQUIRE 1
@@ -65,7 +69,8 @@ typedef Client {      /* a process with its Locker: attempt, lease, grant */
 	byte steady;      /* ticks until its clock may miss another */
 	byte fence;       /* of the current grant */
 	byte next;        /* the fence reserved for a handoff, or 0 */
-	bool old;         /* a handed-off grant is still valid; only with HANDOFF_LEAVES_OLD */
+	bool old;         /* an ended grant is still valid; only with the LEAVES_OLD switches */
+	bool due;         /* the timer of a lingering lease has fired, and its release will follow */
 	byte early        /* a fence taken before the lock; only with FENCE_BEFORE_SET */
 };
 Client c[2];
@@ -101,6 +106,7 @@ int instant;          /* for traces only, else always 0 */
 
 #define NAME(x) (65 + x)
 #define valid(x) (c[x].at == HOLD && c[x].left > 0)
+#define leased(x) (c[x].at >= HOLD && c[x].left > 0)
 #define max(x, y) ((x) > (y) -> (x) : (y))
 
 /* Checks the invariants that a grant could break. Only a grant makes a client valid again. */
@@ -128,7 +134,7 @@ inline over(x) {
 	renews[c[x].token] = true; shorts[c[x].token] = true; deletes[c[x].token] = true;
 	ended(x); used(x);
 	c[x].at = IDLE; c[x].left = 0; c[x].steady = 0; c[x].fence = 0; c[x].next = 0; c[x].old = false; c[x].sends = 0;
-	c[x].early = 0;
+	c[x].early = 0; c[x].due = false;
 #ifndef TOKEN_REUSED
 	c[x].token++
 #endif
@@ -176,7 +182,7 @@ proctype client(byte x; byte last) {
 	 * attempt.try: a first try, or a retry with the same token after "held" or an outcome
 	 * in doubt
 	 */
-	:: d_step { c[x].at != HOLD && c[x].token <= last && c[x].sends < SENDS ->
+	:: d_step { c[x].at < HOLD && c[x].token <= last && c[x].sends < SENDS ->
 #ifdef FENCE_BEFORE_SET
 		if :: c[x].sends == 0 -> counter++; c[x].early = counter :: else fi;
 #endif
@@ -211,7 +217,7 @@ proctype client(byte x; byte last) {
 		over(x) }
 
 	/* renewAll(), renew() */
-	:: d_step { valid(x) && late != x + 1 ->
+	:: d_step { leased(x) && late != x + 1 ->
 		printf("%d  %c: sends renew, token %d\n", instant, NAME(x), c[x].token);
 		renews[c[x].token] = true; send(x, RENEW) }
 
@@ -224,7 +230,7 @@ proctype client(byte x; byte last) {
 		shorts[c[x].token] = true }
 
 	/* watchdog.expire, Lease.Check: the deadline passes, and a delete follows */
-	:: d_step { c[x].at == HOLD && c[x].left == 0 ->
+	:: d_step { c[x].at >= HOLD && c[x].left == 0 ->
 		printf("%d  %c: lost at the deadline, a delete is sent, token %d\n", instant, NAME(x), c[x].token);
 		over(x) }
 
@@ -251,6 +257,39 @@ proctype client(byte x; byte last) {
 		printf("%d  %c: hands off within its process\n", instant, NAME(x));
 		ended(x);
 		begin(x, f); f = 0 }
+
+#ifdef LINGERS
+	/* Coordinator.linger, Grant.Linger: the caller leaves, and the lease is still renewed */
+	:: d_step { valid(x) && !c[x].due ->
+#ifdef LINGER_LEAVES_OLD
+		c[x].old = true;
+#endif
+		printf("%d  %c: Release returns, the lease lingers\n", instant, NAME(x));
+		ended(x); c[x].at = LINGER; c[x].fence = 0 }
+
+	/* lingering.take: a handoff to a caller that arrives later, if that can stop the timer */
+#if defined(LINGER_AFTER_DEADLINE)
+	:: d_step { c[x].at == LINGER && !c[x].due && c[x].next != 0 ->
+#elif defined(LINGER_IGNORES_TIMER)
+	:: d_step { c[x].at == LINGER && c[x].left > 0 && c[x].next != 0 ->
+#else
+	:: d_step { c[x].at == LINGER && c[x].left > 0 && !c[x].due && c[x].next != 0 ->
+#endif
+		printf("%d  %c: a new caller takes the lingering lease\n", instant, NAME(x));
+		c[x].at = HOLD; f = c[x].next; c[x].next = 0;
+		begin(x, f); f = 0 }
+
+	/* The timer fires, and its goroutine runs lingering.release at any later time. */
+	:: d_step { c[x].at == LINGER && !c[x].due ->
+		printf("%d  %c: the timer fires\n", instant, NAME(x));
+		c[x].due = true }
+	:: d_step { c[x].due ->
+		printf("%d  %c: the background release sends delete, token %d\n", instant, NAME(x), c[x].token);
+		if
+		:: c[x].at == LINGER -> over(x)
+		:: else -> deletes[c[x].token] = true; c[x].due = false /* it ends no other caller's grant */
+		fi }
+#endif
 
 	/*
 	 * The holder checks Valid and writes. The write arrives at once, or at any later
@@ -329,7 +368,7 @@ proctype server(byte x; byte t) {
 	:: d_step { acquires[t] > 0 -> acquires[t]--; acquire(x, t) }
 	:: d_step { acquires[t] > 0 && copies > 0 -> copies--; acquire(x, t) }
 	:: d_step { renews[t] -> renew(x, t, TTL, false) }
-	:: d_step { waits(x, t, RENEW) && valid(x) -> renew(x, t, TTL, true) }
+	:: d_step { waits(x, t, RENEW) && leased(x) -> renew(x, t, TTL, true) }
 	:: d_step { shorts[t] -> renew(x, t, SHORT, false) }
 	/* lua/release.lua; its reply changes nothing */
 #ifdef PLAIN_DEL
