@@ -204,6 +204,9 @@ func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
 		c.end = time.Now().Add(wait.MaxWait)
 	}
 	wait.Terms.Fence = driver.FenceOff // the transfer takes the fence
+	first, cancel := c.stepContext(ctx)
+	defer cancel()
+	c.coordinator.ReleaseLingering(first, wait.Key.Lock)
 	final := func(err error) bool {
 		_, panicked := errwrap.Panicked(err)
 		late := c.req.MaxWait > 0 && !time.Now().Before(c.end)

@@ -53,6 +53,9 @@ const (
 	// Lost means that the lease expired, the key was gone, or the lock was
 	// broken (Err matches ErrBroken).
 	Lost EventKind = "lost"
+	// LostAfterRelease follows Released if a lease that lingered turns out to be
+	// lost, perhaps while it was still in use: see WithLinger. Err is as for Lost.
+	LostAfterRelease EventKind = "lost after release"
 	// CleanedUp means that the background cleanup of a refused, released or
 	// lost lock has ended. If Err is set, the delete was not confirmed and the
 	// key was left to expire.
@@ -94,6 +97,7 @@ type emitter struct {
 	fellBack   atomic.Bool  // FellBack was emitted
 	sawGrace   atomic.Bool  // GracePeriod was emitted
 	ended      atomic.Bool
+	lostLate   atomic.Bool // LostAfterRelease was emitted
 }
 
 var lastEventID atomic.Uint64
@@ -198,6 +202,14 @@ func (em *emitter) Ended(ctx context.Context, err error) {
 		e.Kind = Lost
 	}
 	em.emit(ctx, e)
+}
+
+// LostAfterRelease implements lease.Observer.
+func (em *emitter) LostAfterRelease(err error) {
+	em.Ended(context.Background(), nil) // the holder's Release may not have returned yet
+	if !em.lostLate.Swap(true) {
+		em.emit(context.Background(), Event{Kind: LostAfterRelease, Err: err})
+	}
 }
 
 // emit fills in the common fields and queues e for the observer.

@@ -194,6 +194,9 @@ func (l *Locker) newRequest(ctx context.Context, name string) (req coordinator.R
 	if err := l.core.checkDurability(&key); err != nil {
 		return req, err
 	}
+	if l.opts.linger > 0 && l.core.permits > 0 {
+		return req, fmt.Errorf("%w: WithLinger: a semaphore has no handoffs", errors.ErrUnsupported)
+	}
 	if l.opts.fence == driver.FenceOff {
 		key.Fence = ""
 	} else if key.Fence == "" {
@@ -202,7 +205,7 @@ func (l *Locker) newRequest(ctx context.Context, name string) (req coordinator.R
 	o := &l.opts
 	req = coordinator.Request{
 		Key: key, Once: o.once, Exclusive: o.exclusive, From: o.resumeToken, MaxWait: o.maxWait,
-		Hold: lease.HoldOptions{Max: o.maxHold, Min: o.minHold, Logger: o.logger},
+		Hold: lease.HoldOptions{Max: o.maxHold, Min: o.minHold, Linger: o.linger, Logger: o.logger},
 		Terms: lease.Terms{
 			Name: name, TTL: o.ttl, Handoffs: int32(o.handoffs), Fence: o.fence, Owner: o.owner,
 			Permits: l.core.permits,
@@ -289,7 +292,7 @@ func (lk *Lock) Valid() bool { return lk.grant.Check() == nil }
 
 // Release cancels the lock's context with the cause [ErrReleased] and then
 // deletes the key. If another goroutine is waiting, Release may hand the lock
-// off to it instead, without contacting Redis.
+// off to it instead, without contacting Redis. See also [WithLinger].
 //
 // If ctx has already ended, Release still tries for about a second, so defer
 // lk.Release(ctx) is safe. If ctx ends during the call, Release returns soon.
@@ -322,7 +325,7 @@ func (lk *Lock) Release(ctx context.Context) error {
 // releaseLocked leaves it. The steps are:
 //
 //  1. coordinator.Releaser.Release hands the lease off to a local waiter if it
-//     may. Otherwise it ends the grant, which stops the renewals.
+//     may, or lets it linger. Otherwise it ends the grant, which stops the renewals.
 //  2. redisstore.Store.Release runs lua/pass.lua, which frees the key or grants
 //     it to the next queued process. It runs lua/release.lua instead if the
 //     queue is unavailable, and lua/hold.lua for Once and WithMinHold.
@@ -371,8 +374,8 @@ func (lk *Lock) releaseLocked(ctx, budget context.Context, detached bool) (err e
 // fn did not run, the error is that of [Locker.Acquire], an [*Error] whose Op
 // is "acquire".
 //
-// After a handoff to another goroutine, nil means only that no loss was known:
-// see [WithMaxHandoffs].
+// After a handoff to another goroutine, or with [WithLinger], nil means only that
+// no loss was known: see [WithMaxHandoffs].
 func (l *Locker) Do(ctx context.Context, name string, fn func(ctx context.Context) error) error {
 	return l.do(ctx, name, fn, false)
 }
@@ -442,8 +445,10 @@ func (lk *Lock) doResult(overran bool, releaseErr, err error) error {
 // Wait blocks until l and its variants have no held locks, waiters, cleanups,
 // subscriptions or undelivered events. It returns ctx's error if ctx ends
 // first. Call it at the end of a test, and before the process exits so that
-// background deletes can finish.
+// background deletes can finish. It releases lingering leases at once.
 func (l *Locker) Wait(ctx context.Context) error {
+	resume := l.core.coordinator.PauseLingering()
+	defer resume()
 	busy := &l.core.watchdog.Busy
 	for {
 		for _, wait := range []func(context.Context) error{

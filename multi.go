@@ -105,6 +105,9 @@ func (l *Locker) acquireAll(
 	rollback := func(grants []*lease.Grant) {
 		budget, cancel := rollbackBudget(ctx, l.opts.maxWait, givingUp)
 		defer cancel()
+		for _, g := range grants {
+			g.LingerFor = 0 // it was never used, and another process may need it to finish
+		}
 		_ = newLocks(l.core, grants, ctx, ctx).release(budget)
 	}
 	for start := time.Now(); ; {

@@ -33,6 +33,7 @@ type options struct {
 	maxWait time.Duration
 	maxHold time.Duration
 	minHold time.Duration
+	linger  time.Duration
 
 	handoffs    int
 	polled      bool
@@ -53,7 +54,7 @@ func (o *options) check() error {
 	for _, d := range []struct {
 		option string
 		value  time.Duration
-	}{{"WithMaxWait", o.maxWait}, {"WithMaxHold", o.maxHold}, {"WithMinHold", o.minHold}} {
+	}{{"WithMaxWait", o.maxWait}, {"WithMaxHold", o.maxHold}, {"WithMinHold", o.minHold}, {"WithLinger", o.linger}} {
 		if d.value < 0 || d.value > maxTTL {
 			return fmt.Errorf("%s: %v is not between 0 and %v", d.option, d.value, maxTTL)
 		}
@@ -180,6 +181,29 @@ func WithMaxHandoffs(n int) Option {
 	return func(o *options) { o.handoffs = n }
 }
 
+// WithLinger lets Release and Do return without waiting for Redis. The process
+// keeps the lease for up to d, and a caller of this Locker or its variants that
+// arrives in that time gets it by handoff. Otherwise it is released in the
+// background. That saves one round trip, or both if the name is locked again. The
+// default, zero, disables lingering. A few milliseconds are usually enough.
+//
+// The costs are:
+//
+//   - Other processes find the lock held for up to d after the release, and the
+//     round trip that frees it. If they take turns, each turn is that much longer.
+//   - A process that exits without [Locker.Wait] leaves the key for its TTL.
+//   - As after any handoff, nil means only that no loss was known. A loss that is
+//     found before the next grant is logged, and emitted as [LostAfterRelease].
+//
+// The limits of [WithMaxHandoffs] apply, so a lease lingers only during its first
+// second. A local call that cannot use it, as with another TTL, has it released
+// first. Release still waits for Redis if the lease is lost, extended or close to
+// its deadline, if it leaves a mark (Once, WithMinHold), or if 1024 others linger.
+// On a semaphore, acquiring fails with [errors.ErrUnsupported].
+func WithLinger(d time.Duration) Option {
+	return func(o *options) { o.linger = d }
+}
+
 // WithExclusive makes acquiring fail with semaphore.ErrPlaces if the name may
 // have more than one holder: on a semaphore with several permits, even after a
 // resize. It is for code that is given a Locker and must run alone. Once and
@@ -237,7 +261,8 @@ func WithFencing() Option {
 // WithClockFencing is like [WithFencing], but each fence is at least the
 // server's time in microseconds. Fences therefore keep increasing after Redis
 // loses its data, provided that the new server's clock is not behind the old
-// one's. Idle counters can be deleted: see docs/fencing.md.
+// one's, and that handoffs stayed below 400,000 a second for the name. Idle
+// counters can be deleted: see docs/fencing.md.
 func WithClockFencing() Option {
 	return func(o *options) { o.fence = driver.FenceClock }
 }

@@ -35,14 +35,14 @@ import (
 // fails permanently. It waits through a grace period or a lack of replicas.
 //
 // The context passed to lead is cancelled when ctx ends or leadership is lost,
-// and lead should then return promptly. Run ignores WithMaxWait. Errors from
-// lead are logged to slog.Default(), at most once a minute. A semaphore with
-// several permits is refused.
+// and lead should then return promptly. Run ignores WithMaxWait and WithLinger.
+// Errors from lead are logged to slog.Default(), at most once a minute. A
+// semaphore with several permits is refused.
 func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context.Context) error) error {
 	if lead == nil {
 		return l.Do(ctx, name, nil) // reports the nil function without locking
 	}
-	l = l.With(lock.WithMaxWait(0), lock.WithExclusive())
+	l = l.With(lock.WithMaxWait(0), lock.WithLinger(0), lock.WithExclusive())
 	// This marker keeps lockprom and lockotel from reporting the lock as stuck.
 	// The key's type is unnamed so that modules can share it without an import.
 	ctx = context.WithValue(ctx, struct{ LockElection string }{name}, true)

@@ -60,6 +60,14 @@ func TestRunFailsOverAfterResignationAndPartition(t *testing.T) {
 	})
 }
 
+func TestRunResignsAtOnceDespiteLinger(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t, lock.WithLinger(time.Second))
+		require.NoError(t, leader.Run(t.Context(), l, "n", func(context.Context) error { return nil }))
+		require.False(t, w.Mini.Exists("lock:n"))
+	})
+}
+
 func TestRunReturnsPermanentError(t *testing.T) {
 	err := leader.Run(t.Context(), lock.Default(), "n", func(context.Context) error { panic("ran") })
 	require.ErrorIs(t, err, lock.ErrNoDefault)

@@ -24,7 +24,8 @@
 //   - A holder that asks for a second permit of the same name gets
 //     lock.ErrReentrant, because n such holders would deadlock.
 //   - Permits are not handed off within a process, so each costs one round trip
-//     to acquire and one to release. WithMaxHandoffs has no effect.
+//     to acquire and one to release. WithMaxHandoffs has no effect, and
+//     WithLinger is refused.
 //   - Once and leader.Run are refused unless the name has exactly one permit,
 //     also after [Resize]: each permit would run the job.
 //   - With lock.WithClockFencing, fences keep increasing after data loss if the

@@ -37,6 +37,7 @@ type actor struct {
 	leaseTerms
 	name, prefix              string
 	maxHold, minHold, maxWait time.Duration
+	linger                    time.Duration
 	observed                  bool
 	events                    []lock.Event // read only after Wait
 }
@@ -185,6 +186,7 @@ func (c *cell) run(long bool) {
 	} else {
 		require.NoError(t, err)
 		c.checkMinHold()
+		advanceTo(time.Now().Add(c.waiter.linger))
 	}
 	c.checkFree()
 	require.NoError(t, spare.Release(t.Context()))
@@ -220,7 +222,12 @@ func (c *cell) obtain(fn func(context.Context) error) error {
 			c.releaseToWaiter()
 		})
 	default:
-		require.NoError(t, c.previous.Release(ctx))
+		info, err := c.rival.Inspect(ctx, c.contested)
+		require.NoError(t, errors.Join(err, c.previous.Release(ctx)))
+		c.token = info.Token
+		if !c.route.local {
+			c.due = c.due.Add(c.holder.linger)
+		}
 		advanceTo(c.due.Add(2 * time.Millisecond))
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -252,8 +259,9 @@ func (c *cell) releaseToWaiter() {
 // origin returns where the waiter's lock of the contested name should come
 // from.
 func (c *cell) origin() lock.Origin {
+	lingers := c.route.local && c.holder.linger > 0
 	switch {
-	case c.route.wait == 0, c.holder.minHold > 0:
+	case c.route.wait == 0 && !lingers, c.holder.minHold > 0:
 		return lock.Free
 	case c.route.local && c.store.handoff:
 		if c.holder.leaseTerms == c.waiter.leaseTerms && !c.waiter.noHandoffs {
@@ -378,8 +386,11 @@ func (c *cell) checkEvents(long bool, end lock.EventKind) {
 	for _, lk := range c.locks {
 		want, origin := []lock.EventKind{lock.Granted, end}, lock.Free
 		waited := c.route.wait > 0 && lk.Name() == c.contested
+		if lk.Name() == c.contested {
+			origin = c.origin()
+		}
 		if waited {
-			want, origin = slices.Insert(want, 0, lock.Waiting), c.origin()
+			want = slices.Insert(want, 0, lock.Waiting)
 			if len(c.locks) > 1 { // DoAll first tries all names at once
 				want = slices.Insert(want, 0, lock.Refused)
 			}

@@ -71,6 +71,7 @@ func (c *cell) runClaim(mix optionMix, token string) {
 		time.AfterFunc(c.route.wait, c.releaseToWaiter)
 	} else {
 		require.NoError(t, c.previous.Release(t.Context()))
+		due = due.Add(c.holder.linger)
 		advanceTo(due.Add(2 * time.Millisecond))
 	}
 

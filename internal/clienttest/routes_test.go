@@ -98,6 +98,9 @@ var routeOptions = []routeOption{
 		a.noHandoffs = true
 		return lock.WithMaxHandoffs(0)
 	}},
+	{"Linger", "linger", func(a *actor) lock.Option {
+		return lock.WithLinger(expect(&a.linger, 10*time.Millisecond))
+	}},
 	{"Pollers", "pollers", func(*actor) lock.Option { return lock.WithPollers() }},
 	{"Prefix", keyGroup, func(a *actor) lock.Option {
 		return lock.WithPrefix(expect(&a.prefix, "app:"))
@@ -172,7 +175,7 @@ var routeStores = []routeStore{
 	},
 	{
 		name: "semaphore", servers: 1, permits: 2, queues: true, handover: true,
-		refuses: []string{"GracePeriod"},
+		refuses: []string{"GracePeriod", "Linger"},
 		newLocker: func(c []redis.UniversalClient, _ *locktest.Memory) *lock.Locker {
 			return semaphore.New(c[0], 2)
 		},
@@ -211,6 +214,8 @@ var routes = []lockRoute{
 		name: "handoff", names: []string{"a"}, local: true,
 		delay: 290 * time.Millisecond, wait: 10 * time.Millisecond, // pollers end handoffs at 20 ms
 	},
+	{name: "soon after", names: []string{"a"}, local: true},
+	{name: "DoAll soon after", names: []string{"a", "b"}, local: true},
 	{name: "DoAll free", names: []string{"a", "b"}},
 	{name: "DoAll waiting", names: []string{"a", "b"}, wait: 1200 * time.Millisecond},
 	{name: "Resume", names: []string{"a"}, delay: 100 * time.Millisecond, ticket: true},

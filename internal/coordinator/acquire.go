@@ -33,6 +33,9 @@ func (c *Coordinator) Acquire(ctx context.Context, req Request) (*lease.Grant, e
 	waiting, cancel := req.waitContext(ctx)
 	defer cancel()
 	q.waiting = waiting
+	if g, err := q.takeLingering(ctx, waiting, &q.req); g != nil || err != nil {
+		return g, err
+	}
 	if req.Try {
 		return q.try()
 	}
@@ -73,6 +76,7 @@ func (q *acquisition) wait() (*lease.Grant, error) {
 	}
 	for {
 		w, head := q.queue.enter(key, info)
+		q.lingering.find(key).expire() // a lease may have just begun to linger
 		if w != nil {
 			q.notifyWait()
 			if head.held != nil {
@@ -183,7 +187,7 @@ func (q *acquisition) hold(l *lease.Lease) *lease.Grant {
 	}
 	q.queue.setState(key, headState{held: l})
 	g := q.begin(l)
-	if q.queue.waiting(key) > 0 {
+	if q.expectsHandoff(&q.req) {
 		q.reserveIfNeeded(l)
 	}
 	return g

@@ -114,7 +114,7 @@ func (a *attempt) nextRequest() driver.AcquireRequest {
 		Overdue: t.state == stateQueued && a.holder.overdue(), Ahead: a.holder.ahead,
 	}
 	req.WantHolder = req.Resent || a.errs.own != nil || p.Once
-	if req.Fence != driver.FenceOff && p.Terms.Handoffs > 0 && a.queue.waiting(p.Key.Lock) > 0 {
+	if req.Fence != driver.FenceOff && p.Terms.Handoffs > 0 && a.expectsHandoff(p) {
 		req.Reserve = max(int(p.Terms.Handoffs), a.contention.streakLimit)
 	}
 	return req

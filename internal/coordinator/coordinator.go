@@ -18,13 +18,14 @@ const maxCleanups = 8 // limit on concurrent background cleanups per primary
 // A Coordinator acquires and releases the locks of a Locker and of the Lockers
 // derived from it. It is safe for concurrent use. Create one with [New].
 type Coordinator struct {
-	store    driver.Store
-	queuer   driver.Queuer // store, if it has wait queues; otherwise nil
-	id       string        // lets waiters ignore this Coordinator's release messages
-	schedule *lease.Schedule
-	panics   *observe.PanicLog
-	cleanup  *sched.Sweeper // runs rollbacks and background deletes
-	variants *sync.Map      // from driver.Durability to *Coordinator: see forKey
+	store     driver.Store
+	queuer    driver.Queuer // store, if it has wait queues; otherwise nil
+	id        string        // lets waiters ignore this Coordinator's release messages
+	schedule  *lease.Schedule
+	panics    *observe.PanicLog
+	cleanup   *sched.Sweeper // runs rollbacks and background deletes
+	variants  *sync.Map      // from driver.Durability to *Coordinator: see forKey
+	lingering *lingeringSet  // shared with the variants
 
 	queue      localQueue[waiterInfo, headState]
 	noQueue    refusal.Cache[string] // keys whose wait queue was refused
@@ -40,13 +41,15 @@ type Coordinator struct {
 // schedule for renewal.
 func New(store driver.Store, schedule *lease.Schedule, panics *observe.PanicLog) *Coordinator {
 	c := &Coordinator{
-		store:    store,
-		id:       schema.NewToken(),
-		schedule: schedule,
-		panics:   panics,
-		cleanup:  sched.NewSweeper(observe.CleanupContext, maxCleanups, sched.Timeout),
-		variants: new(sync.Map),
+		store:     store,
+		id:        schema.NewToken(),
+		schedule:  schedule,
+		panics:    panics,
+		cleanup:   sched.NewSweeper(observe.CleanupContext, maxCleanups, sched.Timeout),
+		variants:  new(sync.Map),
+		lingering: &lingeringSet{byKey: map[string]*lingering{}},
 	}
+	c.variants.Store(driver.Durability{}, c)
 	c.queuer, _ = store.(driver.Queuer)
 	return c
 }
@@ -62,7 +65,7 @@ func (c *Coordinator) forKey(key *driver.Key) *Coordinator {
 	found, ok := c.variants.Load(options)
 	if !ok {
 		v := New(c.store, c.schedule, c.panics)
-		v.cleanup, v.variants = c.cleanup, c.variants
+		v.cleanup, v.variants, v.lingering = c.cleanup, c.variants, c.lingering
 		found, _ = c.variants.LoadOrStore(options, v)
 	}
 	return found.(*Coordinator)

@@ -53,6 +53,9 @@
 // waiter the head. For WithMinHold the key is kept for a while instead, and for
 // Once it becomes a done mark, which records that the work is finished.
 //
+// With WithLinger, a lease that no goroutine waits for is kept for one that may
+// arrive, and is otherwise released in the background (linger.go).
+//
 // If the reply to the delete is lost, [Retry] resends it for about a second.
 // Release then returns an error matching [driver.ErrUnknown], and the delete
 // continues in the background. A later Release returns its outcome.

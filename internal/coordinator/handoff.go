@@ -30,6 +30,11 @@ func (c *Coordinator) handOff(g *lease.Grant) bool {
 	return true
 }
 
+// expectsHandoff reports whether a lease for req should prepare for handoffs.
+func (c *Coordinator) expectsHandoff(req *Request) bool {
+	return req.Hold.Linger > 0 || c.queue.waiting(req.Key.Lock) > 0
+}
+
 // reserveIfNeeded starts a background reservation if the lease needs one for
 // further handoffs.
 func (c *Coordinator) reserveIfNeeded(l *lease.Lease) {

@@ -110,6 +110,7 @@ func (c *Coordinator) yield(key string, pause time.Duration, others contention) 
 // LeaseLost makes the next waiter the queue head after l was lost while held.
 func (c *Coordinator) LeaseLost(l *lease.Lease) {
 	if l.IsHead() {
+		c.lingering.find(l.Key.Lock).expire() // others wait for a broken lock's release
 		c.forKey(&l.Key).queue.pass(l.Key.Lock, headState{})
 	}
 }

@@ -30,18 +30,26 @@ func (c *Coordinator) AcquireFree(
 	ctx context.Context, reqs []Request, done func(i int, g *lease.Grant, err error),
 ) {
 	c = c.forKey(&reqs[0].Key)
+	waiting, cancel := reqs[0].waitContext(ctx)
+	granted := make([]bool, len(reqs))
 	heads := make([]*Request, 0, len(reqs)) // locks for which the caller is the queue head
+	index := make([]int, 0, len(reqs))      // of each of those in reqs
 	for i := range reqs {
 		reqs[i].Try, reqs[i].pending = true, nil
-		if !c.tryEnter(reqs[i].Key.Lock) {
+		g, err := c.takeLingering(ctx, waiting, &reqs[i])
+		if granted[i] = g != nil; granted[i] {
+			done(i, g, nil)
+			continue
+		}
+		if err != nil || !c.tryEnter(reqs[i].Key.Lock) {
 			break
 		}
-		heads = append(heads, &reqs[i])
+		heads, index = append(heads, &reqs[i]), append(index, i)
 	}
-	waiting, cancel := reqs[0].waitContext(ctx)
-	replied, granted := make([]bool, len(heads)), make([]bool, len(reqs))
-	onReply := func(i int, l *lease.Lease, unfinished *attempt) {
-		replied[i], granted[i] = true, l != nil
+	replied := make([]bool, len(heads))
+	onReply := func(k int, l *lease.Lease, unfinished *attempt) {
+		i := index[k]
+		replied[k], granted[i] = true, l != nil
 		if l != nil {
 			q := acquisition{Coordinator: c, req: reqs[i]}
 			done(i, q.hold(l), nil)

@@ -23,7 +23,7 @@ type Releaser struct {
 // releaseStart is the result of a release's first step, ending the grant.
 type releaseStart struct {
 	at        time.Time
-	handedOff bool  // a local waiter now holds the lease
+	handedOff bool  // a local waiter now holds the lease, or it lingers
 	wasHeld   bool  // the grant had not ended before
 	reason    error // lease.ErrReleased or the loss
 
@@ -37,9 +37,9 @@ func (c *Coordinator) NewReleaser(g *lease.Grant) Releaser {
 	return Releaser{coordinator: c.forKey(&g.Lease.Key), grant: g}
 }
 
-// Release hands the lease off to the next local waiter, or deletes the key. It
-// returns the result for the holder and whether that is definite. If it is not,
-// the delete is retried in the background for as long as the key may exist.
+// Release hands the lease off to the next local waiter, lets it linger, or deletes
+// the key. It returns the result for the holder and whether that is definite. If it
+// is not, the delete is retried in the background for as long as the key may exist.
 func (r *Releaser) Release(ctx context.Context) (result error, final bool) {
 	c, g, start := r.coordinator, r.grant, r.started
 	c.schedule.Busy.Add(1)
@@ -97,11 +97,11 @@ func (r *Releaser) Release(ctx context.Context) (result error, final bool) {
 	return result, final
 }
 
-// begin hands the lease off or ends it.
+// begin hands the lease off, lets it linger or ends it.
 func (r *Releaser) begin() releaseStart {
 	start := releaseStart{at: time.Now()}
 	keep, minHold := r.grant.Keep()
-	start.handedOff = keep == 0 && !minHold && r.coordinator.handOff(r.grant)
+	start.handedOff = keep == 0 && !minHold && (r.coordinator.handOff(r.grant) || r.coordinator.linger(r.grant))
 	if !start.handedOff {
 		start.wasHeld, start.reason = r.grant.End()
 	}

@@ -10,14 +10,15 @@ import (
 )
 
 // A Grant is one caller's hold on a lease. With handoffs, consecutive grants
-// share a lease. Grants come from [Lease.First] and [Grant.HandOff].
+// share a lease. Grants come from [Lease.First], [Grant.HandOff] and [Grant.Linger].
 type Grant struct {
 	Lease *Lease
 	Fence int64 // zero without fencing
 
 	// Begin sets these fields, and they do not change afterwards.
-	Logger   *slog.Logger // nil: slog.Default()
-	Observer Observer     // optional
+	Logger    *slog.Logger  // nil: slog.Default()
+	Observer  Observer      // optional
+	LingerFor time.Duration // see HoldOptions; the holder may clear it
 
 	// Lease.mu guards these fields.
 	cancel     context.CancelCauseFunc // cancels the Lock's context; nil before Attach
@@ -35,6 +36,7 @@ type Grant struct {
 // HoldOptions are the settings that may differ between grants of one lease.
 type HoldOptions struct {
 	Max, Min time.Duration // see lock.WithMaxHold and lock.WithMinHold; zero: none
+	Linger   time.Duration // see lock.WithLinger
 	Logger   *slog.Logger
 	Observer Observer // optional
 }
@@ -44,7 +46,7 @@ func (g *Grant) Begin(h HoldOptions) {
 	l := g.Lease
 	l.mu.Lock()
 	defer l.unlock()
-	g.Logger, g.Observer = h.Logger, h.Observer
+	g.Logger, g.Observer, g.LingerFor = h.Logger, h.Observer, h.Linger
 	if h.Max > 0 || h.Min > 0 {
 		g.limitLocked(h, g.beganLocked())
 	}

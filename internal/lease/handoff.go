@@ -12,16 +12,17 @@ import (
 // released in Redis.
 type streak struct {
 	began                time.Time
-	nextFence, lastFence int64     // range of fences reserved for handoffs
-	handoffs             int32     // handoffs so far
-	limit                int32     // handoffs allowed
-	size                 int32     // handoffs that the next reservation asks for
-	yields               int32     // see Lease.Yields
-	retryAt              time.Time // earliest reservation after a failed one
-	reserving            bool
-	checkedAt            time.Time // when contended was last updated
-	contended            bool      // other processes wait, or the server could not tell
-	contendedSince       time.Time // when contended was last set
+	nextFence, lastFence int64         // range of fences reserved for handoffs
+	handoffs             int32         // handoffs so far
+	limit                int32         // handoffs allowed
+	size                 int32         // handoffs that the next reservation asks for
+	yields               int32         // see Lease.Yields
+	retryAt              time.Time     // earliest reservation after a failed one
+	reserving            chan struct{} // closed when the reservation in flight ends; nil if there is none
+	lingered             bool          // the lease was kept for a caller that had not arrived yet
+	checkedAt            time.Time     // when contended was last updated
+	contended            bool          // other processes wait, or the server could not tell
+	contendedSince       time.Time     // when contended was last set
 }
 
 const (
@@ -60,7 +61,7 @@ func (l *Lease) StreakLimit() int {
 func (l *Lease) StreakExpired() bool {
 	l.mu.Lock()
 	defer l.unlock()
-	return l.streak.handoffs > 0 && time.Since(l.streak.began) >= maxStreakTime
+	return (l.streak.handoffs > 0 || l.streak.lingered) && time.Since(l.streak.began) >= maxStreakTime
 }
 
 // Yields returns how many consecutive times the process yielded before this
@@ -78,31 +79,81 @@ func (g *Grant) HandOff(to Terms) *Grant {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s, now := &l.streak, time.Now()
-	switch {
-	case g.ended != nil, l.extended, to != l.Terms:
-		return nil
-	case now.Add(l.Terms.TTL / 3).After(l.deadline): // too little time is left
-		return nil
-	case s.handoffs >= s.limit, now.Sub(s.began) >= maxStreakTime,
-		s.contended && now.Sub(s.contendedSince) >= maxContendedStreakTime:
-		// The streak is over: other processes get their chance.
-		return nil
-	case l.Terms.Fence != driver.FenceOff && s.nextFence > s.lastFence: // no fence is left
+	// Once the streak is over, other processes get their chance.
+	if !g.passableLocked(now) || to != l.Terms || !now.Before(s.end()) || l.exhaustedLocked() {
 		return nil
 	}
-	next := &Grant{Lease: l}
+	next := g.replaceLocked()
 	if l.Terms.Fence != driver.FenceOff {
 		next.Fence = s.nextFence
 		s.nextFence++
 	}
 	s.handoffs++
+	return next
+}
+
+// Linger ends g and returns an idle grant of the same lease, which has no fence
+// and no caller, and how long to keep that for a handoff. The caller must then call
+// g.EndContext. Linger returns nil if the holder must release the lease itself.
+func (g *Grant) Linger() (idle *Grant, d time.Duration) {
+	l := g.Lease
+	l.mu.Lock()
+	defer l.unlock()
+	s, now := &l.streak, time.Now()
+	if !g.passableLocked(now) {
+		return nil, 0
+	}
+	if now.Before(s.end()) && (!l.exhaustedLocked() || s.mayGrow()) {
+		d, s.lingered = min(g.LingerFor, s.end().Sub(now)), true
+	}
+	return g.replaceLocked(), d
+}
+
+// AwaitedReservation returns a channel that is closed when a reservation ends, if
+// a handoff to the given terms needs its result. Otherwise it returns nil.
+func (l *Lease) AwaitedReservation(to Terms) <-chan struct{} {
+	l.mu.Lock()
+	defer l.unlock()
+	if l.ended == nil && to == l.Terms && l.exhaustedLocked() && l.streak.mayGrow() {
+		return l.streak.reserving
+	}
+	return nil
+}
+
+// passableLocked reports whether g is held, with enough time left for another grant.
+func (g *Grant) passableLocked(now time.Time) bool {
+	l := g.Lease
+	return g.ended == nil && !l.extended && !now.Add(l.Terms.TTL/3).After(l.deadline)
+}
+
+// exhaustedLocked reports whether the streak has no handoff or no fence left.
+func (l *Lease) exhaustedLocked() bool {
+	s := &l.streak
+	return s.handoffs >= s.limit || (l.Terms.Fence != driver.FenceOff && s.nextFence > s.lastFence)
+}
+
+// replaceLocked ends g and returns its successor.
+func (g *Grant) replaceLocked() *Grant {
+	l := g.Lease
 	if l.atMaxHoldLocked() { // resume renewals: g's WithMaxHold no longer applies
 		l.scheduleRenewalLocked(l.renewAt(l.confirmed))
 	}
 	g.endLocked(ErrReleased)
-	l.holder = next
-	return next
+	l.holder = &Grant{Lease: l}
+	return l.holder
 }
+
+// end returns when the streak's time is up.
+func (s *streak) end() time.Time {
+	end := s.began.Add(maxStreakTime)
+	if sooner := s.contendedSince.Add(maxContendedStreakTime); s.contended && sooner.Before(end) {
+		return sooner
+	}
+	return end
+}
+
+// mayGrow reports whether a reservation in flight is likely to allow more handoffs.
+func (s *streak) mayGrow() bool { return s.reserving != nil && (!s.contended || s.handoffs < s.limit) }
 
 // EndContext cancels the context of a grant that was handed off. Call it before
 // waking the next holder.
@@ -118,7 +169,7 @@ func (g *Grant) EndContext() {
 func (l *Lease) ReservationRequest() (r driver.RenewRequest, ok bool) {
 	l.mu.Lock()
 	defer l.unlock()
-	if !l.needsReservationLocked() || l.streak.reserving || time.Now().Before(l.streak.retryAt) {
+	if !l.needsReservationLocked() || l.streak.reserving != nil || time.Now().Before(l.streak.retryAt) {
 		return r, false
 	}
 	if l.Terms.Handoffs == 0 || l.ended != nil || l.extended {
@@ -130,7 +181,7 @@ func (l *Lease) ReservationRequest() (r driver.RenewRequest, ok bool) {
 	if l.atMaxHoldLocked() && (l.Terms.Fence == driver.FenceOff || l.ttlLocked(now) < l.Terms.TTL/3) {
 		return r, false
 	}
-	l.streak.reserving = true
+	l.streak.reserving = make(chan struct{})
 	r = l.RenewRequest(l.ttlLocked(now))
 	r.Unanswered = l.unanswered
 	r.Grants, r.Fence, r.Floor = int(l.streak.size), l.Terms.Fence, l.streak.lastFence
@@ -159,7 +210,8 @@ func (l *Lease) Reserved(sent Instant, r *driver.RenewRequest, reply driver.Rene
 	}
 	l.mu.Lock()
 	defer l.unlock()
-	l.streak.reserving = false
+	close(l.streak.reserving)
+	l.streak.reserving = nil
 	if err != nil {
 		l.streak.retryAt = time.Now().Add(l.Terms.TTL / 6)
 		return

@@ -64,6 +64,9 @@ type Observer interface {
 	Renewed(sent time.Time, left time.Duration, err error)
 	// Ended reports the release or the loss. Only the first call counts.
 	Ended(ctx context.Context, err error)
+	// LostAfterRelease reports a loss that was found while the lease lingered, or
+	// by its background release. Only the first call counts.
+	LostAfterRelease(err error)
 	// FellBack reports that Redis refused something that waiting relies on.
 	FellBack(cause error)
 	// GracePeriod reports that a grace period has refused a try.

@@ -1,0 +1,235 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/lease"
+	"github.com/lock/lock/internal/observe"
+	"github.com/lock/lock/internal/sched"
+)
+
+// maxLingering limits the leases that linger or await their background release.
+// Further releases wait for Redis, which slows a caller that outruns it.
+const maxLingering = 1024
+
+// A lingering is a lease between a release with lock.WithLinger and its next use.
+// It has an idle grant, which no caller holds and which remains the queue head.
+// Either a caller takes that by handoff, or a timer releases it like any grant.
+// Only the goroutine that stops the timer may hand off, so never both happen.
+type lingering struct {
+	coordinator *Coordinator
+	idle        *lease.Grant
+	timer       *time.Timer   // calls release
+	done        chan struct{} // closed after the handoff or the release
+}
+
+// lingeringSet holds the lingering leases of a Coordinator and its variants.
+type lingeringSet struct {
+	mu     sync.Mutex // guards the fields below
+	byKey  map[string]*lingering
+	paused int // calls of Locker.Wait in progress
+}
+
+// linger ends g but keeps its lease, if that is allowed, and reports whether it
+// did. If no handoff can follow, the background release starts at once.
+func (c *Coordinator) linger(g *lease.Grant) bool {
+	l, set := g.Lease, c.lingering
+	if g.LingerFor == 0 || !l.IsHead() || !set.hasRoom() || g.Check() != nil {
+		return false
+	}
+	idle, d := g.Linger()
+	if idle == nil {
+		return false
+	}
+	g.EndContext() // before the next holder can run
+	hold := lease.HoldOptions{Logger: g.Logger}
+	if g.Observer != nil {
+		hold.Observer = idleObserver{g.Observer, idle}
+	}
+	idle.Begin(hold)
+	in := &lingering{coordinator: c, idle: idle, done: make(chan struct{})}
+	c.schedule.Busy.Add(1) // until a handoff, or the end of release
+
+	set.mu.Lock()
+	in.timer = time.AfterFunc(d, in.release)
+	set.byKey[l.Key.Lock] = in // any earlier entry is of a lost lease
+	paused := set.paused > 0
+	set.mu.Unlock()
+	if paused || c.hasWaiter(l.Key.Lock) { // a later waiter finds the entry itself
+		in.expire()
+	}
+	return true
+}
+
+// hasWaiter reports whether a goroutine waits for a key that c holds.
+func (c *Coordinator) hasWaiter(key string) bool {
+	found := c.queue.waiting(key) > 0
+	c.variants.Range(func(_, v any) bool {
+		if other := v.(*Coordinator); other != c && !found {
+			_, found = other.queue.state(key)
+		}
+		return !found
+	})
+	return found
+}
+
+// takeLingering returns a grant of the lease that lingers at req's key. If there
+// is one but it does not suit req, takeLingering waits until it is released and
+// returns nil. It fails only if the wait ends first.
+func (c *Coordinator) takeLingering(caller, waiting context.Context, req *Request) (*lease.Grant, error) {
+	in := c.lingering.find(req.Key.Lock)
+	if in == nil || req.From != "" { // only Redis can tell whether a ticket is valid
+		return nil, nil
+	}
+	ctx, cancel := req.firstTryContext(waiting)
+	defer cancel()
+	if in.coordinator == c { // the lease has the caller's grace period and replicas
+		if g := in.take(ctx, req); g != nil {
+			return g, nil
+		}
+	}
+	if !in.releaseNow(ctx) {
+		return nil, errorHistory{}.explain(caller, ctx)
+	}
+	return nil, nil
+}
+
+// ReleaseLingering releases the lease that lingers at key, if any, and waits for
+// that until ctx ends.
+func (c *Coordinator) ReleaseLingering(ctx context.Context, key string) {
+	if in := c.lingering.find(key); in != nil {
+		in.releaseNow(ctx)
+	}
+}
+
+// PauseLingering starts to release all lingering leases, and keeps others from
+// lingering until resume is called.
+func (c *Coordinator) PauseLingering() (resume func()) {
+	set := c.lingering
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	set.paused++
+	for _, in := range set.byKey {
+		in.expire()
+	}
+	return func() {
+		set.mu.Lock()
+		defer set.mu.Unlock()
+		set.paused--
+	}
+}
+
+// take hands the lease off to req, or returns nil. If the handoff depends on a
+// reservation in flight, take waits for it: a new lease costs two round trips.
+func (in *lingering) take(ctx context.Context, req *Request) *lease.Grant {
+	l := in.idle.Lease
+	if reserved := l.AwaitedReservation(req.Terms); reserved != nil {
+		select {
+		case <-reserved:
+		case <-in.done:
+		case <-ctx.Done():
+		}
+	}
+	if sched.Expired(ctx) || in.idle.Check() != nil || !in.timer.Stop() {
+		return nil
+	}
+	g := in.idle.HandOff(req.Terms)
+	if g == nil {
+		in.timer.Reset(0)
+		return nil
+	}
+	g.Begin(req.Hold)
+	in.finish()
+	in.coordinator.reserveIfNeeded(l)
+	in.coordinator.schedule.Busy.Add(-1)
+	return g
+}
+
+// expire starts the release, unless it or a handoff has started. in may be nil.
+func (in *lingering) expire() {
+	if in != nil && in.timer.Stop() {
+		in.timer.Reset(0)
+	}
+}
+
+// releaseNow starts the release, and reports whether it ended before ctx did.
+func (in *lingering) releaseNow(ctx context.Context) bool {
+	in.expire()
+	select {
+	case <-in.done:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// release releases the idle grant, and reports what its last holder was not told.
+func (in *lingering) release() {
+	c, g, name := in.coordinator, in.idle, in.idle.Lease.Terms.Name
+	defer c.schedule.Busy.Add(-1)
+	r := c.NewReleaser(g)
+	start := r.begin()
+	r.started = &start
+	err := func() error {
+		defer in.finish() // before the log handler, which might acquire the lock
+		err, _ := r.Release(observe.CleanupContext)
+		return err
+	}()
+	c.panics.Record(g.Logger, name, err)
+	switch {
+	case err == nil, !start.wasHeld: // the watchdog has reported an earlier loss
+	case !errors.Is(err, driver.ErrLost):
+		observe.Warn(g.Logger, "lock: release failed; the lease will expire", "name", name, "error", err)
+	default:
+		if g.Observer != nil {
+			g.Observer.LostAfterRelease(err)
+		}
+		observe.Warn(g.Logger, "lock: lost", "name", name, "error", err)
+	}
+}
+
+// finish removes in from its set, and wakes the callers that wait for it.
+func (in *lingering) finish() {
+	set, key := in.coordinator.lingering, in.idle.Lease.Key.Lock
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if set.byKey[key] == in {
+		delete(set.byKey, key)
+	}
+	close(in.done)
+}
+
+// find returns the lease that lingers at key, or nil.
+func (s *lingeringSet) find(key string) *lingering {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.byKey[key]
+}
+
+func (s *lingeringSet) hasRoom() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.paused == 0 && len(s.byKey) < maxLingering
+}
+
+// idleObserver passes the events of an idle grant to the observer of the last
+// holder, whose hold has already ended.
+type idleObserver struct {
+	lease.Observer
+	idle *lease.Grant
+}
+
+// Ended is called by the watchdog, for a loss.
+func (o idleObserver) Ended(_ context.Context, loss error) { o.LostAfterRelease(loss) }
+
+// CleanedUp also reports a loss that only a repeated delete has found.
+func (o idleObserver) CleanedUp(took time.Duration, err error) {
+	if reason := o.idle.Ended(); !errors.Is(reason, lease.ErrReleased) {
+		o.LostAfterRelease(reason)
+	}
+	o.Observer.CleanedUp(took, err)
+}
