@@ -138,6 +138,8 @@ func (t *Telemetry) recordMetrics(e lock.Event) {
 		} else if e.Err != nil {
 			t.releaseFailures.Add(ctx, 1, attrs)
 		}
+	case kindLostAfterRelease:
+		t.losses.Add(ctx, 1, t.attributes(group, errorKey.String(errorType(e.Err))))
 	case lock.CleanedUp:
 		t.cleanups.Add(ctx, 1, attrs)
 	case lock.FellBack:

@@ -58,6 +58,17 @@ func TestObserveDataLoss(t *testing.T) {
 	require.Positive(t, collect()["lock.oldest_wait"].(metricdata.Gauge[float64]).DataPoints[0].Value)
 }
 
+func TestObserveLossAfterRelease(t *testing.T) {
+	telemetry, collect := newTelemetry(t)
+	telemetry.Observe(lock.Event{Kind: lock.LostAfterRelease, Context: t.Context(), Err: lock.ErrLost})
+	var losses int64
+	for _, point := range collect()["lock.losses"].(metricdata.Sum[int64]).DataPoints {
+		losses += point.Value
+	}
+	require.EqualValues(t, 1, losses)
+	require.Zero(t, collect()["lock.held"].(metricdata.Sum[int64]).DataPoints[0].Value)
+}
+
 func TestHistogramBoundsFitUnit(t *testing.T) {
 	telemetry, collect := newTelemetry(t)
 	for _, d := range []time.Duration{time.Millisecond, 200 * time.Millisecond, 2 * time.Second} {

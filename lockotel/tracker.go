@@ -19,11 +19,12 @@ const (
 	forgetAfter = time.Hour
 )
 
-// These equal lock.GracePeriod and lock.Restored, which the oldest supported
-// version of the library lacks.
+// These equal lock.GracePeriod, lock.Restored and lock.LostAfterRelease, which the
+// oldest supported version of the library lacks.
 const (
-	kindGracePeriod lock.EventKind = "grace period"
-	kindRestored    lock.EventKind = "restored"
+	kindGracePeriod      lock.EventKind = "grace period"
+	kindRestored         lock.EventKind = "restored"
+	kindLostAfterRelease lock.EventKind = "lost after release"
 )
 
 // durationBuckets are in seconds, and slackBuckets in fractions of the TTL.

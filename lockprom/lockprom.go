@@ -168,6 +168,8 @@ func (m *Metrics) Observe(e lock.Event) {
 		} else if e.Err != nil {
 			m.releaseFailures.WithLabelValues(group).Inc()
 		}
+	case kindLostAfterRelease:
+		m.losses.WithLabelValues(cause(e.Err), group).Inc()
 	case lock.CleanedUp:
 		result := "deleted"
 		if e.Err != nil {

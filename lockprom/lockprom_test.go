@@ -126,6 +126,17 @@ func TestObserveDataLoss(t *testing.T) {
 	})
 }
 
+func TestObserveLossAfterRelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, store := lockprom.New(), locktest.New(t)
+		l := lock.NewWithStore(store, lock.WithObserver(m.Observe), lock.WithLinger(time.Second))
+		require.NoError(t, l.Do(t.Context(), "n", noop))
+		store.Lose("n")
+		require.NoError(t, l.Wait(t.Context()))
+		require.Subset(t, scrape(t, m), map[string]float64{"lock_losses_total/gone/": 1, "lock_held/": 0})
+	})
+}
+
 // seriesNames returns the names of all time series.
 func seriesNames(t *testing.T) map[string]bool {
 	ch := make(chan *prometheus.Desc, 100)
