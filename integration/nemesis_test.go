@@ -323,6 +323,12 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	}, args...)
 	w.hooks = []string{"", "meddles", "", "traces", "textifies"}
 	w.ttls = []time.Duration{200 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second}
+	if permits == 0 {
+		w.lingers = []time.Duration{
+			time.Nanosecond, 100 * time.Microsecond, 500 * time.Microsecond, time.Millisecond,
+			2 * time.Millisecond, 5 * time.Millisecond, 20 * time.Millisecond,
+		}
+	}
 	n := newNemesis(w)
 	n.replica = startReplica(t, w.server, args...)
 	for range workers {
@@ -376,6 +382,7 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	if lasts >= time.Minute {
 		assert.GreaterOrEqual(t, r.Changes, 3_000) // a busy machine reaches a third of an idle one's rate
 	}
+	assert.Equal(t, permits == 0, r.Lingered > 0, "grants of lingering leases")
 	assert.GreaterOrEqual(t, n.rounds(), rounds)
 	w.requireNoKeys()
 }

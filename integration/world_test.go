@@ -44,6 +44,7 @@ type world struct {
 	config   worker.Config
 	ttls     []time.Duration                             // assigned to workers round-robin
 	hooks    []string                                    // likewise; nil for config.Hook
+	lingers  []time.Duration                             // likewise, with handoffs; nil for no lingering
 	programs []string                                    // likewise; nil for this binary
 	keys     func(ctx context.Context) ([]string, error) // lists the remaining lock keys
 
@@ -168,6 +169,9 @@ func (w *world) spawn() *process {
 	c.Plain = c.ID%3 == 0
 	if w.hooks != nil {
 		c.Hook = w.hooks[c.ID%len(w.hooks)]
+	}
+	if w.lingers != nil && c.ID%3 != 1 { // the others have each release checked
+		c.Linger, c.Handoffs = w.lingers[c.ID%len(w.lingers)], -1
 	}
 	c.TTL = w.ttls[c.ID%len(w.ttls)]
 	exe, err := os.Executable()

@@ -53,6 +53,7 @@ type grant struct {
 	last      time.Duration // the final deadline
 	lost      time.Duration // when the holder was notified of a loss; 0 if never
 	released  time.Duration // when it was released
+	returned  time.Duration // when that call returned
 	confirmed time.Duration // the latest deadline that a confirmed command supports
 	cause     string        // what ended it
 }
@@ -63,10 +64,16 @@ func (g *grant) firstDeadline(c *Conditions) time.Duration {
 	return g.Sent + lasts - c.Drift(lasts)
 }
 
+// tookLingering reports whether g got the lease of before after that was released.
+func (g *grant) tookLingering(before *grant) bool {
+	return g.Lease != 0 && g.Lease == before.Lease && before.returned != 0 && before.returned < g.Called
+}
+
 // Report is the result of Check.
 type Report struct {
 	Grants     int
 	Changes    int // grants to a different process than the previous grant
+	Lingered   int // grants of a lease whose previous holder had left before the call
 	Losses     int
 	Stale      int // writes and claims that were refused
 	Accepted   int // writes
@@ -85,10 +92,10 @@ func (r *Report) violated(format string, args ...any) {
 
 // String summarizes the report in one line.
 func (r *Report) String() string {
-	return fmt.Sprintf("%d grants, %d of them to another process, %d lost; "+
+	return fmt.Sprintf("%d grants, %d of them to another process, %d of a lingering lease, %d lost; "+
 		"%d writes accepted, %d refused as stale, %d in doubt; "+
 		"%d grants expired on arrival; losses reported at most %v late; %d violations",
-		r.Grants, r.Changes, r.Losses,
+		r.Grants, r.Changes, r.Lingered, r.Losses,
 		r.Accepted, r.Stale, r.Unknown,
 		r.Overdue, r.MaxLate.Round(time.Microsecond), len(r.Violations))
 }
@@ -159,6 +166,8 @@ func grants(events []Event, c *Conditions, r *Report) map[string][]*grant {
 			if g.end == 0 || e.At < g.end {
 				g.end, g.cause = e.At, "release"
 			}
+		case Released:
+			g.returned = e.At
 		case Lost:
 			g.last, g.lost = max(g.last, e.Deadline), e.At
 			if g.end == 0 || e.At < g.end {
@@ -238,6 +247,8 @@ func checkIntervals(gs []*grant, c *Conditions, r *Report) {
 		}
 		if i > 0 && gs[i-1].Worker != g.Worker {
 			r.Changes++
+		} else if i > 0 && g.tookLingering(gs[i-1]) {
+			r.Lingered++
 		}
 		// Check every pair, or an excused lease would hide overlaps among the others.
 		active = slices.DeleteFunc(active, func(a *grant) bool { return a.end <= g.At })

@@ -55,8 +55,8 @@ var handoffMutants = []Mutant{
 	{
 		Name: "handoff near the deadline",
 		File: "internal/lease/handoff.go",
-		Old:  "case now.Add(l.Terms.TTL / 3).After(l.deadline):",
-		New:  "case false:",
+		Old:  " && !now.Add(l.Terms.TTL/3).After(l.deadline)",
+		New:  "",
 
 		Package: coordinator, Run: "TestHandoffSkippedNearExpiry",
 	},

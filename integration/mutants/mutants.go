@@ -57,6 +57,7 @@ var All = slices.Concat(
 	fenceMutants,
 	handoffMutants,
 	leaseMutants,
+	lingerMutants,
 	multiMutants,
 	onceMutants,
 	outageMutants,

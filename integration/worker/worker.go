@@ -40,17 +40,18 @@ type Config struct {
 	Keep       time.Duration // how long Kept are held; 0 for a random time up to two TTLs
 	KeptTTL    time.Duration // TTL of Kept; 0 for TTL
 	TTL        time.Duration
-	Clock      bool   // use clock fencing
-	Several    int    // if set, two extra goroutines acquire up to this many Names at once
-	Cluster    bool   // Addr is a node of a Redis Cluster
-	Sentinel   string // the primary's name; if set, Addr is a comma-separated list of Sentinels
-	Handoffs   int    // see lock.WithMaxHandoffs; -1 for the default
-	Goroutines int    // goroutines that acquire Names
-	Plain      bool   // use a client without ContextTimeoutEnabled
-	Hook       string // a key of hooks, or empty
-	Breaker    bool   // use a circuit breaker that opens periodically
-	DB         int    // the database that holds the locks
-	Busy       int    // CPU-bound goroutines; if set, the worker runs on one core
+	Clock      bool          // use clock fencing
+	Several    int           // if set, two extra goroutines acquire up to this many Names at once
+	Cluster    bool          // Addr is a node of a Redis Cluster
+	Sentinel   string        // the primary's name; if set, Addr is a comma-separated list of Sentinels
+	Handoffs   int           // see lock.WithMaxHandoffs; -1 for the default
+	Linger     time.Duration // see lock.WithLinger
+	Goroutines int           // goroutines that acquire Names
+	Plain      bool          // use a client without ContextTimeoutEnabled
+	Hook       string        // a key of hooks, or empty
+	Breaker    bool          // use a circuit breaker that opens periodically
+	DB         int           // the database that holds the locks
+	Busy       int           // CPU-bound goroutines; if set, the worker runs on one core
 	Seed       uint64
 
 	Permits int           `json:"Places"` // if set, the locks are semaphores of this size
@@ -146,7 +147,7 @@ func Run(ctx context.Context, c Config, out io.Writer) {
 	if c.Handoffs >= 0 {
 		opts = append(opts, lock.WithMaxHandoffs(c.Handoffs))
 	}
-	w.locker = lock.NewWithStore(store, opts...)
+	w.locker = lock.NewWithStore(store, append(opts, lock.WithLinger(c.Linger))...)
 	watching, done := context.WithCancel(context.Background())
 	defer done()
 	go w.watchStalls(watching)
