@@ -23,6 +23,7 @@ type contention struct {
 	Name       string
 	Goroutines int
 	Each, Work time.Duration // length of the measurement, and of one hold
+	Pause      time.Duration // from a release to the goroutine's next acquire
 	Start      time.Time     // common start of several processes; zero for now
 }
 
@@ -70,7 +71,7 @@ func (k contention) run(ctx context.Context, s *session) (tally, error) {
 	var wg sync.WaitGroup
 	begin := time.Now()
 	for i := range contenders {
-		wg.Go(func() { contenders[i].loop(ctx, s, k.Name, section) })
+		wg.Go(func() { contenders[i].loop(ctx, s, &k, section) })
 	}
 	done := make(chan struct{})
 	go func() {
@@ -106,10 +107,10 @@ type contender struct {
 	longest time.Duration
 }
 
-func (t *contender) loop(ctx context.Context, s *session, name string, section func()) {
+func (t *contender) loop(ctx context.Context, s *session, k *contention, section func()) {
 	for ctx.Err() == nil {
 		start := time.Now()
-		lk, err := s.acquire(ctx, name)
+		lk, err := s.acquire(ctx, k.Name)
 		wait := time.Since(start)
 		t.longest = max(t.longest, wait)
 		if err != nil {
@@ -119,6 +120,7 @@ func (t *contender) loop(ctx context.Context, s *session, name string, section f
 		section()
 		t.cycles.Add(1)
 		_ = lk.Release(context.Background())
+		time.Sleep(k.Pause)
 	}
 }
 
@@ -188,6 +190,9 @@ func (t *tally) longestWait() string {
 	}
 	return brief(t.Longest)
 }
+
+// brief formats the rate and the longest wait.
+func (t *tally) brief() string { return fmt.Sprintf("%.0f/s, %s", t.rate(), t.longestWait()) }
 
 // jain returns Jain's fairness index: 1 for equal shares, 1/n if one of n got everything.
 func (t *tally) jain() float64 {

@@ -2,36 +2,55 @@ package main
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
 )
 
-// pageLatency compares a free lock with bsm/redislock on the same client, first
-// directly and then with a millisecond added to each round trip.
+const linger = 5 * time.Millisecond
+
+// lingering holds the peers that use WithLinger.
+var lingering = []peer{
+	{usLinger, ours(lock.WithLinger(linger))},
+	{usLingerFenced, ours(lock.WithLinger(linger), lock.WithFencing())},
+}
+
+// pageLatency compares the libraries with a millisecond added to each round trip.
 func pageLatency(s *env) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
-	t := s.Table("Time relative to bsm/redislock, paired on the same client:",
-		"Network", "bsm/redislock's time", byHand, us, usFenced, "lock, default client")
-	row := func(network, url string, pairs int) {
-		compare := func(contextTimeout bool, opts ...lock.Option) string {
-			rdb := s.clientAt(url, contextTimeout)
-			ours, theirs := oursOn(lock.New(rdb, opts...)), redislockOn(rdb, time.Millisecond)
-			return ratio(s.compare(network, pairs, on(ctx, ours.once), on(ctx, theirs.once)).time)
-		}
-		rdb := s.clientAt(url, true)
-		raw := s.compare(network, pairs, on(ctx, rawOn(rdb)), on(ctx, redislockOn(rdb, time.Millisecond).once))
-		withTTL := lock.WithTTL(ttl)
-		t.Add(network, brief(raw.other), ratio(raw.time),
-			compare(true, withTTL), compare(true, withTTL, lock.WithFencing()), compare(false, withTTL))
-	}
-	s.ops = max(s.ops/4, 1)
-	row("Loopback", s.url, s.pairs/2)
-
-	// Go's timers cannot wait half a millisecond, so delay only the reply.
+	// Go's timers cannot wait half a millisecond, so only one direction is delayed.
+	// Delaying replies would let pub/sub messages through for free.
 	proxy, url := s.proxy()
-	proxy.On(redistest.Any(), redistest.DelayReply(time.Millisecond))
-	row("1 ms latency", url, s.fewerPairs())
+	proxy.On(redistest.Any(), redistest.DelayRequest(time.Millisecond))
+	s.url = url
+
+	peers := []string{us, usFenced, usLinger, usLingerFenced, byFasterPolls, bySlowPolls, byRedsync, byRueidis}
+	n, pairs := min(8, slices.Max(s.processes)), max(s.pairs/100, 6)
+	runs := [][]tally{
+		s.compete(peers, n, contention{Goroutines: 1, Work: time.Millisecond}),
+		s.compete(peers, n, contention{Goroutines: 1}),
+		s.compete(peers, n, contention{Goroutines: 1, Work: time.Millisecond, Pause: 2 * linger}),
+	}
+	t := s.Table(fmt.Sprintf("Time of a free lock relative to bsm/redislock, in %d paired rounds of %d cycles; "+
+		"then cycles per second and longest wait of %d competing processes. `WithLinger` is %v:",
+		pairs, s.ops, n, linger),
+		"Library", "New names", "One name", "1ms hold", "No hold", fmt.Sprintf("1ms hold, %v pause", 2*linger))
+	baseline := s.open(peerOf(byFasterPolls))
+	for i, name := range peers {
+		subject := s.open(peerOf(name))
+		fresh := func(l *session) func() error { return func() error { return l.once(ctx, newName()) } }
+		row := []any{
+			label(name),
+			ratio(s.compare(name, pairs, fresh(subject), fresh(baseline)).time),
+			ratio(s.compare(name, pairs, on(ctx, subject.once), on(ctx, baseline.once)).time),
+		}
+		for _, run := range runs {
+			row = append(row, run[i].brief())
+		}
+		t.Add(row...)
+	}
 }

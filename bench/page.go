@@ -22,7 +22,7 @@ import (
 var pageBlocks = []scenario{
 	{"setup", "date, commit, versions and hardware", func(s *env) { s.Text = s.introduction() }},
 	{"uncontended", "cost of a free lock", pageUncontended},
-	{"latency", "a free lock against bsm/redislock, with and without network latency", pageLatency},
+	{"latency", "free and contended locks with network latency, and WithLinger", pageLatency},
 	{"distinct", "throughput on separate names", pageDistinct},
 	{"processes", "contention table and chart", pageProcesses},
 	{"family", "DoAll and semaphores", pageFamily},
@@ -113,9 +113,8 @@ func pageProcesses(s *env) {
 	t := s.Table("Cycles per second and longest wait:", "Library",
 		fmt.Sprintf("%d processes, 1ms hold", most), fmt.Sprintf("%d processes, no hold", most),
 		fmt.Sprintf("%d goroutines in one process, no hold", parallelism))
-	cell := func(t tally) string { return fmt.Sprintf("%.0f/s, %s", t.rate(), t.longestWait()) }
 	for i, name := range peers {
-		t.Add(label(name), cell(working[i]), cell(empty[i]), cell(local[i]))
+		t.Add(label(name), working[i].brief(), empty[i].brief(), local[i].brief())
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -51,18 +52,20 @@ func (s *session) once(ctx context.Context, name string) error {
 
 // Peer names, kept short because they appear in every table.
 const (
-	us            = "lock"
-	usFenced      = "lock, fencing"
-	usGrace       = "lock, `WithGracePeriod`"
-	usReplicas    = "lock, `WithReplicas(1)`"
-	usBoth        = "lock, both options"
-	byRueidis     = "rueidislock"
-	byRedislock   = "redislock"
-	bySlowPolls   = "redislock, 100 ms polls"
-	byFasterPolls = "redislock, 1 ms polls"
-	byRedsync     = "redsync"
-	byGoZero      = "go-zero"
-	byHand        = "raw"
+	us             = "lock"
+	usFenced       = "lock, fencing"
+	usLinger       = "lock, `WithLinger`"
+	usLingerFenced = "lock, `WithLinger`, fencing"
+	usGrace        = "lock, `WithGracePeriod`"
+	usReplicas     = "lock, `WithReplicas(1)`"
+	usBoth         = "lock, both options"
+	byRueidis      = "rueidislock"
+	byRedislock    = "redislock"
+	bySlowPolls    = "redislock, 100 ms polls"
+	byFasterPolls  = "redislock, 1 ms polls"
+	byRedsync      = "redsync"
+	byGoZero       = "go-zero"
+	byHand         = "raw"
 )
 
 // waiting lists the peers that can wait for a lock.
@@ -87,7 +90,7 @@ func peerOf(name string) peer {
 	if opts, ok := durable[name]; ok {
 		return peer{name, ours(opts...)}
 	}
-	for _, p := range append(waiting, semaphorePeer) {
+	for _, p := range slices.Concat(waiting, lingering, []peer{semaphorePeer}) {
 		if p.name == name {
 			return p
 		}
