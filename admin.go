@@ -100,9 +100,9 @@ func (l *Locker) breakLock(ctx context.Context, name, reason string, now bool) e
 	if l.opts.owner != "" {
 		reason = strings.TrimSuffix("by "+l.opts.owner+": "+reason, ": ")
 	}
-	return opError("break", name, in.Break(ctx, driver.BreakRequest{
-		Key: l.allKeys(name), Reason: reason, Now: now,
-	}))
+	key := l.allKeys(name)
+	defer l.core.coordinator.ExpireLingering(key.Lock) // or a local caller could still take it
+	return opError("break", name, in.Break(ctx, driver.BreakRequest{Key: key, Reason: reason, Now: now}))
 }
 
 // inspector returns the store as an Inspector, or errors.ErrUnsupported.

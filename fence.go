@@ -66,7 +66,7 @@ func (l *Locker) raiseFence(ctx context.Context, name string, atLeast Fence) err
 		return errwrap.Context(ctx)
 	}
 	key := l.allKeys(name)
-	l.core.coordinator.ReleaseLingering(ctx, key.Lock) // its reserved fences may be lower
+	l.core.coordinator.ExpireLingering(key.Lock) // its reserved fences may be lower
 	return coordinator.Retry(ctx, func(unanswered int) error {
 		return raiser.RaiseFence(ctx, driver.RaiseRequest{
 			Key:        key,

@@ -108,7 +108,7 @@ func (l *Locker) discard(ctx context.Context, name, token string) error {
 // ReleaseTicket releases the lock of a ticket that will not be used. The error
 // matches [ErrLost] if the ticket has expired or was already used.
 func (l *Locker) ReleaseTicket(ctx context.Context, ticket string) error {
-	lk, err := l.Resume(ctx, ticket)
+	lk, err := l.With(WithLinger(0)).Resume(ctx, ticket)
 	if errors.Is(err, ErrBroken) {
 		return nil
 	}

@@ -207,7 +207,7 @@ func (l *Locker) newRequest(ctx context.Context, name string) (req coordinator.R
 		Key: key, Once: o.once, Exclusive: o.exclusive, From: o.resumeToken, MaxWait: o.maxWait,
 		Hold: lease.HoldOptions{Max: o.maxHold, Min: o.minHold, Linger: o.linger, Logger: o.logger},
 		Terms: lease.Terms{
-			Name: name, TTL: o.ttl, Handoffs: int32(o.handoffs), Fence: o.fence, Owner: o.owner,
+			Name: name, TTL: o.ttl, Handoffs: o.leaseHandoffs(), Fence: o.fence, Owner: o.owner,
 			Permits: l.core.permits,
 		},
 	}
@@ -445,7 +445,8 @@ func (lk *Lock) doResult(overran bool, releaseErr, err error) error {
 // Wait blocks until l and its variants have no held locks, waiters, cleanups,
 // subscriptions or undelivered events. It returns ctx's error if ctx ends
 // first. Call it at the end of a test, and before the process exits so that
-// background deletes can finish. It releases lingering leases at once.
+// background deletes can finish. It releases lingering leases at once, and none
+// lingers while it waits.
 func (l *Locker) Wait(ctx context.Context) error {
 	resume := l.core.coordinator.PauseLingering()
 	defer resume()

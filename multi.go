@@ -106,7 +106,7 @@ func (l *Locker) acquireAll(
 		budget, cancel := rollbackBudget(ctx, l.opts.maxWait, givingUp)
 		defer cancel()
 		for _, g := range grants {
-			g.LingerFor = 0 // it was never used, and another process may need it to finish
+			g.ForbidLinger() // it was never used, and another process may need it to finish
 		}
 		_ = newLocks(l.core, grants, ctx, ctx).release(budget)
 	}

@@ -80,6 +80,15 @@ func (o *options) check() error {
 	return nil
 }
 
+// leaseHandoffs returns the limit on handoffs. A lease that may linger reserves that
+// many fences even if it uses none, which must not outrun the server's clock.
+func (o *options) leaseHandoffs() int32 {
+	if o.linger > 0 && o.fence == driver.FenceClock {
+		return int32(min(o.handoffs, defaultHandoffs))
+	}
+	return int32(o.handoffs)
+}
+
 // checkTTL is the one place where a TTL is checked.
 func checkTTL(ttl time.Duration) error {
 	if ttl < minTTL || ttl > maxTTL {
@@ -176,7 +185,8 @@ func WithMinHold(d time.Duration) Option {
 //
 // A Do or Release that hands off returns nil even if the key has been deleted.
 // The loss is reported to whoever holds the lock at the next renewal or release
-// in Redis. With WithMaxHandoffs(0), Redis checks every release.
+// in Redis. With WithMaxHandoffs(0) and without [WithLinger], Redis checks every
+// release before it returns.
 func WithMaxHandoffs(n int) Option {
 	return func(o *options) { o.handoffs = n }
 }
@@ -195,11 +205,14 @@ func WithMaxHandoffs(n int) Option {
 //   - As after any handoff, nil means only that no loss was known. A loss that is
 //     found before the next grant is logged, and emitted as [LostAfterRelease].
 //
-// The limits of [WithMaxHandoffs] apply, so a lease lingers only during its first
-// second. A local call that cannot use it, as with another TTL, has it released
-// first. Release still waits for Redis if the lease is lost, extended or close to
-// its deadline, if it leaves a mark (Once, WithMinHold), or if 1024 others linger.
-// On a semaphore, acquiring fails with [errors.ErrUnsupported].
+// Handoffs are limited as [WithMaxHandoffs] says, with [WithClockFencing] to n = 16
+// at most. So a lease lingers only during its first second, but an idle one does not
+// notice new waiters. A local call that cannot use it, as with another TTL, has it
+// released first. On a semaphore, acquiring fails with [errors.ErrUnsupported].
+//
+// Release still waits for Redis if the lease is lost, extended or close to its
+// deadline, or leaves a mark (Once, WithMinHold). It also does if 1024 others linger,
+// during Wait or a fairness window, and if a Try call has overtaken local waiters.
 func WithLinger(d time.Duration) Option {
 	return func(o *options) { o.linger = d }
 }
@@ -261,7 +274,7 @@ func WithFencing() Option {
 // WithClockFencing is like [WithFencing], but each fence is at least the
 // server's time in microseconds. Fences therefore keep increasing after Redis
 // loses its data, provided that the new server's clock is not behind the old
-// one's, and that handoffs stayed below 400,000 a second for the name. Idle
+// one's, and that handoffs stayed below 200,000 a second for the name. Idle
 // counters can be deleted: see docs/fencing.md.
 func WithClockFencing() Option {
 	return func(o *options) { o.fence = driver.FenceClock }

@@ -57,7 +57,7 @@ var (
 )
 
 // New returns a Memory. The test fails if a lock other than a claim is still
-// held when it ends.
+// held when it ends. With lock.WithLinger, call Locker.Wait first.
 func New(tb testing.TB) *Memory {
 	tb.Helper()
 	m := &Memory{

@@ -6,9 +6,10 @@ const lingerFile = "internal/coordinator/linger.go"
 var lingerMutants = []Mutant{
 	{
 		Name: "lingering lease taken although its timer runs on",
-		File: lingerFile,
-		Old:  "in.idle.Check() != nil || !in.timer.Stop() {",
-		New:  "in.idle.Check() != nil {",
+		Edits: []Edit{
+			{lingerFile, " || !in.timer.Stop() {", " {"},
+			{lingerFile, "g.Begin(req.Hold)\n\tin.finish()", "g.Begin(req.Hold)\n\tin.coordinator.schedule.Busy.Add(1)"},
+		},
 
 		Package: coordinator, Run: "TestLingerHandsOffToLaterCall",
 	},
@@ -39,16 +40,16 @@ var lingerMutants = []Mutant{
 	{
 		Name: "lingering lease taken with other replicas",
 		File: lingerFile,
-		Old:  "if in.coordinator == c {",
-		New:  "if true {",
+		Old:  "in.coordinator != c || ",
+		New:  "",
 
 		Package: coordinator, Run: "TestLingerNeverDelaysOrRefusesLocalCall/replicas",
 	},
 	{
 		Name: "lingering lease overtaken by a local call",
 		File: lingerFile,
-		Old:  "if !in.releaseNow(ctx) {",
-		New:  "if in.expire(); false {",
+		Old:  "g != nil || in.releaseNow(ctx) {",
+		New:  "true {",
 
 		Package: coordinator, Run: "TestLingerNeverDelaysOrRefusesLocalCall",
 	},
@@ -71,8 +72,8 @@ var lingerMutants = []Mutant{
 	{
 		Name: "lingering outlasts the streak",
 		File: "internal/lease/handoff.go",
-		Old:  "min(g.LingerFor, s.end().Sub(now))",
-		New:  "min(g.LingerFor, time.Minute)",
+		Old:  "min(g.linger, s.end().Sub(now))",
+		New:  "min(g.linger, time.Minute)",
 
 		Package: coordinator, Run: "TestLingerIsBoundedForNewNames",
 	},
@@ -85,9 +86,25 @@ var lingerMutants = []Mutant{
 		Package: coordinator, Run: "TestLingerForWholeStreakLeavesWindowForPollers",
 	},
 	{
+		Name: "lingering during a yield",
+		File: lingerFile,
+		Old:  "in.yieldEnd = end",
+		New:  "_ = end",
+
+		Package: coordinator, Run: "TestLingerTryCallsLeaveWindowForPollers",
+	},
+	{
+		Name: "lingering lease taken back from a waiter",
+		File: lingerFile,
+		Old:  "|| in.expired.Load() ",
+		New:  "",
+
+		Package: coordinator, Run: "TestLingerDoesNotOvertakeWaiter",
+	},
+	{
 		Name: "lingering after a rollback",
 		File: "multi.go",
-		Old:  "g.LingerFor = 0",
+		Old:  "g.ForbidLinger()",
 		New:  "_ = g",
 
 		Package: coordinator, Run: "TestLingerIsSkippedForRollback",

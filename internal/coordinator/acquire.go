@@ -76,7 +76,7 @@ func (q *acquisition) wait() (*lease.Grant, error) {
 	}
 	for {
 		w, head := q.queue.enter(key, info)
-		q.lingering.find(key).expire() // a lease may have just begun to linger
+		q.ExpireLingering(key) // a lease may have just begun to linger
 		if w != nil {
 			q.notifyWait()
 			if head.held != nil {

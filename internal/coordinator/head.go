@@ -102,6 +102,7 @@ func (c *Coordinator) passHeadAfterRelease(
 // and delays its first try until pause has elapsed.
 func (c *Coordinator) yield(key string, pause time.Duration, others contention) {
 	head := headState{notBefore: time.Now().Add(pause), contention: others}
+	c.lingering.yield(key, head.notBefore)
 	if forget := c.queue.passOrKeep(key, head); forget != nil {
 		time.AfterFunc(pause, forget)
 	}
@@ -110,7 +111,7 @@ func (c *Coordinator) yield(key string, pause time.Duration, others contention) 
 // LeaseLost makes the next waiter the queue head after l was lost while held.
 func (c *Coordinator) LeaseLost(l *lease.Lease) {
 	if l.IsHead() {
-		c.lingering.find(l.Key.Lock).expire() // others wait for a broken lock's release
+		c.ExpireLingering(l.Key.Lock) // others wait for a broken lock's release
 		c.forKey(&l.Key).queue.pass(l.Key.Lock, headState{})
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lock/lock/driver"
@@ -18,13 +19,15 @@ const maxLingering = 1024
 
 // A lingering is a lease between a release with lock.WithLinger and its next use.
 // It has an idle grant, which no caller holds and which remains the queue head.
-// Either a caller takes that by handoff, or a timer releases it like any grant.
-// Only the goroutine that stops the timer may hand off, so never both happen.
+// Either a caller stops the timer and takes that grant by handoff, or the timer
+// fires and passes it to Releaser.Release like any other. Never do both happen.
 type lingering struct {
 	coordinator *Coordinator
 	idle        *lease.Grant
 	timer       *time.Timer   // calls release
+	expired     atomic.Bool   // the release was asked for, so no caller may take the lease
 	done        chan struct{} // closed after the handoff or the release
+	yieldEnd    time.Time     // see lingeringSet.yield, whose mutex guards it
 }
 
 // lingeringSet holds the lingering leases of a Coordinator and its variants.
@@ -38,7 +41,7 @@ type lingeringSet struct {
 // did. If no handoff can follow, the background release starts at once.
 func (c *Coordinator) linger(g *lease.Grant) bool {
 	l, set := g.Lease, c.lingering
-	if g.LingerFor == 0 || !l.IsHead() || !set.hasRoom() || g.Check() != nil {
+	if !g.MayLinger() || !l.IsHead() || !set.admits(l.Key.Lock) || g.Check() != nil {
 		return false
 	}
 	idle, d := g.Linger()
@@ -56,7 +59,7 @@ func (c *Coordinator) linger(g *lease.Grant) bool {
 
 	set.mu.Lock()
 	in.timer = time.AfterFunc(d, in.release)
-	set.byKey[l.Key.Lock] = in // any earlier entry is of a lost lease
+	set.byKey[l.Key.Lock] = in
 	paused := set.paused > 0
 	set.mu.Unlock()
 	if paused || c.hasWaiter(l.Key.Lock) { // a later waiter finds the entry itself
@@ -77,29 +80,43 @@ func (c *Coordinator) hasWaiter(key string) bool {
 	return found
 }
 
-// takeLingering returns a grant of the lease that lingers at req's key. If there
-// is one but it does not suit req, takeLingering waits until it is released and
-// returns nil. It fails only if the wait ends first.
-func (c *Coordinator) takeLingering(caller, waiting context.Context, req *Request) (*lease.Grant, error) {
+// lingeringFor returns the lease that lingers at req's key, or nil. If req has other
+// terms, another grace period or other replicas, it starts the release.
+func (c *Coordinator) lingeringFor(req *Request) *lingering {
 	in := c.lingering.find(req.Key.Lock)
 	if in == nil || req.From != "" { // only Redis can tell whether a ticket is valid
+		return nil
+	}
+	if in.coordinator != c || in.idle.Lease.Terms != req.Terms {
+		in.expire()
+	}
+	return in
+}
+
+// takeLingering returns a grant of the lease that lingers at req's key. If that is
+// not possible, it returns nil once no lease lingers there. It fails only if the
+// wait ends first.
+func (c *Coordinator) takeLingering(caller, waiting context.Context, req *Request) (*lease.Grant, error) {
+	in := c.lingeringFor(req)
+	if in == nil {
 		return nil, nil
 	}
 	ctx, cancel := req.firstTryContext(waiting)
 	defer cancel()
-	if in.coordinator == c { // the lease has the caller's grace period and replicas
-		if g := in.take(ctx, req); g != nil {
-			return g, nil
-		}
+	if g := in.take(ctx, req); g != nil || in.releaseNow(ctx) {
+		return g, nil
 	}
-	if !in.releaseNow(ctx) {
-		return nil, errorHistory{}.explain(caller, ctx)
-	}
-	return nil, nil
+	return nil, errorHistory{}.explain(caller, ctx)
 }
 
-// ReleaseLingering releases the lease that lingers at key, if any, and waits for
-// that until ctx ends.
+// ExpireLingering starts to release the lease that lingers at key, if any.
+func (c *Coordinator) ExpireLingering(key string) {
+	if in := c.lingering.find(key); in != nil {
+		in.expire()
+	}
+}
+
+// ReleaseLingering is like ExpireLingering, but waits for the release or for ctx.
 func (c *Coordinator) ReleaseLingering(ctx context.Context, key string) {
 	if in := c.lingering.find(key); in != nil {
 		in.releaseNow(ctx)
@@ -127,14 +144,14 @@ func (c *Coordinator) PauseLingering() (resume func()) {
 // reservation in flight, take waits for it: a new lease costs two round trips.
 func (in *lingering) take(ctx context.Context, req *Request) *lease.Grant {
 	l := in.idle.Lease
-	if reserved := l.AwaitedReservation(req.Terms); reserved != nil {
+	if reserved := l.AwaitedReservation(); reserved != nil && !in.expired.Load() {
 		select {
 		case <-reserved:
 		case <-in.done:
 		case <-ctx.Done():
 		}
 	}
-	if sched.Expired(ctx) || in.idle.Check() != nil || !in.timer.Stop() {
+	if sched.Expired(ctx) || in.expired.Load() || in.idle.Check() != nil || !in.timer.Stop() {
 		return nil
 	}
 	g := in.idle.HandOff(req.Terms)
@@ -149,9 +166,9 @@ func (in *lingering) take(ctx context.Context, req *Request) *lease.Grant {
 	return g
 }
 
-// expire starts the release, unless it or a handoff has started. in may be nil.
+// expire starts the release, unless it or a handoff has started.
 func (in *lingering) expire() {
-	if in != nil && in.timer.Stop() {
+	if !in.expired.Swap(true) && in.timer.Stop() {
 		in.timer.Reset(0)
 	}
 }
@@ -194,13 +211,30 @@ func (in *lingering) release() {
 
 // finish removes in from its set, and wakes the callers that wait for it.
 func (in *lingering) finish() {
+	in.remove()
+	close(in.done)
+}
+
+// remove removes in from its set, at the end of any yield.
+func (in *lingering) remove() {
 	set, key := in.coordinator.lingering, in.idle.Lease.Key.Lock
 	set.mu.Lock()
 	defer set.mu.Unlock()
-	if set.byKey[key] == in {
+	if pause := time.Until(in.yieldEnd); pause > 0 {
+		time.AfterFunc(pause, in.remove)
+	} else if set.byKey[key] == in {
 		delete(set.byKey, key)
 	}
-	close(in.done)
+}
+
+// yield keeps key's entry until end, so that no lease lingers there meanwhile. Try
+// calls do not yield, and their leases would leave no gap for other processes.
+func (s *lingeringSet) yield(key string, end time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if in := s.byKey[key]; in != nil {
+		in.yieldEnd = end
+	}
 }
 
 // find returns the lease that lingers at key, or nil.
@@ -210,10 +244,11 @@ func (s *lingeringSet) find(key string) *lingering {
 	return s.byKey[key]
 }
 
-func (s *lingeringSet) hasRoom() bool {
+// admits reports whether a lease may start to linger at key.
+func (s *lingeringSet) admits(key string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.paused == 0 && len(s.byKey) < maxLingering
+	return s.paused == 0 && s.byKey[key] == nil && len(s.byKey) < maxLingering
 }
 
 // idleObserver passes the events of an idle grant to the observer of the last

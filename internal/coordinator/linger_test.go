@@ -19,6 +19,7 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/locktest"
 )
 
 const (
@@ -213,6 +214,59 @@ func TestLingerYieldsToEarlierWaiterWithOtherOptions(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLingerDoesNotOvertakeWaiter(t *testing.T) {
+	for range 20 { // the release races with the next call
+		synctest.Test(t, func(t *testing.T) {
+			l := lock.NewWithStore(locktest.New(t), lock.WithLinger(linger))
+			defer testenv.Settle(t, l)
+			old := testenv.Acquire(t, l, "n")
+			go func() { assert.NoError(t, l.With(lock.WithTTL(time.Minute)).Do(t.Context(), "n", doNothing)) }()
+			synctest.Wait()
+			require.NoError(t, old.Release(t.Context()))
+			require.False(t, testenv.SameLease(old, leave(t, l, "n")))
+		})
+	}
+}
+
+func TestLingerReleasesManyNamesConcurrently(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l, names := lingerOn(t, w, lock.WithLinger(time.Second)), strings.Split("abcdefghijklmnopqrstuvwxyz", "")
+		require.NoError(t, l.DoAll(t.Context(), names, doNothing))
+		start := time.Now()
+		require.NoError(t, l.With(lock.WithTTL(time.Minute)).DoAll(t.Context(), names, doNothing))
+		require.Less(t, time.Since(start), roundTrip*time.Duration(len(names))/2)
+	})
+}
+
+func TestLingerKeepsClockFencesBehindClock(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := lingerOn(t, w, lock.WithClockFencing(), lock.WithMaxHandoffs(1024), lock.WithLinger(1))
+		w.Proxy.Latency(100 * time.Microsecond)
+		for range 20 {
+			require.LessOrEqual(t, int64(leave(t, l, "n").Fence()), time.Now().UnixMicro())
+			pass(time.Microsecond)
+		}
+	})
+}
+
+func TestLingerEndsAtBreakNow(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := lingerOn(t, w)
+		leave(t, l, "n")
+		require.NoError(t, l.BreakNow(t.Context(), "n"))
+		defer testenv.Release(t, testenv.Acquire(t, w.Direct(t), "n"))
+		require.ErrorIs(t, l.TryDo(t.Context(), "n", doNothing), lock.ErrHeld)
+	})
+}
+
+func TestLingerIsSkippedForUnusedTicket(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := lingerOn(t, w)
+		require.NoError(t, l.ReleaseTicket(t.Context(), testenv.Must(testenv.Acquire(t, l, "n").Handover(t.Context()))))
+		require.False(t, w.Mini.Exists("lock:n"))
+	})
 }
 
 func TestLingerDoesNotAdmitUsedTicket(t *testing.T) {
@@ -458,7 +512,7 @@ func TestLingerIsBoundedForNewNames(t *testing.T) {
 		}
 		require.Len(t, w.Mini.Keys(), limit)
 		require.Less(t, runtime.NumGoroutine(), goroutines+limit/2, "a lingering lease has no goroutine")
-		pass(time.Second)
+		pass(time.Second + linger)
 		require.Empty(t, w.Mini.Keys())
 		leave(t, l, "n")
 		require.True(t, w.Mini.Exists("lock:n"), "there is room again")
@@ -495,6 +549,21 @@ func TestLingerForWholeStreakLeavesWindowForPollers(t *testing.T) {
 		pass(10 * time.Millisecond)
 		require.False(t, w.Mini.Exists("lock:n"))
 		testenv.Release(t, waiter.Lock(t))
+	})
+}
+
+func TestLingerTryCallsLeaveWindowForPollers(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := lingerOn(t, w)
+		w.Proxy.Latency(0)
+		free := 0
+		for range 1500 {
+			require.NoError(t, l.TryDo(t.Context(), "n", doNothing))
+			if pass(time.Millisecond); !w.Mini.Exists("lock:n") {
+				free++
+			}
+		}
+		require.InDelta(t, 20, free, 2, "milliseconds in which the key was free")
 	})
 }
 

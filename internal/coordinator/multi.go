@@ -21,8 +21,8 @@ type pendingAcquire struct {
 }
 
 // AcquireFree tries several locks, usually in one round trip. It stops before
-// the first lock that this process holds, waits for or is yielding. It calls
-// done, possibly concurrently, with the result for each lock that it tried.
+// the first lock that this process holds, waits for or is yielding. It calls done,
+// possibly concurrently, with the result for each lock that it tried or found lingering.
 //
 // The try for the first missing lock may remain pending. The caller must pass
 // that request to Acquire or Abandon, and count itself in Schedule.Busy until then.
@@ -35,9 +35,13 @@ func (c *Coordinator) AcquireFree(
 	heads := make([]*Request, 0, len(reqs)) // locks for which the caller is the queue head
 	index := make([]int, 0, len(reqs))      // of each of those in reqs
 	for i := range reqs {
+		c.lingeringFor(&reqs[i]) // so that any releases run concurrently
+	}
+	for i := range reqs {
 		reqs[i].Try, reqs[i].pending = true, nil
 		g, err := c.takeLingering(ctx, waiting, &reqs[i])
-		if granted[i] = g != nil; granted[i] {
+		if g != nil {
+			granted[i] = true
 			done(i, g, nil)
 			continue
 		}

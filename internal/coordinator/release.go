@@ -22,10 +22,10 @@ type Releaser struct {
 
 // releaseStart is the result of a release's first step, ending the grant.
 type releaseStart struct {
-	at        time.Time
-	handedOff bool  // a local waiter now holds the lease, or it lingers
-	wasHeld   bool  // the grant had not ended before
-	reason    error // lease.ErrReleased or the loss
+	at      time.Time
+	kept    bool  // the process keeps the lease: it was handed off, or lingers
+	wasHeld bool  // the grant had not ended before
+	reason  error // lease.ErrReleased or the loss
 
 	hasReply bool // reply and err hold the unread result of a batched delete
 	reply    driver.ReleaseReply
@@ -49,7 +49,7 @@ func (r *Releaser) Release(ctx context.Context) (result error, final bool) {
 		start = new(releaseStart)
 		*start = r.begin()
 	}
-	if start.handedOff {
+	if start.kept {
 		return nil, true
 	}
 	l, reason := g.Lease, start.reason
@@ -101,8 +101,8 @@ func (r *Releaser) Release(ctx context.Context) (result error, final bool) {
 func (r *Releaser) begin() releaseStart {
 	start := releaseStart{at: time.Now()}
 	keep, minHold := r.grant.Keep()
-	start.handedOff = keep == 0 && !minHold && (r.coordinator.handOff(r.grant) || r.coordinator.linger(r.grant))
-	if !start.handedOff {
+	start.kept = keep == 0 && !minHold && (r.coordinator.handOff(r.grant) || r.coordinator.linger(r.grant))
+	if !start.kept {
 		start.wasHeld, start.reason = r.grant.End()
 	}
 	return start
@@ -111,7 +111,7 @@ func (r *Releaser) begin() releaseStart {
 // Settled reports whether BeginReleases left Release nothing to send.
 func (r *Releaser) Settled() bool {
 	s := r.started
-	return s != nil && (s.handedOff || (s.hasReply && s.err == nil))
+	return s != nil && (s.kept || (s.hasReply && s.err == nil))
 }
 
 // sendRelease sends a delete, or consumes the batched reply in start.

@@ -16,9 +16,10 @@ type Grant struct {
 	Fence int64 // zero without fencing
 
 	// Begin sets these fields, and they do not change afterwards.
-	Logger    *slog.Logger  // nil: slog.Default()
-	Observer  Observer      // optional
-	LingerFor time.Duration // see HoldOptions; the holder may clear it
+	Logger   *slog.Logger // nil: slog.Default()
+	Observer Observer     // optional
+
+	linger time.Duration // see HoldOptions; only the holder uses it
 
 	// Lease.mu guards these fields.
 	cancel     context.CancelCauseFunc // cancels the Lock's context; nil before Attach
@@ -46,7 +47,7 @@ func (g *Grant) Begin(h HoldOptions) {
 	l := g.Lease
 	l.mu.Lock()
 	defer l.unlock()
-	g.Logger, g.Observer, g.LingerFor = h.Logger, h.Observer, h.Linger
+	g.Logger, g.Observer, g.linger = h.Logger, h.Observer, h.Linger
 	if h.Max > 0 || h.Min > 0 {
 		g.limitLocked(h, g.beganLocked())
 	}

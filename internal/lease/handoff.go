@@ -92,6 +92,12 @@ func (g *Grant) HandOff(to Terms) *Grant {
 	return next
 }
 
+// MayLinger reports whether the holder has asked for lingering.
+func (g *Grant) MayLinger() bool { return g.linger > 0 }
+
+// ForbidLinger undoes HoldOptions.Linger. Only the holder may call it.
+func (g *Grant) ForbidLinger() { g.linger = 0 }
+
 // Linger ends g and returns an idle grant of the same lease, which has no fence
 // and no caller, and how long to keep that for a handoff. The caller must then call
 // g.EndContext. Linger returns nil if the holder must release the lease itself.
@@ -104,17 +110,18 @@ func (g *Grant) Linger() (idle *Grant, d time.Duration) {
 		return nil, 0
 	}
 	if now.Before(s.end()) && (!l.exhaustedLocked() || s.mayGrow()) {
-		d, s.lingered = min(g.LingerFor, s.end().Sub(now)), true
+		d = min(g.linger, s.end().Sub(now))
+		s.lingered = true
 	}
 	return g.replaceLocked(), d
 }
 
 // AwaitedReservation returns a channel that is closed when a reservation ends, if
-// a handoff to the given terms needs its result. Otherwise it returns nil.
-func (l *Lease) AwaitedReservation(to Terms) <-chan struct{} {
+// the next handoff needs its result. Otherwise it returns nil.
+func (l *Lease) AwaitedReservation() <-chan struct{} {
 	l.mu.Lock()
 	defer l.unlock()
-	if l.ended == nil && to == l.Terms && l.exhaustedLocked() && l.streak.mayGrow() {
+	if l.ended == nil && l.exhaustedLocked() && l.streak.mayGrow() {
 		return l.streak.reserving
 	}
 	return nil
