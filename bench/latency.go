@@ -29,7 +29,7 @@ func pageLatency(s *env) {
 	s.url = url
 
 	peers := []string{us, usFenced, usLinger, usLingerFenced, byFasterPolls, bySlowPolls, byRedsync, byRueidis}
-	n, pairs := min(8, slices.Max(s.processes)), max(s.pairs/100, 6)
+	n, pairs := min(8, slices.Max(s.processes)), max(s.pairs/50, 6)
 	runs := [][]tally{
 		s.compete(peers, n, contention{Goroutines: 1, Work: time.Millisecond}),
 		s.compete(peers, n, contention{Goroutines: 1}),

@@ -72,7 +72,7 @@ var lingerMutants = []Mutant{
 	{
 		Name: "lingering outlasts the streak",
 		File: "internal/lease/handoff.go",
-		Old:  "min(g.linger, s.end().Sub(now))",
+		Old:  "min(g.linger, left)",
 		New:  "min(g.linger, time.Minute)",
 
 		Package: coordinator, Run: "TestLingerIsBoundedForNewNames",

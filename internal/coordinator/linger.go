@@ -32,6 +32,8 @@ type lingering struct {
 
 // lingeringSet holds the lingering leases of a Coordinator and its variants.
 type lingeringSet struct {
+	used atomic.Bool // a lease has lingered; until then, lookups skip the mutex
+
 	mu     sync.Mutex // guards the fields below
 	byKey  map[string]*lingering
 	paused int // calls of Locker.Wait in progress
@@ -57,6 +59,7 @@ func (c *Coordinator) linger(g *lease.Grant) bool {
 	in := &lingering{coordinator: c, idle: idle, done: make(chan struct{})}
 	c.schedule.Busy.Add(1) // until a handoff, or the end of release
 
+	set.used.Store(true)
 	set.mu.Lock()
 	in.timer = time.AfterFunc(d, in.release)
 	set.byKey[l.Key.Lock] = in
@@ -239,6 +242,9 @@ func (s *lingeringSet) yield(key string, end time.Time) {
 
 // find returns the lease that lingers at key, or nil.
 func (s *lingeringSet) find(key string) *lingering {
+	if !s.used.Load() {
+		return nil
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.byKey[key]

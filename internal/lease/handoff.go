@@ -80,7 +80,7 @@ func (g *Grant) HandOff(to Terms) *Grant {
 	defer l.mu.Unlock()
 	s, now := &l.streak, time.Now()
 	// Once the streak is over, other processes get their chance.
-	if !g.passableLocked(now) || to != l.Terms || !now.Before(s.end()) || l.exhaustedLocked() {
+	if !g.passableLocked(now) || to != l.Terms || s.left(now) <= 0 || l.exhaustedLocked() {
 		return nil
 	}
 	next := g.replaceLocked()
@@ -109,8 +109,8 @@ func (g *Grant) Linger() (idle *Grant, d time.Duration) {
 	if !g.passableLocked(now) {
 		return nil, 0
 	}
-	if now.Before(s.end()) && (!l.exhaustedLocked() || s.mayGrow()) {
-		d = min(g.linger, s.end().Sub(now))
+	if left := s.left(now); left > 0 && (!l.exhaustedLocked() || s.mayGrow()) {
+		d = min(g.linger, left)
 		s.lingered = true
 	}
 	return g.replaceLocked(), d
@@ -150,13 +150,13 @@ func (g *Grant) replaceLocked() *Grant {
 	return l.holder
 }
 
-// end returns when the streak's time is up.
-func (s *streak) end() time.Time {
-	end := s.began.Add(maxStreakTime)
-	if sooner := s.contendedSince.Add(maxContendedStreakTime); s.contended && sooner.Before(end) {
-		return sooner
+// left returns how long the streak may go on. It is over unless that is positive.
+func (s *streak) left(now time.Time) time.Duration {
+	left := maxStreakTime - now.Sub(s.began)
+	if s.contended {
+		return min(left, maxContendedStreakTime-now.Sub(s.contendedSince))
 	}
-	return end
+	return left
 }
 
 // mayGrow reports whether a reservation in flight is likely to allow more handoffs.
