@@ -194,21 +194,25 @@ func WithMaxHandoffs(n int) Option {
 // WithLinger lets Release and Do return without waiting for Redis. The process
 // keeps the lease for up to d, and a caller of this Locker or its variants that
 // arrives in that time gets it by handoff. Otherwise it is released in the
-// background. That saves one round trip, or both if the name is locked again. The
-// default, zero, disables lingering. A few milliseconds are usually enough.
+// background. A caller thus waits for one round trip instead of two, or for none if
+// the name is locked again. The default, zero, disables lingering. A few milliseconds
+// are usually enough; a nanosecond only moves the release to the background.
 //
 // The costs are:
 //
-//   - Other processes find the lock held for up to d after the release, and the
-//     round trip that frees it. If they take turns, each turn is that much longer.
-//   - A process that exits without [Locker.Wait] leaves the key for its TTL.
-//   - As after any handoff, nil means only that no loss was known. A loss that is
-//     found before the next grant is logged, and emitted as [LostAfterRelease].
+//   - Other processes find the lock held for up to d after the release, plus the
+//     round trip that frees it. One that starts to wait does not shorten that,
+//     and one that only polls may need [WithPollers] to get a turn.
+//   - A process that exits or closes its client without [Locker.Wait] leaves the
+//     key for its TTL.
+//   - As after any handoff, nil means only that no loss was known, and a call may
+//     start although the key is gone. A loss that is found between two holders is
+//     logged, and emitted as [LostAfterRelease].
 //
-// Handoffs are limited as [WithMaxHandoffs] says, with [WithClockFencing] to n = 16
-// at most. So a lease lingers only during its first second, but an idle one does not
-// notice new waiters. A local call that cannot use it, as with another TTL, has it
-// released first. On a semaphore, acquiring fails with [errors.ErrUnsupported].
+// The limits of [WithMaxHandoffs] apply, so a lease lingers only during its first
+// second. With [WithClockFencing], that option is capped at its default. A local
+// call that cannot use the lease, as with another TTL or limit, has it released
+// first. On a semaphore, acquiring fails with [errors.ErrUnsupported].
 //
 // Release still waits for Redis if the lease is lost, extended or close to its
 // deadline, or leaves a mark (Once, WithMinHold). It also does if 1024 others linger,
@@ -274,7 +278,7 @@ func WithFencing() Option {
 // WithClockFencing is like [WithFencing], but each fence is at least the
 // server's time in microseconds. Fences therefore keep increasing after Redis
 // loses its data, provided that the new server's clock is not behind the old
-// one's, and that handoffs stayed below 200,000 a second for the name. Idle
+// one's, and that the name had under 50,000 grants a second. Idle
 // counters can be deleted: see docs/fencing.md.
 func WithClockFencing() Option {
 	return func(o *options) { o.fence = driver.FenceClock }

@@ -72,7 +72,12 @@ func newSimulation(seed uint64, mayBeFaultFree bool) *simulation {
 
 // process returns a Locker over stores.
 func (s *simulation) process(stores []driver.Store) *lock.Locker {
-	return redlock.NewWithStores(stores, s.fence, lock.WithTTL(s.ttl), lock.WithLogger(slog.New(slog.DiscardHandler)))
+	var linger time.Duration
+	if s.seed%5 < 2 {
+		linger = s.ttl / 2
+	}
+	return redlock.NewWithStores(stores,
+		s.fence, lock.WithTTL(s.ttl), lock.WithLinger(linger), lock.WithLogger(slog.New(slog.DiscardHandler)))
 }
 
 // connect returns the links of a new process to all nodes.

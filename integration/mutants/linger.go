@@ -102,6 +102,14 @@ var lingerMutants = []Mutant{
 		Package: coordinator, Run: "TestLingerDoesNotOvertakeWaiter",
 	},
 	{
+		Name: "lingering lease reserves clock fences that it does not use",
+		File: "internal/lease/handoff.go",
+		Old:  "req.Fence != driver.FenceClock || s.handoffs >= s.size/2",
+		New:  "true",
+
+		Package: coordinator, Run: "TestLingerReservesFewClockFencesPerGrant",
+	},
+	{
 		Name: "lingering after a rollback",
 		File: "multi.go",
 		Old:  "g.ForbidLinger()",

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/sched"
@@ -20,7 +21,7 @@ const maxLingering = 1024
 // A lingering is a lease between a release with lock.WithLinger and its next use.
 // It has an idle grant, which no caller holds and which remains the queue head.
 // Either a caller stops the timer and takes that grant by handoff, or the timer
-// fires and passes it to Releaser.Release like any other. Never do both happen.
+// fires and passes it to Releaser.Release like any other. Only one of these happens.
 type lingering struct {
 	coordinator *Coordinator
 	idle        *lease.Grant
@@ -97,8 +98,8 @@ func (c *Coordinator) lingeringFor(req *Request) *lingering {
 }
 
 // takeLingering returns a grant of the lease that lingers at req's key. If that is
-// not possible, it returns nil once no lease lingers there. It fails only if the
-// wait ends first.
+// not possible, it waits for the release as for a first try, and returns nil. It
+// fails only if the caller's context ends first.
 func (c *Coordinator) takeLingering(caller, waiting context.Context, req *Request) (*lease.Grant, error) {
 	in := c.lingeringFor(req)
 	if in == nil {
@@ -109,7 +110,7 @@ func (c *Coordinator) takeLingering(caller, waiting context.Context, req *Reques
 	if g := in.take(ctx, req); g != nil || in.releaseNow(ctx) {
 		return g, nil
 	}
-	return nil, errorHistory{}.explain(caller, ctx)
+	return nil, errwrap.Context(caller)
 }
 
 // ExpireLingering starts to release the lease that lingers at key, if any.

@@ -251,6 +251,50 @@ func TestLingerKeepsClockFencesBehindClock(t *testing.T) {
 	})
 }
 
+func TestLingerReservesFewClockFencesPerGrant(t *testing.T) {
+	for calls := 1; calls < 2000; calls += 1 + calls/4 {
+		synctest.Test(t, func(t *testing.T) {
+			l := lock.NewWithStore(locktest.New(t), lock.WithLinger(linger), lock.WithClockFencing())
+			for range calls {
+				leave(t, l, "n")
+				synctest.Wait() // for any reservation; the clock stands still
+			}
+			testenv.Settle(t, l)
+			reserved := testenv.Must(l.Inspect(t.Context(), "n")).Fence - time.Now().UnixMicro()
+			require.LessOrEqual(t, reserved, int64(20*calls), "so 50,000 calls a second stay behind the clock")
+		})
+	}
+}
+
+func TestLingerLostReplyLeavesMaxWaitItsAttempt(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := lingerOn(t, w, lock.WithMaxWait(linger))
+		w.Proxy.On(testenv.Runs("pass"), redistest.SwallowReply()).Times(1)
+		leave(t, l, "n")
+		require.NoError(t, l.With(lock.WithTTL(time.Minute)).Do(t.Context(), "n", doNothing))
+	})
+}
+
+func TestLingerNeverDelaysCallThatRacesWithRelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := lock.NewWithStore(locktest.New(t), lock.WithLinger(time.Hour))
+		defer testenv.Settle(t, l)
+		start := time.Now()
+		for range 200 {
+			var wg sync.WaitGroup
+			for range 2 {
+				wg.Go(func() {
+					for range 100 {
+						assert.NoError(t, l.Do(t.Context(), "n", doNothing))
+					}
+				})
+			}
+			wg.Wait()
+		}
+		require.Zero(t, time.Since(start))
+	})
+}
+
 func TestLingerEndsAtBreakNow(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := lingerOn(t, w)
@@ -441,7 +485,7 @@ func TestLingerReportsLaterLossOnce(t *testing.T) {
 		"found by a renewal":   {short, deleteKey, lock.ErrLost},
 		"found by a repeated delete": {testenv.TTL, func(_ *testing.T, w *testenv.World) {
 			w.Mini.Del("lock:n")
-			refusal := w.Proxy.On(redistest.Any(), redistest.ReplyError("LOADING Redis is loading the dataset in memory"))
+			refusal := w.Proxy.On(redistest.Any(), redistest.ReplyError(testenv.OutOfMemory))
 			time.AfterFunc(3*time.Second, refusal.Off)
 		}, lock.ErrLost},
 		"broken": {short, func(t *testing.T, w *testenv.World) {
@@ -572,21 +616,25 @@ func TestLingerExcludesUnderRaces(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
-	var inside, fence, grants atomic.Int64
+	var inside, fence, handoffs atomic.Int64
 	work := func(ctx context.Context) error {
 		lk, _ := lock.FromContextByName(ctx, "n")
 		assert.EqualValues(t, 1, inside.Add(1), "holders")
 		assert.Less(t, fence.Swap(int64(lk.Fence())), int64(lk.Fence()))
 		runtime.Gosched()
 		inside.Add(-1)
-		grants.Add(1)
 		return nil
+	}
+	countLingering := func(e lock.Event) {
+		if e.From == lock.Handoff && !e.Waited {
+			handoffs.Add(1)
+		}
 	}
 	var r testenv.LogBuffer
 	var wg sync.WaitGroup
 	for _, d := range []time.Duration{1, 20 * time.Microsecond, time.Millisecond} {
 		l := lock.New(server.Client(t), lock.WithLinger(d), lock.WithFencing(),
-			lock.WithLogger(slog.New(slog.NewTextHandler(&r, nil))))
+			lock.WithLogger(slog.New(slog.NewTextHandler(&r, nil))), lock.WithObserver(countLingering))
 		defer testenv.Settle(t, l)
 		for i, name := range []string{"Do", "TryDo", "DoAll"} {
 			variant := l.With(lock.WithTTL(time.Minute + time.Duration(i/2)*time.Second))
@@ -601,6 +649,6 @@ func TestLingerExcludesUnderRaces(t *testing.T) {
 		}
 	}
 	wg.Wait()
-	require.Greater(t, grants.Load(), int64(10))
+	require.Positive(t, handoffs.Load(), "grants of lingering leases")
 	require.NotContains(t, r.String(), "lost")
 }

@@ -239,6 +239,9 @@ func (s *streak) applyReservation(req *driver.RenewRequest, reply driver.RenewRe
 		s.limit = min(s.limit, s.handoffs+handoffs)
 	} else {
 		s.limit = max(s.limit, s.handoffs+int32(req.Grants))
-		s.size = min(2*s.size, maxReservation)
+		// Unused clock fences would put the counter ahead of the clock.
+		if req.Fence != driver.FenceClock || s.handoffs >= s.size/2 {
+			s.size = min(2*s.size, maxReservation)
+		}
 	}
 }
