@@ -62,8 +62,8 @@
 //
 // The order is not strictly first come, first served. A release may hand the
 // lease to a local waiter without contacting Redis (a handoff, see
-// [WithMaxHandoffs]), and a newcomer may take the lock while it is left free
-// for clients that poll (a fairness window, see [WithPollers]).
+// [WithMaxHandoffs] and [WithLinger]), and a newcomer may take the lock while it is
+// left free for clients that poll (a fairness window, see [WithPollers]).
 //
 // # Limits
 //
