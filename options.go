@@ -216,7 +216,7 @@ func WithMaxHandoffs(n int) Option {
 //
 // Release still waits for Redis if the lease is lost, extended or close to its
 // deadline, or leaves a mark (Once, WithMinHold). It also does if 1024 others linger,
-// during Wait or a fairness window, and if a Try call has overtaken local waiters.
+// during a fairness window, and if a Try call has overtaken local waiters.
 func WithLinger(d time.Duration) Option {
 	return func(o *options) { o.linger = d }
 }

@@ -255,7 +255,7 @@ func (s *lingeringSet) find(key string) *lingering {
 func (s *lingeringSet) admits(key string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.paused == 0 && s.byKey[key] == nil && len(s.byKey) < maxLingering
+	return s.byKey[key] == nil && len(s.byKey) < maxLingering
 }
 
 // idleObserver passes the events of an idle grant to the observer of the last

@@ -436,6 +436,37 @@ func TestLingerIsSkippedForMark(t *testing.T) {
 	})
 }
 
+func TestLingerIsSkippedForTryThatOvertookWaiter(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := lingerOn(t, w, lock.WithLinger(time.Second))
+		require.NoError(t, w.Mini.Set("lock:n", "another library"))
+		waiter := testenv.Wait(t, l, "n")
+		pass(linger)
+		w.Mini.Del("lock:n")
+		lk, err := l.TryAcquire(t.Context(), "n")
+		require.NoError(t, err)
+		require.True(t, testenv.Lease(lk).Barged)
+		start := time.Now()
+		require.NoError(t, lk.Release(t.Context()))
+		require.Positive(t, time.Since(start), "Release waits for Redis")
+		testenv.Release(t, waiter.Lock(t))
+	})
+}
+
+func TestLingerIsBriefOnceOtherProcessesAreKnownToWait(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l, first := lingerOn(t, w, lock.WithLinger(time.Second)), testenv.Acquire(t, w.Direct(t), "n")
+		second := testenv.Wait(t, l, "n")
+		pass(linger)
+		third := testenv.Wait(t, w.Direct(t), "n")
+		testenv.Release(t, first)
+		require.NoError(t, second.Lock(t).Release(t.Context()))
+		start := time.Now()
+		testenv.Release(t, third.Lock(t))
+		require.InDelta(t, 20*time.Millisecond, time.Since(start), float64(roundTrip))
+	})
+}
+
 func TestLingerIsSkippedForRollback(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		defer testenv.Release(t, testenv.Acquire(t, w.Direct(t), "b"))
