@@ -29,7 +29,7 @@
 --     holder        see lib/holder.lua; "" in a fairness window
 --     position      in the queue, from 1; 0 if the caller is not queued
 --     kind          a HOLDER_ constant of lib/holder.lua
---     subscription  a SUBSCRIPTION_ constant; only checked with "again"
+--     subscription  a constant of lib/enqueue.lua; only checked with "again"
 --   the error "PLACES are <n> now, and not <m>", from a semaphore
 -- Retry:
 --   A token that holds the lock only has its TTL raised, and "again" never
@@ -46,25 +46,11 @@ local lock_key, queue_key = KEYS[1], KEYS[2]
 local epoch_key = grace_ms > 0 and KEYS[#KEYS]
 local counter_key = KEYS[3] ~= epoch_key and KEYS[3]
 
+--@include lib/enqueue.lua
 --@include lib/holder.lua
 --@include lib/queue.lua
 --@include lib/value.lua
 --@include storage/lock.lua
-
-local MAX_WAITERS = 10000
-local NOT_QUEUED = 0
-
-local SUBSCRIPTION_OK = 0
-local SUBSCRIPTION_MISSING = 1 -- this node has none on the caller's channel
-local SUBSCRIPTION_NEEDS_CLASSIC = 2 -- the entry was lost; use SUBSCRIBE
-
--- Appends a queue entry. Returns its position, or NOT_QUEUED if the queue is full.
-local function enqueue(key, new_entry)
-  if redis.call('LLEN', key) >= MAX_WAITERS then
-    return NOT_QUEUED
-  end
-  return redis.call('RPUSH', key, new_entry)
-end
 
 if grace_ms > 0 then
 --@include lib/grace.lua
@@ -91,6 +77,7 @@ end
 
 -- Lua creates a script's functions on every run. These are included here so
 -- that the common case above, a new waiter for a held lock, does not pay for them.
+--@include lib/check.lua
 --@include lib/counter.lua
 --@include lib/fairness.lua
 --@include lib/grant.lua
@@ -109,26 +96,12 @@ if already_held then
   return {fence or reserve_fences(lock, counter_key, fence_count, fence_mode)}
 end
 
--- Returns the position of an entry, or NOT_QUEUED.
-local function find_entry(key, wanted)
-  local index = redis.call('LPOS', key, wanted)
-  return index and index + 1 or NOT_QUEUED
-end
-
 -- Find the caller's entry, and check that a grant would reach the caller.
 local position, subscription = NOT_QUEUED, SUBSCRIPTION_OK
 if attempt == 'again' then
-  position = find_entry(queue_key, entry)
-  local channel = parse_entry(entry).channel
-  local command = publish_command(channel)
-  if position == NOT_QUEUED and command ~= 'PUBLISH' then
-    local only_classic_allowed = not probe('SPUBLISH', channel) and probe('PUBLISH', channel)
-    if only_classic_allowed then
-      return {0, '', NOT_QUEUED, HOLDER_QUEUE_AWARE, SUBSCRIPTION_NEEDS_CLASSIC}
-    end
-  end
-  if not command then
-    subscription = SUBSCRIPTION_MISSING
+  position, subscription = check_entry(queue_key, entry)
+  if subscription == SUBSCRIPTION_NEEDS_CLASSIC then
+    return {0, '', NOT_QUEUED, HOLDER_QUEUE_AWARE, subscription}
   end
 end
 

@@ -9,9 +9,10 @@
 -- Replies:
 --   {value, PTTL, the holder's last fence, queue length, the first 100 queue entries}
 --   value is {type} if the key is not a string. Each of the last three is nil
---   if its key was not sent or the server refuses to read it.
+--   if its key was not sent or the server refuses to read it. A read-write lock
+--   adds a sixth element, with {value, PTTL} for each reader.
 -- Retry:
---   The script changes nothing, except that a semaphore frees expired permits.
+--   The script changes nothing, except that it may delete expired fields of a hash.
 
 local lock_key, counter_key, queue_key = KEYS[1], KEYS[2], KEYS[3]
 local purpose = ARGV[1]
@@ -32,11 +33,12 @@ local function try_read(key, read)
   return ok and reply
 end
 
-local lock, value, failure = inspect_lock(lock_key, purpose)
+local lock, value, failure, readers = inspect_lock(lock_key, purpose)
 return failure or replica_error(lock, value) or {
   value,
   lock_ttl_ms(lock),
   try_read(counter_key, function() return holder_fence(lock, counter_key) end),
   try_read(queue_key, function() return redis.call('LLEN', queue_key) end),
   try_read(queue_key, function() return redis.call('LRANGE', queue_key, 0, MAX_ENTRIES - 1) end),
+  readers,
 }

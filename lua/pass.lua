@@ -60,20 +60,16 @@ if may_release and not queued and unaware == '' then
   return announce_release(channel, message)
 end
 
---@include lib/queue.lua
 --@include lib/release.lua
 --@include lib/replica.lua
 
 if may_release then
   return release_to_queue(lock, queue_key, counter_key, queued, channel, message, unaware)
 end
-if entry ~= '' then
-  local was_first = redis.call('LPOS', queue_key, entry, 'MAXLEN', 1)
-  if redis.call('LREM', queue_key, 1, entry) == 1 then
-    if was_first then
-      redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
-    end
-    return 1
-  end
+
+--@include lib/leave.lua
+
+if entry ~= '' and leave_queue(queue_key, entry) then
+  return 1
 end
 return replica_error(lock, value) or 0

@@ -262,8 +262,8 @@ var queueMutants = []Mutant{
 	{
 		Name: "grant to a first waiter that has stopped checking",
 		File: "lua/lib/grant.lua",
-		Old:  "if queue_left_ms > 0 and",
-		New:  "if false and",
+		Old:  "return queue_left_ms > 0 and",
+		New:  "return false and",
 
 		Package: coordinator, Run: "TestSilentWaitersCostOneGrantUnderTraffic",
 	},
@@ -317,7 +317,7 @@ var queueMutants = []Mutant{
 	},
 	{
 		Name: "queue reset because its first waiters gave up",
-		File: "lua/pass.lua",
+		File: "lua/lib/leave.lua",
 		Old:  "if was_first then",
 		New:  "if false then",
 

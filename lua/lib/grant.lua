@@ -67,6 +67,16 @@ local function grant(lock, counter_key, waiter, command)
   return true
 end
 
+-- Reports whether the first waiter has stopped checking.
+local function front_is_silent(queue_key)
+  -- Over two check intervals at the front, and less than a short grant. A waiter
+  -- that has just come from far back may be slower, and then has to queue again.
+  local MAX_SILENCE_MS = 1500
+
+  local queue_left_ms = redis.call('PTTL', queue_key)
+  return queue_left_ms > 0 and QUEUE_TTL_MS - queue_left_ms > MAX_SILENCE_MS
+end
+
 -- Grants the lock to the first subscribed waiter, and drops the entries before
 -- it. Returns the outcome and, with GRANTED, the new holder's token. If the first
 -- waiter has stopped checking, it resets the queue instead.
@@ -74,12 +84,7 @@ end
 -- An entry with own_token ends the search without a grant: the caller takes the
 -- lock itself. counter_key and own_token may be nil.
 local function grant_next(lock, queue_key, counter_key, own_token)
-  -- Over two check intervals at the front, and less than a short grant. A waiter
-  -- that has just come from far back may be slower, and then has to queue again.
-  local MAX_SILENCE_MS = 1500
-
-  local queue_left_ms = redis.call('PTTL', queue_key)
-  if queue_left_ms > 0 and QUEUE_TTL_MS - queue_left_ms > MAX_SILENCE_MS then
+  if front_is_silent(queue_key) then
     reset_queue(lock, queue_key)
     return NOBODY_AHEAD
   end

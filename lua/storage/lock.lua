@@ -3,7 +3,7 @@
 -- This directory has all that differs between a lock and a semaphore. A
 -- semaphore runs the same scripts with the files of semaphore/lua/storage, which
 -- define the same functions for one permit. Parameters that start with an
--- underscore matter only there.
+-- underscore matter only there. A read-write lock does the same for one holder.
 
 -- Returns the lock, which the other functions take, and its value, or false if
 -- it is free. A third result is an error reply that refuses an acquire.
