@@ -1,4 +1,4 @@
--- Run from the repository root: luacheck lua semaphore/lua
+-- Run from the repository root: luacheck lua semaphore/lua rwlock/lua
 
 std = 'lua51'
 read_globals = {redis = {fields = {'call', 'pcall', 'sha1hex'}}}
@@ -14,9 +14,16 @@ local function declarations(path)
   return names
 end
 
+-- Returns the file that script.Load reads for path: a package's own, or else the
+-- one in the top-level lua directory.
+local function resolve(path)
+  path = path:gsub('%w+/%.%./', '')
+  return io.open(path) and path or path:match('lua/.*')
+end
+
 -- A file may use only the declarations of the files that it includes directly.
 -- Included files may not use KEYS or ARGV.
-for path in io.popen('find lua semaphore/lua -name "*.lua"'):lines() do
+for path in io.popen('find lua semaphore/lua rwlock/lua -name "*.lua"'):lines() do
   local visible, ignored = {}, {}
   if path:find('/lib/') or path:find('/storage/') then
     for _, name in ipairs(declarations(path)) do
@@ -28,7 +35,7 @@ for path in io.popen('find lua semaphore/lua -name "*.lua"'):lines() do
   for line in io.lines(path) do
     local included = line:match('^%-%-@include (.+)')
     if included then
-      for _, name in ipairs(declarations(path:match('.*/') .. included)) do
+      for _, name in ipairs(declarations(resolve(path:match('.*/') .. included))) do
         table.insert(visible, name)
       end
     end

@@ -13,7 +13,10 @@ func (l *Locker) Key(name string) string { return l.key(name).Lock }
 
 // prefix returns the prefix of all keys, unless WithKey is used.
 func (l *Locker) prefix() string {
-	if l.core.permits > 0 {
+	switch {
+	case l.core.readWrite:
+		return l.opts.prefix + schema.ReadWriteNamespace
+	case l.core.permits > 0:
 		return l.opts.prefix + "semaphore:"
 	}
 	return l.opts.prefix
@@ -28,6 +31,8 @@ func (l *Locker) checkedKey(name string) (k driver.Key, err error) {
 		return k, err
 	}
 	switch k = l.key(name); {
+	case l.opts.key != nil && l.core.readWrite:
+		return k, fmt.Errorf("%w: WithKey: a read-write lock has its own keys; use WithPrefix", errors.ErrUnsupported)
 	case k.Lock == "":
 		return k, errors.New("WithKey returned an empty key")
 	case l.opts.key != nil && len(k.Lock) <= maxKey && schema.Reserved(k.Lock):
@@ -49,7 +54,7 @@ func (l *Locker) key(name string) (k driver.Key) {
 	if l.opts.key != nil {
 		k = l.allKeys(name)
 		k.Polled = l.opts.polled
-	} else if l.core.hasQueue {
+	} else if l.core.hasQueue || l.core.readWrite {
 		k.Lock, k.Queue = schema.LockAndQueueKeys(l.prefix(), name)
 		k.Polled = l.opts.polled
 	} else {

@@ -35,6 +35,8 @@ type core struct {
 	hasQueue    bool          // the store has wait queues
 	moves       bool          // it can transfer a key between tokens
 	permits     int           // see lease.Terms
+	readWrite   bool          // the store is a side of a read-write lock
+	reads       bool          // it is the read side
 }
 
 // New returns a Locker on one Redis: a single server, a Sentinel-managed
@@ -80,6 +82,9 @@ func NewWithStore(s Store, opts ...Option) *Locker {
 	_, c.moves = s.(driver.Mover)
 	if semaphore, ok := s.(driver.Semaphore); ok {
 		c.permits = max(semaphore.Places(), 1)
+	}
+	if side, ok := s.(driver.ReadWriter); ok {
+		c.readWrite, c.reads = true, side.Reads()
 	}
 	l := &Locker{core: c, opts: options{wantTTL: defaultTTL, handoffs: defaultHandoffs}}
 	l = l.With(opts...)
@@ -187,15 +192,13 @@ func (l *Locker) newRequest(ctx context.Context, name string) (req coordinator.R
 		return req, errwrap.Context(ctx)
 	case reentrant:
 		return req, ErrReentrant
-	case l.opts.exclusive && l.core.permits > 1:
-		return req, errNotExclusive
+	}
+	if err := l.core.checkSharing(&l.opts); err != nil {
+		return req, err
 	}
 	key.Durability = l.opts.durability
 	if err := l.core.checkDurability(&key); err != nil {
 		return req, err
-	}
-	if l.opts.linger > 0 && l.core.permits > 0 {
-		return req, fmt.Errorf("%w: WithLinger: a semaphore has no handoffs", errors.ErrUnsupported)
 	}
 	if l.opts.fence == driver.FenceOff {
 		key.Fence = ""
@@ -210,6 +213,9 @@ func (l *Locker) newRequest(ctx context.Context, name string) (req coordinator.R
 			Name: name, TTL: o.ttl, Handoffs: o.leaseHandoffs(), Fence: o.fence, Owner: o.owner,
 			Permits: l.core.permits,
 		},
+	}
+	if l.core.reads { // the fence key stays, for a release that grants the lock to a writer
+		req.Together, req.Terms.Fence = true, driver.FenceOff
 	}
 	if req.MaxWait > 0 {
 		req.Caller = ctx

@@ -47,7 +47,7 @@ func (l *Locker) once(
 	case fn == nil:
 		return &Error{Op: "once", Name: name, Err: errNoFunction}
 	case l.core.permits > 1:
-		return &Error{Op: "once", Name: name, Err: errNotExclusive}
+		return &Error{Op: "once", Name: name, Err: l.core.checkSharing(&options{exclusive: true})}
 	case keep < minTTL || keep > maxTTL:
 		return &Error{Op: "once", Name: name, Err: fmt.Errorf("%v is not between %v and %v", keep, minTTL, maxTTL)}
 	}

@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -87,6 +88,22 @@ func (o *options) leaseHandoffs() int32 {
 		return int32(min(o.handoffs, defaultHandoffs))
 	}
 	return int32(o.handoffs)
+}
+
+// checkSharing returns an error for an option that does not work with several
+// holders, as on a semaphore or a read-write lock.
+func (c *core) checkSharing(o *options) error {
+	switch {
+	case o.exclusive && c.reads:
+		return fmt.Errorf("%w: a read lock is not exclusive", errors.ErrUnsupported)
+	case o.exclusive && c.permits > 1:
+		return errNotExclusive
+	case o.linger > 0 && c.readWrite:
+		return fmt.Errorf("%w: WithLinger: a read-write lock has no handoffs", errors.ErrUnsupported)
+	case o.linger > 0 && c.permits > 0:
+		return fmt.Errorf("%w: WithLinger: a semaphore has no handoffs", errors.ErrUnsupported)
+	}
+	return nil
 }
 
 // checkTTL is the one place where a TTL is checked.
@@ -223,8 +240,8 @@ func WithLinger(d time.Duration) Option {
 
 // WithExclusive makes acquiring fail with semaphore.ErrPlaces if the name may
 // have more than one holder: on a semaphore with several permits, even after a
-// resize. It is for code that is given a Locker and must run alone. Once and
-// leader.Run set it.
+// resize. On a read lock the error matches [errors.ErrUnsupported]. It is for code
+// that is given a Locker and must run alone. Once and leader.Run set it.
 func WithExclusive() Option {
 	return func(o *options) { o.exclusive = true }
 }

@@ -81,7 +81,7 @@ func TestACLDenialInScriptLeavesNoLock(t *testing.T) {
 func luaSources(t *testing.T) map[string]string {
 	t.Helper()
 	sources := map[string]string{}
-	for _, dir := range []string{"lua", "lua/*", "semaphore/lua", "semaphore/lua/*"} {
+	for _, dir := range []string{"lua", "lua/*", "*/lua", "*/lua/*"} {
 		files := testenv.Must(filepath.Glob(dir + "/*.lua"))
 		require.NotEmpty(t, files, dir)
 		for _, file := range files {
@@ -106,7 +106,7 @@ func TestScriptsBuildNoKeys(t *testing.T) {
 			case "SPUBLISH", "PUBLISH":
 				require.Equal(t, "channel", match[2], file)
 			default:
-				require.Regexp(t, `^(\w+_|sem\.)?key$`, match[2], file)
+				require.Regexp(t, `^(\w+_|sem\.|rw\.)?key$`, match[2], file)
 			}
 		}
 		for _, match := range assignment.FindAllStringSubmatch(text, -1) {

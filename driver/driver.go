@@ -114,6 +114,13 @@ type Semaphore interface {
 	Places() int // the number of permits per key
 }
 
+// ReadWriter is one side of a read-write lock: a Semaphore whose holders also
+// exclude those of the other side. The write side has one permit.
+type ReadWriter interface {
+	Semaphore
+	Reads() bool // whether this is the read side
+}
+
 // ErrPlaces is returned by Acquire if the key is in use with a different number
 // of permits.
 var ErrPlaces = errwrap.Sentinel("semaphore is in use with another number of places")
@@ -198,6 +205,10 @@ type AcquireRequest struct {
 	// Exclusive makes a Semaphore fail with a permanent ErrPlaces unless the
 	// key has exactly one permit. Other Stores ignore it.
 	Exclusive bool
+
+	// Joins lets a reader pass the wait queue of a ReadWriter while readers hold
+	// the key. The caller has waited behind one of them. Other Stores ignore it.
+	Joins bool
 
 	// Claim means that the key will not be renewed, and may be left to expire.
 	Claim bool

@@ -52,6 +52,10 @@ type Info struct {
 
 	Token string // a stable ID of the holder's token; the token itself stays secret
 
+	// Readers has each reader of a read-write lock, by time of expiry. The fields
+	// above then describe one of them.
+	Readers []Info
+
 	Nodes []Info // for a quorum: the state on each node
 	Err   error  // in Nodes: why the node could not be inspected
 }
@@ -60,4 +64,5 @@ type Info struct {
 type Waiter struct {
 	Owner string    // as in Holder
 	Since time.Time // by the process's own clock
+	Reads bool      // it waits for the read side of a read-write lock
 }

@@ -190,6 +190,12 @@ var featureTests = []test{
 		before := strings.TrimSuffix(plain.Key(n), n)
 		same := b.locker(t, lock.WithKey(func(name string) string { return before + name }))
 		require.Equal(t, plain.Key(n), same.Key(n))
+		if err := same.TryDo(testContext(t), n, func(context.Context) error { return nil }); err != nil {
+			require.ErrorIs(t, err, errors.ErrUnsupported)
+			require.ErrorContains(t, err, "WithKey")
+			return
+		}
+		requireFree(t, plain, n)
 		lk := acquire(t, plain, n)
 		requireHeld(t, same, n)
 		release(t, lk)

@@ -106,7 +106,7 @@ func (e entry) json() jsonEntry {
 		Name: e.Name, jsonLease: lease(e.Info), Fence: e.Fence, Waiting: e.Waiting, Permits: e.permits,
 	}
 	for _, w := range e.Waiters {
-		j.Waiters = append(j.Waiters, jsonWaiter(w))
+		j.Waiters = append(j.Waiters, jsonWaiter{w.Owner, w.Since})
 	}
 	for _, h := range e.holders {
 		j.Holders = append(j.Holders, lease(h))

@@ -18,6 +18,7 @@ import (
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/locktest"
+	"github.com/lock/lock/rwlock"
 )
 
 // routeSlack bounds what should happen promptly: a grant once the name is free.
@@ -47,6 +48,14 @@ func newActor(name string, base *lock.Locker, options []routeOption) *actor {
 	for _, o := range options {
 		a.Locker = a.With(o.apply(a))
 	}
+	return a
+}
+
+// newReader returns an actor on the read side of a read-write lock.
+func newReader(name string, rdb redis.UniversalClient, options []routeOption) *actor {
+	read, _ := rwlock.New(rdb)
+	a := newActor(name, read, options)
+	a.fenced, a.clockFenced = false, false
 	return a
 }
 
@@ -100,12 +109,19 @@ func newCell(t *testing.T, store routeStore, route lockRoute, mix optionMix) *ce
 	memory := locktest.New(t)
 	base, name := store.newLocker(clients, memory), "first"
 	c.holder = newActor(name, base, mix.holder)
+	// A ticket stays on its side.
+	if (store.holderReads && !route.ticket) || (store.waiterReads && route.ticket) {
+		c.holder = newReader(name, clients[0], mix.holder)
+	}
 	if !route.local {
 		base, name = store.newLocker(clients, memory), "second"
 	}
 	c.waiter = newActor(name, base, mix.waiter)
+	if store.waiterReads {
+		c.waiter = newReader(name, clients[0], mix.waiter)
+	}
 	shared := slices.DeleteFunc(slices.Clone(mix.waiter), func(o routeOption) bool {
-		return o.group != keyGroup && o.group != "fence"
+		return (o.group != keyGroup && o.group != "fence") || slices.Contains(store.refuses, o.name)
 	})
 	c.rival = newActor("rival", store.newLocker(clients, memory), shared)
 	if c.hasGrace() || c.holder.replicas > 0 || c.waiter.replicas > 0 {
@@ -121,10 +137,13 @@ func (c *cell) hasGrace() bool { return c.holder.grace > 0 || c.waiter.grace > 0
 // checkRefusal reports whether the store lacks one of a's options. If so, the
 // route must fail at once, name the option and change nothing.
 func (c *cell) checkRefusal(a *actor, options []routeOption) bool {
-	i := slices.IndexFunc(options, func(o routeOption) bool {
-		return slices.Contains(c.store.refuses, o.name)
-	})
-	if i < 0 {
+	var refused []string
+	for _, o := range options {
+		if slices.Contains(c.store.refuses, o.name) {
+			refused = append(refused, "With"+o.name)
+		}
+	}
+	if len(refused) == 0 {
 		return false
 	}
 	t, ctx := c.t, c.t.Context()
@@ -142,7 +161,7 @@ func (c *cell) checkRefusal(a *actor, options []routeOption) bool {
 		err = c.do(testenv.Within(t), a, succeed)
 	}
 	require.ErrorIs(t, err, errors.ErrUnsupported)
-	require.ErrorContains(t, err, "With"+options[i].name)
+	require.Regexp(t, strings.Join(refused, "|"), err)
 	require.Zero(t, time.Since(start))
 	require.NoError(t, held.Release(ctx))
 	c.checkNothingLeft()
@@ -315,7 +334,7 @@ func (c *cell) checkGrant(ctx context.Context) {
 func (c *cell) checkLifetime(ctx context.Context) {
 	t, w := c.t, c.waiter
 	if w.maxHold == 0 {
-		if w.maxWait > 0 {
+		if w.maxWait > 0 && !c.store.waiterReads {
 			start := time.Now()
 			_, err := w.With(lock.WithObserver(nil)).Acquire(t.Context(), c.contested)
 			require.ErrorIs(t, err, lock.ErrHeld)
@@ -373,7 +392,7 @@ func (c *cell) checkNothingLeft() {
 			if c.hasGrace() && strings.HasSuffix(key, "queue:epoch") {
 				continue
 			}
-			require.True(c.t, c.holder.fenced || c.waiter.fenced, "%s is left", key)
+			require.True(c.t, c.holder.fenced || c.rival.fenced, "%s is left", key)
 			require.Contains(c.t, key, "fence", "a key is left")
 			require.Contains(c.t, key, c.waiter.prefix)
 		}

@@ -138,7 +138,7 @@ func (c *cell) checkClaim(claim lock.Claim) {
 	require.Greater(t, info.Remaining, time.Until(claim.Deadline), "the key outlasts the deadline")
 	require.LessOrEqual(t, info.Remaining, claimTTL)
 	require.Equal(t, w.owner, info.Owner, "owner")
-	if w.owner == "" && c.store.permits == 1 && len(c.servers) > 0 {
+	if w.owner == "" && c.store.permits == 1 && !c.store.readWrite && len(c.servers) > 0 {
 		exact := 0
 		for _, server := range c.servers {
 			if value, _ := server.Get(w.Key(c.contested)); value == claim.Token {

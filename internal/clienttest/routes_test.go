@@ -11,6 +11,7 @@ import (
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/locktest"
 	"github.com/lock/lock/redlock"
+	"github.com/lock/lock/rwlock"
 	"github.com/lock/lock/semaphore"
 )
 
@@ -34,8 +35,8 @@ func TestAcquireBehavesTheSameOnEveryRoute(t *testing.T) {
 }
 
 // cellStride returns n if only every nth cell runs. Lua is slow in miniredis,
-// so the three Redis stores share the pairs: each pair still meets every route
-// and every store.
+// so the Redis stores share the pairs: each pair still meets every route and
+// every store.
 func cellStride(store routeStore, mix optionMix) int {
 	switch {
 	case *allCells:
@@ -164,6 +165,22 @@ type routeStore struct {
 	handover  bool
 	refuses   []string // names of unsupported options
 	newLocker func(clients []redis.UniversalClient, memory *locktest.Memory) *lock.Locker
+
+	// On a read-write lock, newLocker returns the write side.
+	readWrite, holderReads, waiterReads bool
+}
+
+// readWriteStore returns the row for one order of readers and writers.
+func readWriteStore(name string, holderReads, waiterReads bool) routeStore {
+	return routeStore{
+		name: name, servers: 1, permits: 1, queues: true, handover: true,
+		readWrite: true, holderReads: holderReads, waiterReads: waiterReads,
+		refuses: []string{"GracePeriod", "Linger", "Key"},
+		newLocker: func(c []redis.UniversalClient, _ *locktest.Memory) *lock.Locker {
+			_, write := rwlock.New(c[0])
+			return write
+		},
+	}
 }
 
 var routeStores = []routeStore{
@@ -193,6 +210,9 @@ var routeStores = []routeStore{
 			return lock.NewWithStore(m)
 		},
 	},
+	readWriteStore("writer after writer", false, false),
+	readWriteStore("writer after reader", true, false),
+	readWriteStore("reader after writer", false, true),
 }
 
 // lockRoute is one way to obtain a lock. The holder has the last of the names.

@@ -40,15 +40,21 @@ func (c *Coordinator) Acquire(ctx context.Context, req Request) (*lease.Grant, e
 		return q.try()
 	}
 	if (req.Terms.Permits > 1 || req.Once) && q.shouldBarge() {
-		g, final, err := q.barge()
-		if err == nil {
-			return g, nil
-		}
-		if final || waiting.Err() != nil {
-			return nil, errwrap.WithContext(ctx, err) // ctx may have ended since barge checked
+		if g, err := q.bargeBeforeWait(); g != nil || err != nil {
+			return g, err
 		}
 	}
 	return q.wait()
+}
+
+// bargeBeforeWait barges for a caller that may wait. It returns neither a grant
+// nor an error if the caller should go on to do so.
+func (q *acquisition) bargeBeforeWait() (*lease.Grant, error) {
+	g, final, err := q.barge()
+	if err != nil && (final || q.waiting.Err() != nil) {
+		return nil, errwrap.WithContext(q.caller, err) // it may have ended since barge checked
+	}
+	return g, nil
 }
 
 // shouldBarge reports whether to ask Redis before queueing behind other
@@ -83,7 +89,12 @@ func (q *acquisition) wait() (*lease.Grant, error) {
 				q.reserveIfNeeded(head.held) // this waiter may need a handoff
 			}
 			var isHead bool
-			if head, isHead = w.wait(q.waiting); !isHead {
+			if head, isHead = w.wait(q.waiting); head.joining != nil {
+				if g, err := q.join(head.joining); g != nil || err != nil {
+					return g, err
+				}
+				continue
+			} else if !isHead {
 				return q.giveUp(&head)
 			}
 		}
@@ -181,6 +192,10 @@ func (q *acquisition) acquireAsHead(head headState) (*lease.Grant, error) {
 // at once, because another permit may be free.
 func (q *acquisition) hold(l *lease.Lease) *lease.Grant {
 	key := l.Key.Lock
+	if q.req.Together {
+		q.admitWaiters(l)
+		return q.begin(l)
+	}
 	if l.Terms.Shared() {
 		q.passHead(key, headState{})
 		return q.begin(l)

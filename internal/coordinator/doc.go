@@ -24,6 +24,9 @@
 //     release message, or polls if it cannot subscribe (subscribe.go). After
 //     its own release a process yields: it pauses to let others in (head.go).
 //
+// With Request.Together, a head that is granted the lock lets the goroutines
+// behind it take leases of their own at once (join.go).
+//
 // # The token
 //
 // Each reply is decoded once into an outcome (outcome.go, and package driver for

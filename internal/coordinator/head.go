@@ -5,6 +5,7 @@ import (
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
+	"github.com/lock/lock/internal/sched"
 )
 
 // headState is what a queue head passes to its successor. The goroutines behind
@@ -14,6 +15,8 @@ type headState struct {
 	attempt *attempt     // unfinished attempt to continue, or nil
 	held    *lease.Lease // the lease that the head holds, or nil
 	lastErr error        // error of the last try
+
+	joining *sched.Counter // set for the waiters that admitWaiters lets in
 
 	notBefore  time.Time // end of a yield to other processes, or zero
 	contention contention

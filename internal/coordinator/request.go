@@ -18,6 +18,7 @@ type Request struct {
 	Once      bool              // return ErrDone at a done mark instead of waiting
 	Exclusive bool              // see driver.AcquireRequest
 	Claim     bool              // see driver.AcquireRequest; the lease must start with a whole TTL
+	Together  bool              // the local waiters hold the key together with their head
 	From      string            // see driver.AcquireRequest
 	StopAt    string            // the ID of a holder that ends the wait with ErrStopped; optional
 	OnWait    func()            // optional; called at least once if the caller has to wait
@@ -26,6 +27,7 @@ type Request struct {
 	Caller  context.Context // with MaxWait, the caller's own context; else nil
 
 	pending *pendingAcquire // set by AcquireFree after a failed try
+	joins   bool            // see driver.AcquireRequest
 }
 
 // waitContext returns ctx, bounded by MaxWait if that is set.

@@ -123,11 +123,17 @@ func (s *Store) acquireByScript(ctx context.Context, r *driver.AcquireRequest) (
 // appendAcquireArgs appends the keys and arguments of Scripts.Acquire.
 func (s *Store) appendAcquireArgs(m *transport.Message, args []any, r *driver.AcquireRequest) []any {
 	counter, mode := fenceInputs(&r.Key, r.Fence)
-	epoch, grace := graceInputs(&r.Key, true)
-	args = appendKeys(args, r.Key.Lock, counter, epoch)
+	last, grace := graceInputs(&r.Key, true)
+	if s.side != "" { // a waiting writer stops even a reader that does not queue
+		last = r.Key.Queue
+	}
+	args = appendKeys(args, r.Key.Lock, counter, last)
 	args = append(args, m.Marker(r.Token), r.TTL.Milliseconds(), schema.OwnerSuffix(r.Owner), r.Reserve+1, mode, r.From)
 	if grace > 0 || s.permits > 0 {
 		args = append(args, grace, s.permits, r.Exclusive)
+	}
+	if s.side != "" {
+		args = append(args, r.Joins)
 	}
 	return args
 }

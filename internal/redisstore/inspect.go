@@ -1,10 +1,12 @@
 package redisstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -33,7 +35,7 @@ func (s *Store) Inspect(ctx context.Context, key driver.Key) (driver.Info, error
 	reply, err := s.runInspect(ctx, "", key.Lock, key.Fence, key.Queue)
 	if transport.AllowsFallback(err) {
 		reply, err = s.runInspect(ctx, "", key.Lock)
-		if list, ok := reply.([]any); ok && len(list) == 5 {
+		if list, ok := reply.([]any); ok && len(list) >= 5 {
 			list[2], list[3] = s.tryRead(ctx, "get", key.Fence), s.tryRead(ctx, "llen", key.Queue)
 			if waiting, _ := list[3].(int64); waiting > 0 {
 				list[4] = s.tryRead(ctx, "lrange", key.Queue, 0, 99)
@@ -67,26 +69,38 @@ func (s *Store) tryRead(ctx context.Context, args ...any) any {
 	return cmd.Val()
 }
 
+// A holding is one lease of a key, and the token that releases it.
+type holding struct {
+	driver.Info
+	token string
+}
+
+// readHolding decodes a lock's value and its PTTL.
+func readHolding(value, ttl any) (h holding) {
+	switch value := value.(type) {
+	case string:
+		h.Info, h.token = schema.ParseValue(value)
+	case []any: // the key is not a string
+		h.Held, h.Foreign = true, true
+	}
+	if remaining, _ := ttl.(int64); h.Held || h.Kept {
+		h.Remaining = time.Duration(remaining) * time.Millisecond
+	}
+	return h
+}
+
 // readInspected decodes the reply or error of Scripts.Inspect. It also returns
-// the token that releases the holder's lease.
-func (s *Store) readInspected(reply any, err error) (info driver.Info, token string, _ error) {
+// the leases that a break ends: the one that info describes, or all readers'.
+func (s *Store) readInspected(reply any, err error) (info driver.Info, leases []holding, _ error) {
 	if err = s.outcome(err); err != nil {
-		return info, "", err
+		return info, nil, err
 	}
 	list, ok := reply.([]any)
-	if !ok || len(list) != 5 {
-		return info, "", Unexpected(reply)
+	if !ok || len(list) < 5 || len(list) > 6 {
+		return info, nil, Unexpected(reply)
 	}
-	switch value := list[0].(type) {
-	case string:
-		info, token = schema.ParseValue(value)
-	case []any: // the key is not a string
-		info.Held, info.Foreign = true, true
-	}
-	remaining, _ := list[1].(int64)
-	if info.Held || info.Kept {
-		info.Remaining = time.Duration(remaining) * time.Millisecond
-	}
+	described := readHolding(list[0], list[1])
+	info = described.Info
 	info.Fence, _ = readFence(list[2])
 	waiting, _ := list[3].(int64)
 	info.Waiting = int(waiting)
@@ -95,7 +109,28 @@ func (s *Store) readInspected(reply any, err error) (info driver.Info, token str
 		text, _ := entry.(string)
 		info.Waiters = append(info.Waiters, parseQueueEntry(text))
 	}
-	return info, token, nil
+	if len(list) == 6 {
+		leases = readReaders(list[5])
+	}
+	for _, reader := range leases {
+		info.Readers = append(info.Readers, reader.Info)
+	}
+	if len(leases) == 0 {
+		leases = []holding{described}
+	}
+	return info, leases, nil
+}
+
+// readReaders decodes the readers of a read-write lock, and sorts them by expiry.
+func readReaders(reply any) (readers []holding) {
+	list, _ := reply.([]any)
+	for _, reader := range list {
+		if pair, _ := reader.([]any); len(pair) == 2 {
+			readers = append(readers, readHolding(pair[0], pair[1]))
+		}
+	}
+	slices.SortFunc(readers, func(a, b holding) int { return cmp.Compare(a.Remaining, b.Remaining) })
+	return readers
 }
 
 // parseQueueEntry returns the waiter of a queue entry: see lua/lib/queue.lua.
@@ -106,7 +141,7 @@ func parseQueueEntry(entry string) (w driver.Waiter) {
 	}
 	seconds, _ := strconv.ParseInt(fields[4], 10, 64)
 	length, _ := strconv.Atoi(fields[5])
-	w.Since = time.Unix(seconds, 0)
+	w.Since, w.Reads = time.Unix(seconds, 0), strings.HasSuffix(entry, string(ReadSide))
 	w.Owner = fields[6][:min(max(length, 0), len(fields[6]))]
 	return w
 }
@@ -118,8 +153,8 @@ var (
 	errOtherType = errors.New("the key belongs to another library and is not a string")
 )
 
-// Break looks up the current holder and breaks only that holder's lease. With
-// r.Now it releases the lock on the holder's behalf. It also succeeds if the
+// Break looks up the current holder, or all readers, and breaks only those leases.
+// With r.Now it releases the lock on the holder's behalf. It also succeeds if the
 // holder has released the lock since the lookup.
 func (s *Store) Break(ctx context.Context, r driver.BreakRequest) error {
 	return s.BreakIf(ctx, r, func(driver.Info) bool { return true })
@@ -133,16 +168,23 @@ func (s *Store) BreakIf(
 	if r.Now {
 		purpose = "break:now" // selects the permit of a semaphore
 	}
-	info, token, err := s.readInspected(s.runInspect(ctx, purpose, r.Key.Lock))
-	switch {
-	case err != nil:
-		return err
-	case !info.Held && !info.Kept, !match(info):
+	info, leases, err := s.readInspected(s.runInspect(ctx, purpose, r.Key.Lock))
+	if err == nil && (!info.Held && !info.Kept || !match(info)) {
 		return driver.ErrNotHeld
+	}
+	for i := 0; err == nil && i < len(leases); i++ {
+		err = s.breakLease(ctx, &r, &leases[i].Info, leases[i].token)
+	}
+	return err
+}
+
+// breakLease breaks or releases one lease, and succeeds if that has ended already.
+func (s *Store) breakLease(ctx context.Context, r *driver.BreakRequest, info *driver.Info, token string) error {
+	switch {
 	case token == "":
 		return driver.Permanent(errOtherType)
 	case r.Now || info.Kept:
-		err = ResendOnce(ctx, func(unanswered int) error {
+		err := ResendOnce(ctx, func(unanswered int) error {
 			_, err := s.Release(ctx, driver.ReleaseRequest{Key: r.Key, Token: token, Unanswered: unanswered})
 			return err
 		})

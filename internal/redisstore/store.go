@@ -5,7 +5,8 @@
 // the reply. It sends commands through package transport and receives
 // notifications through package pubsub. If the server refuses an optional
 // feature, such as the wait queue, the Store works without it for a while.
-// [Store.WithPermits] adapts the same scripts to a semaphore.
+// [Store.WithPermits] adapts the same scripts to a semaphore, and
+// [Store.WithSide] to a read-write lock.
 package redisstore
 
 import (
@@ -35,6 +36,7 @@ type Store struct {
 	hub         *pubsub.Hub
 	renewLoaded atomic.Bool // a server has run Scripts.Renew and knows its hash
 	permits     int         // a semaphore's number of permits; zero for a plain lock
+	side        Side        // of a read-write lock; otherwise empty
 	id          string      // distinguishes this Store's grant channels
 	byReplicas  sync.Map    // from int to *transport.Batcher: see waitingClient
 
@@ -73,6 +75,23 @@ func (s *Store) WithPermits(n int, storage fs.FS) *Store {
 	return &Store{client: s.client, hub: s.hub, id: s.id, permits: n, scripts: s.scripts.with(storage)}
 }
 
+// Side is a side of a read-write lock. It ends the name of a waiter's channel,
+// which is how scripts tell the queue's readers from its writers.
+type Side string
+
+// The sides of a read-write lock.
+const (
+	ReadSide  Side = ":read"
+	WriteSide Side = ":write"
+)
+
+// WithSide is WithPermits for one side of a read-write lock.
+func (s *Store) WithSide(side Side, n int, files fs.FS) *Store {
+	v := s.WithPermits(n, files)
+	v.side, v.id = side, s.id+string(side)
+	return v
+}
+
 // SharesKeys reports whether other uses the same client, or a clone that shares
 // its connections.
 func (s *Store) SharesKeys(other driver.Store) bool {
@@ -87,6 +106,8 @@ func (s *Store) Moves() {}
 // CheckDurability implements [driver.Durable].
 func (s *Store) CheckDurability(d driver.Durability) error {
 	switch {
+	case d.Grace > 0 && s.side != "":
+		return unsupported("WithGracePeriod", errors.New("a read-write lock cannot restore its holders"))
 	case d.Grace > 0 && s.permits > 0:
 		return unsupported("WithGracePeriod", errors.New("a semaphore cannot restore its permits"))
 	case d.Replicas > 0 && !s.client.CanWait():

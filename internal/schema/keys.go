@@ -24,6 +24,10 @@ func CheckPrefix(prefix string) error {
 	return nil
 }
 
+// ReadWriteNamespace follows the prefix in the keys of a read-write lock. It must
+// not contain "lock:", at which DerivedKeys splits a key.
+const ReadWriteNamespace = "readwrite:"
+
 // LockKey returns the key that holds the token of a lease.
 func LockKey(prefix, name string) string { return prefix + "lock:" + name }
 

@@ -200,6 +200,7 @@ var refusals = []struct {
 	{Permanent, `TIME is required for `},                                             // our scripts
 	{Permanent, `NOEPOCH scripts need `},                                             // our lua/lib/epoch.lua
 	{Permanent, `PLACES are \d+ now, and not \d+`},                                   // our semaphore/lua
+	{Permanent, `SIDE of the token is `},                                             // our rwlock/lua
 }
 
 // replyPrefix matches what may precede the text of a refusal. Redis 6 prefixes

@@ -1,0 +1,46 @@
+package coordinator
+
+import (
+	"context"
+	"time"
+
+	"github.com/lock/lock/internal/lease"
+	"github.com/lock/lock/internal/sched"
+)
+
+// maxJoinWait is how long a queue head waits for others to join it.
+const maxJoinWait = 100 * time.Millisecond
+
+// admitWaiters lets the goroutines that waited behind the head join it in holding
+// the key, for Request.Together. Its entry in the wait queue stood for all of them.
+//
+// Each takes a lease of its own, which the store allows only while the key has
+// such holders. The head must not release before that, so it waits for their
+// replies, though not for long, and not until its lease is too short to use.
+func (q *acquisition) admitWaiters(l *lease.Lease) {
+	joining := new(sched.Counter)
+	q.queue.dismiss(l.Key.Lock, func(waiterInfo) bool {
+		joining.Add(1)
+		return true
+	}, headState{joining: joining})
+	q.passHead(l.Key.Lock, headState{})
+	if joining.Count() == 0 {
+		return
+	}
+	spare := time.Until(l.First().Deadline()) - l.Terms.TTL/4
+	ctx, cancel := context.WithTimeout(q.caller, min(maxJoinWait, spare/2))
+	defer cancel()
+	_ = joining.Wait(ctx) // those who come too late wait again
+}
+
+// join makes one try for a goroutine that admitWaiters has let in. It returns
+// neither a grant nor an error if the goroutine has to wait again.
+func (q *acquisition) join(joining *sched.Counter) (*lease.Grant, error) {
+	defer joining.Add(-1)
+	if q.waiting.Err() != nil {
+		return nil, nil
+	}
+	joiner := *q
+	joiner.req.joins = true
+	return joiner.bargeBeforeWait()
+}

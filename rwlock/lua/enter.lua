@@ -1,0 +1,60 @@
+-- Acquires one side of a read-write lock, or joins its wait queue.
+--
+-- Keys:
+--   1  the lock's hash
+--   2  wait queue
+--   3  fence counter; only with fencing
+-- Arguments:
+--   as for lua/enter.lua; the number of permits is 1 for a writer
+-- Replies:
+--   as for lua/enter.lua, but never "need counter"
+-- Retry:
+--   A token that holds the lock only has its TTL raised, and "again" never
+--   enqueues. serve_queue drops a second entry of a token that holds the lock.
+
+local caller = {
+  token = ARGV[1], ttl_ms = ARGV[2], fence_mode = ARGV[5], fence_count = ARGV[6],
+  owner_suffix = ARGV[8], permits = ARGV[11],
+}
+local entry, attempt = ARGV[3], ARGV[4]
+local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
+
+--@include lib/admit.lua
+--@include lib/check.lua
+--@include lib/enqueue.lua
+--@include lib/holder.lua
+--@include lib/holders.lua
+--@include lib/queue.lua
+--@include lib/replica.lua
+--@include lib/serve.lua
+--@include storage/lock.lua
+
+if first_entry(queue_key) == entry then
+  redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS) -- the front is not silent
+end
+
+-- A queued caller whose turn has come is granted the lock like any waiter, and
+-- then finds its own token.
+local rw = load_rwlock(lock_key)
+local acquired = try_acquire(rw, queue_key, counter_key, caller)
+if acquired then
+  return acquired
+end
+
+local position, subscription
+if attempt == 'new' then
+  position, subscription = enqueue(queue_key, entry), SUBSCRIPTION_OK
+  if position == 1 then
+    redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
+  end
+else
+  position, subscription = check_entry(queue_key, entry)
+end
+local holder, kind = '', HOLDER_QUEUE_AWARE
+if rw.current then
+  holder, kind = describe_holder(rw.current.value)
+end
+
+-- A replica may still list an entry that the primary has granted. The grant's
+-- deadline must not count from such a check.
+return replica_error(rw) or {lock_ttl_ms(rw), holder, position, kind, subscription}

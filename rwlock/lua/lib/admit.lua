@@ -1,0 +1,48 @@
+--@include counter.lua
+--@include holders.lua
+--@include serve.lua
+--@include ttl.lua
+--@include value.lua
+--@include ../storage/counter.lua
+--@include ../storage/lock.lua
+
+-- Serves the queue, and then admits the caller if it may run. Returns the reply
+-- of lua/acquire.lua for that, or an error. Otherwise it returns nil, and selects
+-- a holder that the caller waits for, if there is one.
+--
+-- The fields of caller are the arguments of that script. A reader with joins
+-- may pass the queue, but only while other readers hold the lock.
+local function try_acquire(rw, queue_key, counter_key, caller)
+  local others_wait = serve_queue(rw, queue_key, counter_key)
+  local side = caller.permits == '1' and WRITE or READ
+  local own = find_holder(rw, caller.token)
+  local previous = caller.handover_token and find_holder(rw, caller.handover_token)
+  if (own or previous) and (own or previous).side ~= side then
+    return {err = 'SIDE of the token is ' .. (own or previous).side .. ', and cannot be changed'}
+  end
+  rw.current, rw.side = own or any_holder(rw), side
+
+  local fenced = caller.fence_mode ~= ''
+  if own and is_held_by(own.value, caller.token) then
+    raise_ttl(rw, caller.ttl_ms)
+    return {fenced and (holder_fence(rw, counter_key)
+      or reserve_fences(rw, counter_key, caller.fence_count, caller.fence_mode)) or NO_FENCE}
+  end
+
+  local available
+  if caller.handover_token then
+    available = previous and is_held_by(previous.value, caller.handover_token)
+  else
+    local has_turn = not others_wait or (caller.joins and rw.current)
+    available = has_turn and not conflicts(rw, rw.current, side)
+  end
+  if own or not available then -- own has a mark, which must last
+    return nil
+  end
+  local fence = fenced and reserve_fences(rw, counter_key, caller.fence_count, caller.fence_mode)
+  write_lock(rw, caller.token .. caller.owner_suffix, caller.ttl_ms)
+  if previous then
+    redis.call('HDEL', rw.key, previous.token)
+  end
+  return fence or NO_FENCE
+end

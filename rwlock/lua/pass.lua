@@ -1,0 +1,37 @@
+-- Ends one holder's lease, even a broken one, or takes a waiter out of the queue.
+-- Either may let others in: a writer that gives up no longer stops the readers.
+--
+-- Keys:
+--   1  the lock's hash
+--   2  wait queue
+--   3  fence counter; only with fencing
+-- Arguments:
+--   as for lua/pass.lua
+-- Replies:
+--   n > 0, or a list  done; see announce_release in lua/lib/publish.lua
+--   0                 the token neither held the lock nor waited for it
+-- Retry:
+--   A retry changes nothing and returns 0 if the first attempt succeeded.
+
+local token, message, channel, entry = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
+local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
+
+--@include lib/leave.lua
+--@include lib/publish.lua
+--@include lib/replica.lua
+--@include lib/value.lua
+--@include storage/lock.lua
+
+local queued = redis.call('LLEN', queue_key) > 0 -- first, so that a refusal releases nothing
+local rw, value = open_lock(lock_key, token)
+if is_held_by(value, token) or has_mark(value, token, MARK_BROKEN) then
+  delete_lock(rw)
+elseif entry == '' or not leave_queue(queue_key, entry) then
+  return replica_error(rw) or 0
+end
+
+if queued then
+--@include lib/serve.lua
+  pcall(serve_queue, rw, queue_key, counter_key) -- if this fails, the waiters' checks do it
+end
+return announce_release(channel, message)

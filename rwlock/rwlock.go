@@ -1,0 +1,93 @@
+// Package rwlock lets many readers or one writer hold a name, across all
+// processes that share a Redis server or Redis Cluster.
+//
+//	read, write := rwlock.New(rdb) // once; share them like any Locker
+//	err := read.Do(ctx, "catalog", serve)
+//	err = write.Do(ctx, "catalog", rebuild)
+//
+// Each holder has its own lease, with the guarantees of a lock: it is renewed,
+// and the holder's context is cancelled before a conflicting holder can start. A
+// dead holder's lease expires after its own TTL, whatever the others do.
+//
+// # Order
+//
+// Readers and writers wait in one queue, in order of arrival. A waiting writer
+// stops new readers, also those that use a Try call. Readers that are next to
+// each other in the queue are admitted together. A process takes one position
+// for all readers that wait in the same Locker, so they too run together, even
+// those that arrived after another writer.
+//
+// A writer that gives up lets the readers behind it in at once. One that dies
+// while waiting delays them by about a second, or two if its connection stays
+// open. If it is granted the lock first, it costs what any dead waiter does.
+// A client that may not subscribe waits outside the queue, and can starve.
+//
+// # Differences from a lock
+//
+//   - Taking either side inside a hold of the same name gives lock.ErrReentrant.
+//     There is no upgrade or downgrade: a ticket or a claim's token is refused
+//     by the other side.
+//   - Only writers get fences. A reader's fence is zero.
+//   - Inspect, List, Break and BreakNow act on the whole lock, from either side.
+//     Info.Readers lists the readers, and a break revokes all of them.
+//   - Each hold costs one round trip to acquire and one to release.
+//     WithMaxHandoffs and WithPollers have no effect.
+//   - WithGracePeriod, WithLinger and WithKey give [errors.ErrUnsupported]. So do
+//     Once, WithExclusive and leader.Run on the read side.
+//   - It does not exclude a lock or a semaphore of the same name: its keys start
+//     with the prefix and "readwrite:". In addition to the commands of a lock and
+//     its wait queue, the server must allow HGET, HSET, HDEL, HLEN, HKEYS,
+//     HRANDFIELD, LRANGE and TIME.
+package rwlock
+
+import (
+	"embed"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/redisstore"
+)
+
+// MaxReaders is how many readers can hold a name at once. Further readers wait.
+const MaxReaders = 100_000
+
+// These files replace those with the same path in the lua directory of package
+// lock. Start reading at lua/lib/holders.lua, then serve.lua and admit.lua.
+//
+//go:embed lua
+var luaFiles embed.FS
+
+// New returns the two sides of a read-write lock, both with opts. It does no
+// I/O. It panics if [lock.New] would.
+func New(rdb redis.UniversalClient, opts ...lock.Option) (read, write *lock.Locker) {
+	readStore, writeStore := NewStores(rdb)
+	return lock.NewWithStore(readStore, opts...), lock.NewWithStore(writeStore, opts...)
+}
+
+// NewStores returns the Stores that New uses, for callers that wrap them. The
+// wrappers must also implement [driver.ReadWriter] and [driver.Queuer].
+func NewStores(rdb redis.UniversalClient) (read, write lock.Store) {
+	base := lock.NewStore(rdb).(*redisstore.Store)
+	return store{base.WithSide(redisstore.ReadSide, MaxReaders, luaFiles), MaxReaders},
+		store{base.WithSide(redisstore.WriteSide, 1, luaFiles), 1}
+}
+
+// store is one side of a read-write lock.
+type store struct {
+	*redisstore.Store
+	holders int // how many it admits at once
+}
+
+// Places implements [driver.Semaphore].
+func (s store) Places() int { return s.holders }
+
+// Reads implements [driver.ReadWriter].
+func (s store) Reads() bool { return s.holders > 1 }
+
+// SharesKeys implements [driver.KeySharer]. Both sides use the same keys.
+func (s store) SharesKeys(other driver.Store) bool {
+	o, ok := other.(store)
+	return ok && s.Store.SharesKeys(o.Store)
+}
