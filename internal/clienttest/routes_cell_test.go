@@ -394,7 +394,7 @@ func (c *cell) checkNothingLeft() {
 			}
 			require.True(c.t, c.holder.fenced || c.rival.fenced, "%s is left", key)
 			require.Contains(c.t, key, "fence", "a key is left")
-			require.Contains(c.t, key, c.waiter.prefix)
+			require.Contains(c.t, key, c.rival.prefix)
 		}
 	}
 }

@@ -17,13 +17,14 @@ import (
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/rwlock"
 	"github.com/lock/lock/semaphore"
 )
 
 // A constructor returns a Locker that admits one holder.
 type constructor func(rdb redis.UniversalClient, opts ...lock.Option) *lock.Locker
 
-// onEachStore runs f in virtual time for locks and for semaphores. Its Lockers
+// onEachStore runs f in virtual time for locks, semaphores and writers. Its Lockers
 // are settled at the end, after the proxy has dropped what it held back.
 func onEachStore(t *testing.T, f func(t *testing.T, w *testenv.World, newLocker constructor)) {
 	t.Helper()
@@ -31,6 +32,10 @@ func onEachStore(t *testing.T, f func(t *testing.T, w *testenv.World, newLocker 
 		"lock": lock.New,
 		"fenced semaphore": func(rdb redis.UniversalClient, opts ...lock.Option) *lock.Locker {
 			return semaphore.New(rdb, 1, append(opts, lock.WithFencing())...)
+		},
+		"writer": func(rdb redis.UniversalClient, opts ...lock.Option) *lock.Locker {
+			_, write := rwlock.New(rdb, opts...)
+			return write
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

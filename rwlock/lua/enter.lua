@@ -16,7 +16,7 @@ local caller = {
   token = ARGV[1], ttl_ms = ARGV[2], fence_mode = ARGV[5], fence_count = ARGV[6],
   owner_suffix = ARGV[8], permits = ARGV[11],
 }
-local entry, attempt = ARGV[3], ARGV[4]
+local entry, attempt, overdue_position = ARGV[3], ARGV[4], tonumber(ARGV[9])
 local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
 
 --@include lib/admit.lua
@@ -27,18 +27,29 @@ local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
 --@include lib/queue.lua
 --@include lib/replica.lua
 --@include lib/serve.lua
+--@include lib/waiter.lua
 --@include storage/lock.lua
 
 if first_entry(queue_key) == entry then
   redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS) -- the front is not silent
 end
 
--- A queued caller whose turn has come is granted the lock like any waiter, and
--- then finds its own token.
+-- An expired lease resets the queue, for the reason that lua/enter.lua gives.
 local rw = load_rwlock(lock_key)
+if overdue_position > 0 and not any_holder(rw) then
+  local position = find_entry(queue_key, entry)
+  if position ~= NOT_QUEUED and position >= overdue_position - 1 then
+    redis.call('LREM', queue_key, 1, entry)
+    reset_queue(rw, queue_key)
+  end
+end
+
+-- A queued caller whose turn has come is granted the lock like any waiter, and
+-- then finds its own token. That still counts as finding the lock free.
+local already_held = find_holder(rw, caller.token)
 local acquired = try_acquire(rw, queue_key, counter_key, caller)
 if acquired then
-  return acquired
+  return not already_held and type(acquired) == 'table' and acquired[1] or acquired
 end
 
 local position, subscription
@@ -50,11 +61,16 @@ if attempt == 'new' then
 else
   position, subscription = check_entry(queue_key, entry)
 end
-local holder, kind = '', HOLDER_QUEUE_AWARE
+local ttl_ms, holder, kind = lock_ttl_ms(rw), '', HOLDER_QUEUE_AWARE
 if rw.current then
   holder, kind = describe_holder(rw.current.value)
+  -- Only the front waits for a reader to expire. Another waiter might have been
+  -- told of the last reader first, and would then take the writer's place.
+  if rw.current.side == READ and position > 1 then
+    ttl_ms = -1
+  end
 end
 
 -- A replica may still list an entry that the primary has granted. The grant's
 -- deadline must not count from such a check.
-return replica_error(rw) or {lock_ttl_ms(rw), holder, position, kind, subscription}
+return replica_error(rw) or {ttl_ms, holder, position, kind, subscription}
