@@ -17,14 +17,18 @@ const bySemaphore = "semaphore of 4"
 
 var semaphorePeer = peer{bySemaphore, func(url string, w *wire) *session {
 	rdb := goRedis(url, w)
-	s := oursOn(semaphore.New(rdb, 4, lock.WithTTL(ttl)))
+	return oursOn(semaphore.New(rdb, 4, lock.WithTTL(ttl))).closing(rdb)
+}}
+
+// closing returns s, changed to close rdb too.
+func (s *session) closing(rdb *redis.Client) *session {
 	wait := s.close
 	s.close = func() {
 		wait()
 		_ = rdb.Close()
 	}
 	return s
-}}
+}
 
 func nothing(context.Context) error { return nil }
 

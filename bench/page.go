@@ -15,6 +15,7 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/bench/internal/report"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/rwlock"
 	"github.com/lock/lock/semaphore"
 )
 
@@ -25,7 +26,8 @@ var pageBlocks = []scenario{
 	{"latency", "free and contended locks with network latency, and WithLinger", pageLatency},
 	{"distinct", "throughput on separate names", pageDistinct},
 	{"processes", "contention table and chart", pageProcesses},
-	{"family", "DoAll and semaphores", pageFamily},
+	{"family", "DoAll, semaphores and free read-write locks", pageFamily},
+	{"readwrite", "readers and writers in contention", pageReadWrite},
 	{"redlock", "Redlock on three nodes", pageRedlock},
 	{"faults", "two holders after a flush, restart or failover", pageFaults},
 	{"durability", "cost of WithGracePeriod and WithReplicas", pageDurability},
@@ -133,6 +135,9 @@ func pageFamily(s *env) {
 	row("`DoAll`, 100 names", s.doAll(l, 100))
 	row("Raw commands, 100 names", s.rawAll(rdb, 100))
 	row("Semaphore of 10 permits", do(semaphore.New(rdb, 10, lock.WithTTL(ttl))))
+	read, write := rwlock.New(rdb, lock.WithTTL(ttl))
+	row("Read lock", do(read))
+	row("Write lock", do(write))
 }
 
 func pageRedlock(s *env) {

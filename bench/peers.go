@@ -90,7 +90,7 @@ func peerOf(name string) peer {
 	if opts, ok := durable[name]; ok {
 		return peer{name, ours(opts...)}
 	}
-	for _, p := range slices.Concat(waiting, lingering, []peer{semaphorePeer}) {
+	for _, p := range slices.Concat(waiting, lingering, []peer{semaphorePeer, readPeer, writePeer}) {
 		if p.name == name {
 			return p
 		}

@@ -39,6 +39,7 @@ const (
 	schema      = "./internal/schema"
 	transport   = "./internal/transport"
 	redlock     = "./redlock"
+	rwlock      = "./rwlock"
 	semaphore   = "./semaphore"
 )
 
@@ -64,6 +65,7 @@ var All = slices.Concat(
 	queueMutants,
 	redlockMutants,
 	releaseMutants,
+	rwlockMutants,
 	semaphoreMutants,
 	transportMutants,
 )

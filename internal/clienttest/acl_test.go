@@ -20,6 +20,7 @@ import (
 	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/locktest"
+	"github.com/lock/lock/rwlock"
 	"github.com/lock/lock/semaphore"
 )
 
@@ -153,6 +154,34 @@ func TestDocumentedACLOnSemaphore(t *testing.T) {
 		FenceStep: 1000,
 	}
 	locktest.Run(t, func(*testing.T) locktest.Backend { return backend })
+}
+
+func TestDocumentedACLOnReadWriteLock(t *testing.T) {
+	for _, kind := range []redistest.Kind{redistest.Redis6, redistest.Redis7} {
+		t.Run(fmt.Sprint(kind), func(t *testing.T) {
+			t.Parallel()
+			_, client := restrictedServer(t, kind, documentedACL(t, []string{schema.ReadWriteNamespace}, []string{""},
+				"Locks", "Wait queue", notifications(kind), "Fencing", "Read-write locks"))
+			read, write := rwlock.New(client(t), lock.WithFencing())
+			ctx := testenv.Within(t)
+			awaitQueue := func(n int) {
+				queued := func() bool { return testenv.Must(read.Inspect(ctx, "n")).Waiting == n }
+				require.Eventually(t, queued, 10*time.Second, time.Millisecond)
+			}
+			reader := testenv.Acquire(t, read, "n")
+			done := make(chan error)
+			for i, l := range []*lock.Locker{write, read.With(lock.WithMinHold(time.Minute))} {
+				go func() { done <- l.Do(ctx, "n", succeed) }()
+				awaitQueue(i + 1)
+			}
+			require.NoError(t, reader.Extend(ctx, time.Minute))
+			require.NoError(t, errors.Join(reader.Release(ctx), <-done, <-done))
+			require.ErrorIs(t, write.With(lock.WithMaxWait(50*time.Millisecond)).Do(ctx, "n", succeed), lock.ErrHeld)
+			awaitQueue(0)
+			testenv.Settle(t, read)
+			testenv.Settle(t, write)
+		})
+	}
 }
 
 func TestDocumentedACLNeedsOnlyPrefix(t *testing.T) {

@@ -12,13 +12,15 @@ import (
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/rwlock"
 	"github.com/lock/lock/semaphore"
 )
 
-// adminLockers returns a lock and a semaphore, by the prefix of their keys.
+// adminLockers returns a lock, a semaphore and a writer, by the prefix of their keys.
 func adminLockers(rdb redis.UniversalClient, opts ...lock.Option) map[string]*lock.Locker {
+	_, write := rwlock.New(rdb, opts...)
 	return map[string]*lock.Locker{
-		"": lock.New(rdb, opts...), "semaphore:": semaphore.New(rdb, 1, opts...),
+		"": lock.New(rdb, opts...), "semaphore:": semaphore.New(rdb, 1, opts...), "readwrite:": write,
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/rwlock"
 	"github.com/lock/lock/semaphore"
 )
 
@@ -66,6 +67,13 @@ func forEachLockKind(t *testing.T, f func(t *testing.T, newLocker lockerFactory,
 		f(t, func(rdb redis.UniversalClient, opts ...lock.Option) *lock.Locker {
 			return semaphore.New(rdb, 1, opts...)
 		}, "semaphore:lock:n")
+	})
+	t.Run("writer", func(t *testing.T) {
+		t.Parallel()
+		f(t, func(rdb redis.UniversalClient, opts ...lock.Option) *lock.Locker {
+			_, write := rwlock.New(rdb, opts...)
+			return write
+		}, "readwrite:lock:n")
 	})
 }
 
