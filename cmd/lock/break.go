@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/lock/lock"
@@ -29,14 +30,14 @@ func breakLock(ctx context.Context, o *options) error {
 		return err
 	}
 	if !o.yes {
-		if err := confirmBreak(ctx, in, e, target); err != nil {
+		if err := confirmBreak(ctx, e, target, o.now); err != nil {
+			return err
+		}
+		if e, err = in.recheck(ctx, e, target); err != nil {
 			return err
 		}
 	}
-	l := in.locks
-	if e.permits > 0 {
-		l = in.semaphores
-	}
+	l := in.lockers[e.kind]
 	if o.now {
 		err = l.BreakNow(ctx, e.Name)
 	} else {
@@ -46,6 +47,9 @@ func breakLock(ctx context.Context, o *options) error {
 		return errNotBroken
 	} else if err != nil {
 		return err
+	}
+	if e.kind == readWriteKind {
+		fmt.Printf("Revoked %s.\n", count(len(e.leases()), "holder"))
 	}
 	after, err := in.lookup(ctx, e.Name)
 	if err == nil {
@@ -81,13 +85,17 @@ func breakTarget(e entry, now bool) (lock.Info, error) {
 	return e.Info, usagef("--now could evict a live holder: break a permit without --now first")
 }
 
-// confirmBreak asks the user, then checks that target is still the lease that
-// would be broken.
-func confirmBreak(ctx context.Context, in *inspector, e entry, target lock.Info) error {
+// confirmBreak asks the user, and returns an error unless the answer is yes.
+func confirmBreak(ctx context.Context, e entry, target lock.Info, now bool) error {
 	switch {
 	case !isTerminal(os.Stdin):
 		return usagef("standard input is not a terminal: pass --yes to confirm")
-	case in.opts.now && target.Held:
+	case len(e.Readers) > 1 && now:
+		fmt.Printf("Any reader that is still running will overlap with the next writer. Free all %d? [y/N] ",
+			len(e.Readers))
+	case len(e.Readers) > 1:
+		fmt.Printf("Break all %d readers? [y/N] ", len(e.Readers))
+	case now && target.Held:
 		fmt.Printf("If %s is still running, it will overlap with the next holder. Free it? [y/N] ",
 			holder(target))
 	case e.permits > 0:
@@ -108,15 +116,28 @@ func confirmBreak(ctx context.Context, in *inspector, e entry, target lock.Info)
 			return errNotBroken
 		}
 	}
+	return nil
+}
+
+// recheck returns the current state of a lock, or an error if breaking it would
+// end a lease that the user has not confirmed. Readers may have left meanwhile.
+func (in *inspector) recheck(ctx context.Context, e entry, target lock.Info) (entry, error) {
 	entries, err := in.lookup(ctx, e.Name)
 	if err != nil {
-		return err
+		return e, err
 	}
-	if !entries[0].inUse() {
-		return exitf(exitHeld, "the lock has become free; nothing was broken")
+	current := entries[0]
+	if !current.inUse() {
+		return e, exitf(exitHeld, "the lock has become free; nothing was broken")
 	}
-	if current, err := breakTarget(entries[0], in.opts.now); err != nil || current.Token != target.Token {
-		return exitf(exitHeld, "the holder has changed; nothing was broken")
+	confirmed := map[string]bool{target.Token: true}
+	for _, r := range e.Readers {
+		confirmed[r.Token] = true
 	}
-	return nil
+	isNew := func(i lock.Info) bool { return !confirmed[i.Token] }
+	next, err := breakTarget(current, in.opts.now)
+	if err != nil || current.kind != e.kind || isNew(next) || slices.ContainsFunc(current.Readers, isNew) {
+		return e, exitf(exitHeld, "the holder has changed; nothing was broken")
+	}
+	return current, nil
 }

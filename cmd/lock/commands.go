@@ -26,6 +26,7 @@ type options struct {
 	conflictStatus, permits, replicas         int
 	shell, reason, user                       string
 	noWait, fence, semaphore, yes, now, probe bool
+	shared, exclusive, readWrite              bool
 }
 
 // subcommand describes a subcommand for parsing, help and completion. The zero
@@ -66,6 +67,13 @@ expires. That covers all descendants on Linux, and the command's process group
 elsewhere. Signals are forwarded. The command cannot be suspended. If lock run
 itself gets SIGKILL, the command's processes can outlive the lock.
 
+--shared and --exclusive take a read-write lock: any number of shared runs, or
+one exclusive run. It is separate from the plain lock of that name, so unlike
+with flock, they do not exclude a lock run without either flag. A shared run
+waits behind an exclusive run that came first, and has no fence; its --min-hold
+keeps out only exclusive runs. Neither flag works with --permits, --keys,
+--grace-period or a Redlock.
+
 --grace is the command's time to exit. --grace-period protects the lock: after
 a flush, restart or failover of Redis, and at first use, no lock is granted for
 that long. The period starts when a client notices, so a run with -n can fail
@@ -76,7 +84,13 @@ lock doctor shows which of them a server needs and allows.`
 const breakDetails = `The holder finds out at its next renewal. The next waiter gets the lock when
 the holder releases it or the lease expires. Code that ignores its context
 keeps running after that; if that is unsafe, stop its process first.
-On a semaphore, each call breaks the held permit that expires first.`
+On a semaphore, each call breaks the held permit that expires first. On a
+read-write lock, one call breaks the writer or all readers, and --now frees all.
+
+` + kindDetails
+
+const kindDetails = `A name can be in use as a plain lock, a semaphore and a read-write lock at once.
+Without --semaphore or --read-write, the first of these that is in use is meant.`
 
 const patternDetails = `PATTERN is a Redis glob, such as 'job:*'. All keys are scanned unless it is
 a single name.`
@@ -109,6 +123,8 @@ func (o *options) runFlags() []flagSpec {
 	return []flagSpec{
 		{"wait", "", "TIME", "limit on waiting for the lock or Redis (0: none)", setDuration(&o.wait)},
 		{"no-wait", "n", "", "fail immediately if the lock is held", setBool(&o.noWait)},
+		{"shared", "s", "", "take a read-write lock as one of its readers", setBool(&o.shared)},
+		{"exclusive", "x", "", "take a read-write lock as its only writer", setBool(&o.exclusive)},
 		{"ttl", "", "TIME", "how long the lock outlives a crash (default 10s)", setDuration(&o.ttl)},
 		{"max-hold", "", "TIME", "stop the command after this time", setDuration(&o.maxHold)},
 		{"min-hold", "", "TIME", "keep the name locked at least this long", setDuration(&o.minHold)},
@@ -128,7 +144,10 @@ func (o *options) runFlags() []flagSpec {
 // subcommands returns all subcommands, with flags that store their values in o.
 func (o *options) subcommands() []subcommand {
 	onlySemaphore := flagSpec{
-		"semaphore", "", "", "ignore a plain lock of the same name", setBool(&o.semaphore),
+		"semaphore", "", "", "select the semaphore of that name", setBool(&o.semaphore),
+	}
+	onlyReadWrite := flagSpec{
+		"read-write", "", "", "select the read-write lock of that name", setBool(&o.readWrite),
 	}
 	return []subcommand{{
 		name: "run", args: "NAME [--] COMMAND [ARGUMENT...]", minArgs: 1, maxArgs: math.MaxInt,
@@ -136,11 +155,11 @@ func (o *options) subcommands() []subcommand {
 		action: run, flags: o.runFlags(),
 	}, {
 		name: "ls", alias: "list", args: "[PATTERN]", maxArgs: 1,
-		summary: "list held locks and semaphores", details: patternDetails, action: list,
+		summary: "list held locks, semaphores and read-write locks", details: patternDetails, action: list,
 	}, {
 		name: "show", alias: "inspect", args: "NAME", minArgs: 1, maxArgs: 1,
-		summary: "show the holders and waiters of a lock or semaphore",
-		action:  show, flags: []flagSpec{onlySemaphore},
+		summary: "show the holders and waiters of a lock of any kind",
+		details: kindDetails, action: show, flags: []flagSpec{onlySemaphore, onlyReadWrite},
 	}, {
 		name: "watch", args: "[PATTERN]", maxArgs: 1,
 		summary: "poll locks and print their changes", details: patternDetails,
@@ -154,7 +173,7 @@ func (o *options) subcommands() []subcommand {
 			{"reason", "", "TEXT", "explanation for the holder's error and log", setString(&o.reason)},
 			{"yes", "y", "", "do not ask for confirmation", setBool(&o.yes)},
 			{"now", "", "", "free it immediately; safe only if the holder is dead", setBool(&o.now)},
-			onlySemaphore,
+			onlySemaphore, onlyReadWrite,
 		},
 	}, {
 		name: "doctor", summary: "check that a Redis server is suitable for locks",

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/redlock"
+	"github.com/lock/lock/rwlock"
 	"github.com/lock/lock/semaphore"
 )
 
@@ -19,8 +20,8 @@ func (o *options) connect(ctx context.Context) ([]redis.UniversalClient, error) 
 	if err != nil {
 		return nil, err
 	}
-	if len(endpoints) > 1 && (o.permits > 0 || o.semaphore) {
-		return nil, usagef("a Redlock has no semaphores: pass one --url")
+	if err := o.checkKind(len(endpoints)); err != nil {
+		return nil, err
 	}
 	clusterNode, err := handshakeQuorum(ctx, endpoints)
 	if err != nil {
@@ -42,10 +43,9 @@ func (o *options) connect(ctx context.Context) ([]redis.UniversalClient, error) 
 	return clients, nil
 }
 
-// newLocker returns a Locker for the global flags, or a semaphore if permits is
-// positive.
+// newLocker returns a Locker of a kind for the flags.
 func (o *options) newLocker(
-	clients []redis.UniversalClient, permits int, extra ...lock.Option,
+	clients []redis.UniversalClient, k kind, extra ...lock.Option,
 ) (l *lock.Locker, err error) {
 	defer func() { // the constructors panic on invalid options
 		if p := recover(); p != nil {
@@ -63,8 +63,14 @@ func (o *options) newLocker(
 	switch {
 	case len(clients) > 1:
 		return redlock.New(clients, opts...), nil
-	case permits > 0:
-		return semaphore.New(clients[0], permits, opts...), nil
+	case k == semaphoreKind: // only acquiring needs the right number of permits
+		return semaphore.New(clients[0], max(o.permits, 1), opts...), nil
+	case k == readWriteKind: // either side inspects and breaks the whole lock
+		read, write := rwlock.New(clients[0], opts...)
+		if o.shared {
+			return read, nil
+		}
+		return write, nil
 	default:
 		return lock.New(clients[0], opts...), nil
 	}

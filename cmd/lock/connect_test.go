@@ -125,6 +125,7 @@ func TestConnectCluster(t *testing.T) {
 		s.expect("lock run -n "+name+" true", exitHeld)
 	}
 	require.Equal(t, 6, strings.Count(s.expect(`lock ls`, 0), "held"))
+	require.Equal(t, 3, strings.Count(s.expect(`r="lock run -s"; $r {a} $r {b} $r {c} lock ls`, 0), "held(read)"))
 	s.expect(`lock doctor`, exitFailure, "--cluster")
 	s.expect(`lock doctor --cluster`, 0, append(cluster.Addrs(), "may route", "no hash tag")...)
 	s.expect(`lock doctor --cluster --prefix {a}:`, 0, "the server supports WithGracePeriod")
@@ -137,6 +138,7 @@ func TestConnectRedlockWithSilentNode(t *testing.T) {
 	s.proxy().Silence()
 	cmd := "lock -u $REDIS_URL -u $ADDR -u " + redistest.Start(t, redistest.Redis7).Addr()
 	s.expect(cmd+" run j "+cmd+" show j", 0, "j is held", "node 2: held")
+	s.expect(cmd+" run --shared j true", exitUsage, "a Redlock has no read-write locks")
 }
 
 // outages are the ways in which one node of several can fail to reply.

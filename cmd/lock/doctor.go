@@ -57,7 +57,7 @@ func doctor(ctx context.Context, o *options) error {
 	for _, e := range endpoints {
 		clients = append(clients, e.client())
 	}
-	if _, err := o.newLocker(clients, 0); err != nil { // validates the flags
+	if _, err := o.newLocker(clients, plainKind); err != nil { // validates the flags
 		return err
 	}
 	bad := false
@@ -247,11 +247,11 @@ func probe(ctx context.Context, o *options, clients []redis.UniversalClient) fin
 			fell = e.Err
 		}
 	}
-	first, err := o.newLocker(clients, 0, lock.WithMaxWait(5*time.Second))
+	first, err := o.newLocker(clients, plainKind, lock.WithMaxWait(5*time.Second))
 	if err != nil {
 		return bad(err)
 	}
-	second, err := o.newLocker(clients, 0, lock.WithMaxWait(5*time.Second), lock.WithObserver(watch))
+	second, err := o.newLocker(clients, plainKind, lock.WithMaxWait(5*time.Second), lock.WithObserver(watch))
 	if err != nil {
 		return bad(err)
 	}

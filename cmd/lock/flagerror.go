@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"unicode"
 )
@@ -31,8 +32,13 @@ func (o *options) unknownFlag(cmd subcommand, name string, long bool) error {
 
 // flagOwners names the subcommands that have a flag, or returns "".
 func (o *options) flagOwners(cmd subcommand, name string) string {
-	if cmd.name == "run" && name == "semaphore" {
+	switch _, selects := findFlag(cmd.flags, "read-write"); {
+	case cmd.name == "run" && name == "semaphore":
 		return "use --permits N"
+	case cmd.name == "run" && name == "read-write":
+		return "use --shared or --exclusive"
+	case selects && slices.Contains([]string{"shared", "s", "exclusive", "x"}, name):
+		return "use --read-write"
 	}
 	var owners []string
 	for _, c := range o.subcommands() {
@@ -63,6 +69,8 @@ func foreignFlag(name string) string {
 		return "for a cluster, use --cluster"
 	case "a", "pass", "password", "user":
 		return "put the user and password in REDIS_URL; see lock help"
+	case "e":
+		return "use --exclusive"
 	case "w", "timeout", "nb", "nonblock", "nowait":
 		return "use --wait TIME, or -n not to wait"
 	}

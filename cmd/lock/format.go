@@ -19,6 +19,13 @@ func state(i lock.Info) string {
 	}
 }
 
+func side(reads bool) string {
+	if reads {
+		return "read"
+	}
+	return "write"
+}
+
 func holder(i lock.Info) string {
 	switch {
 	case i.Kept:
@@ -82,6 +89,9 @@ type jsonEntry struct {
 	Waiters []jsonWaiter `json:"waiters,omitempty"`
 	Permits int          `json:"permits,omitempty"`
 	Holders []jsonLease  `json:"holders,omitempty"`
+
+	ReadWrite bool        `json:"read_write,omitempty"`
+	Readers   []jsonLease `json:"readers,omitempty"`
 }
 
 type jsonLease struct {
@@ -96,6 +106,7 @@ type jsonLease struct {
 type jsonWaiter struct {
 	Owner string    `json:"owner,omitempty"`
 	Since time.Time `json:"since"`
+	Reads bool      `json:"reads,omitempty"`
 }
 
 func (e entry) json() jsonEntry {
@@ -104,12 +115,16 @@ func (e entry) json() jsonEntry {
 	}
 	j := jsonEntry{
 		Name: e.Name, jsonLease: lease(e.Info), Fence: e.Fence, Waiting: e.Waiting, Permits: e.permits,
+		ReadWrite: e.kind == readWriteKind,
 	}
 	for _, w := range e.Waiters {
-		j.Waiters = append(j.Waiters, jsonWaiter{w.Owner, w.Since})
+		j.Waiters = append(j.Waiters, jsonWaiter(w))
 	}
 	for _, h := range e.holders {
 		j.Holders = append(j.Holders, lease(h))
+	}
+	for _, r := range e.Readers {
+		j.Readers = append(j.Readers, lease(r))
 	}
 	return j
 }

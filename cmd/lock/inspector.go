@@ -25,30 +25,34 @@ const (
 
 var permitPattern = regexp.MustCompile(`(?s)^(\d+) \d+ \d+(.*)$`)
 
-// entry is the state of a lock or a semaphore.
+// entry is the state of a lock of any kind.
 type entry struct {
-	lock.Info             // for a semaphore, the permit that Break would revoke
-	permits   int         // zero for a plain lock
+	lock.Info // for a semaphore, the permit that Break would revoke
+	kind      kind
+	permits   int         // zero unless it is a semaphore
 	holders   []lock.Info // a semaphore's permits in use, by time of expiry
 }
 
 func (e entry) inUse() bool { return e.Held || e.Kept }
 
-// leases returns the state of the lock, or of each permit in use.
+// leases returns the state of the lock, or of each permit in use or reader.
 func (e entry) leases() []lock.Info {
-	if len(e.holders) > 0 {
+	switch {
+	case len(e.holders) > 0:
 		return e.holders
+	case len(e.Readers) > 0:
+		return e.Readers
+	default:
+		return []lock.Info{e.Info}
 	}
-	return []lock.Info{e.Info}
 }
 
-// inspector looks up locks and semaphores.
+// inspector looks up locks of every kind.
 type inspector struct {
 	opts       *options
 	client     redis.UniversalClient
-	locks      *lock.Locker
-	semaphores *lock.Locker // nil on a Redlock
-	warnDenied sync.Once
+	lockers    []*lock.Locker // by kind; it ends before the kinds that the flags rule out
+	warnDenied [len(kinds)]sync.Once
 }
 
 func newInspector(ctx context.Context, o *options, opts ...lock.Option) (*inspector, error) {
@@ -58,36 +62,71 @@ func newInspector(ctx context.Context, o *options, opts ...lock.Option) (*inspec
 		return nil, err
 	}
 	in := &inspector{opts: o, client: clients[0]}
-	in.locks, err = o.newLocker(clients, 0, opts...)
-	if err == nil && len(clients) == 1 {
-		// Only acquiring needs the right number of permits.
-		in.semaphores, err = o.newLocker(clients, 1, opts...)
+	for k := range kind(len(kinds)) {
+		if (k != plainKind && len(clients) > 1) || (k == readWriteKind && o.keys) {
+			break
+		}
+		l, err := o.newLocker(clients, k, opts...)
+		if err != nil {
+			return nil, err
+		}
+		in.lockers = append(in.lockers, l)
 	}
-	return in, err
+	return in, nil
 }
 
-// lookup returns the lock of a name and then its semaphore, if that is in use.
-// A free lock is omitted in that case.
+// lookup returns an entry for each selected kind as which a name is in use, or
+// else one free entry.
 func (in *inspector) lookup(ctx context.Context, name string) ([]entry, error) {
-	plain := entry{Info: lock.Info{Name: name}}
-	var lockErr error
-	if !in.opts.semaphore {
-		plain.Info, lockErr = in.locks.Inspect(ctx, name)
-		if lockErr != nil && !isDenied(lockErr) {
-			return nil, lockErr
+	var found []entry
+	var denied [len(kinds)]error
+	selected := in.opts.kind()
+	free := entry{Info: lock.Info{Name: name}}
+	for k := range kind(len(in.lockers)) {
+		if selected != plainKind && k != selected {
+			continue
+		}
+		switch e, err := in.inspect(ctx, k, name); {
+		case isDenied(err):
+			denied[k] = err
+		case err != nil:
+			return nil, err
+		case e.inUse() && in.opts.keys: // every kind has the same key
+			found = []entry{e}
+		case e.inUse():
+			found = append(found, e)
+		case k == selected && k != semaphoreKind: // it may have a fence and waiters
+			free = e
 		}
 	}
-	sem, err := in.semaphore(ctx, name)
-	switch {
-	case lockErr != nil && (err != nil || !sem.inUse()):
-		return nil, lockErr
-	case err != nil || !sem.inUse():
-		return []entry{plain}, in.skipDenied(err)
-	case plain.inUse() && !in.opts.keys: // with --keys, both are the same key
-		return []entry{plain, sem}, nil
-	default:
-		return []entry{sem}, nil
+	if len(found) == 0 {
+		if denied[selected] != nil {
+			return nil, denied[selected]
+		}
+		found = []entry{free}
 	}
+	for k := semaphoreKind; int(k) < len(kinds); k++ {
+		if denied[k] != nil {
+			in.warnSkipped(k)
+		}
+	}
+	return found, nil
+}
+
+// inspect returns the state of a name as one kind.
+func (in *inspector) inspect(ctx context.Context, k kind, name string) (entry, error) {
+	if k == semaphoreKind {
+		return in.semaphore(ctx, name)
+	}
+	if k == readWriteKind && !in.opts.readWrite {
+		// Inspect needs TIME in scripts, which a server for plain locks may lack.
+		keyType, err := in.client.Type(ctx, in.lockers[k].Key(name)).Result()
+		if keyType != "hash" {
+			return entry{}, err
+		}
+	}
+	i, err := in.lockers[k].Inspect(ctx, name)
+	return entry{Info: i, kind: k}, err
 }
 
 // aclRefusal matches how Redis versions deny a command, also inside a script.
@@ -95,22 +134,15 @@ var aclRefusal = regexp.MustCompile(`NOPERM|ACL failure|The user executing the s
 
 func isDenied(err error) bool { return err != nil && aclRefusal.MatchString(err.Error()) }
 
-// skipDenied turns a permission error for a semaphore into a warning, because
-// many ACLs cover plain locks only.
-func (in *inspector) skipDenied(err error) error {
-	if !isDenied(err) || in.opts.semaphore {
-		return err
-	}
-	in.warnDenied.Do(func() { warnf("skipping semaphores, which this Redis user may not read") })
-	return nil
+// warnSkipped reports a permission error that is no failure, because many ACLs
+// cover plain locks only.
+func (in *inspector) warnSkipped(k kind) {
+	in.warnDenied[k].Do(func() { warnf("skipping %vs, which this Redis user may not read", k) })
 }
 
 // semaphore returns the semaphore of a name, or the zero entry.
 func (in *inspector) semaphore(ctx context.Context, name string) (e entry, err error) {
-	if in.semaphores == nil {
-		return e, nil
-	}
-	key := in.semaphores.Key(name)
+	key := in.lockers[semaphoreKind].Key(name)
 	state, err := in.client.HGet(ctx, key, semaphoreState).Result()
 	if err == redis.Nil || redis.HasErrorPrefix(err, "WRONGTYPE") {
 		return e, nil
@@ -120,7 +152,8 @@ func (in *inspector) semaphore(ctx context.Context, name string) (e entry, err e
 	if _, err := fmt.Sscan(state, &e.permits); err != nil {
 		return e, nil // some other hash
 	}
-	e.Info, err = in.semaphores.Inspect(ctx, name)
+	e.kind = semaphoreKind
+	e.Info, err = in.lockers[semaphoreKind].Inspect(ctx, name)
 	if err == nil {
 		e.holders, err = in.holders(ctx, name, key)
 	}
@@ -158,7 +191,7 @@ func (in *inspector) holders(ctx context.Context, name, key string) (all []lock.
 	return all, err
 }
 
-// each calls visit for the locks and semaphores in use that match pattern.
+// each calls visit for the locks of every kind that are in use and match pattern.
 func (in *inspector) each(ctx context.Context, pattern string, visit func(entry) error) error {
 	if name, ok := literalName(pattern); ok {
 		entries, err := in.lookup(ctx, name)
@@ -169,27 +202,28 @@ func (in *inspector) each(ctx context.Context, pattern string, visit func(entry)
 		}
 		return err
 	}
-	for i, err := range in.locks.List(ctx, pattern) {
-		if err == nil {
-			err = visit(entry{Info: i})
-		}
-		if err != nil {
+	for k := range kind(len(in.lockers)) {
+		if err := in.scan(ctx, k, pattern, visit); k != plainKind && isDenied(err) {
+			in.warnSkipped(k)
+		} else if err != nil {
 			return err
 		}
 	}
-	if in.semaphores == nil {
-		return nil
-	}
-	for i, err := range in.semaphores.List(ctx, pattern) {
-		var e entry
-		if err == nil {
+	return nil
+}
+
+// scan is each for one kind and a pattern with wildcards.
+func (in *inspector) scan(ctx context.Context, k kind, pattern string, visit func(entry) error) error {
+	for i, err := range in.lockers[k].List(ctx, pattern) {
+		e := entry{Info: i, kind: k}
+		if err == nil && k == semaphoreKind {
 			e, err = in.semaphore(ctx, i.Name)
 		}
 		if err == nil && e.inUse() {
 			err = visit(e)
 		}
 		if err != nil {
-			return in.skipDenied(err)
+			return err
 		}
 	}
 	return nil

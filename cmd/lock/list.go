@@ -55,14 +55,22 @@ func list(ctx context.Context, o *options) error {
 	return cmp.Or(err, table.Flush())
 }
 
+// addRows adds a row for each lease, but only one for all readers of a lock.
 func addRows(table *tabwriter.Writer, e entry) {
-	permits := ""
-	if e.permits > 0 {
-		permits = fmt.Sprintf("(%d/%d)", len(e.holders), e.permits)
+	leases, detail, others := e.leases(), "", ""
+	switch e.kind {
+	case semaphoreKind:
+		detail = fmt.Sprintf("(%d/%d)", len(e.holders), e.permits)
+	case readWriteKind:
+		detail = "(" + side(len(e.Readers) > 0) + ")"
+		if len(leases) > 1 {
+			others = fmt.Sprintf(" and %d more", len(leases)-1)
+			leases = oldestFirst(leases)[:1]
+		}
 	}
-	for _, i := range e.leases() {
+	for _, i := range leases {
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%d\n",
-			quote(e.Name), state(i)+permits, holder(i), age(i.Since), remaining(i), e.Waiting)
+			quote(e.Name), state(i)+detail, holder(i)+others, age(i.Since), remaining(i), e.Waiting)
 	}
 }
 

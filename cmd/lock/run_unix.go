@@ -86,12 +86,17 @@ func (o *options) resolveRunFlags() error {
 	if len(o.urls) > 1 && (o.gracePeriod > 0 || o.replicas > 0) {
 		return usagef("a Redlock supports neither --grace-period nor --replicas: pass one --url")
 	}
+	if o.shared && o.fence {
+		return usagef("a reader (--shared) has no fence: omit --fence, or use --exclusive to write")
+	}
 	switch period := o.gracePeriod.Truncate(time.Millisecond); { // as the library does
 	case o.gracePeriod == 0:
 	case period < minGracePeriod:
 		return usagef("--grace-period must be 0 (none) or at least %v", minGracePeriod)
 	case o.permits > 0:
 		return usagef("a semaphore (--permits) does not support --grace-period")
+	case o.shared || o.exclusive:
+		return usagef("a read-write lock (--shared, --exclusive) does not support --grace-period")
 	case o.grace > period/2:
 		return usagef("--grace must be at most half of the TTL, which --grace-period caps at %v", period)
 	default:
@@ -159,7 +164,7 @@ func (o *options) runLocker(ctx context.Context) (*lock.Locker, error) {
 	if o.wait > 0 {
 		opts = append(opts, lock.WithMaxWait(max(time.Until(deadline), time.Millisecond)))
 	}
-	return o.newLocker(clients, o.permits, opts...)
+	return o.newLocker(clients, o.kind(), opts...)
 }
 
 // explainWait warns of a wait that the user may not expect.
@@ -215,13 +220,9 @@ func (o *options) nested(name string) bool {
 	return slices.Contains(strings.Split(os.Getenv(heldVariable), "\n"), o.heldID(name))
 }
 
-// heldID identifies a lock in heldVariable.
-func (o *options) heldID(name string) string {
-	if o.permits > 0 {
-		return o.prefix + semaphoreNamespace + name
-	}
-	return o.prefix + name
-}
+// heldID identifies a lock in heldVariable. Readers and writers have the same ID:
+// a nested reader would also deadlock, behind a writer that waits for the outer one.
+func (o *options) heldID(name string) string { return o.prefix + kinds[o.kind()].namespace + name }
 
 // environment returns the command's environment.
 func (o *options) environment(lk *lock.Lock) []string {

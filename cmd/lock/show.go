@@ -33,7 +33,9 @@ func (in *inspector) resolve(ctx context.Context, name string) (entry, error) {
 	case err != nil:
 		return entry{}, err
 	case len(entries) > 1:
-		warnf("a semaphore has the same name; select it with --semaphore")
+		for _, e := range entries[1:] {
+			warnf("a %v has the same name; select it with %s", e.kind, kinds[e.kind].flag)
+		}
 	case !entries[0].inUse():
 		in.suggest(ctx, name)
 		if strings.Contains(name, "*") {
@@ -57,7 +59,14 @@ func describe(e entry, ifFree string) string {
 		for _, h := range e.holders {
 			fmt.Fprintf(w, "  %s\n", describeLease(h))
 		}
+	case len(e.Readers) > 0:
+		fmt.Fprintf(w, "%s is a read-write lock with %s:\n", name, countReaders(e.Readers))
+		w.WriteString(describeReaders(e.Readers))
 	default:
+		if e.kind == readWriteKind {
+			fmt.Fprintf(w, "%s is a read-write lock with a writer.\n", name)
+			name = "It"
+		}
 		fmt.Fprintf(w, "%s is %s.\n", name, headline(e.Info))
 		if !e.Since.IsZero() {
 			fmt.Fprintf(w, "It was acquired %s ago, at %s.\n", age(e.Since), e.Since.Format(time.DateTime))
@@ -71,7 +80,11 @@ func describe(e entry, ifFree string) string {
 		fmt.Fprintf(w, "%d waiting:\n", e.Waiting)
 	}
 	for _, waiter := range e.Waiters {
-		fmt.Fprintf(w, "  %s for %s\n", cmp.Or(quote(waiter.Owner), "an unnamed owner"), age(waiter.Since))
+		fmt.Fprintf(w, "  %s for %s", cmp.Or(quote(waiter.Owner), "an unnamed owner"), age(waiter.Since))
+		if e.kind == readWriteKind {
+			w.WriteString(", to " + side(waiter.Reads))
+		}
+		w.WriteString("\n")
 	}
 	for n, node := range e.Nodes {
 		fmt.Fprintf(w, "  node %d: %s\n", n, describeLease(node))
@@ -79,7 +92,7 @@ func describe(e entry, ifFree string) string {
 	return w.String()
 }
 
-// describeLease describes a semaphore's permit or a Redlock's node in one line.
+// describeLease describes a permit, a reader or a Redlock's node in one line.
 func describeLease(i lock.Info) string {
 	switch {
 	case i.Err != nil:

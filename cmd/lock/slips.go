@@ -134,4 +134,5 @@ func (o *options) commandSlips() []slip {
 }
 
 // selectingFlag matches a flag that decides which lock is taken, with its value.
-var selectingFlag = regexp.MustCompile(`^--(?:(?:prefix|keys|permits)(?:=|$)|url=(?:rediss?://|[\w.-]+:\d+$))`)
+var selectingFlag = regexp.MustCompile(
+	`^--(?:(?:prefix|keys|permits|shared|exclusive)(?:=|$)|url=(?:rediss?://|[\w.-]+:\d+$))`)

@@ -101,6 +101,7 @@ func TestRunSlipWarning(t *testing.T) {
 		`lock run ${LOCK_PREFIX}lock:j true`:                 "needs --keys",
 		`lock run $UNSET -- env true`:                        `the program "env" is taken as the name`,
 		`lock run j job --prefix=a`:                          "--prefix follows the command",
+		`lock run j job --shared`:                            "--shared follows the command",
 		`lock run j job --url $REDIS_URL`:                    "--url follows the command",
 		`lock -u $ADDR/0?db= run j true`:                     "empty db",
 	} {

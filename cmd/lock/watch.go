@@ -26,7 +26,7 @@ func watch(ctx context.Context, o *options) error {
 	for {
 		began, now := time.Now(), snapshot{}
 		err := in.each(ctx, o.pattern(), func(e entry) error {
-			now[fmt.Sprint(e.Name, " ", e.permits > 0)] = e
+			now[fmt.Sprint(e.Name, " ", int(e.kind))] = e
 			return nil
 		})
 		if ctx.Err() != nil {
@@ -56,7 +56,7 @@ func watch(ctx context.Context, o *options) error {
 func printChanges(before, now snapshot, asJSON bool) (err error) {
 	all := snapshot{}
 	for id, e := range before {
-		all[id] = entry{Info: lock.Info{Name: e.Name}, permits: e.permits} // free, unless in now
+		all[id] = entry{Info: lock.Info{Name: e.Name}, kind: e.kind, permits: e.permits} // free, unless in now
 	}
 	maps.Copy(all, now)
 	for _, id := range slices.Sorted(maps.Keys(all)) {
@@ -91,7 +91,17 @@ func change(e entry) string {
 	if e.permits > 0 {
 		parts = append(parts, fmt.Sprintf("%d of %d permits", len(e.holders), e.permits))
 	}
-	for _, i := range e.leases() {
+	leases := e.leases()
+	switch {
+	case e.kind != readWriteKind:
+	case len(e.Readers) > 0:
+		parts, leases = append(parts, "read-write lock with "+countReaders(e.Readers)), nil
+	case e.inUse():
+		parts = append(parts, "read-write lock with a writer")
+	default:
+		parts = append(parts, "read-write lock")
+	}
+	for _, i := range leases {
 		if i.Kept {
 			parts = append(parts, describeLease(i))
 		} else {
