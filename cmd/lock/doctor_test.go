@@ -19,6 +19,7 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/rwlock"
 	"github.com/lock/lock/semaphore"
 )
 
@@ -45,7 +46,9 @@ func TestFeaturesCoverScripts(t *testing.T) {
 		}
 	}
 	call := regexp.MustCompile(`(?:call|try_read|probe)\(\s*'([A-Z]+)'(?:, '([A-Z]+)')?`)
-	for _, dir := range []string{"lua", "lua/*", "semaphore/lua", "semaphore/lua/*"} {
+	for _, dir := range []string{
+		"lua", "lua/*", "semaphore/lua", "semaphore/lua/*", "rwlock/lua", "rwlock/lua/*",
+	} {
 		files := testenv.Must(filepath.Glob("../../" + dir + "/*.lua"))
 		require.NotEmpty(t, files)
 		for _, file := range files {
@@ -75,7 +78,8 @@ func TestDoctorSuggestsSufficientACL(t *testing.T) {
 
 	var wg sync.WaitGroup
 	for _, fencing := range []lock.Option{lock.WithFencing(), lock.WithClockFencing()} {
-		for _, l := range []*lock.Locker{lock.New(service, fencing), semaphore.New(service, 1, fencing)} {
+		read, write := rwlock.New(service, fencing)
+		for _, l := range []*lock.Locker{lock.New(service, fencing), semaphore.New(service, 1, fencing), read, write} {
 			wg.Go(func() {
 				for range 50 {
 					assert.NoError(t, l.With(lock.WithPrefix(s.prefix)).Do(t.Context(), "j", nothing))
@@ -86,6 +90,8 @@ func TestDoctorSuggestsSufficientACL(t *testing.T) {
 	}
 	wg.Wait()
 	s.expect(`REDIS_URL=service:secret@$ADDR lock run j lock run --permits 2 k lock ls`, 0, "held(1/2)")
+	s.expect(`REDIS_URL=service:secret@$ADDR lock run -s j lock run -x --fence k lock ls`, 0,
+		"held(read)", "held(write)")
 	s.expect(`REDIS_URL=service:secret@$ADDR lock run -n --grace-period 1h --replicas 1 j true`,
 		exitGracePeriod)
 	for _, entry := range testenv.Must(admin.ACLLog(t.Context(), 10).Result()) {

@@ -177,6 +177,7 @@ func TestInspectWithoutReadWritePermissions(t *testing.T) {
 			read, _ := s.readWriteLockers()
 			s.hold(read, "j")
 			s.hold(s.locker(), "j")
+			s.expect(`lock doctor --as u`, 0, "u may not use read-write locks")
 			s.env = append(s.env, "REDIS_URL=u:secret@"+s.addr)
 			for _, args := range []string{"ls", "ls j", "show j", "break -y j"} {
 				out := s.expect("lock "+args, 0, "api 7")

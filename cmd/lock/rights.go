@@ -22,14 +22,6 @@ type feature struct {
 func features(prefix string, cluster bool) []feature {
 	key, queue := schema.LockAndQueueKeys(prefix, "doctor")
 	fence, channel := schema.FenceKey(prefix, "doctor"), schema.GrantChannel(key, "doctor")
-	semPrefix := prefix + semaphoreNamespace
-	sem, semQueue := schema.LockAndQueueKeys(semPrefix, "doctor")
-	semChannel := schema.GrantChannel(sem, "doctor")
-	semCommands := [][]string{
-		{"hget", sem, "-"}, {"hset", sem, "-", "-"}, {"hdel", sem, "-"},
-		{"hlen", sem}, {"hkeys", sem}, {"hrandfield", sem}, {"time"},
-		{"rpush", semQueue, "-"}, {"incrby", schema.FenceKey(semPrefix, "doctor"), "1"},
-	}
 	all := []feature{{
 		level: "bad", what: "acquire, renew and release locks", impact: "No lock can be held.",
 		patterns: "~" + prefix + "lock:*",
@@ -66,12 +58,7 @@ func features(prefix string, cluster bool) []feature {
 		impact:   "Inspect, List, lock show and lock ls fail or omit waiters.",
 		patterns: "~" + prefix + "lock:* ~" + prefix + "queue:*",
 		commands: [][]string{{"type", key}, {"lrange", queue, "0", "1"}, {"scan", "0"}},
-	}, {
-		level: "warn", what: "use semaphores", impact: "Plain locks are unaffected.",
-		patterns: "~" + semPrefix + "* &" + semPrefix + "lock:*",
-		commands: append([][]string{{"ssubscribe", semChannel}}, semCommands...),
-		fallback: append([][]string{{"subscribe", semChannel}}, semCommands...),
-	}}
+	}, hashFeature(prefix, semaphoreKind), hashFeature(prefix, readWriteKind)}
 	if cluster {
 		all = append(all, feature{
 			level: "warn", what: "route commands in a cluster",
@@ -89,6 +76,27 @@ func features(prefix string, cluster bool) []feature {
 		level: "warn", what: "wait for replicas", impact: "WithReplicas and --replicas fail.",
 		commands: [][]string{{"wait", "0", "1"}},
 	})
+}
+
+// hashFeature returns the feature for a kind that keeps its holders in a hash.
+func hashFeature(prefix string, k kind) feature {
+	prefix += kinds[k].namespace
+	key, queue := schema.LockAndQueueKeys(prefix, "doctor")
+	channel := schema.GrantChannel(key, "doctor")
+	commands := [][]string{
+		{"hget", key, "-"}, {"hset", key, "-", "-"}, {"hdel", key, "-"},
+		{"hlen", key}, {"hkeys", key}, {"hrandfield", key}, {"time"},
+		{"rpush", queue, "-"}, {"incrby", schema.FenceKey(prefix, "doctor"), "1"},
+	}
+	if k == readWriteKind {
+		commands = append(commands, []string{"lrange", queue, "0", "1"})
+	}
+	return feature{
+		level: "warn", what: "use " + k.String() + "s", impact: "Plain locks are unaffected.",
+		patterns: "~" + prefix + "* &" + prefix + "lock:*",
+		commands: append([][]string{{"ssubscribe", channel}}, commands...),
+		fallback: append([][]string{{"subscribe", channel}}, commands...),
+	}
 }
 
 // checkPermissions returns a finding for each feature.
