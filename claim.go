@@ -283,7 +283,12 @@ func (c *claimer) extend(ctx context.Context) (Claim, error) {
 	if !errors.Is(err, ErrHeld) && !driver.IsPermanent(err) {
 		return claim, err
 	}
-	_, reason := c.renew(ctx, driver.FenceOff) // tells a broken lock, or a key of another type
+	// A renewal tells a broken lock, or a key of another type. It must not extend
+	// a claim that the acquire has refused to.
+	probe := *c
+	probe.ttl = minTTL
+	_, reason := probe.renew(ctx, driver.FenceOff)
+	c.unanswered = probe.unanswered
 	if _, panicked := errwrap.Panicked(reason); panicked || errors.Is(reason, ErrLost) {
 		return Claim{}, reason
 	}

@@ -191,22 +191,75 @@ func TestWriterKeepsItsPlaceWhenLastReaderExpires(t *testing.T) {
 }
 
 func TestWriterFromFarBackKeepsItsPlace(t *testing.T) {
-	testenv.SkipIfShort(t, "queues many processes")
-	synctest.Test(t, func(t *testing.T) {
-		w := testenv.NewWorld(t, true)
-		rdb := redistest.MiniClient(t, w.Mini)
-		p := newProcess(t, rdb)
-		first := testenv.Acquire(t, p.write, "n")
-		var readers []*testenv.Waiter
-		for range 600 {
-			readers = append(readers, testenv.Wait(t, newProcess(t, rdb).read, "n"))
-		}
+	for _, aheadLeaves := range []bool{false, true} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			p := direct(t, w)
+			holder, ahead := p.write, p.read
+			if aheadLeaves {
+				holder, ahead = p.read, direct(t, w).write
+			}
+			first, waiter := testenv.Acquire(t, holder, "n"), testenv.Wait(t, ahead, "n")
+			_, queue := keys("n")
+			testenv.Must(w.Mini.Push(queue, slices.Repeat([]string{"gone 1000 0  0 0 nobody:read"}, 1000)...))
+			writer := testenv.Wait(t, p.write, "n")
+
+			require.NoError(t, w.Client.LRem(t.Context(), queue, 0, "gone 1000 0  0 0 nobody:read").Err())
+			if aheadLeaves {
+				waiter.Cancel()
+			} else {
+				testenv.Release(t, first)
+				first = waiter.Lock(t)
+			}
+			advance(2 * time.Second) // less than the writer's check interval at the back
+			requireHeld(t, p.read)
+			testenv.Release(t, first)
+			requireAllRun(t, writer)
+		})
+	}
+}
+
+func TestReaderBehindFirstTryDoesNotPassWriter(t *testing.T) {
+	for _, names := range [][]string{{"n"}, {"n", "other"}} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			p := newProcess(t, w.Client)
+			requireFree(t, p.read) // loads the script
+			isFirst := redistest.All(testenv.Runs("acquire"), redistest.Arg(p.read.Key("n")))
+			reply := w.Proxy.On(isFirst, redistest.HoldReply()).Times(1)
+			first := make(chan lock.Locks)
+			go func() { first <- testenv.Must(p.read.AcquireAll(t.Context(), names)) }()
+			synctest.Wait()
+			writer, reader := testenv.Wait(t, direct(t, w).write, "n"), testenv.Wait(t, p.read, "n")
+			reply.Release()
+			held := <-first
+			requireNoneRuns(t, reader)
+			require.NoError(t, held.Release(t.Context()))
+			requireAllRun(t, writer)
+			requireAllRun(t, reader)
+		})
+	}
+}
+
+func TestReaderBehindWriterIsNotToldThatLockNeverExpires(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		p := direct(t, w, lock.WithOwner("me"))
+		first := testenv.Acquire(t, p.read, "n")
 		writer := testenv.Wait(t, p.write, "n")
+		_, err := p.read.With(lock.WithMaxWait(time.Second)).Acquire(t.Context(), "n")
+		var refusal *lock.Error
+		require.ErrorAs(t, err, &refusal)
+		require.Zero(t, refusal.Holder.Remaining)
 		testenv.Release(t, first)
-		advance(1600 * time.Millisecond) // less than the writer's check interval at the back
-		requireHeld(t, p.read)
-		requireAllRun(t, readers...)
 		requireAllRun(t, writer)
+	})
+}
+
+func TestExpiredWriterAdmitsAllQueuedReaders(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		requireFree(t, direct(t, w, lock.WithMinHold(time.Second)).write)
+		readers := append(testenv.Waiters(t, direct(t, w).read, "n", 2), testenv.Wait(t, direct(t, w).read, "n"))
+		first := readers[0].Lock(t)
+		requireAllRun(t, readers[1:]...)
+		testenv.Release(t, first)
 	})
 }
 

@@ -196,13 +196,16 @@ func TestTokenCannotChangeSide(t *testing.T) {
 		for own, other := range map[*lock.Locker]*lock.Locker{p.read: p.write, p.write: p.read} {
 			ticket := testenv.Must(testenv.Acquire(t, own, "n").Handover(ctx))
 			_, err := other.Resume(ctx, ticket)
-			require.ErrorContains(t, err, "cannot be changed")
+			require.ErrorContains(t, err, "use that Locker")
 			require.NotErrorIs(t, err, lock.ErrUnknown)
 			require.NoError(t, own.ReleaseTicket(ctx, ticket), "the ticket is unused")
 
 			testenv.Must(own.Claim(ctx, "n", "job:1", time.Minute))
 			_, err = other.Claim(ctx, "n", "job:1", time.Minute)
-			require.ErrorContains(t, err, "cannot be changed")
+			require.ErrorContains(t, err, "use that Locker")
+			_, err = other.ExtendClaim(ctx, "n", "job:1", time.Hour)
+			require.ErrorContains(t, err, "use that Locker")
+			require.Equal(t, time.Minute, testenv.Must(own.Inspect(ctx, "n")).Remaining)
 			require.NoError(t, own.ReleaseClaim(ctx, "n", "job:1"))
 		}
 		require.Empty(t, w.Mini.Keys())
@@ -281,5 +284,18 @@ func TestBreakNowFreesReadersOfEveryStatus(t *testing.T) {
 		writer := testenv.Wait(t, p.write, "n")
 		require.NoError(t, p.read.BreakNow(ctx, "n"))
 		requireAllRun(t, writer)
+	})
+}
+
+func TestBreakOfManyReadersTakesFewRoundTrips(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		p, ctx := direct(t, w), t.Context()
+		for range 100 {
+			testenv.Must(p.read.Claim(ctx, "n", "", time.Hour))
+		}
+		w.Proxy.Latency(10 * time.Millisecond)
+		require.NoError(t, newProcess(t, w.Client).read.BreakNow(ctx, "n"))
+		require.Less(t, w.Elapsed(), 500*time.Millisecond)
+		require.Empty(t, w.Mini.Keys())
 	})
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/rwlock"
 )
@@ -173,4 +174,34 @@ func TestReplicaRefusesWaitersCheck(t *testing.T) {
 		Key: key, Token: "second", TTL: time.Second, Wait: true, Place: entries[1],
 	})
 	require.ErrorContains(t, err, "READONLY")
+}
+
+func TestReaderThatMayNotPublishDoesNotPassWriter(t *testing.T) {
+	server := redistest.Start(t, redistest.Redis7)
+	mute := newProcess(t, testenv.User(t, server, "mute", "+@all", "~*", "resetchannels"))
+	rdb := server.Client(t)
+	p := newProcess(t, rdb)
+	reader := testenv.Acquire(t, mute.read, "n")
+	granted := make(chan *lock.Lock)
+	go func() { granted <- testenv.Must(p.write.Acquire(testenv.Within(t), "n")) }()
+	awaitWaiters(t, rdb, "n", 1)
+
+	testenv.Release(t, reader)
+	requireHeld(t, mute.read)
+	requireHeld(t, mute.read)
+	testenv.Release(t, <-granted)
+}
+
+func TestQueuedWriterLearnsThatItsCounterIsInvalid(t *testing.T) {
+	rdb := redistest.Start(t, redistest.Redis7).Client(t)
+	p := newProcess(t, rdb, lock.WithFencing())
+	reader := testenv.Acquire(t, p.read, "n")
+	done := make(chan error)
+	go func() { done <- p.write.Do(testenv.Within(t), "n", succeed) }()
+	awaitWaiters(t, rdb, "n", 1)
+	require.NoError(t, rdb.Set(t.Context(), schema.FenceKey(schema.ReadWriteNamespace, "n"), "text", 0).Err())
+
+	testenv.Release(t, reader)
+	require.ErrorContains(t, <-done, "not an integer")
+	require.NoError(t, p.read.Do(testenv.Within(t), "n", succeed))
 }

@@ -96,6 +96,7 @@ func (o *options) expectsName() bool { return o.given["shell"] || o.yes || o.jso
 func (o *options) hasTypographicDash(cmd subcommand, word string) bool {
 	name, _, _ := strings.Cut(strings.TrimLeft(word, dashes+"-"), "=")
 	_, known := findFlag(append(o.globalFlags(), cmd.flags...), name)
+	known = known && name != "s" && name != "x" // releases without these flags accept such a lock name
 	return strings.IndexAny(word, dashes) == 0 && (known || name == "")
 }
 

@@ -57,7 +57,7 @@ func TestArgsReleasedForms(t *testing.T) {
 		`completion ` + completionFlag:  "pwsh",
 		`run j -c '' && echo ran`:       "ran\n",
 		`run ' -n' j echo ran`:          "ran\n",
-		`run —z printenv LOCK_NAME`:     "—z\n",
+		`run —x printenv LOCK_NAME`:     "—x\n",
 		`run $REDIS_URL echo ran`:       "use --url\nran\n",
 		`--url $REDIS_URL#label show j`: "j is free",
 	} {
@@ -111,7 +111,7 @@ func TestArgsRefusedBeforeLocking(t *testing.T) {
 		`run -s --fence j true`:                     "has no fence",
 		`run --read-write j true`:                   "use --shared or --exclusive",
 		`run -e j true`:                             "use --exclusive",
-		`run –x j true`:                             "dash",
+		`run –shared j true`:                        "dash",
 		`show --shared j`:                           "use --read-write",
 		`show --read-write --keys j`:                "does not support --keys",
 		`break --read-write --semaphore j`:          "not both",

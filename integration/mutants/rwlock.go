@@ -133,7 +133,7 @@ var rwlockMutants = []Mutant{
 	{
 		Name: "writer from far back taken for silent",
 		File: "rwlock/lua/lib/serve.lua",
-		Old:  "if served >= FAR_BACK then",
+		Old:  "if moved and holder.side == READ then",
 		New:  "if false then",
 
 		Package: rwlock, Run: "TestWriterFromFarBackKeepsItsPlace",
@@ -147,10 +147,34 @@ var rwlockMutants = []Mutant{
 		Package: rwlock, Run: "TestWriterKeepsItsPlaceWhenLastReaderExpires",
 	},
 	{
+		Name: "writer loses its place to a failed grant",
+		File: "rwlock/lua/lib/serve.lua",
+		Old:  "return entry -- it takes the lock",
+		New:  "-- it takes the lock",
+
+		Package: rwlock, Run: "TestReaderThatMayNotPublishDoesNotPassWriter",
+	},
+	{
+		Name: "readers join a head that did not wait",
+		File: "internal/coordinator/acquire.go",
+		Old:  "q.req.Together && head.attempt != nil",
+		New:  "q.req.Together",
+
+		Package: rwlock, Run: "TestReaderBehindFirstTryDoesNotPassWriter",
+	},
+	{
+		Name: "first reader finds the lock free and admits no other",
+		File: "rwlock/lua/lib/admit.lua",
+		Old:  "elseif is_first then",
+		New:  "elseif false then",
+
+		Package: rwlock, Run: "TestExpiredWriterAdmitsAllQueuedReaders",
+	},
+	{
 		Name: "second grant to a reader",
 		File: "rwlock/lua/lib/serve.lua",
-		Old:  "command and not find_holder(rw, waiter.token)",
-		New:  "command",
+		Old:  "not find_holder(rw, waiter.token)",
+		New:  "true",
 
 		Package: rwlock, Run: "TestDuplicateEntryDoesNotShortenReadersLease",
 	},

@@ -184,6 +184,10 @@ func (q *acquisition) acquireAsHead(head headState) (*lease.Grant, error) {
 		return nil, head.attempt.errs.explain(q.caller, q.waiting)
 	}
 	taken = true
+	if q.req.Together && head.attempt != nil { // it had to wait
+		q.admitWaiters(l)
+		return q.begin(l), nil
+	}
 	return q.hold(l), nil
 }
 
@@ -192,10 +196,6 @@ func (q *acquisition) acquireAsHead(head headState) (*lease.Grant, error) {
 // at once, because another permit may be free.
 func (q *acquisition) hold(l *lease.Lease) *lease.Grant {
 	key := l.Key.Lock
-	if q.req.Together {
-		q.admitWaiters(l)
-		return q.begin(l)
-	}
 	if l.Terms.Shared() {
 		q.passHead(key, headState{})
 		return q.begin(l)

@@ -24,7 +24,7 @@
 //     release message, or polls if it cannot subscribe (subscribe.go). After
 //     its own release a process yields: it pauses to let others in (head.go).
 //
-// With Request.Together, a head that is granted the lock lets the goroutines
+// With Request.Together, a head that has waited for the lock lets the goroutines
 // behind it take leases of their own at once (join.go).
 //
 // # The token

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -169,13 +170,26 @@ func (s *Store) BreakIf(
 		purpose = "break:now" // selects the permit of a semaphore
 	}
 	info, leases, err := s.readInspected(s.runInspect(ctx, purpose, r.Key.Lock))
-	if err == nil && (!info.Held && !info.Kept || !match(info)) {
+	switch {
+	case err != nil:
+		return err
+	case !info.Held && !info.Kept, !match(info):
 		return driver.ErrNotHeld
+	case len(leases) == 1:
+		return s.breakLease(ctx, &r, &leases[0].Info, leases[0].token)
 	}
-	for i := 0; err == nil && i < len(leases); i++ {
-		err = s.breakLease(ctx, &r, &leases[i].Info, leases[i].token)
+	for group := range slices.Chunk(leases, maxGroup) {
+		errs := make([]error, len(group))
+		var wg sync.WaitGroup
+		for i := range group {
+			wg.Go(func() { errs[i] = s.breakLease(ctx, &r, &group[i].Info, group[i].token) })
+		}
+		wg.Wait()
+		if err := cmp.Or(errs...); err != nil {
+			return fmt.Errorf("some of %d readers may have been revoked: %w", len(leases), err)
+		}
 	}
-	return err
+	return nil
 }
 
 // breakLease breaks or releases one lease, and succeeds if that has ended already.

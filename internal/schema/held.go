@@ -20,7 +20,11 @@ func WithHolder(err error, r *driver.AcquireReply) error {
 	if r.Owner == "" || !errors.Is(err, driver.ErrHeld) {
 		return err
 	}
-	return &HeldError{driver.Holder{Owner: r.Owner, Since: r.Since, Remaining: r.Remaining}, err}
+	holder := driver.Holder{Owner: r.Owner, Since: r.Since, Remaining: r.Remaining}
+	if holder.Remaining < -time.Millisecond { // unlike a PTTL of -1, this means unknown
+		holder.Remaining = 0
+	}
+	return &HeldError{holder, err}
 }
 
 // Error includes the owner and how long it has held the lock.

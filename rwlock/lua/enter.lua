@@ -14,9 +14,9 @@
 
 local caller = {
   token = ARGV[1], ttl_ms = ARGV[2], fence_mode = ARGV[5], fence_count = ARGV[6],
-  owner_suffix = ARGV[8], permits = ARGV[11],
+  owner_suffix = ARGV[8], permits = ARGV[11], entry = ARGV[3],
 }
-local entry, attempt, overdue_position = ARGV[3], ARGV[4], tonumber(ARGV[9])
+local entry, attempt, overdue_position = caller.entry, ARGV[4], tonumber(ARGV[9])
 local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
 
 --@include lib/admit.lua
@@ -44,12 +44,9 @@ if overdue_position > 0 and not any_holder(rw) then
   end
 end
 
--- A queued caller whose turn has come is granted the lock like any waiter, and
--- then finds its own token. That still counts as finding the lock free.
-local already_held = find_holder(rw, caller.token)
 local acquired = try_acquire(rw, queue_key, counter_key, caller)
 if acquired then
-  return not already_held and type(acquired) == 'table' and acquired[1] or acquired
+  return acquired
 end
 
 local position, subscription
@@ -67,7 +64,7 @@ if rw.current then
   -- Only the front waits for a reader to expire. Another waiter might have been
   -- told of the last reader first, and would then take the writer's place.
   if rw.current.side == READ and position > 1 then
-    ttl_ms = -1
+    ttl_ms = -2 -- unknown
   end
 end
 

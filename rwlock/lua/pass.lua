@@ -32,6 +32,7 @@ end
 
 if queued then
 --@include lib/serve.lua
-  pcall(serve_queue, rw, queue_key, counter_key) -- if this fails, the waiters' checks do it
+  -- If this fails, the waiters' checks do it.
+  pcall(serve_queue, rw, queue_key, counter_key, nil, not value)
 end
 return announce_release(channel, message)

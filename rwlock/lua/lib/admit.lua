@@ -10,15 +10,15 @@
 -- of lua/acquire.lua for that, or an error. Otherwise it returns nil, and selects
 -- a holder that the caller waits for, if there is one.
 --
--- The fields of caller are the arguments of that script. A reader with joins
--- may pass the queue, but only while other readers hold the lock.
+-- The fields of caller are the arguments of that script or of enter.lua. A reader
+-- with joins may pass the queue, but only while other readers hold the lock.
 local function try_acquire(rw, queue_key, counter_key, caller)
-  local others_wait = serve_queue(rw, queue_key, counter_key)
+  local first = serve_queue(rw, queue_key, counter_key, caller.entry)
   local side = caller.permits == '1' and WRITE or READ
   local own = find_holder(rw, caller.token)
   local previous = caller.handover_token and find_holder(rw, caller.handover_token)
   if (own or previous) and (own or previous).side ~= side then
-    return {err = 'SIDE of the token is ' .. (own or previous).side .. ', and cannot be changed'}
+    return {err = 'SIDE of the token is ' .. (own or previous).side .. '; use that Locker'}
   end
   rw.current, rw.side = own or any_holder(rw), side
 
@@ -29,20 +29,26 @@ local function try_acquire(rw, queue_key, counter_key, caller)
       or reserve_fences(rw, counter_key, caller.fence_count, caller.fence_mode)) or NO_FENCE}
   end
 
+  local is_first = first and first == caller.entry
   local available
   if caller.handover_token then
     available = previous and is_held_by(previous.value, caller.handover_token)
   else
-    local has_turn = not others_wait or (caller.joins and rw.current)
+    local has_turn = not first or is_first or (caller.joins and rw.current)
     available = has_turn and not conflicts(rw, rw.current, side)
   end
   if own or not available then -- own has a mark, which must last
     return nil
   end
+  if is_first then
+    pop_entry(queue_key)
+  end
   local fence = fenced and reserve_fences(rw, counter_key, caller.fence_count, caller.fence_mode)
   write_lock(rw, caller.token .. caller.owner_suffix, caller.ttl_ms)
   if previous then
     redis.call('HDEL', rw.key, previous.token)
+  elseif is_first then -- more readers may follow; a failure must not hide the grant
+    pcall(serve_queue, rw, queue_key, counter_key, nil, true)
   end
   return fence or NO_FENCE
 end

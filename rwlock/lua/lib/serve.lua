@@ -20,41 +20,45 @@ local function first_entry(queue_key)
   return redis.call('LRANGE', queue_key, 0, 0)[1]
 end
 
--- Grants the lock to the waiters at the front, until one conflicts with a holder.
--- Waiters that are dead are dropped, even if they could not run yet. Reports
--- whether any remain. counter_key may be nil.
-local function serve_queue(rw, queue_key, counter_key)
-  local FAR_BACK = 100 -- a waiter behind that many checks too rarely for the front
+local function pop_entry(queue_key)
+  redis.call('LPOP', queue_key)
+  redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
+end
 
-  local entry, served = first_entry(queue_key), 0
+-- Grants the lock to the waiters at the front, and drops dead ones even if they
+-- could not run yet. Returns the entry that then stays first, or nil. That is one
+-- which conflicts with a holder, is own_entry, or could not be sent a grant.
+--
+-- moved says that the front has just changed. counter_key and own_entry may be nil.
+local function serve_queue(rw, queue_key, counter_key, own_entry, moved)
+  local entry = first_entry(queue_key)
   if entry and front_is_silent(queue_key) then
     reset_queue(rw, queue_key)
-    return false
+    return nil
   end
-  while entry do
+  while entry and entry ~= own_entry do
     local waiter = parse_entry(entry)
     local command = publish_command(waiter.channel)
-    -- A second grant to a token would shorten its lease.
-    local eligible = command and not find_holder(rw, waiter.token)
     rw.current, rw.side = nil, string.match(waiter.channel, ':(%l+)$')
-    if eligible and conflicts(rw, any_holder(rw), rw.side) then
-      if served >= FAR_BACK then
-        wake_waiter(entry, TRY_MESSAGE)
-      end
-      return true
-    end
-    if eligible and waiter.fence_count ~= '0' and not counter_key then
-      wake_waiter(entry, TRY_MESSAGE) -- its own command has the counter
-      return true
-    end
-    redis.call('LPOP', queue_key)
-    redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
-    entry, served = first_entry(queue_key), served + 1
     if not command then
       publish(waiter.channel, TRY_MESSAGE) -- it may be subscribed on a replica
-    elseif eligible and not grant(rw, counter_key, waiter, command) then
-      break -- the next grant would fail too
+    elseif not find_holder(rw, waiter.token) then -- a second grant would shorten its lease
+      local holder = any_holder(rw)
+      if conflicts(rw, holder, rw.side) then
+        -- A writer from far back checks too rarely, and would be taken for silent.
+        if moved and holder.side == READ then
+          wake_waiter(entry, TRY_MESSAGE)
+        end
+        return entry
+      elseif waiter.fence_count ~= '0' and not counter_key then
+        wake_waiter(entry, TRY_MESSAGE) -- its own command has the counter
+        return entry
+      elseif not grant(rw, counter_key, waiter, command) then
+        return entry -- it takes the lock at its next check, or learns what is wrong
+      end
     end
+    pop_entry(queue_key)
+    entry, moved = first_entry(queue_key), true
   end
-  return entry ~= nil
+  return entry
 end
