@@ -10,8 +10,8 @@
 // runs a function and releases the lock. [Locker.Acquire] returns a [Lock] that
 // outlives the call. [Locker.DoAll] locks several names, and [Locker.Once] runs
 // a job until it has succeeded once. A [Claim] has a fixed TTL and is released
-// by its token. Packages semaphore, leader and redlock build on this one, and
-// locktest replaces Redis in tests.
+// by its token. Packages semaphore, rwlock, leader and redlock build on this
+// one, and locktest replaces Redis in tests.
 //
 // # Leases
 //

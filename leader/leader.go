@@ -37,7 +37,7 @@ import (
 // The context passed to lead is cancelled when ctx ends or leadership is lost,
 // and lead should then return promptly. Run ignores WithMaxWait and WithLinger.
 // Errors from lead are logged to slog.Default(), at most once a minute. A
-// semaphore with several permits is refused.
+// read lock or a semaphore with several permits is refused.
 func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context.Context) error) error {
 	if lead == nil {
 		return l.Do(ctx, name, nil) // reports the nil function without locking

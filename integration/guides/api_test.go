@@ -21,7 +21,9 @@ import (
 var update = flag.Bool("update", false, "write docs/api.txt anew")
 
 // public are the packages whose exported names users depend on.
-var public = []string{"", "driver", "leader", "locktest", "redlock", "semaphore", "lockprom", "lockotel", "lockcron"}
+var public = []string{
+	"", "driver", "leader", "locktest", "redlock", "rwlock", "semaphore", "lockprom", "lockotel", "lockcron",
+}
 
 // exported returns the declarations of a package's exported names, without comments.
 func exported(t *testing.T, dir string) (all []string) {

@@ -44,6 +44,7 @@ var packages = map[string]string{
 	"leader":    "github.com/lock/lock/leader",
 	"locktest":  "github.com/lock/lock/locktest",
 	"redlock":   "github.com/lock/lock/redlock",
+	"rwlock":    "github.com/lock/lock/rwlock",
 	"semaphore": "github.com/lock/lock/semaphore",
 }
 
