@@ -81,7 +81,7 @@ func (e *Elector) campaign(ctx context.Context, l *lock.Locker, name string) (er
 		}
 	}()
 	// leader.Run does not report that the lock is held, so try once first.
-	err = l.With(lock.WithExclusive()).TryDo(ctx, name, e.lead)
+	err = l.With(lock.WithExclusive(), lock.WithLinger(0)).TryDo(ctx, name, e.lead)
 	if !errors.Is(err, lock.ErrHeld) && !errors.Is(err, lock.ErrLost) {
 		return err
 	}

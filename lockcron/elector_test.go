@@ -97,6 +97,20 @@ func TestCampaignMarksElection(t *testing.T) {
 	})
 }
 
+func TestCampaignResignsAtOnceDespiteLinger(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := locktest.New(t)
+		ctx, resign := context.WithCancel(t.Context())
+		l := lock.NewWithStore(store, lock.WithLinger(time.Second))
+		require.NoError(t, lockcron.Campaign(ctx, l, "cron").IsLeader(ctx))
+		resign()
+		synctest.Wait()
+		info, err := lock.NewWithStore(store).Inspect(t.Context(), "cron")
+		require.NoError(t, err)
+		require.False(t, info.Held)
+	})
+}
+
 func TestIsLeaderStandbyDoesNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store, begin := locktest.New(t), time.Now()

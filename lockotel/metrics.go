@@ -138,15 +138,15 @@ func (t *Telemetry) recordMetrics(e lock.Event) {
 		} else if e.Err != nil {
 			t.releaseFailures.Add(ctx, 1, attrs)
 		}
-	case kindLostAfterRelease:
+	case lock.LostAfterRelease:
 		t.losses.Add(ctx, 1, t.attributes(group, errorKey.String(errorType(e.Err))))
 	case lock.CleanedUp:
 		t.cleanups.Add(ctx, 1, attrs)
 	case lock.FellBack:
 		t.fallbacks.Add(ctx, 1, attrs)
-	case kindGracePeriod:
+	case lock.GracePeriod:
 		t.gracePeriodHits.Add(ctx, 1, attrs)
-	case kindRestored:
+	case lock.Restored:
 		t.restores.Add(ctx, 1, attrs)
 	}
 }

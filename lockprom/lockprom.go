@@ -168,7 +168,7 @@ func (m *Metrics) Observe(e lock.Event) {
 		} else if e.Err != nil {
 			m.releaseFailures.WithLabelValues(group).Inc()
 		}
-	case kindLostAfterRelease:
+	case lock.LostAfterRelease:
 		m.losses.WithLabelValues(cause(e.Err), group).Inc()
 	case lock.CleanedUp:
 		result := "deleted"
@@ -178,9 +178,9 @@ func (m *Metrics) Observe(e lock.Event) {
 		m.cleanups.WithLabelValues(result, group).Inc()
 	case lock.FellBack:
 		m.fallbacks.WithLabelValues(group).Inc()
-	case kindGracePeriod:
+	case lock.GracePeriod:
 		m.gracePeriodHits.WithLabelValues(group).Inc()
-	case kindRestored:
+	case lock.Restored:
 		m.restores.WithLabelValues(group).Inc()
 	}
 }

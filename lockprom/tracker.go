@@ -19,14 +19,6 @@ const (
 	forgetAfter = time.Hour
 )
 
-// These equal lock.GracePeriod, lock.Restored and lock.LostAfterRelease, which the
-// oldest supported version of the library lacks.
-const (
-	kindGracePeriod      lock.EventKind = "grace period"
-	kindRestored         lock.EventKind = "restored"
-	kindLostAfterRelease lock.EventKind = "lost after release"
-)
-
 // durationBuckets are in seconds, and slackBuckets in fractions of the TTL.
 var (
 	durationBuckets = []float64{
@@ -145,10 +137,10 @@ func (t *tracker) isLongLived(e lock.Event) bool {
 }
 
 // slack returns the fraction of the TTL that was left at a renewal, and whether
-// to record it. With versions of the library up to ffd54d9, a grant from the Redis
-// queue has a short lease, which a handoff can inherit. Its first renewal has
-// little time left without being late, and is recognized by finishing before a
-// regular one would be due.
+// to record it. A lease from the Redis queue counts from the waiter's last check,
+// and a handoff can inherit it. With a short TTL, its first renewal has little time
+// left without being late, and is recognized by finishing before a regular one
+// would be due.
 func (t *tracker) slack(e lock.Event) (fraction float64, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
