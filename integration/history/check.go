@@ -72,10 +72,15 @@ func (g *grant) tookLingering(before *grant) bool {
 // Report is the result of Check.
 type Report struct {
 	Grants     int
-	Changes    int // grants to a different process than the previous grant
+	Changes    int // exclusive grants to a different process than the previous grant
 	Lingered   int // grants of a lease whose previous holder had left before the call
+	Shared     int // grants to readers
+	Together   int // shared grants that began during another
+	Claims     int
+	OwnTokens  int // claims with the caller's token
+	Extensions int // of claims
 	Losses     int
-	Stale      int // writes and claims that were refused
+	Stale      int // writes and reads that were refused
 	Accepted   int // writes
 	Unknown    int // writes in doubt
 	Overdue    int // grants that had expired on arrival
@@ -93,16 +98,19 @@ func (r *Report) violated(format string, args ...any) {
 // String summarizes the report in one line.
 func (r *Report) String() string {
 	return fmt.Sprintf("%d grants, %d of them to another process, %d of a lingering lease, %d lost; "+
+		"%d shared, %d of them beside another reader; %d claims, %d of them with the caller's token, %d extensions; "+
 		"%d writes accepted, %d refused as stale, %d in doubt; "+
 		"%d grants expired on arrival; losses reported at most %v late; %d violations",
 		r.Grants, r.Changes, r.Lingered, r.Losses,
+		r.Shared, r.Together, r.Claims, r.OwnTokens, r.Extensions,
 		r.Accepted, r.Stale, r.Unknown,
 		r.Overdue, r.MaxLate.Round(time.Microsecond), len(r.Violations))
 }
 
-// Check verifies a complete history: holds of a name are disjoint, fences rise, losses
-// are reported on time, deadlines are accurate, no lease is lost without a fault, no
-// valid holder is refused, and the registers are linearizable.
+// Check verifies a complete history: an exclusive hold overlaps no other hold of its name,
+// fences rise, losses are reported on time, deadlines are accurate, no lease is lost
+// without a fault, no valid holder is refused, no valid writer changes a register under a
+// reader, and the registers are linearizable.
 func Check(events []Event, c Conditions) *Report {
 	r := &Report{}
 	c.Frozen = withStalls(c.Frozen, events)
@@ -120,6 +128,7 @@ func Check(events []Event, c Conditions) *Report {
 			checkRefusals(g, refused[fenced{g.Worker, g.Name, g.Fence}], &c, r)
 		}
 	}
+	checkReaders(events, byName, &c, r)
 	checkRegisters(events, r)
 	return r
 }
@@ -166,6 +175,8 @@ func grants(events []Event, c *Conditions, r *Report) map[string][]*grant {
 			if g.end == 0 || e.At < g.end {
 				g.end, g.cause = e.At, "release"
 			}
+		case Extended:
+			extend(g, e, c, r)
 		case Released:
 			g.returned = e.At
 		case Lost:
@@ -199,7 +210,24 @@ func grants(events []Event, c *Conditions, r *Report) map[string][]*grant {
 	return byName
 }
 
-// renewals attributes each renewal to the grant that its process held at the time.
+// extend moves g's deadline. An extension that is seen after the deadline does not count:
+// the key may have expired, and a delayed command may have taken it again.
+func extend(g *grant, e Event, c *Conditions, r *Report) {
+	if e.At >= g.last {
+		return
+	}
+	g.last = max(g.last, e.Deadline)
+	if !g.Claim {
+		return
+	}
+	r.Extensions++
+	if e.Fence != g.Fence && !c.mayBeLost(g, e.At) {
+		r.violated("%s: an extension changed the fence of worker %d from %d to %d", g.Name, g.Worker, g.Fence, e.Fence)
+	}
+}
+
+// renewals attributes each renewal to the grant that its process held at the time. Readers
+// and claims have Extended events instead.
 func renewals(events []Event, c *Conditions, byName map[string][]*grant) {
 	type id struct {
 		worker int
@@ -216,6 +244,9 @@ func renewals(events []Event, c *Conditions, byName map[string][]*grant) {
 	}
 	for name, gs := range byName {
 		for _, g := range gs {
+			if g.Shared || g.Claim {
+				continue
+			}
 			g.confirmed = g.firstDeadline(c)
 			ofWorker := renewed[id{g.Worker, name}]
 			first, _ := slices.BinarySearchFunc(ofWorker, min(g.At, cmp.Or(g.Sent, g.At)),
@@ -238,40 +269,14 @@ func renewals(events []Event, c *Conditions, byName map[string][]*grant) {
 	}
 }
 
-func checkIntervals(gs []*grant, c *Conditions, r *Report) {
-	var active []*grant
-	for i, g := range gs {
-		r.Grants++
-		if c.Permits > 0 && int(g.Fence%1000) >= c.Permits {
-			r.violated("%s: granted, but there are only %d permits", g.Name, c.Permits)
-		}
-		if i > 0 && gs[i-1].Worker != g.Worker {
-			r.Changes++
-		} else if i > 0 && g.tookLingering(gs[i-1]) {
-			r.Lingered++
-		}
-		// Check every pair, or an excused lease would hide overlaps among the others.
-		active = slices.DeleteFunc(active, func(a *grant) bool { return a.end <= g.At })
-		reported := false
-		for _, a := range active {
-			overlap := min(a.end, g.end) - g.At
-			r.MaxOverlap = max(r.MaxOverlap, overlap)
-			if reported || c.excused(a, g, g.At) {
-				continue
-			}
-			reported = true
-			r.Overlaps = append(r.Overlaps, g.Event)
-			r.violated("%s: two holders for %v: grant %d of worker %d until its %s, and grant %d of worker %d",
-				g.Name, overlap, a.Grant, a.Worker, a.cause, g.Grant, g.Worker)
-		}
-		active = append(active, g)
-	}
-}
-
-// checkFences requires fences to rise. Only a lost lease may be out of order.
+// checkFences requires fences to rise, and readers to have none. Only a lost lease may be
+// out of order.
 func checkFences(gs []*grant, c *Conditions, r *Report) {
 	var highest int64
 	for i, g := range gs {
+		if g.Shared && g.Fence != 0 {
+			r.violated("%s: a reader of worker %d has fence %d", g.Name, g.Worker, g.Fence)
+		}
 		if g.Fence != 0 && g.Fence <= highest {
 			for _, a := range slices.Backward(gs[:i]) {
 				if g.Fence <= a.Fence && !c.excused(a, g, g.At) {
@@ -285,6 +290,9 @@ func checkFences(gs []*grant, c *Conditions, r *Report) {
 }
 
 func checkNotification(g *grant, c *Conditions, r *Report) {
+	if g.Claim { // nothing notifies its holder
+		return
+	}
 	due := c.due(g.Worker, g.last)
 	if g.lost == 0 {
 		if g.released > due+c.Late {

@@ -18,13 +18,15 @@ import (
 type Kind string
 
 const (
-	Acquired Kind = "acquired" // Acquire returned a Lock
+	Acquired Kind = "acquired" // Acquire returned a Lock, or Claim a Claim
 	Renewed  Kind = "renewed"  // a command that extends the lease was confirmed
+	Extended Kind = "extended" // a reader or the holder of a claim saw a later deadline
 	Release  Kind = "release"  // Release is about to be called
 	Lost     Kind = "lost"     // the Lock's context ended with ErrLost
 	Released Kind = "released" // Release returned
 	Write    Kind = "write"    // a fenced write began or returned
-	Read     Kind = "read"     // a claim, which reads the value, began or returned
+	Read     Kind = "read"     // a fenced read, which stores the fence, began or returned
+	Changed  Kind = "changed"  // a reader's second look at the register found another value
 	Failed   Kind = "failed"   // Acquire failed with an error other than ErrHeld
 	GaveUp   Kind = "gave up"  // Acquire timed out while the lock was held
 	Refused  Kind = "refused"  // the worker's circuit breaker rejected a command
@@ -45,13 +47,16 @@ type Event struct {
 	At       time.Duration // when it happened; for calls: when it returned
 	Called   time.Duration `json:",omitempty"` // when it was called
 	Sent     time.Duration `json:",omitempty"` // Acquired, Renewed: just before the command was sent
-	Deadline time.Duration `json:",omitempty"` // Acquired, Renewed, Release, Lost: the Lock's deadline
+	Deadline time.Duration `json:",omitempty"` // Acquired, Renewed, Extended, Release, Lost: the deadline
 	TTL      time.Duration `json:",omitempty"`
 	Lasts    time.Duration `json:",omitempty"` // Acquired: the initial length of the grant; 0 means TTL
 	Fence    int64         `json:",omitempty"`
 	Lease    int64         `json:",omitempty"` // Acquired, Renewed: the lease's lowest fence; 0 if unknown
 	Value    int64         `json:",omitempty"` // written or read
 	Outcome  string        `json:",omitempty"` // Write, Read, Released, Failed, Refused: "" for success
+	Shared   bool          `json:",omitempty"` // Acquired: the read side of a read-write lock
+	Claim    bool          `json:",omitempty"` // Acquired: a lock.Claim, which has no context and no renewals
+	OwnToken bool          `json:",omitempty"` // Acquired: the caller chose the claim's token
 }
 
 // Now reads the clock that all processes share.

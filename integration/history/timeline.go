@@ -42,6 +42,8 @@ func describe(e Event, origin time.Duration) string {
 			parts = append(parts, fmt.Sprintf("%s %v", label, value))
 		}
 	}
+	add(e.Shared, "as a", "reader")
+	add(e.Claim, "as a", "claim")
 	add(e.Fence != 0, "fence", e.Fence)
 	add(e.Lease != 0, "lease", e.Lease)
 	add(e.Called != 0, "began", relative(e.Called))
