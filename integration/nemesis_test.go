@@ -300,8 +300,8 @@ func TestNemesis(t *testing.T) { runNemesis(t, *nemesisTime, 0) }
 
 func TestNemesisOfASemaphore(t *testing.T) { runNemesis(t, *nemesisTime/2, 3) }
 
-// runNemesis injects random faults for the given time while workers acquire locks or, if
-// permits is positive, semaphores.
+// runNemesis injects random faults for the given time while workers acquire and claim
+// locks or, if permits is positive, semaphores.
 func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	seed := *nemesisSeed
 	if seed == 0 {
@@ -319,7 +319,7 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	}
 	w := newWorld(t, worker.Config{
 		Permits: permits, Names: names, Kept: []string{"k1", "k2", "k3", "k4"}, TTL: 2 * time.Second,
-		Handoffs: 0, Goroutines: 16, MaxHold: time.Millisecond, Seed: seed, Several: several,
+		Handoffs: 0, Goroutines: 16, MaxHold: time.Millisecond, Seed: seed, Several: several, Claims: true,
 	}, args...)
 	w.hooks = []string{"", "meddles", "", "traces", "textifies"}
 	w.ttls = []time.Duration{200 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second}
@@ -367,9 +367,7 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 		p.proxy.Latency(0)
 		p.proxy.Heal()
 	}
-	healed := w.grantCount()
-	assert.True(t, pollUntil(recoveryTimeout, func() bool { return w.grantCount() > healed+100 }),
-		"no progress after the last fault")
+	w.awaitEveryKind()
 	events := w.finish()
 	r := history.Check(events, w.conditions())
 	var kinds []string
@@ -383,6 +381,7 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 		assert.GreaterOrEqual(t, r.Changes, 3_000) // a busy machine reaches a third of an idle one's rate
 	}
 	assert.Equal(t, permits == 0, r.Lingered > 0, "grants of lingering leases")
+	w.assertMix(r)
 	assert.GreaterOrEqual(t, n.rounds(), rounds)
 	w.requireNoKeys()
 }

@@ -235,6 +235,7 @@ func TestNemesisOfSilentMachines(t *testing.T) {
 			t.Logf("-seed %d", seed)
 			n, r := silentWorld(t, start, worker.Config{
 				TTL: 2 * time.Second, Goroutines: 8, MaxHold: time.Millisecond, Clock: true, Several: 3, Seed: seed,
+				Claims: true,
 			})
 			n.ttls = []time.Duration{500 * time.Millisecond, time.Second, 2 * time.Second}
 			for range workers {
@@ -266,12 +267,14 @@ func TestNemesisOfSilentMachines(t *testing.T) {
 				n.awaitGrants()
 			})
 			all.Wait()
+			n.awaitEveryKind()
 
 			events, conditions := n.finish(), n.conditions()
 			conditions.Lossy = append(conditions.Lossy, failovers...)
 			report := history.Check(events, conditions)
 			t.Logf("%v\n%v", report, n.counts)
 			n.requireNoViolations(report, events)
+			n.assertMix(report)
 			require.NotEmpty(t, failovers)
 			n.requireNoKeys()
 		})

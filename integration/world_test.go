@@ -51,6 +51,7 @@ type world struct {
 	mu      sync.Mutex        // guards all below
 	events  [][]history.Event // in chunks, because copying one large slice would stall the workers
 	grants  int
+	byKind  map[grantKind]int // the same grants
 	frozen  map[int][]history.Window
 	jumps   []history.Window // steps of the machine's wall clock
 	workers []*process
@@ -80,6 +81,7 @@ func newWorld(t *testing.T, c worker.Config, args ...string) *world {
 func worldOf(t *testing.T, c worker.Config, rdb redis.UniversalClient) *world {
 	w := &world{
 		t: t, config: c, ttls: []time.Duration{c.TTL}, frozen: map[int][]history.Window{},
+		byKind:   map[grantKind]int{},
 		resource: redistest.Start(t, redistest.Redis7),
 		keys:     func(ctx context.Context) ([]string, error) { return keysOf(ctx, rdb) },
 	}
@@ -119,16 +121,18 @@ func clocks() (now, ahead time.Duration) {
 	}
 }
 
-// keysOf returns the remaining lock and semaphore keys.
+// keysOf returns the remaining keys of locks, semaphores and read-write locks.
 func keysOf(ctx context.Context, rdb redis.UniversalClient) (all []string, err error) {
 	cluster, ok := rdb.(*redis.ClusterClient)
 	if !ok {
-		semaphores, err := rdb.Keys(ctx, "semaphore:lock:*").Result()
-		if err != nil {
-			return nil, err
+		for _, pattern := range []string{"lock:*", "semaphore:lock:*", "readwrite:lock:*"} {
+			keys, err := rdb.Keys(ctx, pattern).Result()
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, keys...)
 		}
-		all, err = rdb.Keys(ctx, "lock:*").Result()
-		return append(all, semaphores...), err
+		return all, nil
 	}
 	var mu sync.Mutex // guards all
 	//lint:ignore SA1019 CLUSTER SLOTS names exactly the primaries that own slots.
@@ -215,6 +219,7 @@ func (w *world) record(e history.Event) {
 	*last = append(*last, e)
 	if e.Kind == history.Acquired {
 		w.grants++
+		w.byKind[w.kindOf(e)]++
 	}
 }
 

@@ -15,10 +15,11 @@ import (
 )
 
 // register is a protected resource. It stores a number per name, and refuses fences below
-// the highest that it has seen. Both methods return a history outcome.
+// the highest that it has seen. claim and write return a history outcome.
 type register interface {
 	claim(ctx context.Context, name string, f lock.Fence) (value int64, outcome string)
 	write(ctx context.Context, name string, f lock.Fence, value int64) (outcome string)
+	peek(ctx context.Context, name string) (int64, error) // reads without a fence
 }
 
 // openRegister opens the registers in Redis or, if resource is a path, in SQLite.
@@ -84,6 +85,14 @@ func (r inRedis) write(ctx context.Context, name string, f lock.Fence, value int
 	}
 }
 
+func (r inRedis) peek(ctx context.Context, name string) (int64, error) {
+	value, err := r.rdb.Get(ctx, "register:"+name).Int64()
+	if errors.Is(err, redis.Nil) {
+		return 0, nil
+	}
+	return value, err
+}
+
 type inSQL struct{ db *sql.DB }
 
 func (r inSQL) claim(ctx context.Context, name string, f lock.Fence) (value int64, outcome string) {
@@ -111,4 +120,10 @@ func (r inSQL) write(ctx context.Context, name string, f lock.Fence, value int64
 		return history.Stale
 	}
 	return history.Accepted
+}
+
+func (r inSQL) peek(ctx context.Context, name string) (value int64, err error) {
+	const query = `SELECT coalesce(max(value), 0) FROM register WHERE name = ?`
+	err = r.db.QueryRowContext(ctx, query, name).Scan(&value)
+	return value, err
 }

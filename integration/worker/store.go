@@ -33,6 +33,7 @@ type request struct {
 	last      int64         // the lease's highest fence
 	reserve   int64         // extra fences that its queue entry reserves
 	published *driver.Grant // may arrive before the reply that confirms the queue entry
+	ignored   bool          // the token serves a claim, whose holder records its own deadlines
 }
 
 func newRecordingStore(s driver.Store, rec *history.Recorder) *recordingStore {
@@ -43,6 +44,9 @@ func newRecordingStore(s driver.Store, rec *history.Recorder) *recordingStore {
 	}
 }
 
+// Moves implements driver.Mover, which claims with the caller's token need.
+func (s *recordingStore) Moves() { s.Store.(driver.Mover).Moves() }
+
 // semaphoreStore is a recordingStore that also implements driver.Semaphore.
 type semaphoreStore struct{ *recordingStore }
 
@@ -51,7 +55,7 @@ func (s semaphoreStore) Places() int { return s.Store.(driver.Semaphore).Places(
 // name returns the history's name for the lock granted with the given fence. Each permit
 // of a semaphore counts as a separate lock.
 func (s *recordingStore) name(key driver.Key, fence int64) string {
-	name := strings.TrimPrefix(strings.TrimPrefix(key.Lock, "semaphore:"), "lock:")
+	_, name, _ := strings.Cut(key.Lock, "lock:")
 	return s.permitName(name, fence)
 }
 
@@ -99,6 +103,10 @@ func (s *recordingStore) recordReply(
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if r.Reusable || r.Fence == driver.FenceOff { // the caller's token, or the one that waits for it
+		s.requestLocked(token).ignored = true
+		return
+	}
 	if reply.Place != "" && r.Place == "" { // even if the queue entry is in doubt
 		s.requestLocked(token).reserve = int64(r.Reserve)
 	}
@@ -188,14 +196,17 @@ func (s *recordingStore) Renew(
 	called := history.Now()
 	s.Store.Renew(ctx, rs, func(i int, reply driver.RenewReply, err error) {
 		defer done(i, reply, err) // record first, so that a kill cannot lose the event
-		if err == nil {
-			s.mu.Lock()
-			lease := s.requestLocked(rs[i].Token).fence
-			s.mu.Unlock()
+		if err != nil {
+			return
+		}
+		s.mu.Lock()
+		a := *s.requestLocked(rs[i].Token)
+		s.mu.Unlock()
+		if !a.ignored {
 			sent := sentAt(reply.Sent, called)
 			s.rec.Add(history.Event{
-				Kind: history.Renewed, Name: s.name(rs[i].Key, lease), At: history.Now(), Sent: sent,
-				TTL: rs[i].TTL, Lease: lease, Deadline: sent + rs[i].TTL - Drift(rs[i].TTL),
+				Kind: history.Renewed, Name: s.name(rs[i].Key, a.fence), At: history.Now(), Sent: sent,
+				TTL: rs[i].TTL, Lease: a.fence, Deadline: sent + rs[i].TTL - Drift(rs[i].TTL),
 			})
 		}
 	})

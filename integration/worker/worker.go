@@ -3,13 +3,11 @@
 package worker
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -25,7 +23,6 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/integration/history"
-	"github.com/lock/lock/semaphore"
 )
 
 // Config configures a worker. Workers built from earlier releases decode it too, so its
@@ -53,6 +50,10 @@ type Config struct {
 	DB         int           // the database that holds the locks
 	Busy       int           // CPU-bound goroutines; if set, the worker runs on one core
 	Seed       uint64
+
+	Claims        bool     // extra goroutines take claims on all names
+	ReadWrite     []string // names of read-write locks, which must differ from all other names
+	KeptReadWrite []string // likewise, held for up to two TTLs
 
 	Permits int           `json:"Places"` // if set, the locks are semaphores of this size
 	MaxHold time.Duration `json:"Stay"`   // the longest hold of one of Names
@@ -98,20 +99,10 @@ func (c Config) Env() string {
 type worker struct {
 	Config
 	rec      *history.Recorder
-	locker   *lock.Locker
 	register register
-	store    *recordingStore
 	grants   atomic.Int64
 	ops      atomic.Int64
-}
-
-// workload describes a loop that acquires one of the names and holds it for a while.
-type workload struct {
-	locker           *lock.Locker
-	names            []string
-	ttl              time.Duration
-	minHold, maxHold time.Duration // bounds on the hold time
-	several          int           // the most names to acquire at once; 0 for one
+	tokens   atomic.Int64
 }
 
 // Run acquires and releases locks until ctx ends.
@@ -132,57 +123,41 @@ func Run(ctx context.Context, c Config, out io.Writer) {
 	var closeRegister func()
 	w.register, closeRegister = openRegister(c.Resource)
 	defer closeRegister()
-	var store lock.Store
-	if c.Permits > 0 {
-		w.store = newRecordingStore(semaphore.NewStore(rdb, c.Permits), rec)
-		store = semaphoreStore{w.store}
-	} else {
-		w.store = newRecordingStore(lock.NewStore(rdb), rec)
-		store = w.store
-	}
-	opts := []lock.Option{lock.WithTTL(c.TTL), lock.WithFencing(), lock.WithLogger(slog.New(slog.DiscardHandler))}
-	if c.Clock {
-		opts = append(opts, lock.WithClockFencing())
-	}
-	if c.Handoffs >= 0 {
-		opts = append(opts, lock.WithMaxHandoffs(c.Handoffs))
-	}
-	w.locker = lock.NewWithStore(store, append(opts, lock.WithLinger(c.Linger))...)
 	watching, done := context.WithCancel(context.Background())
 	defer done()
 	go w.watchStalls(watching)
+	workloads := w.lockWorkloads(rdb)
 	var wg sync.WaitGroup
-	begin := func(first, goroutines int, d workload) {
-		for i := range goroutines {
-			rng := rand.New(rand.NewPCG(c.Seed, uint64(first+i)))
-			wg.Go(func() {
-				for ctx.Err() == nil {
-					if n := 1 + rng.IntN(max(1, d.several)); n > 1 {
-						w.acquireSeveral(ctx, rng, d, n)
-					} else {
-						w.acquireOne(ctx, rng, d)
-					}
-				}
-			})
+	var stream uint64
+	for _, d := range workloads {
+		for range d.goroutines {
+			rng := rand.New(rand.NewPCG(c.Seed, stream))
+			stream++
+			wg.Go(func() { w.loop(ctx, rng, d) })
 		}
-	}
-	begin(0, c.Goroutines, workload{locker: w.locker, names: c.Names, ttl: c.TTL, maxHold: c.MaxHold})
-	if c.Several > 0 {
-		begin(c.Goroutines+2, 2, workload{
-			locker: w.locker, names: c.Names, ttl: c.TTL, maxHold: c.MaxHold, several: c.Several,
-		})
-	}
-	if ttl := c.LongestTTL(); len(c.Kept) > 0 {
-		begin(c.Goroutines, 2, workload{
-			locker: w.locker.With(lock.WithTTL(ttl)), names: c.Kept, ttl: ttl,
-			minHold: c.Keep, maxHold: cmp.Or(c.Keep, 2*ttl),
-		})
 	}
 	wg.Wait()
 	end, cancel := context.WithTimeout(context.Background(), 2*c.LongestTTL()+10*time.Second)
 	defer cancel()
-	if err := w.locker.Wait(end); err != nil {
-		panic(fmt.Sprintf("worker %d: cleanup did not finish: %v", c.ID, err))
+	for _, d := range workloads {
+		if err := d.locker.Wait(end); err != nil {
+			panic(fmt.Sprintf("worker %d: cleanup did not finish: %v", c.ID, err))
+		}
+	}
+}
+
+// loop runs one goroutine of a workload until ctx ends.
+func (w *worker) loop(ctx context.Context, rng *rand.Rand, d workload) {
+	if d.claims {
+		w.claimRepeatedly(ctx, rng, d)
+		return
+	}
+	for ctx.Err() == nil {
+		if n := 1 + rng.IntN(max(1, d.several)); n > 1 {
+			w.acquireSeveral(ctx, rng, d, n)
+		} else {
+			w.acquireOne(ctx, rng, d)
+		}
 	}
 }
 
@@ -240,26 +215,26 @@ func (w *worker) acquireOne(ctx context.Context, rng *rand.Rand, d workload) {
 	})
 	at := history.Now()
 	if err != nil {
-		if errors.Is(err, lock.ErrHeld) {
-			if waits {
-				w.rec.Add(history.Event{Kind: history.GaveUp, Name: name, Called: called, At: at})
-			}
-		} else {
-			w.rec.Add(history.Event{Kind: history.Failed, Name: name, Called: called, At: at, Outcome: err.Error()})
-			time.Sleep(time.Duration(rng.IntN(10)) * time.Millisecond)
-		}
+		w.refused(rng, history.Event{Name: name, Called: called, At: at}, waits, err)
 		return
 	}
-	w.hold(ctx, grant{
-		Lock: lk, name: w.store.permitName(name, int64(lk.Fence())), called: called, at: at,
-		ttl: d.ttl, holdFor: d.holdTime(rng), careless: rng.IntN(4) == 0,
+	w.hold(ctx, d, grant{
+		Lock: lk, called: called, at: at, holdFor: d.holdTime(rng), careless: rng.IntN(4) == 0,
 		release: func() error { return lk.Release(context.Background()) },
 	})
 }
 
-// holdTime returns a random hold time.
-func (d *workload) holdTime(rng *rand.Rand) time.Duration {
-	return d.minHold + time.Duration(rng.Int64N(int64(d.maxHold-d.minHold)+1))
+// refused records the failed attempt e, and backs off unless the lock was merely held.
+func (w *worker) refused(rng *rand.Rand, e history.Event, waited bool, err error) {
+	switch {
+	case !errors.Is(err, lock.ErrHeld):
+		e.Kind, e.Outcome = history.Failed, err.Error()
+		w.rec.Add(e)
+		time.Sleep(time.Duration(rng.IntN(10)) * time.Millisecond)
+	case waited:
+		e.Kind = history.GaveUp
+		w.rec.Add(e)
+	}
 }
 
 // acquireSeveral tries to acquire n names at once, and holds each for a while.
@@ -294,9 +269,7 @@ func (w *worker) acquireSeveral(ctx context.Context, rng *rand.Rand, d workload,
 				}
 				return lk.Release(context.Background())
 			}
-			w.hold(ctx, grant{
-				Lock: lk, name: lk.Name(), called: called, at: at, ttl: d.ttl, holdFor: holdFor, release: release,
-			})
+			w.hold(ctx, d, grant{Lock: lk, called: called, at: at, holdFor: holdFor, release: release})
 		})
 	}
 	done.Wait()
@@ -305,17 +278,16 @@ func (w *worker) acquireSeveral(ctx context.Context, rng *rand.Rand, d workload,
 // grant is an acquired lock and its holder's plan.
 type grant struct {
 	*lock.Lock
-	name         string
-	called, at   time.Duration // when it was requested and granted
-	ttl, holdFor time.Duration
-	careless     bool // the holder writes without checking Valid
-	release      func() error
+	called, at time.Duration // when it was requested and granted
+	holdFor    time.Duration
+	careless   bool // the holder writes without checking Valid
+	release    func() error
 }
 
-// hold increments the register under the lock, and releases the lock after the hold time
-// or when ctx ends.
-func (w *worker) hold(ctx context.Context, g grant) {
-	lk, name, ttl := g.Lock, g.name, g.ttl
+// hold uses the register under the lock, and releases the lock after the hold time or when
+// ctx ends.
+func (w *worker) hold(ctx context.Context, d workload, g grant) {
+	lk, name, ttl := g.Lock, d.historyName(g.Name(), g.Fence()), d.ttl
 	number := int(w.grants.Add(1))
 	event := func(kind history.Kind, deadline time.Time, at time.Duration, outcome string) {
 		w.rec.Add(history.Event{
@@ -330,24 +302,33 @@ func (w *worker) hold(ctx context.Context, g grant) {
 		}
 	})
 	defer stop()
-	by := w.store.lease(name, int64(lk.Fence()))
-	w.rec.Add(history.Event{
-		Kind: history.Acquired, Grant: number, Name: name, Called: g.called, At: g.at, TTL: ttl,
-		Sent: by.sent, Lasts: by.lasts, Lease: by.fence,
-		Deadline: history.On(lk.Deadline()), Fence: int64(lk.Fence()),
-	})
-	if value, ok := w.claim(name, lk.Fence()); ok {
-		idle := time.NewTimer(g.holdFor)
-		select {
-		case <-idle.C:
-		case <-lk.Context().Done():
-		case <-ctx.Done():
-		}
-		idle.Stop()
-		if g.careless || lk.Valid() { // without the check, only the fence protects the register
-			w.write(name, lk.Fence(), value+1)
-		}
+	var by request
+	if !d.shared {
+		by = d.store.lease(name, int64(lk.Fence()))
 	}
+	acquired := history.Event{
+		Kind: history.Acquired, Grant: number, Name: name, Called: g.called, At: g.at, TTL: ttl,
+		Sent: by.sent, Lasts: by.lasts, Lease: by.fence, Shared: d.shared,
+		Deadline: history.On(lk.Deadline()), Fence: int64(lk.Fence()),
+	}
+	w.rec.Add(acquired)
+	w.useRegister(acquired, func() bool {
+		var sample <-chan time.Time
+		if d.shared { // a reader has no fence by which to tell its renewals from another's
+			sample = time.Tick(ttl / 4)
+		}
+		for idle := time.After(g.holdFor); ; {
+			select {
+			case <-sample:
+				event(history.Extended, lk.Deadline(), history.Now(), "")
+				continue
+			case <-idle:
+			case <-lk.Context().Done():
+			case <-ctx.Done():
+			}
+			return g.careless || lk.Valid() // without the check, only the fence protects the register
+		}
+	})
 	// Read the deadline before the time, so that it reflects no renewal sent later.
 	event(history.Release, lk.Deadline(), history.Now(), "")
 	outcome := ""
@@ -355,6 +336,28 @@ func (w *worker) hold(ctx context.Context, g grant) {
 		outcome = err.Error()
 	}
 	event(history.Released, lk.Deadline(), history.Now(), outcome)
+}
+
+// useRegister does the work of the hold that began with the given event. An exclusive
+// holder reads the register, waits, and increments it if wait returns true. A reader looks
+// at it before and after the wait.
+func (w *worker) useRegister(acquired history.Event, wait func() bool) {
+	name, fence := acquired.Name, lock.Fence(acquired.Fence)
+	if !acquired.Shared {
+		if value, ok := w.claim(name, fence); ok && wait() {
+			w.write(name, fence, value+1)
+		}
+		return
+	}
+	before, err := w.register.peek(context.Background(), name)
+	if err != nil || !wait() {
+		return
+	}
+	if after, err := w.register.peek(context.Background(), name); err == nil && after != before {
+		w.rec.Add(history.Event{
+			Kind: history.Changed, Grant: acquired.Grant, Name: name, At: history.Now(), Value: after,
+		})
+	}
 }
 
 func (w *worker) claim(name string, f lock.Fence) (value int64, ok bool) {
