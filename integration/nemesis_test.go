@@ -28,6 +28,7 @@ import (
 	"github.com/lock/lock/integration/history"
 	"github.com/lock/lock/integration/worker"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/rwlock"
 	"github.com/lock/lock/semaphore"
 )
 
@@ -42,9 +43,10 @@ const workers = 5
 // guarantee.
 type nemesis struct {
 	*world
-	admin    *redis.Client // has its own connection, opened before any fault
-	operator *lock.Locker  // breaks locks
-	offset   string        // the file that offsets the server's clock, if any
+	admin      *redis.Client // has its own connection, opened before any fault
+	operator   *lock.Locker  // breaks locks
+	rwOperator *lock.Locker  // breaks read-write locks
+	offset     string        // the file that offsets the server's clock, if any
 
 	replica   *redistest.Server // the target of the next switchover
 	lossEnded time.Duration     // see endLoss
@@ -126,6 +128,9 @@ var serverFaults = map[string]serverFault{
 		for _, name := range n.config.Kept {
 			_ = n.operator.Break(ctx, name, "the nemesis") // the server may be down
 		}
+		for _, name := range n.config.KeptReadWrite {
+			_ = n.rwOperator.Break(ctx, name, "the nemesis")
+		}
 	},
 	"SCRIPT FLUSH": func(n *nemesis, _ time.Duration) { n.do("script", "flush") },
 	"BUSY": func(n *nemesis, d time.Duration) {
@@ -189,6 +194,7 @@ func newNemesis(w *world) *nemesis {
 		o.Dialer = func(ctx context.Context, _, _ string) (net.Conn, error) { return w.dialPrimary(ctx) }
 	})
 	n.operator = lock.New(rdb)
+	_, n.rwOperator = rwlock.New(rdb)
 	if w.config.Permits > 0 {
 		n.operator = semaphore.New(rdb, w.config.Permits)
 	}
@@ -301,7 +307,7 @@ func TestNemesis(t *testing.T) { runNemesis(t, *nemesisTime, 0) }
 func TestNemesisOfASemaphore(t *testing.T) { runNemesis(t, *nemesisTime/2, 3) }
 
 // runNemesis injects random faults for the given time while workers acquire and claim
-// locks or, if permits is positive, semaphores.
+// locks and read-write locks or, if permits is positive, semaphores.
 func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	seed := *nemesisSeed
 	if seed == 0 {
@@ -324,6 +330,8 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	w.hooks = []string{"", "meddles", "", "traces", "textifies"}
 	w.ttls = []time.Duration{200 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second}
 	if permits == 0 {
+		w.config.ReadWrite = strings.Fields("rw1 rw2 rw3 rw4 rw5 rw6")
+		w.config.KeptReadWrite = strings.Fields("krw1 krw2 krw3 krw4")
 		w.lingers = []time.Duration{
 			time.Nanosecond, 100 * time.Microsecond, 500 * time.Microsecond, time.Millisecond,
 			2 * time.Millisecond, 5 * time.Millisecond, 20 * time.Millisecond,

@@ -235,7 +235,8 @@ func TestNemesisOfSilentMachines(t *testing.T) {
 			t.Logf("-seed %d", seed)
 			n, r := silentWorld(t, start, worker.Config{
 				TTL: 2 * time.Second, Goroutines: 8, MaxHold: time.Millisecond, Clock: true, Several: 3, Seed: seed,
-				Claims: true,
+				Claims: true, ReadWrite: strings.Fields("{k}rw1 {k}rw2 {k}rw3"),
+				KeptReadWrite: strings.Fields("{k}krw1 {k}krw2"),
 			})
 			n.ttls = []time.Duration{500 * time.Millisecond, time.Second, 2 * time.Second}
 			for range workers {

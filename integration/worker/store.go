@@ -38,8 +38,9 @@ type request struct {
 
 func newRecordingStore(s driver.Store, rec *history.Recorder) *recordingStore {
 	_, isSemaphore := s.(driver.Semaphore)
+	_, isReadWrite := s.(driver.ReadWriter)
 	return &recordingStore{
-		Store: s, rec: rec, isSemaphore: isSemaphore,
+		Store: s, rec: rec, isSemaphore: isSemaphore && !isReadWrite,
 		leases: map[string][]*request{}, tokens: map[string]*request{},
 	}
 }

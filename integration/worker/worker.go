@@ -126,7 +126,7 @@ func Run(ctx context.Context, c Config, out io.Writer) {
 	watching, done := context.WithCancel(context.Background())
 	defer done()
 	go w.watchStalls(watching)
-	workloads := w.lockWorkloads(rdb)
+	workloads := append(w.lockWorkloads(rdb), w.readWriteWorkloads(rdb)...)
 	var wg sync.WaitGroup
 	var stream uint64
 	for _, d := range workloads {
