@@ -13,6 +13,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -376,6 +377,7 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 		p.proxy.Heal()
 	}
 	w.awaitEveryKind()
+	defer debug.SetGCPercent(debug.SetGCPercent(25)) // halves the memory that the check needs
 	events := w.finish()
 	r := history.Check(events, w.conditions())
 	var kinds []string

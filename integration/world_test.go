@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -308,7 +309,12 @@ func (w *world) finish() []history.Event {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return slices.Concat(w.events...)
+	// An hour's history takes gigabytes, so free garbage before the copy and the chunks after it.
+	debug.FreeOSMemory()
+	events := slices.Concat(w.events...)
+	w.events = [][]history.Event{slices.Clip(events)}
+	debug.FreeOSMemory()
+	return events
 }
 
 func (w *world) conditions() history.Conditions {
