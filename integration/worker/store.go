@@ -114,8 +114,9 @@ func (s *recordingStore) recordReply(
 	switch {
 	case err == nil:
 		a, sent := s.requestLocked(token), sentAt(reply.Sent, called)
-		if a.fence != 0 && reply.AlreadyOurs && reply.Fence == a.last {
-			// A release has already granted the lock. The caller may rely on either deadline.
+		if a.fence != 0 && reply.Fence == a.last && (reply.AlreadyOurs || a.published != nil) {
+			// The grant has already been published: by a release or, for a read-write lock, by
+			// this very command. The caller may rely on either deadline.
 			s.rec.Add(history.Event{
 				Kind: history.Renewed, Name: s.name(r.Key, a.fence), At: history.Now(), Sent: sent,
 				TTL: r.TTL, Lease: a.fence, Deadline: sent + r.TTL - Drift(r.TTL),
