@@ -114,6 +114,11 @@ func (s *recordingStore) recordReply(
 	switch {
 	case err == nil:
 		a, sent := s.requestLocked(token), sentAt(reply.Sent, called)
+		_, isReadWrite := s.Store.(driver.ReadWriter)
+		if isReadWrite && a.sent != 0 && a.fence == 0 && reply.Fence != 0 { // the message may still come
+			a.fence, a.last, a.published = reply.Fence, reply.Fence, &driver.Grant{Fence: reply.Fence}
+			s.addLocked(s.name(r.Key, a.fence), a)
+		}
 		if a.fence != 0 && reply.Fence == a.last && (reply.AlreadyOurs || a.published != nil) {
 			// The grant has already been published: by a release or, for a read-write lock, by
 			// this very command. The caller may rely on either deadline.
