@@ -316,6 +316,14 @@ var queueMutants = []Mutant{
 		Package: coordinator, Run: "TestQueueNotResetWhenKeyFreedOnPurpose",
 	},
 	{
+		Name: "grant by a release settles a check in doubt",
+		File: "internal/coordinator/token.go",
+		Old:  ` && t.entry == "":`,
+		New:  ":",
+
+		Package: coordinator, Run: "TestCheckThatArrivesAfterReleaseIsRolledBack",
+	},
+	{
 		Name: "queue reset because its first waiters gave up",
 		File: "lua/lib/leave.lua",
 		Old:  "if was_first then",

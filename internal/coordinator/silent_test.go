@@ -381,3 +381,23 @@ func TestQueueResetDropsMoreThanItWakes(t *testing.T) {
 		require.Empty(t, w.Mini.Keys())
 	})
 }
+
+// The grant came from a release, so it does not account for the check in doubt.
+func TestCheckThatArrivesAfterReleaseIsRolledBack(t *testing.T) {
+	onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
+		other := newLocker(redistest.MiniClient(t, w.Mini))
+		holder := testenv.Acquire(t, other, "n")
+		waiter := testenv.Wait(t, newLocker(w.Client), "n")
+		time.Sleep(3 * time.Second) // an entry this old gets a short grant, which it confirms
+		check := w.Proxy.On(testenv.Runs("enter"), redistest.HoldRequest()).Times(1)
+		check.Wait(t, 1)
+		testenv.Release(t, holder)
+		testenv.Release(t, waiter.Lock(t))
+
+		check.Release()
+		synctest.Wait()
+		start := time.Now()
+		testenv.Release(t, testenv.Acquire(t, other, "n"))
+		require.Less(t, time.Since(start), time.Second)
+	})
+}

@@ -99,7 +99,8 @@ func (t token) afterGrant(r *result) token {
 	switch {
 	case r.Token != "": // the store took the lock with a token of its own
 		t = token{value: r.Token, firstSent: r.sent.Time}
-	case r.AlreadyOurs && t.inDoubt.Sends > 0: // an in-doubt send took the lock
+	case r.AlreadyOurs && t.inDoubt.Sends > 0 && t.entry == "":
+		// An in-doubt send took the lock. With an entry, a release may have granted it.
 		t.inDoubt.Sends--
 	}
 	t.state, t.doubt = stateGranted, nil

@@ -93,6 +93,10 @@ func TestStepWithSendInDoubt(t *testing.T) {
 	next, _ := inDoubt.step(free)
 	require.Equal(t, 1, next.inDoubt.Sends, "it may still arrive")
 	next, _ = inDoubt.step(own)
+	require.Equal(t, 1, next.inDoubt.Sends, "a release may have granted the lock instead")
+	unqueued := inDoubt
+	unqueued.entry = ""
+	next, _ = unqueued.step(own)
 	require.Zero(t, next.inDoubt.Sends, "it took the lock")
 	next, _ = inDoubt.step(other)
 	require.Equal(t, "the store's", next.value)
