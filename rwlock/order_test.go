@@ -219,17 +219,22 @@ func TestWriterFromFarBackKeepsItsPlace(t *testing.T) {
 }
 
 func TestReaderBehindFirstTryDoesNotPassWriter(t *testing.T) {
-	for _, names := range [][]string{{"n"}, {"n", "other"}} {
+	for _, c := range []struct {
+		names []string
+		fault redistest.Action
+	}{
+		{[]string{"n"}, redistest.DelayReply(100 * time.Millisecond)},
+		{[]string{"n", "other"}, redistest.DelayReply(100 * time.Millisecond)},
+		{[]string{"n"}, redistest.DropReply()},
+	} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			p := newProcess(t, w.Client)
 			requireFree(t, p.read) // loads the script
-			isFirst := redistest.All(testenv.Runs("acquire"), redistest.Arg(p.read.Key("n")))
-			reply := w.Proxy.On(isFirst, redistest.HoldReply()).Times(1)
+			w.Proxy.On(redistest.All(testenv.Runs("acquire"), redistest.Arg(p.read.Key("n"))), c.fault).Times(1)
 			first := make(chan lock.Locks)
-			go func() { first <- testenv.Must(p.read.AcquireAll(t.Context(), names)) }()
+			go func() { first <- testenv.Must(p.read.AcquireAll(t.Context(), c.names)) }()
 			synctest.Wait()
 			writer, reader := testenv.Wait(t, direct(t, w).write, "n"), testenv.Wait(t, p.read, "n")
-			reply.Release()
 			held := <-first
 			requireNoneRuns(t, reader)
 			require.NoError(t, held.Release(t.Context()))
@@ -237,6 +242,20 @@ func TestReaderBehindFirstTryDoesNotPassWriter(t *testing.T) {
 			requireAllRun(t, reader)
 		})
 	}
+}
+
+func TestWriterThatGivesUpRemovesDuplicateEntry(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		p := direct(t, w)
+		first := testenv.Acquire(t, p.read, "n")
+		writer := testenv.Wait(t, p.write, "n")
+		_, queue := keys("n")
+		testenv.Must(w.Mini.Push(queue, testenv.Must(w.Mini.List(queue))[0]))
+		writer.Cancel()
+		synctest.Wait()
+		requireFree(t, p.read)
+		testenv.Release(t, first)
+	})
 }
 
 func TestReaderBehindWriterIsNotToldThatLockNeverExpires(t *testing.T) {

@@ -20,7 +20,8 @@
 // A writer that gives up lets the readers behind it in at once. One that dies
 // while waiting delays them by under a second, or by about two if its connection
 // stays open. If it is granted the lock first, it costs what any dead waiter
-// does. A live writer that Redis does not hear from for 1.5 s has to queue again.
+// does. If Redis does not hear from the first waiter for 1.5 s, all waiters have
+// to queue again, and new readers can get in ahead of a live writer.
 // A client that may not subscribe waits outside the queue, and can starve.
 //
 // # Differences from a lock

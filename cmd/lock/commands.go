@@ -71,8 +71,9 @@ itself gets SIGKILL, the command's processes can outlive the lock.
 one exclusive run. It is separate from the plain lock of that name, so unlike
 with flock, they do not exclude a lock run without either flag. A shared run
 waits behind an exclusive run that came first, and has no fence; its --min-hold
-keeps out only exclusive runs. Neither flag works with --permits, --keys,
---grace-period or a Redlock.
+keeps out only exclusive runs. Do not nest shared runs of one name: the inner
+one fails whenever an exclusive run is waiting. Neither flag works with
+--permits, --keys, --grace-period or a Redlock.
 
 --grace is the command's time to exit. --grace-period protects the lock: after
 a flush, restart or failover of Redis, and at first use, no lock is granted for

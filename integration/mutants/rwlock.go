@@ -157,8 +157,8 @@ var rwlockMutants = []Mutant{
 	{
 		Name: "readers join a head that did not wait",
 		File: "internal/coordinator/acquire.go",
-		Old:  "q.req.Together && head.attempt != nil",
-		New:  "q.req.Together",
+		Old:  " && head.attempt.foundHeld",
+		New:  "",
 
 		Package: rwlock, Run: "TestReaderBehindFirstTryDoesNotPassWriter",
 	},

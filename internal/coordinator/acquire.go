@@ -184,7 +184,7 @@ func (q *acquisition) acquireAsHead(head headState) (*lease.Grant, error) {
 		return nil, head.attempt.errs.explain(q.caller, q.waiting)
 	}
 	taken = true
-	if q.req.Together && head.attempt != nil { // it had to wait
+	if q.req.Together && head.attempt != nil && head.attempt.foundHeld {
 		q.admitWaiters(l)
 		return q.begin(l), nil
 	}

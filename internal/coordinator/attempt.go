@@ -24,6 +24,7 @@ type attempt struct {
 	errs       errorHistory
 	last       result // the caller's last try; its err is nil before the first
 	unanswered int    // see driver.Unanswered
+	foundHeld  bool   // some try was refused because of a holder
 
 	// These fields are used from the second try on.
 	sub          subscription
@@ -152,6 +153,7 @@ func (a *attempt) apply(r *result) *lease.Lease {
 		a.dismissOnce(a.request.Key.Lock, r.sent.Time)
 	}
 	if r.held {
+		a.foundHeld = true
 		a.dismissStopped(a.request.Key.Lock, r.Holder)
 	}
 	if r.grace != nil && a.request.Hold.Observer != nil {

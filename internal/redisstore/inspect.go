@@ -179,7 +179,7 @@ func (s *Store) BreakIf(
 		return s.breakLease(ctx, &r, &leases[0].Info, leases[0].token)
 	}
 	for group := range slices.Chunk(leases, maxGroup) {
-		errs := make([]error, len(group))
+		errs := slices.Repeat([]error{driver.ErrUnknown}, len(group)) // stays if a hook calls Goexit
 		var wg sync.WaitGroup
 		for i := range group {
 			wg.Go(func() { errs[i] = s.breakLease(ctx, &r, &group[i].Info, group[i].token) })
