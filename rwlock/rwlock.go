@@ -19,32 +19,31 @@
 //
 // A writer that gives up lets the readers behind it in at once. One that dies
 // while waiting delays them by under a second, or by about two if its connection
-// stays open. If it is granted the lock first, it costs what any dead waiter
-// does. If Redis does not hear from the first waiter for 1.5 s, all waiters have
-// to queue again, and new readers can get in ahead of a live writer.
-// A client that may not subscribe waits outside the queue, and can starve.
+// stays open. If it is granted the lock before its death is noticed, they wait
+// until that grant expires. If Redis does not hear from the first waiter for
+// 1.5 s, all waiters queue again, and new readers can get in ahead of a live
+// writer. A client that is denied pub/sub polls outside the queue, and can starve.
 //
 // # Differences from a lock
 //
 //   - Taking either side inside a hold of the same name gives lock.ErrReentrant.
-//     There is no upgrade or downgrade: the other side refuses to resume a
-//     ticket, and to claim or extend with a holder's token. ReleaseClaim works
-//     from either side.
-//   - WithFencing gives fences to writers only. A reader's fence is zero.
+//     There is no upgrade or downgrade: a ticket or a claim's token works only on
+//     the side that issued it, except in ReleaseClaim.
+//   - Only writers get fences, with either fencing option. A reader's is zero.
 //   - ErrHeld names one holder. For a reader that a waiting writer has stopped,
 //     that is another reader.
 //   - WithMinHold on a reader keeps out only writers. On a writer it keeps out
 //     both sides, and so does the done mark of Once: give that job another name.
 //   - Inspect, List, Break and BreakNow act on the whole lock, from either side.
-//     Info.Readers lists the readers, and a break revokes all of them. These calls
-//     read all readers in one script, which blocks Redis for some microseconds
-//     each. So does the first command after many readers have died.
+//     Info.Readers lists the readers. A break revokes them all, but not atomically:
+//     after an error, some may be revoked. These calls block Redis for a few
+//     microseconds per reader, as does the first command after many have died.
 //   - Each hold costs one round trip to acquire and one to release.
 //     WithMaxHandoffs and WithPollers have no effect.
 //   - WithGracePeriod, WithLinger and WithKey give [errors.ErrUnsupported]. So do
 //     Once, WithExclusive and leader.Run on the read side.
 //   - While a cluster migrates its slot, holders keep the lock and can release
-//     it, but it may not be acquired: Acquire retries, and TryAcquire fails.
+//     it, but acquiring can fail: Acquire retries, and TryAcquire returns the error.
 //   - It does not exclude a lock or a semaphore of the same name: its keys start
 //     with the prefix and "readwrite:". In addition to the commands of a lock and
 //     its wait queue, the server must allow HGET, HSET, HDEL, HLEN, HKEYS,
