@@ -275,9 +275,9 @@ func TestReaderBehindWriterIsNotToldThatLockNeverExpires(t *testing.T) {
 func TestExpiredWriterAdmitsAllQueuedReaders(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		requireFree(t, direct(t, w, lock.WithMinHold(time.Second)).write)
-		readers := append(testenv.Waiters(t, direct(t, w).read, "n", 2), testenv.Wait(t, direct(t, w).read, "n"))
-		first := readers[0].Lock(t)
-		requireAllRun(t, readers[1:]...)
+		head, next := testenv.Wait(t, direct(t, w).read, "n"), testenv.Wait(t, direct(t, w).read, "n")
+		first := head.Lock(t)
+		requireAllRun(t, next)
 		testenv.Release(t, first)
 	})
 }

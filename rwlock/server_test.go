@@ -182,14 +182,19 @@ func TestReaderThatMayNotPublishDoesNotPassWriter(t *testing.T) {
 	rdb := server.Client(t)
 	p := newProcess(t, rdb)
 	reader := testenv.Acquire(t, mute.read, "n")
-	granted := make(chan *lock.Lock)
-	go func() { granted <- testenv.Must(p.write.Acquire(testenv.Within(t), "n")) }()
+	done, leave := make(chan error, 1), make(chan struct{})
+	finish := sync.OnceFunc(func() { close(leave) })
+	defer finish()
+	go func() {
+		done <- p.write.Do(testenv.Within(t), "n", func(context.Context) error { <-leave; return nil })
+	}()
 	awaitWaiters(t, rdb, "n", 1)
 
 	testenv.Release(t, reader)
 	requireHeld(t, mute.read)
 	requireHeld(t, mute.read)
-	testenv.Release(t, <-granted)
+	finish()
+	require.NoError(t, <-done)
 }
 
 func TestQueuedWriterLearnsThatItsCounterIsInvalid(t *testing.T) {
