@@ -178,10 +178,10 @@ func TestReplicaRefusesWaitersCheck(t *testing.T) {
 
 func TestReaderThatMayNotPublishDoesNotPassWriter(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
-	mute := newProcess(t, testenv.User(t, server, "mute", "+@all", "~*", "resetchannels"))
+	denied := newProcess(t, testenv.User(t, server, "denied", "+@all", "~*", "resetchannels"))
 	rdb := server.Client(t)
 	p := newProcess(t, rdb)
-	reader := testenv.Acquire(t, mute.read, "n")
+	reader := testenv.Acquire(t, denied.read, "n")
 	done, leave := make(chan error, 1), make(chan struct{})
 	finish := sync.OnceFunc(func() { close(leave) })
 	defer finish()
@@ -191,8 +191,8 @@ func TestReaderThatMayNotPublishDoesNotPassWriter(t *testing.T) {
 	awaitWaiters(t, rdb, "n", 1)
 
 	testenv.Release(t, reader)
-	requireHeld(t, mute.read)
-	requireHeld(t, mute.read)
+	requireHeld(t, denied.read)
+	requireHeld(t, denied.read)
 	finish()
 	require.NoError(t, <-done)
 }
