@@ -531,7 +531,7 @@ func TestImportsFollowLayers(t *testing.T) {
 		"/internal/coordinator", "/internal/lease",
 		"/internal/redisstore", "/internal/pubsub", "/internal/transport",
 		"/internal/script", "/internal/schema", "/driver",
-		"/internal/observe", "/internal/refusal", "/internal/sched", "/internal/errwrap",
+		"/internal/observe", "/internal/refusal", "/internal/sched", "/internal/errwrap", "/internal/weakmap",
 	}
 	for i, layer := range layers {
 		out, err := exec.Command("go", "list", "-f", `{{join .Imports " "}}`, module+layer).Output()

@@ -190,6 +190,7 @@ type AcquireRequest struct {
 	Owner      string        // identifies the holder to others; may be empty
 	Limit      time.Duration // the command's timeout; zero means one second after connecting
 	Unanswered int           // preceding commands without a reply: see func Unanswered
+	Persistent bool          // the caller retries until its context ends, so a silent server need not end the call
 
 	Wait    bool   // join the queue if the key is held; the caller has called Attend
 	Place   string // the queue entry that the token may have, from an earlier reply

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/redisstore"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
 )
@@ -24,11 +25,23 @@ const (
 	holderThreshold = 2 * minSlowWait
 )
 
-// Acquire runs a vote. If concurrent votes split the nodes, each contender
+// Acquire waits for its turn, and then votes.
+func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.AcquireReply, error) {
+	if err := q.enter(ctx, redisstore.AcquirePriority(&a)); err != nil {
+		return driver.AcquireReply{}, err
+	}
+	defer q.leave()
+	admitted := time.Now()
+	reply, err := q.voteToAcquire(ctx, &a)
+	reply.Sent = admitted
+	return reply, err
+}
+
+// voteToAcquire runs a vote. If concurrent votes split the nodes, each contender
 // rolls back and retries after a random delay, so one wins even if each calls
 // Acquire only once. Every vote uses a new token, so a token that is seen
 // repeatedly belongs to a holder.
-func (q *quorum) Acquire(ctx context.Context, a driver.AcquireRequest) (driver.AcquireReply, error) {
+func (q *quorum) voteToAcquire(ctx context.Context, a *driver.AcquireRequest) (driver.AcquireReply, error) {
 	if err := q.ids.err(); err != nil {
 		return driver.AcquireReply{}, err
 	}

@@ -175,6 +175,8 @@ type quorum struct {
 	busy  sched.Counter // node calls in flight
 	ids   identities
 
+	admission admission
+
 	firstFailure func() time.Time // returns when it was first called: see connecting
 
 	lastQueued atomic.Int32 // the node on which a survey last found waiters, or -1

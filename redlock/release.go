@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/sched"
 )
 
 // Release deletes the token on all nodes and returns once the vote is decided.
@@ -15,6 +16,10 @@ import (
 // left to the caller. A missing key then proves a loss, which a background
 // delete would make ambiguous.
 func (q *quorum) Release(ctx context.Context, a driver.ReleaseRequest) (driver.ReleaseReply, error) {
+	if err := q.enter(ctx, sched.Urgent); err != nil {
+		return driver.ReleaseReply{}, err
+	}
+	defer q.leave()
 	r := request{
 		key: a.Key, token: a.Token, ttl: a.TTL, limit: nodeTimeout(a.TTL), unanswered: a.Unanswered,
 		keep: a.Keep, minHold: a.MinHold, from: a.From, quiet: a.Quiet, entry: a.Place, reusable: a.Reusable,

@@ -69,14 +69,14 @@ var outageMutants = []Mutant{
 	{
 		Name: "calls wait for a silent server's handshake",
 		File: "internal/transport/primary.go",
-		Old:  "case silent:",
-		New:  "case silent && false:",
+		Old:  "\t\ts.setup = 0 //",
+		New:  "\t\t//",
 
 		Package: transport, Run: "TestProcessDoesNotWaitForHandshakeOfSilentServer",
 	},
 	{
 		Name: "handshake counts against the first command",
-		File: "internal/transport/result.go",
+		File: "internal/transport/wait.go",
 		Old:  "patient: limit == 0",
 		New:  "patient: false",
 
@@ -117,8 +117,8 @@ var outageMutants = []Mutant{
 	{
 		Name: "a subscriber connection per Locker",
 		File: "internal/pubsub/shared.go",
-		Old:  "if h := old.(weak.Pointer[Hub]).Value(); h != nil {",
-		New:  "if h := old.(weak.Pointer[Hub]).Value(); false {",
+		Old:  "return hubs.Get(c, create)",
+		New:  "return create()",
 
 		Package: clienttest, Run: "TestLockerPerCallSharesConnections",
 	},
@@ -132,9 +132,9 @@ var outageMutants = []Mutant{
 	},
 	{
 		Name: "release fails in a queue that moves",
-		File: "internal/transport/batch.go",
-		Old:  "r.queued, r.element = true,",
-		New:  "r.queued, r.element = false,",
+		File: "internal/transport/queue.go",
+		Old:  "r.wait(r.m, server, r.batch == nil).left()",
+		New:  "r.limit - time.Since(r.start)",
 
 		Package: clienttest, Run: "TestReleaseWaitsItsTurnOnHealthyServer",
 	},
@@ -185,5 +185,37 @@ var outageMutants = []Mutant{
 		New:  "noLimit",
 
 		Package: clienttest, Run: "TestReleaseOnReplicaEndsInTime",
+	},
+	{
+		Name: "release waits behind new acquisitions",
+		File: "internal/sched/queue.go",
+		Old:  "next := itemAt[T](q.lists[Urgent].Front())\n\tif next == nil {",
+		New:  "next := itemAt[T](q.lists[Urgent].Front())\n\tif next == nil || q.lists[Normal].Len() > 0 {",
+
+		Package: clienttest, Run: "TestHolderPassesQueuedAcquisitions",
+	},
+	{
+		Name: "all waiters retry throughout an outage",
+		File: "internal/coordinator/attempt.go",
+		Old:  "!p.Try && a.unanswered > 0",
+		New:  "false",
+
+		Package: clienttest, Run: "TestFrozenServerCostsTheSameWithAnyNumberOfWaiters/Do",
+	},
+	{
+		Name: "each queued command meets the missing script",
+		File: "internal/transport/run.go",
+		Old:  "if again {",
+		New:  "if again && false {",
+
+		Package: clienttest, Run: "TestBurstLoadsScriptOnce",
+	},
+	{
+		Name: "timeouts of queued votes add up",
+		File: "redlock/admission.go",
+		Old:  ".len() < q.need",
+		New:  ".len() < 0",
+
+		Package: clienttest, Run: "TestRedlockCallsOnFrozenNodesEndInTimeAtAnyLoad",
 	},
 }

@@ -198,7 +198,7 @@ var transportMutants = []Mutant{
 	},
 	{
 		Name: "batched command in flight reported as unsent",
-		File: "internal/transport/batch.go",
+		File: "internal/transport/queue.go",
 		Old:  "if r.batch == nil {",
 		New:  "if true {",
 
@@ -208,19 +208,19 @@ var transportMutants = []Mutant{
 		Name: "batch sent after all callers have withdrawn",
 		Edits: []Edit{
 			{
-				File: "internal/transport/batch.go",
+				File: "internal/transport/queue.go",
 				Old:  "r.abandon(r.m)",
 				New:  "&Failure{Class: Unknown, err: r.reason()}",
 			},
 			{
 				File: "internal/transport/batch.go",
-				Old:  "\t\tr.batch.cancel()\n",
+				Old:  "\tbt.cancel()\n",
 				New:  "",
 			},
 			{
-				File: "internal/transport/result.go",
-				Old:  "ended = nil\n\t\t\tif m.withdraw() {",
-				New:  "ended = nil\n\t\t\tif !m.maybeSent() {",
+				File: "internal/transport/wait.go",
+				Old:  "if m.withdraw() {",
+				New:  "if !m.maybeSent() {",
 			},
 		},
 
@@ -237,7 +237,7 @@ var transportMutants = []Mutant{
 	{
 		Name: "slow batches fill the pipeline pool",
 		File: "internal/transport/batch.go",
-		Old:  " && b.recent+b.slow < maxInFlight",
+		Old:  "n < maxInFlight && ",
 		New:  "",
 
 		Package: transport, Run: "TestBatchOverlapsPipelines",

@@ -114,6 +114,7 @@ func (a *attempt) nextRequest() driver.AcquireRequest {
 		Wait: a.sub.toGrants && !p.Try, Exclusive: p.Exclusive, Claim: p.Claim, Unanswered: a.unanswered,
 		Overdue: t.state == stateQueued && a.holder.overdue(), Ahead: a.holder.ahead, Joins: p.joins,
 	}
+	req.Persistent = !p.Try && a.unanswered > 0
 	req.WantHolder = req.Resent || a.errs.own != nil || p.Once
 	if req.Fence != driver.FenceOff && p.Terms.Handoffs > 0 && a.expectsHandoff(p) {
 		req.Reserve = max(int(p.Terms.Handoffs), a.contention.streakLimit)

@@ -9,6 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/transport"
 )
@@ -95,6 +96,20 @@ func (s *Store) buildSet(ctx context.Context, m *setMessage, r *driver.AcquireRe
 		m.Marker(r.Token+schema.OwnerSuffix(r.Owner)),
 		"px", r.TTL.Milliseconds(), "nx")...)
 	m.Cmder, m.Route = &m.cmd, transport.CommandRoute(r.Unanswered)
+	m.Priority = AcquirePriority(r)
+}
+
+// AcquirePriority lets a caller that has been granted the lock, or holds it under
+// another token, go ahead of new acquisitions.
+func AcquirePriority(r *driver.AcquireRequest) sched.Priority {
+	switch {
+	case r.Granted, r.Joins, r.From != "":
+		return sched.Urgent
+	case r.Persistent:
+		return sched.Persistent
+	default:
+		return sched.Normal
+	}
 }
 
 // readSet decodes the result of a SET NX. err is the transport's error.
@@ -122,6 +137,7 @@ func (s *Store) acquireByScript(ctx context.Context, r *driver.AcquireRequest) (
 
 // appendAcquireArgs appends the keys and arguments of Scripts.Acquire.
 func (s *Store) appendAcquireArgs(m *transport.Message, args []any, r *driver.AcquireRequest) []any {
+	m.Priority = AcquirePriority(r)
 	counter, mode := fenceInputs(&r.Key, r.Fence)
 	last, grace := graceInputs(&r.Key, true)
 	if s.side != "" { // a waiting writer stops even a reader that does not queue

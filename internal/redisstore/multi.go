@@ -142,6 +142,7 @@ func (s *Store) releaseGroup(
 ) error {
 	reply, _, err := s.client.Run(ctx, s.scripts.PassEach, 0, sched.Timeout,
 		func(m *transport.Message, args []any) []any {
+			m.Priority = sched.Urgent
 			return appendGroupArgs(m, args, rs, group)
 		})
 	replies, _ := reply.([]any)

@@ -40,7 +40,7 @@ func (s *Store) acquireOrEnqueue(
 		overdueAt = r.Ahead + 1
 	}
 	fill := func(m *transport.Message, args []any) []any {
-		res.message = m
+		res.message, m.Priority = m, AcquirePriority(r)
 		epoch, grace := graceInputs(&r.Key, true)
 		args = appendKeys(args, r.Key.Lock, r.Key.Queue, r.Key.Fence, epoch)
 		return append(args, m.Marker(r.Token), r.TTL.Milliseconds(), entry, attempt, mode, fences,

@@ -75,6 +75,7 @@ func (s *Store) runRelease(
 		message = noMessage
 	}
 	fill := func(m *transport.Message, args []any) []any {
+		m.Priority = sched.Urgent
 		var key any = r.Key.Lock // also the channel; converting once saves an allocation
 		epoch, grace := graceInputs(&r.Key, r.Restore)
 		args = append(appendKeys(args, key, queue, counter, epoch), m.Marker(r.Token), message, key)

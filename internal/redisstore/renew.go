@@ -9,6 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/transport"
 )
@@ -62,7 +63,7 @@ func (s *Store) renewGroup(
 	again := p
 	again.forceEval = true
 	client := s.client.Primary(rs[group[0]].Key.Lock).Client
-	errs := client.WithReplicas(p.replicas).Pipeline(ctx, ms)
+	errs := s.sendRenewals(ctx, client, ms, p)
 	demoted := again.resender.Again(client, errs[0], 0)
 	for k, err := range errs {
 		r := &rs[group[k]]
@@ -94,6 +95,27 @@ func (s *Store) renewGroup(
 		again.restore = true
 		s.renewGroup(ctx, rs, missing, again, done)
 	}
+}
+
+// maxRenewing is the number of renewal pipelines from which single ones are queued.
+const maxRenewing = 64
+
+// sendRenewals sends ms past the queue of other commands. But callers of Extend,
+// and reservations for handoffs, each send a renewal of their own. When many do,
+// these go to the front of that queue, and leave the pool to the watchdog.
+func (s *Store) sendRenewals(
+	ctx context.Context, primary *transport.Client, ms []*transport.Message, p renewalPipeline,
+) []error {
+	defer s.renewing.Add(-1)
+	if s.renewing.Add(1) <= maxRenewing || len(ms) > 1 || p.route == transport.Piped {
+		return primary.WithReplicas(p.replicas).Pipeline(ctx, ms)
+	}
+	client := s.client
+	if p.replicas > 0 {
+		client = s.waitingClient(p.replicas)
+	}
+	ms[0].Priority = sched.Urgent
+	return []error{client.Process(ctx, ms[0], 0)}
 }
 
 // renewMessage returns the command for r.

@@ -27,6 +27,7 @@ import (
 	"github.com/lock/lock/internal/refusal"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/transport"
+	"github.com/lock/lock/internal/weakmap"
 )
 
 // Store implements driver.Store.
@@ -34,11 +35,12 @@ type Store struct {
 	client      *transport.Batcher
 	scripts     *Scripts
 	hub         *pubsub.Hub
-	renewLoaded atomic.Bool // a server has run Scripts.Renew and knows its hash
-	permits     int         // a semaphore's number of permits; zero for a plain lock
-	side        Side        // of a read-write lock; otherwise empty
-	id          string      // distinguishes this Store's grant channels
-	byReplicas  sync.Map    // from int to *transport.Batcher: see waitingClient
+	renewLoaded atomic.Bool  // a server has run Scripts.Renew and knows its hash
+	renewing    atomic.Int64 // see sendRenewals
+	permits     int          // a semaphore's number of permits; zero for a plain lock
+	side        Side         // of a read-write lock; otherwise empty
+	id          string       // distinguishes this Store's grant channels
+	byReplicas  sync.Map     // from int to *transport.Batcher: see waitingClient
 
 	// What was learned about each lock key.
 	noQueue   refusal.Cache[string] // the wait queue is refused or full
@@ -62,11 +64,24 @@ var (
 // New returns a Store that uses rdb. It does no I/O.
 func New(rdb redis.UniversalClient, scripts *Scripts) *Store {
 	return &Store{
-		client:  transport.NewBatcher(transport.New(rdb)),
+		client:  ClientOf(rdb),
 		scripts: scripts,
 		hub:     pubsub.For(transport.Unwrap(rdb)),
 		id:      uuid.NewString()[:8],
 	}
+}
+
+var batchers weakmap.Map[redis.Client, transport.Batcher]
+
+// ClientOf returns the Batcher for rdb. All users of a plain client share one, so
+// that a burst of fenced writes, or of Lockers made per call, forms one queue. On
+// other clients, each has to find out for itself whether keys are rewritten.
+func ClientOf(rdb redis.UniversalClient) *transport.Batcher {
+	create := func() *transport.Batcher { return transport.NewBatcher(transport.New(rdb)) }
+	if plain, _ := rdb.(*redis.Client); plain != nil {
+		return batchers.Get(plain, create)
+	}
+	return create()
 }
 
 // WithPermits returns a Store on the same client in which each key has n

@@ -1,9 +1,9 @@
 package transport
 
 import (
-	"container/list"
 	"context"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,6 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/internal/observe"
+	"github.com/lock/lock/internal/sched"
 )
 
 // Batcher combines the commands of concurrent goroutines. At low concurrency
@@ -24,15 +25,17 @@ import (
 type Batcher struct {
 	*Client
 	active    atomic.Int64 // commands queued or in flight
-	maxDirect int64        // active commands above this number are batched
+	retrying  atomic.Int64 // calls of Run that follow an unanswered one
+	maxDirect int64        // active commands above this number are queued
 	primaries *primaries   // set only on a cluster's top-level Batcher
 	keepsKeys atomic.Bool  // see Process
 
 	mu       sync.Mutex // guards the fields below, and all requests and batches
-	queue    list.List  // of *request
-	starting bool       // a goroutine is about to take the next batch
-	recent   int        // batches in flight for less than slowAfter
-	slow     int        // older batches that still have pending requests
+	queue    sched.Queue[*request]
+	inFlight []*batch      // those that a caller waits for, oldest first
+	starting bool          // a goroutine is about to take the next batch
+	watching bool          // a call of watch is scheduled
+	shortest time.Duration // of the limits so far
 }
 
 const (
@@ -40,7 +43,7 @@ const (
 	minSplit    = 32                   // a shorter queue is not worth two pipelines
 	maxRecent   = 2                    // keeps both client and server busy
 	maxInFlight = 3                    // leaves part of the pipeline pool to renewals
-	slowAfter   = 2 * time.Millisecond // how long a batch holds back others
+	slowAfter   = 2 * time.Millisecond // how long a batch holds back the third
 
 	maxPrimaries = 1024 // bounds byNode, which each failover may add to
 )
@@ -51,30 +54,23 @@ type primaries struct {
 	byNode map[*redis.Client]*Batcher
 }
 
-// request is a command that is sent as part of a batch.
-type request struct {
-	budget
-	m       *Message
-	element *list.Element // its place in the queue
-	batch   *batch        // nil while queued
-	done    chan error    // receives the result
-}
-
-// batch is a pipeline in flight.
+// batch is a pipeline in flight, or one command that may not be pipelined.
 type batch struct {
 	requests []*request
+	pool     poolKind
 	cancel   context.CancelFunc
 	pending  int  // requests that are not abandoned
-	recent   bool // this batch is counted in Batcher.recent
-	slow     bool // this batch is counted in Batcher.slow
+	slow     bool // it has been in flight for slowAfter
 }
 
 // NewBatcher returns a Batcher that sends through c.
 func NewBatcher(c *Client) *Batcher {
+	b := &Batcher{Client: c, shortest: noLimit}
 	if c.Addr() == "" {
-		return &Batcher{Client: c, primaries: new(primaries)}
+		b.primaries = new(primaries)
+		return b
 	}
-	b := &Batcher{Client: c, maxDirect: 2 * int64(runtime.GOMAXPROCS(0))}
+	b.maxDirect = 2 * int64(runtime.GOMAXPROCS(0))
 	b.keepsKeys.Store(c.IsPlain() || c.IsCluster()) // a cluster's own Batcher has checked
 	return b
 }
@@ -103,9 +99,8 @@ func (b *Batcher) Primary(key string) *Batcher {
 	return ps.byNode[node]
 }
 
-// Process is like [Client.Process], but may send m in a batch. Hooks then see a
-// context without the caller's values. Time in the queue counts against the
-// limit unless the server keeps replying.
+// Process is like [Client.Process], but may queue m and send it in a batch. Hooks
+// then see a context without the caller's values.
 //
 // A batch bypasses a wrapper's Process and a cluster client's hooks, so it could
 // lock other keys than a direct command. On those clients nothing is batched until
@@ -113,106 +108,98 @@ func (b *Batcher) Primary(key string) *Batcher {
 // every key in place. A cluster has then loaded its slot map, and its commands are
 // told apart by primary.
 func (b *Batcher) Process(ctx context.Context, m *Message, limit time.Duration) error {
-	if b.primaries != nil || !b.keepsKeys.Load() {
-		key := m.Key()
-		if primary := b.Primary(key); primary != b {
-			return primary.Process(ctx, m, limit)
-		}
-		err := b.Client.Process(ctx, m, limit)
-		if ClassOf(err) == Done && key != "" && m.Key() == key {
-			b.keepsKeys.Store(true)
-		}
-		return err
+	if b.canPipeline() {
+		return b.process(ctx, m, limit, m.Route == Probed)
 	}
+	key := m.Key()
+	if primary := b.Primary(key); primary != b {
+		return primary.Process(ctx, m, limit)
+	}
+	err := b.process(ctx, m, limit, true)
+	if ClassOf(err) == Done && key != "" && m.Key() == key {
+		b.keepsKeys.Store(true)
+	}
+	return err
+}
+
+func (b *Batcher) canPipeline() bool { return b.primaries == nil && b.keepsKeys.Load() }
+
+// process sends m directly or queues it. A command that is better sent alone is
+// queued only under heavy load.
+func (b *Batcher) process(ctx context.Context, m *Message, limit time.Duration, alone bool) error {
 	defer b.active.Add(-1)
-	if b.active.Add(1) <= b.maxDirect || m.Route == Probed || ctx.Err() != nil {
+	if n := b.active.Add(1); n <= b.maxDirect || (alone && n <= maxParallel) || ctx.Err() != nil {
 		return b.Client.Process(ctx, m, limit)
 	}
-	r := &request{budget: b.newBudget(ctx, limit), m: m, done: make(chan error, 1)}
-	b.mu.Lock()
-	r.queued, r.element = true, b.queue.PushBack(r)
-	b.dispatchLocked()
-	b.mu.Unlock()
-	err, ok := await(r.budget, m, r.done)
-	if !ok {
-		err = b.abandon(r)
-		b.record(r.budget, err)
-	}
-	return err
-}
-
-// abandon stops waiting for r and returns its error. It cancels a batch that
-// nobody waits for.
-func (b *Batcher) abandon(r *request) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if r.batch == nil {
-		b.queue.Remove(r.element)
-		return r.notSent()
-	}
-	err := r.abandon(r.m)
-	r.batch.pending--
-	if r.batch.pending == 0 {
-		r.batch.cancel()
-		b.clearSlowLocked(r.batch)
-	}
-	return err
-}
-
-// clearSlowLocked stops counting bt against maxInFlight.
-func (b *Batcher) clearSlowLocked(bt *batch) {
-	if bt.slow {
-		bt.slow = false
-		b.slow--
-		b.dispatchLocked()
-	}
+	return b.processQueued(b.newBudget(ctx, limit), m)
 }
 
 // dispatchLocked starts the next batch unless earlier batches hold it back.
 func (b *Batcher) dispatchLocked() {
-	if b.queue.Len() > 0 && !b.starting && b.recent < maxRecent && b.recent+b.slow < maxInFlight {
+	n := len(b.inFlight)
+	hasRoom := n < maxRecent || (n < maxInFlight && b.inFlight[0].slow) || (n < maxBatch && !b.canPipeline())
+	if hasRoom && !b.starting && b.queue.Len() > 0 {
 		b.starting = true
 		go b.flush()
 	}
 }
 
-// flush sends one batch.
+// flush sends one batch, and passes each command's result to its caller.
 func (b *Batcher) flush() {
 	runtime.Gosched() // lets callers that just got a reply join this batch
 	ctx, bt := b.nextBatch()
 	if bt == nil {
 		return
 	}
-	res, sent := result{err: errGoexit}, b.newBudget(ctx, noLimit)
-	defer func() { b.deliver(sent, bt, res) }() // runs even if a hook calls runtime.Goexit
-	defer time.AfterFunc(slowAfter, func() { b.markSlow(bt) }).Stop()
 	ms := make([]*Message, len(bt.requests))
 	for i, r := range bt.requests {
 		ms[i] = r.m
 	}
-	res = b.sendPipeline(ctx, ms, setupLimit) // each caller enforces its own limit
+	res, sent := result{err: errGoexit}, b.newBudget(ctx, noLimit)
+	defer func() { // runs even if a hook calls runtime.Goexit
+		for i, r := range bt.requests {
+			err := r.pipelinedError(ctx, r.m, res, len(ms) == 1)
+			if i == 0 {
+				b.record(sent, err)
+			}
+			r.done <- err
+		}
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.endLocked(bt)
+	}()
+	defer time.AfterFunc(slowAfter, func() { b.markSlow(bt) }).Stop()
+	res = b.sendOn(ctx, bt.pool, ms, setupLimit) // watch enforces each caller's limit
 }
 
 // nextBatch moves queued requests into a new batch. It returns nil if there are
 // none.
 func (b *Batcher) nextBatch() (context.Context, *batch) {
+	replied := b.primary.lastReply()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.starting = false
-	size := b.queue.Len()
-	if size == 0 {
+	size, pool := b.queue.Len(), pipelinePool
+	switch {
+	case size == 0:
 		return nil, nil
-	}
-	if size >= minSplit && b.recent+b.slow == 0 {
+	case !b.canPipeline():
+		size, pool = 1, b.pool()
+	case size >= minSplit && len(b.inFlight) == 0:
 		size /= 2 // leaves half to a second pipeline
 	}
-	bt := &batch{recent: true, pending: min(size, maxBatch)}
+	bt := &batch{pool: pool, pending: min(size, maxBatch)}
 	for range bt.pending {
-		r := b.queue.Remove(b.queue.Front()).(*request)
+		r := b.queue.Pop()
+		if r.m.Priority == sched.Persistent {
+			r.start = time.Now()
+		} else if replied.After(r.start) {
+			r.start = replied
+		}
 		r.batch = bt
 		bt.requests = append(bt.requests, r)
 	}
-	b.recent++
+	b.inFlight = append(b.inFlight, bt)
 	b.dispatchLocked()
 	parent := observe.BatchContext // keeps other callers' commands out of one caller's trace
 	if len(bt.requests) == 1 {
@@ -228,34 +215,13 @@ func (b *Batcher) nextBatch() (context.Context, *batch) {
 func (b *Batcher) markSlow(bt *batch) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !bt.recent {
-		return
-	}
-	bt.recent = false
-	b.recent--
-	if bt.pending > 0 {
-		bt.slow = true
-		b.slow++
-	}
+	bt.slow = true
 	b.dispatchLocked()
 }
 
-// deliver passes each command's result to its caller. sent is the batch's budget.
-func (b *Batcher) deliver(sent budget, bt *batch, res result) {
-	for i, r := range bt.requests {
-		err := r.pipelinedError(sent.ctx, r.m, res, len(bt.requests) == 1)
-		if i == 0 {
-			b.record(sent, err)
-		}
-		r.done <- err
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
+// endLocked cancels a batch that nobody waits for, and makes room for the next.
+func (b *Batcher) endLocked(bt *batch) {
 	bt.cancel()
-	b.clearSlowLocked(bt)
-	if bt.recent {
-		bt.recent = false
-		b.recent--
-		b.dispatchLocked()
-	}
+	b.inFlight = slices.DeleteFunc(b.inFlight, func(other *batch) bool { return other == bt })
+	b.dispatchLocked()
 }

@@ -11,19 +11,6 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-const (
-	// lateReplyWait is how long a caller keeps waiting for a worker after its context
-	// has ended. A reply in that time settles the outcome and saves a cleanup.
-	lateReplyWait = 20 * time.Millisecond
-
-	// setupLimit is how long a command waits for a handshake.
-	setupLimit = 6 * sched.Timeout
-
-	// searchLimit is how long it waits in a queue that moves, or for a client with
-	// several addresses to try. By default go-redis needs 25 s to give up on one.
-	searchLimit = 30 * time.Second
-)
-
 // Client sends commands. It is safe for concurrent use.
 type Client struct {
 	rdb       redis.UniversalClient
@@ -62,11 +49,8 @@ func New(rdb redis.UniversalClient) *Client {
 // It waits for up to limit in all, and as long again for a probe. If limit is zero,
 // it waits for a connection while one may still come, and then for [sched.Timeout].
 func (c *Client) Process(ctx context.Context, m *Message, limit time.Duration) (err error) {
-	b, pool := c.newBudget(ctx, limit), mainPool
+	b, pool := c.newBudget(ctx, limit), c.pool()
 	defer func() { c.record(b, err) }()
-	if c.replicas > 0 {
-		pool = pipelinePool
-	}
 	if m.Route == Probed {
 		if !c.probe(b, m, pool) {
 			return b.notSent()
@@ -93,10 +77,18 @@ func (c *Client) Process(ctx context.Context, m *Message, limit time.Duration) (
 		work, cancel = context.WithTimeout(work, b.limit)
 		defer cancel()
 	}
-	if res, ok := await(b, m, startWorker(func() result { return c.send(work, m, socketLimit) })); ok {
+	if res, ok := b.await(m, startWorker(func() result { return c.send(work, m, socketLimit) })); ok {
 		return b.commandError(work, m, res, true)
 	}
 	return b.abandon(m)
+}
+
+// pool returns the pool for a single command. With a WAIT, it is a pipeline.
+func (c *Client) pool() poolKind {
+	if c.replicas > 0 {
+		return pipelinePool
+	}
+	return mainPool
 }
 
 // canRunInline reports whether a command stays within b without a worker, and is
@@ -175,7 +167,7 @@ func (c *Client) Primaries(ctx context.Context) ([]*Client, error) {
 	}
 	reload := func() result { return result{err: cluster.ForEachMaster(context.WithoutCancel(ctx), add)} }
 	b, m := c.newBudget(ctx, noLimit), &Message{marker: WriteMarker{used: true}}
-	res, ok := await(b, m, startWorker(reload)) // it may wait for a silent node
+	res, ok := b.await(m, startWorker(reload)) // it may wait for a silent node
 	if !ok {
 		return nil, b.notSent()
 	}

@@ -1,7 +1,30 @@
 // Package transport sends commands through the pools and hooks of the
 // application's go-redis client. A command is sent at most once, and the [Class]
-// of a failure states whether it may have taken effect. Under load, a [Batcher]
-// combines concurrent commands into pipelines.
+// of a failure states whether it may have taken effect.
+//
+// # A command's timeline
+//
+//	call            dequeued              written            reply
+//	  |---- queue ----|------ setup --------|----- flight -----|
+//	   only under load  pool, dial, handshake
+//	  <------------ not sent --------------><---- unknown ---->
+//
+// The caller's context ends the wait at any point. So does the time limit, one
+// second by default, which wait.left applies to each part:
+//
+//   - Queue. Every reply from the server restarts the limit, so overload only
+//     delays a command. Its caller sleeps without a timer: Batcher.watch notices
+//     silence for the whole queue.
+//   - Setup. A command without a limit of its own waits while a connection may
+//     still come: primary.state says how long. A slow handshake or a dead Sentinel
+//     then delays it without failing it.
+//   - Flight. The limit counts from the write, except for a command that has a
+//     limit of its own and did not wait for others: that counts from the call.
+//
+// By default go-redis ignores the context while it reads a reply. So a command
+// runs on a worker goroutine, alone or in a [Batcher]'s pipeline, and the caller
+// can abandon it. While commands succeed in quick succession, they save that cost
+// and run inline, under a context deadline or on a WithTimeout clone.
 //
 // # Partial failures
 //
@@ -13,16 +36,4 @@
 //     limit, makes a retry probe the pool; an error reply or a caller's deadline
 //     does not. A Client's retries share at most one round of probes a second.
 //   - A connection to a replica is left at once: see [Resender].
-//   - Time bounds hold at any load. The caller's context bounds everything, and
-//     time in a queue counts against a limit unless the server keeps replying.
-//   - Setting up is not the command. The default limit counts from the write, so
-//     a slow handshake or a dead Sentinel delays a command without failing it,
-//     unless the primary has just been silent or the pool is full.
-//
-// # Bounding the wait
-//
-// By default go-redis ignores the context while it reads a reply. So a command
-// runs on a worker goroutine, which the caller can abandon. While commands
-// succeed in quick succession, they save that cost and run inline: under a
-// context deadline with ContextTimeoutEnabled, or else on a WithTimeout clone.
 package transport

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/sched"
 )
 
 // Message is a go-redis command for a single send. A retry needs a new Message,
@@ -14,10 +16,11 @@ import (
 // to allocate them together.
 type Message struct {
 	redis.Cmder
-	Route  Route
-	marker WriteMarker
-	ctx    mergedContext // storage for inlineContext, which saves an allocation
-	wait   *replicaWait  // see Client.WithReplicas
+	Route    Route
+	Priority sched.Priority // in a Batcher's queue
+	marker   WriteMarker
+	ctx      mergedContext // storage for inlineContext, which saves an allocation
+	wait     *replicaWait  // see Client.WithReplicas
 
 	executed atomic.Bool // see Failure.Executed
 }

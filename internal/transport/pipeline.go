@@ -3,6 +3,7 @@ package transport
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -10,7 +11,7 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-// maxParallel is the largest group of commands that sendParallel is used for.
+// maxParallel limits the single commands that compete for the main pool.
 const maxParallel = 64
 
 // Pipeline sends ms together, by the Route of the first, and waits until ctx
@@ -21,7 +22,13 @@ func (c *Client) Pipeline(ctx context.Context, ms []*Message) []error {
 	sendCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	b := c.newBudget(ctx, noLimit)
-	errs := b.awaitPipeline(sendCtx, ms, startWorker(func() result { return c.route(sendCtx, ms) }))
+	pool := pipelinePool
+	switch route := ms[0].Route; {
+	case route == Piped:
+	case len(ms) == 1, c.cloneable != nil, route == Probed && len(ms) <= maxParallel:
+		pool = c.pool()
+	}
+	errs := b.awaitPipeline(sendCtx, ms, startWorker(func() result { return c.sendOn(sendCtx, pool, ms, noLimit) }))
 	c.record(b, errs[0])
 	return errs
 }
@@ -69,7 +76,7 @@ func (c *Client) processPipeline(b budget, ms []*Message) []error {
 // awaitPipeline waits for the worker that sends ms under ctx, and abandons it
 // when b runs out.
 func (b budget) awaitPipeline(ctx context.Context, ms []*Message, done <-chan result) []error {
-	if res, ok := await(b, ms[0], done); ok {
+	if res, ok := b.await(ms[0], done); ok {
 		return b.pipelineErrors(ctx, ms, res)
 	}
 	return mapErrors(ms, b.abandon)
@@ -90,24 +97,17 @@ func mapErrors(ms []*Message, errorOf func(*Message) error) []error {
 	return errs
 }
 
-// route sends ms on the pool that the Route of the first selects. It runs on a
-// worker.
-func (c *Client) route(ctx context.Context, ms []*Message) result {
-	route := ms[0].Route
-	pool := pipelinePool
-	switch {
-	case route == Piped, c.replicas > 0:
-	case len(ms) == 1, c.cloneable != nil, route == Probed && len(ms) <= maxParallel:
-		pool = mainPool
-	}
-	if route == Probed {
-		c.probe(c.newBudget(ctx, 0), ms[0], pool)
+// sendOn sends ms on a pool, after a probe if one of them asks for that. It runs
+// on a worker.
+func (c *Client) sendOn(ctx context.Context, pool poolKind, ms []*Message, limit time.Duration) result {
+	if i := slices.IndexFunc(ms, func(m *Message) bool { return m.Route == Probed }); i >= 0 {
+		c.probe(c.newBudget(ctx, 0), ms[i], pool)
 	}
 	switch {
 	case pool == pipelinePool:
-		return c.sendPipeline(ctx, ms, noLimit)
+		return c.sendPipeline(ctx, ms, limit)
 	case len(ms) == 1:
-		return c.send(ctx, ms[0], noLimit)
+		return c.send(ctx, ms[0], limit)
 	case c.cloneable == nil:
 		return c.sendParallel(ctx, ms)
 	}

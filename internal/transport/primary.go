@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,12 +15,11 @@ import (
 )
 
 const (
-	// quick is the longest round trip, or pause, of commands that run inline. A
-	// handshake at that speed fits into sched.Timeout.
-	quick = sched.Timeout / 10
-
-	silenceLasts   = 5 * sched.Timeout // how long a timeout counts if nothing follows it
 	reloadInterval = sched.Timeout / 2 // between reloads of a cluster's slot map
+
+	// commandTurns is how often a command may have to wait for a processor: to
+	// start, to dial, and for each reply of its handshake and its own.
+	commandTurns = 8
 )
 
 // primary is what recent commands have revealed about one server. It affects
@@ -54,26 +54,34 @@ func (p *primary) isBusy() bool {
 	return all.TotalConns > all.IdleConns || piped.TotalConns > piped.IdleConns
 }
 
-// left returns how much longer to wait for m, once b's limit has passed.
-func (p *primary) left(b budget, m *Message) time.Duration {
+func (p *primary) lastReply() time.Time {
 	p.mu.Lock()
-	silent := p.timedOut.After(p.replied) && time.Since(p.timedOut) < silenceLasts
-	moving := b.queued && time.Since(p.replied) < b.limit
-	p.mu.Unlock()
-	waited := time.Since(b.start)
-	switch {
-	case waited >= searchLimit, !moving && !b.patient:
-		return 0
-	case m.maybeSent(): // the limit counts from the write
-		return min(quick, time.Until(cmp.Or(m.Sent(), b.start).Add(b.limit)))
-	case moving:
-		return quick
-	case silent:
-		return 0
-	case waited < p.dialLimit, waited < setupLimit && p.isBusy(): // a dial or a handshake may succeed
-		return quick
+	defer p.mu.Unlock()
+	return p.replied
+}
+
+// serverState is what a review of waiting commands knows of their primary.
+type serverState struct {
+	now, replied time.Time
+	setup        time.Duration // see wait
+}
+
+// state returns the state for a review that was due at the given time. If this
+// goroutine has had to wait for a processor, so have those that read replies.
+// That is not the server's silence, so the review's clock is set back.
+func (p *primary) state(due time.Time) serverState {
+	runtime.Gosched() // a timer's goroutine runs ahead of the others
+	s := serverState{now: time.Now().Add(-commandTurns * time.Since(due)), setup: p.dialLimit}
+	if s.setup < setupLimit && p.isBusy() {
+		s.setup = setupLimit
 	}
-	return 0
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s.replied = p.replied
+	if p.timedOut.After(p.replied) && time.Since(p.timedOut) < setupLimit {
+		s.setup = 0 // a new connection to a silent server is not worth waiting for
+	}
+	return s
 }
 
 // record notes the outcome of a command. Without a reply it reloads a cluster's slot

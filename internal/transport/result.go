@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -44,58 +43,6 @@ func startWorker(send func() result) <-chan result {
 		res = send()
 	}()
 	return done
-}
-
-const noLimit = time.Duration(math.MaxInt64)
-
-// budget bounds the wait for a command by the caller's context and a time
-// limit. Its methods build the errors that the caller sees.
-type budget struct {
-	client  *Client
-	ctx     context.Context
-	start   time.Time
-	limit   time.Duration
-	patient bool // the limit does not count the setup of a connection
-	queued  bool // nor a wait in a queue that moves
-}
-
-func (c *Client) newBudget(ctx context.Context, limit time.Duration) budget {
-	return budget{client: c, ctx: ctx, start: time.Now(), limit: cmp.Or(limit, sched.Timeout), patient: limit == 0}
-}
-
-// overdue reports whether about a whole time limit has passed since t.
-func (b budget) overdue(t time.Time) bool { return time.Since(t) >= min(b.limit, sched.Timeout)*9/10 }
-
-// await receives the result of m from done, unless b runs out first. If the
-// caller's context ends after m was written, it waits for lateReplyWait more.
-func await[T any](b budget, m *Message, done <-chan T) (res T, ok bool) {
-	if shared := b.client.deadline.get(); shared != nil && b.limit == sched.Timeout { // saves a timer
-		select {
-		case res = <-done:
-			return res, true
-		case <-b.ctx.Done():
-		case <-shared.Done():
-		}
-	}
-	timer, ended := time.NewTimer(b.limit-time.Since(b.start)), b.ctx.Done()
-	defer timer.Stop()
-	for {
-		wait := lateReplyWait
-		select {
-		case res = <-done:
-			return res, true
-		case <-ended:
-			ended = nil
-			if m.withdraw() {
-				return res, false
-			}
-		case <-timer.C:
-			if wait = b.client.primary.left(b, m); wait <= 0 || b.ctx.Err() != nil {
-				return res, false
-			}
-		}
-		timer.Reset(wait)
-	}
 }
 
 // abandon gives up on a command that another goroutine is still sending. The
@@ -168,14 +115,15 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 }
 
 // pipelinedError is commandError for one command of a finished pipeline. The
-// pipeline's result applies if a hook aborted it or m was never written,
-// because go-redis does not always set the command's error then.
+// pipeline's result applies if a hook aborted it, or if m was alone or never
+// written, because go-redis and wrappers do not always set the command's error.
 func (b budget) pipelinedError(sendCtx context.Context, m *Message, pipe result, alone bool) error {
 	res := result{err: m.Err()}
-	if pipe.aborted() || (res.err == nil && !m.maybeSent()) {
+	alone = alone && m.wait == nil
+	if pipe.aborted() || (res.err == nil && (alone || !m.maybeSent())) {
 		res = pipe
 	}
-	return b.commandError(sendCtx, m, res, alone && m.wait == nil)
+	return b.commandError(sendCtx, m, res, alone)
 }
 
 func isContextError(err error) bool {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/script"
 )
 
@@ -17,18 +18,27 @@ type scriptCall struct {
 }
 
 // Run runs s with EVALSHA, falls back to EVAL, and uses a [Resender]. After
-// unanswered attempts it starts with EVAL to save a round trip. fill appends the
-// key count, keys and arguments; it is called for each send, because hooks may
-// change them. Run returns the reply and [Message.Sent], or the error of Process.
+// unanswered attempts it starts with EVAL to save a round trip, unless many
+// callers are retrying. fill appends the key count, keys and arguments; it is
+// called for each send, because hooks may change them. Run returns the reply and
+// [Message.Sent], or the error of Process.
 func (b *Batcher) Run(
 	ctx context.Context, s *script.Script, unanswered int, limit time.Duration,
 	fill func(m *Message, args []any) []any,
 ) (reply any, sent time.Time, err error) {
 	var resender Resender
-	for byText := unanswered > 0; ; {
+	byText := false
+	if unanswered > 0 {
+		defer b.retrying.Add(-1)
+		byText = b.retrying.Add(1) <= maxParallel
+	}
+	for again := false; ; again = true {
 		m := new(scriptCall)
 		m.cmd = *redis.NewCmd(ctx, fill(&m.Message, s.AppendCommand(m.args[:0], byText))...)
 		m.Cmder, m.Route = &m.cmd, CommandRoute(unanswered)
+		if again { // or every queued command would meet the same refusal first
+			m.Priority = sched.Urgent
+		}
 		err = b.Process(ctx, &m.Message, limit)
 		if !byText && HasCode(err, "NOSCRIPT") {
 			byText = true
