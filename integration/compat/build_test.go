@@ -18,8 +18,11 @@ const (
 	basicRelease    = "9b5a38d" // locks, fences, MinHold and Redlock
 	extendedRelease = "aeeb604" // queues, done marks, semaphores and tickets
 	durableRelease  = "ffd54d9" // epochs, kept marks and final grants
+	claimsRelease   = "2b1aab1" // claims and read-write locks
 	current         = "current"
 )
+
+var releases = []string{basicRelease, extendedRelease, durableRelease, claimsRelease}
 
 // run runs a command in dir, requires it to succeed, and returns its output.
 func run(t *testing.T, dir, name string, args ...string) string {

@@ -10,9 +10,9 @@ import (
 	"github.com/lock/lock/internal/redistest"
 )
 
-// No release has claims, so this process makes them.
+// Older releases have no claims, so this process makes them.
 func TestClaimsShareLocksWithReleases(t *testing.T) {
-	for _, commit := range []string{basicRelease, extendedRelease, durableRelease} {
+	for _, commit := range releases {
 		old := version{name: commit, program: buildPeer(t, commit)}
 		for _, c := range []struct{ token, owner string }{{"", ""}, {"mine", ""}, {"mine", "host 1"}} {
 			t.Run(commit+"/"+c.token+","+c.owner, func(t *testing.T) {
@@ -55,5 +55,21 @@ func claimBesideRelease(t *testing.T, l *lock.Locker, token string, old version)
 		peer.do("BreakNow")
 		_, err = l.ExtendClaim(ctx, lockName, second.Token, time.Minute)
 		require.ErrorIs(t, err, lock.ErrLost)
+	}
+}
+
+// One version makes a claim, and the other extends and releases it.
+func claimByToken(t *testing.T, a, b version) {
+	const own = "0b6c1f0e-6c0f-4a3e-9a55-1c1b0e8f2d77" // a semaphore needs this length
+	for _, c := range []struct{ token, owner string }{{"", ""}, {"", "host 1"}, {own, ""}, {own, "host 1"}} {
+		cfg := config{Owner: c.owner, Fencing: true}
+		first, second := a.start(t, cfg), b.start(t, cfg)
+		claim := first.call(request{Op: "Claim", Token: c.token})
+		second.do("TryAcquire", "ErrHeld")
+		second.call(request{Op: "ExtendClaim", Token: claim.Token})
+		second.call(request{Op: "ReleaseClaim", Token: claim.Token})
+		first.call(request{Op: "ExtendClaim", Token: claim.Token}, "ErrLost")
+		require.Greater(t, first.do("TryAcquire").Fence, claim.Fence)
+		first.do("Release")
 	}
 }

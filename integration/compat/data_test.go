@@ -19,6 +19,7 @@ var scenarios = []struct {
 	run      func(t *testing.T, a, b version)
 	extended bool // both versions must be extended
 	durable  bool // and durable
+	claims   bool // and have claims and read-write locks
 	permits  int  // positive selects a semaphore
 	redlock  bool
 }{
@@ -48,12 +49,15 @@ var scenarios = []struct {
 	{name: "ResizeInUse", run: resizeInUse, extended: true, permits: 1},
 	{name: "ResumeTicket", run: resumeTicket, extended: true},
 	{name: "ResumeTicketSemaphore", run: resumeTicket, extended: true, permits: 1},
+	{name: "ClaimByToken", run: claimByToken, claims: true},
+	{name: "ClaimByTokenSemaphore", run: claimByToken, claims: true, permits: 1},
+	{name: "ReadWriteQueue", run: readWriteQueue, claims: true},
 }
 
 func TestStoredDataSharedWithReleases(t *testing.T) {
 	self, err := os.Executable()
 	require.NoError(t, err)
-	for _, commit := range []string{basicRelease, extendedRelease, durableRelease} {
+	for _, commit := range releases {
 		t.Run(commit, func(t *testing.T) {
 			this := version{name: current, program: self}
 			old := version{name: commit, program: buildPeer(t, commit)}
@@ -69,6 +73,9 @@ func runScenarios(t *testing.T, a, b version) {
 			continue
 		}
 		if s.durable && (!a.durable() || !b.durable()) {
+			continue
+		}
+		if s.claims && (!a.claims() || !b.claims()) {
 			continue
 		}
 		t.Run(s.name, func(t *testing.T) {

@@ -32,6 +32,7 @@ const (
 type config struct {
 	Addrs        []string // more than one selects Redlock
 	Permits      int      // positive selects a semaphore
+	Side         string   // "read" or "write" selects a read-write lock
 	Owner        string
 	Fencing      bool
 	ClockFencing bool
@@ -39,8 +40,12 @@ type config struct {
 	GracePeriod  time.Duration
 }
 
-// withGracePeriod is nil in releases that lack the option.
-var withGracePeriod func(time.Duration) lock.Option
+// These are nil in releases that lack the feature.
+var (
+	withGracePeriod func(time.Duration) lock.Option
+	newReadWrite    func(redis.UniversalClient, ...lock.Option) (read, write *lock.Locker)
+	callClaim       func(context.Context, *lock.Locker, request) (reply, error)
+)
 
 // request is a library call. Op is the name of the method or function.
 type request struct {
@@ -48,6 +53,7 @@ type request struct {
 	Fence   lock.Fence
 	Reason  string
 	Ticket  string
+	Token   string
 	Permits int
 }
 
@@ -57,6 +63,7 @@ type reply struct {
 	Matches []string // names of the sentinel errors that Err matches
 	Fence   lock.Fence
 	Ticket  string
+	Token   string
 	Ran     bool // TryOnce ran the job
 	Info    info
 }
@@ -112,9 +119,14 @@ func newPeer(cfg config) *peer {
 	if cfg.GracePeriod > 0 {
 		opts = append(opts, withGracePeriod(cfg.GracePeriod))
 	}
-	if len(p.nodes) > 1 {
+	switch {
+	case len(p.nodes) > 1:
 		p.locker = redlock.New(p.nodes, opts...)
-	} else {
+	case cfg.Side == "read":
+		p.locker, _ = newReadWrite(p.nodes[0], opts...)
+	case cfg.Side == "write":
+		_, p.locker = newReadWrite(p.nodes[0], opts...)
+	default:
 		p.locker = newLocker(p.nodes[0], cfg, opts)
 	}
 	return p
@@ -147,6 +159,8 @@ func (p *peer) call(ctx context.Context, req request) (reply, error) {
 		return reply{}, p.held.Release(ctx)
 	case "Set":
 		return reply{}, req.Fence.Set(ctx, p.nodes[0], dataKey, "value")
+	case "Claim", "ExtendClaim", "ReleaseClaim":
+		return callClaim(ctx, p.locker, req)
 	default:
 		return p.callExtended(ctx, req)
 	}

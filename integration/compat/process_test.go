@@ -41,6 +41,9 @@ func (v version) extended() bool { return v.name != basicRelease }
 // durable reports whether the version has grace periods and kept marks.
 func (v version) durable() bool { return v.extended() && v.name != extendedRelease }
 
+// claims reports whether the version has claims and read-write locks.
+func (v version) claims() bool { return v.durable() && v.name != durableRelease }
+
 // start runs a peer until the test ends.
 func (v version) start(t *testing.T, cfg config) *process {
 	t.Helper()
