@@ -1,33 +1,65 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
 )
 
-// burst measures many goroutines that start at once, each locking its own name.
+// overloaded is the size of burst from which the library must not be slower than
+// the raw commands. A smaller one is over too soon for a reliable ratio.
+const overloaded = 100_000
+
 func burst(s *env) {
 	s.Title = "Burst: many goroutines at once, each on its own name"
-	s.Text = "Each goroutine calls `Do` once, without a deadline. The baseline is raw `SET NX` and a " +
-		"compare-and-delete script. Client and server share the cores (`taskset`), and the pool is " +
-		"go-redis's default. *Failed* counts errors and lost locks."
-	t := s.Table("", "goroutines", "cores", "ContextTimeoutEnabled", "raw", "failed", "ours", "failed", "time / raw")
-	for _, n := range s.config.burst {
-		for _, cores := range []string{"0", "0,1"} {
-			for _, inline := range []bool{false, true} {
-				s.progress("%d goroutines on cores %s", n, cores)
-				raw, ours := s.burstOn(cores, burstJob{n, true, inline}), s.burstOn(cores, burstJob{n, false, inline})
-				t.Add(n, (len(cores)+1)/2, inline, brief(raw.Took), raw.Failed, brief(ours.Took), ours.Failed,
-					fmt.Sprintf("%.2f", ours.Took.Seconds()/raw.Took.Seconds()))
+	pageBurst(s)
+}
+
+// pageBurst measures many goroutines that start at once, each locking its own name.
+// It fails if a call of the library does.
+func pageBurst(s *env) {
+	runs := min(s.tries(), 3)
+	s.Text = fmt.Sprintf("All goroutines start at once, and each locks its own name, with a default client and no "+
+		"deadline. The process and its Redis share the cores. Each row is the median of %d runs; failures, which "+
+		"include lost locks, are those of all runs.", runs)
+	t := s.Table("", "Goroutines", "Cores", "Library", "Time", "Time relative to raw", "Peak memory", "Failed")
+	for _, cores := range []string{"0", "0,1"} {
+		for _, n := range s.config.burst {
+			s.progress("%d goroutines on cores %s", n, cores)
+			var raws, ours []burstResult
+			for range runs {
+				raws = append(raws, s.burstOn(cores, burstJob{n, true}))
+				ours = append(ours, s.burstOn(cores, burstJob{n, false}))
+			}
+			raw, our := medianBurst(raws), medianBurst(ours)
+			for i, r := range []burstResult{raw, our} {
+				t.Add(n, (len(cores)+1)/2, []string{byHand, us}[i], brief(r.Took),
+					fmt.Sprintf("%.2f", r.Took.Seconds()/raw.Took.Seconds()), fmt.Sprint(r.PeakMB, " MB"), r.Failed)
+			}
+			if our.Failed > 0 || (n >= overloaded && our.Took > raw.Took) {
+				check(fmt.Errorf("%d goroutines on cores %s: lock: %+v; raw: %+v", n, cores, our, raw))
 			}
 		}
 	}
+}
+
+// medianBurst returns the run with the median time, and the failures of all.
+func medianBurst(runs []burstResult) burstResult {
+	slices.SortFunc(runs, func(a, b burstResult) int { return cmp.Compare(a.Took, b.Took) })
+	median := runs[len(runs)/2]
+	median.Failed = 0
+	for _, r := range runs {
+		median.Failed += r.Failed
+	}
+	return median
 }
 
 func (s *env) burstOn(cores string, j burstJob) burstResult {
@@ -37,23 +69,21 @@ func (s *env) burstOn(cores string, j burstJob) burstResult {
 }
 
 type burstJob struct {
-	Goroutines  int
-	Raw, Inline bool
+	Goroutines int
+	Raw        bool
 }
 
 type burstResult struct {
-	Took   time.Duration
-	Failed int64
+	Took           time.Duration
+	PeakMB, Failed int64
 }
 
 // run starts its own server, which inherits the same cores.
 func (j *burstJob) run(s *env) any {
 	s.url = "redis://" + redistest.Start(s, redistest.Redis7).Addr()
-	rdb := s.client(j.Inline)
+	rdb := s.client(false)
 	l := lock.New(rdb)
-	once := func(ctx context.Context, name string) error {
-		return l.Do(ctx, name, func(context.Context) error { return nil })
-	}
+	once := func(ctx context.Context, name string) error { return l.Do(ctx, name, nothing) }
 	if j.Raw {
 		once = rawOn(rdb)
 	}
@@ -68,5 +98,8 @@ func (j *burstJob) run(s *env) any {
 		})
 	}
 	all.Wait()
-	return burstResult{time.Since(start), failed.Load()}
+	took := time.Since(start)
+	var usage syscall.Rusage
+	check(syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return burstResult{took, usage.Maxrss / 1024, failed.Load()}
 }

@@ -29,7 +29,7 @@ var full = config{
 	waiters: []int{1, 10, 100, 1000, 10_000},
 	names:   []int{1, 10, 100, 1000, 10_000, 100_000, 1_000_000},
 	held:    []int{1, 10, 100, 1000, 10_000, 100_000},
-	burst:   []int{120_000, 200_000}, busy: []int{20, 40, 60, 100, 150}, faultTTL: 3 * time.Second,
+	burst:   []int{12_000, 120_000}, busy: []int{20, 40, 60, 100, 150}, faultTTL: 3 * time.Second,
 }
 
 // quick runs everything briefly.

@@ -25,6 +25,7 @@ var pageBlocks = []scenario{
 	{"uncontended", "cost of a free lock", pageUncontended},
 	{"latency", "free and contended locks with network latency, and WithLinger", pageLatency},
 	{"distinct", "throughput on separate names", pageDistinct},
+	{"burst", "overload by simultaneous acquisitions", pageBurst},
 	{"processes", "contention table and chart", pageProcesses},
 	{"family", "DoAll, semaphores and free read-write locks", pageFamily},
 	{"readwrite", "readers and writers in contention", pageReadWrite},
