@@ -69,8 +69,8 @@ var durabilityMutants = []Mutant{
 	{
 		Name: "renewal counts without replicas",
 		File: "internal/redisstore/renew.go",
-		Old:  "p.replicas > 0",
-		New:  "false",
+		Old:  "p.replicas > 0 {\n\t\terr =",
+		New:  "false {\n\t\terr =",
 
 		Package: redisstore, Run: "TestReplicasCutOffHolderExpires",
 	},

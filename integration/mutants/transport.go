@@ -3,6 +3,22 @@ package mutants
 // transportMutants cover error classification, hooks, routing and batching.
 var transportMutants = []Mutant{
 	{
+		Name: "nil error of an unsent command taken for a reply",
+		File: "internal/transport/result.go",
+		Old:  "err == redis.Nil && m.maybeSent()",
+		New:  "err == redis.Nil",
+
+		Package: clienttest, Run: "TestHookThatReturnsNilWithoutSendingGivesNoVerdict",
+	},
+	{
+		Name: "handshake's error taken for the command's",
+		File: "internal/transport/class.go",
+		Old:  "f.sent && ",
+		New:  "",
+
+		Package: clienttest, Run: "TestMistakeInClientOptionsGivesNoVerdict",
+	},
+	{
 		Name: "command treated as unsent after a hook replaces its arguments",
 		File: "internal/transport/message.go",
 		Old:  "case slices.Contains(args, any(&m.marker)) ||",
@@ -92,8 +108,8 @@ var transportMutants = []Mutant{
 	{
 		Name: "unsent command treated as in doubt",
 		File: "internal/transport/result.go",
-		Old:  "classify(err, !m.withdraw(), alone)",
-		New:  "classify(err, true, alone)",
+		Old:  "sent := !m.withdraw()",
+		New:  "sent := true",
 
 		Package: clienttest, Run: "TestTryAcquireOneFaultSameErrorOnEveryClient",
 	},

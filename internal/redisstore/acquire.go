@@ -2,6 +2,7 @@ package redisstore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -87,7 +88,7 @@ func abandonEntry(entry string, cause error) (driver.AcquireReply, error) {
 
 func (s *Store) needsScript(r *driver.AcquireRequest) bool {
 	return r.From != "" || r.Resent || r.WantHolder || r.Fence != driver.FenceOff ||
-		s.permits > 0 || hasGrace(&r.Key)
+		s.permits > 0 || hasGrace(&r.Key) || s.wrapsNil.Load()
 }
 
 // buildSet initializes m as the SET NX for r.
@@ -115,9 +116,12 @@ func AcquirePriority(r *driver.AcquireRequest) sched.Priority {
 // readSet decodes the result of a SET NX. err is the transport's error.
 func (s *Store) readSet(m *setMessage, err error) (driver.AcquireReply, error) {
 	switch {
-	case err == redis.Nil:
+	case err == transport.ErrNil:
 		return driver.AcquireReply{}, driver.ErrHeld
 	case err != nil:
+		if transport.ClassOf(err) == transport.Unknown && errors.Is(err, redis.Nil) {
+			s.wrapsNil.Store(true)
+		}
 		return driver.AcquireReply{}, s.outcome(err)
 	case m.cmd.Val() != "OK":
 		return driver.AcquireReply{}, Unexpected(m.cmd.Val())

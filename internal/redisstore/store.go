@@ -13,10 +13,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
@@ -36,6 +39,7 @@ type Store struct {
 	scripts     *Scripts
 	hub         *pubsub.Hub
 	renewLoaded atomic.Bool  // a server has run Scripts.Renew and knows its hash
+	wrapsNil    atomic.Bool  // a hook wraps the nil reply to a SET, so only a script can report ErrHeld
 	renewing    atomic.Int64 // see sendRenewals
 	permits     int          // a semaphore's number of permits; zero for a plain lock
 	side        Side         // of a read-write lock; otherwise empty
@@ -190,10 +194,23 @@ func Outcome(client *transport.Batcher, err error) error {
 	case transport.Permanent:
 		return driver.Permanent(errwrap.Wrap(err))
 	case transport.Retryable:
-		return errwrap.Wrap(err)
+		return withHint(client, errwrap.Wrap(err))
 	default:
 		return fmt.Errorf("%w: %w", driver.ErrUnknown, errwrap.Wrap(err))
 	}
+}
+
+// withHint names the likely cause of a failure to connect, where go-redis does not.
+func withHint(client *transport.Batcher, err error) error {
+	switch {
+	case errors.Is(err, redis.Nil) && strings.Contains(err.Error(), "sentinel"):
+		return fmt.Errorf("a Sentinel does not know the client's MasterName: %w", err)
+	case client.TLSUnproven():
+		return fmt.Errorf("%w (the client uses TLS; check that the server does too)", err)
+	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
+		return fmt.Errorf("%w (a server that requires TLS also closes connections)", err)
+	}
+	return err
 }
 
 // RaiseFence runs Scripts.Raise.

@@ -157,9 +157,10 @@ func (b *Batcher) flush() {
 	}
 	res, sent := result{err: errGoexit}, b.newBudget(ctx, noLimit)
 	defer func() { // runs even if a hook calls runtime.Goexit
+		sample := max(slices.IndexFunc(ms, (*Message).maybeSent), 0)
 		for i, r := range bt.requests {
 			err := r.pipelinedError(ctx, r.m, res, len(ms) == 1)
-			if i == 0 {
+			if i == sample {
 				b.record(sent, err)
 			}
 			r.done <- err

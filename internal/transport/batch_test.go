@@ -247,7 +247,7 @@ func TestBatchSendsAtMostOnce(t *testing.T) {
 		c.proxy.On(redistest.Cmd("set"), redistest.DropReply())
 		for _, err := range c.each(t.Context(), many, set) {
 			require.Error(t, err)
-			require.False(t, errors.Is(err, redis.Nil))
+			require.False(t, errors.Is(err, transport.ErrNil))
 		}
 		for i := range many {
 			require.LessOrEqual(t, c.proxy.Count(redistest.Arg(fmt.Sprint("k", i))), 1)

@@ -30,6 +30,12 @@ const (
 	Unknown
 )
 
+// ErrNil reports a nil reply to a command that was written. It is the only error of
+// this package that is not a [*Failure], and no error of go-redis matches it.
+// redis.Nil proves nothing, because it can also come from a Sentinel, a handshake
+// or a hook.
+var ErrNil = errwrap.Sentinel("nil reply")
+
 // Failure is the error of a command that the server refused or did not answer.
 // Its class depends on the client's error and on whether the command was sent,
 // never on a context's cause.
@@ -38,7 +44,8 @@ type Failure struct {
 
 	err        error
 	panicked   any      // the value of a hook's panic, or nil
-	reply      string   // the server's error reply, or ""
+	reply      string   // an error reply, or ""
+	sent       bool     // if not, reply is to another command, as in a handshake
 	unanswered bool     // see Unanswered
 	abandoned  *Message // the command, if a worker went on waiting for its reply
 }
@@ -62,7 +69,7 @@ func (f *Failure) Unwrap() error { return errwrap.Wrap(f.err) }
 
 // ClassOf returns the class of an error from Process or Pipeline.
 func ClassOf(err error) Class {
-	if err == nil || err == redis.Nil {
+	if err == nil || err == ErrNil {
 		return Done
 	}
 	if f := failureOf(err); f != nil {
@@ -77,11 +84,11 @@ func failureOf(err error) *Failure {
 	return f
 }
 
-// HasCode reports whether err is a known Redis refusal with the given code,
-// such as WRONGTYPE.
+// HasCode reports whether the server refused the command itself, with a known
+// reply that has the given code, such as WRONGTYPE.
 func HasCode(err error, code string) bool {
 	f := failureOf(err)
-	return f != nil && hasCode(f.reply, []string{code})
+	return f != nil && f.sent && hasCode(f.reply, []string{code})
 }
 
 // fallbackCodes are the first words of refusals that may concern only one of a
@@ -244,7 +251,7 @@ func hasCode(text string, codes []string) bool {
 
 // replyText returns the server's error reply in err, or "".
 func replyText(err error) string {
-	if reply, ok := errors.AsType[redis.Error](err); ok {
+	if reply, ok := errors.AsType[redis.Error](err); ok && reply != redis.Nil {
 		return reply.Error()
 	}
 	return ""

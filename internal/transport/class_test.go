@@ -57,7 +57,8 @@ func TestClassifyClientErrors(t *testing.T) {
 	require.Equal(t, Unknown, classify(tcp("write", syscall.EPIPE), true, false),
 		"others of its pipeline may have been written")
 	require.Equal(t, Done, ClassOf(nil))
-	require.Equal(t, Done, ClassOf(redis.Nil))
+	require.Equal(t, Done, ClassOf(ErrNil))
+	require.Equal(t, Unknown, ClassOf(redis.Nil))
 	require.Equal(t, Unknown, ClassOf(fmt.Errorf("not from here: %w", redis.Nil)))
 }
 

@@ -43,7 +43,7 @@ func New(rdb redis.UniversalClient) *Client {
 	return c
 }
 
-// Process sends m and waits for the reply. It returns nil or redis.Nil if the
+// Process sends m and waits for the reply. It returns nil or [ErrNil] if the
 // server executed the command, and a [*Failure] otherwise.
 //
 // It waits for up to limit in all, and as long again for a probe. If limit is zero,

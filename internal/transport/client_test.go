@@ -100,9 +100,9 @@ func processInlineOrOnWorker(t *testing.T) {
 			client = &embeddingClient{rdb}
 		}
 		sender := transport.New(client)
-		require.ErrorIs(t, get(c.ctx, sender), redis.Nil)
+		require.ErrorIs(t, get(c.ctx, sender), transport.ErrNil)
 		require.NotEqual(t, goroutine(), w.last, "the first command may have to connect")
-		require.ErrorIs(t, get(c.ctx, sender), redis.Nil)
+		require.ErrorIs(t, get(c.ctx, sender), transport.ErrNil)
 		require.Equal(t, c.stays, bytes.Equal(w.last, goroutine()), "%+v", c)
 	}
 }
@@ -113,7 +113,7 @@ func TestProcessTimesOut(t *testing.T) {
 			m := redistest.Mini(t)
 			p := redistest.ProxyMini(t, m)
 			c := transport.New(p.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = inline }))
-			require.ErrorIs(t, get(t.Context(), c), redis.Nil) // the connection is made
+			require.ErrorIs(t, get(t.Context(), c), transport.ErrNil) // the connection is made
 			p.Silence()
 
 			ctx, cancel := context.WithCancel(t.Context())
@@ -128,7 +128,7 @@ func TestProcessTimesOut(t *testing.T) {
 			p.Cut()
 			p.Heal()
 			require.Eventually(t, func() bool {
-				return errors.Is(get(t.Context(), c), redis.Nil)
+				return errors.Is(get(t.Context(), c), transport.ErrNil)
 			}, time.Minute, time.Second)
 			p.Silence()
 			ctx, cancel = context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -182,7 +182,7 @@ func TestProcessAcceptsReplyWithinGrace(t *testing.T) {
 		p.On(redistest.Any(), redistest.DelayReply(110*time.Millisecond))
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		require.ErrorIs(t, get(ctx, transport.New(&embeddingClient{p.Client(t)})), redis.Nil)
+		require.ErrorIs(t, get(ctx, transport.New(&embeddingClient{p.Client(t)})), transport.ErrNil)
 	})
 }
 
@@ -208,7 +208,7 @@ func TestProcessTimesOutWithoutSocketDeadlines(t *testing.T) {
 			o.ContextTimeoutEnabled = true
 			o.ReadTimeout = -2 // no socket deadlines at all
 		}))
-		require.ErrorIs(t, get(t.Context(), c), redis.Nil)
+		require.ErrorIs(t, get(t.Context(), c), transport.ErrNil)
 		p.On(redistest.Any(), redistest.DelayReply(time.Minute))
 		start := time.Now()
 		require.Equal(t, transport.Unknown, transport.ClassOf(get(t.Context(), c)))

@@ -49,6 +49,7 @@ type settings struct {
 	rotatingCredentials bool // a provider may return new credentials on a retry
 	blockingCredentials bool // the provider takes no context
 	noPipelinePool      bool
+	tls                 bool
 	poolSize            int           // of the main pool, or zero: see primary.isFull
 	readTimeout         time.Duration // noLimit if there is none
 	dialLimit           time.Duration // how long a dial that succeeds may take
@@ -64,6 +65,7 @@ func settingsOf(rdb redis.UniversalClient) (s settings) {
 		s.blockingCredentials = o.CredentialsProvider != nil || o.StreamingCredentialsProvider != nil
 		s.rotatingCredentials = s.blockingCredentials || o.CredentialsProviderContext != nil
 		s.noPipelinePool, s.readTimeout = o.PipelinePoolSize < 0, o.ReadTimeout
+		s.tls = o.TLSConfig != nil
 		if o.MinIdleConns == 0 { // or idle connections may have their handshake ahead
 			s.poolSize = min(o.PoolSize, cmp.Or(o.MaxActiveConns, o.PoolSize))
 		}
@@ -79,6 +81,7 @@ func settingsOf(rdb redis.UniversalClient) (s settings) {
 		s.obeysDeadlines = o.ContextTimeoutEnabled && o.ReadTimeout >= 0 && o.WriteTimeout >= 0
 		s.rotatingCredentials = o.CredentialsProvider != nil || o.CredentialsProviderContext != nil ||
 			o.StreamingCredentialsProvider != nil
+		s.tls = o.TLSConfig != nil
 		s.noPipelinePool, s.readTimeout = o.PipelinePoolSize < 0, o.ReadTimeout
 	}
 	s.readTimeout = cmp.Or(s.readTimeout, noLimit)
@@ -88,6 +91,9 @@ func settingsOf(rdb redis.UniversalClient) (s settings) {
 // PipelinePoolDisabled reports whether the client has no separate pool for
 // pipelines, so that renewals have no fallback when the main pool is exhausted.
 func (c *Client) PipelinePoolDisabled() bool { return c.noPipelinePool }
+
+// TLSUnproven reports whether the client uses TLS and has never had a reply.
+func (c *Client) TLSUnproven() bool { return c.tls && c.primary.lastReply().IsZero() }
 
 // SharesPool reports whether c and other use the same go-redis client or
 // WithTimeout clones of it.

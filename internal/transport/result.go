@@ -74,7 +74,7 @@ func (b budget) reason() error {
 	return fmt.Errorf("no reply within %v", b.limit)
 }
 
-// commandError converts the result of sending m under sendCtx to nil, redis.Nil
+// commandError converts the result of sending m under sendCtx to nil, ErrNil
 // or a *Failure. alone means that m did not share its write with other
 // commands.
 func (b budget) commandError(sendCtx context.Context, m *Message, res result, alone bool) error {
@@ -85,12 +85,13 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 	case isContextCause(sendCtx, err) || isContextCause(b.ctx, err):
 		// A hook returned the context's cause, which must not pass for a reply.
 		err = context.Canceled
-	case errors.Is(err, redis.Nil):
-		return redis.Nil
+	case err == redis.Nil && m.maybeSent():
+		return ErrNil
 	}
 	// A hook may still be sending in the background. Withdrawing ensures that a
 	// command reported as not sent is never sent.
-	class := classify(err, !m.withdraw(), alone)
+	sent := !m.withdraw()
+	class := classify(err, sent, alone)
 	if b.client.rotatingCredentials && hasCode(replyText(err), authCodes) {
 		class = Retryable
 	}
@@ -111,7 +112,7 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 		err = errwrap.Background(err) // go-redis may return the error of another caller's dial
 	}
 	unanswered := reply == "" && (overdue || (class == Unknown && !interrupted))
-	return &Failure{Class: class, panicked: res.panicked, err: err, reply: reply, unanswered: unanswered}
+	return &Failure{Class: class, panicked: res.panicked, err: err, reply: reply, sent: sent, unanswered: unanswered}
 }
 
 // pipelinedError is commandError for one command of a finished pipeline. The

@@ -47,7 +47,7 @@ func (b *Batcher) Run(
 		if resender.Again(b.Client, err, limit) {
 			continue
 		}
-		if err != nil && err != redis.Nil { // redis.Nil is a reply
+		if err != nil && err != ErrNil {
 			return nil, time.Time{}, err // a worker may still be writing to m.cmd
 		}
 		return m.cmd.Val(), m.Sent(), nil

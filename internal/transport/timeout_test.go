@@ -203,7 +203,7 @@ func TestProcessLimitCoversHandshake(t *testing.T) {
 		require.LessOrEqual(t, w.Elapsed(), sched.Timeout)
 
 		time.Sleep(5 * time.Second)
-		require.ErrorIs(t, send(), redis.Nil)
+		require.ErrorIs(t, send(), transport.ErrNil)
 		require.Equal(t, 1, w.Proxy.Connections(), "the handshake outlived its caller")
 	})
 }
@@ -212,7 +212,7 @@ func TestProcessLimitCoversHandshake(t *testing.T) {
 func TestProcessInlineLimitCoversHandshake(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		c := transport.New(w.Client)
-		require.ErrorIs(t, get(t.Context(), c), redis.Nil)
+		require.ErrorIs(t, get(t.Context(), c), transport.ErrNil)
 		busy := w.Client.Conn() // takes the only connection
 		defer busy.Close()
 		require.NoError(t, busy.Ping(t.Context()).Err())
@@ -236,7 +236,7 @@ func TestProcessDefaultLimitCountsFromWrite(t *testing.T) {
 func TestProcessDoesNotWaitForHandshakeOfSilentServer(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		c := transport.New(w.Client)
-		require.ErrorIs(t, get(t.Context(), c), redis.Nil)
+		require.ErrorIs(t, get(t.Context(), c), transport.ErrNil)
 		frozen := w.Proxy.On(func([]string) bool { return true }, redistest.HoldRequest())
 		for range 10 {
 			start := time.Now()
@@ -249,7 +249,7 @@ func TestProcessDoesNotWaitForHandshakeOfSilentServer(t *testing.T) {
 
 		time.Sleep(time.Hour)
 		w.Proxy.Latency(sched.Timeout * 9 / 10)
-		require.ErrorIs(t, get(t.Context(), c), redis.Nil, "the silence is long past")
+		require.ErrorIs(t, get(t.Context(), c), transport.ErrNil, "the silence is long past")
 	})
 }
 
