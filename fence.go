@@ -97,7 +97,7 @@ func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, v
 	if err := checkLength("key", key, maxKey); err != nil {
 		return &Error{Op: "write", Name: key, Err: err}
 	}
-	client := redisstore.ClientOf(rdb)
+	client := transport.NewBatcher(transport.New(rdb))
 	reply, _, err := client.Run(ctx, setScript, 0, 0, func(m *transport.Message, args []any) []any {
 		return append(args, 2, key, schema.FenceMarkKey(key),
 			m.Marker(strconv.FormatInt(int64(f), 10)), value)

@@ -30,7 +30,8 @@ func (unreachableError) Error() string {
 
 func (unreachableError) Unwrap() error { return ErrNoQuorum }
 
-// Unanswered makes the caller's retry persistent: see driver.Unanswered.
+// Unanswered reports this as an outage, so that a waiting caller's next try stays
+// queued: see driver.Unanswered and driver.AcquireRequest.Persistent.
 func (unreachableError) Unanswered() bool { return true }
 
 // enter waits for the caller's turn. Unless it fails, leave must follow.

@@ -37,7 +37,7 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 	if key == "" {
 		return errors.New("semaphore: resize: empty key")
 	}
-	if err := resize(ctx, redisstore.ClientOf(rdb), key, n); err != nil {
+	if err := resize(ctx, transport.NewBatcher(transport.New(rdb)), key, n); err != nil {
 		return fmt.Errorf("semaphore: resize %s: %w", key, err)
 	}
 	return nil

@@ -189,8 +189,8 @@ var outageMutants = []Mutant{
 	{
 		Name: "release waits behind new acquisitions",
 		File: "internal/sched/queue.go",
-		Old:  "next := itemAt[T](q.lists[Urgent].Front())\n\tif next == nil {",
-		New:  "next := itemAt[T](q.lists[Urgent].Front())\n\tif next == nil || q.lists[Normal].Len() > 0 {",
+		Old:  "q.popped%fairShare != 0",
+		New:  "false",
 
 		Package: clienttest, Run: "TestHolderPassesQueuedAcquisitions",
 	},
@@ -217,5 +217,29 @@ var outageMutants = []Mutant{
 		New:  ".len() < 0",
 
 		Package: clienttest, Run: "TestRedlockCallsOnFrozenNodesEndInTimeAtAnyLoad",
+	},
+	{
+		Name: "Redlock's lease counts from the end of its vote",
+		File: "redlock/acquire.go",
+		Old:  "reply.Sent = admitted",
+		New:  "reply.Sent = admitted.Add(time.Since(admitted))",
+
+		Package: clienttest, Run: "TestRedlockDeadlineCountsFromVoteInBurst",
+	},
+	{
+		Name: "cancelled caller keeps its turn",
+		File: "redlock/admission.go",
+		Old:  "\t\tq.leave()\n",
+		New:  "",
+
+		Package: clienttest, Run: "TestRedlockServesCallersAfterCancelledBurst",
+	},
+	{
+		Name: "queue reviewed once per caller",
+		File: "internal/transport/queue.go",
+		Old:  "*time.Microsecond",
+		New:  "*0",
+
+		Package: clienttest, Run: "TestFrozenServerWithStaggeredCallersTakesLinearTime",
 	},
 }

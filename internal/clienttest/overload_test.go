@@ -282,3 +282,82 @@ func TestBurstLoadsScriptOnce(t *testing.T) {
 		require.Less(t, w.Proxy.Count(redistest.Cmd("EVAL")), n/2)
 	})
 }
+
+// Each caller's limit ends at another moment, and none may cost a pass over the queue.
+func TestFrozenServerWithStaggeredCallersTakesLinearTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n = 5000
+		o := newOverload(t)
+		l := lock.New(o.clients[0])
+		o.resumeAt = time.Now().Add(time.Minute)
+		var mu sync.Mutex // guards ends
+		ends := map[time.Time]bool{}
+		slowest(n, func(i int) {
+			time.Sleep(time.Duration(i) * time.Second / n)
+			assert.Error(t, l.TryDo(t.Context(), distinct(i), noWork))
+			mu.Lock()
+			defer mu.Unlock()
+			ends[time.Now()] = true
+		})
+		require.Less(t, len(ends), n/2, "each review of the queue ends some calls")
+		time.Sleep(2 * time.Minute)
+	})
+}
+
+type tenantKey struct{}
+
+// Fenced writes share a queue, but no pipeline: each keeps its context for hooks,
+// and a value that cannot be sent fails only its own call.
+func TestBurstOfFencedWritesStaysSeparate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n = 400
+		w := testenv.NewWorld(t, false)
+		w.Proxy.Latency(10 * time.Millisecond)
+		w.Client.AddHook(testenv.Hook(func(ctx context.Context, cmd redis.Cmder, send func() error) error {
+			if cmd.Name() == "evalsha" {
+				assert.Equal(t, cmd.Args()[3], ctx.Value(tenantKey{}))
+			}
+			return send()
+		}))
+		slowest(n, func(i int) {
+			ctx := context.WithValue(t.Context(), tenantKey{}, distinct(i))
+			if i%10 == 0 {
+				assert.ErrorContains(t, lock.Fence(1).Set(ctx, w.Client, distinct(i), struct{}{}), "can't marshal")
+			} else {
+				assert.NoError(t, lock.Fence(1).Set(ctx, w.Client, distinct(i), "v"))
+			}
+		})
+	})
+}
+
+// Callers give up just as their turn comes. None may take its turn with it.
+func TestRedlockServesCallersAfterCancelledBurst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := redlock.New(newOverload(t).clients)
+		for range 5 {
+			ctx, cancel := context.WithTimeout(t.Context(), overloadRoundTrip/2)
+			slowest(2000, func(i int) { assert.Error(t, l.Do(ctx, distinct(i), noWork)) })
+			cancel()
+			time.Sleep(time.Minute)
+		}
+		took := slowest(250, func(i int) { assert.NoError(t, l.Do(testenv.Within(t), distinct(i), noWork)) })
+		require.LessOrEqual(t, took, 5*overloadRoundTrip)
+		testenv.Settle(t, l)
+	})
+}
+
+// A lease counts from the start of its vote, which is after the wait for its turn.
+func TestRedlockDeadlineCountsFromVoteInBurst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := redlock.New(newOverload(t).clients)
+		slowest(2000, func(i int) {
+			assert.NoError(t, l.Do(t.Context(), distinct(i), func(ctx context.Context) error {
+				lk, _ := lock.FromContext(ctx)
+				spent := testenv.TTL - testenv.Drift(testenv.TTL) - time.Until(lk.Deadline())
+				assert.True(t, spent >= overloadRoundTrip && spent <= 3*overloadRoundTrip, "%v", spent)
+				return nil
+			}))
+		})
+		testenv.Settle(t, l)
+	})
+}

@@ -9,6 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/transport"
@@ -63,7 +64,7 @@ func (s *Store) renewGroup(
 	again := p
 	again.forceEval = true
 	client := s.client.Primary(rs[group[0]].Key.Lock).Client
-	errs := s.sendRenewals(ctx, client, ms, p)
+	errs := s.sendRenewals(ctx, client, ms, p, &rs[group[0]])
 	demoted := again.resender.Again(client, errs[0], 0)
 	for k, err := range errs {
 		r := &rs[group[k]]
@@ -105,9 +106,11 @@ const maxRenewing = 64
 // these go to the front of that queue, and leave the pool to the watchdog.
 func (s *Store) sendRenewals(
 	ctx context.Context, primary *transport.Client, ms []*transport.Message, p renewalPipeline,
+	first *driver.RenewRequest,
 ) []error {
 	defer s.renewing.Add(-1)
-	if s.renewing.Add(1) <= maxRenewing || len(ms) > 1 || p.route == transport.Piped {
+	watchdog := observe.PurposeOf(ctx) == observe.PurposeOf(observe.RenewalContext) && !needsProlong(first)
+	if s.renewing.Add(1) <= maxRenewing || watchdog || len(ms) > 1 || p.route == transport.Piped {
 		return primary.WithReplicas(p.replicas).Pipeline(ctx, ms)
 	}
 	client := s.client

@@ -30,7 +30,6 @@ import (
 	"github.com/lock/lock/internal/refusal"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/transport"
-	"github.com/lock/lock/internal/weakmap"
 )
 
 // Store implements driver.Store.
@@ -68,24 +67,11 @@ var (
 // New returns a Store that uses rdb. It does no I/O.
 func New(rdb redis.UniversalClient, scripts *Scripts) *Store {
 	return &Store{
-		client:  ClientOf(rdb),
+		client:  transport.NewBatcher(transport.New(rdb)),
 		scripts: scripts,
 		hub:     pubsub.For(transport.Unwrap(rdb)),
 		id:      uuid.NewString()[:8],
 	}
-}
-
-var batchers weakmap.Map[redis.Client, transport.Batcher]
-
-// ClientOf returns the Batcher for rdb. All users of a plain client share one, so
-// that a burst of fenced writes, or of Lockers made per call, forms one queue. On
-// other clients, each has to find out for itself whether keys are rewritten.
-func ClientOf(rdb redis.UniversalClient) *transport.Batcher {
-	create := func() *transport.Batcher { return transport.NewBatcher(transport.New(rdb)) }
-	if plain, _ := rdb.(*redis.Client); plain != nil {
-		return batchers.Get(plain, create)
-	}
-	return create()
 }
 
 // WithPermits returns a Store on the same client in which each key has n

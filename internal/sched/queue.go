@@ -11,16 +11,19 @@ const (
 	// Persistent operations do too, but stay queued during an outage, because
 	// their callers would only queue them again.
 	Persistent
-	// Urgent operations go first. They finish what an earlier one has begun, as a
-	// release does, so they cannot starve the others.
+	// Urgent operations go first, because they serve a holder.
 	Urgent
 )
+
+// fairShare is how often Pop passes over urgent items, which could otherwise
+// starve the rest.
+const fairShare = 8
 
 // Queue orders the operations that wait for a busy server. The zero value is
 // empty. It is not safe for concurrent use.
 type Queue[T any] struct {
-	lists  [Urgent + 1]list.List // of *QueueItem[T]
-	pushed uint64
+	lists          [Urgent + 1]list.List // of *QueueItem[T]
+	pushed, popped uint64
 }
 
 // QueueItem is an entry of a [Queue], usually a field of its Value.
@@ -48,12 +51,13 @@ func (q *Queue[T]) Remove(it *QueueItem[T]) { q.lists[it.Priority].Remove(it.ele
 
 // Pop removes the next item and returns its value. The queue must not be empty.
 func (q *Queue[T]) Pop() T {
-	next := itemAt[T](q.lists[Urgent].Front())
-	if next == nil {
-		next = itemAt[T](q.lists[Normal].Front())
-		if it := itemAt[T](q.lists[Persistent].Front()); next == nil || (it != nil && it.position < next.position) {
-			next = it
-		}
+	next := itemAt[T](q.lists[Normal].Front())
+	if it := itemAt[T](q.lists[Persistent].Front()); next == nil || (it != nil && it.position < next.position) {
+		next = it
+	}
+	q.popped++
+	if it := itemAt[T](q.lists[Urgent].Front()); next == nil || (it != nil && q.popped%fairShare != 0) {
+		next = it
 	}
 	q.Remove(next)
 	return next.Value

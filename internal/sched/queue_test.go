@@ -1,6 +1,7 @@
 package sched_test
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -27,6 +28,11 @@ func drain(q *sched.Queue[int]) (values []int) {
 func TestQueueServesUrgentFirstAndOthersInOrder(t *testing.T) {
 	q := queueOf(sched.Persistent, sched.Normal, sched.Urgent, sched.Persistent, sched.Urgent, sched.Normal)
 	require.Equal(t, []int{2, 4, 0, 1, 3, 5}, drain(q))
+}
+
+func TestQueueServesOthersDespiteUrgent(t *testing.T) {
+	q := queueOf(append(slices.Repeat([]sched.Priority{sched.Urgent}, 100), sched.Normal)...)
+	require.Less(t, slices.Index(drain(q), 100), 10)
 }
 
 func TestQueueDismissSparesPersistent(t *testing.T) {

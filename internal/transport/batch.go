@@ -12,6 +12,7 @@ import (
 
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/weakmap"
 )
 
 // Batcher combines the commands of concurrent goroutines. At low concurrency
@@ -29,13 +30,14 @@ type Batcher struct {
 	maxDirect int64        // active commands above this number are queued
 	primaries *primaries   // set only on a cluster's top-level Batcher
 	keepsKeys atomic.Bool  // see Process
+	singles   *Batcher     // see singlesOf; set only for a plain client
 
 	mu       sync.Mutex // guards the fields below, and all requests and batches
 	queue    sched.Queue[*request]
 	inFlight []*batch      // those that a caller waits for, oldest first
 	starting bool          // a goroutine is about to take the next batch
 	watching bool          // a call of watch is scheduled
-	shortest time.Duration // of the limits so far
+	shortest time.Duration // of the limits since watching began
 }
 
 const (
@@ -72,8 +74,16 @@ func NewBatcher(c *Client) *Batcher {
 	}
 	b.maxDirect = 2 * int64(runtime.GOMAXPROCS(0))
 	b.keepsKeys.Store(c.IsPlain() || c.IsCluster()) // a cluster's own Batcher has checked
+	if plain, ok := c.rdb.(*redis.Client); ok && c.replicas == 0 {
+		b.singles = singlesOf.Get(plain, func() *Batcher { return &Batcher{Client: New(plain), shortest: noLimit} })
+	}
 	return b
 }
+
+// singlesOf holds a queue for the direct commands of all Batchers of a client.
+// Fence.Set, and a Locker that is made per call, have a Batcher for each command.
+// This queue never pipelines, so hooks see each command and its context as usual.
+var singlesOf weakmap.Map[redis.Client, Batcher]
 
 // Primary returns the Batcher of the primary that owns key. That is b itself
 // outside a cluster, or if the primary is unknown. It does no I/O.
@@ -128,10 +138,16 @@ func (b *Batcher) canPipeline() bool { return b.primaries == nil && b.keepsKeys.
 // queued only under heavy load.
 func (b *Batcher) process(ctx context.Context, m *Message, limit time.Duration, alone bool) error {
 	defer b.active.Add(-1)
-	if n := b.active.Add(1); n <= b.maxDirect || (alone && n <= maxParallel) || ctx.Err() != nil {
-		return b.Client.Process(ctx, m, limit)
+	if n := b.active.Add(1); n > b.maxDirect && (!alone || n > maxParallel) {
+		return b.processQueued(ctx, m, limit)
 	}
-	return b.processQueued(b.newBudget(ctx, limit), m)
+	if b.singles != nil {
+		defer b.singles.active.Add(-1)
+		if b.singles.active.Add(1) > max(b.maxDirect, maxParallel) {
+			return b.singles.processQueued(ctx, m, limit)
+		}
+	}
+	return b.Client.Process(ctx, m, limit)
 }
 
 // dispatchLocked starts the next batch unless earlier batches hold it back.

@@ -142,7 +142,7 @@ func classifySent(err error, alone bool) Class {
 		return Permanent
 	case errors.Is(err, redis.ErrPoolTimeout), errors.Is(err, redis.ErrPoolExhausted):
 		return Retryable
-	case strings.Contains(err.Error(), "redis: can't marshal"):
+	case strings.Contains(err.Error(), "redis: can't marshal") && alone:
 		return Permanent // an argument that go-redis can't send
 	case errors.As(err, &reply):
 		class, _ := classifyReply(reply.Error())

@@ -5,21 +5,24 @@
 // # A command's timeline
 //
 //	call            dequeued              written            reply
-//	  |---- queue ----|------ setup --------|----- flight -----|
+//	  |---- queue ----|------- setup -------|----- flight -----|
 //	   only under load  pool, dial, handshake
-//	  <------------ not sent --------------><---- unknown ---->
+//	  <--- ending the wait here: not sent --><-- here: unknown ->
 //
-// The caller's context ends the wait at any point. So does the time limit, one
-// second by default, which wait.left applies to each part:
+// The caller's context ends the wait at any point. So does a time limit, which
+// wait.left applies. A release or a Redlock vote passes a limit that covers the
+// whole timeline. Other commands pass zero, and get one second for the flight.
 //
 //   - Queue. Every reply from the server restarts the limit, so overload only
 //     delays a command. Its caller sleeps without a timer: Batcher.watch notices
-//     silence for the whole queue.
-//   - Setup. A command without a limit of its own waits while a connection may
-//     still come: primary.state says how long. A slow handshake or a dead Sentinel
-//     then delays it without failing it.
-//   - Flight. The limit counts from the write, except for a command that has a
-//     limit of its own and did not wait for others: that counts from the call.
+//     silence for the whole queue. See [sched.Priority] for the order.
+//   - Setup. A command that passed zero waits while a connection may still come:
+//     1 s for a dial, 3 s with TLS, 6 s for a handshake, and 30 s for a Sentinel or
+//     cluster client. If the server has just timed out, it gets no extra time.
+//   - Flight. The limit counts from the write if the command passed zero, or if it
+//     was queued and the server keeps replying to others.
+//
+// Time in which the process itself is short of CPU does not count: see primary.state.
 //
 // By default go-redis ignores the context while it reads a reply. So a command
 // runs on a worker goroutine, alone or in a [Batcher]'s pipeline, and the caller

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -21,9 +22,12 @@ var errOverdue = errors.New("the time limit has passed")
 
 // processQueued queues m and waits for its result. The caller has no timer, so
 // waiting costs nothing however long the queue is.
-func (b *Batcher) processQueued(limit budget, m *Message) error {
-	limit.queued = true
-	r := &request{budget: limit, m: m, done: make(chan error, 2)}
+func (b *Batcher) processQueued(ctx context.Context, m *Message, limit time.Duration) error {
+	r := &request{budget: b.newBudget(ctx, limit), m: m, done: make(chan error, 2)}
+	if ctx.Err() != nil {
+		return r.notSent()
+	}
+	r.queued = true
 	r.item = sched.QueueItem[*request]{Value: r, Priority: m.Priority}
 	b.mu.Lock()
 	b.queue.Push(&r.item)
@@ -33,7 +37,7 @@ func (b *Batcher) processQueued(limit budget, m *Message) error {
 	}
 	b.dispatchLocked()
 	b.mu.Unlock()
-	if err, ok := receive(limit.ctx, m, r.done, nil); ok && err != errOverdue {
+	if err, ok := receive(ctx, m, r.done, nil); ok && err != errOverdue {
 		return err
 	}
 	err := b.abandon(r)
@@ -89,8 +93,10 @@ func (b *Batcher) watch(due time.Time) {
 			check(r)
 		}
 	}
-	b.watching = false
-	if b.queue.Len()+len(b.inFlight) > 0 {
-		b.watchAfterLocked(next)
+	if b.queue.Len()+len(b.inFlight) == 0 {
+		b.watching, b.shortest = false, noLimit
+		return
 	}
+	// Reviewing a long queue for each caller's limit in turn would take all the CPU.
+	b.watchAfterLocked(max(next, min(time.Duration(b.queue.Len())*time.Microsecond, quick)))
 }
