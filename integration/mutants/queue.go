@@ -294,7 +294,7 @@ var queueMutants = []Mutant{
 	{
 		Name: "moving queue taken for a silent one",
 		File: "lua/lib/grant.lua",
-		Old:  "    redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)\n",
+		Old:  "    redis.pcall('PEXPIRE', queue_key, QUEUE_TTL_MS)",
 		New:  "",
 
 		Package: coordinator, Run: "TestQueueNotResetWhileItMoves",

@@ -91,15 +91,18 @@ local function grant_next(lock, queue_key, counter_key, own_token)
   local head = pop_waiter(lock, queue_key)
   while head do
     local waiter = parse_entry(head)
-    redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
+    redis.pcall('PEXPIRE', queue_key, QUEUE_TTL_MS) -- may be refused: see pop.lua
     if waiter.token == own_token then
       return NOBODY_AHEAD
     end
     local command = publish_command(waiter.channel)
     if command then
       if waiter.fence_count ~= '0' and not counter_key then
-        restore_head(queue_key, head)
-        return NEED_COUNTER
+        if restore_head(queue_key, head) then
+          return NEED_COUNTER
+        end
+        redis.pcall(command, waiter.channel, TRY_MESSAGE)
+        return NOBODY_AHEAD
       end
       if grant(lock, counter_key, waiter, command) then
         return GRANTED, waiter.token

@@ -1,4 +1,6 @@
+--@include ../lib/pop.lua
+
 -- Removes and returns the entry of the next waiter, or false if there is none.
 local function pop_waiter(_lock, queue_key)
-  return redis.call('LPOP', queue_key)
+  return pop_head(queue_key)
 end

@@ -1,4 +1,5 @@
 --@include ../lib/permits.lua
+--@include ../lib/pop.lua
 
 -- Pops the next waiter that may be granted a permit. It drops entries whose
 -- token already holds one, because a second grant would shorten that lease.
@@ -6,9 +7,9 @@ local function pop_waiter(sem, queue_key)
   if sem.current and count_permits(sem) > sem.size then
     return false -- Resize has left more holders than permits
   end
-  local entry = redis.call('LPOP', queue_key)
+  local entry = pop_head(queue_key)
   while entry and find_permit(sem, entry) do
-    entry = redis.call('LPOP', queue_key)
+    entry = pop_head(queue_key)
   end
   return entry
 end
