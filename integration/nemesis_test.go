@@ -35,7 +35,7 @@ import (
 
 var (
 	nemesisTime = flag.Duration("nemesis", 60*time.Second, "how long to inject random faults")
-	nemesisSeed = flag.Uint64("seed", 0, "random seed for the faults; 0 uses the clock")
+	nemesisSeed = flag.Uint64("seed", 0, "random seed for the faults and the clients' options; 0 uses the clock")
 )
 
 const workers = 5
@@ -327,6 +327,7 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	w := newWorld(t, worker.Config{
 		Permits: permits, Names: names, Kept: []string{"k1", "k2", "k3", "k4"}, TTL: 2 * time.Second,
 		Handoffs: 0, Goroutines: 16, MaxHold: time.Millisecond, Seed: seed, Several: several, Claims: true,
+		DrawClient: true,
 	}, args...)
 	w.hooks = []string{"", "meddles", "", "traces", "textifies"}
 	w.ttls = []time.Duration{200 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second}

@@ -172,6 +172,9 @@ func (w *world) spawn() *process {
 		c.Resource = w.resource.Addr()
 	}
 	c.Plain = c.ID%3 == 0
+	if c.DrawClient {
+		w.t.Logf("worker %d: %+v", c.ID, worker.DrawClientOptions(c.Seed))
+	}
 	if w.hooks != nil {
 		c.Hook = w.hooks[c.ID%len(w.hooks)]
 	}

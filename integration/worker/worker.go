@@ -9,11 +9,9 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"os"
 	"runtime"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -50,6 +48,7 @@ type Config struct {
 	DB         int           // the database that holds the locks
 	Busy       int           // CPU-bound goroutines; if set, the worker runs on one core
 	Seed       uint64
+	DrawClient bool // use the client options that DrawClientOptions returns for Seed
 
 	Claims        bool     // extra goroutines take claims on all names
 	ReadWrite     []string // names of read-write locks, which must differ from all other names
@@ -170,31 +169,6 @@ func (w *worker) watchStalls(ctx context.Context) {
 		if to := history.Now(); to-from > interval+threshold {
 			w.rec.Add(history.Event{Kind: history.Stalled, Called: from, At: to})
 		}
-	}
-}
-
-func (c *Config) client(rec *history.Recorder) redis.UniversalClient {
-	o := &redis.UniversalOptions{
-		Addrs: strings.Split(c.Addr, ","), ContextTimeoutEnabled: !c.Plain,
-		DialTimeout: 500 * time.Millisecond, MinRetryBackoff: -1,
-		PoolSize: c.Pool, MaxActiveConns: c.Pool, PoolTimeout: 100 * time.Millisecond, DB: c.DB,
-	}
-	if c.Cluster || c.Sentinel != "" { // as docs/clients.md advises, for a silent machine
-		o.Dialer, o.DialTimeout = (&net.Dialer{Timeout: o.DialTimeout}).DialContext, 0
-		o.ReadTimeout, o.DialerRetries, o.MaxRetries = time.Second, 1, -1
-	}
-	switch {
-	case c.Cluster:
-		return redis.NewClusterClient(o.Cluster())
-	case c.Sentinel != "":
-		o.MasterName = c.Sentinel
-		return redis.NewFailoverClient(o.Failover())
-	default:
-		simple := o.Simple()
-		if c.Breaker {
-			simple.Limiter = breaker{rec: rec}
-		}
-		return redis.NewClient(simple)
 	}
 }
 
