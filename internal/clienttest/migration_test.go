@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -74,62 +75,6 @@ func awaitQueued(t *testing.T, l *lock.Locker, name string) {
 	}, 30*time.Second, time.Millisecond)
 }
 
-// The release pops the last entry and so deletes the queue, which its script may
-// then no longer touch.
-func TestReleaseDuringMigrationEmptiesQueue(t *testing.T) {
-	for _, kind := range []redistest.Kind{redistest.Redis7, redistest.Redis88, redistest.Valkey9} {
-		t.Run(string(kind), func(t *testing.T) {
-			t.Parallel()
-			cluster := startCalmCluster(t, kind, 2)
-			for prefix, newLocker := range map[string]func(...lock.Option) *lock.Locker{
-				"": func(opts ...lock.Option) *lock.Locker { return lock.New(cluster.Client(t), opts...) },
-				"semaphore:": func(opts ...lock.Option) *lock.Locker {
-					return semaphore.New(cluster.Client(t), 1, opts...)
-				},
-			} {
-				for _, tc := range []struct {
-					waiter string
-					holder []lock.Option
-					entry  string // queued in place of a live waiter
-				}{
-					{waiter: "live"},
-					{waiter: "fenced"},
-					{waiter: "dead", entry: "token 1000 0  0 0 nobody"},
-					{waiter: "early", holder: []lock.Option{lock.WithMinHold(time.Second)}},
-				} {
-					name := strings.TrimSuffix(prefix, ":") + tc.waiter
-					t.Run(prefix+tc.waiter, func(t *testing.T) {
-						holder, rdb := newLocker(tc.holder...), cluster.Client(t)
-						key, queue := schema.LockAndQueueKeys(prefix, name)
-						lk := testenv.Acquire(t, holder, name)
-						done := make(chan error, 1)
-						m := newMigration(t, cluster, key)
-						if tc.entry != "" {
-							require.NoError(t, rdb.RPush(t.Context(), queue, tc.entry).Err())
-							done <- nil
-						} else {
-							waiter := newLocker()
-							if tc.waiter == "fenced" {
-								waiter = newLocker(lock.WithFencing())
-							}
-							go func() {
-								done <- waiter.Do(testenv.Within(t), name, func(context.Context) error { return nil })
-							}()
-						}
-						awaitQueued(t, holder, name)
-						m.begin(t)
-						testenv.Release(t, lk)
-						if tc.waiter == "fenced" { // its missing counter keeps it out until the end
-							m.finish(t)
-						}
-						require.NoError(t, <-done)
-					})
-				}
-			}
-		})
-	}
-}
-
 // finish moves the remaining keys, and assigns the slot to the target.
 func (m *migration) finish(t *testing.T) {
 	t.Helper()
@@ -138,4 +83,87 @@ func (m *migration) finish(t *testing.T) {
 	for _, node := range []*redis.Client{m.target, m.source} {
 		require.NoError(t, node.Do(t.Context(), "CLUSTER", "SETSLOT", m.slot, "NODE", targetID).Err())
 	}
+}
+
+// clusterKinds are the servers that tests of a cluster run on.
+var clusterKinds = []redistest.Kind{redistest.Redis7, redistest.Redis88, redistest.Valkey9}
+
+// onClusterKinds runs test in parallel on each kind of server.
+func onClusterKinds(t *testing.T, test func(t *testing.T, kind redistest.Kind)) {
+	for _, kind := range clusterKinds {
+		t.Run(string(kind), func(t *testing.T) {
+			t.Parallel()
+			test(t, kind)
+		})
+	}
+}
+
+// forbidAborts fails the test if a script of rdb touches a key that it may not.
+// A retry would hide that from the caller.
+func forbidAborts(t *testing.T, rdb *redis.ClusterClient) *redis.ClusterClient {
+	rdb.AddHook(testenv.Hook(func(_ context.Context, _ redis.Cmder, send func() error) error {
+		err := send()
+		if err != nil && strings.Contains(err.Error(), "non local key") {
+			t.Error(err)
+		}
+		return err
+	}))
+	return rdb
+}
+
+// The release pops the last entry and so deletes the queue, which its script may
+// then no longer touch.
+func TestReleaseDuringMigrationEmptiesQueue(t *testing.T) {
+	onClusterKinds(t, func(t *testing.T, kind redistest.Kind) {
+		cluster := startCalmCluster(t, kind, 2)
+		for _, namespace := range []string{"", "semaphore:"} {
+			for _, tc := range []lastWaiter{
+				{name: "granted", granted: true},
+				{name: "fenced", waiter: []lock.Option{lock.WithFencing()}},
+				{name: "dead", entry: "token 1000 0  0 0 nobody"},
+				{name: "early", holder: []lock.Option{lock.WithMinHold(time.Second)}},
+			} {
+				t.Run(namespace+tc.name, func(t *testing.T) { tc.run(t, cluster, namespace) })
+			}
+		}
+	})
+}
+
+// lastWaiter describes the only waiter of a lock.
+type lastWaiter struct {
+	name           string
+	holder, waiter []lock.Option
+	entry          string // queued in place of a live waiter
+	granted        bool   // the release itself grants it the lock
+}
+
+func (tc lastWaiter) run(t *testing.T, cluster *redistest.Cluster, namespace string) {
+	newLocker := func(rdb *redis.ClusterClient, opts []lock.Option) *lock.Locker {
+		if namespace != "" {
+			return semaphore.New(rdb, 1, opts...)
+		}
+		return lock.New(rdb, opts...)
+	}
+	holder := newLocker(forbidAborts(t, cluster.Client(t)), tc.holder)
+	key, queue := schema.LockAndQueueKeys(namespace, tc.name)
+	m := newMigration(t, cluster, key)
+	lk := testenv.Acquire(t, holder, tc.name)
+	checked, done := make(chan struct{}), make(chan error, 1)
+	if tc.entry != "" {
+		done <- m.source.RPush(t.Context(), queue, tc.entry).Err()
+	} else {
+		go func() {
+			done <- newLocker(cluster.Client(t), tc.waiter).Do(testenv.Within(t), tc.name,
+				func(context.Context) error { <-checked; return nil })
+		}()
+	}
+	awaitQueued(t, holder, tc.name)
+	m.begin(t)
+	testenv.Release(t, lk)
+	if tc.granted {
+		assert.EqualValues(t, 1, m.source.Exists(t.Context(), key).Val())
+	}
+	close(checked)
+	m.finish(t)
+	require.NoError(t, <-done)
 }
