@@ -70,7 +70,7 @@ const (
 // WithOwner adds the owner and since, the time of acquisition in Unix seconds.
 var valuePattern = regexp.MustCompile(
 	`^([0-9a-f]{8}-[0-9a-f]{4}-[48][0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12})` +
-		`(:done|:kept|:broken|)( [^\n]*)?(\n.*)?$`)
+		`(:done|:kept|:broken|)( \d+ [^\n]*)?(\n.*)?$`)
 
 // claimPattern is valuePattern for a claim with its caller's token. Without the
 // owner, such a value cannot be told from another library's.

@@ -12,12 +12,27 @@
 
 local MARK_BROKEN = ':broken'
 
--- Reports whether token holds the lock. A marked token does not.
-local function is_held_by(value, token)
-  return value == token or (value and string.sub(value, 1, #token + 1) == token .. ' ')
+-- Reports whether value begins with token, then mark, then an owner suffix.
+--
+-- A claim's token may be any word, with which another library's value may begin
+-- too. So the time must be plausible, unless the token is a random one.
+local function has_owner(value, token, mark)
+  local MIN_TIME_DIGITS, UUID_PATTERN = 9, '^%x+%-%x+%-%x+%-%x+%-%x+'
+
+  local start = token .. mark
+  local seconds = string.sub(value, 1, #start) == start
+    and string.match(value, '^ (%d+) ', #start + 1)
+  return seconds and (#seconds >= MIN_TIME_DIGITS or string.find(token, UUID_PATTERN))
 end
 
--- Reports whether value begins with token and mark.
+-- Reports whether token holds the lock. A marked token does not.
+local function is_held_by(value, token)
+  return value == token or (value and has_owner(value, token, ''))
+end
+
+-- Reports whether value is that of token, with mark.
 local function has_mark(value, token, mark)
-  return value and string.sub(value, 1, #token + #mark) == token .. mark
+  local marked = token .. mark
+  return value == marked or (value and (
+    string.sub(value, 1, #marked + 1) == marked .. '\n' or has_owner(value, token, mark)))
 end
