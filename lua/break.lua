@@ -23,8 +23,8 @@ local token, reason = ARGV[1], ARGV[2]
 local lock, value = open_lock(lock_key, token)
 if is_held_by(value, token) then
   local owner_suffix = string.sub(value, #token + 1)
-  local ttl_ms = lock_ttl_ms(lock) + 1
-  if ttl_ms > 0 then
+  local ttl_ms = string.format('%.0f', lock_ttl_ms(lock) + 1)
+  if ttl_ms ~= '0' then
     -- A server that is out of memory accepts the value only after another write.
     expire_lock(lock, ttl_ms)
   end

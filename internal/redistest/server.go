@@ -31,7 +31,10 @@ const (
 	Valkey9 Kind = "valkey9" // Valkey 9.1
 )
 
-// Kinds returns all kinds.
+// Redis72 is Redis 7.2.4, for the few tests of what it does differently.
+const Redis72 Kind = "redis72"
+
+// Kinds returns all kinds but Redis72.
 func Kinds() []Kind { return []Kind{Redis6, Redis7, Redis8, Redis88, Valkey9} }
 
 const (
@@ -224,7 +227,7 @@ func (k Kind) binary() string {
 	switch k {
 	case Redis7:
 		return "redis-server"
-	case Redis6, Redis8, Redis88, Valkey9:
+	case Redis6, Redis72, Redis8, Redis88, Valkey9:
 		return filepath.Join(cacheDir(), string(k)+"-server")
 	}
 	panic(fmt.Sprintf("redistest: unknown kind %q", k))

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the servers that the tests run against: Redis 6.2 and 8.8 from conda-forge, the others from Debian.
+# Installs the servers that the tests run against: Redis 6.2, 7.2 and 8.8 from conda-forge, the others from Debian.
 set -euo pipefail
 
 usage() {
@@ -8,7 +8,7 @@ usage: servers.sh [fetch | versions | start PORT | stop PORT]
 
   fetch       get what is missing of Redis 7.0 (installed by apt-get, which takes root), Redis 8.0, Valkey 9.1,
               PostgreSQL 15 and MariaDB 10.11 (unpacked into the cache, without touching the system),
-              and Redis 6.2 and 8.8 (into the cache, if micromamba is installed); the default
+              and Redis 6.2, 7.2 and 8.8 (into the cache, if micromamba is installed); the default
   versions    print them, as lines of a table
   start PORT  run a Redis 7 in the background, and print its URL
   stop PORT   end it
@@ -40,6 +40,7 @@ main() {
 fetch() {
 	fetch_redis7
 	fetch_from_conda redis6 6.2
+	fetch_from_conda redis72 7.2.4
 	fetch_from_conda redis88 8.8
 	# These servers are in the packages of their tools. The program is server or tool, depending on the name it is called by.
 	fetch_from_suite redis8 trixie redis-tools usr/bin redis-check-rdb=redis-server

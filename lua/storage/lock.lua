@@ -4,6 +4,9 @@
 -- semaphore runs the same scripts with the files of semaphore/lua/storage, which
 -- define the same functions for one permit. Parameters that start with an
 -- underscore matter only there. A read-write lock does the same for one holder.
+--
+-- A TTL is passed as a string, like every number that a script computes for a
+-- command. Redis 7.2.4 would send the number 100000000 as "1e+8".
 
 -- Returns the lock, which the other functions take, and its value, or false if
 -- it is free. A third result is an error reply that refuses an acquire.

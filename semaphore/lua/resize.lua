@@ -45,5 +45,5 @@ for index = sem.size - 1, 0, -1 do
   end
 end
 redis.call('HSET', sem.key, STATE_FIELD, encode_state(sem))
-redis.call('PEXPIRE', sem.key, math.max(redis.call('PTTL', sem.key), resized_until - sem.now, 1))
+keep_hash(sem, math.max(resized_until - sem.now, 1))
 return 1

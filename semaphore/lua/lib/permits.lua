@@ -30,6 +30,12 @@ local function encode_state(sem)
     '%.0f %s %.0f %.0f %s', sem.size, sem.resized_until, sem.next_expiry, sem.used, sem.free)
 end
 
+-- Raises the hash's TTL to ttl_ms. It writes even if that is long enough.
+local function keep_hash(sem, ttl_ms)
+  local longer_ms = math.max(redis.call('PTTL', sem.key), ttl_ms)
+  redis.call('PEXPIRE', sem.key, string.format('%.0f', longer_ms))
+end
+
 -- Counts the permits in use, including expired ones that are still stored.
 local function count_permits(sem)
   return math.max(redis.call('HLEN', sem.key) - 1, 0)

@@ -10,7 +10,8 @@ local function add_fences(sem, counter_key, count)
 
   local last = redis.call('GET', counter_key) or '0'
   local index, last_index = choose_index(sem), tonumber(string.sub(last, -INDEX_DIGITS))
-  redis.call('INCRBY', counter_key, count * FENCE_STEP + index - last_index)
+  local increment = count * FENCE_STEP + index - last_index
+  redis.call('INCRBY', counter_key, string.format('%.0f', increment))
   sem.new_fence = redis.call('GET', counter_key)
   return sem.new_fence
 end

@@ -60,9 +60,8 @@ end
 
 -- Sets the current permit's TTL. The hash lasts at least as long.
 local function expire_lock(sem, ttl_ms)
-  ttl_ms = tonumber(ttl_ms)
   -- A server that is out of memory accepts HSET only after another write.
-  redis.call('PEXPIRE', sem.key, math.max(redis.call('PTTL', sem.key), ttl_ms))
+  keep_hash(sem, tonumber(ttl_ms))
   sem.current.expires = sem.now + ttl_ms
   save_permit(sem, sem.current)
 end
