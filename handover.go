@@ -108,7 +108,9 @@ func (l *Locker) discard(ctx context.Context, name, token string) error {
 // ReleaseTicket releases the lock of a ticket that will not be used. The error
 // matches [ErrLost] if the ticket has expired or was already used.
 func (l *Locker) ReleaseTicket(ctx context.Context, ticket string) error {
-	lk, err := l.With(WithLinger(0)).Resume(ctx, ticket)
+	v := l.With(WithLinger(0))
+	v.opts.fence = driver.FenceOff // during a slot migration, the counter may be on another node
+	lk, err := v.Resume(ctx, ticket)
 	if errors.Is(err, ErrBroken) {
 		return nil
 	}

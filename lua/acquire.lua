@@ -57,6 +57,10 @@ if handover_token then
 end
 
 if available then
+  if handover_token then
+    -- A server that is out of memory accepts the rest only after another write.
+    expire_lock(lock, string.format('%.0f', math.max(lock_ttl_ms(lock), 1)))
+  end
   -- The counter rises first. If it cannot, no lock is taken; if the write fails,
   -- the reserved fences are merely skipped.
   local fence = counter_key and reserve_fences(lock, counter_key, fence_count, fence_mode)

@@ -144,7 +144,7 @@ func (s *Store) appendAcquireArgs(m *transport.Message, args []any, r *driver.Ac
 	m.Priority = AcquirePriority(r)
 	counter, mode := fenceInputs(&r.Key, r.Fence)
 	last, grace := graceInputs(&r.Key, true)
-	if s.side != "" { // a waiting writer stops even a reader that does not queue
+	if s.side != "" && r.From == "" { // a waiting writer stops even a reader that does not queue
 		last = r.Key.Queue
 	}
 	args = appendKeys(args, r.Key.Lock, counter, last)

@@ -4,7 +4,8 @@
 -- Keys:
 --   1     the lock's hash
 --   2     fence counter; only with fencing
---   last  wait queue
+--   last  wait queue; not in a handover, which has to work while the slot
+--         migrates and the queue is empty
 -- Arguments:
 --   1-9  as for lua/acquire.lua; the number of permits is 1 for a writer
 --   10   1 if the caller joins the readers that hold the lock, else 0
@@ -18,7 +19,9 @@ local caller = {
   fence_count = ARGV[4], fence_mode = ARGV[5], handover_token = ARGV[6] ~= '' and ARGV[6],
   permits = ARGV[8], joins = ARGV[10] == '1',
 }
-local lock_key, counter_key, queue_key = KEYS[1], KEYS[3] and KEYS[2], KEYS[#KEYS]
+local lock_key = KEYS[1]
+local counter_key = caller.fence_mode ~= '' and KEYS[2]
+local queue_key = not caller.handover_token and KEYS[#KEYS]
 
 --@include lib/admit.lua
 --@include lib/holders.lua

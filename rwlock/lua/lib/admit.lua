@@ -5,6 +5,7 @@
 --@include value.lua
 --@include ../storage/counter.lua
 --@include ../storage/lock.lua
+--@include ../storage/noop.lua
 
 -- Serves the queue, and then admits the caller if it may run. Returns the reply
 -- of lua/acquire.lua for that, or an error. Otherwise it returns nil, and selects
@@ -12,8 +13,9 @@
 --
 -- The fields of caller are the arguments of that script or of enter.lua. A reader
 -- with joins may pass the queue, but only while other readers hold the lock.
+-- A handover has no queue_key.
 local function try_acquire(rw, queue_key, counter_key, caller)
-  local first = serve_queue(rw, queue_key, counter_key, caller.entry)
+  local first = queue_key and serve_queue(rw, queue_key, counter_key, caller.entry)
   local side = caller.permits == '1' and WRITE or READ
   local own = find_holder(rw, caller.token)
   local previous = caller.handover_token and find_holder(rw, caller.handover_token)
@@ -42,6 +44,8 @@ local function try_acquire(rw, queue_key, counter_key, caller)
   end
   if is_first then
     pop_entry(queue_key)
+  elseif previous then
+    noop_write(rw) -- a server that is out of memory accepts the rest only after a write
   end
   local fence = fenced and reserve_fences(rw, counter_key, caller.fence_count, caller.fence_mode)
   write_lock(rw, caller.token .. caller.owner_suffix, caller.ttl_ms)
