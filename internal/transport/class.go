@@ -102,6 +102,16 @@ func AllowsFallback(err error) bool {
 	return f != nil && hasCode(f.reply, fallbackCodes)
 }
 
+// wrongNodeCodes are the first words of the refusals of a server that is not, or
+// no longer, the primary of a key, and that does not name the right one.
+var wrongNodeCodes = []string{"READONLY", "MASTERDOWN", "Lua", "Script", "Attempted", "Can"}
+
+// IsWrongNode reports whether err suggests that the key has another primary.
+func IsWrongNode(err error) bool {
+	f := failureOf(err)
+	return f != nil && hasCode(f.reply, wrongNodeCodes)
+}
+
 // IsRefusal reports whether an element of a script's reply is a known Redis
 // refusal of one of the script's commands.
 func IsRefusal(part any) bool {
@@ -181,9 +191,19 @@ var refusals = []struct {
 	{Retryable, `TRYAGAIN Slot is being trimmed`},                                                  // cluster.c 8.4
 	{Retryable, `(MOVED|ASK) \d+ \S*:\d+$`},                                                        // cluster.c
 	{Retryable, `max number of clients (\+ cluster connections )?reached`},                         // networking.c
+	{Retryable, `REDIRECT \S*:\d+$`},                                                               // server.c of Valkey
+
+	// A cluster node that runs a script, but refuses one of its commands: it is a
+	// replica, it has no quorum, or the slot is moving. Valkey 9.1 has the texts
+	// of module.c. For a key that the script has deleted, see lua/lib/pop.lua.
+	{Retryable, `(Lua script attempted|Script attempted|Attempted) to access a non local key in a cluster`},
+	{Retryable, `(Lua script|Script) attempted to execute a (write )?command while the cluster is down`},
+	{Retryable, `Script attempted to access a slot (not served|being trimmed)`},
+	{Retryable, `Can not execute a (write )?command '\S+' while the cluster is down`},
+	{Retryable, `Can not execute the command on a stale replica`},
 
 	// Authentication and permissions.
-	{Permanent, `NOAUTH Authentication required`},                                   // server.c
+	{Permanent, `NOAUTH (Authentication required|HELLO must be called)`},            // server.c
 	{Permanent, `Protocol error: unauthenticated (multi)?bulk length`},              // networking.c, for NOAUTH
 	{Permanent, `WRONGPASS invalid username-password pair`},                         // acl.c
 	{Permanent, `AUTH <password> called without any password configured`},           // acl.c
@@ -195,11 +215,12 @@ var refusals = []struct {
 	{Permanent, `(DB index is out of range|SELECT is not allowed in cluster mode)`}, // db.c
 
 	// Unsupported commands, invalid arguments and invalid stored data.
-	{Permanent, `unknown command \S+, with args beginning with: `},                   // server.c
+	{Permanent, `unknown command ('\S+'$|\S+, with args beginning with: )`},          // server.c
 	{Permanent, `Unknown (Redis )?command called from (Lua )?script`},                // scripting.c in 6, script.c
 	{Permanent, `This (Redis |Valkey )?command is not allowed from script`},          // scripting.c in 6, script.c
 	{Permanent, `wrong number of arguments for '\S+' command`},                       // server.c
 	{Permanent, `value is not an integer or out of range`},                           // object.c
+	{Permanent, `invalid expire time in `},                                           // t_string.c, expire.c
 	{Permanent, `increment or decrement would overflow`},                             // t_string.c
 	{Permanent, `user_script:\d+: `},                                                 // Lua's own errors
 	{Permanent, `WRONGTYPE Operation against a key holding the wrong kind of value`}, // server.c

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
@@ -87,6 +88,7 @@ func TestClassifyReplyTrustsOnlyKnownRefusals(t *testing.T) {
 		{"BUSY Valkey is busy running a module command.", Retryable},
 		{"NOSCRIPT No matching script. Please use EVAL.", Retryable},
 		{"NOSCRIPT No matching script.", Retryable}, // Valkey 9
+		{"CLUSTERDOWN The cluster is down", Retryable},
 		{"CLUSTERDOWN Hash slot not served", Retryable},
 		{"CLUSTERDOWN The cluster is down and only accepts read commands", Retryable},
 		{"TRYAGAIN Multiple keys request during rehashing of slot", Retryable},
@@ -97,6 +99,7 @@ func TestClassifyReplyTrustsOnlyKnownRefusals(t *testing.T) {
 		{"ERR max number of clients reached", Retryable},
 		{"ERR max number of clients + cluster connections reached", Retryable},
 		{"NOAUTH Authentication required.", Permanent},
+		{"NOAUTH HELLO must be called with the client already authenticated, otherwise", Permanent},
 		{"ERR Protocol error: unauthenticated multibulk length", Permanent},
 		{"ERR Protocol error: unauthenticated bulk length", Permanent},
 		{"WRONGPASS invalid username-password pair", Permanent},
@@ -126,6 +129,21 @@ func TestClassifyReplyTrustsOnlyKnownRefusals(t *testing.T) {
 		{"ERR user_script:1: attempt to compare number with nil" + behind, Permanent},
 		// Valkey 9.1.
 		{"ERR OOM command not allowed when used memory > 'maxmemory'. script: on @user_script:1.", Retryable},
+
+		{"ERR Attempted to access a non local key in a cluster node script: on @user_script:1.", Retryable},
+		{"ERR Can not execute a command 'get' while the cluster is down", Retryable},
+		{"ERR Can not execute a write command 'del' while the cluster is down and readonly", Retryable},
+		{"REDIRECT 127.0.0.1:6381", Retryable},
+
+		// A script on a cluster node.
+		{script + "@user_script: 1: Lua script attempted to access a non local key in a cluster node", Retryable},
+		{"@user_script: 1: Lua script attempted to execute a command while the cluster is down", Retryable},
+		{"ERR Script attempted to access a non local key in a cluster node" + behind, Retryable},
+		{"ERR Script attempted to execute a command while the cluster is down" + behind, Retryable},
+		{"ERR Script attempted to execute a write command while the cluster is down and readonly", Retryable},
+		{"ERR Script attempted to access a slot not served" + behind, Retryable},
+		{"ERR Script attempted to access a slot being trimmed" + behind, Retryable},
+		{"ERR Can not execute the command on a stale replica" + behind, Retryable},
 
 		// Proxies, although the server may have run the command.
 		{"ERR Connection timed out", Unknown},
@@ -159,7 +177,7 @@ func TestClassifyReplyTrustsOnlyKnownRefusals(t *testing.T) {
 // Error texts differ between versions, and inside scripts, so each command is
 // sent both directly and from a script.
 func TestClassifyRealServerReplies(t *testing.T) {
-	for _, kind := range redistest.Kinds() {
+	for _, kind := range append(redistest.Kinds(), redistest.Redis72) {
 		t.Run(string(kind), func(t *testing.T) {
 			t.Parallel()
 			rdb := redistest.Start(t, kind).Client(t, func(o *redis.Options) { o.MaxRetries = -1 })
@@ -178,6 +196,8 @@ func TestClassifyRealServerReplies(t *testing.T) {
 				{"SET n text", "INCRBY n 1", Permanent, "DEL n"},
 				{"SET n 9223372036854775807", "INCRBY n 1", Permanent, "DEL n"},
 				{"PING", "NOSUCHCOMMAND k", Permanent, "PING"},
+				{"PING", "NOSUCHCOMMAND", Permanent, "PING"},
+				{"PING", "SET k v PX 0", Permanent, "PING"},
 				{"PING", "SELECT 99", Permanent, "PING"},
 				{"ACL SETUSER default -set", "SET k v", Permanent, "ACL SETUSER default +set"},
 				{"ACL SETUSER default resetkeys", "SET k v", Permanent, "ACL SETUSER default allkeys"},
@@ -201,6 +221,33 @@ func TestClassifyRealServerReplies(t *testing.T) {
 			notFromScript := rdb.Eval(t.Context(), "return redis.call('MULTI')", nil).Err()
 			require.Equal(t, Permanent, classify(notFromScript, true, true), notFromScript)
 			require.Equal(t, Retryable, classify(rdb.EvalSha(t.Context(), "none", nil).Err(), true, true))
+		})
+	}
+}
+
+// A node that has lost a slot refuses commands, or with reads allowed, only the
+// writes of a script.
+func TestClassifyRepliesOfClusterThatIsDown(t *testing.T) {
+	for _, kind := range []redistest.Kind{redistest.Redis7, redistest.Redis72, redistest.Redis88, redistest.Valkey9} {
+		t.Run(string(kind), func(t *testing.T) {
+			t.Parallel()
+			ctx := t.Context()
+			rdb := redistest.StartCluster(t, kind, 1).Servers[0].Client(t, func(o *redis.Options) { o.MaxRetries = -1 })
+			require.NoError(t, rdb.ClusterDelSlots(ctx, int(rdb.ClusterKeySlot(ctx, "unserved").Val())).Err())
+			require.Eventually(t, func() bool { return rdb.Del(ctx, "k").Err() != nil }, time.Minute, time.Millisecond)
+			for _, allowReads := range []string{"no", "yes"} {
+				require.NoError(t, rdb.ConfigSet(ctx, "cluster-allow-reads-when-down", allowReads).Err())
+				for _, key := range []string{"k", "unserved"} {
+					for _, err := range []error{
+						rdb.Del(ctx, key).Err(),
+						rdb.Eval(ctx, "return redis.call('DEL', KEYS[1])", []string{key}).Err(),
+						rdb.Eval(ctx, "return redis.pcall('DEL', KEYS[1])", []string{key}).Err(),
+					} {
+						require.Error(t, err)
+						require.Equal(t, Retryable, classify(err, true, true), "%s, %s: %v", allowReads, key, err)
+					}
+				}
+			}
 		})
 	}
 }

@@ -1,14 +1,23 @@
 --@include ../storage/noop.lua
 
--- Returns the READONLY error if this server is a replica, and nil on a primary.
+-- Returns an error reply unless this server is the lock's primary, and else nil.
 -- value is the lock's.
 --
 -- A replica serves reads although it may lag, so a missing token proves nothing
 -- there. Before a script reports one, it tries a write that changes nothing.
+--
+-- Servers word a replica's refusal differently. So every refusal counts, except
+-- those that a primary gives when it is full, cannot save or lacks replicas, and
+-- those of an ACL.
 local function replica_error(lock, value)
   local reply = noop_write(lock, value)
-  if type(reply) == 'table' and reply.err and string.find(reply.err, 'READONLY', 1, true) then
-    return reply
+  if type(reply) ~= 'table' or not reply.err then
+    return nil
   end
-  return nil
+  for _, text in ipairs({'OOM ', 'MISCONF ', 'NOREPLICAS ', 'permissions', 'The user '}) do
+    if string.find(reply.err, text, 1, true) then
+      return nil
+    end
+  end
+  return reply
 end
