@@ -62,8 +62,8 @@ func (s *Store) runInspect(ctx context.Context, purpose string, keys ...any) (re
 }
 
 // tryRead returns the reply to a command, or nil if it fails.
-func (s *Store) tryRead(ctx context.Context, args ...any) any {
-	cmd := redis.NewCmd(ctx, args...)
+func (s *Store) tryRead(ctx context.Context, command, key string, args ...any) any {
+	cmd := redis.NewCmd(ctx, s.client.ReadArgs(command, key, args...)...)
 	if s.client.Process(ctx, &transport.Message{Cmder: cmd}, 0) != nil {
 		return nil
 	}

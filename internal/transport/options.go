@@ -50,6 +50,7 @@ type settings struct {
 	blockingCredentials bool // the provider takes no context
 	noPipelinePool      bool
 	tls                 bool
+	divertsReads        bool          // to a replica or a client-side cache
 	poolSize            int           // of the main pool, or zero: see primary.isFull
 	readTimeout         time.Duration // noLimit if there is none
 	dialLimit           time.Duration // how long a dial that succeeds may take
@@ -66,6 +67,7 @@ func settingsOf(rdb redis.UniversalClient) (s settings) {
 		s.rotatingCredentials = s.blockingCredentials || o.CredentialsProviderContext != nil
 		s.noPipelinePool, s.readTimeout = o.PipelinePoolSize < 0, o.ReadTimeout
 		s.tls = o.TLSConfig != nil
+		s.divertsReads = o.ClientSideCacheConfig != nil || o.ClientSideCache != nil
 		if o.MinIdleConns == 0 { // or idle connections may have their handshake ahead
 			s.poolSize = min(o.PoolSize, cmp.Or(o.MaxActiveConns, o.PoolSize))
 		}
@@ -83,9 +85,20 @@ func settingsOf(rdb redis.UniversalClient) (s settings) {
 			o.StreamingCredentialsProvider != nil
 		s.tls = o.TLSConfig != nil
 		s.noPipelinePool, s.readTimeout = o.PipelinePoolSize < 0, o.ReadTimeout
+		s.divertsReads = o.ReadOnly || o.ClientSideCacheConfig != nil // RouteByLatency and RouteRandomly set ReadOnly
 	}
 	s.readTimeout = cmp.Or(s.readTimeout, noLimit)
 	return s
+}
+
+// ReadArgs returns the arguments with which a read-only command reaches the
+// primary of key. If go-redis would divert the command, a script runs it.
+func (c *Client) ReadArgs(command, key string, args ...any) []any {
+	const read = "return redis.call(ARGV[1], KEYS[1], unpack(ARGV, 2))"
+	if c.divertsReads {
+		return append([]any{"eval", read, 1, key, command}, args...)
+	}
+	return append([]any{command, key}, args...)
 }
 
 // PipelinePoolDisabled reports whether the client has no separate pool for
