@@ -185,7 +185,7 @@ func (s *Store) Attend(
 
 // QueueLength returns the number of entries in key's wait queue.
 func (s *Store) QueueLength(ctx context.Context, key driver.Key, limit time.Duration) (int, error) {
-	cmd := redis.NewIntCmd(ctx, "llen", key.Queue)
+	cmd := redis.NewIntCmd(ctx, s.client.ReadArgs("llen", key.Queue)...)
 	if err := s.client.Process(ctx, &transport.Message{Cmder: cmd}, limit); err != nil {
 		return 0, s.outcome(err)
 	}
