@@ -46,7 +46,7 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 var errNoSemaphore = errors.New("the key belongs to a plain lock, not a semaphore")
 
 func resize(ctx context.Context, client *transport.Batcher, key string, n int) error {
-	now, err := serverTime(ctx, client)
+	now, err := serverTime(ctx, client, key)
 	if err != nil {
 		return err
 	}
@@ -61,12 +61,13 @@ func resize(ctx context.Context, client *transport.Batcher, key string, n int) e
 	return redisstore.Outcome(client, err)
 }
 
-// serverTime runs TIME. Only ctx and the client's own timeouts bound the wait,
-// because a command without arguments has no write marker.
-func serverTime(ctx context.Context, client *transport.Batcher) (time.Time, error) {
+// serverTime returns the time of key's primary. A cluster client would send a
+// plain TIME to any node. Only ctx and the client's own timeouts bound the wait,
+// because the command has no write marker.
+func serverTime(ctx context.Context, client *transport.Batcher, key string) (time.Time, error) {
 	var cmd *redis.TimeCmd
 	err := redisstore.ResendOnce(ctx, func(int) error {
-		cmd = redis.NewTimeCmd(ctx, "time")
+		cmd = redis.NewTimeCmd(ctx, "eval", "return redis.call('TIME')", 1, key)
 		return redisstore.Outcome(client, client.Process(ctx, &transport.Message{Cmder: cmd}, time.Minute))
 	})
 	if err != nil {
