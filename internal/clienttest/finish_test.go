@@ -36,23 +36,26 @@ var holderKinds = map[string]func(rdb redis.UniversalClient, opts ...lock.Option
 	},
 }
 
+// lastCalls are what a holder does with a name until it no longer holds it.
+type lastCalls = func(context.Context) error
+
 // An ending takes a name, and returns the calls with which its holder finishes.
 type ending struct {
 	name       string
-	take       func(t *testing.T, l *lock.Locker, name string) (finish func(context.Context) error)
+	take       func(t *testing.T, l *lock.Locker, name string) lastCalls
 	needsFence bool // with fencing, a call returns a fence
 	keeps      bool // the name stays locked
 }
 
 var endings = []ending{
-	{name: "Release", take: func(t *testing.T, l *lock.Locker, name string) func(context.Context) error {
+	{name: "Release", take: func(t *testing.T, l *lock.Locker, name string) lastCalls {
 		lk := testenv.Acquire(t, l, name)
 		return func(ctx context.Context) error { return errors.Join(lk.Extend(ctx, time.Hour), lk.Release(ctx)) }
 	}},
-	{name: "MinHold", keeps: true, take: func(t *testing.T, l *lock.Locker, name string) func(context.Context) error {
+	{name: "MinHold", keeps: true, take: func(t *testing.T, l *lock.Locker, name string) lastCalls {
 		return testenv.Acquire(t, l.With(lock.WithMinHold(time.Hour)), name).Release
 	}},
-	{name: "Resume", needsFence: true, take: func(t *testing.T, l *lock.Locker, name string) func(context.Context) error {
+	{name: "Resume", needsFence: true, take: func(t *testing.T, l *lock.Locker, name string) lastCalls {
 		lk := testenv.Acquire(t, l, name)
 		return func(ctx context.Context) error {
 			ticket, err := lk.Handover(ctx)
@@ -66,18 +69,18 @@ var endings = []ending{
 			return next.Release(ctx)
 		}
 	}},
-	{name: "ReleaseTicket", take: func(t *testing.T, l *lock.Locker, name string) func(context.Context) error {
+	{name: "ReleaseTicket", take: func(t *testing.T, l *lock.Locker, name string) lastCalls {
 		ticket := testenv.Must(testenv.Acquire(t, l, name).Handover(t.Context()))
 		return func(ctx context.Context) error { return l.ReleaseTicket(ctx, ticket) }
 	}},
-	{name: "ExtendClaim", needsFence: true, take: func(t *testing.T, l *lock.Locker, name string) func(context.Context) error {
+	{name: "ExtendClaim", needsFence: true, take: func(t *testing.T, l *lock.Locker, name string) lastCalls {
 		claim := testenv.Must(l.Claim(t.Context(), name, "", time.Minute))
 		return func(ctx context.Context) error {
 			_, err := l.ExtendClaim(ctx, name, claim.Token, time.Hour)
 			return errors.Join(err, l.ReleaseClaim(ctx, name, claim.Token))
 		}
 	}},
-	{name: "ReleaseClaim", take: func(t *testing.T, l *lock.Locker, name string) func(context.Context) error {
+	{name: "ReleaseClaim", take: func(t *testing.T, l *lock.Locker, name string) lastCalls {
 		claim := testenv.Must(l.Claim(t.Context(), name, uuid.NewString(), time.Minute))
 		return func(ctx context.Context) error { return l.ReleaseClaim(ctx, name, claim.Token) }
 	}},
@@ -89,7 +92,7 @@ type finisher struct {
 	name   string
 	fenced bool
 	locker *lock.Locker
-	finish func(context.Context) error
+	finish lastCalls
 }
 
 // holdEverything takes a name for each kind, ending and fence mode. All keys are

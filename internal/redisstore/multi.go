@@ -34,7 +34,7 @@ func (s *Store) AcquireEach(
 	for i := range rs {
 		res := &results[i]
 		res.message, res.err = &sets[i].Message, errSendSeparately
-		if errs != nil && !transport.HasCode(errs[i], "NOSCRIPT") && !transport.HasCode(errs[i], "READONLY") {
+		if errs != nil && !transport.HasCode(errs[i], "NOSCRIPT") && !transport.IsWrongNode(errs[i]) {
 			res.reply, res.err = s.readPipelined(&sets[i], errs[i], &rs[i])
 		}
 	}

@@ -27,7 +27,7 @@ func (c *Client) finish(ctx context.Context, res result, ms ...*Message) result 
 	}
 	ctx, cancel := context.WithTimeout(ctx, sched.Timeout)
 	defer cancel()
-	probe := &Message{Cmder: redis.NewCmd(ctx, "pttl", ms[0].Key())}
+	probe := &Message{Cmder: redis.NewCmd(ctx, c.ReadArgs("pttl", ms[0].Key())...)}
 	if errors.Is(c.withTimeout(sched.Timeout).Process(ctx, probe), redis.ErrClosed) {
 		return res
 	}

@@ -84,8 +84,9 @@ func (p *primary) state(due time.Time) serverState {
 	return s
 }
 
-// record notes the outcome of a command. Without a reply it reloads a cluster's slot
-// map, which go-redis itself does only on a redirect or once a minute.
+// record notes the outcome of a command. Without a reply, or after one from a former
+// primary, it reloads a cluster's slot map. go-redis itself does that only on a
+// redirect or once a minute, and a client with ReadOnly gets no redirect for a script.
 func (c *Client) record(b budget, err error) {
 	f, p, now := failureOf(err), c.primary, time.Now()
 	p.mu.Lock()
@@ -100,7 +101,7 @@ func (c *Client) record(b budget, err error) {
 	p.mu.Unlock()
 	noReply := f != nil && f.reply == ""
 	moved := c.replicas > 0 && HasCode(err, "MOVED") // the cluster client does not see a pipeline with WAIT
-	if (noReply || moved) && !errors.Is(b.ctx.Err(), context.Canceled) {
+	if (noReply || moved || IsWrongNode(err)) && !errors.Is(b.ctx.Err(), context.Canceled) {
 		c.reloadSlots()
 	}
 }
@@ -114,6 +115,15 @@ func (c *Client) reloadSlots() {
 	}
 }
 
+// awaitSlots reloads a cluster's slot map, and reports whether that took less than
+// a second.
+func (c *Client) awaitSlots(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, sched.Timeout)
+	defer cancel()
+	_, err := c.Primaries(ctx)
+	return err == nil
+}
+
 // A Resender gets one command past the connections that still lead to a former
 // primary. go-redis closes a connection that replies READONLY, so one resend per
 // idle connection reaches a new one. The zero value is ready to use.
@@ -125,7 +135,7 @@ type Resender struct {
 // Again reports whether to resend at once after c returned err, for up to limit if
 // that is set. If even a new connection leads to a replica, nobody resends for 1 s.
 func (r *Resender) Again(c *Client, err error, limit time.Duration) bool {
-	if !HasCode(err, "READONLY") || c.IsCluster() { // a cluster client resends by itself
+	if !HasCode(err, "READONLY") || c.IsCluster() { // for a cluster, see Batcher.Run
 		return false
 	}
 	if r.began.IsZero() {

@@ -130,7 +130,7 @@ func (c *Client) runRound(ctx context.Context, key string, pool poolKind, over c
 func (c *Client) sendProbe(ctx context.Context, key string, pool poolKind, limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	m := &Message{Cmder: redis.NewCmd(ctx, "pttl", key)}
+	m := &Message{Cmder: redis.NewCmd(ctx, c.ReadArgs("pttl", key)...)}
 	limit = min(limit, setupLimit) // of each read
 	var res result
 	if pool == pipelinePool {

@@ -27,6 +27,7 @@ func (b *Batcher) Run(
 	fill func(m *Message, args []any) []any,
 ) (reply any, sent time.Time, err error) {
 	var resender Resender
+	mayReroute := b.IsCluster()
 	byText := false
 	if unanswered > 0 {
 		defer b.retrying.Add(-1)
@@ -45,6 +46,10 @@ func (b *Batcher) Run(
 			continue
 		}
 		if resender.Again(b.Client, err, limit) {
+			continue
+		}
+		if mayReroute && IsWrongNode(err) && b.awaitSlots(ctx) { // in place of a redirect
+			mayReroute = false
 			continue
 		}
 		if err != nil && err != ErrNil {
