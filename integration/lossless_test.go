@@ -53,7 +53,7 @@ func TestLosslessTopologyChange(t *testing.T) {
 				t.Cleanup(func() { <-running })
 				w := tc.run(t, worker.Config{
 					Names: []string{"a"}, Permits: permits, TTL: 2 * time.Second, Goroutines: 2,
-					MaxHold: 20 * time.Millisecond, Seed: uint64(time.Now().UnixNano()),
+					MaxHold: 20 * time.Millisecond, Seed: uint64(time.Now().UnixNano()), DrawClient: true,
 				})
 				events := w.finish()
 				r := history.Check(events, w.conditions())

@@ -67,5 +67,6 @@ var All = slices.Concat(
 	releaseMutants,
 	rwlockMutants,
 	semaphoreMutants,
+	serverMutants,
 	transportMutants,
 )
