@@ -46,7 +46,7 @@ func TestResizeIgnoresDelayedRequest(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := process(t, w, 2)
 		lk := testenv.Must(l.Acquire(t.Context(), "x"))
-		w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.DelayRequest(3*time.Second)).Times(1)
+		w.Proxy.On(testenv.Runs("resize"), redistest.DelayRequest(3*time.Second)).Times(1)
 		require.ErrorIs(t, semaphore.Resize(t.Context(), w.Client, l.Key("x"), 1), lock.ErrUnknown)
 		resize(t, w, 5)
 		time.Sleep(3 * time.Second)
