@@ -30,6 +30,7 @@ var undeclared = []string{
 	"ContextTimeoutEnabled", "OnNewNode", "Options.Limiter", "ReadTimeout", "RelaxedTimeout",
 	"WithTimeout", "DialTimeout", "Dialer", "TLSConfig", "tls.Dialer", "MinIdleConns",
 	"Cmdable", "Eval", "EvalSha", "SetNX",
+	"ClusterSlots", "MasterName", "NewFailoverClient", "NewUniversalClient", "OnConnect", "ReplicaOnly",
 	// other Redis clients
 	"DialDatabase", "SelectDB",
 	// other lock libraries
