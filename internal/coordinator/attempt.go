@@ -117,7 +117,7 @@ func (a *attempt) nextRequest() driver.AcquireRequest {
 	req.Persistent = !p.Try && a.unanswered > 0
 	req.WantHolder = req.Resent || a.errs.own != nil || p.Once
 	if req.Fence != driver.FenceOff && p.Terms.Handoffs > 0 && a.expectsHandoff(p) {
-		req.Reserve = max(int(p.Terms.Handoffs), a.contention.streakLimit)
+		req.Reserve = p.Terms.FirstReservation(a.contention.streakLimit)
 	}
 	return req
 }

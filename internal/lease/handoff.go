@@ -30,13 +30,26 @@ const (
 	maxContendedStreakTime  = 20 * time.Millisecond // limit once other processes wait
 	contentionCheckInterval = 50 * time.Millisecond // how long "uncontended" is trusted
 	maxReservation          = 1024
+
+	// Clock fences that are reserved and never used put the counter ahead of the
+	// clock. A lease gets this many on trust, and more only as it uses them.
+	maxUnusedClockFences = 16
 )
 
-func newStreak(t *Acquired) streak {
-	size := t.Terms.Handoffs
-	if size > 0 {
-		size = max(size, int32(t.StreakLimit))
+// FirstReservation returns how many handoffs a new lease prepares for, given the
+// StreakLimit of the previous one.
+func (t *Terms) FirstReservation(streakLimit int) int {
+	switch {
+	case t.Handoffs == 0:
+		return 0
+	case t.Fence == driver.FenceClock:
+		return max(min(int(t.Handoffs), maxUnusedClockFences), streakLimit)
 	}
+	return max(int(t.Handoffs), streakLimit)
+}
+
+func newStreak(t *Acquired) streak {
+	size := int32(t.Terms.FirstReservation(t.StreakLimit))
 	began := t.Sent.Time
 	if t.FromQueue {
 		began = time.Now()
@@ -44,17 +57,17 @@ func newStreak(t *Acquired) streak {
 	return streak{
 		// A lease from the wait queue usually has other waiters behind it.
 		checkedAt: began, contended: t.FromQueue, contendedSince: began,
-		began: began, limit: size, size: size, yields: int32(t.Yields),
+		began: began, limit: max(size, t.Terms.Handoffs), size: size, yields: int32(t.Yields),
 		nextFence: t.Fence - t.Reserved + 1, lastFence: t.Fence,
 	}
 }
 
 // StreakLimit returns how many handoffs the key's next lease may start with if
-// no other process is waiting.
+// no other process is waiting. It follows from those that this lease has made.
 func (l *Lease) StreakLimit() int {
 	l.mu.Lock()
 	defer l.unlock()
-	return int(l.streak.size)
+	return int(min(l.streak.size, 2*l.streak.handoffs))
 }
 
 // StreakExpired reports whether a handoff streak has reached its time limit.
@@ -234,14 +247,15 @@ func (s *streak) applyReservation(req *driver.RenewRequest, reply driver.RenewRe
 		s.nextFence, s.lastFence = first, reply.Fence
 	}
 	s.contended = reply.Listeners != 0
+	largest := int32(maxReservation)
 	if s.contended {
 		s.contendedSince = s.checkedAt
 		s.limit = min(s.limit, s.handoffs+handoffs)
+		largest = max(s.size, handoffs)
 	} else {
 		s.limit = max(s.limit, s.handoffs+int32(req.Grants))
-		// Unused clock fences would put the counter ahead of the clock.
-		if req.Fence != driver.FenceClock || s.handoffs >= s.size/2 {
-			s.size = min(2*s.size, maxReservation)
-		}
+	}
+	if req.Fence != driver.FenceClock || s.handoffs >= s.size/2 { // see maxUnusedClockFences
+		s.size = min(2*s.size, largest)
 	}
 }
