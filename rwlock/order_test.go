@@ -345,3 +345,48 @@ func TestNeitherSideStarvesUnderContention(t *testing.T) {
 		all.Wait()
 	})
 }
+
+// The writers share a Locker, and each gives up after later ones have arrived.
+func TestReaderWaitsOnlyForWritersAheadOfIt(t *testing.T) {
+	const maxWait, interval = 600 * time.Millisecond, 200 * time.Millisecond
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		p := direct(t, w)
+		slow := testenv.Acquire(t, p.read, "n")
+		var writers sync.WaitGroup
+		writers.Go(func() {
+			for range 25 {
+				writers.Go(func() {
+					assert.ErrorIs(t, p.write.With(lock.WithMaxWait(maxWait)).Do(t.Context(), "n", succeed), lock.ErrHeld)
+				})
+				time.Sleep(interval)
+			}
+		})
+		for range 4 {
+			advance(interval + time.Millisecond)
+			asked := time.Now()
+			require.NoError(t, p.read.Do(t.Context(), "n", succeed))
+			assert.LessOrEqual(t, time.Since(asked), maxWait)
+		}
+		writers.Wait()
+		testenv.Release(t, slow)
+	})
+}
+
+func TestWriterInheritsEntryThatWasMadeWhileItWaited(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		p := direct(t, w)
+		first := testenv.Acquire(t, p.read, "n")
+		writers := testenv.Waiters(t, p.write, "n", 1)
+		advance(time.Millisecond)
+		writers = append(writers, testenv.Waiters(t, p.write, "n", 2)...)
+		advance(time.Millisecond)
+		writers[0].Cancel() // the second writer makes a new entry
+		advance(time.Millisecond)
+		reader := testenv.Wait(t, p.read, "n")
+		writers[1].Cancel()
+		requireNoneRuns(t, reader)
+		testenv.Release(t, first)
+		requireAllRun(t, writers[2])
+		requireAllRun(t, reader)
+	})
+}

@@ -80,6 +80,9 @@ func (q *acquisition) wait() (*lease.Grant, error) {
 	if q.req.Once {
 		info.onceSince = time.Now()
 	}
+	if q.writes {
+		q.req.arrived = time.Now()
+	}
 	for {
 		w, head := q.queue.enter(key, info)
 		q.ExpireLingering(key) // a lease may have just begun to linger

@@ -188,6 +188,9 @@ func (a *attempt) leave() error {
 
 // adopt continues the attempt for a new caller. It starts over unless that
 // caller would have sent the same request.
+//
+// A writer inherits an entry only if it was waiting when that was made. Otherwise
+// writers that keep giving up could stop the readers behind it for ever.
 func (a *attempt) adopt(p *Request, others contention) {
 	was, now := &a.request.Terms, &p.Terms
 	if was.TTL != now.TTL || was.Fence != now.Fence || was.Owner != now.Owner || a.request.From != p.From {
@@ -196,6 +199,10 @@ func (a *attempt) adopt(p *Request, others contention) {
 		}
 		a.replaceToken()
 		a.errs = errorHistory{}
+	}
+	if a.token.state == stateQueued && p.arrived.After(a.token.firstSent) {
+		a.nextTry = time.Time{}
+		a.replaceToken()
 	}
 	a.request, a.contention = *p, others
 }

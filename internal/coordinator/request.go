@@ -28,6 +28,7 @@ type Request struct {
 
 	pending *pendingAcquire // set by AcquireFree after a failed try
 	joins   bool            // see driver.AcquireRequest
+	arrived time.Time       // when a writer entered the local queue; zero for other callers
 }
 
 // waitContext returns ctx, bounded by MaxWait if that is set.
