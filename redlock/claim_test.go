@@ -67,3 +67,53 @@ func TestExtendClaimChangesNoOtherKey(t *testing.T) {
 		})
 	}
 }
+
+func TestClaimsLeaveNoWorkBeyondLockerTTL(t *testing.T) {
+	const ttl = 3 * time.Second
+	for _, held := range []bool{false, true} {
+		inVirtualTime(t, 3, func(t *testing.T, w *world) {
+			l := w.locker(t, lock.WithTTL(ttl))
+			testenv.Release(t, testenv.Acquire(t, l, "n"))
+			if held {
+				w.setToken(t, "", 0, 1, 2)
+			}
+			w.proxies[0].Silence()
+			for range 20 {
+				claim, err := l.TryClaim(t.Context(), "n", "", time.Hour)
+				if held {
+					require.ErrorIs(t, err, lock.ErrHeld)
+				} else {
+					require.NoError(t, err)
+					require.NoError(t, l.ReleaseClaim(t.Context(), "n", claim.Token))
+				}
+			}
+			last := time.Now()
+			time.Sleep(2 * time.Second)
+			w.proxies[0].Heal()
+			require.NoError(t, l.Wait(t.Context()))
+			require.LessOrEqual(t, time.Since(last), ttl+time.Second, "a command may be in flight")
+			require.Equal(t, held, w.nodesHolding("n") > 0)
+		})
+	}
+}
+
+func TestClaimHasItsTTLOnEveryNode(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		w.proxies[2].Latency(20 * time.Millisecond)
+		l := w.locker(t)
+		testenv.Must(l.TryClaim(t.Context(), "n", "", time.Hour))
+		time.Sleep(time.Minute)
+		require.Equal(t, 3, w.nodesHolding("n"))
+	})
+}
+
+func TestExpiringClaimsTakeTurns(t *testing.T) {
+	for _, ttl := range []time.Duration{100 * time.Millisecond, 1700 * time.Millisecond} {
+		inVirtualTime(t, 3, func(t *testing.T, w *world) {
+			for _, p := range w.proxies {
+				p.Latency(2 * time.Millisecond)
+			}
+			testenv.RequireClaimsTakeTurns(t, []*lock.Locker{w.locker(t), w.direct(t), w.direct(t)}, ttl)
+		})
+	}
+}

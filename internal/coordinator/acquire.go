@@ -59,8 +59,8 @@ func (q *acquisition) bargeBeforeWait() (*lease.Grant, error) {
 
 // shouldBarge reports whether to ask Redis before queueing behind other
 // goroutines. Once does so if the queue head is waiting out a done mark. A
-// semaphore does so unless the head has found it full, since the queue admits
-// one goroutine per round trip.
+// semaphore does so unless the head has found it full, since each turn in the
+// queue takes a round trip.
 func (q *acquisition) shouldBarge() bool {
 	head, ok := q.queue.state(q.req.Key.Lock)
 	if q.req.Once {
@@ -83,8 +83,8 @@ func (q *acquisition) wait() (*lease.Grant, error) {
 	if q.writes {
 		q.req.arrived = time.Now()
 	}
-	for {
-		w, head := q.queue.enter(key, info)
+	for ticket := uint64(0); ; {
+		w, head := q.queue.reenter(key, info, ticket)
 		q.ExpireLingering(key) // a lease may have just begun to linger
 		if w != nil {
 			q.notifyWait()
@@ -92,9 +92,12 @@ func (q *acquisition) wait() (*lease.Grant, error) {
 				q.reserveIfNeeded(head.held) // this waiter may need a handoff
 			}
 			var isHead bool
-			if head, isHead = w.wait(q.waiting); head.joining != nil {
+			if head, isHead = w.wait(q.waiting); head.admitted {
 				if g, err := q.join(head.joining); g != nil || err != nil {
 					return g, err
+				}
+				if !q.req.Together { // readers are admitted all at once, so their order does not matter
+					ticket = w.ticket
 				}
 				continue
 			} else if !isHead {
@@ -187,11 +190,16 @@ func (q *acquisition) acquireAsHead(head headState) (*lease.Grant, error) {
 		return nil, head.attempt.errs.explain(q.caller, q.waiting)
 	}
 	taken = true
-	if q.req.Together && head.attempt != nil && head.attempt.foundHeld {
+	waited := head.attempt != nil && head.attempt.foundHeld
+	switch {
+	case q.req.Together && waited:
 		q.admitWaiters(l)
-		return q.begin(l), nil
+	case l.Terms.Permits > 1 && !waited:
+		q.admitBatch(l, head.batch)
+	default:
+		return q.hold(l), nil
 	}
-	return q.hold(l), nil
+	return q.begin(l), nil
 }
 
 // hold starts a lease that the queue head has acquired. The holder remains the

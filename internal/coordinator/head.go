@@ -16,7 +16,9 @@ type headState struct {
 	held    *lease.Lease // the lease that the head holds, or nil
 	lastErr error        // error of the last try
 
-	joining *sched.Counter // set for the waiters that admitWaiters lets in
+	admitted bool           // set for the waiters that may try beside the head: see join.go
+	joining  *sched.Counter // with admitted: set if the head waits for them
+	batch    int            // how many waiters the previous head admitted: see admitBatch
 
 	notBefore  time.Time // end of a yield to other processes, or zero
 	contention contention

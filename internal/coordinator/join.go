@@ -22,7 +22,7 @@ func (q *acquisition) admitWaiters(l *lease.Lease) {
 	q.queue.dismiss(l.Key.Lock, func(waiterInfo) bool {
 		joining.Add(1)
 		return true
-	}, headState{joining: joining})
+	}, headState{admitted: true, joining: joining})
 	q.passHead(l.Key.Lock, headState{})
 	if joining.Count() == 0 {
 		return
@@ -33,14 +33,29 @@ func (q *acquisition) admitWaiters(l *lease.Lease) {
 	_ = joining.Wait(ctx) // those who come too late wait again
 }
 
-// join makes one try for a goroutine that admitWaiters has let in. It returns
-// neither a grant nor an error if the goroutine has to wait again.
+// admitBatch passes the head on after it has found a shared key open, as at the end
+// of an outage, and lets waiters try beside the next head. They get no right to
+// pass the wait queue. All readers may try. A semaphore may be nearly full, so its
+// batch doubles from that of the previous head, which limits the refused tries.
+func (q *acquisition) admitBatch(l *lease.Lease, previous int) {
+	batch := l.Terms.Permits - 2 // besides this head and the next
+	if !q.req.Together {
+		batch = min(batch, 2*previous+1)
+	}
+	q.passHead(l.Key.Lock, headState{batch: batch})
+	q.queue.dismissFirst(l.Key.Lock, batch, headState{admitted: true})
+}
+
+// join makes one try for an admitted goroutine; joining is nil after admitBatch. It
+// returns neither a grant nor an error if the goroutine has to wait again.
 func (q *acquisition) join(joining *sched.Counter) (*lease.Grant, error) {
-	defer joining.Add(-1)
+	if joining != nil {
+		defer joining.Add(-1)
+	}
 	if q.waiting.Err() != nil {
 		return nil, nil
 	}
 	joiner := *q
-	joiner.req.joins = true
+	joiner.req.joins = joining != nil
 	return joiner.bargeBeforeWait()
 }

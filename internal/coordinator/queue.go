@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"container/list"
 	"context"
 	"sync"
@@ -17,6 +18,8 @@ type localQueue[K, T any] struct {
 	mu    sync.Mutex // guards the fields below, each keyQueue, and the waiters' elements
 	byKey map[string]*keyQueue[K, T]
 	spare *keyQueue[K, T] // kept for reuse, since most keys are used briefly
+
+	tickets uint64 // the last ticket issued
 }
 
 // keyQueue holds the head's state and the list of waiters for one key.
@@ -31,6 +34,7 @@ type localWaiter[K, T any] struct {
 	queue     *localQueue[K, T]
 	owner     *keyQueue[K, T]
 	info      K
+	ticket    uint64        // rises from the front of the list to the back
 	element   *list.Element // nil once the waiter is removed
 	dismissed bool          // removed from the queue without becoming the head
 	result    chan T        // receives at most one value
@@ -39,13 +43,27 @@ type localWaiter[K, T any] struct {
 // enter makes the caller the head and returns a nil waiter, or queues the
 // caller if there is a head already. It also returns the key's state.
 func (q *localQueue[K, T]) enter(key string, info K) (*localWaiter[K, T], T) {
+	return q.reenter(key, info, 0)
+}
+
+// reenter is like enter, but returns a dismissed waiter to the position that its
+// ticket gives it. Ticket zero is the back.
+func (q *localQueue[K, T]) reenter(key string, info K, ticket uint64) (*localWaiter[K, T], T) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	kq, free := q.claimLocked(key)
 	if free {
 		return nil, kq.state
 	}
-	w := &localWaiter[K, T]{queue: q, owner: kq, info: info, result: make(chan T, 1)}
+	w := &localWaiter[K, T]{queue: q, owner: kq, info: info, ticket: ticket, result: make(chan T, 1)}
+	for e := kq.waiters.Front(); ticket != 0 && e != nil; e = e.Next() {
+		if waiterAt[K, T](e).ticket > ticket {
+			w.element = kq.waiters.InsertBefore(w, e)
+			return w, kq.state
+		}
+	}
+	q.tickets++
+	w.ticket = cmp.Or(ticket, q.tickets)
 	w.element = kq.waiters.PushBack(w)
 	return w, kq.state
 }
@@ -179,11 +197,18 @@ func (q *localQueue[K, T]) dismiss(key string, match func(info K) bool, t T) {
 	for w := q.firstLocked(key); w != nil; {
 		next := waiterAt[K, T](w.element.Next())
 		if match(w.info) {
-			w.removeLocked()
-			w.dismissed = true
-			w.deliver(t)
+			w.dismissLocked(t)
 		}
 		w = next
+	}
+}
+
+// dismissFirst is like dismiss, for up to n waiters at the front.
+func (q *localQueue[K, T]) dismissFirst(key string, n int, t T) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for ; n > 0 && q.firstLocked(key) != nil; n-- {
+		q.firstLocked(key).dismissLocked(t)
 	}
 }
 
@@ -204,6 +229,12 @@ func waiterAt[K, T any](e *list.Element) *localWaiter[K, T] {
 func (w *localWaiter[K, T]) removeLocked() {
 	w.owner.waiters.Remove(w.element)
 	w.element = nil
+}
+
+func (w *localWaiter[K, T]) dismissLocked(t T) {
+	w.removeLocked()
+	w.dismissed = true
+	w.deliver(t)
 }
 
 // deliver wakes a waiter that was removed from the list. It never blocks.
