@@ -39,9 +39,10 @@ type Claim struct {
 // call [Locker.ReleaseClaim]; otherwise the name may stay locked for ttl. With any
 // token, a command that is delayed past its retry and the release can also do that.
 //
-// ttl is at least 10 ms and at most the grace period, and replaces [WithTTL] and
-// [WithMaxHold]. [errors.ErrUnsupported] is returned with [WithMinHold], for a
-// caller's token on Redlock, and for one on a semaphore unless it has 36 bytes.
+// ttl is at least 10 ms and at most the grace period, and replaces [WithMaxHold].
+// [WithTTL] limits how long a caller that dies while waiting can block the name.
+// [errors.ErrUnsupported] is returned with [WithMinHold], for a caller's token on
+// Redlock, and for one on a semaphore unless it has 36 bytes.
 func (l *Locker) Claim(ctx context.Context, name, token string, ttl time.Duration) (Claim, error) {
 	return l.claim(ctx, name, token, ttl, false)
 }
@@ -162,6 +163,9 @@ func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duratio
 		return Claim{}, opError("acquire", name, err)
 	}
 	c.req.Try = try
+	if c.req.MaxWait > 0 {
+		c.end = time.Now().Add(c.req.MaxWait)
+	}
 	events := l.newEmitter(name)
 	if events != nil {
 		events.event.TTL = c.ttl
@@ -188,36 +192,99 @@ func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duratio
 }
 
 // withRandomToken acquires an ordinary lock and stops renewing it.
+//
+// A waiter may be granted the lock and never learn of it. So a claim that is longer
+// than the Locker's TTL waits under the latter, and is then extended.
 func (c *claimer) withRandomToken(ctx context.Context) (Claim, error) {
-	c.req.Claim, c.req.Terms.TTL = true, c.ttl
-	g, err := c.acquireDetached(ctx, c.req)
+	c.req.Claim = true
+	whole := c.req
+	whole.Terms.TTL = c.ttl
+	if c.ttl <= c.req.Terms.TTL {
+		return c.claimOf(c.acquireDetached(ctx, whole))
+	}
+	// A free lock takes one command. A quorum always takes two, because its nodes
+	// would otherwise need cleanups for as long as the claim lasts.
+	if c.moves {
+		whole.Try, whole.MaxDelay = true, c.req.Terms.TTL
+		claim, err := c.claimOf(c.acquireDetached(ctx, whole))
+		if c.req.Try || c.final(ctx, c.record(err)) {
+			return claim, err
+		}
+	}
+	for backoff := (sched.Backoff{}); ; sched.Sleep(ctx, backoff.Next(0)) {
+		g, err := c.acquireDetached(ctx, c.withTimeLeft(c.req))
+		if err == nil || errors.Is(err, ErrHeld) {
+			c.inDoubt = nil // earlier tokens are being rolled back
+		}
+		if err != nil {
+			return Claim{}, err
+		}
+		claim, err := c.extendGrant(ctx, g)
+		if c.req.Try || c.final(ctx, err) {
+			return claim, err
+		}
+	}
+}
+
+// claimOf converts the results of acquireDetached.
+func (c *claimer) claimOf(g *lease.Grant, err error) (Claim, error) {
 	if err != nil {
 		return Claim{}, err
 	}
 	return Claim{c.req.Terms.Name, g.Lease.Token, g.Deadline(), Fence(g.Fence)}, nil
 }
 
+// extendGrant gives a detached grant the claim's TTL, or else rolls it back. It
+// cannot take a free key, so a command that arrives after the rollback is harmless.
+func (c *claimer) extendGrant(ctx context.Context, g *lease.Grant) (claim Claim, err error) {
+	c.token, err = g.Lease.Token, ErrUnknown
+	defer func() {
+		if err != nil { // also after a panic or Goexit in the store
+			c.coordinator.RollBackDetached(g.Lease, c.ttl, c.req.Hold.Observer)
+		}
+	}()
+	if c.moves {
+		claim, err = c.send(ctx, schema.NoToken)
+	} else {
+		claim, err = c.renew(ctx, driver.FenceOff)
+	}
+	switch {
+	case err == nil:
+		claim.Fence = Fence(g.Fence)
+	case errors.Is(err, ErrHeld), errors.Is(err, ErrLost):
+		err = fmt.Errorf("%w: the lock was lost before the claim had its TTL", ErrUnknown)
+	}
+	return claim, err
+}
+
+// final reports whether a call that may wait has to return err.
+func (c *claimer) final(ctx context.Context, err error) bool {
+	_, panicked := errwrap.Panicked(err)
+	late := c.req.MaxWait > 0 && !time.Now().Before(c.end)
+	return err == nil || panicked || driver.IsPermanent(err) || late || ctx.Err() != nil
+}
+
+// withTimeLeft returns req with what remains of WithMaxWait.
+func (c *claimer) withTimeLeft(req coordinator.Request) coordinator.Request {
+	if req.MaxWait > 0 {
+		req.MaxWait = max(time.Until(c.end), 1)
+	}
+	return req
+}
+
 // withOwnToken tries to claim directly, and otherwise waits and transfers the key.
 func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
 	wait := c.req
-	if wait.MaxWait > 0 {
-		c.end = time.Now().Add(wait.MaxWait)
-	}
 	wait.Terms.Fence = driver.FenceOff // the transfer takes the fence
 	first, cancel := c.stepContext(ctx)
 	defer cancel()
 	c.coordinator.ReleaseLingering(first, wait.Key.Lock)
-	final := func(err error) bool {
-		_, panicked := errwrap.Panicked(err)
-		late := c.req.MaxWait > 0 && !time.Now().Before(c.end)
-		return err == nil || panicked || driver.IsPermanent(err) || late || ctx.Err() != nil
-	}
 	for backoff := (sched.Backoff{}); ; sched.Sleep(ctx, backoff.Next(0)) {
 		claim, err := c.send(ctx, "")
-		if c.req.Try && errors.Is(err, ErrUnknown) && !final(err) {
+		if c.req.Try && errors.Is(err, ErrUnknown) && !c.final(ctx, err) {
 			claim, err = c.send(ctx, "")
 		}
-		if c.req.Try || final(err) {
+		if c.req.Try || c.final(ctx, err) {
 			return claim, err
 		}
 		// The token may get the key during the wait, from a command in doubt or from
@@ -225,10 +292,7 @@ func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
 		if wait.StopAt = schema.TokenHash(c.token); wait.StopAt == c.reply.Holder && errors.Is(err, ErrHeld) {
 			wait.StopAt = ""
 		}
-		if wait.MaxWait > 0 {
-			wait.MaxWait = max(time.Until(c.end), 1)
-		}
-		g, err := c.acquireDetached(ctx, wait)
+		g, err := c.acquireDetached(ctx, c.withTimeLeft(wait))
 		if errors.Is(err, coordinator.ErrStopped) {
 			continue
 		}
@@ -236,9 +300,9 @@ func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
 			return Claim{}, err
 		}
 		if claim, err = c.send(ctx, g.Lease.Token); err != nil || c.reply.AlreadyOurs {
-			c.coordinator.RollBackDetached(g.Lease, wait.Hold.Observer) // it was not transferred
+			c.coordinator.RollBackDetached(g.Lease, wait.Terms.TTL, wait.Hold.Observer) // it was not transferred
 		}
-		if final(err) {
+		if c.final(ctx, err) {
 			return claim, err
 		}
 	}

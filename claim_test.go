@@ -342,7 +342,7 @@ func TestClaimRollbackEndsLongBeforeTTL(t *testing.T) {
 		_, err := l.TryClaim(t.Context(), "n", "", time.Hour)
 		require.ErrorIs(t, err, lock.ErrHeld)
 		require.NoError(t, l.Wait(t.Context()))
-		require.InDelta(t, time.Minute, w.Elapsed(), float64(5*time.Second))
+		require.InDelta(t, testenv.TTL, w.Elapsed(), float64(100*time.Millisecond))
 	})
 }
 

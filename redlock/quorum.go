@@ -183,6 +183,7 @@ type quorum struct {
 
 	mu        sync.Mutex                // guards all below
 	tokens    map[string]*tokenState    // tokens with acquires in flight or in doubt
+	acquired  sync.Cond                 // signalled when such an acquire ends
 	rollbacks map[string]map[string]set // nodes with a rollback pending, by key and token hash
 	queues    map[string]*waitQueue     // the queues that this process uses, by key
 }
@@ -202,6 +203,7 @@ func newQuorum(stores []driver.Store) *quorum {
 		})
 	}
 	q.lastQueued.Store(-1)
+	q.acquired.L = &q.mu
 	return q
 }
 

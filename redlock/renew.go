@@ -148,6 +148,11 @@ func (b *batch) settleLocked(ctx context.Context, k int) {
 // late replies still show whether the node has the token.
 func (b *batch) send(ctx context.Context, i int) {
 	defer b.q.busy.Add(-1)
+	if r := &b.rs[0]; len(b.rs) == 1 && r.leaseEnded() {
+		// A claim is extended right after its vote, and is never restored. It would
+		// expire early on a slow node if this command overtook the vote.
+		b.q.awaitAcquires(r.token, i)
+	}
 	n := b.q.nodes[i]
 	if !n.admit() {
 		for k := range b.rs {

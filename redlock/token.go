@@ -59,6 +59,7 @@ func (q *quorum) endAcquire(r *request, i int, err error) {
 	q.mu.Lock()
 	t := q.tokens[r.token]
 	t.inFlight[i]--
+	q.acquired.Broadcast()
 	if unknown {
 		q.markInDoubtLocked(r.token, t, i, until)
 	}
@@ -76,6 +77,15 @@ func (q *quorum) endAcquire(r *request, i int, err error) {
 		ended.markInDoubt(i, until)
 	}
 	ended.call(i)
+}
+
+// awaitAcquires blocks while a call that may set the token on node i is in flight.
+func (q *quorum) awaitAcquires(name string, i int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for t := q.tokens[name]; t != nil && t.inFlight[i] > 0; t = q.tokens[name] {
+		q.acquired.Wait()
+	}
 }
 
 // markInDoubtLocked remembers a call without a reply while it may have effect.

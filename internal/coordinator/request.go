@@ -26,6 +26,10 @@ type Request struct {
 	MaxWait time.Duration   // see lock.WithMaxWait
 	Caller  context.Context // with MaxWait, the caller's own context; else nil
 
+	// MaxDelay, if set, is how long a rollback waits for a delayed acquire. It is
+	// otherwise Terms.TTL, which for a claim may be hours.
+	MaxDelay time.Duration
+
 	pending *pendingAcquire // set by AcquireFree after a failed try
 	joins   bool            // see driver.AcquireRequest
 	arrived time.Time       // when a writer entered the local queue; zero for other callers

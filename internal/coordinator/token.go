@@ -28,7 +28,6 @@ type token struct {
 	value   string
 	inDoubt lease.InDoubt
 	doubt   errwrap.CommandError // of the only send in doubt, or nil
-	claim   bool                 // for its rollback: see maxClaimDelay
 
 	// entry is the wait queue entry. It never changes once set, so a token is
 	// queued only once. Otherwise a late message about an expired grant could
