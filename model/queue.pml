@@ -15,7 +15,7 @@
  * A grant lasts for the waiter's whole TTL or for LASTS. The script chooses by the
  * waiter's age, which it reads from two clocks, so the model chooses freely. That
  * includes the script of release ffd54d9, which always grants what the entry asks for. A
- * waiter confirms a short grant with a command. Clearing the queue after an expiry is a
+ * waiter confirms a short grant with a command. A reset of the queue is a
  * series of "leaves the queue" steps.
  *
  *   default         current scripts; waiters trust only final grants of the whole TTL

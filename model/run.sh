@@ -62,6 +62,13 @@ permits|KEEPS_PERMIT|-DRESIZES|error
 permits|COUNTS_ON|-DN=3 -DRESIZES|error
 claim|-||nothing
 rwlock|-||nothing
+order|-||nothing
+order|-|-DRELEASED=0|nothing
+order|-|-DRELEASED=3|nothing
+order|RESETS_ON_EXPIRY||error
+order|CHECK_RESTARTS||error
+order|NEVER_RESETS||error
+order|QUEUES_WHOLE_CLAIM||error
 END
   for s in SAMPLES_ONCE RENEWS_ALL ONE_TTL CHANGES_SIDE JOINS_WRITER PASSES_QUEUE JOINS_AGAIN GRANTS_ONE \
     LEAVES_QUIETLY IGNORES_SILENCE ANY_CHECK_COUNTS; do
