@@ -14,8 +14,7 @@
 --   6   how many fences to reserve
 --   7   queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua)
 --   8   owner suffix (see lib/value.lua), or ""
---   9   if the lease that the previous reply described has had time to expire,
---       the position in that reply; else 0
+--   9   ignored; send 0
 --   10  grace period in ms, or 0
 --   11  the number of permits; required for a semaphore
 --   12  1 if that number must be 1 even after a Resize, else 0
@@ -39,7 +38,6 @@
 
 local token, ttl_ms, entry, attempt = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local fence_mode, fence_count, unaware, owner_suffix = ARGV[5], ARGV[6], ARGV[7], ARGV[8]
-local overdue_position = tonumber(ARGV[9]) or 0
 local grace_ms, permits, exclusive = tonumber(ARGV[10]) or 0, tonumber(ARGV[11]), ARGV[12] == '1'
 
 local lock_key, queue_key = KEYS[1], KEYS[2]
@@ -134,13 +132,6 @@ if not value then
   if window_ms > 0 then
     return {window_ms, '', position, HOLDER_QUEUE_AWARE, subscription}
   end
-  -- The lease has expired if it was overdue and the queue has since moved by one
-  -- grant at most. What silenced its holder may have silenced waiters too, and
-  -- each would cost a grant. So the caller, which is alive, becomes the first.
-  if overdue_position > 0 and position ~= NOT_QUEUED and position >= overdue_position - 1 then
-    redis.call('LREM', queue_key, 1, entry)
-    reset_queue(lock, queue_key)
-  end
   local outcome, granted_token = grant_next(lock, queue_key, counter_key, token)
   if outcome == NEED_COUNTER then
     if attempt == 'new' then
@@ -154,6 +145,9 @@ if not value then
   end
   value = granted_token -- nil if the grant failed
   position = find_entry(queue_key, entry)
+  if position == 1 then
+    redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
+  end
 end
 
 local holder, kind = describe_holder(value or '')

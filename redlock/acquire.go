@@ -48,7 +48,7 @@ func (q *quorum) voteToAcquire(ctx context.Context, a *driver.AcquireRequest) (d
 	r := request{
 		key: a.Key, token: a.Token, owner: a.Owner, ttl: a.TTL, limit: nodeTimeout(a.TTL),
 		unanswered: a.Unanswered, fence: a.Fence, fences: a.Reserve, wantHolder: a.WantHolder,
-		resent: a.Resent, entry: a.Place, overdue: a.Overdue, ahead: a.Ahead,
+		resent: a.Resent, entry: a.Place,
 	}
 	if a.Wait {
 		reply, fallBack, err := q.acquireQueued(ctx, r, a.Granted)

@@ -25,8 +25,6 @@ type request struct {
 	resent     bool
 	queueNode  set    // the node whose queue granted the key to this token
 	entry      string // the token's queue entry
-	overdue    bool
-	ahead      int
 
 	afterRelease bool // the previous holder's release may still be in flight
 
@@ -87,7 +85,7 @@ const maxQueuedTTL = 1600 * time.Millisecond
 func enqueue(s driver.Store, ctx context.Context, r request) (result, error) {
 	a, err := s.Acquire(ctx, driver.AcquireRequest{
 		Key: r.key, Token: r.token, TTL: min(r.ttl, maxQueuedTTL), Fence: r.fence, Reserve: r.fences,
-		Owner: r.owner, Wait: true, Place: r.entry, Overdue: r.overdue, Ahead: r.ahead,
+		Owner: r.owner, Wait: true, Place: r.entry,
 		WantHolder: true, Resent: r.resent, Limit: r.limit, Unanswered: r.unanswered,
 	})
 	return result{AcquireReply: a}, err

@@ -112,7 +112,7 @@ func (a *attempt) nextRequest() driver.AcquireRequest {
 		Key: p.Key, From: p.From, TTL: p.Terms.TTL, Fence: p.Terms.Fence, Owner: p.Terms.Owner,
 		Token: t.value, Place: t.entry, Resent: t.state != stateUnsent, Granted: t.state == stateOffered,
 		Wait: a.sub.toGrants && !p.Try, Exclusive: p.Exclusive, Claim: p.Claim, Unanswered: a.unanswered,
-		Overdue: t.state == stateQueued && a.holder.overdue(), Ahead: a.holder.ahead, Joins: p.joins,
+		Joins: p.joins,
 	}
 	req.Persistent = !p.Try && a.unanswered > 0
 	req.WantHolder = req.Resent || a.errs.own != nil || p.Once

@@ -171,45 +171,63 @@ func serveAll(t *testing.T, waiters []*testenv.Waiter) (order []int) {
 	return order
 }
 
+// maxSilence is how long the first waiter may go without a check.
+const maxSilence = 1500 * time.Millisecond
+
+// A silence describes processes that go silent together, and what they cost.
+type silence struct {
+	order        string // see queueUp
+	ttl, age     time.Duration
+	silentHolder bool
+	want         time.Duration // until all live waiters have run, besides one check interval
+}
+
+func (c silence) test(t *testing.T) {
+	if len(c.order) > 10 {
+		testenv.SkipIfShort(t, "queues many processes")
+	}
+	onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
+		rdb := redistest.MiniClient(t, w.Mini)
+		if c.silentHolder {
+			rdb = w.Client
+		}
+		lk := testenv.Acquire(t, newLocker(rdb, lock.WithTTL(c.ttl)), "n")
+		live, cancelSilent := queueUp(t, w, newLocker, c.order, c.ttl)
+		time.Sleep(c.age)
+		start := testenv.SkipFairnessWindow()
+		w.Proxy.Silence()
+		if !c.silentHolder {
+			testenv.Release(t, lk)
+		}
+		serveAll(t, live)
+		require.LessOrEqual(t, time.Since(start), c.want+atCheck)
+		cancelSilent()
+	})
+}
+
 func TestSilentWaitersCostOneTTLInAll(t *testing.T) {
-	for name, c := range map[string]struct {
-		order        string
-		ttl, age     time.Duration
-		silentHolder bool
-		want         time.Duration // besides one check interval
-	}{
+	const short = 200 * time.Millisecond
+	for name, c := range map[string]silence{
 		"with the holder":      {"ssssssssl", 2 * time.Second, 0, true, 2 * time.Second},
 		"old, with the holder": {"ssssssssl", 2 * time.Second, 3 * time.Second, true, 2 * time.Second},
 		"new":                  {"ssssssssssl", 2 * time.Second, 0, false, 2 * time.Second},
 		"old":                  {"ssssssssssl", 30 * time.Second, 3 * time.Second, false, given},
-		"between live ones":    {"slslslsl", 30 * time.Second, 3 * time.Second, false, given},
-		"behind the first":     {"lslssl", 2 * time.Second, 0, true, 2 * time.Second},
-		"TTL below the checks": {"ssssssssssssl", 200 * time.Millisecond, 0, false, 200 * time.Millisecond},
+		"behind a silent run":  {"sslslsl", 30 * time.Second, 3 * time.Second, false, given},
+		"TTL below the checks": {strings.Repeat("s", 20) + "l", short, 0, false, maxSilence + short},
 		"expiry in a window":   {"ssssl", 1980 * time.Millisecond, 0, false, 2 * time.Second},
 		"far back":             {strings.Repeat("s", 60) + "lsl", 3 * time.Second, 0, false, 3100 * time.Millisecond},
 	} {
-		t.Run(name, func(t *testing.T) {
-			if len(c.order) > 10 {
-				testenv.SkipIfShort(t, "queues many processes")
-			}
-			onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
-				rdb := redistest.MiniClient(t, w.Mini)
-				if c.silentHolder {
-					rdb = w.Client
-				}
-				lk := testenv.Acquire(t, newLocker(rdb, lock.WithTTL(c.ttl)), "n")
-				live, cancelSilent := queueUp(t, w, newLocker, c.order, c.ttl)
-				time.Sleep(c.age)
-				start := testenv.SkipFairnessWindow()
-				w.Proxy.Silence()
-				if !c.silentHolder {
-					testenv.Release(t, lk)
-				}
-				serveAll(t, live)
-				require.LessOrEqual(t, time.Since(start), c.want+atCheck)
-				cancelSilent()
-			})
-		})
+		t.Run(name, c.test)
+	}
+}
+
+// A live waiter at the front keeps the queue from being reset.
+func TestSilentWaitersBetweenLiveOnesCostOneGrantEach(t *testing.T) {
+	for name, c := range map[string]silence{
+		"alternating":      {"slslslsl", 30 * time.Second, 3 * time.Second, false, 4 * given},
+		"behind the first": {"lslssl", 2 * time.Second, 0, true, 2*time.Second + 2*given},
+	} {
+		t.Run(name, c.test)
 	}
 }
 
@@ -292,25 +310,6 @@ func TestQueueNotResetWhenKeyFreedOnPurpose(t *testing.T) {
 			})
 		})
 	}
-}
-
-// A waiter far back checks so seldom that the lease it saw is always overdue.
-func TestQueueNotResetAfterItMoved(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		lk := testenv.Acquire(t, w.Direct(t, lock.WithTTL(100*time.Millisecond)), "n")
-		ahead, _ := queueUp(t, w, lock.New, "llll", testenv.TTL)
-		last := testenv.Wait(t, w.Locker(t), "n")
-		checks := w.Proxy.On(testenv.Runs("enter"), redistest.HoldRequest())
-		<-checks.Hit(1)
-		for _, next := range ahead[:2] {
-			testenv.Release(t, lk)
-			lk = next.Lock(t)
-		}
-		w.Mini.Del("lock:n") // as at the end of a fairness window
-		checks.Off()
-		require.Equal(t, []int{0, 1, 2}, serveAll(t, append(ahead[2:], last)))
-		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
-	})
 }
 
 // Each waiter is served before it has been first for a check interval.

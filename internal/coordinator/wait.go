@@ -25,23 +25,11 @@ const minReplicaWait = 300 * time.Millisecond
 // holderInfo is what a waiter's tries have revealed about the lock's holder.
 type holderInfo struct {
 	id      string
-	changed bool      // the last two tries found different holders
-	expiry  time.Time // of its lease, unless renewed; zero if it is not expected to release
-	ahead   int       // waiters ahead of this one when expiry was read
+	changed bool // the last two tries found different holders
 }
 
-// record adds a failed try. A store may report a millisecond to mean "try again".
-func (h *holderInfo) record(r *result) {
-	h.changed, h.id = r.Holder != h.id, r.Holder
-	h.expiry, h.ahead = time.Time{}, r.Ahead
-	releases := r.Holder != "" && !r.Deaf && !r.Kept
-	if r.outcome == outcomeQueued && releases && r.Remaining > time.Millisecond {
-		h.expiry = r.sent.Time.Add(r.Remaining)
-	}
-}
-
-// overdue reports whether the lease has had time to expire.
-func (h *holderInfo) overdue() bool { return !h.expiry.IsZero() && !time.Now().Before(h.expiry) }
+// record adds a failed try.
+func (h *holderInfo) record(r *result) { h.changed, h.id = r.Holder != h.id, r.Holder }
 
 // retry tries until the lock is granted, and returns nil if ctx ends or an
 // error is final. The caller has made a try, or has an adopted or delayed

@@ -35,16 +35,12 @@ func (s *Store) acquireOrEnqueue(
 			r.Token, r.TTL.Milliseconds(), fences, mode,
 			time.Now().Unix(), len(r.Owner), r.Owner, schema.GrantChannel(r.Key.Lock, s.id))
 	}
-	overdueAt := 0
-	if r.Overdue {
-		overdueAt = r.Ahead + 1
-	}
 	fill := func(m *transport.Message, args []any) []any {
 		res.message, m.Priority = m, AcquirePriority(r)
 		epoch, grace := graceInputs(&r.Key, true)
 		args = appendKeys(args, r.Key.Lock, r.Key.Queue, r.Key.Fence, epoch)
 		return append(args, m.Marker(r.Token), r.TTL.Milliseconds(), entry, attempt, mode, fences,
-			s.unawareClients(&r.Key), schema.OwnerSuffix(r.Owner), overdueAt, grace, s.permits, r.Exclusive)
+			s.unawareClients(&r.Key), schema.OwnerSuffix(r.Owner), 0, grace, s.permits, r.Exclusive)
 	}
 	reply, sent, err := s.acquireClient(&r.Key).Run(ctx, s.scripts.Enter, r.Unanswered, r.Limit, fill)
 	if addCounter(&r.Key, reply) {

@@ -91,7 +91,9 @@ local function grant_next(lock, queue_key, counter_key, own_token)
   local head = pop_waiter(lock, queue_key)
   while head do
     local waiter = parse_entry(head)
-    redis.pcall('PEXPIRE', queue_key, QUEUE_TTL_MS) -- may be refused: see pop.lua
+    if not own_token or waiter.token == own_token then -- see QUEUE_TTL_MS
+      redis.pcall('PEXPIRE', queue_key, QUEUE_TTL_MS) -- may be refused: see pop.lua
+    end
     if waiter.token == own_token then
       return NOBODY_AHEAD
     end

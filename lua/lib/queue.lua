@@ -9,8 +9,9 @@
 --   length       of owner, which is the text of WithOwner
 --   channel      where the waiter receives messages
 
--- The queue's TTL starts again whenever its first waiter checks, leaves, is
--- granted the lock or is put back. So it tells how long the front has been silent.
+-- The queue's TTL starts again whenever its first waiter checks or leaves, or a
+-- release reaches it. So it tells how long the front has been silent. A grant by
+-- another waiter's check does not count, or each silent waiter would get one.
 local QUEUE_TTL_MS = '10000' -- a string, which Redis need not format
 
 -- Puts a popped entry back. Popping the last entry deletes the list, so the TTL

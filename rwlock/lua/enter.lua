@@ -16,7 +16,7 @@ local caller = {
   token = ARGV[1], ttl_ms = ARGV[2], fence_mode = ARGV[5], fence_count = ARGV[6],
   owner_suffix = ARGV[8], permits = ARGV[11], entry = ARGV[3],
 }
-local entry, attempt, overdue_position = caller.entry, ARGV[4], tonumber(ARGV[9])
+local entry, attempt = caller.entry, ARGV[4]
 local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
 
 --@include lib/admit.lua
@@ -34,16 +34,7 @@ if first_entry(queue_key) == entry then
   redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS) -- the front is not silent
 end
 
--- An expired lease resets the queue, for the reason that lua/enter.lua gives.
 local rw = load_rwlock(lock_key)
-if overdue_position > 0 and not any_holder(rw) then
-  local position = find_entry(queue_key, entry)
-  if position ~= NOT_QUEUED and position >= overdue_position - 1 then
-    redis.call('LREM', queue_key, 1, entry)
-    reset_queue(rw, queue_key)
-  end
-end
-
 local acquired = try_acquire(rw, queue_key, counter_key, caller)
 if acquired then
   return acquired
@@ -52,11 +43,11 @@ end
 local position, subscription
 if attempt == 'new' then
   position, subscription = enqueue(queue_key, entry), SUBSCRIPTION_OK
-  if position == 1 then
-    redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
-  end
 else
   position, subscription = check_entry(queue_key, entry)
+end
+if position == 1 then -- it may have just become the first
+  redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
 end
 local ttl_ms, holder, kind = lock_ttl_ms(rw), '', HOLDER_QUEUE_AWARE
 if rw.current then

@@ -33,6 +33,6 @@ end
 if queued then
 --@include lib/serve.lua
   -- If this fails, the waiters' checks do it.
-  pcall(serve_queue, rw, queue_key, counter_key, nil, not value)
+  pcall(serve_queue, rw, queue_key, counter_key, nil, not value, true)
 end
 return announce_release(channel, message)

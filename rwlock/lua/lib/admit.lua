@@ -1,5 +1,6 @@
 --@include counter.lua
 --@include holders.lua
+--@include queue.lua
 --@include serve.lua
 --@include ttl.lua
 --@include value.lua
@@ -43,7 +44,8 @@ local function try_acquire(rw, queue_key, counter_key, caller)
     return nil
   end
   if is_first then
-    pop_entry(queue_key)
+    redis.call('LPOP', queue_key)
+    redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
   elseif previous then
     noop_write(rw) -- a server that is out of memory accepts the rest only after a write
   end

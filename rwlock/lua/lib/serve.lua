@@ -20,17 +20,13 @@ local function first_entry(queue_key)
   return redis.call('LRANGE', queue_key, 0, 0)[1]
 end
 
-local function pop_entry(queue_key)
-  redis.call('LPOP', queue_key)
-  redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
-end
-
 -- Grants the lock to the waiters at the front, and drops dead ones even if they
 -- could not run yet. Returns the entry that then stays first, or nil. That is one
 -- which conflicts with a holder, is own_entry, or could not be sent a grant.
 --
--- moved says that the front has just changed. counter_key and own_entry may be nil.
-local function serve_queue(rw, queue_key, counter_key, own_entry, moved)
+-- moved says that the front has just changed, and released that the script is
+-- pass.lua (see QUEUE_TTL_MS). counter_key and own_entry may be nil.
+local function serve_queue(rw, queue_key, counter_key, own_entry, moved, released)
   local entry = first_entry(queue_key)
   if entry and front_is_silent(queue_key) then
     reset_queue(rw, queue_key)
@@ -57,7 +53,10 @@ local function serve_queue(rw, queue_key, counter_key, own_entry, moved)
         return entry -- it takes the lock at its next check, or learns what is wrong
       end
     end
-    pop_entry(queue_key)
+    redis.call('LPOP', queue_key)
+    if released then
+      redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
+    end
     entry, moved = first_entry(queue_key), true
   end
   return entry
