@@ -208,13 +208,21 @@ func TestReleaseGrantsToRemoteWaiterFirst(t *testing.T) {
 	for range 200 {
 		lk := testenv.Acquire(t, hog, "n")
 		w := sleeper(t, foreign, "n", server)
-		testenv.Release(t, lk)
+		window := testenv.NextFairnessWindow(testenv.SkipFairnessWindow())
+		require.NoError(t, lk.Release(t.Context()))
+		inWindow := !time.Now().Before(window) // a slow release may leave the lock free for anyone
 		again := make(chan *lock.Lock, 1)
 		go func() { again <- testenv.Acquire(t, hog, "n") }()
-		theirs := w.Lock(t)
-		require.Empty(t, again, "it was first")
-		testenv.Release(t, theirs)
-		testenv.Release(t, <-again)
+		select {
+		case theirs := <-w.Result:
+			require.NoError(t, w.Err)
+			testenv.Release(t, theirs)
+			testenv.Release(t, <-again)
+		case ours := <-again:
+			require.True(t, inWindow, "the process that released was first")
+			testenv.Release(t, ours)
+			testenv.Release(t, w.Lock(t))
+		}
 	}
 }
 

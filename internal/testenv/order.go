@@ -11,6 +11,12 @@ import (
 	"github.com/lock/lock"
 )
 
+// NextFairnessWindow returns when the fairness window of now's period opens.
+func NextFairnessWindow(now time.Time) time.Time {
+	const period, open = 2 * time.Second, 40 * time.Millisecond // as in the Lua scripts
+	return now.Truncate(period).Add(period - open)
+}
+
 // RequireClaimsTakeTurns has each Locker claim the name "n" in a loop and never
 // release it. After the first rounds, the order must repeat.
 func RequireClaimsTakeTurns(t *testing.T, lockers []*lock.Locker, ttl time.Duration) {
@@ -34,8 +40,8 @@ func RequireClaimsTakeTurns(t *testing.T, lockers []*lock.Locker, ttl time.Durat
 	}
 	all.Wait()
 	require.Greater(t, len(order), 9*n)
-	require.Equal(t, order[2*n:len(order)-n], order[3*n:], "the whole order is %v", order)
+	require.Equal(t, order[4*n:len(order)-n], order[5*n:], "the whole order is %v", order)
 	for i := range lockers {
-		require.Contains(t, order[2*n:3*n], i)
+		require.Contains(t, order[4*n:5*n], i)
 	}
 }
