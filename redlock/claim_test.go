@@ -117,3 +117,16 @@ func TestExpiringClaimsTakeTurns(t *testing.T) {
 		})
 	}
 }
+
+// The waiters leave the queue, because the holder's release would not serve it.
+func TestWaitersReturnToQueueAfterHolderThatIgnoresIt(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		w.setToken(t, "", 1, 2)
+		w.minis[1].SetTTL("lock:n", 300*time.Millisecond)
+		w.minis[2].SetTTL("lock:n", 300*time.Millisecond)
+		for _, p := range w.proxies {
+			p.Latency(2 * time.Millisecond)
+		}
+		testenv.RequireClaimsTakeTurns(t, []*lock.Locker{w.locker(t), w.direct(t), w.direct(t)}, 100*time.Millisecond)
+	})
+}

@@ -217,6 +217,8 @@ func (q *quorum) acquireQueued(
 		r.entry = reply.Place
 		reply.Deaf = true
 		return q.bypassQueue(ctx, r, reply, driver.ErrHeld)
+	case reply.Remaining > 0 && reply.Remaining <= r.limit:
+		return reply, false, err // a vote could arrive after the expiry, and overtake the queue head
 	case r.entry != "" && q.stalled(r.key, reply.Holder):
 		return q.bypassQueue(ctx, r, reply, err)
 	default:

@@ -140,10 +140,10 @@ func TestQueueDropsSilentWaitersWithinOneTTL(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		time.Sleep(100 * time.Millisecond) // the lease will end outside a fairness window
 		testenv.Acquire(t, w.locker(t, lock.WithTTL(ttl)), "n")
-		first := testenv.Wait(t, w.direct(t), "n")
 		for range 8 {
 			testenv.Wait(t, w.locker(t, lock.WithTTL(ttl)), "n")
 		}
+		first := testenv.Wait(t, w.direct(t), "n")
 		last := testenv.Wait(t, w.direct(t), "n")
 		start := time.Now()
 		w.silence(t)

@@ -18,6 +18,9 @@ const (
 	// with each failure, within these bounds.
 	minSubscribeBackoff = 50 * time.Millisecond
 	maxSubscribeBackoff = 5 * time.Second
+
+	// requeueDelay limits how often a waiter leaves the wait queue and returns.
+	requeueDelay = 250 * time.Millisecond
 )
 
 // A subscription is how a waiter learns of releases. Without one, it polls.
@@ -30,6 +33,7 @@ type subscription struct {
 	retryAt    time.Time     // earliest time to subscribe again after a failure
 	retryDelay time.Duration // the delay that retryAt was computed from
 	requeueAt  time.Time     // when to use the wait queue again; zero unless bypassed
+	leftFor    string        // the holder that made the queue useless, if that is why
 }
 
 // An inbox carries messages from the store's callbacks to a sleeping waiter.
@@ -70,6 +74,14 @@ func (s *subscription) requeueDue() bool {
 	return !s.requeueAt.IsZero() && !time.Now().Before(s.requeueAt)
 }
 
+// noteHolder ends a bypass of the queue soon after the holder that caused it has
+// gone. Outside the queue, a waiter could lose every race for the lock.
+func (s *subscription) noteHolder(holder string) {
+	if s.leftFor != "" && holder != "" && holder != s.leftFor {
+		s.leftFor, s.requeueAt = "", time.Now().Add(requeueDelay)
+	}
+}
+
 // backOff delays the next subscription. Cancellation does not count as failure.
 func (s *subscription) backOff(ctx context.Context) {
 	if ctx.Err() == nil {
@@ -97,7 +109,7 @@ func (a *attempt) subscribe(ctx context.Context) bool {
 		return s.stop != nil
 	}
 	if s.requeueDue() {
-		s.requeueAt = time.Time{}
+		s.requeueAt, s.leftFor = time.Time{}, ""
 		a.replaceToken() // its version may say that it ignores the queue
 	}
 	var queueErr error

@@ -109,9 +109,10 @@ func (a *attempt) prepareRetry(ctx context.Context) time.Duration {
 		return a.backoff.Queued(r.Ahead, r.Remaining)
 	case a.sub.toGrants: // the store did not queue the token
 		if r.Deaf { // an entry would be of no use
-			a.sub.requeueAt = time.Now().Add(refusal.Long)
+			a.sub.requeueAt, a.sub.leftFor = time.Now().Add(refusal.Long), r.Holder
 		}
 	case a.sub.stop != nil && !a.sub.requeueDue():
+		a.sub.noteHolder(r.Holder)
 		return a.backoff.Subscribed(r.Remaining)
 	}
 	a.sub.end()
