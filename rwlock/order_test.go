@@ -356,7 +356,8 @@ func TestReaderWaitsOnlyForWritersAheadOfIt(t *testing.T) {
 		writers.Go(func() {
 			for range 25 {
 				writers.Go(func() {
-					assert.ErrorIs(t, p.write.With(lock.WithMaxWait(maxWait)).Do(t.Context(), "n", succeed), lock.ErrHeld)
+					_, err := p.write.With(lock.WithMaxWait(maxWait)).Acquire(t.Context(), "n")
+					assert.ErrorIs(t, err, lock.ErrHeld)
 				})
 				time.Sleep(interval)
 			}

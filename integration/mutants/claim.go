@@ -29,8 +29,8 @@ var claimMutants = []Mutant{
 	{
 		Name: "ExtendClaim takes a free key",
 		File: "claim.go",
-		Old:  "c.send(ctx, schema.NoToken)",
-		New:  "c.send(ctx, \"\")",
+		Old:  ":= c.send(ctx, schema.NoToken)",
+		New:  ":= c.send(ctx, \"\")",
 
 		Package: clienttest, Run: conformance + "a_claim_excludes_others_until_any_process_releases_it",
 	},
@@ -69,10 +69,34 @@ var claimMutants = []Mutant{
 	{
 		Name: "rollback of a claim lasts for its TTL",
 		File: "internal/coordinator/rollback.go",
-		Old:  "t.claim = a.request.Claim",
-		New:  "",
+		Old:  "cmp.Or(p.MaxDelay, p.Terms.TTL)",
+		New:  "cmp.Or(p.Terms.TTL)",
 
 		Package: root, Run: "TestClaimRollbackEndsLongBeforeTTL",
+	},
+	{
+		Name: "outage ends the rollback of a claim",
+		File: "internal/coordinator/rollback.go",
+		Old:  "if answered ||",
+		New:  "if true ||",
+
+		Package: coordinator, Run: "TestClaimInDoubtIsRolledBackAfterOutage",
+	},
+	{
+		Name: "claim waits under its own TTL",
+		File: "claim.go",
+		Old:  "if c.ttl <= c.req.Terms.TTL {",
+		New:  "if true {",
+
+		Package: coordinator, Run: "TestWaitingClaimBlocksNameForLockerTTLAtMost",
+	},
+	{
+		Name: "claim keeps the TTL that it waited under",
+		File: "claim.go",
+		Old:  "claim, err := c.extendGrant(ctx, g)",
+		New:  "claim, err := c.claimOf(g, nil)",
+
+		Package: coordinator, Run: "TestClaimThatWaitedLastsItsWholeTTL",
 	},
 	{
 		Name: "claim trusts a grant message",

@@ -189,25 +189,9 @@ var queueMutants = []Mutant{
 	},
 	{
 		Name: "each silent waiter costs a grant",
-		File: "internal/redisstore/queue.go",
-		Old:  "if r.Overdue {",
-		New:  "if false {",
-
-		Package: coordinator, Run: "TestSilentWaitersCostOneTTLInAll",
-	},
-	{
-		Name: "first waiter leaves silent ones behind it",
-		File: "lua/enter.lua",
-		Old:  "position ~= NOT_QUEUED and position >=",
-		New:  "position > 1 and position >=",
-
-		Package: coordinator, Run: "TestSilentWaitersCostOneTTLInAll",
-	},
-	{
-		Name: "expiry missed after a grant that the waiter did not see",
-		File: "lua/enter.lua",
-		Old:  "overdue_position - 1 then",
-		New:  "overdue_position then",
+		File: "lua/lib/grant.lua",
+		Old:  "if not own_token or waiter.token == own_token then",
+		New:  "if true then",
 
 		Package: coordinator, Run: "TestSilentWaitersCostOneTTLInAll",
 	},
@@ -225,31 +209,7 @@ var queueMutants = []Mutant{
 		Old:  "    wake_waiter(head, TRY_MESSAGE .. ' ' .. i * SPACING_MS)\n",
 		New:  "",
 
-		Package: coordinator, Run: "TestQueueKeepsOrderAfterHolderExpires",
-	},
-	{
-		Name: "waiters race for an expired lease",
-		File: "internal/sched/backoff.go",
-		Old:  "remaining+time.Duration(ahead)*delayPerWaiter",
-		New:  "remaining",
-
-		Package: coordinator, Run: "TestQueueKeepsOrderAfterHolderExpires",
-	},
-	{
-		Name: "queue reset at the end of a minimum hold",
-		File: "internal/coordinator/wait.go",
-		Old:  " && !r.Kept",
-		New:  "",
-
-		Package: coordinator, Run: "TestQueueNotResetWhenKeyFreedOnPurpose",
-	},
-	{
-		Name: "queue reset although it has moved",
-		File: "lua/enter.lua",
-		Old:  " and position >= overdue_position - 1",
-		New:  "",
-
-		Package: coordinator, Run: "TestQueueNotResetAfterItMoved",
+		Package: coordinator, Run: "TestQueueKeepsOrderAfterReset",
 	},
 	{
 		Name: "queue entry left behind in a slot migration",
@@ -278,8 +238,8 @@ var queueMutants = []Mutant{
 	{
 		Name: "any new waiter passes for the first",
 		File: "lua/enter.lua",
-		Old:  "entry)\n  if position == 1 then",
-		New:  "entry)\n  if true then",
+		Old:  "enqueue(queue_key, entry)\n  if position == 1 then",
+		New:  "enqueue(queue_key, entry)\n  if true then",
 
 		Package: coordinator, Run: "TestSilentWaitersCostOneGrantUnderTraffic",
 	},
@@ -298,22 +258,6 @@ var queueMutants = []Mutant{
 		New:  "",
 
 		Package: coordinator, Run: "TestQueueNotResetWhileItMoves",
-	},
-	{
-		Name: "free permit taken for an expired lease",
-		File: "internal/coordinator/wait.go",
-		Old:  "r.Remaining > time.Millisecond",
-		New:  "r.Remaining > 0",
-
-		Package: coordinator, Run: "TestQueueNotResetBySemaphoreResize",
-	},
-	{
-		Name: "fairness window taken for a lease",
-		File: "internal/coordinator/wait.go",
-		Old:  "r.Holder != \"\" && ",
-		New:  "",
-
-		Package: coordinator, Run: "TestQueueNotResetWhenKeyFreedOnPurpose",
 	},
 	{
 		Name: "grant by a release settles a check in doubt",

@@ -356,14 +356,6 @@ var redlockMutants = []Mutant{
 		Package: redlock, Run: "TestVoteWaitsForDistantFreeNode",
 	},
 	{
-		Name: "silent waiters stay in a Redlock queue",
-		File: "redlock/op.go",
-		Old:  "Overdue: r.overdue, ",
-		New:  "",
-
-		Package: redlock, Run: "TestQueueDropsSilentWaitersWithinOneTTL",
-	},
-	{
 		Name: "one node's refusal makes subscribing unsupported",
 		File: "redlock/subscribe.go",
 		Old:  "errwrap.Hide(all, errors.ErrUnsupported)",

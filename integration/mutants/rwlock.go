@@ -155,6 +155,30 @@ var rwlockMutants = []Mutant{
 		Package: rwlock, Run: "TestReaderThatMayNotPublishDoesNotPassWriter",
 	},
 	{
+		Name: "later writer inherits a queue entry",
+		File: "internal/coordinator/attempt.go",
+		Old:  "p.arrived.After(a.token.firstSent)",
+		New:  "false",
+
+		Package: rwlock, Run: "TestReaderWaitsOnlyForWritersAheadOfIt",
+	},
+	{
+		Name: "no writer inherits a queue entry",
+		File: "internal/coordinator/attempt.go",
+		Old:  "p.arrived.After(a.token.firstSent)",
+		New:  "a.writes",
+
+		Package: rwlock, Run: "TestWriterInheritsEntryThatWasMadeWhileItWaited",
+	},
+	{
+		Name: "batch of readers passes a writer",
+		File: "internal/coordinator/join.go",
+		Old:  "joiner.req.joins = joining != nil",
+		New:  "joiner.req.joins = true",
+
+		Package: rwlock, Run: "TestReaderBehindFirstTryDoesNotPassWriter",
+	},
+	{
 		Name: "readers join a head that did not wait",
 		File: "internal/coordinator/acquire.go",
 		Old:  " && head.attempt.foundHeld",

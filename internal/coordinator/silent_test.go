@@ -281,6 +281,23 @@ func TestQueueKeepsOrderAfterHolderExpires(t *testing.T) {
 	})
 }
 
+func TestQueueKeepsOrderAfterReset(t *testing.T) {
+	onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
+		lk := testenv.Acquire(t, newLocker(redistest.MiniClient(t, w.Mini)), "n")
+		live, cancelSilent := queueUp(t, w, newLocker, "s"+strings.Repeat("l", 8), testenv.TTL)
+		for _, key := range w.Mini.Keys() {
+			if strings.Contains(key, "queue:") {
+				w.Mini.SetTTL(key, 8*time.Second) // last checked two seconds ago
+			}
+		}
+		w.Proxy.Silence()
+		testenv.Release(t, lk)
+		require.IsIncreasing(t, serveAll(t, live))
+		require.Less(t, w.Elapsed(), 50*time.Millisecond, "none waits for its next check")
+		cancelSilent()
+	})
+}
+
 // The key is also free after a minimum hold and after a fairness window.
 func TestQueueNotResetWhenKeyFreedOnPurpose(t *testing.T) {
 	for name, c := range map[string]struct {
