@@ -77,6 +77,11 @@
 // have set, even through delayed commands, are deleted in the background.
 // [lock.Locker.Wait] waits for that.
 //
+// # Claims
+//
+// A claim that is longer than the Locker's TTL takes two round trips: a vote with
+// the Locker's TTL, and a renewal with the claim's.
+//
 // # Once
 //
 // A job is done when a quorum of nodes has its done mark: only then does Once

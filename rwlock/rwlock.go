@@ -15,7 +15,9 @@
 // stops new readers, also those that use a Try call. Readers that are next to
 // each other in the queue are admitted together. A process takes one position
 // for all readers that wait in the same Locker, so they too run together, even
-// those that arrived after another writer.
+// those that arrived after another writer. The writers of one Locker queue one at
+// a time. One that gives up leaves its position only to a writer that was already
+// waiting when it queued.
 //
 // A writer that gives up lets the readers behind it in at once. One that dies
 // while waiting delays them by under a second, or by about two if its connection

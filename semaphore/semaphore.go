@@ -18,8 +18,8 @@
 //   - With lock.WithFencing each holder has a [Place], a number from 0 to n-1
 //     that is unique among current holders. Fences increase with each grant
 //     across all permits, so a resource must check them per permit.
-//   - Within a process the order is approximate: until the semaphore is found
-//     full, goroutines ask concurrently.
+//   - Within a process the order is approximate: while permits are free,
+//     goroutines ask concurrently.
 //   - ErrHeld names one of the holders, not all.
 //   - A holder that asks for a second permit of the same name gets
 //     lock.ErrReentrant, because n such holders would deadlock.
