@@ -57,8 +57,8 @@
 // Redis. The release script grants the lock to the first queued process and
 // notifies it by pub/sub. Waiters also recheck periodically, because expiry and
 // other libraries send no notification. A key granted from the queue has its
-// whole TTL before the caller runs. Waiters that go silent together normally
-// delay the rest by at most one TTL and one recheck in all.
+// whole TTL before the caller runs. Between two live holders, waiters that have
+// gone silent delay the rest by at most 1.5 s, one TTL and one recheck.
 //
 // The order is not strictly first come, first served. A release may hand the
 // lease to a local waiter without contacting Redis (a handoff, see

@@ -196,12 +196,10 @@ type AcquireRequest struct {
 	Place   string // the queue entry that the token may have, from an earlier reply
 	Granted bool   // this request confirms a Grant that the caller received
 
-	// Overdue means that the lease which the previous reply described has had time
-	// to expire; Ahead is that reply's. If the key is free and the queue has not
-	// moved, a process has gone silent, and waiters may have too. The Store may
-	// then take the key out of turn and drop all entries.
+	// Deprecated: Overdue is never set, because an expiry does not reset the queue.
 	Overdue bool
-	Ahead   int
+	// Deprecated: Ahead is never set.
+	Ahead int
 
 	// Exclusive makes a Semaphore fail with a permanent ErrPlaces unless the
 	// key has exactly one permit. Other Stores ignore it.

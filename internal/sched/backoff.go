@@ -51,7 +51,7 @@ func (b *Backoff) Subscribed(remaining time.Duration) time.Duration {
 // number of waiters ahead. The server searches the queue from the front, so
 // waiters further back check less often. Only those near the front wake when
 // the lease expires, to recover the lock from a dead holder. They do so in
-// their order, because the first to find the lease expired takes the lock.
+// their order, so that the first usually takes the lock itself.
 func (b *Backoff) Queued(ahead int, remaining time.Duration) time.Duration {
 	delay := min(minQueuedDelay+time.Duration(ahead)*delayPerWaiter, maxQueuedDelay)
 	delay += rand.N(delay / 4)
