@@ -58,8 +58,8 @@ end
 
 if available then
   if handover_token then
-    -- A server that is out of memory accepts the rest only after another write.
-    expire_lock(lock, string.format('%.0f', math.max(lock_ttl_ms(lock), 1)))
+--@include lib/memory.lua
+    allow_writes(lock)
   end
   -- The counter rises first. If it cannot, no lock is taken; if the write fails,
   -- the reserved fences are merely skipped.

@@ -35,6 +35,7 @@ local queue_key = has_queue and KEYS[counter_key and 3 or 2]
 local epoch_key = grace_ms > 0 and KEYS[#KEYS]
 
 --@include lib/counter.lua
+--@include lib/memory.lua
 --@include lib/renewal.lua
 --@include lib/ttl.lua
 --@include lib/value.lua
@@ -57,6 +58,7 @@ end
 
 local fence = NO_FENCE
 if counter_key then
+  allow_writes(lock)
   fence = reserve_fences(lock, counter_key, fence_count, fence_mode, highest_fence)
 end
 raise_ttl(lock, ttl_ms)

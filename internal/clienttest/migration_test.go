@@ -167,3 +167,21 @@ func (tc lastWaiter) run(t *testing.T, cluster *redistest.Cluster, namespace str
 	m.finish(t)
 	require.NoError(t, <-done)
 }
+
+// The waiter's departure deletes the queue, as a release's pop does.
+func TestLastWaiterLeavesDuringMigration(t *testing.T) {
+	t.Parallel()
+	cluster := startCalmCluster(t, redistest.Redis7, 2)
+	holder, waiter := lock.New(cluster.Client(t)), lock.New(forbidAborts(t, cluster.Client(t)))
+	m := newMigration(t, cluster, holder.Key("n"))
+	lk := testenv.Acquire(t, holder, "n")
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error, 1)
+	go func() { done <- waiter.Do(ctx, "n", noWork) }()
+	awaitQueued(t, holder, "n")
+	m.begin(t)
+	cancel()
+	require.ErrorIs(t, <-done, context.Canceled)
+	testenv.Settle(t, waiter)
+	testenv.Release(t, lk)
+}

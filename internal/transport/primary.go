@@ -115,10 +115,10 @@ func (c *Client) reloadSlots() {
 	}
 }
 
-// awaitSlots reloads a cluster's slot map, and reports whether that took less than
-// a second.
-func (c *Client) awaitSlots(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, sched.Timeout)
+// awaitSlots reloads a cluster's slot map, and reports whether that was done within
+// a command's time limit.
+func (c *Client) awaitSlots(ctx context.Context, limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(limit, sched.Timeout))
 	defer cancel()
 	_, err := c.Primaries(ctx)
 	return err == nil

@@ -48,7 +48,7 @@ func (b *Batcher) Run(
 		if resender.Again(b.Client, err, limit) {
 			continue
 		}
-		if mayReroute && IsWrongNode(err) && b.awaitSlots(ctx) { // in place of a redirect
+		if mayReroute && IsWrongNode(err) && b.awaitSlots(ctx, limit) { // in place of a redirect
 			mayReroute = false
 			continue
 		}

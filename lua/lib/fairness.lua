@@ -40,7 +40,8 @@ end
 --
 -- A waiter checks again after it has sat out the window. If the queue has not
 -- aged by then, the server's clock stands still, as a test server's may, and the
--- window would never end.
+-- window would never end. On a real server, two checks in one millisecond look
+-- the same, and merely end a window early.
 local function waiter_window_ms(queue_key, attempt, unaware)
   local window_ms = fairness_window_ms(unaware)
   local sat_out = window_ms > 0 and attempt == 'again'

@@ -5,7 +5,7 @@ local function leave_queue(queue_key, entry)
   local was_first = redis.call('LPOS', queue_key, entry, 'MAXLEN', 1)
   local removed = redis.call('LREM', queue_key, 0, entry) > 0 -- a proxy may have added two
   if was_first then
-    redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
+    redis.pcall('PEXPIRE', queue_key, QUEUE_TTL_MS) -- may be refused: see pop.lua
   end
   return removed
 end

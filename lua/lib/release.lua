@@ -31,7 +31,8 @@ local function release_to_queue(lock, queue_key, counter_key, queued, channel, m
     return REPLY_GRANTED
   elseif outcome == NEED_COUNTER then
     return NEED_COUNTER
+  elseif outcome ~= GRANT_FAILED then -- which has deleted the lock
+    delete_lock(lock)
   end
-  delete_lock(lock)
   return announce_release(channel, message)
 end

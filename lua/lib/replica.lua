@@ -7,14 +7,14 @@
 -- there. Before a script reports one, it tries a write that changes nothing.
 --
 -- Servers word a replica's refusal differently. So every refusal counts, except
--- those that a primary gives when it is full, cannot save or lacks replicas, and
--- those of an ACL.
+-- those that a primary gives when it is full or lacks replicas, and those of an
+-- ACL. A server that cannot save may be either, so it reports nothing.
 local function replica_error(lock, value)
   local reply = noop_write(lock, value)
   if type(reply) ~= 'table' or not reply.err then
     return nil
   end
-  for _, text in ipairs({'OOM ', 'MISCONF ', 'NOREPLICAS ', 'permissions', 'The user '}) do
+  for _, text in ipairs({'OOM ', 'NOREPLICAS ', 'permissions', 'The user '}) do
     if string.find(reply.err, text, 1, true) then
       return nil
     end

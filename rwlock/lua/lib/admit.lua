@@ -45,7 +45,7 @@ local function try_acquire(rw, queue_key, counter_key, caller)
   end
   if is_first then
     redis.call('LPOP', queue_key)
-    redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS)
+    redis.pcall('PEXPIRE', queue_key, QUEUE_TTL_MS) -- may be refused: see lua/lib/pop.lua
   elseif previous then
     noop_write(rw) -- a server that is out of memory accepts the rest only after a write
   end
