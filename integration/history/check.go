@@ -28,6 +28,9 @@ type Conditions struct {
 	// early. Only a lease granted before such a fault ended may overlap another.
 	// The registers have to be right regardless.
 	Lossy []Window
+
+	// Progress turns on the rules of progress.
+	Progress *Progress
 }
 
 // due returns the earliest time at which a worker could act on something scheduled for
@@ -87,6 +90,7 @@ type Report struct {
 	MaxLate    time.Duration
 	MaxOverlap time.Duration
 	Violations []string
+	Delays     []Delay  // the violations of progress, which are also in Violations
 	Overlaps   []Event  // grants that began during another, with no lossy fault to explain it
 	Overtaken  []string // with Conditions.Order: grants that overtook a much earlier waiter
 }
@@ -110,7 +114,7 @@ func (r *Report) String() string {
 // Check verifies a complete history: an exclusive hold overlaps no other hold of its name,
 // fences rise, losses are reported on time, deadlines are accurate, no lease is lost
 // without a fault, no valid holder is refused, no valid writer changes a register under a
-// reader, and the registers are linearizable.
+// reader, and the registers are linearizable. With c.Progress, it also checks progress.
 func Check(events []Event, c Conditions) *Report {
 	r := &Report{}
 	c.Frozen = withStalls(c.Frozen, events)
@@ -130,6 +134,9 @@ func Check(events []Event, c Conditions) *Report {
 	}
 	checkReaders(events, byName, &c, r)
 	checkRegisters(events, r)
+	if c.Progress != nil {
+		checkProgress(events, &c, r)
+	}
 	return r
 }
 
@@ -279,7 +286,7 @@ func checkFences(gs []*grant, c *Conditions, r *Report) {
 		}
 		if g.Fence != 0 && g.Fence <= highest {
 			for _, a := range slices.Backward(gs[:i]) {
-				if g.Fence <= a.Fence && !c.excused(a, g, g.At) {
+				if g.Fence <= a.Fence && !c.fenceExcused(a, g) {
 					r.violated("%s: fence %d (worker %d) after %d", g.Name, g.Fence, g.Worker, a.Fence)
 					break
 				}

@@ -28,9 +28,10 @@ const (
 	Read     Kind = "read"     // a fenced read, which stores the fence, began or returned
 	Changed  Kind = "changed"  // a reader's second look at the register found another value
 	Failed   Kind = "failed"   // Acquire failed with an error other than ErrHeld
-	GaveUp   Kind = "gave up"  // Acquire timed out while the lock was held
+	GaveUp   Kind = "gave up"  // Acquire failed with ErrHeld
 	Refused  Kind = "refused"  // the worker's circuit breaker rejected a command
 	Stalled  Kind = "stalled"  // the process was not scheduled from Called until At
+	Active   Kind = "active"   // after the last call, the work or key named in Outcome still existed
 
 	// KeyChanged is a keyspace notification, named in Outcome. At is when the test
 	// received it. It serves diagnosis only.
@@ -57,6 +58,12 @@ type Event struct {
 	Shared   bool          `json:",omitempty"` // Acquired: the read side of a read-write lock
 	Claim    bool          `json:",omitempty"` // Acquired: a lock.Claim, which has no context and no renewals
 	OwnToken bool          `json:",omitempty"` // Acquired: the caller chose the claim's token
+
+	// The rules of progress need these fields, and also TTL, Shared, Claim and
+	// OwnToken, on every Acquired, GaveUp and Failed event.
+	Try       bool          `json:",omitempty"` // the call does not wait
+	Several   bool          `json:",omitempty"` // the call holds some names while it waits for others
+	LockerTTL time.Duration `json:",omitempty"` // of a claim's Locker; 0 means TTL
 }
 
 // Now reads the clock that all processes share.

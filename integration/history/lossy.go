@@ -23,3 +23,10 @@ func (c *Conditions) mayBeLost(g *grant, at time.Duration) bool {
 func (c *Conditions) excused(a, b *grant, at time.Duration) bool {
 	return c.mayBeLost(a, at) || c.mayBeLost(b, at)
 }
+
+// fenceExcused reports whether a lossy fault explains that later has no higher
+// fence than earlier. One of them must have a lost lease, and be held after the
+// other's grant. A lease that merely preceded the fault explains nothing.
+func (c *Conditions) fenceExcused(earlier, later *grant) bool {
+	return c.mayBeLost(later, later.At) || c.mayBeLost(earlier, earlier.At)
+}

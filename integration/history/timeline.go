@@ -15,7 +15,7 @@ func Timeline(events []Event, grant Event) string {
 	const linesBefore, linesAfter = 40, 15
 	var related []Event
 	for _, e := range events {
-		if e.Kind == Stalled || e.Name == grant.Name && e.Kind != Read && e.Kind != Write {
+		if e.Kind == Stalled || lockName(e) == lockName(grant) && e.Kind != Read && e.Kind != Write {
 			related = append(related, e)
 		}
 	}
@@ -44,6 +44,9 @@ func describe(e Event, origin time.Duration) string {
 	}
 	add(e.Shared, "as a", "reader")
 	add(e.Claim, "as a", "claim")
+	add(e.Try, "as a", "try")
+	add(e.OwnToken, "with its own", "token")
+	add(e.Called != 0 && e.TTL != 0, "TTL", e.TTL)
 	add(e.Fence != 0, "fence", e.Fence)
 	add(e.Lease != 0, "lease", e.Lease)
 	add(e.Called != 0, "began", relative(e.Called))

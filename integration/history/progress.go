@@ -1,0 +1,307 @@
+package history
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Progress holds what the rules of progress need to know besides the events.
+type Progress struct {
+	Faults    []Fault
+	RoundTrip time.Duration // the longest, apart from faults
+	Linger    time.Duration // the longest WithLinger
+}
+
+// Fault is a time in which a worker could not rely on Redis.
+type Fault struct {
+	Window
+	Worker   int  // 0 for all
+	Minority bool // it affects only a minority of Redlock's nodes, so waiters can proceed
+}
+
+// Rule is a rule of progress.
+type Rule string
+
+// The rules of progress. See docs/reliability.md.
+const (
+	Idle      Rule = "idle"      // a waiter gets a name that it could have
+	Blocked   Rule = "blocked"   // a grant that nobody received ends within the Locker's TTL
+	Overtaken Rule = "overtaken" // later calls pass a waiter a bounded number of times
+	NotHeld   Rule = "not held"  // ErrHeld is true
+	Restless  Rule = "restless"  // all work ends after the last call
+)
+
+// These values of an Active event's Outcome have their own bounds.
+const (
+	WaitQueue = "a wait queue"
+	LockKey   = "the lock's key"
+)
+
+// Delay is a violation of a rule of progress.
+type Delay struct {
+	Rule Rule
+	Call Event // the call that suffered, or the Active event
+	When Window
+}
+
+// These bounds are from docs/guarantees.md.
+const (
+	fairnessPeriod  = 2 * time.Second
+	fairnessWindow  = 40 * time.Millisecond
+	pollersWindow   = 300 * time.Millisecond // once a claim with the caller's token was seen
+	longestYield    = 100 * time.Millisecond
+	checkInterval   = 650 * time.Millisecond // near the front of the queue
+	silenceLimit    = 1500 * time.Millisecond
+	releaseLimit    = 2 * time.Second
+	cleanupInterval = 2 * time.Second
+	streakLimit     = time.Second
+	queueTTL        = 10 * time.Second
+
+	// roundTripsToQueue covers a first try, a subscription, a queue entry and a
+	// confirmation, each with a handshake or a script that is not loaded yet.
+	roundTripsToQueue = 16
+)
+
+// progress is the state of a check of progress.
+type progress struct {
+	*Conditions
+	*Progress
+	report  *Report
+	permits int
+	window  time.Duration // the longest fairness window
+	faults  *index[Fault]
+	calls   *index[*call] // of the name that is being checked
+}
+
+// prompt returns how long a waiter may take to join the queue, or to get a name
+// that was released, if there is no fault.
+func (p *progress) prompt() time.Duration {
+	return p.window + longestYield + p.Linger + roundTripsToQueue*p.RoundTrip + p.Late
+}
+
+// recovery returns how much longer that may take after a fault.
+func (p *progress) recovery() time.Duration { return silenceLimit + checkInterval }
+
+// aftermath returns for how long after a fault c may affect other calls.
+func (p *progress) aftermath(c *call) time.Duration { return c.orphanTTL() + p.recovery() + p.prompt() }
+
+// faultsOf returns the faults that met a worker's commands during w.
+func (p *progress) faultsOf(worker int, w Window) []Fault {
+	w = Window{w.From - p.prompt(), w.To + p.prompt()}
+	return p.faults.during(w, func(f Fault) bool { return f.Worker == 0 || f.Worker == worker })
+}
+
+func (p *progress) violated(rule Rule, e Event, when Window, format string, args ...any) {
+	p.report.Delays = append(p.report.Delays, Delay{rule, e, when})
+	p.report.violated("%s: %s: worker %d %s", e.Name, rule, e.Worker, fmt.Sprintf(format, args...))
+}
+
+// checkProgress applies the rules of progress. A pause counts as a fault.
+func checkProgress(events []Event, c *Conditions, r *Report) {
+	faults := slices.Clone(c.Progress.Faults)
+	for worker, pauses := range c.Frozen {
+		for _, w := range pauses {
+			faults = append(faults, Fault{Window: w, Worker: worker})
+		}
+	}
+	p := &progress{Conditions: c, Progress: c.Progress, report: r, permits: max(1, c.Permits)}
+	p.window = fairnessWindow
+	if r.OwnTokens > 0 {
+		p.window = pollersWindow
+	}
+	p.faults = newIndex(faults, func(f Fault) Window { return f.Window })
+	var all []*call
+	for _, calls := range p.callsByName(events) {
+		reach := func(c *call) Window {
+			return Window{c.Called, max(c.freed+p.prompt(), c.settled+p.aftermath(c), c.doubt.To)}
+		}
+		p.calls = newIndex(calls, reach)
+		for _, c := range calls {
+			c.doubt = p.doubt(c)
+		}
+		p.calls = newIndex(calls, reach)
+		for _, c := range calls {
+			if c.Kind == GaveUp {
+				p.checkHeld(c)
+			}
+			if !c.Try && !c.Several && c.wait().length() > p.prompt() {
+				others := p.calls.during(c.wait(), func(other *call) bool { return other != c })
+				faults := p.faults.during(c.wait(), func(Fault) bool { return true })
+				p.checkIdle(c, others, faults)
+				p.checkOvertaken(c, others)
+			}
+		}
+		all = append(all, calls...)
+	}
+	p.checkQuiet(events, all, faults)
+}
+
+// checkHeld requires that as many other calls as there are permits may have held
+// the name during c, or waited for it.
+func (p *progress) checkHeld(c *call) {
+	if others := p.calls.during(c.wait(), c.conflicts); len(others) < p.permits && c.settled == 0 {
+		p.violated(NotHeld, c.Event, c.wait(), "got ErrHeld, although the name was available throughout")
+	}
+}
+
+// checkIdle limits each stretch of c's wait in which it could have had the name.
+func (p *progress) checkIdle(c *call, others []*call, faults []Fault) {
+	for _, idle := range c.wait().gaps(p.obstacles(c, others, faults), 1) {
+		rule, limit := Idle, p.prompt()
+		if limit >= idle.length() {
+			continue
+		}
+		var extra, orphan time.Duration
+		if len(p.faultsOf(c.Worker, Window{idle.From - p.recovery(), idle.From})) > 0 {
+			extra = p.recovery()
+		}
+		for _, other := range append(others, c) {
+			if other.expires && other.ended <= idle.From && idle.From <= other.freed+checkInterval {
+				extra = max(extra, checkInterval)
+			}
+			if other.settled != 0 && other.Called <= idle.To && idle.From <= other.settled+p.aftermath(other) {
+				extra = p.recovery()
+				if !c.Shared || !other.Shared { // any number of silent waiters cost one grant
+					rule, orphan = Blocked, max(orphan, other.orphanTTL())
+				}
+			}
+		}
+		if limit += extra + orphan; idle.length() > limit {
+			p.violated(rule, c.Event, idle, "waited for %v while no known holder was in its way; the limit is %v",
+				idle.length(), limit)
+			return
+		}
+	}
+}
+
+// obstacles returns the times at which c could not have had the name. Instants
+// mark the events from which its wait counts anew.
+func (p *progress) obstacles(c *call, others []*call, faults []Fault) (all []Window) {
+	var holds []Window
+	queued := []time.Duration{c.Called} // when its Locker may have gone to the back of the queue
+	for _, f := range faults {
+		all, queued = append(all, instant(f.From), instant(f.To)), append(queued, f.To)
+		if !f.Minority && (f.Worker == 0 || f.Worker == c.Worker) {
+			all = append(all, f.Window)
+		}
+	}
+	for _, other := range others {
+		if c.follows(other) {
+			queued = append(queued, other.At)
+		}
+		if other.settled != 0 {
+			queued = append(queued, other.settled+p.aftermath(other))
+		}
+		if !c.conflicts(other) {
+			continue
+		}
+		holds = append(holds, other.doubt)
+		switch {
+		case other.Several:
+			holds = append(holds, Window{other.Called, other.freed})
+		case other.Kind == Acquired:
+			holds, all = append(holds, Window{other.At, other.freed}), append(all, instant(other.At))
+			queued = append(queued, other.freed)
+		case !other.Try && !c.Shared:
+			all = append(all, instant(other.At)) // it may have been granted the name as it left
+		}
+	}
+	slices.Sort(queued)
+	for _, writer := range others {
+		// A reader also waits for the writers that may be ahead of it.
+		if i, _ := slices.BinarySearch(queued, writer.Called-p.prompt()); c.Shared && !writer.Shared && i < len(queued) {
+			if queued[i] <= writer.At {
+				all = append(all, Window{min(queued[i], writer.Called), writer.At})
+			}
+		}
+	}
+	return append(all, c.wait().gaps(c.wait().gaps(holds, p.permits), 1)...)
+}
+
+// checkOvertaken counts the turns that calls of each Locker took before c although
+// they began after c had queued. A turn is a streak of handoffs, or a group of
+// readers. The count starts again when c moves up in its local queue, and after
+// a fault, which may reset the wait queue.
+func (p *progress) checkOvertaken(c *call, others []*call) {
+	var breaks []Window
+	for _, f := range p.faults.during(Window{c.Called - p.recovery(), c.At}, func(Fault) bool { return true }) {
+		breaks = append(breaks, Window{f.From, f.To + p.recovery()})
+	}
+	for _, other := range others {
+		if c.follows(other) {
+			breaks = append(breaks, Window{other.Called, other.freed})
+		}
+	}
+	others = slices.SortedFunc(slices.Values(others), func(a, b *call) int { return int(a.At - b.At) })
+	for _, queued := range c.wait().gaps(breaks, 1) {
+		turns, last := map[int]int{}, map[int]*call{}
+		for _, g := range others {
+			if g.Kind != Acquired || !c.conflicts(g) || g.Called <= queued.From+p.prompt() || g.At >= queued.To {
+				continue
+			}
+			if first := last[g.Worker]; first != nil && sameTurn(first, g) {
+				continue
+			}
+			last[g.Worker] = g
+			if g.Try || g.OwnToken || p.foundExpired(g) { // it did not queue
+				continue
+			}
+			// A Locker that is ahead has one turn, and each fairness window gives another.
+			if turns[g.Worker]++; turns[g.Worker] > 2+int((g.At-queued.From)/fairnessPeriod) {
+				p.violated(Overtaken, c.Event, Window{queued.From, g.At}, "was overtaken %d times by worker %d",
+					turns[g.Worker], g.Worker)
+				return
+			}
+		}
+	}
+}
+
+// foundExpired reports whether g's first try may have come after a hold had expired.
+func (p *progress) foundExpired(g *call) bool {
+	first := g.Called
+	for _, other := range p.calls.during(g.wait(), g.follows) {
+		if other.At < g.At {
+			first = max(first, other.At)
+		}
+	}
+	var held []Window
+	expired := false
+	for _, other := range p.calls.during(Window{first - checkInterval, g.At}, g.conflicts) {
+		if other.Kind == Acquired && other.At < g.At {
+			held, expired = append(held, Window{other.At, other.ended}), expired || other.expires && other.ended < g.At
+		}
+	}
+	return expired && len(Window{first, first + 4*p.RoundTrip + p.Late}.gaps(held, p.permits)) > 0
+}
+
+// sameTurn reports whether g belongs to the turn that began with first.
+func sameTurn(first, g *call) bool {
+	if first.Shared && g.Shared {
+		return g.Called <= first.At
+	}
+	return g.Lease != 0 && g.Lease == first.Lease && g.At-first.At <= streakLimit
+}
+
+// checkQuiet requires that no Active event comes later than the longest Locker's
+// TTL after the last call and the last fault. A claim keeps its key for longer.
+func (p *progress) checkQuiet(events []Event, calls []*call, faults []Fault) {
+	var last, ttl, claimed time.Duration
+	for _, c := range calls {
+		last, ttl = max(last, c.At, c.returned), max(ttl, c.orphanTTL())
+		claimed = max(claimed, c.freed, c.doubt.To)
+	}
+	for _, f := range faults {
+		last = max(last, f.To)
+	}
+	end := last + ttl + releaseLimit + p.prompt()
+	ends := map[string]time.Duration{WaitQueue: end + queueTTL, LockKey: max(end, claimed+p.prompt())}
+	for _, e := range events {
+		if e.Kind == Active && e.At > cmp.Or(ends[e.Outcome], end) {
+			p.violated(Restless, e, Window{last, e.At}, "still had %s, %v after the last call or fault; the TTL is %v",
+				e.Outcome, e.At-last, ttl)
+			return
+		}
+	}
+}

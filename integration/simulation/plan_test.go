@@ -1,0 +1,191 @@
+package simulation
+
+import (
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"time"
+)
+
+// The kinds of lock.
+const (
+	plainLock = "lock"
+	semaphor  = "semaphore"
+	readWrite = "read-write lock"
+	quorum    = "Redlock"
+)
+
+// plan holds all that a seed decides before the run begins.
+type plan struct {
+	kind      string
+	permits   int           // of a semaphore
+	fencing   string        // "", "counter" or "clock"
+	pace      time.Duration // the scale of holds, pauses and waits
+	roundTrip time.Duration
+	linger    time.Duration
+	ttls      []time.Duration // of each process's Locker
+	phases    []phase
+}
+
+// phase is a part of the run in which each goroutine keeps to one habit. Habits
+// that last reach states which calls drawn one by one would almost never reach.
+type phase struct {
+	lasts  time.Duration // unless it uses up its share of the commands before that
+	groups []group
+	faults []fault
+}
+
+// group is a number of goroutines in one process with the same habit.
+type group struct {
+	process, goroutines int
+	reads               bool
+	claims, ownToken    bool
+	abandons            bool          // leaves its claims to expire
+	tries               float64       // the share of calls that do not wait
+	ttl                 time.Duration // of its claims or its variant; 0 for the Locker's
+	patience            time.Duration // how long it waits
+	maxWait             bool          // it limits the wait with WithMaxWait, not with its context
+	hold, pause         time.Duration // the longest
+}
+
+// The kinds of fault.
+const (
+	silence = "silence" // traffic is held, and arrives afterwards
+	loss    = "loss"    // traffic is held, and then the connections are cut
+	outage  = "outage"  // connections are refused
+	flush   = "flush"   // all data is lost
+)
+
+// fault is one fault in a phase.
+type fault struct {
+	kind          string
+	process, node int     // from 1; 0 for all
+	after         float64 // the share of the phase that comes before it
+	lasts         time.Duration
+}
+
+// dice draws the values of a plan.
+type dice struct{ *rand.Rand }
+
+func (d dice) oneIn(n int) bool { return d.IntN(n) == 0 }
+
+// between draws a duration whose every order of magnitude is equally likely.
+func (d dice) between(least, most time.Duration) time.Duration {
+	x := float64(least) * math.Pow(float64(most)/float64(least), d.Float64())
+	return time.Duration(x).Round(time.Microsecond)
+}
+
+func (d dice) upTo(most time.Duration) time.Duration { return time.Duration(d.Int64N(int64(most) + 1)) }
+
+func pick[T any](d dice, among ...T) T { return among[d.IntN(len(among))] }
+
+const (
+	ms  = time.Millisecond
+	day = 24 * time.Hour
+)
+
+func newPlan(seed uint64) *plan {
+	d := dice{rand.New(rand.NewPCG(seed, 0))}
+	p := &plan{
+		kind:    pick(d, plainLock, plainLock, semaphor, readWrite, readWrite, quorum),
+		fencing: pick(d, "", "counter", "clock", "clock"),
+		pace:    pick(d, 200*time.Microsecond, 10*ms, 100*ms, 300*ms, time.Second),
+	}
+	p.roundTrip = d.between(100*time.Microsecond, min(p.pace, 80*ms))
+	if d.oneIn(3) {
+		p.roundTrip = min(p.pace/2, 80*ms)
+	}
+	switch {
+	case p.kind == semaphor:
+		p.permits, p.fencing = 1+d.IntN(3), pick(d, "", "counter") // clock fences need a low rate
+	case p.kind != readWrite && d.oneIn(4):
+		p.linger = d.between(100*time.Microsecond, 20*ms)
+	}
+	for range 1 + d.IntN(4) {
+		p.ttls = append(p.ttls, p.drawTTL(d, 10*time.Second))
+	}
+	faulty := !d.oneIn(3)
+	for range 1 + d.IntN(3) {
+		ph := phase{lasts: d.between(10*p.pace, 100*p.pace)}
+		for range 1 + d.IntN(4) {
+			ph.groups = append(ph.groups, p.drawGroup(d, faulty))
+		}
+		for faulty && len(ph.faults) < 3 && !d.oneIn(3) {
+			ph.faults = append(ph.faults, p.drawFault(d))
+		}
+		p.phases = append(p.phases, ph)
+	}
+	return p
+}
+
+// drawTTL draws a TTL that leaves time for the round trips of a grant.
+func (p *plan) drawTTL(d dice, most time.Duration) time.Duration {
+	least := max(50*ms, 20*p.roundTrip)
+	return d.between(least, max(least, most)).Round(ms)
+}
+
+func (p *plan) drawGroup(d dice, faulty bool) group {
+	g := group{
+		process: 1 + d.IntN(len(p.ttls)), goroutines: pick(d, 1, 1, 1, 2, 3, 8),
+		reads: p.kind == readWrite && d.oneIn(2), claims: d.oneIn(3), tries: pick(d, 0, 0, 0, 0.2, 1),
+		patience: pick(d, d.between(p.pace, 10*p.pace), 30*time.Second), maxWait: d.oneIn(2),
+		hold: pick(d, 0, p.pace/10, p.pace, p.pace, 30*p.pace), pause: pick(d, 0, 0, p.pace, 10*p.pace),
+	}
+	if g.reads && d.oneIn(3) {
+		g.goroutines = 80
+	}
+	switch {
+	case g.claims && d.oneIn(2):
+		g.ttl, g.abandons = p.drawTTL(d, 3*p.pace), true
+	case g.claims:
+		g.ttl = pick(d, p.drawTTL(d, day), day)
+	case d.oneIn(3) && faulty: // a longer one would rightly block the rest of the run
+		g.ttl = p.drawTTL(d, 10*time.Second)
+	case d.oneIn(3) && !faulty:
+		g.ttl = p.drawTTL(d, day)
+	}
+	g.ownToken = g.claims && p.kind != quorum && d.oneIn(4)
+	return g
+}
+
+func (p *plan) drawFault(d dice) fault {
+	f := fault{kind: pick(d, silence, loss, outage), after: pick(d, 0, d.Float64(), d.Float64())}
+	f.lasts = pick(d, d.between(10*ms, 3*time.Second), d.between(time.Second, 20*time.Second))
+	switch {
+	case p.fencing != "counter" && d.oneIn(4):
+		f.kind, f.lasts = flush, 0
+	case p.kind == quorum && !d.oneIn(3):
+		f.node = 1 + d.IntN(3)
+	case !d.oneIn(3):
+		f.process = 1 + d.IntN(len(p.ttls))
+	}
+	return f
+}
+
+func (g group) String() string {
+	text := fmt.Sprintf("worker %d: %d goroutines wait %v, hold %v, pause %v", g.process, g.goroutines, g.patience, g.hold, g.pause)
+	add := func(present bool, what string) {
+		if present {
+			text += ", " + what
+		}
+	}
+	add(g.reads, "read")
+	add(g.claims, "claim")
+	add(g.ownToken, "own token")
+	add(g.abandons, "never release")
+	add(g.maxWait, "WithMaxWait")
+	add(g.tries > 0, fmt.Sprintf("%.0f%% try", 100*g.tries))
+	add(g.ttl > 0, fmt.Sprint("TTL ", g.ttl))
+	return text
+}
+
+func (p *plan) String() string {
+	text := fmt.Sprintf("%s, %d permits, fencing %q, round trip %v, linger %v, TTLs %v",
+		p.kind, max(1, p.permits), p.fencing, p.roundTrip, p.linger, p.ttls)
+	for i, ph := range p.phases {
+		for _, g := range ph.groups {
+			text += fmt.Sprintf("\nphase %d, %v", i+1, g)
+		}
+	}
+	return text
+}

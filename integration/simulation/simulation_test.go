@@ -1,0 +1,91 @@
+// Package simulation runs the library and its scripts in virtual time, on random
+// workloads and faults, and checks each history for exclusion and progress.
+//
+// A seed decides the workload and the faults. The library's jitter and the order
+// of simultaneous events differ between runs, so repeat a seed to reproduce it:
+//
+//	go -C integration test ./simulation -seed 17 -seeds 1 -count 20
+package simulation
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
+	lua "github.com/yuin/gopher-lua"
+
+	"github.com/lock/lock/integration/history"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+)
+
+var (
+	firstSeed = flag.Uint64("seed", 1, "the first seed")
+	seeds     = flag.Uint64("seeds", 300, "how many seeds to run")
+)
+
+func TestMain(m *testing.M) {
+	redis.SetLogger(&logging.VoidLogger{})
+	// miniredis allocates an interpreter for every script, and the default stacks
+	// are far larger than the scripts need.
+	lua.RegistrySize, lua.CallStackSize = 512, 32
+	os.Exit(redistest.Main(m))
+}
+
+func TestSimulation(t *testing.T) {
+	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { simulate(t, seed) })
+		})
+	}
+}
+
+func simulate(t *testing.T, seed uint64) {
+	w := newWorld(t, newPlan(seed), seed)
+	w.run(seed)
+	w.watchQuiet()
+	r := history.Check(w.events, w.conditions())
+	if len(r.Violations) > 0 {
+		t.Errorf("-seed %d: %s\n%v\n%s", seed, r.Violations[0], w.plan, w.timeline(r))
+	}
+}
+
+func (w *world) conditions() history.Conditions {
+	c := history.Conditions{
+		Drift: testenv.Drift, Permits: w.permits,
+		Progress: &history.Progress{RoundTrip: w.roundTrip, Linger: w.linger},
+	}
+	for _, f := range w.faults {
+		c.Progress.Faults = append(c.Progress.Faults, history.Fault{Window: f.Window, Worker: f.process, Minority: f.node != 0})
+		if f.kind == flush {
+			c.Lossy = append(c.Lossy, history.Window{From: f.From, To: f.To + time.Nanosecond})
+		}
+	}
+	return c
+}
+
+// timeline returns the faults, and the events around the first violation.
+func (w *world) timeline(r *history.Report) string {
+	var origin history.Event
+	switch {
+	case len(r.Overlaps) > 0:
+		origin = r.Overlaps[0]
+	case len(r.Delays) > 0:
+		origin = history.Event{Name: name, At: r.Delays[0].When.From}
+	}
+	var lines []string
+	for _, f := range w.faults {
+		lines = append(lines, fmt.Sprintf("%+.1fms to %+.1fms: %s of worker %d, node %d (0 is all)",
+			(f.From-origin.At).Seconds()*1000, (f.To-origin.At).Seconds()*1000, f.kind, f.process, f.node))
+	}
+	if len(r.Delays) > 0 {
+		lines = append(lines, "the call: "+history.Timeline([]history.Event{r.Delays[0].Call}, origin))
+	}
+	return strings.Join(append(lines, history.Timeline(w.events, origin)), "\n")
+}

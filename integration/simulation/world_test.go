@@ -1,0 +1,209 @@
+package simulation
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"regexp"
+	"runtime/pprof"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/alicebob/miniredis/v2"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/integration/history"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/redlock"
+	"github.com/lock/lock/rwlock"
+	"github.com/lock/lock/semaphore"
+)
+
+// name is the one name that all calls contend for.
+const name = "n"
+
+// world is one run of a plan, inside a synctest bubble.
+type world struct {
+	*plan
+	start     time.Time
+	nodes     []*miniredis.Miniredis
+	processes []*process
+	spent     atomic.Int64 // in microseconds of real time, roughly
+
+	mu     sync.Mutex // guards the fields below
+	events []history.Event
+	faults []injected
+	ids    map[any]int64
+}
+
+// process stands for one process of an application.
+type process struct {
+	id          int
+	ttl         time.Duration
+	read, write *lock.Locker       // the same, except on a read-write lock
+	links       []*redistest.Proxy // by node
+	lastCommand atomic.Int64       // a time of the history
+}
+
+// injected is a fault that has begun.
+type injected struct {
+	fault
+	history.Window
+}
+
+func newWorld(t *testing.T, p *plan, seed uint64) *world {
+	t.Cleanup(func() { time.Sleep(10 * time.Second) }) // go-redis may still sleep between dials
+	w := &world{plan: p, start: time.Now().Add(-time.Minute), ids: map[any]int64{}}
+	for len(w.nodes) == 0 || p.kind == quorum && len(w.nodes) < 3 {
+		w.nodes = append(w.nodes, redistest.Mini(t))
+	}
+	for i, ttl := range p.ttls {
+		pr := &process{id: i + 1, ttl: ttl}
+		var clients []redis.UniversalClient
+		for n, node := range w.nodes {
+			link := redistest.ProxyMini(t, node)
+			link.Latency(p.roundTrip)
+			link.On(func([]string) bool {
+				w.spent.Add(commandCost)
+				pr.lastCommand.Store(int64(w.now()))
+				return true
+			}, redistest.Watch())
+			pr.links = append(pr.links, link)
+			clients = append(clients, link.Client(t, func(o *redis.Options) {
+				o.Addr, o.ContextTimeoutEnabled = fmt.Sprintf("127.0.0.1:%d", n+1), (seed>>i)&1 == 0
+				o.ReadBufferSize, o.WriteBufferSize = 1024, 1024
+			}))
+		}
+		pr.read, pr.write = p.lockers(clients, ttl)
+		w.processes = append(w.processes, pr)
+	}
+	return w
+}
+
+func (p *plan) lockers(clients []redis.UniversalClient, ttl time.Duration) (read, write *lock.Locker) {
+	opts := []lock.Option{lock.WithTTL(ttl), lock.WithLinger(p.linger), lock.WithLogger(slog.New(slog.DiscardHandler))}
+	switch p.fencing {
+	case "counter":
+		opts = append(opts, lock.WithFencing())
+	case "clock":
+		opts = append(opts, lock.WithClockFencing())
+	}
+	switch p.kind {
+	case readWrite:
+		return rwlock.New(clients[0], opts...)
+	case semaphor:
+		write = semaphore.New(clients[0], p.permits, opts...)
+	case quorum:
+		write = redlock.New(clients, opts...)
+	default:
+		write = lock.New(clients[0], opts...)
+	}
+	return write, write
+}
+
+// now returns the time of the history, which is never zero.
+func (w *world) now() time.Duration { return time.Since(w.start) }
+
+func (w *world) record(e history.Event) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.events = append(w.events, e)
+}
+
+// id returns a positive number that identifies a pointer.
+func (w *world) id(pointer any) int64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.ids[pointer] == 0 {
+		w.ids[pointer] = int64(len(w.ids) + 1)
+	}
+	return w.ids[pointer]
+}
+
+// inject begins a fault, and ends it in the background.
+func (w *world) inject(f fault, running *sync.WaitGroup) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.faults = append(w.faults, injected{f, history.Window{From: w.now(), To: w.now() + f.lasts}})
+	if f.kind == flush {
+		for _, node := range w.nodes {
+			node.FlushAll()
+		}
+		return
+	}
+	for _, pr := range w.processes {
+		for n, link := range pr.links {
+			if f.process != 0 && f.process != pr.id || f.node != 0 && f.node != n+1 {
+				continue
+			}
+			if f.kind == outage {
+				link.RefuseAll()
+			} else {
+				link.Silence()
+			}
+			running.Go(func() {
+				if time.Sleep(f.lasts); f.kind == loss {
+					link.Cut()
+				}
+				link.Heal() // early, if another fault overlaps
+			})
+		}
+	}
+}
+
+// watchQuiet records what is still active after the last call, for long enough
+// that anything which outlasts its bound shows.
+func (w *world) watchQuiet() {
+	const watch = 40 * time.Second
+	ctx, cancel := context.WithTimeout(context.Background(), watch)
+	defer cancel()
+	active := func(worker int, what string, at time.Duration) {
+		w.record(history.Event{Kind: history.Active, Worker: worker, Name: name, Outcome: what, At: at})
+	}
+	var waits sync.WaitGroup
+	for _, pr := range w.processes {
+		waits.Go(func() {
+			_, _ = pr.read.Wait(ctx), pr.write.Wait(ctx) // the time shows a failure
+			active(pr.id, "work for Wait", w.now())
+		})
+	}
+	for begin := time.Now(); ctx.Err() == nil; time.Sleep(100*ms + time.Since(begin)/8) {
+		for _, node := range w.nodes {
+			for _, key := range node.Keys() {
+				switch {
+				case strings.Contains(key, "fence:"):
+				case strings.Contains(key, "queue:"):
+					active(0, history.WaitQueue, w.now())
+				default:
+					active(0, history.LockKey, w.now())
+				}
+			}
+		}
+	}
+	waits.Wait()
+	for _, pr := range w.processes {
+		active(pr.id, "a command to send", time.Duration(pr.lastCommand.Load()))
+	}
+	if function := libraryGoroutine(); function != "" {
+		active(0, "a goroutine in "+function, w.now())
+	}
+}
+
+var frames = regexp.MustCompile(`github.com/lock/(lock\S*)\+`)
+
+// libraryGoroutine returns a function of the library that some goroutine is in,
+// or "". Runs must therefore not be parallel.
+func libraryGoroutine() string {
+	var stacks strings.Builder
+	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1)
+	for _, frame := range frames.FindAllStringSubmatch(stacks.String(), -1) {
+		if !strings.Contains(frame[1], "/redistest.") && !strings.Contains(frame[1], "/integration/") {
+			return frame[1]
+		}
+	}
+	return ""
+}
