@@ -51,14 +51,15 @@ func (c *Conditions) frozen(worker int, from, to time.Duration) bool {
 
 // grant is one hold of a lock, as recorded in the history.
 type grant struct {
-	Event     // Acquired
-	end       time.Duration
-	last      time.Duration // the final deadline
-	lost      time.Duration // when the holder was notified of a loss; 0 if never
-	released  time.Duration // when it was released
-	returned  time.Duration // when that call returned
-	confirmed time.Duration // the latest deadline that a confirmed command supports
-	cause     string        // what ended it
+	Event       // Acquired
+	end         time.Duration
+	last        time.Duration // the final deadline
+	lost        time.Duration // when the holder was notified of a loss; 0 if never
+	released    time.Duration // when it was released
+	returned    time.Duration // when that call returned
+	confirmed   time.Duration // the latest deadline that a confirmed command supports
+	leaseCalled time.Duration // Called of the first grant of its lease; 0 if the lease is unknown
+	cause       string        // what ended it
 }
 
 // firstDeadline returns the grant's deadline before any renewal.
@@ -161,12 +162,17 @@ func withStalls(frozen map[int][]Window, events []Event) map[int][]Window {
 // grants returns the grants of each name in the order in which they were returned.
 func grants(events []Event, c *Conditions, r *Report) map[string][]*grant {
 	type id struct{ worker, grant int }
+	leases := map[int64]time.Duration{}
 	byID := map[id]*grant{}
 	byName := map[string][]*grant{}
 	for _, e := range events {
 		if e.Kind == Acquired {
 			g := &grant{Event: e, last: e.Deadline}
 			byID[id{e.Worker, e.Grant}] = g
+			if e.Lease != 0 && e.Sent == 0 {
+				g.leaseCalled = cmp.Or(leases[e.Lease], e.Called)
+				leases[e.Lease] = g.leaseCalled
+			}
 			byName[e.Name] = append(byName[e.Name], g)
 		}
 	}

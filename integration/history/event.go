@@ -31,7 +31,8 @@ const (
 	GaveUp   Kind = "gave up"  // Acquire failed with ErrHeld
 	Refused  Kind = "refused"  // the worker's circuit breaker rejected a command
 	Stalled  Kind = "stalled"  // the process was not scheduled from Called until At
-	Active   Kind = "active"   // after the last call, the work or key named in Outcome still existed
+	Leased   Kind = "leased"   // Redis had a lease on the name that lasts until Deadline
+	Active   Kind = "active"   // after the last call, the work or queue named in Outcome still existed
 
 	// KeyChanged is a keyspace notification, named in Outcome. At is when the test
 	// received it. It serves diagnosis only.

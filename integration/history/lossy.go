@@ -8,7 +8,7 @@ import (
 
 // requested returns a lower bound on when the server granted the lease. Grants
 // that share a lease through local handoff have the same value.
-func (g *grant) requested() time.Duration { return cmp.Or(g.Sent, g.Called, g.At) }
+func (g *grant) requested() time.Duration { return cmp.Or(g.Sent, g.leaseCalled, g.Called, g.At) }
 
 // mayBeLost reports whether, at the given time, a lossy fault may have destroyed
 // g's lease without its holder knowing. The lease must predate the end of the

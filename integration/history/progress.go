@@ -33,11 +33,8 @@ const (
 	Restless  Rule = "restless"  // all work ends after the last call
 )
 
-// These values of an Active event's Outcome have their own bounds.
-const (
-	WaitQueue = "a wait queue"
-	LockKey   = "the lock's key"
-)
+// WaitQueue is the Outcome of an Active event for a queue's key, which has its own TTL.
+const WaitQueue = "a wait queue"
 
 // Delay is a violation of a rule of progress.
 type Delay struct {
@@ -113,7 +110,7 @@ func checkProgress(events []Event, c *Conditions, r *Report) {
 	}
 	p.faults = newIndex(faults, func(f Fault) Window { return f.Window })
 	var all []*call
-	for _, calls := range p.callsByName(events) {
+	for name, calls := range p.callsByName(events) {
 		reach := func(c *call) Window {
 			return Window{c.Called, max(c.freed+p.prompt(), c.settled+p.aftermath(c), c.doubt.To)}
 		}
@@ -133,6 +130,11 @@ func checkProgress(events []Event, c *Conditions, r *Report) {
 				p.checkOvertaken(c, others)
 			}
 		}
+		for _, e := range events {
+			if e.Kind == Leased && e.Name == name {
+				p.checkLease(e)
+			}
+		}
 		all = append(all, calls...)
 	}
 	p.checkQuiet(events, all, faults)
@@ -143,6 +145,19 @@ func checkProgress(events []Event, c *Conditions, r *Report) {
 func (p *progress) checkHeld(c *call) {
 	if others := p.calls.during(c.wait(), c.conflicts); len(others) < p.permits && c.settled == 0 {
 		p.violated(NotHeld, c.Event, c.wait(), "got ErrHeld, although the name was available throughout")
+	}
+}
+
+// checkLease requires a call that explains a lease in Redis. Unless its caller was
+// told of it or is about to be, the lease is no longer than the Locker's TTL.
+func (p *progress) checkLease(e Event) {
+	left := e.Deadline - e.At
+	explains := func(c *call) bool {
+		known := Window{c.At - p.prompt(), c.freed + p.prompt()}
+		return left <= c.orphanTTL() || left <= c.TTL && (known.contains(e.At) || c.doubt.contains(e.At))
+	}
+	if len(p.calls.during(instant(e.At), explains)) == 0 {
+		p.violated(Blocked, e, instant(e.At), "saw a lease of %v that no caller was told of", left)
 	}
 }
 
@@ -168,7 +183,13 @@ func (p *progress) checkIdle(c *call, others []*call, faults []Fault) {
 				}
 			}
 		}
-		if limit += extra + orphan; idle.length() > limit {
+		limit += extra + orphan
+		for _, other := range others { // the readers of one Locker run together
+			if c.Shared && orphan == 0 && c.follows(other) && other.Kind == Acquired && idle.contains(other.At) {
+				limit = min(limit, other.At-idle.From+p.prompt())
+			}
+		}
+		if idle.length() > limit {
 			p.violated(rule, c.Event, idle, "waited for %v while no known holder was in its way; the limit is %v",
 				idle.length(), limit)
 			return
@@ -285,18 +306,17 @@ func sameTurn(first, g *call) bool {
 }
 
 // checkQuiet requires that no Active event comes later than the longest Locker's
-// TTL after the last call and the last fault. A claim keeps its key for longer.
+// TTL after the last call and the last fault.
 func (p *progress) checkQuiet(events []Event, calls []*call, faults []Fault) {
-	var last, ttl, claimed time.Duration
+	var last, ttl time.Duration
 	for _, c := range calls {
 		last, ttl = max(last, c.At, c.returned), max(ttl, c.orphanTTL())
-		claimed = max(claimed, c.freed, c.doubt.To)
 	}
 	for _, f := range faults {
 		last = max(last, f.To)
 	}
 	end := last + ttl + releaseLimit + p.prompt()
-	ends := map[string]time.Duration{WaitQueue: end + queueTTL, LockKey: max(end, claimed+p.prompt())}
+	ends := map[string]time.Duration{WaitQueue: end + queueTTL}
 	for _, e := range events {
 		if e.Kind == Active && e.At > cmp.Or(ends[e.Outcome], end) {
 			p.violated(Restless, e, Window{last, e.At}, "still had %s, %v after the last call or fault; the TTL is %v",

@@ -70,3 +70,5 @@ func (w Window) gaps(windows []Window, n int) (gaps []Window) {
 func instant(at time.Duration) Window { return Window{at, at} }
 
 func (w Window) length() time.Duration { return w.To - w.From }
+
+func (w Window) contains(at time.Duration) bool { return w.From <= at && at <= w.To }

@@ -15,7 +15,7 @@ func Timeline(events []Event, grant Event) string {
 	const linesBefore, linesAfter = 40, 15
 	var related []Event
 	for _, e := range events {
-		if e.Kind == Stalled || lockName(e) == lockName(grant) && e.Kind != Read && e.Kind != Write {
+		if e.Kind == Stalled || lockName(e) == lockName(grant) && e.Kind != Leased && e.Kind != Active && e.Kind != Read && e.Kind != Write {
 			related = append(related, e)
 		}
 	}
@@ -24,12 +24,13 @@ func Timeline(events []Event, grant Event) string {
 	i, _ := slices.BinarySearchFunc(related, grant, byTime)
 	var lines []string
 	for _, e := range related[max(0, i-linesBefore):min(len(related), i+linesAfter)] {
-		lines = append(lines, describe(e, grant.At))
+		lines = append(lines, Describe(e, grant.At))
 	}
 	return strings.Join(lines, "\n")
 }
 
-func describe(e Event, origin time.Duration) string {
+// Describe formats one event, with times relative to origin.
+func Describe(e Event, origin time.Duration) string {
 	relative := func(at time.Duration) string {
 		return fmt.Sprintf("%+.1fms", (at-origin).Seconds()*1000)
 	}

@@ -22,8 +22,11 @@ type plan struct {
 	fencing   string        // "", "counter" or "clock"
 	pace      time.Duration // the scale of holds, pauses and waits
 	roundTrip time.Duration
+	handoffs  int
 	linger    time.Duration
 	ttls      []time.Duration // of each process's Locker
+	faulty    bool
+	claims    float64 // the share of groups that take claims
 	phases    []phase
 }
 
@@ -82,18 +85,22 @@ func pick[T any](d dice, among ...T) T { return among[d.IntN(len(among))] }
 const (
 	ms  = time.Millisecond
 	day = 24 * time.Hour
+
+	// hot is the pace of a name that is granted as fast as it can be.
+	hot = 200 * time.Microsecond
 )
 
 func newPlan(seed uint64) *plan {
 	d := dice{rand.New(rand.NewPCG(seed, 0))}
 	p := &plan{
-		kind:    pick(d, plainLock, plainLock, semaphor, readWrite, readWrite, quorum),
-		fencing: pick(d, "", "counter", "clock", "clock"),
-		pace:    pick(d, 200*time.Microsecond, 10*ms, 100*ms, 300*ms, time.Second),
+		kind:     pick(d, plainLock, plainLock, semaphor, readWrite, readWrite, quorum),
+		fencing:  pick(d, "", "counter", "clock", "clock"),
+		handoffs: pick(d, 16, 16, 16, 0, 1000),
+		pace:     pick(d, hot, 10*ms, 30*ms, 100*ms, 100*ms, 300*ms, 500*ms),
 	}
-	p.roundTrip = d.between(100*time.Microsecond, min(p.pace, 80*ms))
-	if d.oneIn(3) {
-		p.roundTrip = min(p.pace/2, 80*ms)
+	p.roundTrip = d.between(100*time.Microsecond, min(p.pace/2, 80*ms))
+	if d.oneIn(4) {
+		p.roundTrip = max(p.roundTrip, p.pace/10)
 	}
 	switch {
 	case p.kind == semaphor:
@@ -101,63 +108,84 @@ func newPlan(seed uint64) *plan {
 	case p.kind != readWrite && d.oneIn(4):
 		p.linger = d.between(100*time.Microsecond, 20*ms)
 	}
-	for range 1 + d.IntN(4) {
+	processes := pick(d, 1, 2, 3, 3, 4)
+	if p.pace == hot {
+		processes = pick(d, 1, 1, 2)
+	}
+	for range processes {
 		p.ttls = append(p.ttls, p.drawTTL(d, 10*time.Second))
 	}
-	faulty := !d.oneIn(3)
+	p.faulty, p.claims = !d.oneIn(3), pick(d, 0, 0.3, 0.8)
 	for range 1 + d.IntN(3) {
-		ph := phase{lasts: d.between(10*p.pace, 100*p.pace)}
-		for range 1 + d.IntN(4) {
-			ph.groups = append(ph.groups, p.drawGroup(d, faulty))
-		}
-		for faulty && len(ph.faults) < 3 && !d.oneIn(3) {
-			ph.faults = append(ph.faults, p.drawFault(d))
-		}
-		p.phases = append(p.phases, ph)
+		p.phases = append(p.phases, p.drawPhase(d))
 	}
 	return p
 }
 
+func (p *plan) drawPhase(d dice) phase {
+	ph, groups := phase{lasts: d.between(20*p.pace, 100*p.pace)}, 1+d.IntN(4)
+	if p.pace == hot {
+		ph.lasts, groups = 100*ms, 1+d.IntN(2)
+	}
+	for range groups {
+		g := p.drawGroup(d)
+		ph.groups = append(ph.groups, g)
+		if g.goroutines <= 4 && d.oneIn(2) { // every process runs this code
+			for range len(p.ttls) - 1 {
+				g.process = 1 + g.process%len(p.ttls)
+				ph.groups = append(ph.groups, g)
+			}
+		}
+	}
+	for p.faulty && len(ph.faults) < 3 && !d.oneIn(3) {
+		ph.faults = append(ph.faults, p.drawFault(d, pick(d, ph.groups...).process))
+	}
+	return ph
+}
+
 // drawTTL draws a TTL that leaves time for the round trips of a grant.
 func (p *plan) drawTTL(d dice, most time.Duration) time.Duration {
-	least := max(50*ms, 20*p.roundTrip)
+	least := max(50*ms, 12*p.roundTrip)
 	return d.between(least, max(least, most)).Round(ms)
 }
 
-func (p *plan) drawGroup(d dice, faulty bool) group {
+func (p *plan) drawGroup(d dice) group {
 	g := group{
-		process: 1 + d.IntN(len(p.ttls)), goroutines: pick(d, 1, 1, 1, 2, 3, 8),
-		reads: p.kind == readWrite && d.oneIn(2), claims: d.oneIn(3), tries: pick(d, 0, 0, 0, 0.2, 1),
+		process: 1 + d.IntN(len(p.ttls)), goroutines: pick(d, 1, 1, 1, 2, 4, 8),
+		reads: p.kind == readWrite && d.oneIn(2), claims: d.Float64() < p.claims, tries: pick(d, 0, 0, 0, 0, 0.2, 1),
 		patience: pick(d, d.between(p.pace, 10*p.pace), 30*time.Second), maxWait: d.oneIn(2),
-		hold: pick(d, 0, p.pace/10, p.pace, p.pace, 30*p.pace), pause: pick(d, 0, 0, p.pace, 10*p.pace),
+		hold: pick(d, 0, p.pace/10, p.pace, p.pace, 30*p.pace), pause: pick(d, 0, 0, 0, p.pace, 10*p.pace),
 	}
-	if g.reads && d.oneIn(3) {
-		g.goroutines = 80
+	switch {
+	case p.pace == hot:
+		g.goroutines, g.hold, g.pause, g.patience = 8, 0, 0, time.Second
+	case g.reads && d.oneIn(4):
+		g.goroutines = 50
 	}
 	switch {
 	case g.claims && d.oneIn(2):
 		g.ttl, g.abandons = p.drawTTL(d, 3*p.pace), true
 	case g.claims:
 		g.ttl = pick(d, p.drawTTL(d, day), day)
-	case d.oneIn(3) && faulty: // a longer one would rightly block the rest of the run
+	case d.oneIn(3) && p.faulty: // a longer one would rightly block the rest of the run
 		g.ttl = p.drawTTL(d, 10*time.Second)
-	case d.oneIn(3) && !faulty:
+	case d.oneIn(3) && !p.faulty:
 		g.ttl = p.drawTTL(d, day)
 	}
 	g.ownToken = g.claims && p.kind != quorum && d.oneIn(4)
 	return g
 }
 
-func (p *plan) drawFault(d dice) fault {
+func (p *plan) drawFault(d dice, process int) fault {
 	f := fault{kind: pick(d, silence, loss, outage), after: pick(d, 0, d.Float64(), d.Float64())}
 	f.lasts = pick(d, d.between(10*ms, 3*time.Second), d.between(time.Second, 20*time.Second))
 	switch {
-	case p.fencing != "counter" && d.oneIn(4):
+	case p.fencing != "counter" && (d.oneIn(5) || p.pace == hot):
 		f.kind, f.lasts = flush, 0
 	case p.kind == quorum && !d.oneIn(3):
 		f.node = 1 + d.IntN(3)
 	case !d.oneIn(3):
-		f.process = 1 + d.IntN(len(p.ttls))
+		f.process = process
 	}
 	return f
 }
@@ -180,8 +208,8 @@ func (g group) String() string {
 }
 
 func (p *plan) String() string {
-	text := fmt.Sprintf("%s, %d permits, fencing %q, round trip %v, linger %v, TTLs %v",
-		p.kind, max(1, p.permits), p.fencing, p.roundTrip, p.linger, p.ttls)
+	text := fmt.Sprintf("%s, %d permits, fencing %q, round trip %v, %d handoffs, linger %v, TTLs %v",
+		p.kind, max(1, p.permits), p.fencing, p.roundTrip, p.handoffs, p.linger, p.ttls)
 	for i, ph := range p.phases {
 		for _, g := range ph.groups {
 			text += fmt.Sprintf("\nphase %d, %v", i+1, g)

@@ -85,7 +85,7 @@ func (w *world) timeline(r *history.Report) string {
 			(f.From-origin.At).Seconds()*1000, (f.To-origin.At).Seconds()*1000, f.kind, f.process, f.node))
 	}
 	if len(r.Delays) > 0 {
-		lines = append(lines, "the call: "+history.Timeline([]history.Event{r.Delays[0].Call}, origin))
+		lines = append(lines, "the call: "+history.Describe(r.Delays[0].Call, origin.At))
 	}
 	return strings.Join(append(lines, history.Timeline(w.events, origin)), "\n")
 }

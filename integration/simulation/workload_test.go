@@ -18,9 +18,9 @@ import (
 // workload is. Goroutines make no new calls once it is spent, and give up at
 // twice that.
 const (
-	budget      = 60_000
-	commandCost = 200
-	callCost    = 15
+	budget     = 70_000
+	scriptCost = 300
+	callCost   = 25 // also of any command
 )
 
 // shortestHold keeps a name below the rate that clock fencing allows.
@@ -28,9 +28,18 @@ const shortestHold = 25 * time.Microsecond
 
 // run plays the phases, and returns when all calls and faults have ended.
 func (w *world) run(seed uint64) {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
+	watching, stop := context.WithCancel(context.Background())
+	defer stop()
+	ctx, abort := context.WithCancel(watching)
+	defer abort()
 	var running sync.WaitGroup
+	go func() {
+		for ; watching.Err() == nil; sleep(watching, 100*ms) {
+			if w.recordLease(); w.spent.Load() > 2*budget {
+				abort()
+			}
+		}
+	}()
 	var stream uint64
 	for _, ph := range w.phases {
 		began, spent := time.Now(), w.spent.Load()
@@ -40,7 +49,7 @@ func (w *world) run(seed uint64) {
 		}
 		await := func(part float64) {
 			for share() < part {
-				time.Sleep(ph.lasts / 100)
+				time.Sleep(w.pace)
 			}
 		}
 		for _, f := range ph.faults {
@@ -62,12 +71,6 @@ func (w *world) run(seed uint64) {
 		}
 		await(1)
 	}
-	go func() {
-		for ctx.Err() == nil && w.spent.Load() < 2*budget {
-			sleep(ctx, 100*ms)
-		}
-		cancel()
-	}()
 	running.Wait()
 }
 
@@ -177,6 +180,9 @@ func (c *caller) claim(ctx, waiting context.Context, l *lock.Locker, e history.E
 		token = fmt.Sprintf("token-%030d", c.id(&e))
 	}
 	claim, err := take(waiting, name, token, e.TTL)
+	if e.OwnToken && errors.Is(err, lock.ErrUnknown) {
+		_ = l.ReleaseClaim(context.Background(), name, token) // as the manual advises; otherwise it expires
+	}
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"regexp"
 	"runtime/pprof"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -67,8 +68,10 @@ func newWorld(t *testing.T, p *plan, seed uint64) *world {
 		for n, node := range w.nodes {
 			link := redistest.ProxyMini(t, node)
 			link.Latency(p.roundTrip)
-			link.On(func([]string) bool {
-				w.spent.Add(commandCost)
+			link.On(func(args []string) bool {
+				if w.spent.Add(callCost); strings.HasPrefix(args[0], "eval") {
+					w.spent.Add(scriptCost)
+				}
 				pr.lastCommand.Store(int64(w.now()))
 				return true
 			}, redistest.Watch())
@@ -85,7 +88,10 @@ func newWorld(t *testing.T, p *plan, seed uint64) *world {
 }
 
 func (p *plan) lockers(clients []redis.UniversalClient, ttl time.Duration) (read, write *lock.Locker) {
-	opts := []lock.Option{lock.WithTTL(ttl), lock.WithLinger(p.linger), lock.WithLogger(slog.New(slog.DiscardHandler))}
+	opts := []lock.Option{
+		lock.WithTTL(ttl), lock.WithMaxHandoffs(p.handoffs), lock.WithLinger(p.linger),
+		lock.WithLogger(slog.New(slog.DiscardHandler)),
+	}
 	switch p.fencing {
 	case "counter":
 		opts = append(opts, lock.WithFencing())
@@ -155,6 +161,34 @@ func (w *world) inject(f fault, running *sync.WaitGroup) {
 	}
 }
 
+func (w *world) key() string { return w.processes[0].write.Key(name) }
+
+// recordLease records the longest lease that a majority of the nodes have.
+func (w *world) recordLease() {
+	var left []time.Duration
+	for _, node := range w.nodes {
+		left = append(left, longestLease(node, w.key()))
+	}
+	if slices.Sort(left); left[len(left)/2] > 0 {
+		w.record(history.Event{Kind: history.Leased, Name: name, At: w.now(), Deadline: w.now() + left[len(left)/2]})
+	}
+}
+
+// longestLease reads a lock's key. The hash of a semaphore or read-write lock can
+// outlast its holders, whose fields begin with their expiry.
+func longestLease(node *miniredis.Miniredis, key string) (left time.Duration) {
+	fields, err := node.HKeys(key)
+	if err != nil {
+		return node.TTL(key)
+	}
+	for _, field := range fields {
+		var expiry int64
+		_, _ = fmt.Sscan(node.HGet(key, field), &expiry) // the field may be gone
+		left = max(left, time.Until(time.UnixMilli(expiry)))
+	}
+	return left
+}
+
 // watchQuiet records what is still active after the last call, for long enough
 // that anything which outlasts its bound shows.
 func (w *world) watchQuiet() {
@@ -175,14 +209,14 @@ func (w *world) watchQuiet() {
 		for _, node := range w.nodes {
 			for _, key := range node.Keys() {
 				switch {
-				case strings.Contains(key, "fence:"):
 				case strings.Contains(key, "queue:"):
 					active(0, history.WaitQueue, w.now())
-				default:
-					active(0, history.LockKey, w.now())
+				case !strings.Contains(key, "fence:") && key != w.key():
+					active(0, "the key "+key, w.now())
 				}
 			}
 		}
+		w.recordLease()
 	}
 	waits.Wait()
 	for _, pr := range w.processes {
