@@ -24,7 +24,7 @@ type call struct {
 	returned time.Duration // when its release returned; 0 if it did not
 	expires  bool          // the hold ended by expiry, of which nobody is told
 	settled  time.Duration // when the last fault that met the call ended; 0 if none did
-	doubt    Window        // when the call may have held the name although it reported no hold
+	doubts   []Window      // when the call may have held the name although it reported no hold
 }
 
 func (c *call) wait() Window { return Window{c.Called, c.At} }
@@ -87,26 +87,48 @@ func (p *progress) endHold(c *call, deadline time.Duration, released Event) {
 	}
 }
 
-// doubt returns when c may have held the name by a command whose reply a fault
+// doubts returns when c may have held the name by a command whose reply a fault
 // kept from it. That matters only for a claim, which can outlast orphanTTL.
-func (p *progress) doubt(c *call) Window {
+func (p *progress) doubts(c *call) (all []Window) {
 	if !c.Claim || c.settled == 0 {
-		return Window{}
+		return nil
 	}
 	if c.OwnToken { // nothing deletes it in the background
-		return Window{c.Called, c.settled + c.TTL}
+		return []Window{{c.Called, c.settled + p.prompt() + c.TTL}}
 	}
+	cleanup := min(cleanupInterval+p.recovery(), c.TTL) + p.prompt()
 	for _, f := range p.faultsOf(c.Worker, c.wait()) {
-		start := Window{f.From - p.RoundTrip, f.From + p.RoundTrip}
-		var held []Window
-		for _, other := range p.calls.during(start, c.conflicts) {
-			if other.Kind == Acquired {
-				held = append(held, Window{other.At, other.ended})
-			}
+		// A command that was delayed arrives when the fault ends. By then its
+		// rollback may have ended, which takes a TTL.
+		if c.TTL <= f.length()+p.prompt() {
+			all = append(all, Window{f.To, f.To + p.prompt() + c.TTL})
 		}
-		if c.Called <= start.To && len(start.gaps(held, p.permits)) > 0 {
-			return Window{start.From, min(c.settled+cleanupInterval+p.recovery(), start.To+c.TTL)}
+		all = append(all, Window{f.To, c.settled + cleanup})
+		// One that was in flight as the fault began took the name if that was free.
+		start := Window{f.From - p.RoundTrip, f.From + p.RoundTrip}
+		if c.Called <= start.To && p.mayBeFree(c, start) {
+			all = append(all, Window{start.From, min(c.settled+cleanup, start.To+c.TTL)})
 		}
 	}
-	return Window{}
+	return all
+}
+
+// mayBeFree reports whether known holders did not keep c out for all of w.
+func (p *progress) mayBeFree(c *call, w Window) bool {
+	var held []Window
+	for _, other := range p.calls.during(w, c.conflicts) {
+		if other.Kind == Acquired {
+			held = append(held, Window{other.At, other.ended})
+		}
+	}
+	return len(w.gaps(held, p.permits)) > 0
+}
+
+// reach returns the time in which c may have affected other calls.
+func (p *progress) reach(c *call) Window {
+	w := Window{c.Called, max(c.freed+p.prompt(), c.settled+p.aftermath(c))}
+	for _, d := range c.doubts {
+		w.To = max(w.To, d.To)
+	}
+	return w
 }

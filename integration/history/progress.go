@@ -111,14 +111,11 @@ func checkProgress(events []Event, c *Conditions, r *Report) {
 	p.faults = newIndex(faults, func(f Fault) Window { return f.Window })
 	var all []*call
 	for name, calls := range p.callsByName(events) {
-		reach := func(c *call) Window {
-			return Window{c.Called, max(c.freed+p.prompt(), c.settled+p.aftermath(c), c.doubt.To)}
-		}
-		p.calls = newIndex(calls, reach)
+		p.calls = newIndex(calls, p.reach)
 		for _, c := range calls {
-			c.doubt = p.doubt(c)
+			c.doubts = p.doubts(c)
 		}
-		p.calls = newIndex(calls, reach)
+		p.calls = newIndex(calls, p.reach) // which the doubts extend
 		for _, c := range calls {
 			if c.Kind == GaveUp {
 				p.checkHeld(c)
@@ -153,8 +150,9 @@ func (p *progress) checkHeld(c *call) {
 func (p *progress) checkLease(e Event) {
 	left := e.Deadline - e.At
 	explains := func(c *call) bool {
-		known := Window{c.At - p.prompt(), c.freed + p.prompt()}
-		return left <= c.orphanTTL() || left <= c.TTL && (known.contains(e.At) || c.doubt.contains(e.At))
+		known := append([]Window{{c.At - p.prompt(), c.freed + p.prompt()}}, c.doubts...)
+		return left <= c.orphanTTL() ||
+			left <= c.TTL && slices.ContainsFunc(known, func(w Window) bool { return w.contains(e.At) })
 	}
 	if len(p.calls.during(instant(e.At), explains)) == 0 {
 		p.violated(Blocked, e, instant(e.At), "saw a lease of %v that no caller was told of", left)
@@ -218,7 +216,7 @@ func (p *progress) obstacles(c *call, others []*call, faults []Fault) (all []Win
 		if !c.conflicts(other) {
 			continue
 		}
-		holds = append(holds, other.doubt)
+		holds = append(holds, other.doubts...)
 		switch {
 		case other.Several:
 			holds = append(holds, Window{other.Called, other.freed})
@@ -287,14 +285,10 @@ func (p *progress) foundExpired(g *call) bool {
 			first = max(first, other.At)
 		}
 	}
-	var held []Window
-	expired := false
-	for _, other := range p.calls.during(Window{first - checkInterval, g.At}, g.conflicts) {
-		if other.Kind == Acquired && other.At < g.At {
-			held, expired = append(held, Window{other.At, other.ended}), expired || other.expires && other.ended < g.At
-		}
-	}
-	return expired && len(Window{first, first + 4*p.RoundTrip + p.Late}.gaps(held, p.permits)) > 0
+	expired := p.calls.during(Window{first - checkInterval, g.At}, func(other *call) bool {
+		return other.expires && other.ended < g.At
+	})
+	return len(expired) > 0 && p.mayBeFree(g, Window{first, first + 4*p.RoundTrip + p.Late})
 }
 
 // sameTurn reports whether g belongs to the turn that began with first.

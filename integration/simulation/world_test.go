@@ -134,6 +134,11 @@ func (w *world) id(pointer any) int64 {
 func (w *world) inject(f fault, running *sync.WaitGroup) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	for _, other := range w.faults {
+		if f.kind != flush && other.To >= w.now() && (f.process == other.process || f.process*other.process == 0) {
+			return // a process has one fault at a time
+		}
+	}
 	w.faults = append(w.faults, injected{f, history.Window{From: w.now(), To: w.now() + f.lasts}})
 	if f.kind == flush {
 		for _, node := range w.nodes {
@@ -155,7 +160,7 @@ func (w *world) inject(f fault, running *sync.WaitGroup) {
 				if time.Sleep(f.lasts); f.kind == loss {
 					link.Cut()
 				}
-				link.Heal() // early, if another fault overlaps
+				link.Heal()
 			})
 		}
 	}
