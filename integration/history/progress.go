@@ -151,8 +151,9 @@ func (p *progress) checkLease(e Event) {
 	left := e.Deadline - e.At
 	explains := func(c *call) bool {
 		known := append([]Window{{c.At - p.prompt(), c.freed + p.prompt()}}, c.doubts...)
+		set := Window{c.Called - time.Millisecond, max(c.freed, c.settled) + p.prompt()}
 		return left <= c.orphanTTL() ||
-			left <= c.TTL && slices.ContainsFunc(known, func(w Window) bool { return w.contains(e.At) })
+			set.contains(e.Deadline-c.TTL) && slices.ContainsFunc(known, func(w Window) bool { return w.contains(e.At) })
 	}
 	if len(p.calls.during(instant(e.At), explains)) == 0 {
 		p.violated(Blocked, e, instant(e.At), "saw a lease of %v that no caller was told of", left)

@@ -172,12 +172,12 @@ func (p *plan) drawGroup(d dice) group {
 	case d.oneIn(3) && !p.faulty:
 		g.ttl = p.drawTTL(d, day)
 	}
-	g.ownToken = g.claims && p.kind != quorum && d.oneIn(4)
+	g.ownToken = g.claims && p.kind != quorum && d.oneIn(6)
 	return g
 }
 
 func (p *plan) drawFault(d dice, process int) fault {
-	f := fault{kind: pick(d, silence, loss, outage), after: pick(d, 0, d.Float64(), d.Float64())}
+	f := fault{kind: pick(d, silence, loss, outage), after: max(0, 1.2*d.Float64()-0.2)}
 	f.lasts = pick(d, d.between(10*ms, 3*time.Second), d.between(time.Second, 20*time.Second))
 	switch {
 	case p.fencing != "counter" && (d.oneIn(5) || p.pace == hot):
