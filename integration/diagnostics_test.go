@@ -47,6 +47,10 @@ func (w *world) requireNoViolations(r *history.Report, events []history.Event) {
 	for _, grant := range r.Overlaps[:min(3, len(r.Overlaps))] {
 		w.t.Logf("overlap on %s:\n%s", grant.Name, history.Timeline(events, grant))
 	}
+	for _, d := range r.Delays[:min(3, len(r.Delays))] {
+		w.t.Logf("%s: %s\n%s", d.Rule, history.Describe(d.Call, d.When.From),
+			history.Timeline(events, history.Event{Name: d.Call.Name, At: d.When.From}))
+	}
 	w.t.Logf("wall clock steps: %v", w.conditions().Lossy)
 	w.t.Log("the history is in ", saveHistory(w.t, events, w.config.Seed))
 	w.t.Fatalf("%d violations; %d of %d grants overlap, for up to %v:\n%s",

@@ -52,6 +52,10 @@ type nemesis struct {
 	replica   *redistest.Server // the target of the next switchover
 	lossEnded time.Duration     // see endLoss
 
+	storm  sync.RWMutex // read-locked during each fault; guards lulls and stalls
+	lulls  []history.Window
+	stalls []history.Window // of the server or of this process, which runs the proxies
+
 	mu     sync.Mutex // guards counts
 	counts map[string]int
 }
@@ -266,7 +270,11 @@ func injectFaults[F any](
 			if ctx.Err() != nil || n.t.Failed() {
 				return
 			}
-			inject(faults[kind], time.Duration(20+rng.IntN(300))*time.Millisecond)
+			func() {
+				n.storm.RLock()
+				defer n.storm.RUnlock() // also if the fault fails the test
+				inject(faults[kind], time.Duration(20+rng.IntN(300))*time.Millisecond)
+			}()
 			n.count(kind)
 			time.Sleep(time.Duration(rng.IntN(180)) * time.Millisecond)
 		}
@@ -372,15 +380,20 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 		injectFaults(ctx, n, rng, serverFaults, func(f serverFault, d time.Duration) { f(n, d) })
 	})
 	wg.Go(func() { w.logProgress(ctx) })
+	wg.Go(func() { n.lullRepeatedly(ctx) })
 	wg.Wait()
 	for _, p := range w.workers {
 		p.proxy.Latency(0)
 		p.proxy.Heal()
 	}
+	n.lull()
 	w.awaitEveryKind()
 	defer debug.SetGCPercent(debug.SetGCPercent(25)) // halves the memory that the check needs
+	stopped := history.Now()
 	events := w.finish()
-	r := history.Check(events, w.conditions())
+	conditions := w.conditions()
+	conditions.Progress = n.progress(stopped)
+	r := history.Check(events, conditions)
 	var kinds []string
 	for kind, times := range n.counts {
 		kinds = append(kinds, fmt.Sprintf("%s %d", kind, times))
@@ -393,6 +406,7 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	}
 	assert.Equal(t, permits == 0, r.Lingered > 0, "grants of lingering leases")
 	w.assertMix(r)
+	t.Logf("%d calls met no fault; the server or the proxies stalled %d times in lulls", r.Undisturbed, len(n.stalls))
 	assert.GreaterOrEqual(t, n.rounds(), rounds)
 	w.requireNoKeys()
 }

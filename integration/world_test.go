@@ -62,6 +62,7 @@ type world struct {
 // process is a running worker.
 type process struct {
 	id     int
+	hook   string
 	proxy  *redistest.Proxy
 	cmd    *exec.Cmd
 	stdin  io.Closer
@@ -181,6 +182,7 @@ func (w *world) spawn() *process {
 	if w.lingers != nil && c.ID%3 != 1 { // the others have each release checked
 		c.Linger, c.Handoffs = w.lingers[c.ID%len(w.lingers)], -1
 	}
+	p.hook = c.Hook
 	c.TTL = w.ttls[c.ID%len(w.ttls)]
 	exe, err := os.Executable()
 	require.NoError(w.t, err)

@@ -48,7 +48,10 @@ func (p *progress) callsByName(events []Event) map[string][]*call {
 		id := id{e.Worker, e.Grant}
 		deadlines[id] = max(deadlines[id], e.Deadline)
 		if e.Kind == Released {
+			e.Called = released[id].Called
 			released[id] = e
+		} else if e.Kind == Release {
+			released[id] = Event{Called: e.At}
 		}
 	}
 	byName := map[string][]*call{}
@@ -68,13 +71,14 @@ func (p *progress) callsByName(events []Event) map[string][]*call {
 	return byName
 }
 
-// endHold works out when c's hold ended. released is zero if there was no release.
+// endHold works out when c's hold ended. released spans its release, and lacks the
+// times that did not come.
 func (p *progress) endHold(c *call, deadline time.Duration, released Event) {
 	faults := p.faultsOf(c.Worker, Window{released.At - releaseLimit, released.At})
 	missed := slices.ContainsFunc(faults, func(f Fault) bool { return f.Minority || !c.Claim })
 	c.expires = released.At == 0 || released.Outcome != "" || missed
 	c.returned = released.At
-	c.ended = min(deadline, cmp.Or(released.Called, released.At, deadline))
+	c.ended = min(deadline, cmp.Or(released.Called, deadline))
 	switch expiry := deadline + p.Drift(c.TTL) + p.RoundTrip; {
 	case !c.expires:
 		c.freed = released.At

@@ -75,25 +75,26 @@ func (g *grant) tookLingering(before *grant) bool {
 
 // Report is the result of Check.
 type Report struct {
-	Grants     int
-	Changes    int // exclusive grants to a different process than the previous grant
-	Lingered   int // grants of a lease whose previous holder had left before the call
-	Shared     int // grants to readers
-	Together   int // shared grants that began during another
-	Claims     int
-	OwnTokens  int // claims with the caller's token
-	Extensions int // of claims
-	Losses     int
-	Stale      int // writes and reads that were refused
-	Accepted   int // writes
-	Unknown    int // writes in doubt
-	Overdue    int // grants that had expired on arrival
-	MaxLate    time.Duration
-	MaxOverlap time.Duration
-	Violations []string
-	Delays     []Delay  // the violations of progress, which are also in Violations
-	Overlaps   []Event  // grants that began during another, with no lossy fault to explain it
-	Overtaken  []string // with Conditions.Order: grants that overtook a much earlier waiter
+	Grants      int
+	Changes     int // exclusive grants to a different process than the previous grant
+	Lingered    int // grants of a lease whose previous holder had left before the call
+	Shared      int // grants to readers
+	Together    int // shared grants that began during another
+	Claims      int
+	OwnTokens   int // claims with the caller's token
+	Extensions  int // of claims
+	Losses      int
+	Stale       int // writes and reads that were refused
+	Accepted    int // writes
+	Unknown     int // writes in doubt
+	Overdue     int // grants that had expired on arrival
+	Undisturbed int // with Conditions.Progress: calls that met no fault
+	MaxLate     time.Duration
+	MaxOverlap  time.Duration
+	Violations  []string
+	Delays      []Delay  // the violations of progress, which are also in Violations
+	Overlaps    []Event  // grants that began during another, with no lossy fault to explain it
+	Overtaken   []string // with Conditions.Order: grants that overtook a much earlier waiter
 }
 
 func (r *Report) violated(format string, args ...any) {

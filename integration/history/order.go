@@ -47,7 +47,7 @@ func checkOrder(events []Event, byName map[string][]*grant, c *Conditions, r *Re
 	}
 	of, workers := map[id]*waits{}, map[string][]int{}
 	for _, e := range events {
-		if e.Kind != Acquired && e.Kind != GaveUp {
+		if e.Kind != Acquired && (e.Kind != GaveUp || e.Try) {
 			continue
 		}
 		w := of[id{e.Worker, e.Name}]

@@ -117,7 +117,10 @@ func checkProgress(events []Event, c *Conditions, r *Report) {
 		}
 		p.calls = newIndex(calls, p.reach) // which the doubts extend
 		for _, c := range calls {
-			if c.Kind == GaveUp {
+			if c.settled == 0 {
+				r.Undisturbed++
+			}
+			if c.Kind == GaveUp && c.settled == 0 {
 				p.checkHeld(c)
 			}
 			if !c.Try && !c.Several && c.wait().length() > p.prompt() {
@@ -140,7 +143,7 @@ func checkProgress(events []Event, c *Conditions, r *Report) {
 // checkHeld requires that as many other calls as there are permits may have held
 // the name during c, or waited for it.
 func (p *progress) checkHeld(c *call) {
-	if others := p.calls.during(c.wait(), c.conflicts); len(others) < p.permits && c.settled == 0 {
+	if others := p.calls.during(c.wait(), c.conflicts); len(others) < p.permits {
 		p.violated(NotHeld, c.Event, c.wait(), "got ErrHeld, although the name was available throughout")
 	}
 }

@@ -132,15 +132,9 @@ func (c *caller) acquired(e history.Event, fence lock.Fence, deadline time.Time)
 		e.Name += fmt.Sprint(history.PermitSeparator, cmp.Or(e.Fence, -int64(e.Grant))%1000)
 	}
 	c.record(e)
-	var releasing time.Duration
 	return func(kind history.Kind, deadline time.Time, err error) {
 		later := history.Event{
 			Kind: kind, Worker: e.Worker, Grant: e.Grant, Name: e.Name, At: c.now(), Deadline: deadline.Sub(c.start),
-		}
-		if kind == history.Release {
-			releasing = later.At
-		} else if kind == history.Released {
-			later.Called = releasing
 		}
 		if err != nil {
 			later.Outcome = err.Error()

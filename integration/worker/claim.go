@@ -42,22 +42,21 @@ func (w *worker) claimOne(ctx context.Context, rng *rand.Rand, d workload, token
 		claim, err = take(waiting, name, token, d.ttl)
 		return err
 	}
-	called := history.Now()
+	call := history.Event{
+		Name: name, Called: history.Now(), TTL: d.ttl, Shared: d.shared, Try: !waits, Claim: true, OwnToken: token != "",
+	}
 	err := catchPanic(attempt)
 	inDoubt := token != "" && err != nil && (errors.Is(err, lock.ErrUnknown) || !errors.Is(err, lock.ErrHeld))
 	if inDoubt && rng.IntN(2) == 0 { // the documentation offers both: claim again, or release
 		err = catchPanic(attempt)
 	}
-	at := history.Now()
-	if err != nil {
-		w.refused(rng, history.Event{Name: name, Called: called, At: at}, waits, err)
+	if call.At = history.Now(); err != nil {
+		w.refused(rng, call, err)
 		return !inDoubt || releaseClaim(d.locker, name, token) == nil
 	}
-	return w.holdClaim(ctx, rng, d, claim, history.Event{
-		Kind: history.Acquired, Grant: int(w.grants.Add(1)), Name: d.historyName(name, claim.Fence),
-		Called: called, At: at, TTL: d.ttl, Deadline: history.On(claim.Deadline), Fence: int64(claim.Fence),
-		Shared: d.shared, Claim: true, OwnToken: token != "",
-	})
+	call.Kind, call.Grant, call.Name = history.Acquired, int(w.grants.Add(1)), d.historyName(name, claim.Fence)
+	call.Deadline, call.Fence = history.On(claim.Deadline), int64(claim.Fence)
+	return w.holdClaim(ctx, rng, d, claim, call)
 }
 
 // holdClaim uses the register under the claim, and reports whether it released the claim

@@ -62,7 +62,7 @@ func (s *recordingStore) name(key driver.Key, fence int64) string {
 
 func (s *recordingStore) permitName(name string, fence int64) string {
 	if s.isSemaphore {
-		return fmt.Sprintf("%s, permit %d", name, fence%1000)
+		return fmt.Sprint(name, history.PermitSeparator, fence%1000)
 	}
 	return name
 }

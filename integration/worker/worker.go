@@ -143,6 +143,7 @@ func Run(ctx context.Context, c Config, out io.Writer) {
 			panic(fmt.Sprintf("worker %d: cleanup did not finish: %v", c.ID, err))
 		}
 	}
+	rec.Add(history.Event{Kind: history.Active, At: history.Now(), Outcome: "work for Wait"})
 }
 
 // loop runs one goroutine of a workload until ctx ends.
@@ -181,34 +182,32 @@ func (w *worker) acquireOne(ctx context.Context, rng *rand.Rand, d workload) {
 	}
 	waiting, cancel := context.WithTimeout(ctx, time.Duration(rng.Int64N(int64(4*d.ttl))))
 	defer cancel()
-	called := history.Now()
+	call := history.Event{Name: name, Called: history.Now(), TTL: d.ttl, Shared: d.shared, Try: !waits}
 	var lk *lock.Lock
 	err := catchPanic(func() (err error) {
 		lk, err = acquire(waiting, name)
 		return err
 	})
-	at := history.Now()
-	if err != nil {
-		w.refused(rng, history.Event{Name: name, Called: called, At: at}, waits, err)
+	if call.At = history.Now(); err != nil {
+		w.refused(rng, call, err)
 		return
 	}
 	w.hold(ctx, d, grant{
-		Lock: lk, called: called, at: at, holdFor: d.holdTime(rng), careless: rng.IntN(4) == 0,
+		Lock: lk, call: call, holdFor: d.holdTime(rng), careless: rng.IntN(4) == 0,
 		release: func() error { return lk.Release(context.Background()) },
 	})
 }
 
 // refused records the failed attempt e, and backs off unless the lock was merely held.
-func (w *worker) refused(rng *rand.Rand, e history.Event, waited bool, err error) {
-	switch {
-	case !errors.Is(err, lock.ErrHeld):
-		e.Kind, e.Outcome = history.Failed, err.Error()
-		w.rec.Add(e)
-		time.Sleep(time.Duration(rng.IntN(10)) * time.Millisecond)
-	case waited:
+func (w *worker) refused(rng *rand.Rand, e history.Event, err error) {
+	if errors.Is(err, lock.ErrHeld) {
 		e.Kind = history.GaveUp
 		w.rec.Add(e)
+		return
 	}
+	e.Kind, e.Outcome = history.Failed, err.Error()
+	w.rec.Add(e)
+	time.Sleep(time.Duration(rng.IntN(10)) * time.Millisecond)
 }
 
 // acquireSeveral tries to acquire n names at once, and holds each for a while.
@@ -217,15 +216,17 @@ func (w *worker) acquireSeveral(ctx context.Context, rng *rand.Rand, d workload,
 	rng.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 	waiting, cancel := context.WithTimeout(ctx, 4*d.ttl)
 	defer cancel()
-	called := history.Now()
+	call := history.Event{Called: history.Now(), TTL: d.ttl, Several: true}
 	var all lock.Locks
 	err := catchPanic(func() (err error) {
 		all, err = d.locker.AcquireAll(waiting, names[:n])
 		return err
 	})
-	at := history.Now()
-	if err != nil {
-		w.rec.Add(history.Event{Kind: history.Failed, Called: called, At: at, Outcome: err.Error()})
+	if call.At = history.Now(); err != nil {
+		for _, name := range names[:n] {
+			call.Kind, call.Name, call.Outcome = history.Failed, name, err.Error()
+			w.rec.Add(call)
+		}
 		return
 	}
 	var holding, done sync.WaitGroup
@@ -243,7 +244,7 @@ func (w *worker) acquireSeveral(ctx context.Context, rng *rand.Rand, d workload,
 				}
 				return lk.Release(context.Background())
 			}
-			w.hold(ctx, d, grant{Lock: lk, called: called, at: at, holdFor: holdFor, release: release})
+			w.hold(ctx, d, grant{Lock: lk, call: call, holdFor: holdFor, release: release})
 		})
 	}
 	done.Wait()
@@ -252,10 +253,10 @@ func (w *worker) acquireSeveral(ctx context.Context, rng *rand.Rand, d workload,
 // grant is an acquired lock and its holder's plan.
 type grant struct {
 	*lock.Lock
-	called, at time.Duration // when it was requested and granted
-	holdFor    time.Duration
-	careless   bool // the holder writes without checking Valid
-	release    func() error
+	call     history.Event // describes the call that returned it
+	holdFor  time.Duration
+	careless bool // the holder writes without checking Valid
+	release  func() error
 }
 
 // hold uses the register under the lock, and releases the lock after the hold time or when
@@ -281,8 +282,8 @@ func (w *worker) hold(ctx context.Context, d workload, g grant) {
 		by = d.store.lease(name, int64(lk.Fence()))
 	}
 	acquired := history.Event{
-		Kind: history.Acquired, Grant: number, Name: name, Called: g.called, At: g.at, TTL: ttl,
-		Sent: by.sent, Lasts: by.lasts, Lease: by.fence, Shared: d.shared,
+		Kind: history.Acquired, Grant: number, Name: name, Called: g.call.Called, At: g.call.At, TTL: ttl,
+		Sent: by.sent, Lasts: by.lasts, Lease: by.fence, Shared: d.shared, Try: g.call.Try, Several: g.call.Several,
 		Deadline: history.On(lk.Deadline()), Fence: int64(lk.Fence()),
 	}
 	w.rec.Add(acquired)
