@@ -15,8 +15,10 @@ const (
 	stormTime = 75 * time.Second
 	lullTime  = 15 * time.Second // about twice the longest time that a fault may delay a call
 
-	// roundTrip is the tolerance for a busy machine. A slower reply counts as a fault.
-	roundTrip = 50 * time.Millisecond
+	// These allow for a busy machine: the average reply may take roundTrip, and one that
+	// takes longer than stall counts as a fault.
+	roundTrip = 60 * time.Millisecond
+	stall     = 250 * time.Millisecond
 )
 
 func (n *nemesis) lullRepeatedly(ctx context.Context) {
@@ -48,7 +50,7 @@ func (n *nemesis) lull() {
 		time.Sleep(5 * time.Millisecond)
 		n.do("ping")
 		now := history.Now()
-		if now-last > roundTrip {
+		if now-last > stall {
 			n.stalls = append(n.stalls, history.Window{From: last, To: now})
 		}
 		last = now

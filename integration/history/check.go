@@ -29,6 +29,9 @@ type Conditions struct {
 	// The registers have to be right regardless.
 	Lossy []Window
 
+	// SteadyClock says that fences follow a server clock that no fault disturbs.
+	SteadyClock bool
+
 	// Progress turns on the rules of progress.
 	Progress *Progress
 }
@@ -94,6 +97,7 @@ type Report struct {
 	Violations  []string
 	Delays      []Delay  // the violations of progress, which are also in Violations
 	Overlaps    []Event  // grants that began during another, with no lossy fault to explain it
+	Fell        []Event  // grants whose fence did not rise
 	Overtaken   []string // with Conditions.Order: grants that overtook a much earlier waiter
 }
 
@@ -295,6 +299,7 @@ func checkFences(gs []*grant, c *Conditions, r *Report) {
 			for _, a := range slices.Backward(gs[:i]) {
 				if g.Fence <= a.Fence && !c.fenceExcused(a, g) {
 					r.violated("%s: fence %d (worker %d) after %d", g.Name, g.Fence, g.Worker, a.Fence)
+					r.Fell = append(r.Fell, g.Event)
 					break
 				}
 			}

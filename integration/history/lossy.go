@@ -25,8 +25,11 @@ func (c *Conditions) excused(a, b *grant, at time.Duration) bool {
 }
 
 // fenceExcused reports whether a lossy fault explains that later has no higher
-// fence than earlier. One of them must have a lost lease, and be held after the
-// other's grant. A lease that merely preceded the fault explains nothing.
+// fence than earlier. With a steady clock, it explains that only for a grant that
+// came after the fault, of a lease from before it.
 func (c *Conditions) fenceExcused(earlier, later *grant) bool {
-	return c.mayBeLost(later, later.At) || c.mayBeLost(earlier, earlier.At)
+	if c.SteadyClock {
+		return c.mayBeLost(earlier, earlier.At) || c.mayBeLost(later, later.At)
+	}
+	return c.excused(earlier, later, later.At)
 }

@@ -95,12 +95,15 @@ func (p *progress) violated(rule Rule, e Event, when Window, format string, args
 	p.report.violated("%s: %s: worker %d %s", e.Name, rule, e.Worker, fmt.Sprintf(format, args...))
 }
 
-// checkProgress applies the rules of progress. A pause counts as a fault.
+// checkProgress applies the rules of progress. A pause that is longer than c.Late
+// counts as a fault.
 func checkProgress(events []Event, c *Conditions, r *Report) {
 	faults := slices.Clone(c.Progress.Faults)
 	for worker, pauses := range c.Frozen {
 		for _, w := range pauses {
-			faults = append(faults, Fault{Window: w, Worker: worker})
+			if w.length() > c.Late {
+				faults = append(faults, Fault{Window: w, Worker: worker})
+			}
 		}
 	}
 	p := &progress{Conditions: c, Progress: c.Progress, report: r, permits: max(1, c.Permits)}

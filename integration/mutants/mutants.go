@@ -14,6 +14,7 @@ type Mutant struct {
 
 	Package string // the test's package, relative to the module root
 	Run     string // the test's name, or a subtest's slash-separated path
+	Says    string // if set, the test's output must contain this
 }
 
 // Edit replaces Old, which must occur exactly once in File, with New. File is
@@ -35,6 +36,7 @@ const (
 	coordinator = "./internal/coordinator"
 	lease       = "./internal/lease"
 	redisstore  = "./internal/redisstore"
+	simulation  = "./integration/simulation"
 	sched       = "./internal/sched"
 	schema      = "./internal/schema"
 	transport   = "./internal/transport"
@@ -62,6 +64,7 @@ var All = slices.Concat(
 	multiMutants,
 	onceMutants,
 	outageMutants,
+	progressMutants,
 	queueMutants,
 	redlockMutants,
 	releaseMutants,

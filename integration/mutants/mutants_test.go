@@ -29,17 +29,20 @@ func library(t *testing.T) string {
 	return dir
 }
 
-// goTest runs go test in the library's module, and kills its process group on
+// goTest runs go test on a package, in its module, and kills its process group on
 // timeout. Building dominates, so the library's packages are compiled without
 // optimization or debug information.
-func goTest(t *testing.T, args ...string) (output string, passed bool) {
+func goTest(t *testing.T, pkg string, args ...string) (output string, passed bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute) // includes the build
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "go", "test", "-vet=off", "-count=1", "-timeout=60s",
 		"-gcflags=./...=-N -l -dwarf=false", "-ldflags=-s -w")
-	cmd.Args = append(cmd.Args, args...)
 	cmd.Dir = library(t)
+	if rest, ok := strings.CutPrefix(pkg, "./integration/"); ok {
+		cmd.Dir, pkg = filepath.Join(cmd.Dir, "integration"), "./"+rest
+	}
+	cmd.Args = append(append(cmd.Args, args...), pkg)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = 5 * time.Second
@@ -143,13 +146,13 @@ func TestEveryMutantIsCaught(t *testing.T) {
 			start := time.Now()
 			files := pruneTests(t, m.Package, m.testFunc())
 			maps.Copy(files, m.files(t))
-			output, passed := goTest(t,
-				"-failfast", "-overlay", overlay(t, files), "-run", m.pattern(), m.Package)
+			output, passed := goTest(t, m.Package, "-failfast", "-overlay", overlay(t, files), "-run", m.pattern())
 			require.NotContains(t, output, "[build failed]", brief(output))
 			require.NotContains(t, output, "[setup failed]", brief(output))
 			require.NotContains(t, output, "no tests to run")
 			require.False(t, passed, "%s does not notice", m.Run)
 			require.NotContains(t, output, "test timed out", brief(output))
+			require.Contains(t, output, m.Says, brief(output))
 			failed := failedTest.FindStringSubmatch(output)
 			require.NotNil(t, failed, "no test has failed: %s", brief(output))
 			require.Equal(t, m.testFunc(), strings.Split(failed[1], "/")[0])
@@ -170,8 +173,8 @@ func TestMutantTestsPassOnOriginal(t *testing.T) {
 		keep[m.Package] = append(keep[m.Package], m.testFunc())
 	}
 	for pkg, tests := range patterns {
-		output, passed := goTest(t, "-v", "-overlay", overlay(t, pruneTests(t, pkg, keep[pkg]...)),
-			"-run", strings.Join(slices.Sorted(maps.Keys(tests)), "|"), pkg)
+		output, passed := goTest(t, pkg, "-v", "-overlay", overlay(t, pruneTests(t, pkg, keep[pkg]...)),
+			"-run", strings.Join(slices.Sorted(maps.Keys(tests)), "|"))
 		require.True(t, passed, brief(output))
 		for _, name := range tests {
 			require.Contains(t, output, "--- PASS: "+name+" (", "it has not run")

@@ -51,14 +51,14 @@ func simulate(t *testing.T, seed uint64) {
 	w.run(seed)
 	w.watchQuiet()
 	r := history.Check(w.events, w.conditions())
-	if len(r.Violations) > 0 {
-		t.Errorf("-seed %d: %s\n%v\n%s", seed, r.Violations[0], w.plan, w.timeline(r))
+	if n := len(r.Violations); n > 0 {
+		t.Errorf("-seed %d: %s (1 of %d violations)\n%v\n%s", seed, r.Violations[0], n, w.plan, w.timeline(r))
 	}
 }
 
 func (w *world) conditions() history.Conditions {
 	c := history.Conditions{
-		Drift: testenv.Drift, Permits: w.permits,
+		Drift: testenv.Drift, Permits: w.permits, SteadyClock: true,
 		Progress: &history.Progress{RoundTrip: w.roundTrip, Linger: w.linger},
 	}
 	for _, f := range w.faults {
@@ -72,12 +72,14 @@ func (w *world) conditions() history.Conditions {
 
 // timeline returns the faults, and the events around the first violation.
 func (w *world) timeline(r *history.Report) string {
-	var origin history.Event
+	origin := history.Event{Name: name, At: w.now()}
 	switch {
 	case len(r.Overlaps) > 0:
 		origin = r.Overlaps[0]
 	case len(r.Delays) > 0:
-		origin = history.Event{Name: name, At: r.Delays[0].When.From}
+		origin.At = r.Delays[0].When.From
+	case len(r.Fell) > 0:
+		origin = r.Fell[0]
 	}
 	var lines []string
 	for _, f := range w.faults {

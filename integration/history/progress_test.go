@@ -1,0 +1,172 @@
+package history
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// Times in these tests are in milliseconds from start. The Locker's TTL is a
+// second, and a waiter is served promptly if it is within 156 ms.
+const start = time.Hour
+
+func at(millis int) time.Duration { return start + time.Duration(millis)*ms }
+
+// refused returns a call that ends with ErrHeld.
+func refused(worker, called, returned int, edits ...func(*Event)) []Event {
+	e := Event{Kind: GaveUp, Worker: worker, Name: "n", Called: at(called), At: at(returned), TTL: time.Second}
+	for _, edit := range edits {
+		edit(&e)
+	}
+	return []Event{e}
+}
+
+// unreleased returns a call that is granted the name.
+func unreleased(worker, called, granted int, edits ...func(*Event)) []Event {
+	e := refused(worker, called, granted, edits...)[0]
+	e.Kind, e.Grant, e.Deadline = Acquired, granted+1, e.At+e.TTL-drift(e.TTL)
+	return []Event{e}
+}
+
+// served returns a call that is granted the name and releases it.
+func served(worker, called, granted, released int, edits ...func(*Event)) []Event {
+	e := unreleased(worker, called, granted, edits...)[0]
+	end := Event{Kind: Release, Worker: worker, Grant: e.Grant, Name: e.Name, At: at(released)}
+	end.Deadline = max(e.Deadline, end.At+ms)
+	returned := end
+	returned.Kind = Released
+	return []Event{e, end, returned}
+}
+
+func reader(e *Event) { e.Shared = true }
+func try(e *Event)    { e.Try = true }
+func failed(e *Event) { e.Kind = Failed }
+func claimFor(ttl time.Duration) func(*Event) {
+	return func(e *Event) { e.Claim, e.TTL, e.LockerTTL = true, ttl, time.Second }
+}
+
+func permit(n string) func(*Event) { return func(e *Event) { e.Name += PermitSeparator + n } }
+
+func fault(worker, from, to int) []Fault {
+	return []Fault{{Window: Window{at(from), at(to)}, Worker: worker}}
+}
+
+// series joins the events of step(from), step(from+every) and so on, up to to.
+func series(from, to, every int, step func(t int) []Event) (all []Event) {
+	for t := from; t < to; t += every {
+		all = append(all, step(t)...)
+	}
+	return all
+}
+
+func TestProgress(t *testing.T) {
+	type events = [][]Event
+	leased := func(seen, set int, ttl time.Duration) []Event {
+		return []Event{{Kind: Leased, Name: "n", At: at(seen), Deadline: at(set) + ttl}}
+	}
+	active := func(when int, what string) []Event { return []Event{{Kind: Active, At: at(when), Outcome: what}} }
+	turns := func(edits ...func(*Event)) []Event {
+		return series(0, 1000, 100, func(t int) []Event { return served(2, t, t, t+100, edits...) })
+	}
+	writers := series(0, 3000, 200, func(t int) []Event { return refused(2, t, t+600) })
+	longClaim := refused(2, 0, 9000, failed, claimFor(time.Hour))
+	for _, c := range []struct {
+		name    string
+		want    Rule
+		history events
+		faults  []Fault
+		permits int
+	}{
+		{name: "prompt after a release", history: events{served(1, 0, 0, 500), served(2, 10, 650, 700)}},
+		{name: "late after a release", want: Idle, history: events{served(1, 0, 0, 500), served(2, 10, 660, 700)}},
+		{name: "one check after an expiry",
+			history: events{unreleased(1, 0, 0, claimFor(time.Second)), served(2, 10, 1700, 1800)}},
+		{name: "two checks after an expiry", want: Idle,
+			history: events{unreleased(1, 0, 0, claimFor(time.Second)), served(2, 10, 2300, 2400)}},
+		{name: "waiter cut off", faults: fault(1, 0, 9000), history: events{served(1, 0, 11_000, 11_100)}},
+		{name: "another worker cut off", want: Idle, faults: fault(2, 0, 9000),
+			history: events{served(1, 0, 9000, 9100)}},
+		{name: "a permit is free", want: Idle, permits: 2,
+			history: events{served(1, 0, 0, 900, permit("0")), served(2, 10, 900, 950, permit("0"))}},
+		{name: "no permit is free", permits: 2, history: events{
+			served(1, 0, 0, 900, permit("0")), served(3, 0, 0, 900, permit("1")), served(2, 10, 900, 950, permit("0")),
+		}},
+		{name: "reader behind earlier writers",
+			history: events{served(1, 0, 0, 4000, reader), writers, served(3, 300, 1000, 1100, reader)}},
+		{name: "reader behind later writers", want: Idle,
+			history: events{served(1, 0, 0, 4000, reader), writers, served(3, 300, 3400, 3500, reader)}},
+		{name: "readers together after an outage", faults: fault(0, 0, 500),
+			history: events{series(1000, 1030, 1, func(t int) []Event { return served(1, 10, t, t+5, reader) })}},
+		{name: "readers one by one after an outage", want: Idle, faults: fault(0, 0, 500),
+			history: events{series(1000, 1600, 20, func(t int) []Event { return served(1, 10, t, t+5, reader) })}},
+
+		{name: "silent claim costs a TTL", faults: fault(2, 200, 9000),
+			history: events{served(1, 0, 0, 500), longClaim, served(3, 10, 3500, 3600)}},
+		{name: "silent claim costs more", want: Blocked, faults: fault(2, 200, 9000),
+			history: events{served(1, 0, 0, 500), longClaim, served(3, 10, 8000, 8100)}},
+		{name: "claim in flight as its worker goes silent", faults: fault(2, 200, 9000),
+			history: events{served(1, 0, 0, 200), longClaim, served(3, 10, 9500, 9600)}},
+		{name: "long lease that was told", history: events{
+			unreleased(1, 0, 0, claimFor(time.Hour)), leased(5000, 0, time.Hour),
+		}},
+		{name: "long lease that was not", want: Blocked, faults: fault(2, 200, 9000),
+			history: events{served(1, 0, 0, 500), longClaim, leased(600, 500, time.Hour)}},
+		{name: "lease after its release", want: Blocked, history: events{served(1, 0, 0, 10), leased(9000, 8500, time.Second)}},
+
+		{name: "overtaken again and again", want: Overtaken, history: events{turns(), served(1, 10, 1000, 1100)}},
+		{name: "overtaken by calls that do not queue", history: events{turns(try), served(1, 10, 1000, 1100)}},
+		{name: "overtaken by one streak of handoffs",
+			history: events{turns(func(e *Event) { e.Lease = 7 }), served(1, 10, 1000, 1100)}},
+		{name: "overtaken after a fault", faults: fault(3, 0, 10), history: events{turns(), served(1, 10, 1000, 1100)}},
+		{name: "overtaken by claims that expire", want: Overtaken, history: events{
+			series(0, 1000, 100, func(t int) []Event { return unreleased(2, max(0, t-100), t, claimFor(100*ms)) }),
+			served(1, 10, 1000, 1100),
+		}},
+
+		{name: "refused while held", history: events{served(1, 0, 0, 500), refused(2, 400, 401, try)}},
+		{name: "refused while free", want: NotHeld, history: events{served(1, 0, 0, 500), refused(2, 700, 701, try)}},
+		{name: "reader refused by a reader", want: NotHeld,
+			history: events{served(1, 0, 0, 500, reader), refused(2, 400, 401, try, reader)}},
+		{name: "reader refused by a waiting writer",
+			history: events{served(1, 0, 0, 500, reader), served(3, 10, 500, 600), refused(2, 400, 401, try, reader)}},
+
+		{name: "quiet within the TTL", history: events{served(1, 0, 0, 500), active(1500, "work"), active(11_000, WaitQueue)}},
+		{name: "work after the TTL", want: Restless, history: events{served(1, 0, 0, 500), active(4000, "work")}},
+		{name: "work for a claim's TTL", want: Restless,
+			history: events{served(1, 0, 0, 500, claimFor(time.Hour)), active(60_000, "work")}},
+		{name: "queue that stays", want: Restless, history: events{served(1, 0, 0, 500), active(15_000, WaitQueue)}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := Check(slices.Concat(c.history...), Conditions{
+				Drift: drift, Permits: c.permits, Progress: &Progress{RoundTrip: ms, Faults: c.faults},
+			})
+			require.Len(t, r.Violations, len(r.Delays), "only progress is at stake")
+			if c.want == "" {
+				require.Empty(t, r.Violations)
+				return
+			}
+			require.NotEmpty(t, r.Delays)
+			for _, d := range r.Delays {
+				require.Equal(t, c.want, d.Rule, r.Violations)
+			}
+		})
+	}
+}
+
+func TestFenceMustRiseAcrossDataLoss(t *testing.T) {
+	fence := func(n int64) func(*Event) { return func(e *Event) { e.Fence = n } }
+	violations := func(called int) []string {
+		events := slices.Concat(served(1, 0, 0, 10, fence(9)), served(2, called, 30, 40, fence(8)))
+		return Check(events, Conditions{Drift: drift, SteadyClock: true, Lossy: []Window{{at(20), at(21)}}}).Violations
+	}
+	require.Empty(t, violations(15), "its lease may be the one that was lost")
+	require.NotEmpty(t, violations(25))
+}
+
+func TestGaps(t *testing.T) {
+	w, windows := Window{10, 100}, []Window{{0, 20}, {15, 30}, {30, 40}, instant(50), {90, 200}}
+	require.Equal(t, []Window{{40, 50}, {50, 90}}, w.gaps(windows, 1))
+	require.Equal(t, []Window{{10, 15}, {20, 30}, {30, 100}}, w.gaps(windows, 2))
+}
