@@ -1,4 +1,46 @@
 package mutants
 
-// progressMutants show that each rule of progress can fail in the simulation.
-var progressMutants = []Mutant{}
+// progressMutants show that each rule of progress can fail. Each names a seed of
+// the simulation that catches it on every run, and the rule that must report it.
+var progressMutants = []Mutant{
+	{
+		Name: "a waiter learns of its grant only at its next check",
+		File: "lua/lib/grant.lua",
+		Old:  "type(redis.pcall(command, waiter.channel, message)) == 'table'",
+		New:  "not message",
+
+		Package: simulation, Run: "TestSimulation/1", Says: ": idle: ",
+	},
+	{
+		Name: "a silent claim is granted its whole TTL",
+		File: "claim.go",
+		Old:  "if c.ttl <= c.req.Terms.TTL {",
+		New:  "if c.ttl <= c.req.Terms.TTL || c.moves && !c.req.Try {",
+
+		Package: simulation, Run: "TestSimulation/1", Says: ": blocked: ",
+	},
+	{
+		Name: "waiters are served from the back of the queue",
+		File: "lua/lib/enqueue.lua",
+		Old:  "redis.call('RPUSH', queue_key, entry)",
+		New:  "redis.call('LPUSH', queue_key, entry)",
+
+		Package: simulation, Run: "TestSimulation/1", Says: ": overtaken: ",
+	},
+	{
+		Name: "readers refuse a reader that does not wait",
+		File: "rwlock/lua/lib/admit.lua",
+		Old:  "local has_turn = not first or",
+		New:  "local has_turn = (not first and (caller.entry or not rw.current)) or",
+
+		Package: simulation, Run: "TestSimulation/1", Says: ": not held: ",
+	},
+	{
+		Name: "a rollback goes on for a minute after the TTL",
+		File: "internal/coordinator/rollback.go",
+		Old:  "Until: inDoubt.Last.Add(req.TTL),",
+		New:  "Until: inDoubt.Last.Add(req.TTL + time.Minute),",
+
+		Package: simulation, Run: "TestSimulation/1", Says: ": restless: ",
+	},
+}

@@ -206,8 +206,11 @@ func (w *world) watchQuiet() {
 	var waits sync.WaitGroup
 	for _, pr := range w.processes {
 		waits.Go(func() {
+			called := w.now()
 			_, _ = pr.read.Wait(ctx), pr.write.Wait(ctx) // the time shows a failure
+			if w.now() > called { // a pause may have delayed the call
 			active(pr.id, "work for Wait", w.now())
+			}
 		})
 	}
 	for begin := time.Now(); ctx.Err() == nil; time.Sleep(100*ms + time.Since(begin)/8) {
