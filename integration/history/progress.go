@@ -1,7 +1,6 @@
 package history
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -51,6 +50,7 @@ const (
 	longestYield    = 100 * time.Millisecond
 	checkInterval   = 650 * time.Millisecond // near the front of the queue
 	silenceLimit    = 1500 * time.Millisecond
+	commandLimit    = time.Second
 	releaseLimit    = 2 * time.Second
 	cleanupInterval = 2 * time.Second
 	streakLimit     = time.Second
@@ -246,82 +246,32 @@ func (p *progress) obstacles(c *call, others []*call, faults []Fault) (all []Win
 	return append(all, c.wait().gaps(c.wait().gaps(holds, p.permits), 1)...)
 }
 
-// checkOvertaken counts the turns that calls of each Locker took before c although
-// they began after c had queued. A turn is a streak of handoffs, or a group of
-// readers. The count starts again when c moves up in its local queue, and after
-// a fault, which may reset the wait queue.
-func (p *progress) checkOvertaken(c *call, others []*call) {
-	var breaks []Window
-	for _, f := range p.faults.during(Window{c.Called - p.recovery(), c.At}, func(Fault) bool { return true }) {
-		breaks = append(breaks, Window{f.From, f.To + p.recovery()})
-	}
-	for _, other := range others {
-		if c.follows(other) {
-			breaks = append(breaks, Window{other.Called, other.freed})
-		}
-	}
-	others = slices.SortedFunc(slices.Values(others), func(a, b *call) int { return int(a.At - b.At) })
-	for _, queued := range c.wait().gaps(breaks, 1) {
-		turns, last := map[int]int{}, map[int]*call{}
-		for _, g := range others {
-			if g.Kind != Acquired || !c.conflicts(g) || g.Called <= queued.From+p.prompt() || g.At >= queued.To {
-				continue
-			}
-			if first := last[g.Worker]; first != nil && sameTurn(first, g) {
-				continue
-			}
-			last[g.Worker] = g
-			if g.Try || g.OwnToken || p.foundExpired(g) { // it did not queue
-				continue
-			}
-			// A Locker that is ahead has one turn, and each fairness window gives another.
-			if turns[g.Worker]++; turns[g.Worker] > 2+int((g.At-queued.From)/fairnessPeriod) {
-				p.violated(Overtaken, c.Event, Window{queued.From, g.At}, "was overtaken %d times by worker %d",
-					turns[g.Worker], g.Worker)
-				return
-			}
-		}
-	}
-}
-
-// foundExpired reports whether g's first try may have come after a hold had expired.
-func (p *progress) foundExpired(g *call) bool {
-	first := g.Called
-	for _, other := range p.calls.during(g.wait(), g.follows) {
-		if other.At < g.At {
-			first = max(first, other.At)
-		}
-	}
-	expired := p.calls.during(Window{first - checkInterval, g.At}, func(other *call) bool {
-		return other.expires && other.ended < g.At
-	})
-	return len(expired) > 0 && p.mayBeFree(g, Window{first, first + 4*p.RoundTrip + p.Late})
-}
-
-// sameTurn reports whether g belongs to the turn that began with first.
-func sameTurn(first, g *call) bool {
-	if first.Shared && g.Shared {
-		return g.Called <= first.At
-	}
-	return g.Lease != 0 && g.Lease == first.Lease && g.At-first.At <= streakLimit
-}
-
-// checkQuiet requires that no Active event comes later than the longest Locker's
-// TTL after the last call and the last fault.
+// checkQuiet requires that a worker's activity ends within its longest TTL after
+// its last call. Only a claim's rollback may wait for the end of a fault.
 func (p *progress) checkQuiet(events []Event, calls []*call, faults []Fault) {
-	var last, ttl time.Duration
+	ends := map[int]time.Duration{} // by worker; 0 is the latest of all
+	ttls := map[int]time.Duration{}
 	for _, c := range calls {
-		last, ttl = max(last, c.At, c.returned), max(ttl, c.orphanTTL())
+		ttls[c.Worker] = max(ttls[c.Worker], c.orphanTTL())
+	}
+	extend := func(worker int, to time.Duration) { ends[worker], ends[0] = max(ends[worker], to), max(ends[0], to) }
+	for _, c := range calls {
+		extend(c.Worker, max(c.At, c.returned)+ttls[c.Worker])
 	}
 	for _, f := range faults {
-		last = max(last, f.To)
+		for worker := range ttls {
+			if f.Worker == 0 || f.Worker == worker {
+				extend(worker, f.To+cleanupInterval)
+			}
+		}
 	}
-	end := last + ttl + releaseLimit + p.prompt()
-	ends := map[string]time.Duration{WaitQueue: end + queueTTL}
 	for _, e := range events {
-		if e.Kind == Active && e.At > cmp.Or(ends[e.Outcome], end) {
-			p.violated(Restless, e, Window{last, e.At}, "still had %s, %v after the last call or fault; the TTL is %v",
-				e.Outcome, e.At-last, ttl)
+		end := ends[e.Worker] + commandLimit + p.prompt()
+		if e.Outcome == WaitQueue {
+			end += queueTTL
+		}
+		if e.Kind == Active && e.At > end && ends[e.Worker] != 0 {
+			p.violated(Restless, e, Window{end, e.At}, "still had %s, %v too late", e.Outcome, e.At-end)
 			return
 		}
 	}

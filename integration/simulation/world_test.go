@@ -208,8 +208,8 @@ func (w *world) watchQuiet() {
 		waits.Go(func() {
 			called := w.now()
 			_, _ = pr.read.Wait(ctx), pr.write.Wait(ctx) // the time shows a failure
-			if w.now() > called { // a pause may have delayed the call
-			active(pr.id, "work for Wait", w.now())
+			if w.now() > called {                        // a pause may have delayed the call
+				active(pr.id, "work for Wait", w.now())
 			}
 		})
 	}

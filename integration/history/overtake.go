@@ -1,0 +1,78 @@
+package history
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// checkOvertaken looks at the times when c was first in its Locker and no fault
+// could have cost it its position. A later call of each Locker may then get one
+// turn, because its Locker may have queued before c.
+func (p *progress) checkOvertaken(c *call, others []*call) {
+	var breaks []Window
+	for _, f := range p.faults.during(Window{c.Called - p.recovery(), c.At}, func(Fault) bool { return true }) {
+		breaks = append(breaks, Window{f.From, f.To + p.recovery()})
+	}
+	for _, other := range others {
+		if c.follows(other) {
+			breaks = append(breaks, Window{other.Called, other.freed})
+		}
+	}
+	for _, queued := range c.wait().gaps(breaks, 1) {
+		turns, windows := map[int]int{}, map[int]int{} // that each worker has used
+		for _, g := range turnsDuring(Window{queued.From + p.prompt(), queued.To}, c, others) {
+			free, expired := p.firstTry(g)
+			switch {
+			case g.Try || g.OwnToken || free && expired: // it did not have to queue
+			case free && windows[g.Worker] <= int((g.At-queued.From)/fairnessPeriod):
+				windows[g.Worker]++
+			case turns[g.Worker] == 0:
+				turns[g.Worker]++
+			default:
+				p.violated(Overtaken, c.Event, Window{queued.From, g.At},
+					"was overtaken twice by worker %d, which had to queue", g.Worker)
+				return
+			}
+		}
+	}
+}
+
+// turnsDuring returns the first grant of each turn that kept c out, of the calls
+// that began and ended in w. A turn is a streak of handoffs, or a group of readers.
+func turnsDuring(w Window, c *call, others []*call) (turns []*call) {
+	last := map[int]*call{}
+	for _, g := range slices.SortedFunc(slices.Values(others), func(a, b *call) int { return cmp.Compare(a.At, b.At) }) {
+		if g.Kind != Acquired || !c.conflicts(g) || g.At >= w.To || last[g.Worker] != nil && sameTurn(last[g.Worker], g) {
+			continue
+		}
+		if last[g.Worker] = g; g.Called > w.From {
+			turns = append(turns, g)
+		}
+	}
+	return turns
+}
+
+// sameTurn reports whether g belongs to the turn that began with first.
+func sameTurn(first, g *call) bool {
+	if first.Shared && g.Shared {
+		return g.Called <= first.At
+	}
+	return g.Lease != 0 && g.Lease == first.Lease && g.At-first.At <= streakLimit
+}
+
+// firstTry reports whether g's first command may have found the name free, and
+// whether an expiry may have been the reason.
+func (p *progress) firstTry(g *call) (free, expired bool) {
+	var sent time.Duration
+	for _, other := range p.calls.during(g.wait(), g.follows) {
+		if other.At < g.At {
+			sent = max(sent, other.At, min(other.returned, g.At))
+		}
+	}
+	sent = max(sent, g.Called)
+	expiries := p.calls.during(Window{sent - checkInterval, g.At}, func(other *call) bool {
+		return other.expires && other.ended < g.At
+	})
+	return p.mayBeFree(g, Window{sent, sent + 4*p.RoundTrip + p.Late}), len(expiries) > 0
+}
