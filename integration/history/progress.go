@@ -44,17 +44,18 @@ type Delay struct {
 
 // These bounds are from docs/guarantees.md.
 const (
-	fairnessPeriod  = 2 * time.Second
-	fairnessWindow  = 40 * time.Millisecond
-	pollersWindow   = 300 * time.Millisecond // once a claim with the caller's token was seen
-	longestYield    = 100 * time.Millisecond
-	checkInterval   = 650 * time.Millisecond // near the front of the queue
-	silenceLimit    = 1500 * time.Millisecond
-	commandLimit    = time.Second
-	releaseLimit    = 2 * time.Second
-	cleanupInterval = 2 * time.Second
-	streakLimit     = time.Second
-	queueTTL        = 10 * time.Second
+	fairnessPeriod     = 2 * time.Second
+	fairnessWindow     = 40 * time.Millisecond
+	pollersWindow      = 300 * time.Millisecond // once a claim with the caller's token was seen
+	longestYield       = 100 * time.Millisecond
+	checkInterval      = 650 * time.Millisecond // near the front of the queue
+	silenceLimit       = 1500 * time.Millisecond
+	commandLimit       = time.Second
+	releaseLimit       = 2 * time.Second
+	cleanupInterval    = 2 * time.Second
+	subscriptionLinger = time.Second
+	streakLimit        = time.Second
+	queueTTL           = 10 * time.Second
 
 	// roundTripsToQueue covers a first try, a subscription, a queue entry and a
 	// confirmation, each with a handshake or a script that is not loaded yet.
@@ -252,7 +253,7 @@ func (p *progress) checkQuiet(events []Event, calls []*call, faults []Fault) {
 	ends := map[int]time.Duration{} // by worker; 0 is the latest of all
 	ttls := map[int]time.Duration{}
 	for _, c := range calls {
-		ttls[c.Worker] = max(ttls[c.Worker], c.orphanTTL())
+		ttls[c.Worker] = max(ttls[c.Worker], c.orphanTTL(), subscriptionLinger)
 	}
 	extend := func(worker int, to time.Duration) { ends[worker], ends[0] = max(ends[worker], to), max(ends[0], to) }
 	for _, c := range calls {

@@ -47,7 +47,7 @@ type process struct {
 	ttl         time.Duration
 	read, write *lock.Locker       // the same, except on a read-write lock
 	links       []*redistest.Proxy // by node
-	lastCommand atomic.Int64       // a time of the history
+	lastCommand atomic.Pointer[history.Event]
 }
 
 // injected is a fault that has begun.
@@ -72,7 +72,7 @@ func newWorld(t *testing.T, p *plan, seed uint64) *world {
 				if w.spent.Add(callCost); strings.HasPrefix(args[0], "eval") {
 					w.spent.Add(scriptCost)
 				}
-				pr.lastCommand.Store(int64(w.now()))
+				pr.lastCommand.Store(activity(pr.id, "the command "+args[0], w.now()))
 				return true
 			}, redistest.Watch())
 			pr.links = append(pr.links, link)
@@ -194,22 +194,24 @@ func longestLease(node *miniredis.Miniredis, key string) (left time.Duration) {
 	return left
 }
 
+func activity(worker int, what string, at time.Duration) *history.Event {
+	return &history.Event{Kind: history.Active, Worker: worker, Name: name, Outcome: what, At: at}
+}
+
 // watchQuiet records what is still active after the last call, for long enough
 // that anything which outlasts its bound shows.
 func (w *world) watchQuiet() {
 	const watch = 40 * time.Second
 	ctx, cancel := context.WithTimeout(context.Background(), watch)
 	defer cancel()
-	active := func(worker int, what string, at time.Duration) {
-		w.record(history.Event{Kind: history.Active, Worker: worker, Name: name, Outcome: what, At: at})
-	}
+	active := func(worker int, what string) { w.record(*activity(worker, what, w.now())) }
 	var waits sync.WaitGroup
 	for _, pr := range w.processes {
 		waits.Go(func() {
 			called := w.now()
 			_, _ = pr.read.Wait(ctx), pr.write.Wait(ctx) // the time shows a failure
 			if w.now() > called {                        // a pause may have delayed the call
-				active(pr.id, "work for Wait", w.now())
+				active(pr.id, "work for Wait")
 			}
 		})
 	}
@@ -218,9 +220,9 @@ func (w *world) watchQuiet() {
 			for _, key := range node.Keys() {
 				switch {
 				case strings.Contains(key, "queue:"):
-					active(0, history.WaitQueue, w.now())
+					active(0, history.WaitQueue)
 				case !strings.Contains(key, "fence:") && key != w.key():
-					active(0, "the key "+key, w.now())
+					active(0, "the key "+key)
 				}
 			}
 		}
@@ -228,10 +230,12 @@ func (w *world) watchQuiet() {
 	}
 	waits.Wait()
 	for _, pr := range w.processes {
-		active(pr.id, "a command to send", time.Duration(pr.lastCommand.Load()))
+		if e := pr.lastCommand.Load(); e != nil {
+			w.record(*e)
+		}
 	}
 	if function := libraryGoroutine(); function != "" {
-		active(0, "a goroutine in "+function, w.now())
+		active(0, "a goroutine in "+function)
 	}
 }
 
