@@ -9,7 +9,7 @@ var progressMutants = []Mutant{
 		Old:  "type(redis.pcall(command, waiter.channel, message)) == 'table'",
 		New:  "not message",
 
-		Package: simulation, Run: "TestSimulation/1", Says: ": idle: ",
+		Package: simulation, Run: "TestSimulation/3", Says: ": idle: ",
 	},
 	{
 		Name: "a silent claim is granted its whole TTL",
@@ -17,7 +17,7 @@ var progressMutants = []Mutant{
 		Old:  "if c.ttl <= c.req.Terms.TTL {",
 		New:  "if c.ttl <= c.req.Terms.TTL || c.moves && !c.req.Try {",
 
-		Package: simulation, Run: "TestSimulation/1", Says: ": blocked: ",
+		Package: simulation, Run: "TestSeedsThatFoundFaults/1667", Says: ": blocked: ",
 	},
 	{
 		Name: "waiters are served from the back of the queue",
@@ -25,7 +25,7 @@ var progressMutants = []Mutant{
 		Old:  "redis.call('RPUSH', queue_key, entry)",
 		New:  "redis.call('LPUSH', queue_key, entry)",
 
-		Package: simulation, Run: "TestSimulation/1", Says: ": overtaken: ",
+		Package: simulation, Run: "TestSimulation/13", Says: ": overtaken: ",
 	},
 	{
 		Name: "readers refuse a reader that does not wait",
@@ -41,6 +41,6 @@ var progressMutants = []Mutant{
 		Old:  "Until: inDoubt.Last.Add(req.TTL),",
 		New:  "Until: inDoubt.Last.Add(req.TTL + time.Minute),",
 
-		Package: simulation, Run: "TestSimulation/1", Says: ": restless: ",
+		Package: simulation, Run: "TestSimulation/2", Says: ": restless: ",
 	},
 }

@@ -40,10 +40,27 @@ func TestMain(m *testing.M) {
 
 func TestSimulation(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { simulate(t, seed) })
-		})
+		runSeed(t, seed)
 	}
+}
+
+// These seeds found faults that few others show. They mean something only while
+// newPlan draws the same values for them.
+func TestSeedsThatFoundFaults(t *testing.T) {
+	for _, seed := range []uint64{
+		1517, 1667, 2318, // a silent claim was granted its whole TTL
+		2243,       // writers that kept giving up stopped a reader
+		1005, 2809, // readers started one by one after an outage
+		1503, 2639, // clock fences fell after a flush
+	} {
+		runSeed(t, seed)
+	}
+}
+
+func runSeed(t *testing.T, seed uint64) {
+	t.Run(fmt.Sprint(seed), func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) { simulate(t, seed) })
+	})
 }
 
 func simulate(t *testing.T, seed uint64) {
