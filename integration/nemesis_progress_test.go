@@ -13,7 +13,7 @@ import (
 
 const (
 	stormTime = 75 * time.Second
-	lullTime  = 15 * time.Second // about twice the longest time that a fault may delay a call
+	lullTime  = 15 * time.Second // longer than the time that a fault may delay a call
 
 	// These allow for a busy machine: the average reply may take roundTrip, and one that
 	// takes longer than stall counts as a fault.
@@ -64,7 +64,8 @@ func (n *nemesis) progress(stopped time.Duration) *history.Progress {
 	p := &history.Progress{RoundTrip: roundTrip, Linger: slices.Max(append(n.lingers, 0))}
 	var from time.Duration
 	for _, lull := range n.lulls {
-		p.Faults = append(p.Faults, history.Fault{Window: history.Window{From: from, To: lull.From + slices.Max(n.ttls)}})
+		storm := history.Window{From: from, To: lull.From + slices.Max(n.ttls)}
+		p.Faults = append(p.Faults, history.Fault{Window: storm})
 		from = lull.To
 	}
 	for _, w := range append(n.stalls, history.Window{From: from, To: stopped}) {

@@ -42,8 +42,12 @@ func (p *progress) checkOvertaken(c *call, others []*call) {
 // that began and ended in w. A turn is a streak of handoffs, or a group of readers.
 func turnsDuring(w Window, c *call, others []*call) (turns []*call) {
 	last := map[int]*call{}
-	for _, g := range slices.SortedFunc(slices.Values(others), func(a, b *call) int { return cmp.Compare(a.At, b.At) }) {
-		if g.Kind != Acquired || !c.conflicts(g) || g.At >= w.To || last[g.Worker] != nil && sameTurn(last[g.Worker], g) {
+	byGrant := func(a, b *call) int { return cmp.Compare(a.At, b.At) }
+	for _, g := range slices.SortedFunc(slices.Values(others), byGrant) {
+		if g.Kind != Acquired || !c.conflicts(g) || g.At >= w.To {
+			continue
+		}
+		if first := last[g.Worker]; first != nil && sameTurn(first, g) {
 			continue
 		}
 		if last[g.Worker] = g; g.Called > w.From {

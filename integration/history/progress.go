@@ -42,7 +42,8 @@ type Delay struct {
 	When Window
 }
 
-// These bounds are from docs/guarantees.md.
+// These bounds are from docs/guarantees.md, except for the yield after a release, the
+// streak of handoffs and the two intervals of background work, which are in the source.
 const (
 	fairnessPeriod     = 2 * time.Second
 	fairnessWindow     = 40 * time.Millisecond
@@ -159,92 +160,12 @@ func (p *progress) checkLease(e Event) {
 	explains := func(c *call) bool {
 		known := append([]Window{{c.At - p.prompt(), c.freed + p.prompt()}}, c.doubts...)
 		set := Window{c.Called - time.Millisecond, max(c.freed, c.settled) + p.prompt()}
-		return left <= c.orphanTTL() ||
-			set.contains(e.Deadline-c.TTL) && slices.ContainsFunc(known, func(w Window) bool { return w.contains(e.At) })
+		told := slices.ContainsFunc(known, func(w Window) bool { return w.contains(e.At) })
+		return left <= c.orphanTTL() || told && set.contains(e.Deadline-c.TTL)
 	}
 	if len(p.calls.during(instant(e.At), explains)) == 0 {
 		p.violated(Blocked, e, instant(e.At), "saw a lease of %v that no caller was told of", left)
 	}
-}
-
-// checkIdle limits each stretch of c's wait in which it could have had the name.
-func (p *progress) checkIdle(c *call, others []*call, faults []Fault) {
-	for _, idle := range c.wait().gaps(p.obstacles(c, others, faults), 1) {
-		rule, limit := Idle, p.prompt()
-		if limit >= idle.length() {
-			continue
-		}
-		var extra, orphan time.Duration
-		if len(p.faultsOf(c.Worker, Window{idle.From - p.recovery(), idle.From})) > 0 {
-			extra = p.recovery()
-		}
-		for _, other := range append(others, c) {
-			if other.expires && other.ended <= idle.From && idle.From <= other.freed+checkInterval {
-				extra = max(extra, checkInterval)
-			}
-			if other.settled != 0 && other.Called <= idle.To && idle.From <= other.settled+p.aftermath(other) {
-				extra = p.recovery()
-				if !c.Shared || !other.Shared { // any number of silent waiters cost one grant
-					rule, orphan = Blocked, max(orphan, other.orphanTTL())
-				}
-			}
-		}
-		limit += extra + orphan
-		for _, other := range others { // the readers of one Locker run together
-			if c.Shared && orphan == 0 && c.follows(other) && other.Kind == Acquired && idle.contains(other.At) {
-				limit = min(limit, other.At-idle.From+p.prompt())
-			}
-		}
-		if idle.length() > limit {
-			p.violated(rule, c.Event, idle, "waited for %v while no known holder was in its way; the limit is %v",
-				idle.length(), limit)
-			return
-		}
-	}
-}
-
-// obstacles returns the times at which c could not have had the name. Instants
-// mark the events from which its wait counts anew.
-func (p *progress) obstacles(c *call, others []*call, faults []Fault) (all []Window) {
-	var holds []Window
-	queued := []time.Duration{c.Called} // when its Locker may have gone to the back of the queue
-	for _, f := range faults {
-		all, queued = append(all, instant(f.From), instant(f.To)), append(queued, f.To)
-		if !f.Minority && (f.Worker == 0 || f.Worker == c.Worker) {
-			all = append(all, f.Window)
-		}
-	}
-	for _, other := range others {
-		if c.follows(other) {
-			queued = append(queued, other.At)
-		}
-		if other.settled != 0 {
-			queued = append(queued, other.settled+p.aftermath(other))
-		}
-		if !c.conflicts(other) {
-			continue
-		}
-		holds = append(holds, other.doubts...)
-		switch {
-		case other.Several:
-			holds = append(holds, Window{other.Called, other.freed})
-		case other.Kind == Acquired:
-			holds, all = append(holds, Window{other.At, other.freed}), append(all, instant(other.At))
-			queued = append(queued, other.freed)
-		case !other.Try && !c.Shared:
-			all = append(all, instant(other.At)) // it may have been granted the name as it left
-		}
-	}
-	slices.Sort(queued)
-	for _, writer := range others {
-		// A reader also waits for the writers that may be ahead of it.
-		if i, _ := slices.BinarySearch(queued, writer.Called-p.prompt()); c.Shared && !writer.Shared && i < len(queued) {
-			if queued[i] <= writer.At {
-				all = append(all, Window{min(queued[i], writer.Called), writer.At})
-			}
-		}
-	}
-	return append(all, c.wait().gaps(c.wait().gaps(holds, p.permits), 1)...)
 }
 
 // checkQuiet requires that a worker's activity ends within its longest TTL after

@@ -113,7 +113,8 @@ func TestProgress(t *testing.T) {
 		}},
 		{name: "long lease that was not", want: Blocked, faults: fault(2, 200, 9000),
 			history: events{served(1, 0, 0, 500), longClaim, leased(600, 500, time.Hour)}},
-		{name: "lease after its release", want: Blocked, history: events{served(1, 0, 0, 10), leased(9000, 8500, time.Second)}},
+		{name: "lease after its release", want: Blocked,
+			history: events{served(1, 0, 0, 10), leased(9000, 8500, time.Second)}},
 
 		{name: "overtaken again and again", want: Overtaken, history: events{turns(), served(1, 10, 1000, 1100)}},
 		{name: "overtaken by calls that do not queue", history: events{turns(try), served(1, 10, 1000, 1100)}},
@@ -132,7 +133,8 @@ func TestProgress(t *testing.T) {
 		{name: "reader refused by a waiting writer",
 			history: events{served(1, 0, 0, 500, reader), served(3, 10, 500, 600), refused(2, 400, 401, try, reader)}},
 
-		{name: "quiet within the TTL", history: events{served(1, 0, 0, 500), active(1500, "work"), active(11_000, WaitQueue)}},
+		{name: "quiet within the TTL",
+			history: events{served(1, 0, 0, 500), active(1500, "work"), active(11_000, WaitQueue)}},
 		{name: "work after the TTL", want: Restless, history: events{served(1, 0, 0, 500), active(4000, "work")}},
 		{name: "work for a claim's TTL", want: Restless,
 			history: events{served(1, 0, 0, 500, claimFor(time.Hour)), active(60_000, "work")}},

@@ -15,7 +15,8 @@ func Timeline(events []Event, grant Event) string {
 	const linesBefore, linesAfter = 40, 15
 	var related []Event
 	for _, e := range events {
-		if e.Kind == Stalled || lockName(e) == lockName(grant) && e.Kind != Leased && e.Kind != Active && e.Kind != Read && e.Kind != Write {
+		detail := slices.Contains([]Kind{Read, Write, Leased, Active}, e.Kind)
+		if e.Kind == Stalled || lockName(e) == lockName(grant) && !detail {
 			related = append(related, e)
 		}
 	}

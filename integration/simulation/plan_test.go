@@ -10,7 +10,7 @@ import (
 // The kinds of lock.
 const (
 	plainLock = "lock"
-	semaphor  = "semaphore"
+	counting  = "semaphore"
 	readWrite = "read-write lock"
 	quorum    = "Redlock"
 )
@@ -93,7 +93,7 @@ const (
 func newPlan(seed uint64) *plan {
 	d := dice{rand.New(rand.NewPCG(seed, 0))}
 	p := &plan{
-		kind:     pick(d, plainLock, plainLock, semaphor, readWrite, readWrite, quorum),
+		kind:     pick(d, plainLock, plainLock, counting, readWrite, readWrite, quorum),
 		fencing:  pick(d, "", "counter", "clock", "clock"),
 		handoffs: pick(d, 16, 16, 16, 0, 1000),
 		pace:     pick(d, hot, 10*ms, 30*ms, 100*ms, 100*ms, 300*ms, 500*ms),
@@ -103,7 +103,7 @@ func newPlan(seed uint64) *plan {
 		p.roundTrip = max(p.roundTrip, p.pace/10)
 	}
 	switch {
-	case p.kind == semaphor:
+	case p.kind == counting:
 		p.permits, p.fencing = 1+d.IntN(3), pick(d, "", "counter") // clock fences need a low rate
 	case p.kind != readWrite && d.oneIn(4):
 		p.linger = d.between(100*time.Microsecond, 20*ms)
@@ -191,7 +191,8 @@ func (p *plan) drawFault(d dice, process int) fault {
 }
 
 func (g group) String() string {
-	text := fmt.Sprintf("worker %d: %d goroutines wait %v, hold %v, pause %v", g.process, g.goroutines, g.patience, g.hold, g.pause)
+	text := fmt.Sprintf("worker %d: %d goroutines wait %v, hold %v, pause %v",
+		g.process, g.goroutines, g.patience, g.hold, g.pause)
 	add := func(present bool, what string) {
 		if present {
 			text += ", " + what

@@ -79,7 +79,8 @@ func (w *world) conditions() history.Conditions {
 		Progress: &history.Progress{RoundTrip: w.roundTrip, Linger: w.linger},
 	}
 	for _, f := range w.faults {
-		c.Progress.Faults = append(c.Progress.Faults, history.Fault{Window: f.Window, Worker: f.process, Minority: f.node != 0})
+		met := history.Fault{Window: f.Window, Worker: f.process, Minority: f.node != 0}
+		c.Progress.Faults = append(c.Progress.Faults, met)
 		if f.kind == flush {
 			c.Lossy = append(c.Lossy, history.Window{From: f.From, To: f.To + time.Nanosecond})
 		}

@@ -128,7 +128,7 @@ func (c *caller) callOnce(ctx context.Context) {
 func (c *caller) acquired(e history.Event, fence lock.Fence, deadline time.Time) func(history.Kind, time.Time, error) {
 	e.Kind, e.Grant, e.At = history.Acquired, int(c.id(&e)), c.now()
 	e.Fence, e.Deadline = int64(fence), deadline.Sub(c.start)
-	if c.kind == semaphor { // without a fence, the permit is unknown
+	if c.kind == counting { // without a fence, the permit is unknown
 		e.Name += fmt.Sprint(history.PermitSeparator, cmp.Or(e.Fence, -int64(e.Grant))%1000)
 	}
 	c.record(e)

@@ -33,7 +33,7 @@ type world struct {
 	start     time.Time
 	nodes     []*miniredis.Miniredis
 	processes []*process
-	spent     atomic.Int64 // in microseconds of real time, roughly
+	spent     atomic.Int64 // of the budget
 
 	mu     sync.Mutex // guards the fields below
 	events []history.Event
@@ -101,7 +101,7 @@ func (p *plan) lockers(clients []redis.UniversalClient, ttl time.Duration) (read
 	switch p.kind {
 	case readWrite:
 		return rwlock.New(clients[0], opts...)
-	case semaphor:
+	case counting:
 		write = semaphore.New(clients[0], p.permits, opts...)
 	case quorum:
 		write = redlock.New(clients, opts...)

@@ -43,7 +43,8 @@ func (w *worker) claimOne(ctx context.Context, rng *rand.Rand, d workload, token
 		return err
 	}
 	call := history.Event{
-		Name: name, Called: history.Now(), TTL: d.ttl, Shared: d.shared, Try: !waits, Claim: true, OwnToken: token != "",
+		Name: name, Called: history.Now(), TTL: d.ttl, Shared: d.shared, Try: !waits,
+		Claim: true, OwnToken: token != "",
 	}
 	err := catchPanic(attempt)
 	inDoubt := token != "" && err != nil && (errors.Is(err, lock.ErrUnknown) || !errors.Is(err, lock.ErrHeld))
