@@ -203,8 +203,9 @@ func (c *claimer) withRandomToken(ctx context.Context) (Claim, error) {
 		return c.claimOf(c.acquireDetached(ctx, whole))
 	}
 	// A free lock takes one command. A quorum always takes two, because its nodes
-	// would otherwise need cleanups for as long as the claim lasts.
-	if c.moves {
+	// would otherwise need cleanups for as long as the claim lasts. That
+	// command does not queue, so a caller that may wait leaves it to those who do.
+	if c.moves && (c.req.Try || !c.coordinator.InUse(c.req.Key)) {
 		whole.Try, whole.MaxDelay = true, c.req.Terms.TTL
 		claim, err := c.claimOf(c.acquireDetached(ctx, whole))
 		if c.req.Try || c.final(ctx, c.record(err)) {
@@ -249,10 +250,10 @@ func (c *claimer) extendGrant(ctx context.Context, g *lease.Grant) (claim Claim,
 		claim, err = c.renew(ctx, driver.FenceOff)
 	}
 	switch {
-	case err == nil:
+	case err == nil && time.Now().Before(g.Deadline()): // later, another holder may have had a higher fence
 		claim.Fence = Fence(g.Fence)
-	case errors.Is(err, ErrHeld), errors.Is(err, ErrLost):
-		err = fmt.Errorf("%w: the lock was lost before the claim had its TTL", ErrUnknown)
+	case err == nil, errors.Is(err, ErrHeld), errors.Is(err, ErrLost):
+		return Claim{}, fmt.Errorf("%w: the lock was lost before the claim had its TTL", ErrUnknown)
 	}
 	return claim, err
 }

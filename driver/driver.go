@@ -270,7 +270,7 @@ type RenewReply struct {
 type ReleaseRequest struct {
 	Key        Key
 	Token      string
-	TTL        time.Duration // an upper bound on the key's remaining lifetime
+	TTL        time.Duration // how long the key may last, or a claim's rollback is worth retrying
 	Keep       time.Duration // how long the key stays after the release; zero deletes it
 	From       string        // identifies the releaser to listeners
 	Quiet      bool          // do not notify listeners

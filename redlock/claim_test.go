@@ -130,3 +130,26 @@ func TestWaitersReturnToQueueAfterHolderThatIgnoresIt(t *testing.T) {
 		testenv.RequireClaimsTakeTurns(t, []*lock.Locker{w.locker(t), w.direct(t), w.direct(t)}, 100*time.Millisecond)
 	})
 }
+
+// The vote expires on two nodes, and another holder comes and goes, before the
+// delayed commands give the claim a quorum again.
+func TestClaimExtendedTooLateReturnsNoStaleFence(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		l, other := w.locker(t, lock.WithFencing(), lock.WithTTL(time.Second)), w.direct(t, lock.WithFencing())
+		first := testenv.Must(l.TryClaim(t.Context(), "n", "", time.Hour)) // loads the scripts
+		time.Sleep(time.Second)
+		require.NoError(t, l.ReleaseClaim(t.Context(), "n", first.Token))
+		time.Sleep(2 * time.Second)
+		w.proxies[1].On(redistest.Arg("3600000"), redistest.DelayRequest(1500*time.Millisecond))
+		w.proxies[2].On(redistest.Cmd("EVAL", "EVALSHA"), redistest.DelayRequest(1500*time.Millisecond))
+		result := make(chan error)
+		go func() {
+			_, err := l.TryClaim(t.Context(), "n", "", time.Hour)
+			result <- err
+		}()
+		time.Sleep(1100 * time.Millisecond)
+		testenv.Release(t, testenv.Must(other.TryAcquire(t.Context(), "n")))
+		require.ErrorIs(t, <-result, lock.ErrUnknown)
+		time.Sleep(10 * time.Second)
+	})
+}

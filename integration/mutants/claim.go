@@ -146,4 +146,20 @@ var claimMutants = []Mutant{
 
 		Package: redlock, Run: "TestExtendClaimChangesNoOtherKey",
 	},
+	{
+		Name: "claim extended after its grant has expired",
+		File: "claim.go",
+		Old:  "time.Now().Before(g.Deadline())",
+		New:  "ctx.Err() == nil",
+
+		Package: redlock, Run: "TestClaimExtendedTooLateReturnsNoStaleFence",
+	},
+	{
+		Name: "long claim overtakes local waiters",
+		File: "claim.go",
+		Old:  "!c.coordinator.InUse(c.req.Key)",
+		New:  "true",
+
+		Package: coordinator, Run: "TestLongClaimWaitsBehindLocalWaiter",
+	},
 }

@@ -96,6 +96,9 @@ func (q *acquisition) wait() (*lease.Grant, error) {
 				if g, err := q.join(head.joining); g != nil || err != nil {
 					return g, err
 				}
+				if head.batch != nil {
+					head.batch.refused.Store(true)
+				}
 				if !q.req.Together { // readers are admitted all at once, so their order does not matter
 					ticket = w.ticket
 				}

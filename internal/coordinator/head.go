@@ -18,7 +18,7 @@ type headState struct {
 
 	admitted bool           // set for the waiters that may try beside the head: see join.go
 	joining  *sched.Counter // with admitted: set if the head waits for them
-	batch    int            // how many waiters the previous head admitted: see admitBatch
+	batch    *batch         // with admitted, or for the next head: see admitBatch
 
 	notBefore  time.Time // end of a yield to other processes, or zero
 	contention contention

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/lock/lock/internal/lease"
@@ -33,17 +34,28 @@ func (q *acquisition) admitWaiters(l *lease.Lease) {
 	_ = joining.Wait(ctx) // those who come too late wait again
 }
 
+// A batch is shared by the successive heads that find a key open, and by the
+// waiters that they admit.
+type batch struct {
+	size    int         // of the last one; only the head uses it
+	refused atomic.Bool // a try has failed since then
+}
+
 // admitBatch passes the head on after it has found a shared key open, as at the end
-// of an outage, and lets waiters try beside the next head. They get no right to
-// pass the wait queue. All readers may try. A semaphore may be nearly full, so its
-// batch doubles from that of the previous head, which limits the refused tries.
-func (q *acquisition) admitBatch(l *lease.Lease, previous int) {
-	batch := l.Terms.Permits - 2 // besides this head and the next
-	if !q.req.Together {
-		batch = min(batch, 2*previous+1)
+// of an outage, and lets waiters try beside the next head. All readers may try. A
+// semaphore may be nearly full, so its batches double until a try is refused, and
+// then start over.
+func (q *acquisition) admitBatch(l *lease.Lease, b *batch) {
+	if b == nil || b.refused.Load() {
+		b = new(batch)
 	}
-	q.passHead(l.Key.Lock, headState{batch: batch})
-	q.queue.dismissFirst(l.Key.Lock, batch, headState{admitted: true})
+	size := l.Terms.Permits - 2 // besides this head and the next
+	if !q.req.Together {
+		size = min(size, 2*b.size+1)
+	}
+	b.size = size
+	q.passHead(l.Key.Lock, headState{batch: b})
+	q.queue.dismissFirst(l.Key.Lock, size, headState{admitted: true, batch: b})
 }
 
 // join makes one try for an admitted goroutine; joining is nil after admitBatch. It

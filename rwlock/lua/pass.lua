@@ -24,7 +24,8 @@ local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
 
 local queued = redis.call('LLEN', queue_key) > 0 -- first, so that a refusal releases nothing
 local rw, value = open_lock(lock_key, token)
-if is_held_by(value, token) or has_mark(value, token, MARK_BROKEN) then
+local released = is_held_by(value, token) or has_mark(value, token, MARK_BROKEN)
+if released then
   delete_lock(rw)
 elseif entry == '' or not leave_queue(queue_key, entry) then
   return replica_error(rw) or 0
@@ -33,6 +34,6 @@ end
 if queued then
 --@include lib/serve.lua
   -- If this fails, the waiters' checks do it.
-  pcall(serve_queue, rw, queue_key, counter_key, nil, not value, true)
+  pcall(serve_queue, rw, queue_key, counter_key, nil, not value, released)
 end
 return announce_release(channel, message)

@@ -24,8 +24,8 @@ end
 -- could not run yet. Returns the entry that then stays first, or nil. That is one
 -- which conflicts with a holder, is own_entry, or could not be sent a grant.
 --
--- moved says that the front has just changed, and released that the script is
--- pass.lua (see QUEUE_TTL_MS). counter_key and own_entry may be nil.
+-- moved says that the front has just changed, and released that the script has
+-- ended a lease (see QUEUE_TTL_MS). counter_key and own_entry may be nil.
 local function serve_queue(rw, queue_key, counter_key, own_entry, moved, released)
   local entry = first_entry(queue_key)
   if entry and front_is_silent(queue_key) then
