@@ -182,6 +182,9 @@ func acquireBehindFrozen(t *testing.T, a, b version) {
 	frozen := enqueue(t, release, holder, 1)
 	first := enqueue(t, this, holder, 2)
 	second := enqueue(t, release, holder, 3)
+	if release.claims() { // its waiters ask for the whole TTL, and get that while their entries are new
+		time.Sleep(3 * time.Second)
+	}
 	require.NoError(t, frozen.os.Signal(syscall.SIGSTOP))
 	require.NoError(t, second.os.Signal(syscall.SIGSTOP))
 	holder.do("Release")
