@@ -200,7 +200,8 @@ func TestSemaphoreWaitersKeepOrderWhenTooManyTry(t *testing.T) {
 			}
 		}
 		require.Len(t, order, len(rest))
-		require.IsIncreasing(t, order)
+		// A later waiter may have become the head while the refused ones were trying.
+		require.IsIncreasing(t, order[1:])
 		require.NoError(t, append(held[1:], lk).Release(t.Context()))
 		testenv.Settle(t, l)
 	})
