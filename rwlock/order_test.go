@@ -235,11 +235,12 @@ func TestReaderBehindFirstTryDoesNotPassWriter(t *testing.T) {
 			go func() { first <- testenv.Must(p.read.AcquireAll(t.Context(), c.names)) }()
 			synctest.Wait()
 			writer, reader := testenv.Wait(t, direct(t, w).write, "n"), testenv.Wait(t, p.read, "n")
+			batched := testenv.Wait(t, p.read, "n") // tries beside the next head
 			held := <-first
-			requireNoneRuns(t, reader)
+			requireNoneRuns(t, reader, batched)
 			require.NoError(t, held.Release(t.Context()))
 			requireAllRun(t, writer)
-			requireAllRun(t, reader)
+			requireAllRun(t, reader, batched)
 		})
 	}
 }

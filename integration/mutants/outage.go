@@ -132,9 +132,9 @@ var outageMutants = []Mutant{
 	},
 	{
 		Name: "release fails in a queue that moves",
-		File: "internal/transport/queue.go",
-		Old:  "r.wait(r.m, server, r.batch == nil).left()",
-		New:  "r.limit - time.Since(r.start)",
+		File: "internal/transport/primary.go",
+		Old:  "s.replied = p.replied",
+		New:  "",
 
 		Package: clienttest, Run: "TestReleaseWaitsItsTurnOnHealthyServer",
 	},
