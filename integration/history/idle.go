@@ -44,7 +44,7 @@ func (p *progress) checkIdle(c *call, others []*call, faults []Fault) {
 }
 
 // obstacles returns the times at which c could not have had the name. Instants
-// mark the events from which its wait counts anew.
+// mark the events at which its wait restarts.
 func (p *progress) obstacles(c *call, others []*call, faults []Fault) (all []Window) {
 	var holds []Window
 	queued := []time.Duration{c.Called} // when its Locker may have gone to the back of the queue
