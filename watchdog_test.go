@@ -7,11 +7,9 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"runtime"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,65 +18,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 )
-
-func TestDeadlineCountsFromAcquireSend(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
-			testenv.Release(t, testenv.Acquire(t, w.Locker(t, opts...), "n")) // now the server knows the scripts
-			w.Proxy.On(redistest.Any(), redistest.DelayReply(900*time.Millisecond)).Times(1)
-			start := time.Now()
-			lk := testenv.Acquire(t, w.Locker(t, opts...), "n")
-			require.Equal(t, 900*time.Millisecond, time.Since(start))
-			require.Equal(t, start.Add(testenv.TTL-testenv.Drift(testenv.TTL)), lk.Deadline())
-			testenv.Release(t, lk)
-		}
-		lk := testenv.Acquire(t, w.Locker(t), "n")
-		require.NoError(t, lk.Extend(t.Context(), time.Second))
-		w.Proxy.On(redistest.Any(), redistest.DelayReply(900*time.Millisecond)).Times(1)
-		sent := time.Now()
-		require.NoError(t, lk.Extend(t.Context(), time.Minute))
-		require.Equal(t, 900*time.Millisecond, time.Since(sent))
-		whole := lease.WithDrift(time.Minute)
-		require.Equal(t, sent.Add(whole-testenv.Drift(whole)), lk.Deadline())
-		require.False(t, lk.Deadline().Before(sent.Add(time.Minute)), "the lease is trusted for the requested TTL")
-		testenv.Release(t, lk)
-	})
-}
-
-func TestDeadlineCountsFromRenewalSend(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		lk := testenv.Acquire(t, w.Locker(t), "n")
-		time.Sleep(testenv.TTL) // the server knows the script by now
-		renewal := w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.HoldReply()).Times(1)
-		<-renewal.Hit(1)
-		sent := time.Now()
-		time.Sleep(900 * time.Millisecond)
-		synctest.Wait()
-		require.Less(t, lk.Deadline(), sent.Add(testenv.TTL-testenv.Drift(testenv.TTL)))
-		renewal.Release()
-		synctest.Wait()
-		require.Equal(t, sent.Add(testenv.TTL-testenv.Drift(testenv.TTL)), lk.Deadline())
-		testenv.Release(t, lk)
-	})
-}
-
-func TestDeadlineAfterRetryPrecedesKeyExpiry(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
-			w.Proxy.On(redistest.Any(), redistest.DropReply()).Times(1)
-			w.Proxy.On(redistest.Cmd("EVAL", "EVALSHA"), redistest.DelayRequest(500*time.Millisecond)).Times(1)
-			lk := testenv.Acquire(t, w.Locker(t, opts...), "n")
-			require.GreaterOrEqual(t, w.Elapsed(), 500*time.Millisecond)
-			require.Less(t, time.Until(lk.Deadline()), w.Mini.TTL("lock:n"))
-			testenv.Release(t, lk)
-		}
-	})
-}
 
 func TestExpiryCancelsHolderBeforeNextGrant(t *testing.T) {
 	// The network fails at various points of a lease. The deadline depends on
@@ -279,43 +222,6 @@ func TestRenewAfterReleaseHasNoEffect(t *testing.T) {
 	})
 }
 
-func TestMaxHoldEndsLeaseOnTime(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		for _, hold := range []time.Duration{25 * time.Second, time.Hour, 11 * time.Second} {
-			start := time.Now()
-			err := w.Locker(t, lock.WithMaxHold(hold)).Do(t.Context(), "n", func(ctx context.Context) error {
-				<-ctx.Done()
-				require.LessOrEqual(t, time.Since(start), hold)
-				require.GreaterOrEqual(t, time.Since(start), hold-testenv.Drift(testenv.TTL))
-				cause := context.Cause(ctx)
-				require.ErrorIs(t, cause, lock.ErrLost)
-				require.NotErrorIs(t, cause, lock.ErrUnknown)
-				require.ErrorContains(t, cause, "WithMaxHold")
-				time.Sleep(hold - time.Since(start) + time.Millisecond)
-				require.False(t, w.Mini.Exists("lock:n"))
-				return nil
-			})
-			require.ErrorIs(t, err, lock.ErrLost)
-		}
-	})
-}
-
-func TestMaxHoldWithinTTLSkipsRenewal(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		for _, hold := range []time.Duration{testenv.TTL, time.Second} {
-			l := w.Locker(t, lock.WithMaxHold(hold))
-			lk := testenv.Acquire(t, l, "n")
-			start := time.Now()
-			n := w.Proxy.Count(redistest.Any())
-			<-lk.Context().Done()
-			require.Equal(t, testenv.TTL-testenv.Drift(testenv.TTL), time.Since(start))
-			require.Equal(t, n, w.Proxy.Count(redistest.Any()))
-			require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
-			testenv.Settle(t, l)
-		}
-	})
-}
-
 func TestRenewStopsForLeakedLock(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var log bytes.Buffer
@@ -432,141 +338,152 @@ func TestLockerIsCollectedWhenIdle(t *testing.T) {
 	}
 }
 
-// watched returns a variant of l that records events, and a function that
-// drains them.
-func watched(l *lock.Locker) (v *lock.Locker, drain func(t *testing.T) []lock.Event) {
-	var events []lock.Event
-	v = l.With(lock.WithObserver(func(e lock.Event) { events = append(events, e) }))
-	return v, func(t *testing.T) []lock.Event {
-		t.Helper()
-		time.Sleep(20 * time.Millisecond)
-		synctest.Wait()
-		defer func() { events = nil }()
-		return events
-	}
-}
-
-func kinds(events []lock.Event) (all []lock.EventKind) {
-	for _, e := range events {
-		all = append(all, e.Kind)
-	}
-	return all
-}
-
-func TestObserverReceivesLifecycleEvents(t *testing.T) {
+func TestDoCancelsBeforeNextHolderOnPartition(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l, drain := watched(w.Locker(t, lock.WithFencing()))
-		other := w.Direct(t, lock.WithFencing())
-		ctx := context.WithValue(t.Context(), t, "trace")
+		const TTL = 2 * time.Second
+		other := w.Direct(t)
+		var cancelled time.Time
+		next := make(chan *lock.Lock)
+		err := w.Locker(t, lock.WithTTL(TTL)).Do(t.Context(), "n", func(ctx context.Context) error {
+			go func() { next <- testenv.Acquire(t, other, "n") }()
+			time.Sleep(time.Second)
+			w.Proxy.Silence()
+			<-ctx.Done()
+			cancelled = time.Now()
+			require.ErrorIs(t, context.Cause(ctx), lock.ErrLost)
+			lk := <-next
+			require.True(t, cancelled.Before(time.Now()), "cancelled before the next holder acquired")
+			time.Sleep(6*time.Second - w.Elapsed())
+			w.Proxy.Heal()
+			time.Sleep(time.Second)
+			require.True(t, lk.Valid())
+			require.NoError(t, lk.Extend(context.Background(), time.Minute), "delayed commands spare the next holder")
+			testenv.Release(t, lk)
+			return nil
+		})
+		require.ErrorIs(t, err, lock.ErrLost)
+	})
+}
 
-		lk, err := l.Acquire(ctx, "n")
-		require.NoError(t, err)
-		time.Sleep(testenv.TTL / 2)
-		testenv.Release(t, lk)
-		events := drain(t)
-		require.Equal(t, []lock.EventKind{lock.Granted, lock.Renewed, lock.Released}, kinds(events))
-		for _, e := range events {
-			require.Equal(t, "n", e.Name)
-			require.Equal(t, events[0].ID, e.ID)
-			require.NoError(t, e.Err)
-			if e.Kind != lock.Renewed { // renewals have no caller
-				require.Equal(t, "trace", e.Context.Value(t))
+func TestRenewStopsAfterRelease(t *testing.T) {
+	server := redistest.Start(t, redistest.Redis7)
+	p := redistest.ProxyTo(t, server.Addr())
+	rdb := p.Client(t)
+	const TTL = 30 * time.Millisecond
+	l := lock.New(rdb, lock.WithTTL(TTL))
+	var wg sync.WaitGroup
+	for w := range 4 {
+		wg.Go(func() {
+			for i := range 2500 {
+				ctx, cancel := context.WithCancel(context.Background())
+				if i%3 == 0 {
+					time.AfterFunc(rand.N(300*time.Microsecond), cancel)
+				}
+				if lk, err := l.Acquire(ctx, fmt.Sprintf("%d:%d", w, i%10)); err == nil {
+					_ = lk.Release(ctx) // a loss is possible with so short a TTL on a busy machine
+				}
+				cancel()
 			}
-		}
-		require.Equal(t, lock.Free, events[0].From)
-		require.Equal(t, lk.Fence(), events[0].Fence)
-		require.InDelta(t, 2*testenv.TTL/3, events[1].Left, float64(testenv.TTL/20))
-		require.GreaterOrEqual(t, events[2].Took, testenv.TTL/2)
+		})
+	}
+	wg.Wait()
+	testenv.Settle(t, l)
+	require.Eventually(t, func() bool {
+		return rdb.DBSize(t.Context()).Val() == 0
+	}, 10*time.Second, TTL, "no key is left")
+	n := p.Count(redistest.Cmd("EVALSHA", "EVAL"))
+	timer := time.NewTimer(3 * TTL)
+	<-timer.C
+	require.Equal(t, n, p.Count(redistest.Cmd("EVALSHA", "EVAL")), "nothing is sent any more")
+}
 
-		theirs := testenv.Acquire(t, other, "n")
-		_, err = l.TryAcquire(ctx, "n")
-		require.ErrorIs(t, err, lock.ErrHeld)
-		events = drain(t)
-		require.Equal(t, []lock.EventKind{lock.Refused}, kinds(events))
-		require.ErrorIs(t, events[0].Err, lock.ErrHeld)
+func TestRenewDoesNotReviveLostLock(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t, lock.WithTTL(time.Second))
+		lk := testenv.Acquire(t, l, "n")
+		w.Mini.Del("lock:n")
+		require.ErrorIs(t, lk.Extend(t.Context(), time.Minute), lock.ErrLost)
+		require.False(t, w.Mini.Exists("lock:n"))
 
-		waiters := testenv.Waiters(t, l, "n", 2)
-		time.Sleep(time.Second)
-		testenv.Release(t, theirs)
-		first := waiters[0].Lock(t)
-		time.Sleep(time.Millisecond) // a fence is reserved for the next
-		testenv.Release(t, first)
-		lk = waiters[1].Lock(t)
-		require.NoError(t, other.Break(t.Context(), "n", "why not"))
+		lk = testenv.Acquire(t, l, "n")
+		start := time.Now()
+		w.Mini.Del("lock:n")
 		<-lk.Context().Done()
-		_ = lk.Release(t.Context())
-		events = slices.DeleteFunc(drain(t), func(e lock.Event) bool { return e.Kind == lock.Renewed })
-		require.Equal(t, []lock.EventKind{
-			lock.Waiting, lock.Waiting, lock.Granted, lock.Released, lock.Granted, lock.Lost, lock.CleanedUp,
-		}, kinds(events))
-		require.Equal(t, lock.Passed, events[2].From)
-		require.GreaterOrEqual(t, events[2].Took, time.Second)
-		require.Equal(t, lock.Handoff, events[4].From)
-		require.ErrorIs(t, events[5].Err, lock.ErrBroken)
+		require.LessOrEqual(t, time.Since(start), time.Second/3)
+		require.False(t, w.Mini.Exists("lock:n"))
+
+		lk = testenv.Acquire(t, l, "n")
+		time.Sleep(5 * time.Second)
+		require.True(t, lk.Valid())
+		testenv.Release(t, lk)
 	})
 }
 
-func TestObserverReceivesCleanupAndFallback(t *testing.T) {
+func TestRenewAcceptsSlowReply(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l, drain := watched(w.Locker(t))
-		lost := w.Proxy.On(redistest.Cmd("SET"), redistest.SwallowReply())
-		_, err := l.TryAcquire(testenv.CancelAfter(t, time.Second, nil), "n")
-		require.ErrorIs(t, err, lock.ErrUnknown)
-		lost.Off()
-		time.Sleep(testenv.TTL) // it might arrive until then
-		events := drain(t)
-		require.Equal(t, []lock.EventKind{lock.Refused, lock.CleanedUp}, kinds(events))
-		require.Equal(t, events[0].ID, events[1].ID)
-		require.NoError(t, events[1].Err)
-
-		theirs := testenv.Acquire(t, w.Direct(t), "n")
-		w.Proxy.On(redistest.Cmd("SUBSCRIBE"), redistest.ReplyError("NOPERM no channels"))
-		waiter := testenv.Wait(t, l, "n")
-		time.Sleep(time.Second)
-		testenv.Release(t, theirs)
-		testenv.Release(t, waiter.Lock(t))
-		events = drain(t)
-		require.Equal(t, []lock.EventKind{lock.Waiting, lock.FellBack, lock.Granted, lock.Released}, kinds(events))
-		require.ErrorContains(t, events[1].Err, "NOPERM")
+		lk := testenv.Acquire(t, w.Locker(t), "n")
+		w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.DelayReply(1200*time.Millisecond))
+		time.Sleep(time.Minute)
+		require.True(t, lk.Valid())
+		_ = lk.Release(t.Context())
 	})
 }
 
-// free is a Store whose locks are always free.
-type free struct{ lock.Store }
-
-func (free) Acquire(context.Context, driver.AcquireRequest) (r driver.AcquireReply, err error) {
-	return r, nil
-}
-
-func (free) Release(context.Context, driver.ReleaseRequest) (r driver.ReleaseReply, err error) {
-	return r, nil
-}
-
-func (free) Wait(context.Context) error { return nil }
-
-func TestObserverDoesNotBlockLocks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var calls atomic.Int32
-		wait := make(chan struct{})
-		l := lock.NewWithStore(free{}, lock.WithObserver(func(lock.Event) {
-			switch calls.Add(1) {
+// Leak detection reuses its per-lock state. After locks are released twice,
+// lost or released concurrently, held locks must still be renewed and leaked
+// ones must still expire.
+func TestLeakDetectionReusesOnlyFreeState(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		kept := testenv.Acquire(t, l, "kept")
+		for i := range 200 {
+			lk := testenv.Acquire(t, l, fmt.Sprint("x", i))
+			switch i % 3 {
+			case 0:
+				testenv.Release(t, lk)
+				testenv.Release(t, lk)
 			case 1:
-				panic("observer")
+				w.Mini.Del(fmt.Sprintf("lock:x%d", i))
+				require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
 			case 2:
-				runtime.Goexit()
-			case 3:
-				<-wait
+				var wg sync.WaitGroup
+				for range 5 {
+					wg.Go(func() { _ = lk.Release(t.Context()) })
+				}
+				wg.Wait()
 			}
-		}))
-		for range 6000 {
-			require.NoError(t, l.Do(t.Context(), "n", func(context.Context) error { return nil }))
+			if i%20 == 0 {
+				runtime.GC()
+			}
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		require.ErrorIs(t, l.Wait(ctx), context.DeadlineExceeded, "it waits for the observer")
-		close(wait)
-		require.NoError(t, l.Wait(t.Context()))
-		require.GreaterOrEqual(t, calls.Load(), int32(10_000), "the buffered events are delivered")
-		require.Less(t, calls.Load(), int32(11_000))
+		var held []*lock.Lock
+		for i := range 50 {
+			held = append(held, testenv.Acquire(t, l, fmt.Sprint("y", i)))
+		}
+		for range 5 {
+			runtime.GC()
+			time.Sleep(testenv.TTL)
+		}
+		require.True(t, kept.Valid())
+		for _, h := range held {
+			require.True(t, h.Valid())
+		}
+		func() {
+			for i := range 50 {
+				_ = testenv.Acquire(t, l, fmt.Sprint("z", i))
+			}
+		}()
+		runtime.GC()
+		runtime.GC()
+		time.Sleep(2 * testenv.TTL)
+		synctest.Wait()
+		for i := range 50 {
+			require.False(t, w.Mini.Exists(fmt.Sprint("lock:z", i)))
+		}
+		for _, h := range held {
+			require.True(t, h.Valid())
+			testenv.Release(t, h)
+		}
+		testenv.Release(t, kept)
 	})
 }

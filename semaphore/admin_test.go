@@ -211,3 +211,11 @@ func TestInspectReportsPermitWhileOthersAreFree(t *testing.T) {
 		require.EqualValues(t, first.Fence(), info.Fence)
 	})
 }
+
+func TestLeaderRefusesSemaphore(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		err := leader.Run(t.Context(), semaphore.New(w.Client, 2), "n", func(context.Context) error { return nil })
+		require.ErrorIs(t, err, semaphore.ErrPlaces)
+		require.Zero(t, w.Commands())
+	})
+}

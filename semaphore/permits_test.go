@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -309,5 +310,47 @@ func TestOnceRejectsSeveralPermits(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		err := process(t, w, 2).Once(t.Context(), "x", time.Hour, func(context.Context) error { return nil })
 		require.ErrorContains(t, err, "semaphore")
+	})
+}
+
+func TestSemaphoreAdmitsBurst(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Proxy.Latency(5 * time.Millisecond)
+		l := semaphore.New(w.Client, 200, lock.WithMaxWait(250*time.Millisecond))
+		var callers sync.WaitGroup
+		for range 100 {
+			callers.Go(func() {
+				assert.NoError(t, l.Do(t.Context(), "n", func(context.Context) error {
+					assert.Less(t, w.Elapsed(), 250*time.Millisecond)
+					time.Sleep(time.Second)
+					return nil
+				}))
+			})
+		}
+		callers.Wait()
+		testenv.Settle(t, l)
+	})
+}
+
+func TestSemaphoreRecoversAfterBeingFull(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Proxy.Latency(5 * time.Millisecond)
+		l, other := semaphore.New(w.Client, 20), semaphore.New(redistest.MiniClient(t, w.Mini), 20)
+		for range 20 {
+			lk := testenv.Acquire(t, other, "n")
+			time.AfterFunc(80*time.Millisecond, func() { assert.NoError(t, lk.Release(t.Context())) })
+		}
+		var callers sync.WaitGroup
+		for range 120 {
+			time.Sleep(4 * time.Millisecond) // faster than one per round trip
+			callers.Go(func() {
+				start := time.Now()
+				assert.NoError(t, l.Do(t.Context(), "n", func(context.Context) error { return nil }))
+				assert.Less(t, time.Since(start), 500*time.Millisecond)
+			})
+		}
+		callers.Wait()
+		testenv.Settle(t, l)
+		testenv.Settle(t, other)
 	})
 }

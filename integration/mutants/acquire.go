@@ -101,7 +101,7 @@ var acquireMutants = []Mutant{
 		Old:  "context.WithTimeout(req.Caller, sched.Timeout)",
 		New:  "context.WithTimeout(waiting, sched.Timeout)",
 
-		Package: clienttest, Run: "TestMaxWaitAllowsOneAttempt",
+		Package: root, Run: "TestMaxWaitAllowsOneAttempt",
 	},
 	{
 		Name: "WithKey accepts another lock's counter or queue",

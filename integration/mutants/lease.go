@@ -24,7 +24,7 @@ var leaseMutants = []Mutant{
 		Old:  "\tl.toCancel = l.holder\n",
 		New:  "\tif l.holder.cancel != nil {\n\t\tl.holder.cancel(l.holder.cause)\n\t}\n",
 
-		Package: lease, Run: "TestDoCallsParentContextWithoutMutexHeld",
+		Package: root, Run: "TestDoCallsParentContextWithoutMutexHeld",
 	},
 	{
 		Name: "deadline counted from the acquire reply",
@@ -32,7 +32,7 @@ var leaseMutants = []Mutant{
 		Old:  "sent: sent.OrAt(reply.Sent),",
 		New:  "sent: lease.Now(),",
 
-		Package: root, Run: "TestDeadlineCountsFromAcquireSend",
+		Package: lease, Run: "TestDeadlineCountsFromAcquireSend",
 	},
 	{
 		Name: "deadline counted from the renewal reply",
@@ -40,7 +40,7 @@ var leaseMutants = []Mutant{
 		Old:  "l.Renewed(sent.OrAt(reply.Sent), reqs[i].TTL, err)",
 		New:  "l.Renewed(lease.Now(), reqs[i].TTL, err)",
 
-		Package: root, Run: "TestDeadlineCountsFromRenewalSend",
+		Package: lease, Run: "TestDeadlineCountsFromRenewalSend",
 	},
 	{
 		Name: "deadline counted from the Extend reply",
@@ -48,7 +48,7 @@ var leaseMutants = []Mutant{
 		Old:  "return l.Confirm(sent.OrAt(reply.Sent), r.TTL)",
 		New:  "_, sent = reply, lease.Now()\n\t\t\treturn l.Confirm(sent, r.TTL)",
 
-		Package: root, Run: "TestDeadlineCountsFromAcquireSend",
+		Package: lease, Run: "TestDeadlineCountsFromAcquireSend",
 	},
 	{
 		Name: "retry that finds its own token does not raise the TTL",
@@ -64,7 +64,7 @@ var leaseMutants = []Mutant{
 		Old:  "return ttl/100 + 2*time.Millisecond",
 		New:  "return 0 * ttl",
 
-		Package: root, Run: "TestDeadlineCountsFromAcquireSend",
+		Package: lease, Run: "TestDeadlineCountsFromAcquireSend",
 	},
 	{
 		Name: "expiry timer waits for the renewal to return",
@@ -140,7 +140,7 @@ var leaseMutants = []Mutant{
 		Old:  "raise_ttl(lock, ttl_ms)",
 		New:  "expire_lock(lock, ttl_ms)",
 
-		Package: lease, Run: "TestExtendNotShortenedByDelayedRenewal",
+		Package: root, Run: "TestExtendNotShortenedByDelayedRenewal",
 	},
 	{
 		Name: "reservation shortens the TTL",
@@ -148,7 +148,7 @@ var leaseMutants = []Mutant{
 		Old:  "raise_ttl(lock, ttl_ms)",
 		New:  "expire_lock(lock, ttl_ms)",
 
-		Package: lease, Run: "TestExtendNotShortenedByDelayedReservation",
+		Package: root, Run: "TestExtendNotShortenedByDelayedReservation",
 	},
 	{
 		Name: "duplicate acquire shortens the TTL",
@@ -156,7 +156,7 @@ var leaseMutants = []Mutant{
 		Old:  "raise_ttl(lock, ttl_ms)",
 		New:  "expire_lock(lock, ttl_ms)",
 
-		Package: lease, Run: "TestExtendNotShortenedByDelayedAcquire",
+		Package: root, Run: "TestExtendNotShortenedByDelayedAcquire",
 	},
 	{
 		Name: "deadline moves backward",
@@ -164,7 +164,7 @@ var leaseMutants = []Mutant{
 		Old:  "d.After(l.deadline) {",
 		New:  "!d.Equal(l.deadline) {",
 
-		Package: lease, Run: "TestExtendNeverShortens",
+		Package: root, Run: "TestExtendNeverShortens",
 	},
 	{
 		Name: "MaxHold ends a queue grant before its TTL",

@@ -9,7 +9,7 @@ var queueMutants = []Mutant{
 		New: "publish_command(waiter.channel) or 'PUBLISH'\n" +
 			"    if publish(waiter.channel, waiter.token .. ' +' .. waiter.ttl_ms .. ' 0') ~= 0 then",
 
-		Package: root, Run: "TestReleasePublishesOnlyFinalGrant",
+		Package: redisstore, Run: "TestReleasePublishesOnlyFinalGrant",
 	},
 	{
 		Name: "grant to a waiter without a subscriber",
@@ -281,6 +281,6 @@ var queueMutants = []Mutant{
 		Old:  "refusal = replica_error(lock, value)",
 		New:  "",
 
-		Package: root, Run: "TestEnterRefusedByReplica",
+		Package: clienttest, Run: "TestEnterRefusedByReplica",
 	},
 }

@@ -271,3 +271,21 @@ func TestDocumentedACLRefusesOtherPrefix(t *testing.T) {
 	}
 	require.Zero(t, testenv.Must(server.Client(t).DBSize(ctx).Result()))
 }
+
+func TestACLDenialInScriptLeavesNoLock(t *testing.T) {
+	server := redistest.Shared(t, redistest.Redis7)
+	noIncr := testenv.User(t, server, "noincr", "resetchannels", "-@all", "+hello", "+client",
+		"+set", "+get", "+pttl", "+pexpire", "+del", "+evalsha", "+eval", "~*")
+	_, err := lock.New(noIncr, lock.WithFencing()).Acquire(t.Context(), "denied")
+	require.Error(t, err)
+	require.NotErrorIs(t, err, lock.ErrUnknown)
+	require.Zero(t, server.Client(t).Exists(t.Context(), "lock:denied").Val())
+
+	noDel := testenv.User(t, server, "nodel", "resetchannels", "-@all", "+hello", "+client",
+		"+set", "+get", "+pttl", "+pexpire", "+evalsha", "+eval", "~*")
+	lk := testenv.Acquire(t, lock.New(noDel, lock.WithTTL(time.Second)), "nodel")
+	err = lk.Release(t.Context())
+	require.Error(t, err)
+	require.NotErrorIs(t, err, lock.ErrLost)
+	require.NotErrorIs(t, err, lock.ErrUnknown, "the delete was refused")
+}

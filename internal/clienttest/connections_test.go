@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -279,5 +280,64 @@ func TestRetryDoesNotDependOnProbeOfAnotherKey(t *testing.T) {
 		assert.NoError(t, l.Do(ctx, "n", noWork))
 		waiter.Cancel()
 		frozen.Off()
+	})
+}
+
+func TestWaitIncludesProbes(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		var probes atomic.Int64
+		w.Client.AddHook(testenv.Hook(func(_ context.Context, cmd redis.Cmder, send func() error) error {
+			if cmd.Name() == "pttl" {
+				probes.Add(1)
+				defer probes.Add(-1)
+			}
+			return send()
+		}))
+		l := w.Locker(t)
+		warm(t, w, 5)
+		w.Proxy.HalfOpen()
+		require.NoError(t, l.RaiseFence(t.Context(), "n", 1)) // leaves no cleanup to wait for
+		require.Positive(t, probes.Load())
+		testenv.Settle(t, l)
+		require.Zero(t, probes.Load())
+	})
+}
+
+// A pipeline that gets no reply must not delay later callers.
+func TestTryDoNotDelayedByLostReplyOfOtherLock(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		all := func(from, n int) (worst time.Duration, failed int) {
+			var mu sync.Mutex
+			var wg sync.WaitGroup
+			for i := range n {
+				wg.Go(func() {
+					ctx, cancel := context.WithTimeout(t.Context(), 900*time.Millisecond)
+					defer cancel()
+					start := time.Now()
+					err := l.TryDo(ctx, fmt.Sprint("n", from+i), func(context.Context) error { return nil })
+					mu.Lock()
+					defer mu.Unlock()
+					worst = max(worst, time.Since(start))
+					if err != nil {
+						failed++
+					}
+				})
+			}
+			wg.Wait()
+			return
+		}
+		for range 5 {
+			all(0, 100)
+		}
+		w.Proxy.On(redistest.All(redistest.Cmd("set"), redistest.Arg("lock:n50")), redistest.SwallowReply()).Times(1)
+		var first sync.WaitGroup
+		first.Go(func() { all(0, 100) })
+		time.Sleep(10 * time.Millisecond)
+		worst, failed := all(1000, 100)
+		first.Wait()
+		t.Logf("worst %v, failed %d of 100", worst, failed)
+		require.Zero(t, failed)
+		require.Less(t, worst, 50*time.Millisecond)
 	})
 }

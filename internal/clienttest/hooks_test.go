@@ -493,7 +493,8 @@ func (argsHook) ProcessPipelineHook(n redis.ProcessPipelineHook) redis.ProcessPi
 // go-redis reports a failed handshake only for the pipeline as a whole. A hook
 // that reads the arguments must not make the commands count as sent.
 func TestTryAcquireWrongPasswordWithHookThatReadsArguments(t *testing.T) {
-	inACrowd(t, func(o *redis.Options) { o.Password = "wrong" }, func(t *testing.T, w *testenv.World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Client = w.Proxy.Client(t, func(o *redis.Options) { o.Password, o.ContextTimeoutEnabled = "wrong", w.Inline })
 		w.Mini.RequireAuth("secret")
 		w.Client.AddHook(argsHook{})
 		l := w.Locker(t)
@@ -556,7 +557,7 @@ func (h *valueHook) ProcessPipelineHook(n redis.ProcessPipelineHook) redis.Proce
 // A command sent alone carries its caller's context values. A batched command
 // carries none; see TestHookSeesCorrectCallerAndArguments.
 func TestHookSeesContextValues(t *testing.T) {
-	inACrowd(t, nil, func(t *testing.T, w *testenv.World) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		h := &valueHook{}
 		w.Client.AddHook(h)
 		l := w.Locker(t)

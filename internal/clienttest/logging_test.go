@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -230,5 +231,18 @@ func TestLogHandlerMayCallValid(t *testing.T) {
 		require.False(t, <-asked)
 		w.Proxy.Heal()
 		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
+	})
+}
+
+func TestWaitAwaitsObserverOfVariant(t *testing.T) {
+	onSingleStores(t, func(t *testing.T, l *lock.Locker) {
+		var events atomic.Int32
+		observed := l.With(lock.WithObserver(func(lock.Event) {
+			time.Sleep(time.Second)
+			events.Add(1)
+		}))
+		require.NoError(t, observed.Do(t.Context(), "n", succeed))
+		require.NoError(t, l.Wait(t.Context()))
+		require.EqualValues(t, 2, events.Load())
 	})
 }

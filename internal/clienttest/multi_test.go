@@ -739,3 +739,32 @@ func TestDoAllDuringSlotMigration(t *testing.T) {
 	over.Store(true)
 	all.Wait()
 }
+
+func TestLocksContextEmpty(t *testing.T) {
+	require.ErrorIs(t, context.Cause(lock.Locks(nil).Context()), lock.ErrReleased)
+}
+
+func TestAcquireAllWaitsLongerThanMaxHold(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		rival := testenv.Acquire(t, w.Direct(t), "b")
+		time.AfterFunc(1500*time.Millisecond, func() { _ = rival.Release(t.Context()) })
+		l := w.Locker(t, lock.WithTTL(time.Second), lock.WithMaxHold(time.Second), lock.WithFencing())
+		all := testenv.Must(l.AcquireAll(t.Context(), []string{"a", "b"}))
+		require.EqualValues(t, 1, all[0].Fence(), "a was acquired once")
+		<-all.Context().Done()
+		require.InDelta(t, 2500*time.Millisecond, w.Elapsed(), float64(20*time.Millisecond))
+		require.ErrorIs(t, all.Release(t.Context()), lock.ErrLost)
+	})
+}
+
+func TestAcquireAllRestartObeysMaxWait(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		rival := testenv.Acquire(t, w.Direct(t), "b")
+		time.AfterFunc(time.Second, func() { _ = w.Mini.Set("lock:a", "another library") })
+		time.AfterFunc(2500*time.Millisecond, func() { _ = rival.Release(t.Context()) })
+		l := w.Locker(t, lock.WithTTL(time.Second), lock.WithMaxWait(3*time.Second))
+		_, err := l.AcquireAll(t.Context(), []string{"a", "b"})
+		require.ErrorIs(t, err, lock.ErrHeld)
+		require.Equal(t, 3*time.Second, w.Elapsed())
+	})
+}

@@ -308,3 +308,17 @@ func TestReplicaOnlySentinelClientGivesNoVerdict(t *testing.T) {
 		}
 	}
 }
+
+func TestClusterReadOnlyClientUsesPrimary(t *testing.T) {
+	t.Parallel()
+	cluster := redistest.SharedCluster(t)
+	rdb := cluster.Client(t, func(o *redis.ClusterOptions) { o.ReadOnly, o.RouteRandomly = true, true })
+	l := lock.New(rdb, lock.WithFencing())
+	for i := range 20 {
+		lk := testenv.Acquire(t, l, fmt.Sprint("replica-", i))
+		require.NoError(t, lk.Extend(t.Context(), time.Minute))
+		require.True(t, lk.Valid())
+		testenv.Release(t, lk)
+		require.False(t, lk.Valid())
+	}
+}

@@ -3,6 +3,7 @@ package clienttest_test
 // This file checks servers that are out of memory or cannot save.
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"testing"
@@ -85,4 +86,34 @@ func TestRefusedResumeLeavesKeyWithoutExpiry(t *testing.T) {
 		require.True(t, w.Mini.Exists("lock:n"))
 		require.Zero(t, w.Mini.TTL("lock:n"))
 	})
+}
+
+func TestOutOfMemoryRefusesNewLockKeepsHeld(t *testing.T) {
+	server := redistest.Start(t, redistest.Redis7)
+	rdb := server.Client(t)
+	l := lock.New(server.Client(t), lock.WithFencing(), lock.WithTTL(time.Second))
+	held, kept := testenv.Acquire(t, l, "held"), testenv.Acquire(t, l.With(lock.WithMinHold(time.Minute)), "kept")
+	require.NoError(t, rdb.ConfigSet(t.Context(), "maxmemory", "1").Err())
+	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	_, err := l.Acquire(ctx, "new")
+	require.ErrorContains(t, err, "OOM")
+	require.NotErrorIs(t, err, lock.ErrHeld)
+	require.NoError(t, held.Extend(t.Context(), time.Minute))
+	testenv.Release(t, held)
+	testenv.Release(t, kept)
+	require.Zero(t, rdb.Exists(t.Context(), "lock:new", "lock:held").Val())
+	require.Greater(t, rdb.PTTL(t.Context(), "lock:kept").Val(), 50*time.Second, "WithMinHold still applies")
+}
+
+func TestOnceMarksDoneWhenOutOfMemory(t *testing.T) {
+	t.Parallel()
+	rdb := redistest.Start(t, redistest.Redis7).Client(t)
+	l := lock.New(rdb)
+	require.NoError(t, l.Once(t.Context(), "n", time.Hour, func(ctx context.Context) error {
+		return rdb.ConfigSet(ctx, "maxmemory", "1").Err()
+	}))
+	require.NoError(t, rdb.ConfigSet(t.Context(), "maxmemory", "0").Err())
+	err := lock.New(rdb).TryOnce(t.Context(), "n", time.Hour, func(context.Context) error { return nil })
+	require.ErrorIs(t, err, lock.ErrDone)
 }

@@ -302,3 +302,24 @@ func TestDoIsFairAcrossProcesses(t *testing.T) {
 	require.GreaterOrEqual(t, total, sum)
 	require.LessOrEqual(t, total, sum+12, "the end interrupts at most one call per goroutine")
 }
+
+func TestReleaseWakesWaitersOnWrappedClusterClient(t *testing.T) {
+	t.Parallel()
+	cluster := redistest.SharedCluster(t)
+	a, b := lock.New(&houseClient{cluster.Client(t)}), lock.New(&houseClient{cluster.Client(t)})
+	for range 3 {
+		var held []*lock.Lock
+		var waiters []*testenv.Waiter
+		for i := range 9 { // at all primaries, and all at once
+			name := fmt.Sprint("wrapped-", i)
+			held = append(held, testenv.Acquire(t, a, name))
+			waiters = append(waiters, sleeper(t, b, name, owner(t, cluster, name)))
+		}
+		start := time.Now()
+		for i, lk := range held {
+			testenv.Release(t, lk)
+			testenv.Release(t, waiters[i].Lock(t))
+		}
+		require.Less(t, time.Since(start), 2*time.Second, "polling would take 750 ms per round")
+	}
+}

@@ -363,3 +363,17 @@ func TestHandoffSkippedAfterSuspension(t *testing.T) {
 		testenv.Release(t, got)
 	})
 }
+
+func TestHandoffAfterKeyDeleted(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		for handoffs, want := range map[int][2]error{16: {nil, lock.ErrLost}, 0: {lock.ErrLost, nil}} {
+			l := w.Locker(t, lock.WithMaxHandoffs(handoffs))
+			lk := testenv.Acquire(t, l, "n")
+			waiter := testenv.Wait(t, l, "n")
+			w.Mini.Del("lock:n")
+			require.ErrorIs(t, lk.Release(t.Context()), want[0])
+			require.ErrorIs(t, waiter.Lock(t).Release(t.Context()), want[1])
+			synctest.Wait()
+		}
+	})
+}

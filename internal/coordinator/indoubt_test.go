@@ -7,13 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/redistest"
-	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/testenv"
 )
 
@@ -282,67 +280,5 @@ func TestCleanupCoversDelayedAcquireAfterLoss(t *testing.T) {
 			require.Greater(t, w.Elapsed(), 6*time.Second)
 			require.False(t, w.Mini.Exists("lock:n"), "the first SET has landed by now")
 		})
-	}
-}
-
-func TestAcquireFailsFastOnBadPassword(t *testing.T) {
-	server := redistest.Start(t, redistest.Redis7, "--requirepass", "secret")
-	for password, pattern := range map[string]string{"wrong": "WRONGPASS", "": "(NOAUTH|unauthenticated)"} {
-		for _, inline := range []bool{false, true} {
-			for _, option := range []lock.Option{lock.WithFencing(), lock.WithClockFencing(), lock.WithOwner("me")} {
-				// Each call has its own client. Redis closes the connection after a protocol
-				// error, and a command that reused it in that instant would be in doubt.
-				rdb := server.Client(t, func(o *redis.Options) {
-					o.Password, o.ContextTimeoutEnabled = password, inline
-				})
-				// Acquire must return although its context never ends.
-				_, err := lock.New(rdb, option).Acquire(t.Context(), "n")
-				require.Regexp(t, pattern, err)
-				require.NotErrorIs(t, err, lock.ErrUnknown)
-			}
-		}
-	}
-}
-
-// Redis uses a different error text for long commands from an unauthenticated
-// client.
-func TestAcquireStopsWaitingWhenPasswordRequired(t *testing.T) {
-	for _, inline := range []bool{false, true} {
-		server := redistest.Start(t, redistest.Redis7)
-		admin := server.Client(t)
-		lk := testenv.Acquire(t, lock.New(admin), "n")
-		waiter := lock.New(server.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = inline }))
-		result := make(chan error, 1)
-		go func() {
-			_, err := waiter.Acquire(t.Context(), "n")
-			result <- err
-		}()
-		_, queue := schema.LockAndQueueKeys("", "n")
-		require.Eventually(t, func() bool {
-			return admin.Exists(t.Context(), queue).Val() > 0
-		}, 10*time.Second, time.Millisecond)
-		require.NoError(t, admin.ConfigSet(t.Context(), "requirepass", "new").Err())
-		require.NoError(t, admin.Do(t.Context(), "CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes").Err())
-		require.Regexp(t, "NOAUTH|unauthenticated", <-result)
-		testenv.Release(t, lk)
-	}
-}
-
-func TestExtendAuthFailureKeepsLock(t *testing.T) {
-	server := redistest.Start(t, redistest.Redis7)
-	admin := server.Client(t)
-	for _, inline := range []bool{false, true} {
-		rdb := server.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = inline })
-		l := lock.New(rdb)
-		lk := testenv.Acquire(t, l, "n")
-		require.NoError(t, admin.ConfigSet(t.Context(), "requirepass", "rotated").Err())
-		require.NoError(t, admin.Do(t.Context(), "CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes").Err())
-		err := lk.Extend(t.Context(), time.Minute)
-		require.Error(t, err)
-		require.NotErrorIs(t, err, lock.ErrLost)
-		require.True(t, lk.Valid())
-		require.NoError(t, admin.ConfigSet(t.Context(), "requirepass", "").Err())
-		require.NoError(t, lk.Extend(t.Context(), time.Minute))
-		testenv.Release(t, lk)
 	}
 }

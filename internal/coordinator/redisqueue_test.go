@@ -405,3 +405,47 @@ func TestMinHoldNotMistakenForOtherLibrary(t *testing.T) {
 		}
 	})
 }
+
+func TestQueueGrantSurvivesStall(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Direct(t), "n")
+		waiter := testenv.Wait(t, w.Locker(t, lock.WithTTL(30*time.Second)), "n")
+		testenv.Release(t, lk)
+		lk = waiter.Lock(t)
+		w.Proxy.Silence()
+		time.Sleep(2 * time.Second)
+		w.Proxy.Heal()
+		require.True(t, lk.Valid())
+		testenv.Release(t, lk)
+	})
+}
+
+func TestFencedWaiterKeepsPosition(t *testing.T) {
+	for name, end := range map[string]func(*testing.T, *testenv.World, lock.Locks){
+		"release": func(t *testing.T, _ *testenv.World, all lock.Locks) { testenv.Release(t, all[1]) },
+		"release of several": func(t *testing.T, _ *testenv.World, all lock.Locks) {
+			require.NoError(t, all.Release(t.Context()))
+		},
+		"expiry found by an unfenced waiter": func(_ *testing.T, w *testenv.World, _ lock.Locks) {
+			w.Proxy.Latency(200 * time.Millisecond) // delays the fenced waiter's own check
+			w.Mini.Del("lock:n")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				require.NoError(t, w.Direct(t).RaiseFence(t.Context(), "n", 7))
+				all := testenv.Must(w.Direct(t).AcquireAll(t.Context(), []string{"m", "n"}))
+				defer all.Release(context.Background())
+				fenced := testenv.Wait(t, w.Locker(t, lock.WithFencing()), "n")
+				unfenced := testenv.Wait(t, w.Direct(t), "n")
+				end(t, w, all)
+				lk := fenced.Lock(t)
+				require.EqualValues(t, 8, lk.Fence())
+				testenv.Release(t, lk)
+				lk = unfenced.Lock(t)
+				require.Zero(t, lk.Fence())
+				testenv.Release(t, lk)
+			})
+		})
+	}
+}

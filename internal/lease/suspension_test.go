@@ -2,48 +2,15 @@ package lease_test
 
 import (
 	"context"
-	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 )
-
-func TestExtendChecksLockStateThenTTL(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		lk := testenv.Acquire(t, w.Locker(t), "n")
-		for _, invalid := range []time.Duration{-1, 0, time.Millisecond, 1<<63 - 1} {
-			require.ErrorContains(t, lk.Extend(t.Context(), invalid), "a TTL of "+invalid.String()+" is not between")
-			require.PanicsWithValue(t,
-				"lock: WithTTL: a TTL of "+invalid.String()+" is not between 10ms and 87600h0m0s",
-				func() { w.Locker(t, lock.WithTTL(invalid)) })
-		}
-		require.NoError(t, lk.Extend(t.Context(), time.Minute+time.Microsecond))
-		require.False(t, lk.Deadline().Before(time.Now().Add(time.Minute+time.Microsecond)))
-		testenv.Release(t, lk)
-		require.ErrorIs(t, lk.Extend(t.Context(), -1), lock.ErrReleased)
-	})
-}
-
-func TestExtendTimeoutIsNotContextError(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		for range 20 {
-			lk := testenv.Acquire(t, w.Locker(t), "n")
-			silent := w.Proxy.On(redistest.Cmd("EVAL", "EVALSHA"), redistest.SwallowReply())
-			err := lk.Extend(context.Background(), 2*time.Minute)
-			silent.Off()
-			require.ErrorIs(t, err, lock.ErrUnknown)
-			require.NotErrorIs(t, err, context.DeadlineExceeded)
-			testenv.Release(t, lk)
-		}
-	})
-}
 
 // Acquiring any name under a lock's context detects that the lock has expired.
 func TestTryDoFailsUnderExpiredLock(t *testing.T) {
@@ -85,106 +52,6 @@ func TestDoReportsSuspensionAfterEarlyRelease(t *testing.T) {
 			silent.Off()
 			require.ErrorIs(t, err, lock.ErrLost, name)
 		}
-	})
-}
-
-// asking is a custom context that calls ask from Done, from Value and when an
-// AfterFunc is stopped.
-type asking struct {
-	context.Context
-	ask func()
-}
-
-func (a *asking) AfterFunc(f func()) func() bool {
-	stop := context.AfterFunc(a.Context, f)
-	return func() bool { a.ask(); return stop() }
-}
-
-func (a *asking) Done() <-chan struct{} { a.ask(); return a.Context.Done() }
-
-// Value returns nil so that package context cannot find the embedded context.
-func (a *asking) Value(any) any { a.ask(); return nil }
-
-func TestDoCallsParentContextWithoutMutexHeld(t *testing.T) {
-	server := redistest.Shared(t, redistest.Redis7)
-	rdb := server.Client(t)
-	// Real time, because virtual time stops while a goroutine waits for a
-	// mutex.
-	l := lock.New(rdb, lock.WithTTL(time.Second))
-	parent, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	var held atomic.Pointer[lock.Lock]
-	ctx := &asking{parent, func() {
-		lk, returned := held.Load(), make(chan struct{})
-		if lk == nil {
-			return
-		}
-		go func() { lk.Valid(); close(returned) }()
-		select {
-		case <-returned:
-		case <-time.After(5 * time.Second):
-			t.Error("the lock's mutex is held")
-		}
-	}}
-	section := func(lost bool) error {
-		defer held.Store(nil)
-		return l.Do(ctx, t.Name(), func(ctx context.Context) error {
-			lk, _ := lock.FromContext(ctx)
-			held.Store(lk)
-			if lost {
-				rdb.Del(context.Background(), "lock:"+t.Name())
-				<-ctx.Done()
-			}
-			return nil
-		})
-	}
-	require.NoError(t, section(false))
-	require.ErrorIs(t, section(true), lock.ErrLost)
-}
-
-func TestExtendNotShortenedByDelayedAcquire(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := w.Locker(t, lock.WithFencing())
-		testenv.Release(t, testenv.Acquire(t, l, "n"))
-		late := w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.HoldRequest()).Times(1)
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		lk, err := l.Acquire(ctx, "n") // the retry succeeds
-		require.NoError(t, err)
-		require.Equal(t, 1, late.Hits())
-		require.NoError(t, lk.Extend(t.Context(), time.Hour))
-		late.Release()
-		synctest.Wait()
-		require.Equal(t, lease.WithDrift(time.Hour), w.Mini.TTL("lock:n"))
-		testenv.Release(t, lk)
-	})
-}
-
-func TestExtendNotShortenedByDelayedReservation(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := w.Locker(t, lock.WithFencing())
-		lk := testenv.Acquire(t, l, "n")
-		late := w.Proxy.On(testenv.Runs("prolong"),
-			redistest.HoldRequest()).Times(1)
-		next := testenv.Wait(t, l, "n") // fences are reserved for it
-		<-late.Hit(1)
-		require.NoError(t, lk.Extend(t.Context(), time.Hour))
-		late.Release()
-		synctest.Wait()
-		require.Equal(t, lease.WithDrift(time.Hour), w.Mini.TTL("lock:n"))
-		next.Cancel()
-		<-next.Result
-		testenv.Release(t, lk)
-	})
-}
-
-func TestRenewAcceptsSlowReply(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		lk := testenv.Acquire(t, w.Locker(t), "n")
-		w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.DelayReply(1200*time.Millisecond))
-		time.Sleep(time.Minute)
-		require.True(t, lk.Valid())
-		_ = lk.Release(t.Context())
 	})
 }
 
