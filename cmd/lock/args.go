@@ -31,7 +31,7 @@ var (
 func parseArgs(args []string) (cmd subcommand, o *options, err error) {
 	o = &options{
 		given: map[string]bool{}, prefix: os.Getenv("LOCK_PREFIX"),
-		ttl: 10 * time.Second, every: time.Second, conflictStatus: exitHeld, separator: -1,
+		ttl: 10 * time.Second, every: time.Second, conflictStatus: exitHeld,
 	}
 	o.verbatim, _ = strconv.ParseBool(strings.TrimSpace(os.Getenv("LOCK_VERBATIM"))) // false if invalid
 	for len(args) > 0 && err == nil {
@@ -42,7 +42,6 @@ func parseArgs(args []string) (cmd subcommand, o *options, err error) {
 		switch word := strings.TrimSpace(arg); {
 		case word == "--":
 			if cmd.name != "" {
-				o.separator = len(o.args)
 				o.args, args = append(o.args, args...), nil
 			}
 		case word == "-h" && len(args) > 0 && o.isHost(args[0]):
@@ -62,9 +61,6 @@ func parseArgs(args []string) (cmd subcommand, o *options, err error) {
 		case (word == "help" || word == "h") && len(args)+len(o.args) == 0 && !o.expectsName():
 			o.help = true
 		default:
-			if urlPattern.MatchString(word) {
-				warnf("%s is taken as a lock's name; to select a server, use --url", quote(arg))
-			}
 			o.args = append(o.args, arg)
 		}
 	}

@@ -58,7 +58,7 @@ func TestArgsReleasedForms(t *testing.T) {
 		`run j -c '' && echo ran`:       "ran\n",
 		`run ' -n' j echo ran`:          "ran\n",
 		`run —x printenv LOCK_NAME`:     "—x\n",
-		`run $REDIS_URL echo ran`:       "use --url\nran\n",
+		`run $REDIS_URL echo ran`:       "ran\n",
 		`--url $REDIS_URL#label show j`: "j is free",
 	} {
 		s.expect("lock "+line, 0, want)
@@ -84,8 +84,7 @@ func TestArgsRefusedBeforeLocking(t *testing.T) {
 		`--ttl 5 doctor`:                            "lock run or lock doctor",
 		`run --semaphore j true`:                    "--permits",
 		`run --pass:secret j true`:                  "option --pass: put",
-		`run --prefx a j true`:                      "did you mean --prefix?",
-		`run -prefx a j true`:                       "did you mean --prefix?",
+		`run --prefx a j true`:                      "unexpected option --prefx",
 		`run '--prefix a' j true`:                   "are one argument",
 		`run --prefix$'\xc2\xa0'a j true`:           "are one argument",
 		`run $'\xe2\x80\x91'n true true`:            "dash",

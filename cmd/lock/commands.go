@@ -11,9 +11,8 @@ import (
 
 // options is a parsed command line.
 type options struct {
-	args      []string        // positional arguments after the subcommand
-	given     map[string]bool // the long names of the flags that were given
-	separator int             // how many of args precede "--", or -1 without one
+	args  []string        // positional arguments after the subcommand
+	given map[string]bool // the long names of the flags that were given
 
 	urls                               []string
 	tls                                tlsOptions

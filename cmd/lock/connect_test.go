@@ -38,8 +38,6 @@ func TestEndpointsHidePassword(t *testing.T) {
 		_, clusterErr := (&options{urls: []string{url}, cluster: true}).endpoints()
 		require.NotContains(t, fmt.Sprint(err, clusterErr), "secret")
 	}
-	_, err := (&options{urls: []string{"redis://:secret@h?timeout=3"}}).endpoints()
-	require.ErrorContains(t, err, `"timeout"`)
 }
 
 func TestOutputHidesPassword(t *testing.T) {

@@ -48,7 +48,7 @@ func unusable(err error) finding {
 }
 
 func doctor(ctx context.Context, o *options) error {
-	o.warnOfSlips(o.settingSlips())
+	o.warnUnlessVerbatim(o.settingMistakes()...)
 	endpoints, err := o.endpoints()
 	if err != nil {
 		return err

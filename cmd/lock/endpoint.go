@@ -51,18 +51,18 @@ func (o *options) endpoints() (all []endpoint, err error) {
 	}
 	for i, text := range o.urlTexts() {
 		invalid := func(cause string) error {
-			return usagef("invalid URL in %s: %s", o.urlSource(i), cmp.Or(cause, explainText(text)))
+			return usagef("invalid URL in %s: %s", o.urlSource(i), cause)
 		}
 		u, ok := parseURL(text)
 		if !ok {
-			return nil, invalid("")
+			return nil, invalid(explainText(text))
 		}
 		if u.Scheme == "redis" && o.tls != (tlsOptions{}) {
 			u.Scheme = "rediss"
 		}
 		e, err := newEndpoint(u, o.cluster)
 		if err != nil {
-			return nil, invalid(explainOptions(*u, o.cluster))
+			return nil, invalid(explainRejected(*u, text, o.cluster))
 		}
 		if err := o.tls.apply(e.tlsConfig()); err != nil {
 			return nil, err

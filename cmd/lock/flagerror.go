@@ -18,7 +18,7 @@ func (o *options) unknownFlag(cmd subcommand, name string, long bool) error {
 		}
 	}
 	name, _, _ = strings.Cut(name, ":") // it may be --pass:PASSWORD
-	hint := cmp.Or(o.flagOwners(cmd, name), foreignFlag(name), o.similarFlag(cmd, name))
+	hint := cmp.Or(o.flagOwners(cmd, name), foreignFlag(name))
 	switch {
 	case len(name) <= 1:
 	case long:
@@ -73,16 +73,6 @@ func foreignFlag(name string) string {
 		return "use --exclusive"
 	case "w", "timeout", "nb", "nonblock", "nowait":
 		return "use --wait TIME, or -n not to wait"
-	}
-	return ""
-}
-
-// similarFlag suggests the flag that name may be a misspelling of, or returns "".
-func (o *options) similarFlag(cmd subcommand, name string) string {
-	for _, f := range append(o.globalFlags(), cmd.flags...) {
-		if len(name) > 2 && similar(name, f.name) {
-			return "did you mean --" + f.name + "?"
-		}
 	}
 	return ""
 }

@@ -56,7 +56,7 @@ type inspector struct {
 }
 
 func newInspector(ctx context.Context, o *options, opts ...lock.Option) (*inspector, error) {
-	o.warnOfSlips(o.settingSlips())
+	o.warnUnlessVerbatim(o.settingMistakes()...)
 	clients, err := o.connect(ctx)
 	if err != nil {
 		return nil, err

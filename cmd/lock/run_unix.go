@@ -36,7 +36,7 @@ func run(ctx context.Context, o *options) error {
 	// unlike a handled one, would be inherited by the command.
 	notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 
-	if err := o.checkRunSlips(); err != nil {
+	if err := o.checkRunMistakes(); err != nil {
 		return err
 	}
 	l, err := o.runLocker(ctx)
@@ -170,8 +170,8 @@ func (o *options) runLocker(ctx context.Context) (*lock.Locker, error) {
 // explainWait warns of a wait that the user may not expect.
 func (o *options) explainWait(e lock.Event) {
 	switch {
-	case e.Kind == lock.Waiting && o.given["wait"] && o.wait == 0: // flock would not wait
-		warnf("waiting: --wait 0 means no limit; use -n not to wait")
+	case e.Kind == lock.Waiting && o.given["wait"] && o.wait == 0 && isTerminal(os.Stderr):
+		warnf("waiting: --wait 0 means no limit; use -n not to wait") // flock would not wait
 	case e.Kind == lock.GracePeriod && !o.noWait && !o.nested(e.Name):
 		warnf("waiting: %v", e.Err)
 	}

@@ -2,16 +2,12 @@ package main
 
 import (
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/schema"
 )
-
-// addressPattern matches HOST:PORT, but not a typical name such as order:1234.
-var addressPattern = regexp.MustCompile(`^((localhost|[\d.]{7,}):\d+|[\w.-]+:2?63(79|80))$`)
 
 // suggest prints what the user may have meant by a name that is not in use.
 func (in *inspector) suggest(ctx context.Context, name string) {
@@ -28,15 +24,13 @@ func (in *inspector) suggest(ctx context.Context, name string) {
 	}
 	prefix, rest, keyLike := strings.Cut(name, "lock:")
 	prefix = strings.TrimSuffix(strings.TrimSuffix(prefix, semaphoreNamespace), schema.ReadWriteNamespace)
-	_, literal := literalName(name)
 	isKey := inUse(locks.With(namesAreKeys), name)
 	switch trimmed := trimInvisible(name); {
 	case other >= 0:
 		warnf("a %v has that name; omit %s", kind(other), kinds[in.opts.kind()].flag)
 	case in.opts.keys && inUse(locks.With(lock.WithKey(nil)), name):
 		warnf("%s is a name, not a key; omit --keys", quote(name))
-	case keyLike && !in.opts.keys && prefix == in.opts.prefix &&
-		(isKey || !literal || firstInUse(rest) >= 0):
+	case keyLike && !in.opts.keys && prefix == in.opts.prefix && (isKey || firstInUse(rest) >= 0):
 		warnf("%s is a key, not a name; did you mean %s?", quote(name), quote(rest))
 	case keyLike && isKey:
 		warnf("%s is a key, not a name; did you mean --prefix %q %s?", quote(name), prefix, quote(rest))
@@ -44,9 +38,9 @@ func (in *inspector) suggest(ctx context.Context, name string) {
 		warnf("a key named %s exists; if it is the lock, pass --keys", quote(name))
 	case trimmed != name && inUse(locks, trimmed):
 		warnf("did you mean %s, without the white space?", quote(trimmed))
-	case addressPattern.MatchString(name):
+	case urlPattern.MatchString(name):
 		warnf("%s is taken as a lock's name; to select a server, use --url", quote(name))
 	default:
-		in.opts.warnOfSlips(textSlips("the name", name))
+		in.opts.warnUnlessVerbatim(findFault(nameFaults, "the name", name)...)
 	}
 }

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"cmp"
-	"fmt"
 	"net/url"
 	"regexp"
 	"strings"
@@ -18,8 +16,9 @@ const (
 	sentinelForm = "'redis://HOST:PORT?master_name=NAME&addr=HOST:PORT&password=PASSWORD'"
 	encodeHint   = "percent-encode special characters in a password " +
 		"(/ as %2F, # as %23, ? as %3F, & as %26, % as %25, + as %2B, ; as %3B, a space as %20)"
-	oneURLHint = "several Sentinels or cluster nodes go in one URL, with addr=HOST:PORT for each further one"
-	listHint   = "for Sentinels, use " + sentinelForm +
+	passwordHint = "use redis://USER:PASSWORD@HOST:PORT, or for Sentinels " + sentinelForm
+	oneURLHint   = "several Sentinels or cluster nodes go in one URL, with addr=HOST:PORT for each further one"
+	listHint     = "for Sentinels, use " + sentinelForm +
 		"; for a cluster, --cluster and addr= likewise; for a Redlock, one --url per node"
 )
 
@@ -31,10 +30,7 @@ var (
 )
 
 // urlFaults are the faults that show in a URL without its password.
-var urlFaults = []struct {
-	pattern *regexp.Regexp
-	cause   string
-}{
+var urlFaults = []fault{
 	{regexp.MustCompile(`^$`), "it is empty; use " + urlForms},
 	{variablePattern, "it has an unexpanded variable"},
 	{regexp.MustCompile(`[\r\n]`), "it has more than one line"},
@@ -81,59 +77,16 @@ func explainText(text string) string {
 	}
 }
 
-// explainOptions returns why go-redis rejected an option in u's query, or "" if
-// the fault is elsewhere. It gives the position instead of the name if the
-// option may be the rest of a password.
-func explainOptions(u url.URL, cluster bool) string {
-	query, base := u.RawQuery, ""
-	if !cluster && u.Query().Get("master_name") != "" {
-		base = "master_name=m&"
+// explainRejected returns why go-redis has rejected u, the parsed form of text.
+func explainRejected(u url.URL, text string, cluster bool) string {
+	query := u.RawQuery
+	u.RawQuery = ""
+	if _, err := newEndpoint(&u, cluster); err != nil {
+		return explainText(text)
 	}
-	rejects := func(option string) bool {
-		u.RawQuery = base + option
-		_, err := newEndpoint(&u, cluster)
-		return err != nil
+	const cause = "an option after the ? is unknown, has an invalid value or is for another kind of server; "
+	if strings.Contains(query, "password=") || strings.Contains(query, "@") {
+		return cause + passwordHint + "; " + encodeHint
 	}
-	if rejects("") {
-		return ""
-	}
-	secret := strings.Contains(query, "@")
-	options := strings.Split(query, "&")
-	for i, option := range options {
-		name, value, hasValue := strings.Cut(option, "=")
-		switch {
-		case !rejects(option):
-			secret = secret || name == "password"
-		case secret || !hasValue:
-			return fmt.Sprintf("option %d after the ? is unknown or invalid; %s", i+1, encodeHint)
-		case name == "addr" && (cluster || base != ""):
-			return "addr takes one HOST:PORT; repeat it for each server"
-		case !rejects(name + "="):
-			return fmt.Sprintf("the option %q has an invalid or unsupported value", name)
-		default:
-			return cmp.Or(misplacedOption(name, value, cluster), fmt.Sprintf("the option %q is unknown", name))
-		}
-	}
-	return ""
-}
-
-// misplacedOption explains an option that another kind of URL would accept.
-func misplacedOption(name, value string, cluster bool) string {
-	switch {
-	case name == "master_name" && cluster:
-		return "master_name is for Sentinel; omit it or --cluster"
-	case name == "master_name" && value == "":
-		return "master_name is empty"
-	case name != "master_name" && similar(name, "master_name"):
-		return fmt.Sprintf("the option %q is unknown; did you mean master_name?", name)
-	case name == "addr":
-		return "addr needs master_name for Sentinel, or --cluster"
-	case name == "username", name == "password":
-		return name + " needs master_name for Sentinel; otherwise use redis://USER:PASSWORD@HOST:PORT"
-	case name == "db" && cluster:
-		return "a cluster has only database 0; omit db"
-	case name == "skip_verify":
-		return "skip_verify needs rediss:// or --tls"
-	}
-	return ""
+	return cause + listHint
 }

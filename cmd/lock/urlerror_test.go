@@ -34,15 +34,11 @@ func TestEndpointsNameFault(t *testing.T) {
 			"h:1?master_name=m&password=a&secret=b", "h:1?master_name=m&password=a#secret",
 			"h:1?master_name=m&password=%secret", "h:1?master_name=m&password=a;secret",
 		},
-		"addr takes one":           {"a:1?master_name=m&addr=b:1,c:1", "a:1?master_name=m&addr=b"},
-		"addr needs master_name":   {"a:1?addr=b:1"},
-		"USER:PASSWORD@":           {"h:1?password=secret"},
-		"did you mean master_name": {"h:1?masterName=m", "h:1?master-name=m"},
-		"master_name is empty":     {"h:1?master_name="},
-		"needs rediss://":          {"h:1?skip_verify=true"},
-		`"db" has an invalid`:      {"h:1?db=one"},
-		`"database" is unknown`:    {"h:1?database=1"},
-		"use HOST:PORT":            {"redis://u:secret", "redis://u:secret@h:x", "h:65536"},
+		"an option after the ?": {
+			"a:1?master_name=m&addr=b:1,c:1", "a:1?addr=b:1", "h:1?masterName=m", "h:1?master_name=", "h:1?db=one",
+		},
+		"USER:PASSWORD@": {"h:1?password=secret"},
+		"use HOST:PORT":  {"redis://u:secret", "redis://u:secret@h:x", "h:65536"},
 	} {
 		for _, url := range urls {
 			_, err := (&options{urls: []string{url}}).endpoints()
@@ -63,8 +59,7 @@ func TestEndpointsNameSource(t *testing.T) {
 		"in REDIS_URL: it is in quotes": {},
 		"in the --url of node 2":        {urls: []string{"a:1", "b:1", ""}},
 		"addr=HOST:PORT":                {urls: []string{"a:1", "b:1"}},
-		"omit it or --cluster":          {urls: []string{"a:1?master_name=m"}, cluster: true},
-		"only database 0":               {urls: []string{"a:1?db=1"}, cluster: true},
+		"another kind of server":        {urls: []string{"a:1?master_name=m"}, cluster: true},
 	} {
 		_, err := o.endpoints()
 		assert.ErrorContains(t, err, want)
