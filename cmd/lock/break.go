@@ -24,7 +24,7 @@ func breakLock(ctx context.Context, o *options) error {
 	if err != nil {
 		return err
 	}
-	fmt.Print(describe(e, freeHint))
+	fmt.Print(describe(e, freeHint), breakAdvice(e))
 	target, err := breakTarget(e, o.now)
 	if err != nil {
 		return err

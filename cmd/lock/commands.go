@@ -38,62 +38,68 @@ type subcommand struct {
 	action            func(context.Context, *options) error
 }
 
-const overview = `Connects to --url, REDIS_URL or localhost:6379. A URL is HOST:PORT or
+const overview = `The server is --url, else REDIS_URL, else localhost:6379. A URL is HOST:PORT or
 redis://user:password@host:6379/0. Use rediss:// for TLS. For Sentinel, use
 'redis://host:26379?master_name=NAME&addr=host2:26379&password=PASSWORD'; a
 password before an @ is then the Sentinels' own. Put passwords in REDIS_URL,
 because other users can see command lines. A TIME is 30 (seconds), 500ms, 5m
 or 1h30m.
 
-Names and prefixes are never trimmed. run refuses a prefix that is in quotes,
-has white space at either end or has an unexpanded variable, and an empty
-REDIS_URL. It warns of such a name. --verbatim or LOCK_VERBATIM=1 turns these
-checks off.
+Names and prefixes are never trimmed. lock run refuses an empty REDIS_URL, and a
+prefix with quotes, surrounding white space or an unexpanded variable. It warns
+of white space around a name, of a name in use as another kind of lock, and of
+nested runs. --verbatim or LOCK_VERBATIM=1 turns these checks off.
 
-Exit status (otherwise 0, or that of the command under run):
-  1    nothing was broken, or doctor found a problem
-  64   usage error
+The exit status is 0 or that of the command, except in these cases:
+  1    lock break broke nothing, or lock doctor found a problem
+  64   the command line or a setting is invalid
   69   Redis is unreachable or refused a command, or too few replicas replied
   70   the lock was lost or broken, or --max-hold was exceeded
-  75   the lock is held
+  75   another process holds the lock
   76   no lock is granted during a grace period (--grace-period)
-  130  interrupted`
+  130  lock was interrupted`
 
-const runDetails = `The command gets LOCK_NAME, LOCK_OWNER and, with --fence, LOCK_FENCE.
-When it exits, or the lock is broken or cannot be renewed, its remaining
-processes get SIGTERM, then SIGKILL after --grace and before the lease
-expires. That covers all descendants on Linux, and the command's process group
-elsewhere. Signals are forwarded. The command cannot be suspended. If lock run
-itself gets SIGKILL, the command's processes can outlive the lock.
+const runDetails = `lock run waits for the lock, runs the command, and then releases the lock. The
+lock expires after its time to live (TTL) unless lock run keeps renewing it.
+The command gets LOCK_NAME, LOCK_OWNER and, with --fence, LOCK_FENCE.
 
---shared and --exclusive take a read-write lock: any number of shared runs, or
-one exclusive run. It is separate from the plain lock of that name, so unlike
-with flock, they do not exclude a lock run without either flag. A shared run
-waits behind an exclusive run that came first, and has no fence; its --min-hold
-keeps out only exclusive runs. Do not nest shared runs of one name: the inner
-one fails whenever an exclusive run is waiting. Neither flag works with
---permits, --keys, --grace-period or a Redlock.
+When the command exits, or the lock is broken or cannot be renewed, the
+command's remaining processes get SIGTERM. SIGKILL follows after --grace, and
+before the lock expires. On Linux this covers all descendants, and elsewhere the
+process group. Signals are forwarded, and the command cannot be suspended. If
+lock run itself gets SIGKILL, the command's processes can outlive the lock.
+
+--shared and --exclusive take a read-write lock, which admits many shared runs
+or one exclusive run. It is separate from the plain lock of that name, so unlike
+with flock, they do not exclude a lock run without either flag: give writers -x.
+A shared run waits behind an exclusive run that came first. It has no fence, and
+its --min-hold keeps out only exclusive runs. Do not nest shared runs of one
+name: the inner one fails whenever an exclusive run is waiting. Neither flag
+works with --permits, --keys, --grace-period or a Redlock.
 
 --grace is the command's time to exit. --grace-period protects the lock: after
 a flush, restart or failover of Redis, and at first use, no lock is granted for
-that long. The period starts when a client notices, so a run with -n can fail
-hours after a restart. The status is then 76, regardless of -E.
+that long. The period starts when a client notices the event, so a run with -n
+can fail hours after a restart. The status is then 76, regardless of -E.
 Every process that uses the lock needs the same --grace-period and --replicas.
-lock doctor shows which of them a server needs and allows.`
+lock doctor reports whether your server needs and supports these two options.`
 
-const breakDetails = `The holder finds out at its next renewal. The next waiter gets the lock when
-the holder releases it or the lease expires. Code that ignores its context
-keeps running after that; if that is unsafe, stop its process first.
+const breakDetails = `lock break makes the holder's next renewal fail, which tells the holder to stop.
+The name stays locked until the holder releases it or the lock expires. If the
+holder's code ignores its context, stop its process first. A claim is a lock
+that nothing renews, so a break does not stop its work. --now frees the name at
+once, and a live holder then overlaps with the next one.
+
 On a semaphore, each call breaks the held permit that expires first. On a
 read-write lock, one call breaks the writer or all readers, and --now frees all.
 
 ` + kindDetails
 
 const kindDetails = `A name can be in use as a plain lock, a semaphore and a read-write lock at once.
-Without --semaphore or --read-write, the first of these that is in use is meant.`
+Without --semaphore or --read-write, lock selects the first of these in use.`
 
-const patternDetails = `PATTERN is a Redis glob, such as 'job:*'. All keys are scanned unless it is
-a single name.`
+const patternDetails = `PATTERN is a Redis glob, such as 'job:*'. Unless PATTERN is a single name, lock
+scans all keys of the server.`
 
 func (o *options) globalFlags() []flagSpec {
 	addURL := func(s string) error {
@@ -105,7 +111,7 @@ func (o *options) globalFlags() []flagSpec {
 		{"cluster", "", "", "require a Redis Cluster", setBool(&o.cluster)},
 		{"prefix", "", "TEXT", "key prefix (default $LOCK_PREFIX)", setString(&o.prefix)},
 		{"keys", "", "", "treat names as complete keys, as in WithKey", setBool(&o.keys)},
-		{"verbatim", "", "", "accept odd names and settings (default $LOCK_VERBATIM)", setBool(&o.verbatim)},
+		{"verbatim", "", "", "skip the checks for mistakes (default $LOCK_VERBATIM)", setBool(&o.verbatim)},
 		{"json", "", "", "print JSON lines from ls, show, watch and doctor", setBool(&o.json)},
 		{"tls", "", "", "use TLS; implied by the next six options", setBool(&o.tls.enabled)},
 		{"cacert", "", "FILE", "trusted CA certificates", setString(&o.tls.caFile)},
@@ -121,21 +127,21 @@ func (o *options) globalFlags() []flagSpec {
 
 func (o *options) runFlags() []flagSpec {
 	return []flagSpec{
-		{"wait", "", "TIME", "limit on waiting for the lock or Redis (0: none)", setDuration(&o.wait)},
+		{"wait", "", "TIME", "longest wait for the lock or Redis; 0 is no limit", setDuration(&o.wait)},
 		{"no-wait", "n", "", "fail immediately if the lock is held", setBool(&o.noWait)},
 		{"shared", "s", "", "take a read-write lock as one of its readers", setBool(&o.shared)},
 		{"exclusive", "x", "", "take a read-write lock as its only writer", setBool(&o.exclusive)},
 		{"ttl", "", "TIME", "how long the lock outlives a crash (default 10s)", setDuration(&o.ttl)},
 		{"max-hold", "", "TIME", "stop the command after this time", setDuration(&o.maxHold)},
 		{"min-hold", "", "TIME", "keep the name locked at least this long", setDuration(&o.minHold)},
-		{"grace", "", "TIME", "SIGTERM to SIGKILL (default TTL/4, at most TTL/2)", setDuration(&o.grace)},
+		{"grace", "", "TIME", "time to exit (default TTL/4, at most TTL/2)", setDuration(&o.grace)},
 		{"grace-period", "", "TIME", "pause grants after Redis loses data; caps --ttl",
 			setDuration(&o.gracePeriod)},
 		{"replicas", "", "N", "wait for all N attached replicas to have the lock",
 			setInt(&o.replicas, 0, math.MaxInt32)},
 		{"fence", "", "", "set LOCK_FENCE, which increases with each run", setBool(&o.fence)},
 		{"permits", "", "N", "use a semaphore with N permits", setInt(&o.permits, 1, semaphore.Max)},
-		{"conflict-exit-code", "E", "N", "status if held (default 75); 0 prints nothing",
+		{"conflict-exit-code", "E", "N", "exit status if held (default 75); 0 is silent",
 			setExitStatus(&o.conflictStatus)},
 		{"shell", "c", "LINE", "run LINE with /bin/sh instead of COMMAND", setString(&o.shell)},
 	}
@@ -177,7 +183,7 @@ func (o *options) subcommands() []subcommand {
 		},
 	}, {
 		name: "doctor", summary: "check that a Redis server is suitable for locks",
-		details: "Writes nothing unless --probe is given. Exits with 1 if any finding is bad.",
+		details: "lock doctor writes nothing without --probe. It exits with 1 if a finding is bad.",
 		action:  doctor, flags: []flagSpec{
 			{"probe", "", "", "also acquire and release a lock with a random name", setBool(&o.probe)},
 			{"ttl", "", "TIME", "the TTL of your locks (default 10s)", setDuration(&o.ttl)},

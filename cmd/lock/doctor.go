@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -221,15 +222,38 @@ func judge(info map[string]string, cluster bool) (all []finding) {
 			"Lock keys have a TTL, so they can be evicted.",
 			"Set maxmemory-policy to noeviction, or monitor evicted_keys.")
 	}
+	if isFull(info) {
+		add("bad", "the server is full: it has reached maxmemory and can evict nothing",
+			"Redis refuses new locks with OOM. Holders can still renew and release theirs.",
+			"Raise maxmemory, or delete other data.")
+	}
 	if info["aof_enabled"] == "0" {
 		add("warn", "Redis keeps no append-only file", "A restart loses held locks and fence counters.",
 			"Set appendonly yes and appendfsync always. WithClockFencing survives data loss.")
 	} else if info["aof_enabled"] == "1" {
 		add("ok",
 			"Redis keeps an append-only file",
-			"With appendfsync everysec a crash still loses the last second.", "")
+			"With appendfsync everysec, a crash can still lose two seconds of data.", "")
 	}
 	return all
+}
+
+// isFull reports whether a server is at its memory limit with no key to evict.
+// The last 1% counts as full, because client buffers move usage across the limit.
+func isFull(info map[string]string) bool {
+	number := func(field string) float64 {
+		n, _ := strconv.ParseFloat(info[field], 64) // 0 if the field is missing
+		return n
+	}
+	policy := info["maxmemory_policy"]
+	for field, value := range info { // as in db0:keys=5,expires=0,avg_ttl=0
+		evictable := strings.HasPrefix(policy, "allkeys") || !strings.Contains(value, ",expires=0,")
+		if policy != "noeviction" && strings.HasPrefix(field, "db") && evictable {
+			return false
+		}
+	}
+	limit := number("maxmemory")
+	return limit > 0 && number("used_memory")-number("mem_not_counted_for_evict") >= 0.99*limit
 }
 
 // probe acquires a test lock and releases it to a waiting Locker.

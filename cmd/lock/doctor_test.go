@@ -130,3 +130,16 @@ func TestDoctorSlowReplyIsNotWrongClock(t *testing.T) {
 	s.proxy().On(redistest.Cmd("TIME"), redistest.DelayReply(1100*time.Millisecond))
 	require.NotContains(t, s.expect(`lock doctor`, 0), "clock differs")
 }
+
+func TestDoctorFullServer(t *testing.T) {
+	s := newShell(t)
+	s.use(redistest.Start(t, redistest.Redis7, "--maxmemory", "1gb"))
+	require.NotContains(t, s.expect(`lock doctor`, 0), "is full")
+	admin := s.server.Client(t)
+	require.NoError(t, admin.Set(t.Context(), "data", "x", 0).Err())
+	require.NoError(t, admin.ConfigSet(t.Context(), "maxmemory", "1").Err())
+	for _, policy := range []string{"noeviction", "volatile-lru"} {
+		require.NoError(t, admin.ConfigSet(t.Context(), "maxmemory-policy", policy).Err())
+		s.expect(`lock doctor`, exitFailure, "the server is full")
+	}
+}

@@ -34,7 +34,7 @@ func checkDurability(
 }
 
 func checkGracePeriod(ctx context.Context, c redis.UniversalClient, o *options, cluster bool) finding {
-	const need = "Needed: without it, a flush or a restart that loses data can allow two holders."
+	const need = "You need this option, because a flush or a restart that loses data can allow two holders."
 	reply, err := c.Eval(ctx, epochProbe, nil).Text()
 	if err == nil && !strings.Contains(reply, "master_replid:") {
 		err = errors.New("INFO has no master_replid")
@@ -59,11 +59,11 @@ func checkReplicas(ctx context.Context, c redis.UniversalClient, replicas string
 	f := finding{Level: "ok", What: "the server supports WithReplicas"}
 	switch replicas {
 	case "0":
-		f.Why = "Not needed: no replica is connected, so it would refuse every lock."
+		f.Why = "Do not use this option: no replica is connected, so every lock would be refused."
 	case "":
-		f.Why = "Needed if the server has replicas; their number is unknown."
+		f.Why = "You need this option if the server has replicas. Their number is unknown."
 	default:
-		f.Why = "Needed: without it, a holder can keep its lock on the old primary after a failover."
+		f.Why = "You need this option, because a holder can keep its lock on the old primary after a failover."
 		f.Do = "Count every attached replica. For those connected now: " +
 			"lock run --replicas " + replicas + "."
 	}

@@ -58,7 +58,7 @@ func TestRunAndDoctorWithReplica(t *testing.T) {
 	require.NoError(t, err)
 	redistest.Start(t, redistest.Redis7, "--replicaof", host, port)
 	s.expect(`lock run --replicas 1 j echo ran`, 0, "ran\n")
-	s.expect(`lock doctor`, 0, "the server supports WithReplicas\n      Needed", "--replicas 1.")
+	s.expect(`lock doctor`, 0, "the server supports WithReplicas\n      You need", "--replicas 1.")
 }
 
 func TestRunAndDoctorWithRefusedCommand(t *testing.T) {
@@ -90,6 +90,6 @@ func TestRunAndDoctorWithRedlock(t *testing.T) {
 
 func TestDoctorBeginsNoEpoch(t *testing.T) {
 	s := newShell(t)
-	s.expect(`lock doctor --ttl 30`, 0, "--grace-period 30s", "the server supports WithReplicas\n      Not needed")
+	s.expect(`lock doctor --ttl 30`, 0, "--grace-period 30s", "the server supports WithReplicas\n      Do not use")
 	require.Empty(t, testenv.Must(s.server.Client(t).Keys(t.Context(), s.prefix+"*").Result()))
 }

@@ -76,7 +76,7 @@ func expiry(i lock.Info) string {
 	case i.Kept || i.Broken:
 		return "expires in " + remaining(i)
 	default:
-		return "expires in " + remaining(i) + " unless renewed"
+		return "expires in " + remaining(i) + " unless extended"
 	}
 }
 

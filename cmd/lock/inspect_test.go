@@ -157,3 +157,14 @@ func TestBreakConfirmation(t *testing.T) {
 	p.exits(0)
 	require.ErrorIs(t, lk.Extend(t.Context(), 2*time.Hour), lock.ErrBroken)
 }
+
+func TestShowAndBreakLiveClaim(t *testing.T) {
+	s := newShell(t)
+	l := s.locker()
+	claim := testenv.Must(l.TryClaim(t.Context(), "j", "", 12*time.Hour))
+	require.NotContains(t, s.expect(`lock show j`, 0, "live claim", "--now"), "unless renewed")
+	s.expect(`lock break -y j && lock run -n j true`, exitHeld, "live claim")
+	_, err := l.ExtendClaim(t.Context(), "j", claim.Token, time.Hour)
+	require.ErrorIs(t, err, lock.ErrLost)
+	s.expect(`lock break -y --now j && lock run -n j true`, 0)
+}

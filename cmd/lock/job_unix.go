@@ -6,7 +6,9 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"os/signal"
 	"runtime"
+	"sync"
 	"syscall"
 )
 
@@ -111,6 +113,25 @@ func (j *job) reap() {
 			j.exited, j.status = true, status
 		}
 	}
+}
+
+// reapOrphans collects children that exit until stop returns. The first process
+// of a container adopts every orphan there, even while it has no job.
+func reapOrphans() (stop func()) {
+	children, done := make(chan os.Signal, 1), make(chan struct{})
+	signal.Notify(children, syscall.SIGCHLD)
+	go func() {
+		defer signal.Stop(children)
+		for {
+			new(job).reap()
+			select {
+			case <-children:
+			case <-done:
+				return
+			}
+		}
+	}()
+	return sync.OnceFunc(func() { done <- struct{}{} })
 }
 
 // done reports whether all processes of the job are gone. Call reap first.

@@ -16,11 +16,12 @@ const (
 var kinds = [...]struct {
 	noun      string
 	flag      string // selects it in show and break
+	runFlags  string // describes how run takes it
 	namespace string // follows the prefix in its keys
 }{
-	plainKind:     {"plain lock", "", ""},
-	semaphoreKind: {"semaphore", "--semaphore", semaphoreNamespace},
-	readWriteKind: {"read-write lock", "--read-write", schema.ReadWriteNamespace},
+	plainKind:     {"plain lock", "", "lock run without -s, -x or --permits", ""},
+	semaphoreKind: {"semaphore", "--semaphore", "lock run --permits", semaphoreNamespace},
+	readWriteKind: {"read-write lock", "--read-write", "lock run -s or -x", schema.ReadWriteNamespace},
 }
 
 func (k kind) String() string { return kinds[k].noun }

@@ -169,3 +169,17 @@ func TestRunWaitsForRedis(t *testing.T) {
 	proxy.Heal()
 	p.exits(0)
 }
+
+// A child inherited through exec stands in for an orphan that PID 1 adopts.
+func TestOrphansAreReaped(t *testing.T) {
+	for _, args := range []string{"run held true", "run free sleep 60", "watch held"} {
+		t.Run(args, func(t *testing.T) {
+			s := newShell(t)
+			s.hold(s.locker(), "held")
+			s.start(`while [ "$(cat /proc/$$/comm)" != lock ]; do sleep 0.05; done &
+				echo $! >pid; exec lock ` + args)
+			dir := fmt.Sprint("/proc/", s.pid("pid"))
+			require.Eventually(t, func() bool { return syscall.Access(dir, 0) != nil }, patience/2, 10*time.Millisecond)
+		})
+	}
+}

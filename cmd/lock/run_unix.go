@@ -39,7 +39,14 @@ func run(ctx context.Context, o *options) error {
 	if err := o.checkRunMistakes(); err != nil {
 		return err
 	}
-	l, err := o.runLocker(ctx)
+	stopReaping := reapOrphans()
+	defer stopReaping()
+	deadline := time.Now().Add(o.wait)
+	clients, err := o.awaitRedis(ctx, deadline)
+	if err != nil {
+		return err
+	}
+	l, err := o.runLocker(clients, deadline)
 	if err != nil {
 		return err
 	}
@@ -58,6 +65,8 @@ func run(ctx context.Context, o *options) error {
 	default:
 		return exitf(o.conflictStatus, "%v", err)
 	}
+	o.warnOfOtherKinds(ctx, clients[0], name)
+	stopReaping()                                   // the supervisor needs the command's status
 	if time.Until(lk.Deadline()) < o.ttl-o.ttl/10 { // a queued grant counts from an earlier check
 		if err = lk.Extend(ctx, o.ttl); err != nil {
 			err = fmt.Errorf("command not started: %v", err)
@@ -144,13 +153,8 @@ func (o *options) commandLine() ([]string, error) {
 	return argv, nil
 }
 
-// runLocker connects, and returns a Locker that waits for the rest of --wait.
-func (o *options) runLocker(ctx context.Context) (*lock.Locker, error) {
-	deadline := time.Now().Add(o.wait)
-	clients, err := o.awaitRedis(ctx, deadline)
-	if err != nil {
-		return nil, err
-	}
+// runLocker returns a Locker that waits until deadline, if --wait is given.
+func (o *options) runLocker(clients []redis.UniversalClient, deadline time.Time) (*lock.Locker, error) {
 	if o.gracePeriod > 0 && o.cluster && !hasHashTag(o.prefix) {
 		return nil, usagef("on a cluster, --grace-period needs a hash tag, as in --prefix '{app}:'")
 	}
@@ -211,6 +215,10 @@ func (o *options) acquire(ctx context.Context, l *lock.Locker, name string) (*lo
 	if nested && errors.Is(err, lock.ErrHeld) {
 		err = fmt.Errorf("%w: an enclosing lock run appears to hold it, so waiting would deadlock; "+
 			"if that run has ended or uses another server, unset %s", err, heldVariable)
+	}
+	if nested && err == nil && (o.shared || o.permits > 1) {
+		o.warnUnlessVerbatim(fmt.Sprintf("an enclosing lock run already holds %s, so this run cannot wait, "+
+			"and will exit with %d whenever the %v is contended", quote(name), o.conflictStatus, o.kind()))
 	}
 	return lk, err
 }

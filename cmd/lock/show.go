@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,7 +23,7 @@ func show(ctx context.Context, o *options) error {
 	if o.json {
 		return printJSON(e.json())
 	}
-	_, err = fmt.Print(describe(e, freeHint))
+	_, err = fmt.Print(describe(e, freeHint), breakAdvice(e))
 	return err
 }
 
@@ -47,6 +48,20 @@ func (in *inspector) resolve(ctx context.Context, name string) (entry, error) {
 
 // freeHint follows the report of a free lock, unless break has just freed it.
 const freeHint = " If you expected a holder, check the URL and its database, the prefix and --keys."
+
+// breakAdvice explains the kinds of break if e has a holder that is not broken.
+// Redis does not record whether a holder renews, so any holder may be a claim.
+func breakAdvice(e entry) string {
+	if !slices.ContainsFunc(e.leases(), func(i lock.Info) bool { return state(i) == "held" && i.Remaining >= 0 }) {
+		return ""
+	}
+	return `
+If the time left only falls, the holder is either dead or has a live claim,
+which is a lock that nothing renews. "lock break" keeps the name locked until it
+is released or expires, and does not stop a claim's work. "lock break --now"
+frees the name at once, so a live holder would overlap with the next one.
+`
+}
 
 // describe returns the text of show. ifFree ends the first line for a free lock.
 func describe(e entry, ifFree string) string {

@@ -18,6 +18,7 @@ func watch(ctx context.Context, o *options) error {
 	if o.every == 0 {
 		return usagef("--every must be positive")
 	}
+	defer reapOrphans()()
 	in, err := newInspector(ctx, o)
 	if err != nil {
 		return err
