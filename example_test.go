@@ -40,7 +40,7 @@ func Example() {
 	})
 	switch {
 	case errors.Is(err, lock.ErrLost):
-		fmt.Println("another may have been there before the end:", err)
+		fmt.Println("another process may have overlapped:", err)
 	case err != nil:
 		fmt.Println("not done:", err)
 	default:
