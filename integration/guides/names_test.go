@@ -33,6 +33,8 @@ var undeclared = []string{
 	"ClusterSlots", "MasterName", "NewFailoverClient", "NewUniversalClient", "OnConnect", "ReplicaOnly",
 	// other Redis clients
 	"DialDatabase", "SelectDB",
+	// miniredis
+	"FastForward", "SetTime",
 	// other lock libraries
 	"ForceWithContext", "KeyPrefix", "NoLoopTracking", "TryNextAfter", "WithSetNXOnExtend",
 	"ErrExtendFailed", "ErrFailed", "ErrLockAlreadyExpired", "ErrLockNotHeld", "ErrNotObtained", "ErrTaken",

@@ -1,0 +1,88 @@
+package guides
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/alicebob/miniredis/v2"
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/locktest"
+	"github.com/lock/lock/semaphore"
+)
+
+// These tests follow the advice in docs/usage.md and docs/testing.md.
+
+func succeed(context.Context) error { return nil }
+
+// startMiniredis starts a server as an application's test would.
+func startMiniredis(t *testing.T) (*miniredis.Miniredis, *redis.Client) {
+	t.Helper()
+	server := miniredis.RunT(t)
+	rdb := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	t.Cleanup(func() { _ = rdb.Close() })
+	return server, rdb
+}
+
+func TestProductionOptionsInTests(t *testing.T) {
+	_, rdb := startMiniredis(t)
+	ctx, grace, replicas := t.Context(), lock.WithGracePeriod(10*time.Second), lock.WithReplicas(1)
+	require.ErrorIs(t, lock.New(rdb, grace).TryDo(ctx, "a", succeed), errors.ErrUnsupported)
+	require.ErrorIs(t, lock.New(rdb, replicas).TryDo(ctx, "b", succeed), lock.ErrNotReplicated)
+
+	off := lock.New(rdb, grace, replicas).With(lock.WithGracePeriod(0), lock.WithReplicas(0))
+	require.NoError(t, off.TryDo(ctx, "c", succeed))
+	require.NoError(t, lock.NewWithStore(locktest.New(t), grace, replicas).TryDo(ctx, "d", succeed))
+}
+
+func TestPermitExpiresOnMiniredisWithSetTime(t *testing.T) {
+	server, rdb := startMiniredis(t)
+	ctx, two := t.Context(), semaphore.New(rdb, 2)
+	testenv.Must(two.TryClaim(ctx, "n", "", time.Minute))
+	testenv.Must(two.TryClaim(ctx, "n", "", time.Hour))
+	server.FastForward(2 * time.Minute)
+	require.ErrorIs(t, two.TryDo(ctx, "n", succeed), lock.ErrHeld)
+	server.SetTime(time.Now().Add(2 * time.Minute))
+	require.NoError(t, two.TryDo(ctx, "n", succeed))
+}
+
+func TestClaimCallsCanBeRepeatedAfterUnknownOutcome(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		ctx, l := t.Context(), w.Locker(t)
+		testenv.Must(l.TryClaim(ctx, "warm", "w", time.Second)) // loads the scripts
+		require.NoError(t, l.ReleaseClaim(ctx, "warm", "w"))
+		repeat := func(call func() error) error {
+			fault := w.Proxy.On(redistest.Arg("mine"), redistest.DropReply())
+			require.ErrorIs(t, call(), lock.ErrUnknown)
+			fault.Off()
+			return call()
+		}
+		require.NoError(t, repeat(func() error {
+			_, err := l.TryClaim(ctx, "n", "mine", time.Minute)
+			return err
+		}))
+		require.NoError(t, repeat(func() error {
+			_, err := l.ExtendClaim(ctx, "n", "mine", time.Hour)
+			return err
+		}))
+		require.ErrorIs(t, repeat(func() error { return l.ReleaseClaim(ctx, "n", "mine") }), lock.ErrLost)
+		require.NoError(t, l.TryDo(ctx, "n", succeed))
+	})
+}
+
+func TestExtendGivesTicketMoreTime(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		ctx, l := t.Context(), w.Locker(t)
+		held := testenv.Acquire(t, l, "n")
+		require.NoError(t, held.Extend(ctx, time.Hour))
+		ticket := testenv.Must(held.Handover(ctx))
+		time.Sleep(59 * time.Minute)
+		require.NoError(t, testenv.Must(w.Direct(t).Resume(ctx, ticket)).Do(succeed))
+	})
+}
