@@ -75,11 +75,15 @@ func TestMigrationFromEvenNumberOfNodes(t *testing.T) {
 	require.NoError(t, nodes[0].Del(ctx, sharedKey).Err())
 	_, err := l.TryAcquire(ctx, sharedKey)
 	require.ErrorIs(t, err, lock.ErrHeld)
+	require.NoError(t, l.Wait(ctx)) // until the failed vote is rolled back
 	require.True(t, must(mutex.Unlock()))
 
 	require.NoError(t, l.Do(ctx, sharedKey, func(context.Context) error {
-		require.Eventually(t, func() bool { return nodes[0].Del(ctx, sharedKey).Val() == 1 },
-			5*time.Second, time.Millisecond)
+		for _, node := range nodes[:3] { // Do starts as soon as a majority has voted
+			require.Eventually(t, func() bool { return node.Exists(ctx, sharedKey).Val() == 1 },
+				5*time.Second, time.Millisecond)
+		}
+		require.NoError(t, nodes[0].Del(ctx, sharedKey).Err())
 		require.Error(t, mutex.TryLock())
 		return nil
 	}))
