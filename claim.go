@@ -145,7 +145,7 @@ func (c *claimer) checkOwnToken() error {
 	switch {
 	case !c.moves:
 		return fmt.Errorf("%w: this Store claims only with an empty token", errors.ErrUnsupported)
-	case c.permits > 0 && !c.readWrite && len(c.token) != schema.UUIDLen:
+	case c.kind == schema.Semaphore && len(c.token) != schema.UUIDLen:
 		return fmt.Errorf("%w: a semaphore needs a token of %d bytes", errors.ErrUnsupported, schema.UUIDLen)
 	}
 	return nil

@@ -12,15 +12,7 @@ import (
 func (l *Locker) Key(name string) string { return l.key(name).Lock }
 
 // prefix returns the prefix of all keys, unless WithKey is used.
-func (l *Locker) prefix() string {
-	switch {
-	case l.core.readWrite:
-		return l.opts.prefix + schema.ReadWriteNamespace
-	case l.core.permits > 0:
-		return l.opts.prefix + "semaphore:"
-	}
-	return l.opts.prefix
-}
+func (l *Locker) prefix() string { return l.opts.prefix + l.core.kind.Namespace() }
 
 // checkedKey is key, with an error for a name that can't be locked.
 func (l *Locker) checkedKey(name string) (k driver.Key, err error) {
@@ -31,7 +23,7 @@ func (l *Locker) checkedKey(name string) (k driver.Key, err error) {
 		return k, err
 	}
 	switch k = l.key(name); {
-	case l.opts.key != nil && l.core.readWrite:
+	case l.opts.key != nil && l.core.kind.ReadWrite():
 		return k, fmt.Errorf("%w: WithKey: a read-write lock has its own keys; use WithPrefix", errors.ErrUnsupported)
 	case k.Lock == "":
 		return k, errors.New("WithKey returned an empty key")
@@ -54,7 +46,7 @@ func (l *Locker) key(name string) (k driver.Key) {
 	if l.opts.key != nil {
 		k = l.allKeys(name)
 		k.Polled = l.opts.polled
-	} else if l.core.hasQueue || l.core.readWrite {
+	} else if l.core.hasQueue || l.core.kind.ReadWrite() {
 		k.Lock, k.Queue = schema.LockAndQueueKeys(l.prefix(), name)
 		k.Polled = l.opts.polled
 	} else {
@@ -70,7 +62,7 @@ func (l *Locker) allKeys(name string) (k driver.Key) {
 		k.Queue, k.Fence = schema.DerivedKeys(k.Lock)
 		// Separate queues keep a lock's release from granting the key to a
 		// semaphore's waiter, and vice versa.
-		if l.core.permits > 0 {
+		if l.core.kind != schema.Plain {
 			k.Queue = schema.SemaphoreQueueKey(k.Queue)
 		}
 		return k

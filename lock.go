@@ -34,9 +34,8 @@ type core struct {
 	events      sched.Counter // not yet delivered to an observer
 	hasQueue    bool          // the store has wait queues
 	moves       bool          // it can transfer a key between tokens
-	permits     int           // see lease.Terms
-	readWrite   bool          // the store is a side of a read-write lock
-	reads       bool          // it is the read side
+	kind        schema.Kind
+	permits     int // see lease.Terms
 }
 
 // New returns a Locker on one Redis: a single server, a Sentinel-managed
@@ -80,12 +79,7 @@ func NewWithStore(s Store, opts ...Option) *Locker {
 	w.onLost = c.coordinator.LeaseLost
 	_, c.hasQueue = s.(driver.Queuer)
 	_, c.moves = s.(driver.Mover)
-	if semaphore, ok := s.(driver.Semaphore); ok {
-		c.permits = max(semaphore.Places(), 1)
-	}
-	if side, ok := s.(driver.ReadWriter); ok {
-		c.readWrite, c.reads = true, side.Reads()
-	}
+	c.kind, c.permits = schema.KindOf(s)
 	l := &Locker{core: c, opts: options{wantTTL: defaultTTL, handoffs: defaultHandoffs}}
 	l = l.With(opts...)
 	if p, ok := s.(interface{ PipelinePoolDisabled() bool }); ok && p.PipelinePoolDisabled() {
@@ -110,7 +104,7 @@ func (l *Locker) With(opts ...Option) *Locker {
 	if err := v.opts.check(); err != nil {
 		panic("lock: " + err.Error())
 	}
-	if v.core.permits > 0 {
+	if v.core.kind != schema.Plain {
 		v.opts.handoffs = 0 // each holder needs its own permit
 	}
 	v.opts.durability = v.opts.newDurability()
@@ -214,8 +208,8 @@ func (l *Locker) newRequest(ctx context.Context, name string) (req coordinator.R
 			Permits: l.core.permits,
 		},
 	}
-	if l.core.reads { // the fence key stays, for a release that grants the lock to a writer
-		req.Together, req.Terms.Fence = true, driver.FenceOff
+	if l.core.kind == schema.ReadSide { // the fence key stays, for a release that grants the lock to a writer
+		req.Terms.Fence = driver.FenceOff
 	}
 	if req.MaxWait > 0 {
 		req.Caller = ctx

@@ -94,13 +94,13 @@ func (o *options) leaseHandoffs() int32 {
 // holders, as on a semaphore or a read-write lock.
 func (c *core) checkSharing(o *options) error {
 	switch {
-	case o.exclusive && c.reads:
+	case o.exclusive && c.kind == schema.ReadSide:
 		return fmt.Errorf("%w: a read lock is not exclusive", errors.ErrUnsupported)
 	case o.exclusive && c.permits > 1:
 		return errNotExclusive
-	case o.linger > 0 && c.readWrite:
+	case o.linger > 0 && c.kind.ReadWrite():
 		return fmt.Errorf("%w: WithLinger: a read-write lock has no handoffs", errors.ErrUnsupported)
-	case o.linger > 0 && c.permits > 0:
+	case o.linger > 0 && c.kind == schema.Semaphore:
 		return fmt.Errorf("%w: WithLinger: a semaphore has no handoffs", errors.ErrUnsupported)
 	}
 	return nil

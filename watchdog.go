@@ -14,6 +14,7 @@ import (
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/transport"
 )
 
 // watchdog renews the leases of a Locker and its variants, and expires them at
@@ -34,7 +35,7 @@ import (
 // six attempts per lease. Earlier attempts stay in flight, so each uses a
 // different connection. The first two use the client's main pool where go-redis
 // allows that, the third its pipeline pool, and the fourth probes for a working
-// connection: see transport.RenewalRoute.
+// connection: see transport.RenewalRoutes.
 type watchdog struct {
 	lease.Schedule
 	store  driver.Store
@@ -160,7 +161,8 @@ func (lk *Lock) extend(ctx context.Context, ttl time.Duration) error {
 	}
 	r := l.RenewRequest(leaseTTL(lease.WithDrift(ttl), l.Key.Durability))
 	err := coordinator.Retry(ctx, func(unanswered int) error {
-		r.Unanswered = 3 * unanswered // attempts are sequential, so the second already probes
+		// There is time for few attempts, so the second already probes.
+		r.Unanswered = transport.RenewalRoutes.Backwards(unanswered)
 		if err := lk.grant.Extend(r.TTL); err != nil {
 			return err
 		}

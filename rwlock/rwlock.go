@@ -60,6 +60,7 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redisstore"
+	"github.com/lock/lock/internal/schema"
 )
 
 // MaxReaders is how many readers can hold a name at once. Further readers wait.
@@ -82,8 +83,8 @@ func New(rdb redis.UniversalClient, opts ...lock.Option) (read, write *lock.Lock
 // wrappers must also implement [driver.ReadWriter] and [driver.Queuer].
 func NewStores(rdb redis.UniversalClient) (read, write lock.Store) {
 	base := lock.NewStore(rdb).(*redisstore.Store)
-	return store{base.WithSide(redisstore.ReadSide, MaxReaders, luaFiles), MaxReaders},
-		store{base.WithSide(redisstore.WriteSide, 1, luaFiles), 1}
+	return store{base.WithKind(schema.ReadSide, MaxReaders, luaFiles), MaxReaders},
+		store{base.WithKind(schema.WriteSide, 1, luaFiles), 1}
 }
 
 // store is one side of a read-write lock.

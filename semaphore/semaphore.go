@@ -64,6 +64,7 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redisstore"
+	"github.com/lock/lock/internal/schema"
 )
 
 // Max is the largest number of permits.
@@ -86,7 +87,7 @@ func NewStore(rdb redis.UniversalClient, n int) lock.Store {
 	if err := checkPermits(n); err != nil {
 		panic("semaphore: " + err.Error())
 	}
-	return store{lock.NewStore(rdb).(*redisstore.Store).WithPermits(n, luaFiles), n}
+	return store{lock.NewStore(rdb).(*redisstore.Store).WithKind(schema.Semaphore, n, luaFiles), n}
 }
 
 func checkPermits(n int) error {

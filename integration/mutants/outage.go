@@ -165,8 +165,8 @@ var outageMutants = []Mutant{
 	{
 		Name: "every retry waits for the shared probe",
 		File: "internal/transport/run.go",
-		Old:  "unanswered%6 == 0",
-		New:  "unanswered == 0",
+		Old:  "c[uint(unanswered)%uint(len(c))]",
+		New:  "c[min(unanswered, len(c)-1)]",
 
 		Package: clienttest, Run: "TestRetryDoesNotDependOnProbeOfAnotherKey",
 	},

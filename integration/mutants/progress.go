@@ -38,8 +38,8 @@ var progressMutants = []Mutant{
 	{
 		Name: "a rollback goes on for a minute after the TTL",
 		File: "internal/coordinator/rollback.go",
-		Old:  "Until: inDoubt.Last.Add(req.TTL),",
-		New:  "Until: inDoubt.Last.Add(req.TTL + time.Minute),",
+		Old:  "Until: r.inDoubt.Last.Add(r.req.TTL),",
+		New:  "Until: r.inDoubt.Last.Add(r.req.TTL + time.Minute),",
 
 		Package: simulation, Run: "TestSimulation/2", Says: ": restless: ",
 	},

@@ -166,15 +166,15 @@ var rwlockMutants = []Mutant{
 		Name: "no writer inherits a queue entry",
 		File: "internal/coordinator/attempt.go",
 		Old:  "p.arrived.After(a.token.firstSent)",
-		New:  "a.writes",
+		New:  "a.kind == schema.WriteSide",
 
 		Package: rwlock, Run: "TestWriterInheritsEntryThatWasMadeWhileItWaited",
 	},
 	{
 		Name: "batch of readers passes a writer",
 		File: "internal/coordinator/join.go",
-		Old:  "joiner.req.joins = joining != nil",
-		New:  "joiner.req.joins = true",
+		Old:  "joiner := *q",
+		New:  "joiner := *q\n\tjoiner.req.joins = true",
 
 		Package: rwlock, Run: "TestReaderBehindFirstTryDoesNotPassWriter",
 	},

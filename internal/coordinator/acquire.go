@@ -8,6 +8,7 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/lease"
+	"github.com/lock/lock/internal/schema"
 )
 
 // acquisition is the state of one call to Acquire.
@@ -80,40 +81,36 @@ func (q *acquisition) wait() (*lease.Grant, error) {
 	if q.req.Once {
 		info.onceSince = time.Now()
 	}
-	if q.writes {
+	if q.kind == schema.WriteSide {
 		q.req.arrived = time.Now()
 	}
 	for ticket := uint64(0); ; {
-		w, head := q.queue.reenter(key, info, ticket)
+		w, head := q.queue.enter(key, info, ticket)
 		q.ExpireLingering(key) // a lease may have just begun to linger
+		delivered := true
 		if w != nil {
 			q.notifyWait()
-			if head.held != nil {
+			if head.kind == headHolding {
 				q.reserveIfNeeded(head.held) // this waiter may need a handoff
 			}
-			var isHead bool
-			if head, isHead = w.wait(q.waiting); head.admitted {
-				if g, err := q.join(head.joining); g != nil || err != nil {
-					return g, err
-				}
-				if head.batch != nil {
-					head.batch.refused.Store(true)
-				}
-				if !q.req.Together { // readers are admitted all at once, so their order does not matter
-					ticket = w.ticket
-				}
-				continue
-			} else if !isHead {
-				return q.giveUp(&head)
-			}
+			head, delivered = w.wait(q.waiting)
 		}
 		switch ended := q.waiting.Err() != nil; {
-		case head.grant == nil && !ended:
+		case !delivered, head.kind == headDismisses:
+			return q.giveUp(&head)
+		case head.kind == headAdmitsReader, head.kind == headAdmitsBatch:
+			if g, err := q.join(&head); g != nil || err != nil {
+				return g, err
+			}
+			if q.kind != schema.ReadSide { // readers are admitted all at once, so their order does not matter
+				ticket = w.ticket
+			}
+		case head.kind == headPassed && !ended:
 			return q.acquireAsHead(head)
-		case head.grant == nil:
+		case head.kind == headPassed:
 			q.passHead(key, head)
 			return q.giveUp(&head)
-		case !ended && head.grant.Usable():
+		case !ended && head.grant.Usable(): // from here on, the kind is headHandedOff
 			head.grant.Begin(q.req.Hold)
 			return head.grant, nil
 		case ended:
@@ -147,7 +144,7 @@ func (q *acquisition) try() (*lease.Grant, error) {
 	switch {
 	case free:
 		return q.acquireAsHead(headState{})
-	case q.req.From == "" && head.held != nil && head.held.Held():
+	case q.req.From == "" && head.kind == headHolding && head.held.Held():
 		return nil, head.held.HeldError()
 	default:
 		g, _, err := q.barge()
@@ -195,7 +192,7 @@ func (q *acquisition) acquireAsHead(head headState) (*lease.Grant, error) {
 	taken = true
 	waited := head.attempt != nil && head.attempt.foundHeld
 	switch {
-	case q.req.Together && waited:
+	case q.kind == schema.ReadSide && waited:
 		q.admitWaiters(l)
 	case l.Terms.Permits > 1 && !waited:
 		q.admitBatch(l, head.batch)
@@ -214,7 +211,7 @@ func (q *acquisition) hold(l *lease.Lease) *lease.Grant {
 		q.passHead(key, headState{})
 		return q.begin(l)
 	}
-	q.queue.setState(key, headState{held: l})
+	q.queue.setState(key, headState{kind: headHolding, held: l})
 	g := q.begin(l)
 	if q.expectsHandoff(&q.req) {
 		q.reserveIfNeeded(l)
@@ -230,7 +227,8 @@ func (q *acquisition) contend(head *headState) *lease.Lease {
 		head.notBefore = time.Time{} // the yield would outlast the wait, so try now
 	}
 	if head.attempt == nil && !head.notBefore.IsZero() && !q.req.Try {
-		head.attempt = attempt{Coordinator: q.Coordinator, request: *request, nextTry: head.notBefore}.forWaiting()
+		head.attempt = &attempt{Coordinator: q.Coordinator, request: *request, nextTry: head.notBefore}
+		head.attempt.sub.inbox = newInbox()
 	}
 	if head.attempt != nil {
 		head.attempt.adopt(request, head.contention)

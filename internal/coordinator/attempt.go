@@ -35,11 +35,12 @@ type attempt struct {
 }
 
 // forWaiting returns a heap copy of a with an inbox. A free lock needs neither.
-func (a attempt) forWaiting() *attempt {
-	if a.sub.woken == nil {
-		a.sub.inbox = newInbox()
+func (a *attempt) forWaiting() *attempt {
+	waiting := *a
+	if waiting.sub.woken == nil {
+		waiting.sub.inbox = newInbox()
 	}
-	return &a
+	return &waiting
 }
 
 // tryFirst makes the first try. If that fails or the store panics, it sets
@@ -50,7 +51,8 @@ func (a attempt) forWaiting() *attempt {
 func (c *Coordinator) tryFirst(
 	ctx context.Context, p *Request, others contention, unfinished **attempt,
 ) (l *lease.Lease) {
-	a := attempt{Coordinator: c, request: *p, contention: others}
+	a := attempt{Coordinator: c, contention: others}
+	a.request = *p // in the literal, it would double the size of this frame
 	if c.queuer != nil && !p.Try && time.Now().UnixNano()-c.lastQueued.Load() <= int64(time.Second) {
 		a.sub.inbox = newInbox()
 		_ = a.subscribeGrants(context.Background(), true) // otherwise it is a plain try

@@ -20,7 +20,7 @@ const maxCleanups = 8 // limit on concurrent background cleanups per primary
 type Coordinator struct {
 	store     driver.Store
 	queuer    driver.Queuer // store, if it has wait queues; otherwise nil
-	writes    bool          // store is the write side of a read-write lock
+	kind      schema.Kind   // of store
 	id        string        // lets waiters ignore this Coordinator's release messages
 	schedule  *lease.Schedule
 	panics    *observe.PanicLog
@@ -52,9 +52,7 @@ func New(store driver.Store, schedule *lease.Schedule, panics *observe.PanicLog)
 	}
 	c.variants.Store(driver.Durability{}, c)
 	c.queuer, _ = store.(driver.Queuer)
-	if side, ok := store.(driver.ReadWriter); ok {
-		c.writes = !side.Reads()
-	}
+	c.kind, _ = schema.KindOf(store)
 	return c
 }
 

@@ -24,8 +24,8 @@
 //     release message, or polls if it cannot subscribe (subscribe.go). After
 //     its own release a process yields: it pauses to let others in (head.go).
 //
-// On a semaphore or with Request.Together, a head that gets the lock lets goroutines
-// behind it try for leases of their own at once (join.go).
+// On a semaphore or a read lock, a head that gets the lock lets goroutines behind
+// it try for leases of their own at once (join.go).
 //
 // # The token
 //

@@ -25,7 +25,7 @@ func (c *Coordinator) handOff(g *lease.Grant) bool {
 		return false
 	}
 	g.EndContext() // before the next holder can run
-	w.deliver(headState{grant: next, held: l})
+	w.deliver(headState{kind: headHandedOff, grant: next, held: l})
 	c.reserveIfNeeded(l)
 	return true
 }

@@ -8,17 +8,34 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-// headState is what a queue head passes to its successor. The goroutines behind
-// the head can also read it. The zero value means: try Redis now.
-type headState struct {
-	grant   *lease.Grant // set by a handoff: the successor holds the lock
-	attempt *attempt     // unfinished attempt to continue, or nil
-	held    *lease.Lease // the lease that the head holds, or nil
-	lastErr error        // error of the last try
+// A headKind says what a headState means, and which of its fields are set.
+type headKind uint8
 
-	admitted bool           // set for the waiters that may try beside the head: see join.go
-	joining  *sched.Counter // with admitted: set if the head waits for them
-	batch    *batch         // with admitted, or for the next head: see admitBatch
+const (
+	// These make a waiter the queue head.
+	headPassed    headKind = iota // acquire from Redis; attempt, lastErr, batch and the yield are optional
+	headHandedOff                 // run with grant; held is its lease
+
+	// These remove a waiter from the local queue while another remains the head.
+	headAdmitsReader // try to join the head, which waits on joining: see admitWaiters
+	headAdmitsBatch  // try as one of batch: see admitBatch
+	headDismisses    // fail with lastErr
+
+	// These wake nobody. Callers read them when they arrive or give up.
+	headRetrying // the head's last try failed with lastErr
+	headHolding  // the head has acquired the lease in held
+)
+
+// headState is a message from a queue head to the goroutines behind it. The zero
+// value means: you are the head, try Redis now.
+type headState struct {
+	kind    headKind
+	attempt *attempt // unfinished, and to be continued
+	lastErr error
+	grant   *lease.Grant
+	held    *lease.Lease
+	joining *sched.Counter
+	batch   *batch
 
 	notBefore  time.Time // end of a yield to other processes, or zero
 	contention contention
@@ -44,14 +61,15 @@ type waiterInfo struct {
 func (c *Coordinator) dismissOnce(key string, marked time.Time) {
 	c.queue.dismiss(key, func(w waiterInfo) bool {
 		return !w.onceSince.IsZero() && !w.onceSince.After(marked)
-	}, headState{lastErr: driver.ErrDone})
+	}, headState{kind: headDismisses, lastErr: driver.ErrDone})
 }
 
 // dismissStopped returns ErrStopped to the waiters whose StopAt is holder. Behind
 // the queue head, they cannot find that out themselves.
 func (c *Coordinator) dismissStopped(key, holder string) {
 	if holder != "" && c.stoppable.Load() > 0 {
-		c.queue.dismiss(key, func(w waiterInfo) bool { return w.stopAt == holder }, headState{lastErr: ErrStopped})
+		stopped := headState{kind: headDismisses, lastErr: ErrStopped}
+		c.queue.dismiss(key, func(w waiterInfo) bool { return w.stopAt == holder }, stopped)
 	}
 }
 

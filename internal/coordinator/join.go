@@ -7,13 +7,14 @@ import (
 
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/schema"
 )
 
 // maxJoinWait is how long a queue head waits for others to join it.
 const maxJoinWait = 100 * time.Millisecond
 
-// admitWaiters lets the goroutines that waited behind the head join it in holding
-// the key, for Request.Together. Its entry in the wait queue stood for all of them.
+// admitWaiters lets the readers that waited behind the head join it in holding the
+// key. Its entry in the wait queue stood for all of them.
 //
 // Each takes a lease of its own, which the store allows only while the key has
 // such holders. The head must not release before that, so it waits for their
@@ -23,7 +24,7 @@ func (q *acquisition) admitWaiters(l *lease.Lease) {
 	q.queue.dismiss(l.Key.Lock, func(waiterInfo) bool {
 		joining.Add(1)
 		return true
-	}, headState{admitted: true, joining: joining})
+	}, headState{kind: headAdmitsReader, joining: joining})
 	q.passHead(l.Key.Lock, headState{})
 	if joining.Count() == 0 {
 		return
@@ -50,24 +51,27 @@ func (q *acquisition) admitBatch(l *lease.Lease, b *batch) {
 		b = new(batch)
 	}
 	size := l.Terms.Permits - 2 // besides this head and the next
-	if !q.req.Together {
+	if q.kind != schema.ReadSide {
 		size = min(size, 2*b.size+1)
 	}
 	b.size = size
 	q.passHead(l.Key.Lock, headState{batch: b})
-	q.queue.dismissFirst(l.Key.Lock, size, headState{admitted: true, batch: b})
+	q.queue.dismissFirst(l.Key.Lock, size, headState{kind: headAdmitsBatch, batch: b})
 }
 
-// join makes one try for an admitted goroutine; joining is nil after admitBatch. It
-// returns neither a grant nor an error if the goroutine has to wait again.
-func (q *acquisition) join(joining *sched.Counter) (*lease.Grant, error) {
-	if joining != nil {
-		defer joining.Add(-1)
-	}
-	if q.waiting.Err() != nil {
-		return nil, nil
-	}
+// join makes one try for a goroutine that head admits. It returns neither a grant
+// nor an error if the goroutine has to wait again.
+func (q *acquisition) join(head *headState) (g *lease.Grant, err error) {
 	joiner := *q
-	joiner.req.joins = joining != nil
-	return joiner.bargeBeforeWait()
+	if head.kind == headAdmitsReader {
+		joiner.req.joins = true
+		defer head.joining.Add(-1)
+	}
+	if q.waiting.Err() == nil {
+		g, err = joiner.bargeBeforeWait()
+	}
+	if head.kind == headAdmitsBatch && g == nil && err == nil {
+		head.batch.refused.Store(true)
+	}
+	return g, err
 }

@@ -31,27 +31,23 @@ type keyQueue[K, T any] struct {
 
 // localWaiter is a goroutine queued behind the head.
 type localWaiter[K, T any] struct {
-	queue     *localQueue[K, T]
-	owner     *keyQueue[K, T]
-	info      K
-	ticket    uint64        // rises from the front of the list to the back
-	element   *list.Element // nil once the waiter is removed
-	dismissed bool          // removed from the queue without becoming the head
-	result    chan T        // receives at most one value
+	queue   *localQueue[K, T]
+	owner   *keyQueue[K, T]
+	info    K
+	ticket  uint64        // rises from the front of the list to the back
+	element *list.Element // nil once the waiter is removed
+	result  chan T        // receives at most one value
 }
 
 // enter makes the caller the head and returns a nil waiter, or queues the
 // caller if there is a head already. It also returns the key's state.
-func (q *localQueue[K, T]) enter(key string, info K) (*localWaiter[K, T], T) {
-	return q.reenter(key, info, 0)
-}
-
-// reenter is like enter, but returns a dismissed waiter to the position that its
-// ticket gives it. Ticket zero is the back.
-func (q *localQueue[K, T]) reenter(key string, info K, ticket uint64) (*localWaiter[K, T], T) {
+//
+// A dismissed waiter passes its ticket to return to its position. Ticket zero is
+// the back of the queue.
+func (q *localQueue[K, T]) enter(key string, info K, ticket uint64) (*localWaiter[K, T], T) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	kq, free := q.claimLocked(key)
+	kq, free := q.takeHeadLocked(key)
 	if free {
 		return nil, kq.state
 	}
@@ -72,31 +68,27 @@ func (q *localQueue[K, T]) reenter(key string, info K, ticket uint64) (*localWai
 func (q *localQueue[K, T]) tryEnter(key string) (state T, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	kq, free := q.claimLocked(key)
+	kq, free := q.takeHeadLocked(key)
 	return kq.state, free
 }
 
-// claimLocked makes the caller the head if there is none.
-func (q *localQueue[K, T]) claimLocked(key string) (kq *keyQueue[K, T], free bool) {
+// takeHeadLocked makes the caller the head if there is none.
+func (q *localQueue[K, T]) takeHeadLocked(key string) (kq *keyQueue[K, T], free bool) {
 	kq = q.byKey[key]
 	if kq == nil {
 		kq, q.spare = q.spare, nil
 		if kq == nil {
 			kq = new(keyQueue[K, T])
 		}
-		q.putLocked(key, kq)
+		if q.byKey == nil {
+			q.byKey = map[string]*keyQueue[K, T]{}
+		}
+		q.byKey[key] = kq
 		return kq, true
 	}
 	free = kq.vacant
 	kq.vacant = false
 	return kq, free
-}
-
-func (q *localQueue[K, T]) putLocked(key string, kq *keyQueue[K, T]) {
-	if q.byKey == nil {
-		q.byKey = map[string]*keyQueue[K, T]{}
-	}
-	q.byKey[key] = kq
 }
 
 // setState sets the state that waiters see. Only the head may call it.
@@ -171,7 +163,7 @@ func (q *localQueue[K, T]) passOrKeep(key string, t T) (forget func()) {
 		return nil
 	}
 	kq := &keyQueue[K, T]{state: t, vacant: true}
-	q.putLocked(key, kq)
+	q.byKey[key] = kq
 	return func() {
 		q.mu.Lock()
 		defer q.mu.Unlock()
@@ -196,8 +188,8 @@ func (q *localQueue[K, T]) popIf(key string, accept func(info K) bool) *localWai
 	return w
 }
 
-// dismiss removes the waiters that match; their wait returns t and false. match
-// runs with q.mu held.
+// dismiss removes the waiters that match; their wait returns t. match runs with
+// q.mu held.
 func (q *localQueue[K, T]) dismiss(key string, match func(info K) bool, t T) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -240,20 +232,19 @@ func (w *localWaiter[K, T]) removeLocked() {
 
 func (w *localWaiter[K, T]) dismissLocked(t T) {
 	w.removeLocked()
-	w.dismissed = true
 	w.deliver(t)
 }
 
 // deliver wakes a waiter that was removed from the list. It never blocks.
 func (w *localWaiter[K, T]) deliver(t T) { w.result <- t }
 
-// wait returns the delivered state and true once the waiter is the head, even
-// if ctx has ended meanwhile. If ctx ends first, the waiter leaves the queue,
-// and wait returns the head's state and false. See also dismiss.
+// wait returns the value that is delivered to w and true, even if ctx has ended
+// meanwhile. If ctx ends first, the waiter leaves the queue, and wait returns the
+// head's state and false.
 func (w *localWaiter[K, T]) wait(ctx context.Context) (T, bool) {
 	select {
 	case t := <-w.result:
-		return t, !w.dismissed
+		return t, true
 	case <-ctx.Done():
 	}
 	w.queue.mu.Lock()
@@ -264,5 +255,5 @@ func (w *localWaiter[K, T]) wait(ctx context.Context) (T, bool) {
 		return state, false
 	}
 	w.queue.mu.Unlock()
-	return <-w.result, !w.dismissed // the waiter was removed, so a value is on its way
+	return <-w.result, true // the waiter was removed, so a value is on its way
 }

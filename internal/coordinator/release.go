@@ -114,17 +114,6 @@ func (r *Releaser) Settled() bool {
 	return s != nil && (s.kept || (s.hasReply && s.err == nil))
 }
 
-// sendRelease sends a delete, or consumes the batched reply in start.
-func (c *Coordinator) sendRelease(
-	ctx context.Context, req driver.ReleaseRequest, start *releaseStart,
-) (driver.ReleaseReply, error) {
-	if start == nil || !start.hasReply {
-		return c.store.Release(ctx, req)
-	}
-	start.hasReply = false
-	return start.reply, start.err
-}
-
 // Detach ends the grant but leaves the key for a handover. It returns the loss,
 // if the lease was lost. In-doubt acquires are not rolled back, since that
 // would delete the key. At worst a late one blocks the lock for one TTL.
@@ -168,8 +157,14 @@ func (c *Coordinator) delete(
 ) (reply driver.ReleaseReply, result error, final bool) {
 	reply.Listeners = -1
 	gone := false
-	result, final = g.Delete(ctx, func() error {
-		got, err := c.sendRelease(ctx, req, start)
+	result, final = g.Delete(ctx, func() (err error) {
+		var got driver.ReleaseReply
+		if start != nil && start.hasReply { // from BeginReleases
+			start.hasReply = false
+			got, err = start.reply, start.err
+		} else {
+			got, err = c.store.Release(ctx, req)
+		}
 		c.panics.Record(g.Logger, g.Lease.Terms.Name, got.Partial)
 		if err == nil {
 			reply = got

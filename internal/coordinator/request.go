@@ -18,7 +18,6 @@ type Request struct {
 	Once      bool              // return ErrDone at a done mark instead of waiting
 	Exclusive bool              // see driver.AcquireRequest
 	Claim     bool              // see driver.AcquireRequest; the lease must start with a whole TTL
-	Together  bool              // the local waiters hold the key together with their head
 	From      string            // see driver.AcquireRequest
 	StopAt    string            // the ID of a holder that ends the wait with ErrStopped; optional
 	OnWait    func()            // optional; called at least once if the caller has to wait

@@ -7,24 +7,44 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/sched"
 )
 
-// rollBack removes t's wait queue entry, and any key that it may hold, in the
-// background.
+// A rollback deletes, in the background, what a token may have left in Redis.
+//
+// It repeats req until each send in doubt is accounted for, req.TTL has passed
+// since the last, or an error is permanent. Each deleted key accounts for one
+// send, and a late reply for an only send.
+//
+// If ttl is longer than req.TTL, as for a claim, an outage does not end the
+// rollback: it goes on until it gets one definite reply.
+type rollback struct {
+	req      driver.ReleaseRequest
+	ttl      time.Duration // how long the key may last
+	inDoubt  lease.InDoubt
+	onlySend errwrap.CommandError // of the only send in doubt, or nil
+	written  bool                 // an entry or key is known, and the first definite reply accounts for it
+	observer lease.Observer       // receives the result; optional
+}
+
+// rollBack removes t's wait queue entry, and any key that it may hold.
 func (a *attempt) rollBack(t *token) {
 	if t.entry == "" && t.inDoubt.Sends == 0 {
 		return
 	}
-	p := &a.request
-	req := driver.ReleaseRequest{
-		Key: p.Key, TTL: cmp.Or(p.MaxDelay, p.Terms.TTL), Unanswered: a.unanswered, Token: t.value, Place: t.entry,
-	}
 	if t.entry != "" {
 		t.inDoubt.Last = time.Now() // the token can be granted until it leaves the queue
 	}
-	a.startRollback(req, *t, p.Terms.TTL, p.Hold.Observer)
+	p := &a.request
+	a.startRollback(&rollback{
+		req: driver.ReleaseRequest{
+			Key: p.Key, TTL: cmp.Or(p.MaxDelay, p.Terms.TTL), Unanswered: a.unanswered, Token: t.value, Place: t.entry,
+		},
+		ttl: p.Terms.TTL, inDoubt: t.inDoubt, onlySend: t.doubt, written: !t.checked.Time.IsZero(),
+		observer: p.Hold.Observer,
+	})
 }
 
 // rollBackLeaseInDoubt rolls back in-doubt acquires of l's token, which could
@@ -32,29 +52,21 @@ func (a *attempt) rollBack(t *token) {
 func (c *Coordinator) rollBackLeaseInDoubt(l *lease.Lease) {
 	if l.InDoubt.Sends > 0 {
 		req := driver.ReleaseRequest{Key: l.Key, Token: l.Token, TTL: l.Terms.TTL}
-		c.startRollback(req, token{inDoubt: l.InDoubt}, req.TTL, nil)
+		c.startRollback(&rollback{req: req, ttl: req.TTL, inDoubt: l.InDoubt})
 	}
 }
 
 // RollBackDetached deletes the key of a detached lease in the background. ttl is
 // the longest TTL that the key may have been given.
 func (c *Coordinator) RollBackDetached(l *lease.Lease, ttl time.Duration, observer lease.Observer) {
-	now := lease.Now() // as for a queue entry, one definite reply accounts for the key
-	t := token{inDoubt: lease.InDoubt{Sends: l.InDoubt.Sends, Last: now.Time}, checked: now}
-	c.startRollback(driver.ReleaseRequest{Key: l.Key, Token: l.Token, TTL: l.Terms.TTL}, t, ttl, observer)
+	req := driver.ReleaseRequest{Key: l.Key, Token: l.Token, TTL: l.Terms.TTL}
+	inDoubt := lease.InDoubt{Sends: l.InDoubt.Sends, Last: time.Now()}
+	c.startRollback(&rollback{req: req, ttl: ttl, inDoubt: inDoubt, written: true, observer: observer})
 }
 
-// startRollback repeats req in the background until each in-doubt send of t is
-// accounted for, req.TTL has passed since the last, or an error is permanent. Each
-// deleted key accounts for one send, and a late reply for an only send. If t is
-// known to have joined the wait queue, the first definite reply accounts for that
-// entry. observer, if not nil, receives the result.
-//
-// The key may last for ttl. If that is longer than req.TTL, as for a claim, an
-// outage does not end the rollback: it goes on until it gets one definite reply.
-func (c *Coordinator) startRollback(req driver.ReleaseRequest, t token, ttl time.Duration, observer lease.Observer) {
-	inDoubt, queued := t.inDoubt, !t.checked.Time.IsZero()
-	if time.Since(inDoubt.Last) >= ttl {
+// startRollback runs r in the background, and updates it as the replies arrive.
+func (c *Coordinator) startRollback(r *rollback) {
+	if time.Since(r.inDoubt.Last) >= r.ttl {
 		return
 	}
 	began, err, answered := time.Now(), error(nil), false
@@ -62,39 +74,39 @@ func (c *Coordinator) startRollback(req driver.ReleaseRequest, t token, ttl time
 		if errors.Is(err, driver.ErrLost) { // there was nothing to delete
 			err = nil
 		}
-		if observer != nil {
-			observer.CleanedUp(time.Since(began), err)
+		if r.observer != nil {
+			r.observer.CleanedUp(time.Since(began), err)
 		}
 	}
 	step := func(ctx context.Context) sched.Progress {
-		settled := t.doubt != nil && t.doubt.Executed() // nothing can follow this delete
+		settled := r.onlySend != nil && r.onlySend.Executed() // nothing can follow this delete
 		var reply driver.ReleaseReply
-		reply, err = c.store.Release(ctx, req)
-		req.Unanswered = driver.Unanswered(req.Unanswered, err)
-		c.panics.Record(nil, req.Key.Lock, err)
-		c.panics.Record(nil, req.Key.Lock, reply.Partial)
+		reply, err = c.store.Release(ctx, r.req)
+		r.req.Unanswered = driver.Unanswered(r.req.Unanswered, err)
+		c.panics.Record(nil, r.req.Key.Lock, err)
+		c.panics.Record(nil, r.req.Key.Lock, reply.Partial)
 		answered = err == nil || errors.Is(err, driver.ErrLost)
 		switch {
 		case !answered:
 			return failedCleanup(err)
-		case queued:
-			queued = false
+		case r.written:
+			r.written = false
 		case err == nil:
-			inDoubt.Sends--
+			r.inDoubt.Sends--
 		}
-		if settled || inDoubt.Sends <= 0 {
+		if settled || r.inDoubt.Sends <= 0 {
 			return sched.Complete
 		}
 		return sched.Incomplete
 	}
-	task := sched.Task{Server: c.primaryOf(req.Key.Lock), Until: inDoubt.Last.Add(req.TTL), Do: step}
+	task := sched.Task{Server: c.primaryOf(r.req.Key.Lock), Until: r.inDoubt.Last.Add(r.req.TTL), Do: step}
 	task.OnFinish = func() {
-		if answered || ttl <= req.TTL || driver.IsPermanent(err) {
+		if answered || r.ttl <= r.req.TTL || driver.IsPermanent(err) {
 			finish()
 			return
 		}
-		inDoubt.Sends = 0
-		c.cleanup.Add(sched.Task{Server: task.Server, Until: inDoubt.Last.Add(ttl), OnFinish: finish, Do: step})
+		r.inDoubt.Sends = 0
+		c.cleanup.Add(sched.Task{Server: task.Server, Until: r.inDoubt.Last.Add(r.ttl), OnFinish: finish, Do: step})
 	}
 	c.cleanup.Add(task)
 }

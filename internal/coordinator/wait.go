@@ -72,7 +72,7 @@ func (a *attempt) worthSecondTry() bool {
 // failure, nor is a grace period.
 func (a *attempt) reportFailure() {
 	if !a.barging {
-		a.queue.setState(a.request.Key.Lock, headState{lastErr: a.errs.shared})
+		a.queue.setState(a.request.Key.Lock, headState{kind: headRetrying, lastErr: a.errs.shared})
 	}
 	switch {
 	case a.last.held, a.last.grace != nil:

@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	linger       = time.Second // how long unused connections and grant channels stay
+	idleTime     = time.Second // how long unused connections and grant channels stay
 	minBackoff   = 50 * time.Millisecond
 	maxBackoff   = 2 * time.Second
 	minAge       = time.Second      // limits the rate of Reconnect where it does not help
@@ -60,8 +60,8 @@ type channel struct {
 	subscriber *subscriber
 	confirmed  bool // the server has confirmed the subscription
 	listeners  map[*listener]struct{}
-	lingers    bool        // the subscription outlives its last listener
-	idleTimer  *time.Timer // ends the lingering subscription
+	keepIdle   bool        // the subscription outlives its last listener
+	idleTimer  *time.Timer // ends the idle subscription
 }
 
 // listener is one caller's registration on a channel.
@@ -85,17 +85,17 @@ func New(rdb redis.UniversalClient) *Hub {
 // refuses. While a refusal is remembered, the error matches
 // errors.ErrUnsupported.
 //
-// With lingers, the subscription briefly outlives its last listener, so that
+// With keepIdle, the subscription briefly outlives its last listener, so that
 // Join can reuse it without a round trip.
 func (h *Hub) Subscribe(
-	ctx context.Context, name string, lingers bool, wake func(payload string),
+	ctx context.Context, name string, keepIdle bool, wake func(payload string),
 ) (stop func(), err error) {
 	n, err := h.primaryFor(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	l := &listener{wake: wake, result: make(chan error, 1)}
-	if err := h.addListener(n, name, lingers, l); err != nil {
+	if err := h.addListener(n, name, keepIdle, l); err != nil {
 		return nil, err
 	}
 	select {
@@ -177,7 +177,7 @@ func (h *Hub) primaryFor(ctx context.Context, name string) (n node, err error) {
 	return cluster.MasterForKey(ctx, name)
 }
 
-func (h *Hub) addListener(n node, name string, lingers bool, l *listener) error {
+func (h *Hub) addListener(n node, name string, keepIdle bool, l *listener) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if err := h.denied.Get(name); err != nil {
@@ -185,7 +185,7 @@ func (h *Hub) addListener(n node, name string, lingers bool, l *listener) error 
 	}
 	ch := h.channels[name]
 	if ch == nil {
-		ch = &channel{name: name, listeners: map[*listener]struct{}{}, lingers: lingers}
+		ch = &channel{name: name, listeners: map[*listener]struct{}{}, keepIdle: keepIdle}
 		h.channels[name] = ch
 		h.assignLocked(n, ch)
 	} else if ch.confirmed {
@@ -219,16 +219,16 @@ func (h *Hub) removeListener(name string, l *listener) {
 	delete(ch.listeners, l)
 	switch {
 	case len(ch.listeners) > 0:
-	case !ch.lingers:
+	case !ch.keepIdle:
 		h.dropIfUnusedLocked(ch)
 	case ch.idleTimer == nil:
-		ch.idleTimer = time.AfterFunc(linger, func() {
+		ch.idleTimer = time.AfterFunc(idleTime, func() {
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			h.dropIfUnusedLocked(ch)
 		})
 	default:
-		ch.idleTimer.Reset(linger)
+		ch.idleTimer.Reset(idleTime)
 	}
 }
 
@@ -243,7 +243,7 @@ func (h *Hub) dropIfUnusedLocked(ch *channel) {
 }
 
 // Wait closes the connections that have no listeners, instead of letting them
-// linger, and blocks until that is done or ctx ends.
+// idle, and blocks until that is done or ctx ends.
 func (h *Hub) Wait(ctx context.Context) error {
 	h.closeUnused()
 	return h.closing.Wait(ctx)

@@ -185,8 +185,8 @@ func (s *subscriber) moveChannels() {
 	}
 }
 
-// removeLocked removes ch. A subscriber that then stays empty for the linger
-// time is closed.
+// removeLocked removes ch. A subscriber that then stays empty for idleTime is
+// closed.
 func (s *subscriber) removeLocked(ch *channel) {
 	delete(s.channels, ch.name)
 	if len(s.channels) > 0 {
@@ -194,7 +194,7 @@ func (s *subscriber) removeLocked(ch *channel) {
 	}
 	empty := time.Now()
 	s.emptySince = empty
-	time.AfterFunc(linger, func() {
+	time.AfterFunc(idleTime, func() {
 		s.hub.mu.Lock()
 		defer s.hub.mu.Unlock()
 		if len(s.channels) == 0 && s.emptySince.Equal(empty) {

@@ -88,7 +88,7 @@ func abandonEntry(entry string, cause error) (driver.AcquireReply, error) {
 
 func (s *Store) needsScript(r *driver.AcquireRequest) bool {
 	return r.From != "" || r.Resent || r.WantHolder || r.Fence != driver.FenceOff ||
-		s.permits > 0 || hasGrace(&r.Key) || s.wrapsNil.Load()
+		s.kind != schema.Plain || hasGrace(&r.Key) || s.wrapsNil.Load()
 }
 
 // buildSet initializes m as the SET NX for r.
@@ -96,7 +96,7 @@ func (s *Store) buildSet(ctx context.Context, m *setMessage, r *driver.AcquireRe
 	m.cmd = *redis.NewStatusCmd(ctx, append(m.args[:0], "set", r.Key.Lock,
 		m.Marker(r.Token+schema.OwnerSuffix(r.Owner)),
 		"px", r.TTL.Milliseconds(), "nx")...)
-	m.Cmder, m.Route = &m.cmd, transport.CommandRoute(r.Unanswered)
+	m.Cmder, m.Route = &m.cmd, transport.CommandRoutes.After(r.Unanswered)
 	m.Priority = AcquirePriority(r)
 }
 
@@ -144,15 +144,15 @@ func (s *Store) appendAcquireArgs(m *transport.Message, args []any, r *driver.Ac
 	m.Priority = AcquirePriority(r)
 	counter, mode := fenceInputs(&r.Key, r.Fence)
 	last, grace := graceInputs(&r.Key, true)
-	if s.side != "" && r.From == "" { // a waiting writer stops even a reader that does not queue
+	if s.kind.ReadWrite() && r.From == "" { // a waiting writer stops even a reader that does not queue
 		last = r.Key.Queue
 	}
 	args = appendKeys(args, r.Key.Lock, counter, last)
 	args = append(args, m.Marker(r.Token), r.TTL.Milliseconds(), schema.OwnerSuffix(r.Owner), r.Reserve+1, mode, r.From)
-	if grace > 0 || s.permits > 0 {
+	if grace > 0 || s.kind != schema.Plain {
 		args = append(args, grace, s.permits, r.Exclusive)
 	}
-	if s.side != "" {
+	if s.kind.ReadWrite() {
 		args = append(args, r.Joins)
 	}
 	return args

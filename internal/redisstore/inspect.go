@@ -142,7 +142,7 @@ func parseQueueEntry(entry string) (w driver.Waiter) {
 	}
 	seconds, _ := strconv.ParseInt(fields[4], 10, 64)
 	length, _ := strconv.Atoi(fields[5])
-	w.Since, w.Reads = time.Unix(seconds, 0), strings.HasSuffix(entry, string(ReadSide))
+	w.Since, w.Reads = time.Unix(seconds, 0), strings.HasSuffix(entry, schema.ReadSide.ChannelSuffix())
 	w.Owner = fields[6][:min(max(length, 0), len(fields[6]))]
 	return w
 }

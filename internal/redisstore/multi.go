@@ -51,7 +51,7 @@ func (s *Store) sendAcquires(
 	ctx context.Context, sets []setMessage, rs []driver.AcquireRequest,
 ) []error {
 	for i := range rs {
-		if s.permits > 0 || !s.sameSlot(rs[i].Key.Lock, rs[0].Key.Lock) ||
+		if s.kind != schema.Plain || !s.sameSlot(rs[i].Key.Lock, rs[0].Key.Lock) ||
 			replicasOf(&rs[i].Key) != replicasOf(&rs[0].Key) {
 			return nil
 		}
@@ -128,7 +128,7 @@ func (s *Store) sameSlot(a, b string) bool {
 
 // canGroup reports whether r can be released in the same script as first.
 func (s *Store) canGroup(r, first *driver.ReleaseRequest) bool {
-	return s.sameSlot(r.Key.Lock, first.Key.Lock) && !s.noGroups.Has(struct{}{}) && s.permits == 0 &&
+	return s.sameSlot(r.Key.Lock, first.Key.Lock) && !s.noGroups.Has(struct{}{}) && s.kind == schema.Plain &&
 		r.Key.Queue != "" && r.Keep == 0 && r.Place == "" && !r.Quiet &&
 		s.canGrant(r.Key.Lock) && s.unawareClients(&r.Key) == unawareNone &&
 		r.From == first.From && (r.Key.Fence == "") == (first.Key.Fence == "")

@@ -24,7 +24,7 @@ func (s *Store) Renew(
 	for i, r := range rs {
 		p := renewalPipeline{
 			node:     s.client.Node(ctx, r.Key.Lock),
-			route:    transport.RenewalRoute(r.Unanswered),
+			route:    transport.RenewalRoutes.After(r.Unanswered),
 			replicas: replicasOf(&r.Key),
 		}
 		groups[p] = append(groups[p], i)

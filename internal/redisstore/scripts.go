@@ -19,7 +19,7 @@ type Scripts struct {
 	Inspect, Break *script.Script
 
 	files    fs.FS
-	variants sync.Map // from fs.FS to *Scripts: see with
+	variants sync.Map // from fs.FS to *Scripts: see Store.WithKind
 }
 
 // LoadScripts loads the scripts from sources, as [script.Load] does.
@@ -33,16 +33,6 @@ func LoadScripts(sources ...fs.FS) *Scripts {
 		Raise: load("raise"), Inspect: load("inspect"), Break: load("break"),
 		files: sources[0],
 	}
-}
-
-// with returns the same scripts, with the files of storage in place of those
-// that have the same path.
-func (s *Scripts) with(storage fs.FS) *Scripts {
-	variant, ok := s.variants.Load(storage)
-	if !ok {
-		variant, _ = s.variants.LoadOrStore(storage, LoadScripts(storage, s.files))
-	}
-	return variant.(*Scripts)
 }
 
 // appendKeys appends the number of keys, and the keys. It leaves out empty ones.

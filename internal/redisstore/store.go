@@ -5,8 +5,7 @@
 // the reply. It sends commands through package transport and receives
 // notifications through package pubsub. If the server refuses an optional
 // feature, such as the wait queue, the Store works without it for a while.
-// [Store.WithPermits] adapts the same scripts to a semaphore, and
-// [Store.WithSide] to a read-write lock.
+// [Store.WithKind] adapts the same scripts to a semaphore or a read-write lock.
 package redisstore
 
 import (
@@ -29,6 +28,7 @@ import (
 	"github.com/lock/lock/internal/pubsub"
 	"github.com/lock/lock/internal/refusal"
 	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -40,10 +40,10 @@ type Store struct {
 	renewLoaded atomic.Bool  // a server has run Scripts.Renew and knows its hash
 	wrapsNil    atomic.Bool  // a hook wraps the nil reply to a SET, so only a script can report ErrHeld
 	renewing    atomic.Int64 // see sendRenewals
-	permits     int          // a semaphore's number of permits; zero for a plain lock
-	side        Side         // of a read-write lock; otherwise empty
-	id          string       // distinguishes this Store's grant channels
-	byReplicas  sync.Map     // from int to *transport.Batcher: see waitingClient
+	kind        schema.Kind
+	permits     int      // zero for a plain lock
+	id          string   // distinguishes this Store's grant channels
+	byReplicas  sync.Map // from int to *transport.Batcher: see waitingClient
 
 	// What was learned about each lock key.
 	noQueue   refusal.Cache[string] // the wait queue is refused or full
@@ -74,27 +74,15 @@ func New(rdb redis.UniversalClient, scripts *Scripts) *Store {
 	}
 }
 
-// WithPermits returns a Store on the same client in which each key has n
-// permits. storage holds the Lua files that replace those of lua/storage.
-func (s *Store) WithPermits(n int, storage fs.FS) *Store {
-	return &Store{client: s.client, hub: s.hub, id: s.id, permits: n, scripts: s.scripts.with(storage)}
-}
-
-// Side is a side of a read-write lock. It ends the name of a waiter's channel,
-// which is how scripts tell the queue's readers from its writers.
-type Side string
-
-// The sides of a read-write lock.
-const (
-	ReadSide  Side = ":read"
-	WriteSide Side = ":write"
-)
-
-// WithSide is WithPermits for one side of a read-write lock.
-func (s *Store) WithSide(side Side, n int, files fs.FS) *Store {
-	v := s.WithPermits(n, files)
-	v.side, v.id = side, s.id+string(side)
-	return v
+// WithKind returns a Store on the same client for another kind of lock. The Lua
+// files in overlay replace those that have the same path.
+func (s *Store) WithKind(kind schema.Kind, permits int, overlay fs.FS) *Store {
+	scripts, ok := s.scripts.variants.Load(overlay)
+	if !ok {
+		scripts, _ = s.scripts.variants.LoadOrStore(overlay, LoadScripts(overlay, s.scripts.files))
+	}
+	id := s.id + kind.ChannelSuffix()
+	return &Store{client: s.client, hub: s.hub, scripts: scripts.(*Scripts), kind: kind, permits: permits, id: id}
 }
 
 // SharesKeys reports whether other uses the same client, or a clone that shares
@@ -111,9 +99,9 @@ func (s *Store) Moves() {}
 // CheckDurability implements [driver.Durable].
 func (s *Store) CheckDurability(d driver.Durability) error {
 	switch {
-	case d.Grace > 0 && s.side != "":
+	case d.Grace > 0 && s.kind.ReadWrite():
 		return unsupported("WithGracePeriod", errors.New("a read-write lock cannot restore its holders"))
-	case d.Grace > 0 && s.permits > 0:
+	case d.Grace > 0 && s.kind == schema.Semaphore:
 		return unsupported("WithGracePeriod", errors.New("a semaphore cannot restore its permits"))
 	case d.Replicas > 0 && !s.client.CanWait():
 		return unsupported("WithReplicas",

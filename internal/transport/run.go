@@ -36,7 +36,7 @@ func (b *Batcher) Run(
 	for again := false; ; again = true {
 		m := new(scriptCall)
 		m.cmd = *redis.NewCmd(ctx, fill(&m.Message, s.AppendCommand(m.args[:0], byText))...)
-		m.Cmder, m.Route = &m.cmd, CommandRoute(unanswered)
+		m.Cmder, m.Route = &m.cmd, CommandRoutes.After(unanswered)
 		if again { // or every queued command would meet the same refusal first
 			m.Priority = sched.Urgent
 		}
@@ -59,19 +59,23 @@ func (b *Batcher) Run(
 	}
 }
 
-// CommandRoute routes a single command after the given number of consecutive
-// unanswered attempts. Every sixth skips the shared probe, which may hang on a dial,
-// or behind a proxy on another server's key.
-func CommandRoute(unanswered int) Route {
-	if unanswered%6 == 0 {
-		return Pooled
-	}
-	return Probed
-}
+// A RouteCycle lists the routes that a command and its retries take in turn while
+// none gets a reply. The count of driver.Unanswered is the position in the cycle.
+type RouteCycle []Route
 
-// RenewalRoute routes a renewal after the given number of consecutive
-// unanswered attempts: the main pool twice, then the pipeline pool in case the
-// main pool is exhausted, then a probe in case all connections are half-open.
-func RenewalRoute(unanswered int) Route {
-	return []Route{Pooled, Pooled, Piped, Probed}[unanswered%4]
-}
+var (
+	// CommandRoutes is for single commands. Every sixth skips the shared probe,
+	// which may hang on a dial, or behind a proxy on another server's key.
+	CommandRoutes = RouteCycle{Pooled, Probed, Probed, Probed, Probed, Probed}
+
+	// RenewalRoutes has the pipeline pool in case the main pool is exhausted, and
+	// then a probe in case all connections are half-open.
+	RenewalRoutes = RouteCycle{Pooled, Pooled, Piped, Probed}
+)
+
+// After returns the route that follows that many unanswered attempts.
+func (c RouteCycle) After(unanswered int) Route { return c[uint(unanswered)%uint(len(c))] }
+
+// Backwards returns the count to send in place of unanswered, so that the retries
+// take the routes from the last to the first.
+func (c RouteCycle) Backwards(unanswered int) int { return unanswered * (len(c) - 1) }
