@@ -7,7 +7,6 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
-	"fmt"
 	"net"
 	"os"
 	"strings"
@@ -22,23 +21,6 @@ import (
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/semaphore"
 )
-
-func TestEndpointsHidePassword(t *testing.T) {
-	for _, url := range []string{
-		"redis://h:1?master_name=m&password=secret&timeout=3",
-		"redis://h:1?master_name=m&password=a&secret=b",
-		"redis://h:1?master_name=m&password=a#secret",
-		"redis://h:1?master_name=m&password=%secret",
-		"redis://h:1/0&password=secret", "redis://h,password=secret",
-		"redis://u:secret/x@h", "redis://:12/secret@h", "redis://:12#secret@h", "redis://:12?secret=@h",
-		"redis://u:secret", "redis://u:secret@h:x", "http://u:secret@h", "secret",
-	} {
-		_, err := (&options{urls: []string{url}}).endpoints()
-		require.ErrorContains(t, err, "invalid URL in --url", url)
-		_, clusterErr := (&options{urls: []string{url}, cluster: true}).endpoints()
-		require.NotContains(t, fmt.Sprint(err, clusterErr), "secret")
-	}
-}
 
 func TestOutputHidesPassword(t *testing.T) {
 	s := newShell(t)

@@ -96,13 +96,10 @@ func TestOddLockStaysReachable(t *testing.T) {
 	s.env = append(s.env, "LOCK_PREFIX="+s.prefix+"\r")
 	s.expect(`lock run -n --verbatim 'j ' true`, exitHeld)
 	s.expect(`LOCK_VERBATIM=1 lock run -n 'j ' true`, exitHeld)
+	s.expect(`lock doctor >/dev/null; true`, 0, "ends with a line break")
 	s.expect(`lock show 'j '`, 0, "ends with a line break", "is held")
 	require.Regexp(t, `^{"name":"j ",.*}\n$`, s.expect(`lock ls --json 2>/dev/null`, 0))
 	s.expect(`lock break -y 'j '`, 0, "broken")
-}
-
-func TestDoctorWarnsOfMistake(t *testing.T) {
-	newShell(t).expect(`lock doctor --prefix '"app:"' >/dev/null`, 0, "is in quotes")
 }
 
 // These cases would connect to the default address, so they stop short of that.

@@ -35,7 +35,7 @@ func TestRunWarnsOfOtherKind(t *testing.T) {
 
 func TestRunWithDocumentedPermissionsIsSilent(t *testing.T) {
 	for _, version := range []redistest.Kind{redistest.Redis6, redistest.Redis7} {
-		t.Run("", func(t *testing.T) {
+		t.Run(string(version), func(t *testing.T) {
 			s := newShell(t)
 			s.use(redistest.Start(t, version))
 			rules := "~" + s.prefix + "lock:* ~" + s.prefix + "queue:* &* +set +get +del +pttl +pexpire +eval " +
@@ -46,17 +46,8 @@ func TestRunWithDocumentedPermissionsIsSilent(t *testing.T) {
 				for _, entry := range testenv.Must(s.server.Client(t).ACLLog(t.Context(), 10).Result()) {
 					assert.NotEqual(t, "key", entry.Reason, entry.Object)
 				}
-			} else {
-				s.expect(`lock run j lock run -s j true`, 0, "also in use")
 			}
+			s.expect(`lock run j lock run -s j true`, 0, "also in use")
 		})
-	}
-}
-
-func TestRunWarnsOfNesting(t *testing.T) {
-	s := newShell(t)
-	for _, run := range []string{"lock run -s j ", "lock run --permits 2 j "} {
-		s.expect(run+run+"true", 0, "an enclosing lock run", "75")
-		assert.Empty(t, s.expect(run+"env -u LOCK_HELD "+run+"true", 0))
 	}
 }

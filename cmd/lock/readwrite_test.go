@@ -46,9 +46,12 @@ func TestRunReadWriteConflicts(t *testing.T) {
 		s.expect(`for flags in '-x --fence' -s; do lock run $flags j -c 'echo "<$LOCK_FENCE>"'; done`, 0))
 }
 
-func TestRunReadWriteNested(t *testing.T) {
+func TestRunNested(t *testing.T) {
 	s := newShell(t)
-	s.expect(`lock run -s a lock run -s a echo ran`, 0, "ran")
+	for _, run := range []string{"lock run -s a ", "lock run --permits 2 a "} {
+		s.expect(run+run+"echo ran", 0, "an enclosing lock run", "75", "ran\n")
+		assert.Empty(t, s.expect(run+"env -u LOCK_HELD "+run+"true", 0))
+	}
 	s.expect(`lock run -s b lock run -x b true`, exitHeld, "would deadlock")
 	s.expect(`lock run -x c lock run -s c true`, exitHeld, "would deadlock")
 	require.NotContains(t, s.expect(`lock run d lock run -x d env -u LOCK_HELD lock run -n -x d true`, exitHeld),

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -30,14 +31,14 @@ func TestEndpointsNameFault(t *testing.T) {
 		},
 		"percent-encode": {
 			"redis://u:secret/x@h", "redis://:12/secret@h", "redis://:12#secret@h", "redis://:12?secret=@h",
-			"redis://:a secret@h", `redis://:a,b:1"secret@h`, "redis://:%secret@h",
+			"redis://:a secret@h", `redis://:a,b:1"secret@h`, "redis://:%secret@h", "redis://h,password=secret",
 			"h:1?master_name=m&password=a&secret=b", "h:1?master_name=m&password=a#secret",
 			"h:1?master_name=m&password=%secret", "h:1?master_name=m&password=a;secret",
 		},
 		"an option after the ?": {
 			"a:1?master_name=m&addr=b:1,c:1", "a:1?addr=b:1", "h:1?masterName=m", "h:1?master_name=", "h:1?db=one",
 		},
-		"USER:PASSWORD@": {"h:1?password=secret"},
+		"USER:PASSWORD@": {"h:1?password=secret", "h:1?master_name=m&password=secret&timeout=3"},
 		"use HOST:PORT":  {"redis://u:secret", "redis://u:secret@h:x", "h:65536"},
 	} {
 		for _, url := range urls {
@@ -45,7 +46,8 @@ func TestEndpointsNameFault(t *testing.T) {
 			require.Error(t, err, url)
 			assert.Equal(t, exitUsage, exitStatus(err), url)
 			assert.Contains(t, redact(err.Error()), cause, url)
-			assert.NotContains(t, err.Error(), "secret", url)
+			_, clusterErr := (&options{urls: []string{url}, cluster: true}).endpoints()
+			assert.NotContains(t, fmt.Sprint(err, clusterErr), "secret", url)
 			if !strings.Contains(url, "secret") {
 				assert.NotContains(t, err.Error(), "percent-encode", url)
 			}
