@@ -105,7 +105,8 @@ func TestConnectCluster(t *testing.T) {
 		s.expect("lock run -n "+name+" true", exitHeld)
 	}
 	require.Equal(t, 6, strings.Count(s.expect(`lock ls`, 0), "held"))
-	require.Equal(t, 3, strings.Count(s.expect(`r="lock run -s"; $r {a} $r {b} $r {c} lock ls`, 0), "held(read)"))
+	out := s.expect(`r="lock run -s"; $r {a} $r {b} $r {c} lock ls`, 0, "{c} is also in use as a semaphore")
+	require.Equal(t, 3, strings.Count(out, "held(read)"))
 	s.expect(`lock doctor`, exitFailure, "--cluster")
 	s.expect(`lock doctor --cluster`, 0, append(cluster.Addrs(), "may route", "no hash tag")...)
 	s.expect(`lock doctor --cluster --prefix {a}:`, 0, "the server supports WithGracePeriod")
