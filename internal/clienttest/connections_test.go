@@ -127,11 +127,13 @@ func oneNode(t *testing.T, p *redistest.Proxy, inline bool) *redis.ClusterClient
 	return c
 }
 
-// Real time, because the goroutines of a cluster client never block durably.
+// The test runs in real time, because the goroutines of a cluster client never
+// block durably. It therefore counts the commands that half-open connections
+// swallow. TestLeaseSurvivesHalfOpenConnections checks how long they take.
 func TestLeaseSurvivesHalfOpenClusterAndWrapperConnections(t *testing.T) {
 	t.Parallel()
 	server := redistest.Shared(t, redistest.Redis7)
-	const lasts = 3 * time.Second
+	const dead = 10 // half-open connections in each pool
 	for _, kind := range []string{"cluster", "wrapper"} {
 		for _, inline := range []bool{false, true} {
 			for _, leases := range []int{1, 3} { // sent alone, and in a pipeline
@@ -144,11 +146,11 @@ func TestLeaseSurvivesHalfOpenClusterAndWrapperConnections(t *testing.T) {
 							o.ContextTimeoutEnabled, o.PoolSize = inline, 30
 						})}
 					}
-					l := lock.New(rdb, lock.WithTTL(lasts))
-					idle := func() { // leaves ten half-open connections in each pool
+					l := lock.New(rdb, lock.WithTTL(3*time.Second))
+					idle := func() {
 						p.Latency(50 * time.Millisecond)
 						var all sync.WaitGroup
-						for range 10 {
+						for range dead {
 							all.Go(func() { _ = rdb.Get(t.Context(), "x").Err() })
 							all.Go(func() {
 								_, _ = rdb.Pipelined(t.Context(), func(p redis.Pipeliner) error {
@@ -160,23 +162,34 @@ func TestLeaseSurvivesHalfOpenClusterAndWrapperConnections(t *testing.T) {
 						p.Latency(0)
 						p.HalfOpen()
 					}
+					const inSequence = "the half-open connections were tried in sequence"
 					idle()
-					// Trying ten dead connections in sequence would take longer
-					// than this.
-					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-					defer cancel()
 					var held []*lock.Lock
 					for i := range leases {
-						lk, err := l.Acquire(ctx, fmt.Sprint(t.Name(), i))
+						lk, err := l.Acquire(testenv.Within(t), fmt.Sprint(t.Name(), i))
 						require.NoError(t, err)
+						awaitExtend(t, lk) // renewals go on, but a stall cannot end the lease
 						held = append(held, lk)
 					}
+					require.Less(t, p.Count(redistest.Cmd("SET"))+p.Count(testenv.Runs("acquire")), dead, inSequence)
+
 					idle()
-					time.Sleep(2 * lasts)
+					var sent, answered []*redistest.Rule
 					for _, lk := range held {
-						require.True(t, lk.Valid(), "%v", context.Cause(lk.Context()))
-						testenv.Release(t, lk)
+						renewal := redistest.All(testenv.Renewals, redistest.Arg(l.Key(lk.Name())))
+						sent = append(sent, p.On(renewal, redistest.Watch()))
+						answered = append(answered, p.On(renewal, redistest.DelayReply(0)))
 					}
+					for i := range held {
+						answered[i].Wait(t, 1)
+						require.Less(t, sent[i].Hits()-answered[i].Hits(), dead, inSequence)
+					}
+					for _, lk := range held {
+						if err := lk.Release(t.Context()); err != nil { // a busy machine may need more time
+							require.ErrorIs(t, err, lock.ErrUnknown)
+						}
+					}
+					testenv.Settle(t, l)
 				})
 			}
 		}

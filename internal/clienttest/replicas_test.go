@@ -79,11 +79,15 @@ func forEachLockKind(t *testing.T, f func(t *testing.T, newLocker lockerFactory,
 
 type lockerFactory func(redis.UniversalClient, ...lock.Option) *lock.Locker
 
+// The retry runs on a new connection, which has written nothing. The first reply
+// is replaced rather than dropped: after a broken connection the retry would
+// depend on a probe, which may miss its one-second limit on a busy machine.
 func TestReplicasStalledRetryFindsOwnToken(t *testing.T) {
 	t.Parallel()
 	primary, replica := startReplicated(t)
 	proxy := redistest.ProxyTo(t, primary.Addr())
-	rdb, admin := proxy.Client(t), primary.Client(t)
+	admin := primary.Client(t)
+	rdb := proxy.Client(t, func(o *redis.Options) { o.ConnMaxLifetime = time.Nanosecond })
 	rdb.AddHook(testenv.Hook(func(ctx context.Context, cmd redis.Cmder, send func() error) error {
 		if testenv.IsScript("acquire", cmd.Args()) {
 			// As in a retry within the same millisecond, the TTL needs no raising.
@@ -91,10 +95,11 @@ func TestReplicasStalledRetryFindsOwnToken(t *testing.T) {
 		}
 		return send()
 	}))
-	proxy.On(redistest.Cmd("SET"), redistest.DropReply()).Times(1)
+	proxy.On(redistest.Cmd("SET"), redistest.ReplaceReply("ERR upstream request timeout")).Times(1)
 	replica.Pause()
-	err := lock.New(rdb, withReplica).TryDo(t.Context(), "n", succeed)
-	require.ErrorIs(t, err, lock.ErrNotReplicated)
+	l := lock.New(rdb, withReplica)
+	require.ErrorIs(t, l.TryDo(t.Context(), "n", succeed), lock.ErrNotReplicated)
+	testenv.Settle(t, l)
 	require.NotZero(t, proxy.Count(testenv.Runs("acquire")), "retries")
 	requireNoKeys(t, primary)
 }

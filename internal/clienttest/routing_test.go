@@ -197,6 +197,9 @@ func TestLaggingFormerPrimaryGivesNoVerdict(t *testing.T) {
 	})
 }
 
+// isProbe matches a PTTL, also if a script runs it.
+func isProbe(args []string) bool { return slices.Contains(args, "pttl") }
+
 // All idle connections to the primary are half-open. A probe that went to the
 // replica or the cache would find none of them.
 func TestProbesReachPrimary(t *testing.T) {
@@ -212,10 +215,17 @@ func TestProbesReachPrimary(t *testing.T) {
 					return new(net.Dialer).DialContext(ctx, network, addr)
 				}
 			})
-			lk := testenv.Must(onShard(rdb, routings[i].name).Acquire(t.Context(), "n"))
+			l := onShard(rdb, routings[i].name)
+			lk := testenv.Must(l.Acquire(t.Context(), "n"))
 			slowest(10, func(int) { _ = rdb.Do(t.Context(), "BLPOP", shardTag, 0.5).Err() })
 			proxy.HalfOpen()
-			assert.NoError(t, lk.Release(t.Context()), routings[i].name)
+			probes := proxy.On(isProbe, redistest.Watch())
+			if err := lk.Release(t.Context()); err != nil { // a busy machine may need more time
+				assert.ErrorIs(t, err, lock.ErrUnknown, routings[i].name)
+			}
+			assert.NoError(t, l.Wait(testenv.Within(t)), routings[i].name)
+			assert.Positive(t, probes.Hits(), routings[i].name)
+			assert.Zero(t, s.primary.Client(t).Exists(t.Context(), l.Key("n")).Val(), routings[i].name)
 		})
 	})
 }

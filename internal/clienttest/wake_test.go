@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/testenv"
@@ -303,23 +305,31 @@ func TestDoIsFairAcrossProcesses(t *testing.T) {
 	require.LessOrEqual(t, total, sum+12, "the end interrupts at most one call per goroutine")
 }
 
+// A waiter also finds a free lock by polling, so the test listens beside it for
+// the message of a release.
 func TestReleaseWakesWaitersOnWrappedClusterClient(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.SharedCluster(t)
-	a, b := lock.New(&houseClient{cluster.Client(t)}), lock.New(&houseClient{cluster.Client(t)})
-	for range 3 {
-		var held []*lock.Lock
-		var waiters []*testenv.Waiter
-		for i := range 9 { // at all primaries, and all at once
-			name := fmt.Sprint("wrapped-", i)
-			held = append(held, testenv.Acquire(t, a, name))
-			waiters = append(waiters, sleeper(t, b, name, owner(t, cluster, name)))
-		}
-		start := time.Now()
-		for i, lk := range held {
-			testenv.Release(t, lk)
-			testenv.Release(t, waiters[i].Lock(t))
-		}
-		require.Less(t, time.Since(start), 2*time.Second, "polling would take 750 ms per round")
+	store := lock.NewStore(&houseClient{cluster.Client(t)})
+	a, b := lock.New(&houseClient{cluster.Client(t)}), lock.NewWithStore(store)
+	var held []*lock.Lock
+	var waiters []*testenv.Waiter
+	var woken [9]atomic.Bool
+	for i := range woken { // at all primaries, and all at once
+		name := fmt.Sprint("wrapped-", i)
+		held = append(held, testenv.Acquire(t, a, name))
+		waiters = append(waiters, sleeper(t, b, name, owner(t, cluster, name)))
+		stop, err := store.Listen(testenv.Within(t), driver.Key{Lock: b.Key(name)}, func(from string) {
+			if from != "" {
+				woken[i].Store(true)
+			}
+		})
+		require.NoError(t, err)
+		defer stop()
+	}
+	for i, lk := range held {
+		testenv.Release(t, lk)
+		testenv.Release(t, waiters[i].Lock(t))
+		require.Eventually(t, woken[i].Load, 30*time.Second, time.Millisecond, "no message for %s", lk.Name())
 	}
 }
