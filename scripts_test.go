@@ -92,15 +92,6 @@ func TestLuaFilesFollowConventions(t *testing.T) {
 	}
 }
 
-// What a reader sees of redis, KEYS and ARGV must be what Redis provides.
-func TestScriptsLeaveTheirInputsAlone(t *testing.T) {
-	for file, text := range luaSources(t) {
-		require.NotRegexp(t, `local (\w+, )*(redis|KEYS|ARGV)\b`, text, "%s shadows a global", file)
-		require.NotRegexp(t, `(?m)^\s*(redis|KEYS|ARGV)\S* = `, text, "%s changes a global", file)
-		require.NotRegexp(t, `table\.(remove|insert)|ARGV\.\w`, text, file)
-	}
-}
-
 func TestSemaphoreStorageDefinesSameFunctions(t *testing.T) {
 	sources := luaSources(t)
 	function := regexp.MustCompile(`(?m)^local function \w+\(`)

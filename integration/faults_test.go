@@ -3,9 +3,7 @@ package integration
 import (
 	"cmp"
 	"context"
-	"flag"
 	"fmt"
-	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -20,8 +18,6 @@ import (
 	"github.com/lock/lock/integration/worker"
 	"github.com/lock/lock/internal/redistest"
 )
-
-var tableFile = flag.String("table", "", "write the fault table to this Markdown file")
 
 // faultCase is one row of the fault table: a fault, and whether the guarantee covers it.
 type faultCase struct {
@@ -351,21 +347,11 @@ func (n *nemesis) awaitRewrite() {
 	n.t.Fatal("the AOF rewrite did not finish")
 }
 
-// result is the outcome of a faultCase.
-type result struct {
-	*history.Report
-	faultCase
-	during, after int // grants
-	errors        string
-	skipped       string // the reason, if it did not run
-}
-
 func TestFaults(t *testing.T) {
 	all := slices.Concat(faultCases, namespaceCases)
-	results := make([]result, len(all))
 	t.Run("parallel", func(t *testing.T) {
 		running := make(chan struct{}, 2*runtime.NumCPU()) // the cases mostly sleep
-		for i, r := range all {
+		for _, r := range all {
 			if r.clock || r.network {
 				continue
 			}
@@ -373,26 +359,24 @@ func TestFaults(t *testing.T) {
 				t.Parallel()
 				running <- struct{}{}
 				defer func() { <-running }()
-				results[i] = runFault(t, r)
+				runFault(t, r)
 			})
 		}
 	})
-	for i, r := range all {
+	for _, r := range all {
 		if !r.clock && !r.network {
 			continue
 		}
 		t.Run(r.fault, func(t *testing.T) {
 			if r.network {
-				results[i] = result{faultCase: r, skipped: noNamespaces()}
 				needNamespaces(t)
 			}
-			results[i] = runFault(t, r)
+			runFault(t, r)
 		})
 	}
-	results = append(results, clusterFaults(t)...)
-	results = append(results, sentinelFaults(t)...)
-	results = append(results, silentFaults(t)...)
-	writeTable(t, results)
+	clusterFaults(t)
+	sentinelFaults(t)
+	silentFaults(t)
 }
 
 func (r *faultCase) config() worker.Config {
@@ -411,7 +395,7 @@ func (r *faultCase) config() worker.Config {
 }
 
 // runFault runs a case with three workers: a calm period, the fault, and time to recover.
-func runFault(t *testing.T, r faultCase) result {
+func runFault(t *testing.T, r faultCase) {
 	c := r.config()
 	if r.sql || r.network {
 		c.Resource = filepath.Join(t.TempDir(), "registers")
@@ -419,16 +403,17 @@ func runFault(t *testing.T, r faultCase) result {
 	}
 	offset := clockShim(t, r.clock)
 	if r.network {
-		return inNamespaces(t, c, r)
+		inNamespaces(t, c, r)
+		return
 	}
 	n := newNemesis(newWorld(t, c, slices.Concat(r.args, keyEventArgs)...))
 	n.recordKeyEvents()
 	n.offset = offset
-	return n.runCase(r)
+	n.runCase(r)
 }
 
 // runCase is runFault for an existing world.
-func (n *nemesis) runCase(r faultCase) result {
+func (n *nemesis) runCase(r faultCase) {
 	t, w := n.t, n.world
 	t.Helper()
 	if r.setup != nil {
@@ -454,33 +439,33 @@ func (n *nemesis) runCase(r faultCase) result {
 	if r.fault == "nothing" {
 		conditions.Calm = []history.Window{{From: from - 700*time.Millisecond, To: to + time.Second}}
 	}
-	res := result{Report: history.Check(events, conditions), faultCase: r, errors: failures(events)}
+	report, errs := history.Check(events, conditions), failures(events)
+	var during, after int // grants
 	for _, e := range events {
 		if e.Kind == history.Acquired {
 			switch {
 			case from <= e.At && e.At < to:
-				res.during++
+				during++
 			case over <= e.At:
-				res.after++
+				after++
 			}
 		}
 	}
 	t.Logf("%v; %d grants during the fault, %d after it; overlap at most %v; %s",
-		res.Report, res.during, res.after, res.MaxOverlap, res.errors)
-	w.requireNoViolations(res.Report, events)
-	require.Positive(t, res.after, "no grants after the fault")
-	require.Greater(t, writes(events, over), res.after/2, "too many fences are refused after the fault")
+		report, during, after, report.MaxOverlap, errs)
+	w.requireNoViolations(report, events)
+	require.Positive(t, after, "no grants after the fault")
+	require.Greater(t, writes(events, over), after/2, "too many fences are refused after the fault")
 	for _, shown := range r.wantErrors {
-		require.Contains(t, res.errors, shown, "the fault had no effect")
+		require.Contains(t, errs, shown, "the fault had no effect")
 	}
 	if r.overlap {
-		require.Less(t, res.MaxOverlap, n.config.LongestTTL(), "a loss must be noticed by the deadline")
+		require.Less(t, report.MaxOverlap, n.config.LongestTTL(), "a loss must be noticed by the deadline")
 	}
 	if r.mustOverlap {
-		require.Greater(t, res.MaxOverlap, faultTTL/2, "no second holder: the fault had no effect")
+		require.Greater(t, report.MaxOverlap, faultTTL/2, "no second holder: the fault had no effect")
 	}
 	w.requireNoKeys()
-	return res
 }
 
 // writes counts the accepted writes that began at or after since.
@@ -531,28 +516,4 @@ func kindOf(text string) string {
 		}
 	}
 	return text
-}
-
-func writeTable(t *testing.T, results []result) {
-	t.Helper()
-	if *tableFile == "" {
-		return
-	}
-	var b strings.Builder
-	b.WriteString("| fault | guarantee | grants during, after | lost | notified after the deadline " +
-		"| two holders | errors |\n")
-	b.WriteString("|---|---|---|---|---|---|---|\n")
-	for _, r := range results {
-		if r.skipped != "" {
-			fmt.Fprintf(&b, "| %s | not run: %s | | | | | |\n", r.fault, r.skipped)
-			continue
-		}
-		guarantee, overlap := "one holder", "never"
-		if r.overlap {
-			guarantee, overlap = "loss is reported; clock fence", r.MaxOverlap.Round(time.Millisecond).String()
-		}
-		fmt.Fprintf(&b, "| %s | %s | %d, %d | %d | %v | %s | %s |\n", r.fault, guarantee, r.during, r.after, r.Losses,
-			max(r.MaxLate, 0).Round(100*time.Microsecond), overlap, r.errors)
-	}
-	require.NoError(t, os.WriteFile(*tableFile, []byte(b.String()), 0o644))
 }

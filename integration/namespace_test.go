@@ -116,12 +116,12 @@ func (w *network) addr(s *redistest.Server) string {
 }
 
 // inNamespaces runs a case with each worker in a network namespace.
-func inNamespaces(t *testing.T, c worker.Config, r faultCase) result {
+func inNamespaces(t *testing.T, c worker.Config, r faultCase) {
 	t.Helper()
 	bridged := newNetwork(t)
 	w := newWorld(t, c, append(bridged.args(), r.args...)...)
 	w.network, w.config.Addr = bridged, bridged.addr(w.server)
-	return newNemesis(w).runCase(r)
+	newNemesis(w).runCase(r)
 }
 
 // join creates a worker's namespace, and returns a command that runs exe in it. ip

@@ -201,7 +201,7 @@ func silentWorld(t *testing.T, start func(*testing.T) *replicated, config worker
 }
 
 // silentFaults runs the cases in which a silent primary is replaced.
-func silentFaults(t *testing.T) (results []result) {
+func silentFaults(t *testing.T) {
 	for _, name := range []string{"cluster", "Sentinel"} {
 		fc := faultCase{fault: name + ": the machine of a primary goes silent", overlap: true}
 		t.Run(fc.fault, func(t *testing.T) {
@@ -211,10 +211,9 @@ func silentFaults(t *testing.T) (results []result) {
 				n.endLoss()
 				n.awaitGrants()
 			}
-			results = append(results, n.runCase(fc))
+			n.runCase(fc)
 		})
 	}
-	return results
 }
 
 // awaitGrants waits until workers are granted locks again.

@@ -33,7 +33,7 @@ func ask(t *testing.T, s *redistest.Server, args ...any) string {
 const longTTL = 15 * time.Second
 
 // clusterFaults runs the cases on a cluster of three primaries.
-func clusterFaults(t *testing.T) (results []result) {
+func clusterFaults(t *testing.T) {
 	cases := []faultCase{
 		{fault: "cluster: slots move (MOVED, ASK)"},
 		{fault: "cluster: a primary killed, its replica takes over", overlap: true},
@@ -57,10 +57,9 @@ func clusterFaults(t *testing.T) (results []result) {
 			if r.overlap {
 				r.inject = takeover(n, c, r.mustOverlap)
 			}
-			results = append(results, n.runCase(r))
+			n.runCase(r)
 		})
 	}
-	return results
 }
 
 // takeover returns a fault that kills the primary of all Kept names. If lagging is set,
@@ -225,7 +224,7 @@ func (n *nemesis) holders(then time.Duration) int {
 
 // sentinelFaults runs failovers that lose locks. Either the primary is paused and returns
 // as a replica, or it is killed while it has leases that the replica lacks.
-func sentinelFaults(t *testing.T) (results []result) {
+func sentinelFaults(t *testing.T) {
 	cases := []faultCase{
 		{fault: "Sentinel: failover, the lock on the lost side", overlap: true},
 		{
@@ -260,10 +259,9 @@ func sentinelFaults(t *testing.T) (results []result) {
 					sleep(time.Second)
 				}
 			}
-			results = append(results, n.runCase(r))
+			n.runCase(r)
 		})
 	}
-	return results
 }
 
 // When a lock's primary dies, the lock is renewed on the promoted replica. On its own,

@@ -1,8 +1,6 @@
 package redistest
 
 import (
-	"crypto/sha1"
-	"encoding/hex"
 	"slices"
 	"strings"
 )
@@ -24,25 +22,6 @@ func Any() Match {
 func Cmd(names ...string) Match {
 	return func(args []string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, verb(args)) })
-	}
-}
-
-// Script matches EVAL and EVALSHA of a Lua script, given as its text or its
-// SHA1. A part of the text matches only EVAL.
-func Script(script string) Match {
-	sum := sha1.Sum([]byte(script))
-	sha := hex.EncodeToString(sum[:])
-	return func(args []string) bool {
-		if len(args) < 2 {
-			return false
-		}
-		switch verb(args) {
-		case "EVALSHA", "EVALSHA_RO":
-			return strings.EqualFold(args[1], sha) || strings.EqualFold(args[1], script)
-		case "EVAL", "EVAL_RO":
-			return strings.Contains(args[1], script)
-		}
-		return false
 	}
 }
 

@@ -170,14 +170,6 @@ var proxyTests = []struct {
 		require.NoError(f, err)
 		assert.Equal(f, 2000, f.proxy.Count(redistest.Cmd("SET")))
 	}},
-	{"Script matches by text", func(f *fixture) {
-		script := redis.NewScript("return ARGV[1]")
-		r := f.proxy.On(redistest.Script("return ARGV[1]"), redistest.Watch())
-		for range 2 { // EVALSHA and EVAL, then EVALSHA alone
-			require.NoError(f, script.Run(f.ctx, f.client, nil, "x").Err())
-		}
-		assert.Equal(f, 3, r.Hits())
-	}},
 	{"On applies rules in order", func(f *fixture) {
 		watch := f.proxy.On(redistest.Any(), redistest.Watch())
 		f.proxy.On(redistest.Arg("k"), redistest.ReplyError("ERR first")).Times(1)

@@ -4,14 +4,12 @@ set -euo pipefail
 
 usage() {
 	cat <<'USAGE'
-usage: servers.sh [fetch | versions | start PORT | stop PORT]
+usage: servers.sh [fetch | versions]
 
   fetch       get what is missing of Redis 7.0 (installed by apt-get, which takes root), Redis 8.0, Valkey 9.1,
               PostgreSQL 15 and MariaDB 10.11 (unpacked into the cache, without touching the system),
               and Redis 6.2, 7.2 and 8.8 (into the cache, if micromamba is installed); the default
   versions    print them, as lines of a table
-  start PORT  run a Redis 7 in the background, and print its URL
-  stop PORT   end it
 
 environment:
   LOCK_REDISTEST_DIR     the cache (default: ${XDG_CACHE_HOME:-$HOME/.cache}/lock-redistest)
@@ -29,10 +27,6 @@ main() {
 	-h | --help | help) usage ;;
 	fetch) fetch ;;
 	versions) versions ;;
-	start | stop)
-		[[ ${2:-} =~ ^[0-9]+$ ]] || fail "not a port: '${2:-}'"
-		"$1" "$2"
-		;;
 	*) usage >&2; exit 2 ;;
 	esac
 }
@@ -180,38 +174,6 @@ trust() {
 		say 'no keyring of Debian here (package debian-archive-keyring): signatures are not checked'
 		echo 'trusted=yes'
 	fi
-}
-
-start() {
-	local dir=$cache/run/$1
-	command -v redis-server >/dev/null || fail 'redis-server is missing: run servers.sh fetch'
-	if redis-cli -p "$1" ping >/dev/null 2>&1; then fail "port $1 is already in use"; fi
-	mkdir -p "$dir"
-	redis-server --port "$1" --bind 127.0.0.1 --save '' --appendonly no --dir "$dir" \
-		--daemonize yes --pidfile "$dir/pid" --logfile "$dir/log" >/dev/null
-	for _ in {1..100}; do
-		if [[ $(redis-cli -p "$1" ping 2>/dev/null) == PONG ]]; then
-			echo "redis://127.0.0.1:$1"
-			return
-		fi
-		sleep 0.1
-	done
-	tail "$dir/log" >&2
-	fail "no reply on port $1"
-}
-
-stop() {
-	local dir=$cache/run/$1 pid
-	[[ -r $dir/pid ]] || fail "nothing was started on port $1"
-	pid=$(<"$dir/pid")
-	if [[ $(ps -o args= -p "$pid" || true) == *redis-server*":$1"* ]]; then
-		kill "$pid"
-		for _ in {1..100}; do
-			kill -0 "$pid" 2>/dev/null || break
-			sleep 0.1
-		done
-	fi
-	rm -rf "$dir"
 }
 
 main "$@"
