@@ -17,10 +17,16 @@ import (
 // Info is the state of a lock. See [driver.Info] for its fields.
 type Info = driver.Info
 
-// Inspect returns who holds a lock, for how long, and who is waiting. A free
-// lock is not an error. The result is for operators: it may already be stale,
-// so do not use it to decide whether to proceed. Waiters are processes, not the
-// goroutines that wait within the holder's Locker. The error is an [*Error].
+// Inspect returns who holds a lock, for how long, and who is waiting for it. A
+// free lock is not an error. The result is meant for operators: it may already
+// be stale, so do not use it to decide whether to proceed. The waiters are the
+// Lockers that have queued in Redis, and do not include goroutines that wait
+// within the holder's Locker. The error is an [*Error].
+//
+// On a read-write lock with tens of thousands of readers, Inspect is slow and
+// [can fail].
+//
+// [can fail]: https://github.com/lock/lock/blob/main/docs/guarantees.md#many-readers
 func (l *Locker) Inspect(ctx context.Context, name string) (Info, error) {
 	in, err := l.inspector()
 	if err == nil {
@@ -67,11 +73,11 @@ func (l *Locker) List(ctx context.Context, pattern string) iter.Seq2[Info, error
 	}
 }
 
-// Break revokes a lock whose holder hangs, without granting it to anyone else
-// while the lease is valid. The holder's next renewal fails, within a third of
-// its TTL, and cancels its context with a cause that matches [ErrBroken] and
-// includes reason. After a handoff, that applies to the goroutine that then
-// holds the lock.
+// Break revokes a lock whose holder hangs. It does not grant the lock to anyone
+// else while the holder's lease is still valid. The holder's next renewal,
+// which is due within a third of its TTL, fails and cancels the lock's context.
+// The cause matches [ErrBroken] and includes reason. If the lease has passed to
+// another goroutine by then, that goroutine's context is cancelled.
 //
 // The next waiter gets the lock when the holder releases it or the lease
 // expires. Code that ignores its context keeps running after that; if that is

@@ -15,10 +15,13 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
-// A Claim is a lock with a fixed TTL, which any process that knows its token can
-// extend or release. Nothing renews it, and nothing tells the holder that it has
-// expired or was lost, so the work must end by Deadline. Prefer [Locker.Do],
-// unless expiry is the contract or another request releases the lock.
+// A Claim is a lock with a fixed TTL. Any process that knows the claim's token
+// can extend or release it. The library does not renew a claim, and does not
+// notify the holder if the claim expires or is lost, so the work must end by
+// Deadline.
+//
+// Prefer [Locker.Do], unless the lock is meant to expire at a fixed time, or a
+// different request or process has to release it.
 type Claim struct {
 	Name     string
 	Token    string    // anyone who has it can release the claim
@@ -26,23 +29,28 @@ type Claim struct {
 	Fence    Fence     // zero without fencing
 }
 
-// Claim waits like [Locker.Acquire], and then holds name for ttl under token.
-// Without [WithOwner], the key's value is exactly the token. If the token holds
-// name already, Claim succeeds with the same fence and never shortens the TTL.
+// Claim waits like [Locker.Acquire], and then locks name for ttl under the
+// given token. Pass an empty token to get a random one. All callers that use
+// the same token count as one holder: if the token already holds name, Claim
+// succeeds with the same fence, and never shortens the TTL.
 //
-// An empty token asks for a random one. Any other has up to 256 bytes, is not "-",
-// and contains no space, control character, ":broken", ":done" or ":kept".
-// All who use one token count as one holder.
+// ttl must be between 10 ms and ten years, and no longer than the grace period
+// if there is one. [WithMaxHold] does not apply. [WithTTL] only limits how long
+// the name stays blocked if the caller dies while waiting.
 //
-// The errors are those of Acquire. After [ErrUnknown], a token that the caller
-// chose may hold the key, and is not deleted in the background. Claim again, or
-// call [Locker.ReleaseClaim]; otherwise the name may stay locked for ttl. With any
-// token, a command that is delayed past its retry and the release can also do that.
+// A token of your own has up to 256 bytes. It must not be "-", and must not
+// contain a space, a control character, ":broken", ":done" or ":kept". Without
+// [WithOwner], the value of the Redis key is exactly the token.
 //
-// ttl is at least 10 ms and at most the grace period, and replaces [WithMaxHold].
-// [WithTTL] limits how long a caller that dies while waiting can block the name.
-// [errors.ErrUnsupported] is returned with [WithMinHold], for a caller's token on
-// Redlock, and for one on a semaphore unless it has 36 bytes.
+// The errors are those of Acquire. After [ErrUnknown], a token of your own may
+// hold the lock, and the library does not delete it in the background. Call
+// Claim again, or call [Locker.ReleaseClaim]. Otherwise the name may stay
+// locked for ttl. With any token, the name can also stay locked for ttl if the
+// network delays a command until after its retry and the release.
+//
+// The error matches [errors.ErrUnsupported] if the Locker has [WithMinHold], if
+// you pass a token on Redlock, or if you pass a token on a semaphore that is
+// not exactly 36 bytes long.
 func (l *Locker) Claim(ctx context.Context, name, token string, ttl time.Duration) (Claim, error) {
 	return l.claim(ctx, name, token, ttl, false)
 }
@@ -53,15 +61,28 @@ func (l *Locker) TryClaim(ctx context.Context, name, token string, ttl time.Dura
 	return l.claim(ctx, name, token, ttl, true)
 }
 
-// ExtendClaim makes the claim last for at least ttl from now. It never shortens
-// it, and never takes the lock again: if token does not hold name, the error
-// matches [ErrLost]. Redlock does not restore it on nodes that have lost it.
+// ExtendClaim makes the claim last for at least ttl from now. ttl has the same
+// limits as in [Locker.Claim]. ExtendClaim never shortens a claim, and never
+// acquires the lock again: if token does not hold name, the error matches
+// [ErrLost].
 //
-// Fence is the claim's own, or on Redlock a higher one. Do not use it if the claim
-// was made without fencing, as by another library: it may be an earlier holder's.
+// ExtendClaim retries as [Lock.Extend] does. After any error other than
+// ErrLost, such as [ErrUnknown] or [ErrGracePeriod], the claim's previous
+// deadline still applies.
 //
-// It retries like [Lock.Extend]. After any other error, such as [ErrUnknown] or
-// [ErrGracePeriod], the previous deadline stands.
+// The returned Fence is the claim's own. On Redlock it is a new, higher fence,
+// and after a [Locker.RaiseFence] it is the raised value. Do not use the Fence
+// if the claim was made without fencing, for example by another library,
+// because it may then be the fence of an earlier holder.
+//
+// Some rare cases:
+//
+//   - If ttl is not longer than a round trip to Redis, the reply comes too late
+//     to be useful, and the error matches ErrUnknown.
+//   - If the key has no expiry, as another library's key may not, ExtendClaim
+//     makes it expire after ttl.
+//   - On Redlock, ExtendClaim does not restore the key on nodes that have lost
+//     it.
 func (l *Locker) ExtendClaim(ctx context.Context, name, token string, ttl time.Duration) (Claim, error) {
 	l.core.watchdog.Busy.Add(1)
 	defer l.core.watchdog.Busy.Add(-1)
@@ -78,16 +99,21 @@ func (l *Locker) ExtendClaim(ctx context.Context, name, token string, ttl time.D
 	return claim, opError("extend", name, err)
 }
 
-// ReleaseClaim frees name and grants it to the next waiter. If token does not
-// hold name, the error matches [ErrLost]. It treats ctx as [Lock.Release] does,
-// but does not continue in the background. Only Redlock does, for the Locker's TTL,
-// if the token is a UUID and a minority of nodes fails. A node that still misses
-// the release gives no votes until the claim expires.
+// ReleaseClaim frees name, and grants the lock to the next waiter. If token
+// does not hold name, the error matches [ErrLost]. Like [Lock.Release],
+// ReleaseClaim works even if ctx has ended. Unlike Release, it does not keep
+// retrying in the background after it has returned.
 //
 // The error matches [ErrUnknown] if any delete got no reply, even if a retry
-// freed the lock. That delete may still arrive and end a later claim, so do not
-// claim name with this token again. Calling ReleaseClaim again is safe, and gives
-// ErrLost if the first call freed the lock.
+// then freed the lock. The unanswered delete may still arrive and end a later
+// claim, so do not claim name with this token again. It is safe to call
+// ReleaseClaim again, and that call returns ErrLost if the first one freed the
+// lock.
+//
+// On Redlock, if the token is a UUID and the delete fails on a minority of the
+// nodes, the Locker does retry on those nodes in the background, for its TTL. A
+// node that misses all retries refuses this name to everyone until the claim
+// expires.
 func (l *Locker) ReleaseClaim(ctx context.Context, name, token string) error {
 	l.core.watchdog.Busy.Add(1)
 	defer l.core.watchdog.Busy.Add(-1)

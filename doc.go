@@ -1,5 +1,5 @@
 // Package lock is a distributed lock on Redis: of all processes that share a
-// Redis, one at a time runs a critical section.
+// Redis, only one at a time runs a critical section.
 //
 //	locker := lock.New(rdb)
 //	err := locker.Do(ctx, "account:42", func(ctx context.Context) error {
@@ -7,73 +7,98 @@
 //	})
 //
 // [New] creates a [Locker] on a go-redis client. [Locker.Do] waits for a lock,
-// runs a function and releases the lock. [Locker.Acquire] returns a [Lock] that
-// outlives the call. [Locker.DoAll] locks several names, and [Locker.Once] runs
-// a job until it has succeeded once. A [Claim] has a fixed TTL and is released
-// by its token. Packages semaphore, rwlock, leader and redlock build on this
-// one, and locktest replaces Redis in tests.
+// runs a function and releases the lock. It renews the lock while the function
+// runs, and cancels the function's context if the lock is lost. Most programs
+// need nothing else. For other cases:
+//
+//   - [Locker.TryDo] gives up at once if the lock is held.
+//   - [Locker.Acquire] returns a [Lock] that outlives the call.
+//   - [Locker.DoAll] locks several names without risking a deadlock.
+//   - [Locker.Once] runs a job until it has succeeded once.
+//   - [Locker.Claim] locks a name for a fixed time, and any process that knows
+//     the claim's token can release it.
+//
+// The packages semaphore, rwlock, leader and redlock build on this one, and
+// package locktest replaces Redis in tests. The manual has a [usage guide] and
+// a [glossary].
 //
 // # Leases
 //
-// A lease is a Redis key with a random token and a TTL. It is acquired with SET
-// NX PX or an equivalent script. Scripts that first compare the token renew it,
-// three times per TTL, and delete it. A grant is one caller's ownership of a
-// lease. The holder trusts the lease until the deadline
+// A lock is a lease: a Redis key that contains a random token and expires after
+// a time to live (TTL). The library acquires the key with SET NX PX or an
+// equivalent script. It renews the key three times per TTL, and deletes it on
+// release, each time with a script that first compares the token. The holder
+// may rely on the lease until its deadline:
 //
 //	sent + TTL - drift
 //
-// where sent is the monotonic time just before the last confirmed acquire or
-// renewal was sent, and drift is 1% of the TTL plus 2 ms. At the deadline a
-// local timer cancels the lock's context with a cause that matches [ErrLost].
+// Here sent is the monotonic time just before the library sent the last acquire
+// or renewal that Redis confirmed. The term drift allows for clocks that run at
+// different speeds, and is 1% of the TTL plus 2 ms. At the deadline, a local
+// timer cancels the lock's context with a cause that matches [ErrLost].
 //
 // # Guarantee
 //
 // At most one holder of a name is within its deadline at any time, provided
 // that:
 //
-//   - Redis keeps the key for the whole lease. Deletion, eviction, and a
-//     restart or failover that loses data all break this. The holder finds out
-//     at its next renewal, possibly after the next holder has started. It does
-//     not find out while it can still renew on a replaced primary.
-//     [WithGracePeriod] and [WithReplicas] cover flushes, restarts and
-//     failovers.
-//   - The server's clock gains no more than drift on the client's during a
-//     lease. A forward jump breaks this.
+//   - Redis keeps the key for the whole lease. A deletion, an eviction, and a
+//     restart or failover that loses data all break this assumption. The holder
+//     finds out at its next renewal, possibly after the next holder has
+//     started. It does not find out as long as it can still renew on a primary
+//     that has been replaced. [WithGracePeriod] and [WithReplicas] extend the
+//     guarantee to flushes, restarts and failovers.
+//   - During a lease, the server's clock gains no more than drift on the
+//     client's clock. A forward jump of the server's clock breaks this
+//     assumption.
 //
-// Cancellation cannot stop a process that is paused between its last check and
-// its write. Where that matters, have the protected resource check a [Fence].
+// Cancellation cannot stop a process that is paused between checking its
+// context and writing. Where that matters, have the protected resource check a
+// [Fence]. The [guarantees page] describes each kind of failure, and how soon
+// calls return after their context ends.
 //
 // # Unknown outcomes
 //
-// A command that got no reply may have taken effect, or may do so later. Unless
-// a retry settles the outcome, the error matches [ErrUnknown]. Any key that
-// such an acquire or release leaves behind is deleted in the background, by its
-// token; [Locker.Wait] waits for that. Claims differ: see [Locker.Claim] and
-// [Locker.ReleaseClaim].
+// A command that got no reply may have taken effect, or may take effect later.
+// Unless a retry settles the outcome, the call's error matches [ErrUnknown]. If
+// such an acquire or release may have left a key behind, the library deletes
+// that key in the background, and [Locker.Wait] waits for the delete. Claims
+// behave differently: see [Locker.Claim] and [Locker.ReleaseClaim].
 //
 // # Waiting
 //
-// The goroutines of a Locker wait in a local queue, whose head joins a queue in
-// Redis. The release script grants the lock to the first queued process and
-// notifies it by pub/sub. Waiters also recheck periodically, because expiry and
-// other libraries send no notification. A key granted from the queue has its
-// whole TTL before the caller runs. Between two live holders, waiters that have
-// gone silent delay the rest by at most 1.5 s, one TTL and one recheck.
+// The goroutines of a Locker that want the same name wait in memory, and the
+// first of them joins a wait queue in Redis. A release grants the lock to the
+// first Locker in that queue and notifies it by pub/sub. Waiters also check
+// periodically, because an expiry sends no notification, and other libraries
+// send none either. A lease from the queue has its whole TTL before the caller
+// starts to work.
 //
-// The order is not strictly first come, first served. A release may hand the
-// lease to a local waiter without contacting Redis (a handoff, see
-// [WithMaxHandoffs] and [WithLinger]), and a newcomer may take the lock while it is
-// left free for clients that poll (a fairness window, see [WithPollers]).
+// If waiters freeze or lose their network, they delay the next live holder by
+// at most 1.5 s, plus one TTL, plus the time until a waiter's next check.
+//
+// The order is not strictly first come, first served, for two reasons. A
+// release may pass the lease to another goroutine of the same Locker without
+// contacting Redis, which is called a handoff: see [WithMaxHandoffs] and
+// [WithLinger]. And a contended lock is regularly left free for a moment, so
+// that clients that poll get a chance: see [WithPollers].
 //
 // # Limits
 //
-// A name has at most 64 KiB, a key 128 KiB, and a call 100,000 names.
-// docs/protocol.md lists the keys, docs/clients.md the commands that Redis must
-// allow, and docs/guarantees.md how soon calls obey their context.
+// A name has at most 64 KiB, a key at most 128 KiB, and one call at most
+// 100,000 names. A TTL is between 10 ms and ten years. The manual lists the
+// [Redis keys] that the library uses, and the [permissions] that it needs.
 //
 // # Compatibility
 //
 // Code written against a release keeps working. Data that a release stored in
-// Redis stays readable, so old and new processes can share locks. CHANGELOG.md
-// lists the exceptions and upgrade steps.
+// Redis stays readable, so old and new processes can share locks. The
+// [changelog] lists the exceptions and upgrade steps.
+//
+// [usage guide]: https://github.com/lock/lock/blob/main/docs/usage.md
+// [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
+// [guarantees page]: https://github.com/lock/lock/blob/main/docs/guarantees.md
+// [Redis keys]: https://github.com/lock/lock/blob/main/docs/protocol.md#keys-and-channels
+// [permissions]: https://github.com/lock/lock/blob/main/docs/clients.md#permissions
+// [changelog]: https://github.com/lock/lock/blob/main/CHANGELOG.md
 package lock

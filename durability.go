@@ -10,52 +10,58 @@ import (
 )
 
 // WithGracePeriod keeps locks exclusive when Redis loses them in a flush, a
-// restart or a failover. Once such an event is detected, no lock is granted for
-// d, by which time every earlier lease has been restored or has ended. Holders
-// restore their keys when they renew. The default, zero, disables this.
+// restart or a failover. Once the library detects such an event, it grants no
+// lock for the period d. Meanwhile, holders write their keys again when they
+// renew, so by the end of the period every earlier lease has either been
+// restored or has ended. The default, zero, disables the grace period.
 //
-// During the period, Acquire and Do wait. The Try calls and Resume fail with
-// [ErrGracePeriod]. The first use of a prefix on a server costs one period, as
-// does attaching the first replica. The period starts when a command notices
-// the event, perhaps hours later, so a scheduled job should wait for
-// GracePeriodError.Remaining and try again.
+// During the period, Acquire and Do wait. Resume and the calls that do not
+// wait, such as TryDo, fail with [ErrGracePeriod]. The period starts when a
+// command notices the event, which may be hours later, so a scheduled job
+// should wait for the Remaining time of the [GracePeriodError] and try again.
+// The first use of a prefix on a server also starts a period.
 //
-// No lease may outlast d: a longer TTL is reduced to d, and a longer
-// [Lock.Extend] fails. So set d to the TTL, or to the longest Extend. All
-// processes that share a name need the same d and [WithPrefix], even with
-// [WithKey]. On a cluster the prefix needs a hash tag.
-//
-// A lease that is still valid can be handed off within its process during the
-// period: see [WithMaxHandoffs].
+// No lease may last longer than d. A longer TTL is reduced to d, and a longer
+// [Lock.Extend] or claim fails. So set d to the longest of these that you use.
+// All processes that share a name need the same d and the same [WithPrefix],
+// even if they use [WithKey]. On a cluster, the prefix needs a hash tag.
 //
 // If an old primary can stay reachable after a failover, add [WithReplicas].
-// Fence counters are not restored, so fence with [WithClockFencing]. Until the
-// period ends, a live holder may restore a key that [Locker.BreakNow] deleted.
-// docs/guarantees.md lists what neither option covers.
+// Fence counters are not restored, so use [WithClockFencing] if you need
+// fences. The [manual] explains how to roll the option out, and lists the rare
+// cases and what the option does not cover.
 //
-// Acquiring fails with [errors.ErrUnsupported] if the server refuses INFO or
-// TIME in scripts, and on a semaphore or Redlock.
+// Acquiring fails with [errors.ErrUnsupported] on a semaphore, on a read-write
+// lock, on Redlock, and if the server refuses INFO or TIME in scripts.
+//
+// [manual]: https://github.com/lock/lock/blob/main/docs/guarantees.md#when-redis-loses-locks
 func WithGracePeriod(d time.Duration) Option {
 	return func(o *options) { o.grace = d }
 }
 
-// WithReplicas keeps locks exclusive across a failover. A grant, a renewal or a
-// fence reservation counts only after WAIT reports that n replicas have it, so a
-// holder that is cut off with an old primary loses its lock at its deadline.
-// n must be the number of replicas attached to the primary, or a failover may
-// promote one that lacks the key. All processes that share a name need the
-// option. The default, zero, sends no WAIT.
+// WithReplicas keeps locks exclusive across a failover. An acquire, a renewal
+// or a reservation of fences counts only after the Redis command WAIT reports
+// that n replicas have received it. A holder that can reach only the old
+// primary therefore loses its lock at its deadline. The default, zero, sends no
+// WAIT.
 //
-// If fewer replicas reply within half a second, the key is deleted again. The
-// Try calls and Resume then fail with [ErrNotReplicated], and Acquire and Do
-// keep trying. So no lock is available while a replica is down.
+// n must be the number of replicas that are attached to the primary. With a
+// lower number, a failover may promote a replica that lacks the key. All
+// processes that share a name need the option.
 //
-// Replicas copy the primary's losses in a flush or restart; only
-// [WithGracePeriod] covers those. Releases, done marks, RaiseFence and slot
-// migrations do not wait for replicas.
+// No lock is available while a replica is down. If fewer than n replicas
+// acknowledge an acquire within half a second, the library deletes the key
+// again. Acquire and Do then keep trying. Resume and the calls that do not
+// wait, such as TryDo, fail with [ErrNotReplicated].
 //
-// Acquiring fails with [errors.ErrUnsupported] if the server refuses WAIT, and
-// on Redlock.
+// Replicas copy a flush or an empty restart of the primary, so only
+// [WithGracePeriod] covers those events. The [manual] explains how to roll the
+// option out, and lists the rare cases.
+//
+// Acquiring fails with [errors.ErrUnsupported] on Redlock, and if the server
+// refuses WAIT.
+//
+// [manual]: https://github.com/lock/lock/blob/main/docs/guarantees.md#when-redis-loses-locks
 func WithReplicas(n int) Option {
 	return func(o *options) { o.replicas = n }
 }

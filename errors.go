@@ -19,9 +19,10 @@ import (
 // client. If an acquisition returns an error, the caller does not hold the
 // lock.
 //
-// A custom cause of your context can be found with errors.Is too, but never
-// makes the error match a sentinel: the loss of an outer lock says nothing
-// about this one. Only the text of such a cause is kept.
+// If your context ends with a custom cause, errors.Is finds that cause too. The
+// exception is a cause that matches one of these sentinels, such as the loss of
+// an outer lock. Such a cause says nothing about this lock, so the error keeps
+// only its text.
 var (
 	// ErrHeld means that someone else holds the lock.
 	ErrHeld = driver.ErrHeld
@@ -31,8 +32,9 @@ var (
 	ErrDone = driver.ErrDone
 
 	// ErrGracePeriod means that no lock is granted for now, because Redis may
-	// have lost some: see WithGracePeriod. Nobody may be holding this lock, so
-	// it does not match ErrHeld. A *GracePeriodError has the time left.
+	// have lost the keys of held locks: see WithGracePeriod. This lock may be
+	// free, so the error does not match ErrHeld. Use errors.As with a
+	// *GracePeriodError to get the time that is left.
 	ErrGracePeriod = driver.ErrGracePeriod
 
 	// ErrNotReplicated means that too few replicas acknowledged a grant or a

@@ -41,8 +41,9 @@ const (
 	Granted EventKind = "granted"
 	// Refused means that the acquisition failed, with ErrHeld or another Err.
 	Refused EventKind = "refused"
-	// Renewed means that a renewal succeeded. It was slow if Left is less than
-	// half the TTL, except right after a grant from the wait queue.
+	// Renewed means that a renewal succeeded. If Left is less than half the
+	// TTL, the renewal was slow, unless it is the first renewal after a grant
+	// from the wait queue.
 	Renewed EventKind = "renewed"
 	// NotRenewed means that a renewal failed. It is retried until the deadline.
 	NotRenewed EventKind = "not renewed"
@@ -53,8 +54,9 @@ const (
 	// Lost means that the lease expired, the key was gone, or the lock was
 	// broken (Err matches ErrBroken).
 	Lost EventKind = "lost"
-	// LostAfterRelease follows Released if a lease that lingered turns out to be
-	// lost, perhaps while it was still in use: see WithLinger. Err is as for Lost.
+	// LostAfterRelease follows Released if a lease that WithLinger kept turns
+	// out to be lost. The loss may have happened while the lock was still in
+	// use. Err is the same as for Lost.
 	LostAfterRelease EventKind = "lost after release"
 	// CleanedUp means that the background cleanup of a refused, released or
 	// lost lock has ended. If Err is set, the delete was not confirmed and the

@@ -36,9 +36,10 @@ type Fence int64
 // that any resource has seen. [WithClockFencing] makes that unnecessary unless
 // the server's clock was set back.
 //
-// The counter is raised even if the lock is held, and the holder keeps its
-// fence. A process that has reserved fences for handoffs may issue lower ones
-// for one more second.
+// The counter is raised even if the lock is held. The current holder keeps its
+// fence, except that a claim reports the raised value when it is next extended
+// or repeated. A process that has reserved fences for handoffs (see
+// [WithMaxHandoffs]) may issue lower fences for one more second.
 //
 // RaiseFence retries for about a second, plus any time to connect. The error is
 // an [*Error]. It matches [ErrUnknown] if no reply came, and calling again is then
@@ -77,9 +78,10 @@ func (l *Locker) raiseFence(ctx context.Context, name string, atLeast Fence) err
 	})
 }
 
-// Set atomically writes value to a Redis key unless a higher fence has already
-// written there. Like SET, it replaces any value and TTL. One fence may write
-// many times, also concurrently. docs/fencing.md shows the same check in SQL.
+// Set atomically writes value to a Redis key, unless a holder with a higher
+// fence has already written there. Like the command SET, it replaces any value
+// and TTL. A holder may write many times with one fence, also concurrently. The
+// [fencing guide] shows the same check in SQL.
 //
 // The highest fence seen is stored at a second key in the same cluster slot:
 // key+":fenced", followed by ":{key}" if key has no hash tag. If key has braces
@@ -87,9 +89,12 @@ func (l *Locker) raiseFence(ctx context.Context, name string, atLeast Fence) err
 // It has no TTL, and deleting it lets stale holders write again.
 //
 // The error is an [*Error]. It matches [ErrStale] if the write was refused,
-// [ErrNoFence] if f is zero, and [ErrUnknown] if no reply came. In the last
-// case a retry is safe. The write may also happen late, but never after one
-// with a higher fence. Set panics on the clients that [New] refuses.
+// [ErrNoFence] if f is zero, and [ErrUnknown] if no reply came. After
+// ErrUnknown it is safe to retry. The unanswered write may still happen later,
+// but never after a write with a higher fence. Set panics on the clients that
+// [New] refuses.
+//
+// [fencing guide]: https://github.com/lock/lock/blob/main/docs/fencing.md
 func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, value any) error {
 	if f <= 0 {
 		return &Error{Op: "write", Name: key, Err: ErrNoFence}

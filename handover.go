@@ -56,10 +56,13 @@ func (lk *Lock) Handover(ctx context.Context) (ticket string, err error) {
 // the options of l and, with fencing, a higher fence.
 //
 // The error matches [ErrLost] if the ticket has expired or was already used. If
-// the lock was broken meanwhile, Resume frees it and the error matches
-// [ErrBroken]. After an error that matches [ErrUnknown] or [ErrNotReplicated],
-// the lock is abandoned. A grace period ([ErrGracePeriod]) outlasts and so
-// voids earlier tickets, because Redis may have forgotten that one was used.
+// someone has called [Locker.Break] since the handover, Resume frees the lock
+// and the error matches [ErrBroken]. After an error that matches [ErrUnknown]
+// or [ErrNotReplicated], treat the lock as given up.
+//
+// During a grace period, Resume fails with [ErrGracePeriod], because Redis may
+// have forgotten that the ticket was used. A ticket from before the period
+// expires by the end of the period.
 func (l *Locker) Resume(ctx context.Context, ticket string) (*Lock, error) {
 	token, name, ok := strings.Cut(ticket, ":")
 	if !ok || token == "" {
@@ -105,8 +108,10 @@ func (l *Locker) discard(ctx context.Context, name, token string) error {
 	}
 }
 
-// ReleaseTicket releases the lock of a ticket that will not be used. The error
-// matches [ErrLost] if the ticket has expired or was already used.
+// ReleaseTicket releases the lock of a ticket that nobody will resume, for
+// example because the ticket could not be delivered. Otherwise the name stays
+// locked until the ticket expires. The error matches [ErrLost] if the ticket
+// has expired or was already used.
 func (l *Locker) ReleaseTicket(ctx context.Context, ticket string) error {
 	v := l.With(WithLinger(0))
 	v.opts.fence = driver.FenceOff // during a slot migration, the counter may be on another node

@@ -41,21 +41,22 @@ type core struct {
 // New returns a Locker on one Redis: a single server, a Sentinel-managed
 // primary, or a Cluster. It does no I/O.
 //
-// Locks are exclusive with any client options. ContextTimeoutEnabled makes
-// commands cheaper: without it, each runs on a WithTimeout clone or in its own
-// goroutine. New logs a warning if PipelinePoolSize is negative, because
-// renewals use the pipeline pool when the main pool is exhausted. With Cluster or
-// Sentinel, holders outlast the loss of a machine only with short timeouts: see
-// the examples.
+// Locks are exclusive with any client options, as long as the client talks to
+// the primary. Set ContextTimeoutEnabled if you can, because commands are
+// cheaper with it. With Cluster or Sentinel, holders survive the loss of a
+// machine only if the client has short timeouts, as in the examples. New logs a
+// warning if PipelinePoolSize is negative, because renewals need the pipeline
+// pool when the main pool is exhausted.
 //
 // rdb must be a *redis.Client, a *redis.ClusterClient or a struct that embeds
 // one. New panics on any other go-redis client, because one that switches
 // servers, as redis.Ring and redis.MultiDBClient do, can give a lock two
 // holders. It also panics if rdb is nil or an option is invalid.
 //
-// A wrapper that prefixes keys in its own SetNX, Eval or EvalSha is bypassed, so
-// the Locker would lock another key than code that calls those methods. Pass the
-// embedded client, and add the prefix with [WithKey].
+// If the struct adds a prefix to keys in its own SetNX, Eval or EvalSha
+// methods, the Locker bypasses those methods, and so locks a different key than
+// code that calls them. Pass the embedded client instead, and add the prefix
+// with [WithKey].
 func New(rdb redis.UniversalClient, opts ...Option) *Locker {
 	return NewWithStore(NewStore(rdb), opts...)
 }
@@ -89,10 +90,11 @@ func NewWithStore(s Store, opts ...Option) *Locker {
 	return l
 }
 
-// With returns a variant of l with opts applied. The two share their renewal
-// timers and, unless their grace periods or replicas differ, their local wait
-// queues. They exclude each other like any two Lockers on one Redis. With panics
-// if an option is invalid.
+// With returns a variant of l: a Locker with the options of l, changed by opts.
+// A variant is cheap, because it shares the renewal timers of l. It also shares
+// the in-memory queues of waiting goroutines, unless the two differ in
+// [WithGracePeriod] or [WithReplicas]. The variant and l exclude each other
+// like any two Lockers on one Redis. With panics if an option is invalid.
 func (l *Locker) With(opts ...Option) *Locker {
 	v := &Locker{core: l.core, opts: l.opts}
 	for _, opt := range opts {
@@ -116,28 +118,31 @@ func (l *Locker) With(opts ...Option) *Locker {
 // lock is then renewed until it is released, even if ctx ends. Prefer
 // [Locker.Do] unless the lock has to outlive a function.
 //
-// A grant that arrives with a quarter of the TTL or less left is renewed before
-// it is returned.
-//
 // The error is an [*Error]. It matches:
 //
 //   - [ErrHeld] if the lock was still held when the wait ended;
-//   - [ErrGracePeriod] or [ErrNotReplicated] if that prevented the grant;
 //   - ctx's error if ctx ended the wait;
-//   - [ErrUnknown] if the last command got no reply, or that was overdue;
+//   - [ErrGracePeriod] or [ErrNotReplicated] if a grace period or a lack of
+//     replicas prevented the grant;
+//   - [ErrUnknown] if the last command got no reply, or its reply was overdue
+//     when the wait ended;
 //   - [ErrReentrant], at once, if ctx belongs to a holder of this lock;
 //   - otherwise the client's error: Redis was unreachable or refused the
 //     command.
 //
-// Transient failures are retried with backoff until the wait ends. Permanent
-// ones, such as missing permissions, are returned at once.
+// Acquire retries transient failures, with backoff, until the wait ends. It
+// returns permanent failures, such as a missing permission, at once.
+//
+// If Redis's reply is so late that a quarter of the TTL or less is left,
+// Acquire renews the lease before it returns.
 func (l *Locker) Acquire(ctx context.Context, name string) (*Lock, error) {
 	return l.acquire(ctx, name, false, context.Background())
 }
 
-// TryAcquire is like Acquire but makes a single attempt, even if others are
-// waiting. If the lock is held, the error matches [ErrHeld]. An attempt with an
-// unknown outcome is retried once.
+// TryAcquire is like [Locker.Acquire] but does not wait: if the lock is held,
+// the error matches [ErrHeld]. It makes a single attempt, and takes a free lock
+// even if other callers are waiting for it. If the outcome of that attempt is
+// unknown, TryAcquire retries once.
 func (l *Locker) TryAcquire(ctx context.Context, name string) (*Lock, error) {
 	return l.acquire(ctx, name, true, context.Background())
 }
@@ -236,11 +241,12 @@ func (l *Locker) awaitGrant(ctx context.Context, req coordinator.Request) (*leas
 	return g, nil
 }
 
-// A Lock is one grant of a name, returned by [Locker.Acquire],
-// [Locker.TryAcquire] or [FromContext]. It is safe for concurrent use. Most
-// callers need only [Lock.Context], to stop when the lock is lost, and
-// [Lock.Release]. A Lock that is dropped without Release is no longer renewed
-// once it has been garbage-collected.
+// A Lock is one caller's hold on a name. [Locker.Acquire], [Locker.TryAcquire]
+// and [FromContext] return one. Most callers need only [Lock.Context], to stop
+// when the lock is lost, and [Lock.Release]. A Lock is safe for concurrent use.
+//
+// If you drop a Lock without calling Release, its renewals stop once it has
+// been garbage-collected.
 type Lock struct {
 	core      *core
 	grant     *lease.Grant
@@ -275,10 +281,13 @@ func (lk *Lock) Fence() Fence { return Fence(lk.grant.Fence) }
 // Context returns a context that is cancelled when the lock is lost or
 // released. Its cause then matches [ErrLost], as an [*Error], or [ErrReleased].
 //
-// It has the values of the context that acquired the lock. Inside [Locker.Do]
-// it also ends with that context. After Acquire it does not, so work that
-// should stop with either has to watch both. Until it ends, a context derived
-// from it keeps the Lock from being garbage-collected.
+// The context has the values of the context that acquired the lock. Inside
+// [Locker.Do], it also ends when the context passed to Do ends. After Acquire,
+// it does not end with the context passed to Acquire, so work that should stop
+// with either context has to watch both.
+//
+// A context that you derive from it keeps the Lock from being garbage-collected
+// until the derived context ends.
 func (lk *Lock) Context() context.Context { return &lk.ctx }
 
 // Deadline returns when the lease ends unless it is renewed. Renewals move it
@@ -290,20 +299,23 @@ func (lk *Lock) Deadline() time.Time { return lk.grant.Deadline() }
 // after a process pause and, on Linux, after a system suspend.
 func (lk *Lock) Valid() bool { return lk.grant.Check() == nil }
 
-// Release cancels the lock's context with the cause [ErrReleased] and then
-// deletes the key. If another goroutine is waiting, Release may hand the lock
-// off to it instead, without contacting Redis. See also [WithLinger].
+// Release cancels the lock's context with the cause [ErrReleased], and then
+// deletes the key. If another goroutine of the Locker is waiting, Release may
+// pass the lease to that goroutine instead, without contacting Redis: see
+// [WithMaxHandoffs] and [WithLinger].
 //
-// If ctx has already ended, Release still tries for about a second, so defer
-// lk.Release(ctx) is safe. If ctx ends during the call, Release returns soon.
-// If Redis does not reply, it returns after two seconds. An unconfirmed delete
-// is retried in the background for as long as the key may exist.
+// If ctx has already ended, Release still tries for about a second, so it is
+// safe to write defer lk.Release(ctx). If ctx ends during the call, Release
+// returns soon afterwards. If Redis does not reply, Release returns after two
+// seconds. A delete that Redis has not confirmed is retried in the background
+// for as long as the key may exist.
 //
-// Release returns nil if this or an earlier call released the lock, and an
-// [*Error] that matches [ErrLost] if the lock was lost first. These results are
-// final. Any other error means that Redis was unreachable, refused the command
-// or ([ErrUnknown]) did not reply, and a further call tries again. Concurrent
-// calls wait for the one in progress.
+// Release returns nil if this call or an earlier one released the lock. It
+// returns an [*Error] that matches [ErrLost] if the lock was lost first.
+// Further calls repeat either result. Any other error means that Redis was
+// unreachable, refused the command, or did not reply ([ErrUnknown]), and a
+// further call then tries again. Concurrent calls wait for the call in
+// progress.
 func (lk *Lock) Release(ctx context.Context) error {
 	budget, detached, cancel := releaseBudget(ctx, lk)
 	defer cancel()
@@ -369,13 +381,14 @@ func (lk *Lock) releaseLocked(ctx, budget context.Context, detached bool) (err e
 // next renewal detects that: see the package's Guarantee section.
 //
 // Do returns fn's error. If the lock may have been lost before fn returned, the
-// error also matches ErrLost; test for that first. A failed release is only
-// logged, because fn's work was exclusive and the lease expires by itself. If
-// fn did not run, the error is that of [Locker.Acquire], an [*Error] whose Op
-// is "acquire".
+// error also matches ErrLost, so test for ErrLost first. Any other failure to
+// release is only logged, because fn's work was exclusive and the lease expires
+// by itself. If fn did not run, the error is that of [Locker.Acquire]: an
+// [*Error] whose Op is "acquire".
 //
-// After a handoff to another goroutine, or with [WithLinger], nil means only that
-// no loss was known: see [WithMaxHandoffs].
+// If the release passes the lease to another goroutine, or with [WithLinger],
+// Redis does not verify that the key still existed. A nil result then means
+// only that the library knew of no loss: see [WithMaxHandoffs].
 func (l *Locker) Do(ctx context.Context, name string, fn func(ctx context.Context) error) error {
 	return l.do(ctx, name, fn, false)
 }
@@ -442,11 +455,13 @@ func (lk *Lock) doResult(overran bool, releaseErr, err error) error {
 	return withLoss(lk.wrapLoss(releaseErr), err)
 }
 
-// Wait blocks until l and its variants have no held locks, waiters, cleanups,
-// subscriptions or undelivered events. It returns ctx's error if ctx ends
-// first. Call it at the end of a test, and before the process exits so that
-// background deletes can finish. It releases lingering leases at once, and none
-// lingers while it waits.
+// Wait blocks until l and its variants are idle: they have no held locks,
+// waiting callers, background deletes, subscriptions or undelivered events. It
+// returns ctx's error if ctx ends first. Call Wait before the process exits, so
+// that background deletes can finish, and at the end of a test.
+//
+// Wait releases at once any lease that [WithLinger] is keeping, and no lease
+// lingers while Wait is running.
 func (l *Locker) Wait(ctx context.Context) error {
 	resume := l.core.coordinator.PauseLingering()
 	defer resume()

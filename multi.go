@@ -48,14 +48,16 @@ func (l *Locker) DoAll(ctx context.Context, names []string, fn func(ctx context.
 // AcquireAll and DoAll cannot deadlock with each other. Free locks are acquired
 // in one round trip; in a Cluster that requires names in one slot.
 //
-// If a lock is lost during the wait for the others, AcquireAll releases them
-// all and starts over with the rest of [WithMaxWait]. [WithMaxHold] and
-// [WithMinHold] count from the last grant.
+// If one lock is lost during the wait for the others, AcquireAll releases them
+// all and starts again, with whatever remains of [WithMaxWait]. [WithMaxHold]
+// and [WithMinHold] count from the moment when the last lock is acquired. A
+// call can have at most 100,000 names.
 //
-// The error is that of the first lock that was not granted: see
-// [Locker.Acquire]. WithMaxWait bounds the wait for each lock. If Redis does
-// not reply, the rollback can take as long again. An observer receives events
-// for every attempt, including those before the wait.
+// The error is that of the first lock that could not be acquired: see
+// [Locker.Acquire]. WithMaxWait limits the wait for each lock separately. If
+// Redis does not reply, releasing the locks that were already acquired can take
+// that long again. An observer receives events for every attempt, including the
+// first attempt to take all the locks without waiting.
 func (l *Locker) AcquireAll(ctx context.Context, names []string) (Locks, error) {
 	return l.acquireAll(ctx, names, context.Background())
 }

@@ -9,10 +9,11 @@ import (
 	"github.com/lock/lock/internal/errwrap"
 )
 
-// Once runs fn unless it has already succeeded under name in any process. It
-// records success as a done mark in Redis for the duration keep. Use it for
-// work that a message, schedule or request may trigger twice. Other callers
-// wait while fn runs, and if it fails the next one runs its own fn.
+// Once runs fn unless a job with this name has already succeeded in any
+// process. Use it for work that a message, schedule or request may trigger
+// twice. While fn runs, other callers wait. If fn fails, the next caller runs
+// its own fn. If fn succeeds, Once records that in the lock's key, as a done
+// mark that lasts for the duration keep.
 //
 // The result is one of:
 //

@@ -117,23 +117,26 @@ func checkTTL(ttl time.Duration) error {
 // An Option configures a Locker in [New] or [Locker.With].
 type Option func(*options)
 
-// WithTTL sets how long a lease lasts without renewal, and so how long a
-// crashed holder blocks others. The default is 10 s and the minimum 10 ms; d is
-// truncated to milliseconds. A lock is renewed three times per TTL. A holder
-// that cannot reach Redis loses it shortly before the TTL elapses.
+// WithTTL sets how long a lease lasts without renewal, which is also how long a
+// crashed holder blocks others. It does not limit how long you can hold a lock,
+// because the lock is renewed three times per TTL. A holder that cannot reach
+// Redis loses its lock shortly before the TTL elapses. The default is 10 s, the
+// minimum is 10 ms and the maximum is ten years. d is truncated to
+// milliseconds.
 //
-// Prefer a second or more. A busy process can delay a renewal by many 10 ms
-// time slices: on two saturated cores, most 50 ms leases were lost within a
-// second.
+// Prefer a second or more, because a busy process can delay a renewal by many
+// 10 ms time slices. In a test on two saturated cores, most leases with a TTL
+// of 50 ms were lost within a second.
 func WithTTL(d time.Duration) Option {
 	return func(o *options) { o.wantTTL = d }
 }
 
-// WithPrefix sets the prefix of all keys, for example a tenant. Lockers with
-// different prefixes are independent, unless one prefix starts with the other
-// followed by "lock:", "fence:" or "queue:". A prefix with a hash tag puts all
-// its names in one cluster slot. One with a brace but no complete tag is
-// invalid.
+// WithPrefix sets a prefix for all keys, for example the name of a tenant.
+// Lockers with different prefixes are independent, unless one prefix starts
+// with the other followed by "lock:", "fence:" or "queue:".
+//
+// A prefix with a hash tag, such as "{app}:", puts all its locks in one cluster
+// slot. A prefix that contains a brace but no complete hash tag is invalid.
 func WithPrefix(prefix string) Option {
 	return func(o *options) { o.prefix = prefix }
 }
@@ -164,95 +167,127 @@ func WithLogger(logger *slog.Logger) Option {
 // context deadline, it does not limit the work. The default, zero, sets no
 // limit.
 //
-// One full attempt is always made, so a free lock is granted however short d
-// is. So is one to confirm a lock that is granted just before d ends. If Redis
-// does not reply, that attempt adds up to a second. Use a context deadline for
-// an exact limit.
+// The call always makes one complete attempt, so it gets a free lock however
+// short d is. If the lock is granted to the caller just before d ends, the call
+// also completes the attempt that confirms the grant. Such an attempt can
+// exceed d by up to a second if Redis does not reply. For an exact limit, use a
+// context deadline.
 func WithMaxWait(d time.Duration) Option {
 	return func(o *options) { o.maxWait = d }
 }
 
-// WithMaxHold keeps renewals from extending the lease beyond d after the grant.
-// The lock is then lost, so a holder that hangs cannot block others forever.
-// The initial lease lasts for the TTL even if d is shorter, and [Lock.Extend]
-// is not limited. The default, zero, sets no limit.
+// WithMaxHold limits how long a lock can be held, so that a holder that hangs
+// cannot block others forever. Renewals do not extend the lease beyond d after
+// the lock was acquired. The lock is then lost, and its context is cancelled.
+// The default, zero, sets no limit.
+//
+// The first lease lasts for the TTL even if d is shorter. The limit does not
+// apply to [Lock.Extend].
 func WithMaxHold(d time.Duration) Option {
 	return func(o *options) { o.maxHold = d }
 }
 
-// WithMinHold keeps the name locked for at least d after the grant, even if it
-// is released earlier. A short job that is scheduled on many machines then runs
-// once per period, provided that d exceeds their clock skew. The default is
-// zero. A ticket from [Lock.Handover] does not carry d.
+// WithMinHold keeps the name locked for at least d after the lock was acquired,
+// even if the holder releases it earlier. A short job that is scheduled on many
+// machines then runs only once per period, provided that d exceeds the
+// difference between their clocks. The default is zero.
 //
-// A lost lock is not kept. If Redis is unreachable for longer than the TTL,
-// others can acquire the name before d has elapsed, and a warning is logged.
+// A lock that is lost does not stay locked. So if Redis is unreachable for
+// longer than the TTL, others can acquire the name before d has elapsed, and
+// the library logs a warning. A ticket from [Lock.Handover] does not carry d to
+// the recipient.
 func WithMinHold(d time.Duration) Option {
 	return func(o *options) { o.minHold = d }
 }
 
-// WithMaxHandoffs limits consecutive handoffs while other processes wait. In a
-// handoff, a release passes the lease to a waiting goroutine without contacting
-// Redis, with a new context and, with fencing, a higher fence. The default is
-// 16, the maximum is 1024, and zero disables handoffs.
+// WithMaxHandoffs limits how many handoffs can follow each other while other
+// processes are waiting for the lock. In a handoff, a release passes the lease
+// to a waiting goroutine of the same Locker without contacting Redis. That
+// goroutine gets a new context and, with fencing, a higher fence. The default
+// is 16, the maximum is 1024, and zero disables handoffs.
 //
-// While other processes wait, a streak of handoffs also ends after 20 ms;
-// noticing them can take 50 ms. Otherwise a streak may exceed n, but ends after
-// a second.
+// While other processes are waiting, a series of handoffs also ends after
+// 20 ms, although the Locker can take 50 ms to notice that they are waiting. If
+// no other process is waiting, a series may have more than n handoffs, but it
+// ends after a second.
 //
-// A Do or Release that hands off returns nil even if the key has been deleted.
-// The loss is reported to whoever holds the lock at the next renewal or release
-// in Redis. With WithMaxHandoffs(0) and without [WithLinger], Redis checks every
-// release before it returns.
+// A Do or Release that hands the lease off returns nil even if the key has been
+// deleted. The loss is reported to whoever holds the lock at the next renewal
+// or release in Redis. To have Redis verify every release before it returns,
+// use WithMaxHandoffs(0) and do not use [WithLinger].
 func WithMaxHandoffs(n int) Option {
 	return func(o *options) { o.handoffs = n }
 }
 
-// WithLinger lets Release and Do return without waiting for Redis. The process
-// keeps the lease for up to d, and a caller of this Locker or its variants that
-// arrives in that time gets it by handoff. Otherwise it is released in the
-// background. A caller thus waits for one round trip instead of two, or for none if
-// the name is locked again. The default, zero, disables lingering. A few milliseconds
-// are usually enough; a nanosecond only moves the release to the background.
+// WithLinger lets Release and Do return without waiting for Redis. After a
+// release, the lease lingers: the process keeps it for up to d. If this Locker
+// or one of its variants asks for the same name in that time, the caller gets
+// the lease by handoff (see [WithMaxHandoffs]). Otherwise the lease is released
+// in the background. A caller thus waits for one round trip instead of two, or
+// for none if the lease was lingering.
 //
-// The costs are:
+// While other processes are waiting for the lock, the lease lingers only if the
+// previous call for this name came within d of the release before it. A process
+// that rarely reuses the lease therefore does not keep the others waiting.
 //
-//   - Other processes find the lock held for up to d after the release, plus the
-//     round trip that frees it. One that starts to wait does not shorten that,
-//     and one that only polls may need [WithPollers] to get a turn.
-//   - A process that exits or closes its client without [Locker.Wait] leaves the
-//     key for its TTL.
-//   - As after any handoff, nil means only that no loss was known, and a call may
-//     start although the key is gone. A loss that is found between two holders is
-//     logged, and emitted as [LostAfterRelease].
+// The default, zero, disables lingering. A few milliseconds are usually enough.
+// With one nanosecond, the option only moves the release to the background. On
+// a semaphore or a read-write lock, acquiring with this option fails with
+// [errors.ErrUnsupported].
 //
-// The limits of [WithMaxHandoffs] apply, so a lease lingers only during its first
-// second. With [WithClockFencing], that option is capped at its default. A local
-// call that cannot use the lease, as with another TTL or limit, has it released
-// first. On a semaphore, acquiring fails with [errors.ErrUnsupported].
+// Lingering has three costs:
 //
-// Release still waits for Redis if the lease is lost, extended or close to its
-// deadline, or leaves a mark (Once, WithMinHold). It also does if 1024 others linger,
-// during a fairness window, and if a Try call has overtaken local waiters.
+//   - Other processes find the lock held for up to d after the release, plus
+//     the round trip that frees it. A process that starts to wait during that
+//     time does not shorten it. A client that only polls may never find the
+//     lock free unless you set [WithPollers].
+//   - If the process exits or closes its client without calling [Locker.Wait],
+//     the key stays until its TTL expires.
+//   - Redis does not verify the release, so a nil result means only that the
+//     library knew of no loss, and a call may start although the key is gone. A
+//     loss that is found between two holders is logged, and reported to the
+//     observer as [LostAfterRelease].
+//
+// The limits of WithMaxHandoffs apply, so a lease can linger only during its
+// first second. If you also use [WithClockFencing], the number of handoffs is
+// capped at its default of 16. A call that cannot use the lingering lease, for
+// example because it has another TTL, first waits for that lease to be
+// released.
+//
+// Release still waits for Redis in these cases:
+//
+//   - The lease is lost, was extended with [Lock.Extend], or is close to its
+//     deadline.
+//   - The key must stay in Redis, for [Locker.Once] or [WithMinHold].
+//   - 1024 other leases are already lingering.
+//   - The lock is being left free for other clients: see [WithPollers].
+//   - The holder got the lock with TryAcquire or TryDo, ahead of goroutines
+//     that were waiting.
 func WithLinger(d time.Duration) Option {
 	return func(o *options) { o.linger = d }
 }
 
-// WithExclusive makes acquiring fail with semaphore.ErrPlaces if the name may
-// have more than one holder: on a semaphore with several permits, even after a
-// resize. On a read lock the error matches [errors.ErrUnsupported]. It is for code
-// that is given a Locker and must run alone. Once and leader.Run set it.
+// WithExclusive makes acquiring fail if the name could have more than one
+// holder. Use it in code that is given a Locker and must run alone.
+// [Locker.Once] and leader.Run set it themselves.
+//
+// On a semaphore that has several permits, whether from the start or after a
+// resize, the error matches semaphore.ErrPlaces. On the read side of a
+// read-write lock, the error matches [errors.ErrUnsupported].
 func WithExclusive() Option {
 	return func(o *options) { o.exclusive = true }
 }
 
 // WithPollers declares that other clients poll for the same locks instead of
-// queueing, as most other libraries do. A contended lock is then left free for
-// 0.3 s every five seconds, enough for a client that polls four times a second.
+// joining the wait queue, as most other libraries do. A release normally passes
+// the lock straight to the next queued waiter, so such a client would never
+// find it free. With this option, a contended lock is left free for 0.3 s in
+// every five seconds, which is enough for a client that polls four times a
+// second. That pause is called a fairness window.
 //
-// Without this option, that fairness window applies only for a minute after
-// such a client's value was seen at the key. At other times the window is 40 ms
-// every two seconds.
+// Without this option, the same window applies for a minute after the Locker
+// has seen another library's value in the key. At other times, the window is
+// 40 ms in every two seconds.
 func WithPollers() Option {
 	return func(o *options) { o.polled = true }
 }
@@ -261,9 +296,10 @@ func WithPollers() Option {
 // goroutine calls f, about 10 ms after the event. The events of one acquisition
 // arrive in order, but the next grant may arrive before the previous release.
 //
-// f never delays a lock. If it hangs or panics, it misses events and a warning
-// is logged. [Locker.Wait] waits for pending events. The default, nil, disables
-// events.
+// f never delays a lock. If f hangs or panics, it misses events, and the
+// library logs a warning. [Locker.Wait] waits for pending events. A Locker has
+// one observer, so a second WithObserver replaces the first. The default, nil,
+// disables events.
 func WithObserver(f func(Event)) Option {
 	var observer *observe.Dispatcher[Event]
 	if f != nil {
@@ -293,10 +329,12 @@ func WithFencing() Option {
 }
 
 // WithClockFencing is like [WithFencing], but each fence is at least the
-// server's time in microseconds. Fences therefore keep increasing after Redis
-// loses its data, provided that the new server's clock is not behind the old
-// one's, and that the name had under 50,000 grants a second. Idle
-// counters can be deleted: see docs/fencing.md.
+// server's time in microseconds. Fences therefore keep increasing even after
+// Redis loses its data, provided that the new server's clock is not behind the
+// old server's, and that the name was granted fewer than 50,000 times a second.
+// With this option, you can [delete idle counters].
+//
+// [delete idle counters]: https://github.com/lock/lock/blob/main/docs/fencing.md#deleting-idle-counters
 func WithClockFencing() Option {
 	return func(o *options) { o.fence = driver.FenceClock }
 }

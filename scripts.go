@@ -10,8 +10,8 @@ import (
 	"github.com/lock/lock/internal/script"
 )
 
-// Store is the back end of a [Locker], as a slog.Handler is of a slog.Logger.
-// See package [driver] to implement one.
+// Store is the back end of a [Locker], just as a slog.Handler is the back end
+// of a slog.Logger. See package [driver] to implement one.
 type Store = driver.Store
 
 // NewStore returns the Store that [New] uses, which keeps each key on one

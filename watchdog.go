@@ -128,10 +128,14 @@ func (w *watchdog) expire(leases []*lease.Lease) {
 	}
 }
 
-// Extend moves [Lock.Deadline] to at least ttl from now, for example before a
-// planned pause in which renewals cannot run. It never shortens the lease, and
-// later renewals use the Locker's TTL again. The key's TTL is ttl plus the
-// allowance for clock drift, rounded up to whole milliseconds.
+// Extend moves [Lock.Deadline] to at least ttl from now. Most callers never
+// need it, because a lock is renewed automatically. Call it before a planned
+// pause in which renewals cannot run, or to give the recipient of a
+// [Lock.Handover] more time.
+//
+// Extend never shortens the lease, and later renewals use the Locker's TTL
+// again. The key's TTL becomes ttl plus the allowance for clock drift, rounded
+// up to whole milliseconds. ttl must be between 10 ms and ten years.
 //
 // With [WithGracePeriod], ttl must not exceed the period. The key's TTL is
 // capped at the period, so the deadline may fall short by that allowance.

@@ -2,18 +2,21 @@
 // database/sql/driver does for database/sql. It is needed only to implement or
 // wrap a [Store]. Structs may gain fields, so use keyed literals.
 //
-// A lease is a key with a random token and a TTL. The Locker derives the key,
-// generates the token, schedules renewals, retries, and cleans up after unknown
-// outcomes. A Store makes one attempt per call. The other interfaces are
-// optional capabilities of a Store. A wrapper that does not forward them loses
-// them silently, and with [Queuer] the wait queue.
+// A lease is a key that contains a random token and has a TTL. The Locker
+// derives the key, generates the token, schedules renewals, retries, and cleans
+// up after unknown outcomes. A Store only has to make one attempt per call.
+//
+// The other interfaces are optional capabilities of a Store. If you wrap a
+// Store and do not forward one of them, the Locker stops using that capability
+// without reporting an error. For example, a wrapper that does not forward
+// [Queuer] loses the wait queue.
 //
 // Some names differ from the usual terms:
 //
 //   - Listen subscribes to releases, and Attend to grants from the wait queue.
 //   - A Place is an entry in the wait queue. Places are a semaphore's permits.
-//   - Ajar is the fairness window, in which a lock is left free for clients
-//     that poll.
+//   - Ajar is the length of a fairness window: a time in which a lock is left
+//     free for clients that poll instead of queueing.
 //   - Deaf describes a holder that is unaware of the wait queue.
 //   - Mute is the error of a publish that the server denied.
 package driver
@@ -315,9 +318,10 @@ type RaiseRequest struct {
 // commands may have hit dead connections, so a Store should try a different
 // one.
 //
-// An error counts if it matches [ErrUnknown], or as its method Unanswered() bool
-// says if it has one. That lets a Store leave out a proxy's error reply and a
-// command that its caller did not wait for.
+// By default, an error counts if it matches [ErrUnknown]. If the error has a
+// method Unanswered() bool, that method decides instead. A Store can use the
+// method to leave out a proxy's error reply, or a command that its caller did
+// not wait for.
 func Unanswered(before int, err error) int {
 	if err == nil {
 		return 0

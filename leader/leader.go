@@ -35,9 +35,10 @@ import (
 // fails permanently. It waits through a grace period or a lack of replicas.
 //
 // The context passed to lead is cancelled when ctx ends or leadership is lost,
-// and lead should then return promptly. Run ignores WithMaxWait and WithLinger.
-// Errors from lead are logged to slog.Default(), at most once a minute. A
-// read lock or a semaphore with several permits is refused.
+// and lead should then return promptly. Run logs errors from lead to
+// slog.Default(), at most once a minute. It ignores WithMaxWait and WithLinger.
+// It returns an error if l is the read side of a read-write lock or a semaphore
+// with several permits, because those allow several holders.
 func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context.Context) error) error {
 	if lead == nil {
 		return l.Do(ctx, name, nil) // reports the nil function without locking
@@ -75,10 +76,11 @@ func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context
 // pollInterval is how often Watch queries Redis.
 const pollInterval = time.Second
 
-// Watch yields the current leader for name and then each change, until ctx ends
-// or the loop exits. It polls Redis once a second. Held is false while there is
-// no leader. Owner identifies a leader that uses lock.WithOwner. Of consecutive
-// errors only the first is yielded, and polling continues.
+// Watch yields the current leader for name, and then each change of leader,
+// until ctx ends or the loop exits. It polls Redis once a second. Info.Held is
+// false while there is no leader. Info.Owner identifies the leader if that
+// process uses lock.WithOwner. If polling fails several times in a row, Watch
+// yields only the first error, and it keeps polling.
 func Watch(ctx context.Context, l *lock.Locker, name string) iter.Seq2[lock.Info, error] {
 	return func(yield func(lock.Info, error) bool) {
 		var last lock.Info

@@ -7,15 +7,16 @@
 // holder's lease runs out, or while the leader is shutting down. For work that
 // must happen, schedule it more often and use [lock.Locker.Once] in the job.
 //
-// A run is also missed while too few replicas reply (lock.WithReplicas), and
-// during a grace period (lock.WithGracePeriod). The period starts when a command
-// notices the loss. So with [Locker] and no other lock traffic, the first run
-// after a restart of Redis is missed, however late it is due. [Campaign] notices
-// within a renewal interval, and is the better choice for infrequent jobs.
+// A run is also missed while too few replicas reply (see lock.WithReplicas),
+// and during a grace period (see lock.WithGracePeriod). A grace period starts
+// only when a command notices that Redis has lost data. So if you use [Locker]
+// and nothing else uses locks, the first run after a restart of Redis is
+// missed, however long after the restart it is due. [Campaign] notices the
+// restart at its next renewal, so it is the better choice for infrequent jobs.
 //
-// gocron treats every error like a held lock, so this package logs the others
-// to slog.Default(), once for each skipped run. An Elector that is waiting for
-// leadership logs nothing.
+// gocron skips a run after any error, as if the lock were held. This package
+// therefore logs every error other than a held lock to slog.Default(), once for
+// each skipped run. An Elector that is waiting for leadership logs nothing.
 //
 // gocron does not cancel a job whose lock is lost. If that matters, call
 // [lock.Locker.Do] in the job.

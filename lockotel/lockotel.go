@@ -3,9 +3,12 @@
 //	telemetry, err := lockotel.New()
 //	locker := lock.New(rdb, lock.WithObserver(telemetry.Observe))
 //
-// If the caller's context is part of a trace, an acquisition adds two spans:
-// "lock wait", and "lock hold", which links to it. [Telemetry.Hook] adds spans
-// for background commands such as renewals.
+// If the caller's context is part of a trace, each acquisition adds two spans
+// to that trace: "lock wait" and "lock hold". The hold span links to the wait
+// span. [Telemetry.Hook] adds spans for background commands, such as renewals.
+// The [monitoring guide] lists the metrics.
+//
+// [monitoring guide]: https://github.com/lock/lock/blob/main/docs/monitoring.md
 package lockotel
 
 import (

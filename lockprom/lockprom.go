@@ -5,7 +5,9 @@
 //	locker := lock.New(rdb, lock.WithObserver(metrics.Observe))
 //
 // The module includes a Grafana dashboard, dashboard.json, and alerting rules,
-// alerts.yml. The library's docs/monitoring.md describes both.
+// alerts.yml. The [monitoring guide] describes both, and lists the metrics.
+//
+// [monitoring guide]: https://github.com/lock/lock/blob/main/docs/monitoring.md
 package lockprom
 
 import (

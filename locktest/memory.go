@@ -16,10 +16,11 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
-// Memory is an in-memory Store for tests. Create it with [New] and pass it to
+// Memory is an in-memory Store for tests. Create it with [New], and pass it to
 // lock.NewWithStore. Several Lockers on one Memory simulate several processes.
-// Inspect reports those that wait, but they acquire in arbitrary order. A Memory
-// follows the virtual time of testing/synctest, and is safe for concurrent use.
+// Inspect lists the Lockers that are waiting, but unlike on Redis, they get the
+// lock in arbitrary order. A Memory follows the virtual time of
+// testing/synctest, and is safe for concurrent use.
 //
 // Lose and Take accept a lock's name. With lock.WithPrefix or lock.WithKey,
 // pass the result of Locker.Key instead.

@@ -4,9 +4,13 @@
 //	locker := redlock.New([]redis.UniversalClient{a, b, c})
 //
 // [New] returns a [lock.Locker]. The documentation of package lock applies,
-// with a quorum in place of the single server: a lock is held while more than
-// half of the nodes hold its token. The algorithm is Redlock, described in
+// with a quorum in place of the single server. A quorum is more than half of
+// the nodes, and a lock is held while a quorum has its token. Asking all nodes
+// for a lock is called a vote. The algorithm is Redlock, which is described in
 // "Distributed Locks with Redis" on redis.io.
+//
+// Handover, WithGracePeriod, WithReplicas and claims with a token of your own
+// are not supported.
 //
 // # Guarantees and limits
 //
@@ -29,15 +33,17 @@
 //
 // # Waiting
 //
-// Waiting processes queue on one node. After a release the queue head votes
-// first, so waiters are normally served in order of arrival. The order is best
-// effort: only votes decide who holds the lock. Under constant contention, a
-// process that cannot reach that node acquires about once a second.
+// Waiting processes queue on one of the nodes. After a release, the first
+// process in that queue starts its vote before the others, so waiters are
+// normally served in order of arrival. The order is best effort, because only a
+// vote decides who holds the lock. Under constant contention, a process that
+// cannot reach the queue's node gets the lock about once a second.
 //
-// A waiter joins the longest queue on a node that is about as fast as the quorum.
-// A new queue begins where the process last found one, or else on the node whose
-// address sorts first. Processes that know the nodes by different addresses may
-// need a second or two to agree on one.
+// To choose the node, a waiter considers the nodes that reply about as fast as
+// a quorum does, and joins the longest queue among them. If all queues are
+// empty, it uses the node on which its process last found a queue, or else the
+// node whose address sorts first. Processes that know the nodes by different
+// addresses may need a second or two to agree on one node.
 //
 // # Votes
 //
@@ -48,10 +54,12 @@
 // random delay, so one wins even if each makes a single attempt. Two contenders
 // need about three votes in total, and twenty need about six each.
 //
-// Once a quorum has replied, a contested vote is abandoned early to let another
-// contender win. But if the other token stays and a slow node could decide the
-// vote, that node gets time in proportion to its recent latency, up to the
-// timeout. A lock is thus not refused just because a free node is far away.
+// If a quorum has replied and some nodes have another token, the contender
+// abandons its vote early, so that another contender can win. But if the other
+// token does not go away and a slow node could decide the vote, the contender
+// waits for that node, in proportion to the node's recent latency and up to the
+// timeout. So a lock is not refused just because a node on which it is free is
+// far away.
 //
 // A server listed under two addresses would vote twice. To detect that, votes
 // use a script instead of SET until all nodes are known to be distinct. Up to
@@ -69,9 +77,10 @@
 //   - [lock.ErrHeld]: another holder has a quorum.
 //   - [ErrNoQuorum]: too few nodes replied.
 //   - [ErrSplit]: the votes stayed split.
-//   - [lock.ErrUnknown]: the context ended first, so many replies are missing
-//     that a quorum may hold the token, the grant came too late to use, or an
-//     earlier vote of this Locker is still being rolled back.
+//   - [lock.ErrUnknown]: the outcome is open. Either the context ended first,
+//     or so many replies are missing that a quorum may have the token, or the
+//     replies came too late to use the lease, or an earlier vote of this Locker
+//     is still being rolled back.
 //
 // [NodeErrors] returns the error of each node. Keys that a failed acquire may
 // have set, even through delayed commands, are deleted in the background.
@@ -98,12 +107,15 @@
 //
 // # Fences
 //
-// Each node has its own counter. Unless a quorum returns the highest value, a
-// second round trip writes it back to a quorum that holds the token before the
-// lock is granted. Fences may have gaps, and increase strictly as long as no
-// node of the last such quorum loses its counter. With [lock.WithClockFencing],
-// which always takes two round trips, they also increase after data loss,
-// provided that the nodes' clocks agree.
+// Each node has its own fence counter, and the holder's fence is the highest
+// value that the nodes return. Unless a quorum has returned that value, a
+// second round trip writes it to a quorum of the nodes that have the token,
+// before the lock is granted. Fences may skip numbers. They increase strictly
+// as long as no node of the last such quorum loses its counter.
+//
+// With [lock.WithClockFencing], acquiring always takes two round trips. Fences
+// then also increase after a loss of data, provided that the nodes' clocks
+// agree.
 package redlock
 
 import (

@@ -5,47 +5,62 @@
 //	err := read.Do(ctx, "catalog", serve)
 //	err = write.Do(ctx, "catalog", rebuild)
 //
-// Each holder has its own lease, with the guarantees of a lock: it is renewed,
-// and the holder's context is cancelled before a conflicting holder can start. A
-// dead holder's lease expires after its own TTL, whatever the others do.
+// Each holder has its own lease, with the guarantees of package lock: the lease
+// is renewed automatically, and the holder's context is cancelled before a
+// conflicting holder can start. If a holder dies, its lease expires after its
+// own TTL, however long the other readers stay.
 //
 // # Order
 //
-// Readers and writers wait in one queue, in order of arrival. A waiting writer
-// stops new readers, also those that use a Try call. Readers that are next to
-// each other in the queue are admitted together. A process takes one position
-// for all readers that wait in the same Locker, so they too run together, even
-// those that arrived after another writer. The writers of one Locker queue one at
-// a time. One that gives up leaves its position only to a writer that was already
-// waiting when it queued.
+// Readers and writers wait in one queue, in order of arrival. While a writer is
+// waiting, new readers have to wait behind it, and their TryAcquire and TryDo
+// calls fail. Readers that are next to each other in the queue are admitted
+// together.
 //
-// A writer that gives up lets the readers behind it in at once. One that dies
-// while waiting delays them by under a second, or by about two if its connection
-// stays open. If it is granted the lock before its death is noticed, they wait
-// until that grant expires. If Redis does not hear from the first waiter for
-// 1.5 s, all waiters queue again, and new readers can get in ahead of a live
-// writer. A client that is denied pub/sub polls outside the queue, and can starve.
+// All readers that wait in one Locker share one position in the queue. They are
+// therefore admitted together too, even if some of them arrived after a writer
+// of another Locker. The writers of one Locker join the queue one at a time. If
+// such a writer gives up, another writer of that Locker inherits its position
+// only if it was already waiting when the position was taken.
+//
+// If a waiting writer gives up, the readers behind it are admitted at once. If
+// it dies, they are delayed by less than a second, or by about two seconds if
+// its connection stays open. If the dead writer is granted the lock before its
+// death is noticed, the readers wait until that lease expires.
+//
+// If the first waiter does not contact Redis for 1.5 s, all waiters have to
+// queue again, and new readers can then get ahead of a live writer. A client
+// that is not allowed to use pub/sub polls outside the queue, and can starve.
 //
 // # Differences from a lock
 //
-//   - Taking either side inside a hold of the same name gives lock.ErrReentrant.
-//     There is no upgrade or downgrade: a ticket or a claim's token works only on
-//     the side that issued it, except in ReleaseClaim.
-//   - Only writers get fences, with either fencing option. A reader's is zero.
-//   - ErrHeld names one holder. For a reader that a waiting writer has stopped,
-//     that is another reader.
-//   - WithMinHold on a reader keeps out only writers. On a writer it keeps out
-//     both sides, and so does the done mark of Once: give that job another name.
-//   - Inspect, List, Break and BreakNow act on the whole lock, from either side.
-//     Info.Readers lists the readers. A break revokes them all, but not atomically:
-//     after an error, some may be revoked. These calls block Redis for a few
-//     microseconds per reader, as does the first command after many have died.
+//   - A holder that acquires either side of the same name again gets
+//     lock.ErrReentrant. A lock cannot be upgraded or downgraded: a handover
+//     ticket or a claim's token works only on the side that issued it, except
+//     in ReleaseClaim.
+//   - Only writers get fences, whichever fencing option you use. A reader's
+//     fence is zero.
+//   - An error that matches ErrHeld names only one holder. If a reader is
+//     refused because a writer is waiting, the error names one of the current
+//     readers.
+//   - WithMinHold on a reader keeps out only writers. On a writer, it keeps out
+//     both readers and writers. The done mark of Once also keeps out both, so
+//     give a Once job a name of its own.
+//   - Inspect, List, Break and BreakNow act on the whole lock, whichever side
+//     you call them on. Info.Readers lists the readers. A break revokes all
+//     readers, but not atomically, so after an error only some of them may be
+//     revoked.
+//   - Those four calls block Redis for roughly 10 µs per reader, and with
+//     100,000 readers they can time out and return lock.ErrUnknown. The first
+//     command after many readers have died also takes time for each of them.
 //   - Each hold costs one round trip to acquire and one to release.
 //     WithMaxHandoffs and WithPollers have no effect.
-//   - WithGracePeriod, WithLinger and WithKey give [errors.ErrUnsupported]. So do
-//     Once, WithExclusive and leader.Run on the read side.
-//   - While a cluster migrates its slot, holders keep the lock and can release
-//     it, but acquiring can fail: Acquire retries, and TryAcquire returns the error.
+//   - With WithGracePeriod, WithLinger or WithKey, acquiring fails with
+//     [errors.ErrUnsupported]. Once, WithExclusive and leader.Run fail in the
+//     same way on the read side.
+//   - While a cluster migrates the name's slot, holders keep the lock and can
+//     release it, but acquiring can fail. Acquire then retries, and TryAcquire
+//     returns the error.
 //   - It does not exclude a lock or a semaphore of the same name: its keys start
 //     with the prefix and "readwrite:". In addition to the commands of a lock and
 //     its wait queue, the server must allow HGET, HSET, HDEL, HLEN, HKEYS,

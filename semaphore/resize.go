@@ -25,11 +25,12 @@ const resizeLasts = 24 * time.Hour
 // Shrinking evicts no holder. New holders are admitted once enough permits have
 // been released.
 //
-// Resize fails on a plain lock's key. An unused key does not exist in Redis, so
-// only its spelling tells the two apart: one with "lock:" but not
-// "semaphore:lock:" counts as a plain lock's. If lock.WithKey gives a semaphore
-// such a key, hold a permit during the call. A free lock at any other key can't
-// be recognised.
+// Resize fails on the key of a plain lock. If the key is not in use, it does
+// not exist in Redis, so Resize can judge only by the key's name: a key that
+// contains "lock:" but not "semaphore:lock:" counts as a plain lock's key. If
+// lock.WithKey gives your semaphore such a key, hold a permit while you call
+// Resize. Resize cannot recognize a free plain lock whose key has any other
+// form.
 func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) error {
 	if err := checkPermits(n); err != nil {
 		return fmt.Errorf("semaphore: resize: %w", err)

@@ -18,16 +18,18 @@
 //   - With lock.WithFencing each holder has a [Place], a number from 0 to n-1
 //     that is unique among current holders. Fences increase with each grant
 //     across all permits, so a resource must check them per permit.
-//   - Within a process the order is approximate: while permits are free,
-//     goroutines ask concurrently.
-//   - ErrHeld names one of the holders, not all.
+//   - Within a process, the order of waiters is approximate, because several
+//     goroutines ask Redis at the same time while permits are free.
+//   - An error that matches ErrHeld names only one of the holders.
 //   - A holder that asks for a second permit of the same name gets
 //     lock.ErrReentrant, because n such holders would deadlock.
-//   - Permits are not handed off within a process, so each costs one round trip
-//     to acquire and one to release. WithMaxHandoffs has no effect, and
-//     WithLinger is refused.
-//   - Once and leader.Run are refused unless the name has exactly one permit,
-//     also after [Resize]: each permit would run the job.
+//   - A released permit always goes back to Redis, so each hold costs one round
+//     trip to acquire and one to release. WithMaxHandoffs has no effect. With
+//     WithLinger or WithGracePeriod, acquiring fails with
+//     errors.ErrUnsupported.
+//   - Once and leader.Run fail unless the name has exactly one permit, because
+//     the holder of each permit would run the job. That includes a name that
+//     has more permits after a [Resize].
 //   - With lock.WithClockFencing, fences keep increasing after data loss if the
 //     name was granted fewer than a thousand times a second.
 //   - A semaphore shares no keys with a lock of the same name: its keys start
@@ -39,17 +41,18 @@
 //
 // # Inspecting and breaking
 //
-// Each call acts on one permit, chosen by its status. A kept permit has no
-// holder, but is blocked by lock.WithMinHold or Once.
+// Each call acts on one permit, which it chooses by the permit's status. A
+// permit in use is either held, broken (revoked by Break), or kept. A kept
+// permit has no holder, but lock.WithMinHold or Once still blocks it.
 //
 //   - Inspect, List and Break choose a held permit, else a kept one, else a
 //     broken one. So a second Break breaks a second holder.
 //   - BreakNow frees a broken permit, else a kept one, else a held one.
 //
-// Among permits of the same status, the one that expires first is chosen. If
-// all holders use the same TTL, that is a dead holder's once it has missed a
-// renewal. To evict a dead holder, check that Inspect shows it, then call Break
-// and BreakNow.
+// Among permits with the same status, the call chooses the one that expires
+// first. If all holders use the same TTL, that is the permit of a dead holder,
+// once the dead holder has missed a renewal. So to evict a dead holder, check
+// that Inspect shows it, and then call Break followed by BreakNow.
 //
 // A holder cannot be selected by name, and BreakNow is not idempotent: when the
 // broken permit has been freed or has expired, it evicts another holder, which
