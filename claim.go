@@ -156,11 +156,12 @@ func (l *Locker) newClaimer(ctx context.Context, name, token string, ttl time.Du
 	ttl = ttl.Truncate(time.Millisecond)
 	switch limit := leaseTTL(ttl, req.Key.Durability); {
 	case limit < ttl:
-		return nil, fmt.Errorf("%v is longer than the grace period of %v", ttl, limit)
+		return nil, fmt.Errorf("a TTL of %v is longer than the grace period of %v", ttl, limit)
 	case l.opts.minHold > 0:
 		return nil, fmt.Errorf("%w: WithMinHold does not apply to claims", errors.ErrUnsupported)
 	case l.opts.grace > 0 && !l.core.moves: // see extend
-		return nil, fmt.Errorf("%w: claims with WithGracePeriod need a driver.Mover", errors.ErrUnsupported)
+		return nil, fmt.Errorf("%w: with WithGracePeriod, claims need a Store that implements driver.Mover",
+			errors.ErrUnsupported)
 	}
 	req.Terms.Handoffs = 0
 	return &claimer{core: l.core, req: req, token: token, ttl: ttl, from: Free}, nil
@@ -170,9 +171,11 @@ func (l *Locker) newClaimer(ctx context.Context, name, token string, ttl time.Du
 func (c *claimer) checkOwnToken() error {
 	switch {
 	case !c.moves:
-		return fmt.Errorf("%w: this Store claims only with an empty token", errors.ErrUnsupported)
+		return fmt.Errorf("%w: this Store cannot claim with a caller's token; pass an empty token",
+			errors.ErrUnsupported)
 	case c.kind == schema.Semaphore && len(c.token) != schema.UUIDLen:
-		return fmt.Errorf("%w: a semaphore needs a token of %d bytes", errors.ErrUnsupported, schema.UUIDLen)
+		return fmt.Errorf("%w: a token for a semaphore must be empty or have exactly %d bytes",
+			errors.ErrUnsupported, schema.UUIDLen)
 	}
 	return nil
 }
@@ -279,7 +282,7 @@ func (c *claimer) extendGrant(ctx context.Context, g *lease.Grant) (claim Claim,
 	case err == nil && time.Now().Before(g.Deadline()): // later, another holder may have had a higher fence
 		claim.Fence = Fence(g.Fence)
 	case err == nil, errors.Is(err, ErrHeld), errors.Is(err, ErrLost):
-		return Claim{}, fmt.Errorf("%w: the lock was lost before the claim had its TTL", ErrUnknown)
+		return Claim{}, fmt.Errorf("%w: the lock was lost before it could be extended to the claim's TTL", ErrUnknown)
 	}
 	return claim, err
 }
@@ -421,7 +424,7 @@ func (c *claimer) result(sent lease.Instant, fence int64, err error) (Claim, err
 		return Claim{}, err
 	}
 	if !sent.Usable(c.ttl, time.Now()) {
-		c.inDoubt = fmt.Errorf("%w: granted too late to use the claim", ErrUnknown)
+		c.inDoubt = fmt.Errorf("%w: the reply came too late for the claim's TTL; use a longer TTL", ErrUnknown)
 		return Claim{}, c.inDoubt
 	}
 	return Claim{c.req.Terms.Name, c.token, sent.Time.Add(c.ttl - lease.Drift(c.ttl)), Fence(fence)}, nil

@@ -60,7 +60,7 @@ func (l *Locker) raiseFence(ctx context.Context, name string, atLeast Fence) err
 	case atLeast <= 0:
 		return ErrNoFence
 	case atLeast > maxRaise:
-		return fmt.Errorf("%d is too high: the maximum is %d", atLeast, int64(maxRaise))
+		return fmt.Errorf("the fence %d is too high: the maximum is %d", atLeast, int64(maxRaise))
 	case !ok:
 		return fmt.Errorf("the Store cannot raise fences: %w", errors.ErrUnsupported)
 	case ctx.Err() != nil:

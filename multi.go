@@ -66,7 +66,7 @@ func (l *Locker) acquireAll(
 	ctx context.Context, names []string, parent context.Context,
 ) (Locks, error) {
 	if len(names) == 0 {
-		return nil, &Error{Op: "acquire", Err: errors.New("no names")}
+		return nil, &Error{Op: "acquire", Err: errors.New("the list of names is empty")}
 	}
 	if len(names) > maxNames {
 		err := fmt.Errorf("%d names are over the limit of %d", len(names), maxNames)

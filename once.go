@@ -50,7 +50,8 @@ func (l *Locker) once(
 	case l.core.permits > 1:
 		return &Error{Op: "once", Name: name, Err: l.core.checkSharing(&options{exclusive: true})}
 	case keep < minTTL || keep > maxTTL:
-		return &Error{Op: "once", Name: name, Err: fmt.Errorf("%v is not between %v and %v", keep, minTTL, maxTTL)}
+		return &Error{Op: "once", Name: name, Err: fmt.Errorf(
+			"the time to keep the done mark, %v, is not between %v and %v", keep, minTTL, maxTTL)}
 	}
 	v := &Locker{core: l.core, opts: l.opts}
 	v.opts.once, v.opts.exclusive, v.opts.minHold = true, true, 0

@@ -99,9 +99,9 @@ func (c *core) checkSharing(o *options) error {
 	case o.exclusive && c.permits > 1:
 		return errNotExclusive
 	case o.linger > 0 && c.kind.ReadWrite():
-		return fmt.Errorf("%w: WithLinger: a read-write lock has no handoffs", errors.ErrUnsupported)
+		return fmt.Errorf("%w: WithLinger does not work on a read-write lock", errors.ErrUnsupported)
 	case o.linger > 0 && c.kind == schema.Semaphore:
-		return fmt.Errorf("%w: WithLinger: a semaphore has no handoffs", errors.ErrUnsupported)
+		return fmt.Errorf("%w: WithLinger does not work on a semaphore", errors.ErrUnsupported)
 	}
 	return nil
 }

@@ -161,7 +161,7 @@ func (lk *Lock) extend(ctx context.Context, ttl time.Duration) error {
 	}
 	l := lk.grant.Lease
 	if limit := leaseTTL(ttl, l.Key.Durability); limit < ttl {
-		return fmt.Errorf("%v is longer than the grace period of %v", ttl, limit)
+		return fmt.Errorf("a TTL of %v is longer than the grace period of %v", ttl, limit)
 	}
 	r := l.RenewRequest(leaseTTL(lease.WithDrift(ttl), l.Key.Durability))
 	err := coordinator.Retry(ctx, func(unanswered int) error {

@@ -131,7 +131,7 @@ func (q *quorum) Break(ctx context.Context, r driver.BreakRequest) error {
 	case free >= q.need:
 		return driver.ErrNotHeld
 	}
-	return fmt.Errorf("broken on only %d of %d nodes: %w", c.yes.len(), len(q.nodes), c.noQuorum())
+	return fmt.Errorf("the lock was broken on only %d of %d nodes: %w", c.yes.len(), len(q.nodes), c.noQuorum())
 }
 
 // Keys yields the keys of each node in turn, because a lock may be missing on
