@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
@@ -48,7 +49,7 @@ func New(store driver.Store, schedule *lease.Schedule, panics *observe.PanicLog)
 		panics:    panics,
 		cleanup:   sched.NewSweeper(observe.CleanupContext, maxCleanups, sched.Timeout),
 		variants:  new(sync.Map),
-		lingering: &lingeringSet{byKey: map[string]*lingering{}},
+		lingering: &lingeringSet{byKey: map[string]*lingering{}, recent: map[string]*time.Timer{}},
 	}
 	c.variants.Store(driver.Durability{}, c)
 	c.queuer, _ = store.(driver.Queuer)

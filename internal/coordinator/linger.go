@@ -37,14 +37,24 @@ type lingeringSet struct {
 
 	mu     sync.Mutex // guards the fields below
 	byKey  map[string]*lingering
-	paused int // calls of Locker.Wait in progress
+	recent map[string]*time.Timer // keys just released while other processes waited; see noteRelease
+	paused int                    // calls of Locker.Wait in progress
 }
 
 // linger ends g but keeps its lease, if that is allowed, and reports whether it
 // did. If no handoff can follow, the background release starts at once.
+//
+// Other processes pay for each wait for a caller that does not come. So while they
+// are queued, a lease lingers only after a caller that itself came in time.
 func (c *Coordinator) linger(g *lease.Grant) bool {
 	l, set := g.Lease, c.lingering
-	if !g.MayLinger() || !l.IsHead() || !set.admits(l.Key.Lock) || g.Check() != nil {
+	if !g.MayLinger() || !l.IsHead() {
+		return false
+	}
+	if d := g.ContendedLinger(); d > 0 {
+		set.noteRelease(l.Key.Lock, d)
+	}
+	if !set.admits(l.Key.Lock) || g.Check() != nil {
 		return false
 	}
 	idle, d := g.Linger()
@@ -101,6 +111,7 @@ func (c *Coordinator) lingeringFor(req *Request) *lingering {
 // not possible, it waits for the release as for a first try, and returns nil. It
 // fails only if the caller's context ends first.
 func (c *Coordinator) takeLingering(caller, waiting context.Context, req *Request) (*lease.Grant, error) {
+	req.Hold.InTime = req.Hold.Linger > 0 && c.lingering.isRecent(req.Key.Lock)
 	in := c.lingeringFor(req)
 	if in == nil {
 		return nil, nil
@@ -163,6 +174,7 @@ func (in *lingering) take(ctx context.Context, req *Request) *lease.Grant {
 		in.timer.Reset(0)
 		return nil
 	}
+	req.Hold.InTime = true
 	g.Begin(req.Hold)
 	in.finish()
 	in.coordinator.reserveIfNeeded(l)
@@ -239,6 +251,29 @@ func (s *lingeringSet) yield(key string, end time.Time) {
 	if in := s.byKey[key]; in != nil {
 		in.yieldEnd = end
 	}
+}
+
+// noteRelease remembers for d that key was released. A caller that arrives in that
+// time could have had the lease, whether or not it did linger.
+func (s *lingeringSet) noteRelease(key string, d time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var timer *time.Timer
+	timer = time.AfterFunc(d, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.recent[key] == timer {
+			delete(s.recent, key)
+		}
+	})
+	s.recent[key] = timer
+}
+
+// isRecent reports whether noteRelease still remembers key.
+func (s *lingeringSet) isRecent(key string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.recent[key] != nil
 }
 
 // find returns the lease that lingers at key, or nil.

@@ -19,7 +19,9 @@ type Grant struct {
 	Logger   *slog.Logger // nil: slog.Default()
 	Observer Observer     // optional
 
-	linger time.Duration // see HoldOptions; only the holder uses it
+	// See HoldOptions. Only the holder uses these fields.
+	linger time.Duration
+	inTime bool
 
 	// Lease.mu guards these fields.
 	cancel     context.CancelCauseFunc // cancels the Lock's context; nil before Attach
@@ -38,6 +40,7 @@ type Grant struct {
 type HoldOptions struct {
 	Max, Min time.Duration // see lock.WithMaxHold and lock.WithMinHold; zero: none
 	Linger   time.Duration // see lock.WithLinger
+	InTime   bool          // the caller came soon enough after a release to take a lingering lease
 	Logger   *slog.Logger
 	Observer Observer // optional
 }
@@ -47,7 +50,8 @@ func (g *Grant) Begin(h HoldOptions) {
 	l := g.Lease
 	l.mu.Lock()
 	defer l.unlock()
-	g.Logger, g.Observer, g.linger = h.Logger, h.Observer, h.Linger
+	g.Logger, g.Observer = h.Logger, h.Observer
+	g.linger, g.inTime = h.Linger, h.InTime
 	if h.Max > 0 || h.Min > 0 {
 		g.limitLocked(h, g.beganLocked())
 	}

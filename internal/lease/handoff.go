@@ -111,6 +111,18 @@ func (g *Grant) MayLinger() bool { return g.linger > 0 }
 // ForbidLinger undoes HoldOptions.Linger. Only the holder may call it.
 func (g *Grant) ForbidLinger() { g.linger = 0 }
 
+// ContendedLinger returns the longest time for which g's lease could linger, if other
+// processes wait for it. If none does, it returns zero.
+func (g *Grant) ContendedLinger() time.Duration {
+	l := g.Lease
+	l.mu.Lock()
+	defer l.unlock()
+	if !l.streak.contended {
+		return 0
+	}
+	return min(g.linger, maxContendedStreakTime)
+}
+
 // Linger ends g and returns an idle grant of the same lease, which has no fence
 // and no caller, and how long to keep that for a handoff. The caller must then call
 // g.EndContext. Linger returns nil if the holder must release the lease itself.
@@ -122,7 +134,8 @@ func (g *Grant) Linger() (idle *Grant, d time.Duration) {
 	if !g.passableLocked(now) {
 		return nil, 0
 	}
-	if left := s.left(now); left > 0 && (!l.exhaustedLocked() || s.mayGrow()) {
+	left, worthwhile := s.left(now), g.inTime || !s.contended
+	if left > 0 && worthwhile && (!l.exhaustedLocked() || s.mayGrow()) {
 		d = min(g.linger, left)
 		s.lingered = true
 	}
