@@ -18,15 +18,10 @@ import (
 // the raw commands. A smaller one is over too soon for a reliable ratio.
 const overloaded = 100_000
 
-func burst(s *env) {
-	s.Title = "Burst: many goroutines at once, each on its own name"
-	pageBurst(s)
-}
-
-// pageBurst measures many goroutines that start at once, each locking its own name.
+// burst measures many goroutines that start at once, each locking its own name.
 // It fails if a call of the library does.
-func pageBurst(s *env) {
-	runs := min(s.tries(), 3)
+func burst(s *env) {
+	runs := min(s.rounds, 3)
 	s.Text = fmt.Sprintf("All goroutines start at once, and each locks its own name, with a default client and no "+
 		"deadline. The process and its Redis share the cores. Each row is the median of %d runs; failures, which "+
 		"include lost locks, are those of all runs.", runs)

@@ -16,21 +16,15 @@ const (
 	busyTTL  = 3 * time.Second // short, because a 30 s lease survives every load tried here
 )
 
-// busy compares locks with plain renewal loops under CPU starvation.
+// busy compares locks with plain renewal loops under CPU starvation. A plain loop
+// sleeps for a third of the TTL, then renews its key with one script.
 func busy(s *env) {
-	s.Title = "CPU starvation"
-	s.Text = "A plain loop sleeps for a third of the TTL, then renews its key with one script."
-	s.leasesKept(s.busy)
-}
-
-// leasesKept adds a table with a row for each number of CPU-bound goroutines.
-func (s *env) leasesKept(goroutines []int) {
-	lasts := min(s.hold, 5*busyTTL)
+	lasts := min(s.holdTTL, 5*busyTTL)
 	caption := fmt.Sprintf("Leases kept out of %d, after %v on one core with a TTL of %v:",
 		busyHeld, lasts, busyTTL)
 	t := s.Table(caption, "CPU-bound goroutines", "Plain renewal loop",
 		"lock, default client", "lock, `ContextTimeoutEnabled`")
-	for _, n := range goroutines {
+	for _, n := range s.busy {
 		s.progress("%d CPU-bound goroutines", n)
 		j := job{URL: s.url, Busy: &busyJob{n, lasts}}
 		kept := must(resultOf[busyResult](j.command(s.ctx, "taskset", "-c", "0")))

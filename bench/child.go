@@ -15,12 +15,13 @@ const childJob = "LOCK_BENCH_JOB"
 // job is a child's task. Exactly one of the pointers is set. The child uses the server at
 // URL, and writes its result to stdout as JSON.
 type job struct {
-	URL     string
-	Contend *contendJob
-	Hold    *holdJob
-	Repeat  *repeatJob
-	Burst   *burstJob
-	Busy    *busyJob
+	URL      string
+	Contend  *contendJob
+	Hold     *holdJob
+	Arrivals *arrivalsJob
+	Release  *releaseJob
+	Burst    *burstJob
+	Busy     *busyJob
 }
 
 func (j job) run(s *env) any {
@@ -29,8 +30,10 @@ func (j job) run(s *env) any {
 		return j.Contend.run(s)
 	case j.Hold != nil:
 		return j.Hold.run(s)
-	case j.Repeat != nil:
-		return j.Repeat.run(s)
+	case j.Arrivals != nil:
+		return j.Arrivals.run(s)
+	case j.Release != nil:
+		return j.Release.run(s)
 	case j.Burst != nil:
 		return j.Burst.run(s)
 	default:
@@ -52,7 +55,11 @@ func child(text string) error {
 // command returns a command that runs the job in a child, with before as a prefix of its
 // command line.
 func (j job) command(ctx context.Context, before ...string) *exec.Cmd {
-	argv := append(before, must(os.Executable()))
+	return j.runBy(ctx, append(before, must(os.Executable()))...)
+}
+
+// runBy is like command, for another build of this program.
+func (j job) runBy(ctx context.Context, argv ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Env = append(os.Environ(), childJob+"="+string(must(json.Marshal(j))))
 	return cmd
@@ -68,4 +75,14 @@ func resultOf[R any](cmd *exec.Cmd) (result R, err error) {
 		return result, err
 	}
 	return result, json.Unmarshal(out, &result)
+}
+
+// inChildren runs the jobs at the same time, each in a child, and returns their results.
+func inChildren[R any](s *env, jobs []job) []R {
+	results := make([]R, len(jobs))
+	check(each(len(jobs), func(i int) (err error) {
+		results[i], err = resultOf[R](jobs[i].command(s.ctx))
+		return err
+	}))
+	return results
 }

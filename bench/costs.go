@@ -10,7 +10,7 @@ import (
 const costClients = 32
 
 // costs adds a table of the CPU time and network traffic per operation.
-func (s *env) costs() {
+func costs(s *env) {
 	t := s.Table("Cost per operation on a busy server:",
 		"Operation", "Redis CPU", "Client CPU", "Bytes sent", "Bytes received")
 	row := func(operation string, names int) {
@@ -34,13 +34,13 @@ func (s *env) saturate(names int) (cycles float64) {
 	var wg sync.WaitGroup
 	for i := range costClients {
 		session := s.open(peerOf(us))
-		k := contention{Name: fmt.Sprint(name, i%names), Goroutines: 1, Each: s.each}
+		k := contention{Name: fmt.Sprint(name, i%names), Goroutines: 1, Each: s.run / 3}
 		wg.Go(func() { tallies[i], errs[i] = k.run(s.ctx, session) })
 	}
 	wg.Wait()
 	for i := range costClients {
 		check(errs[i])
-		cycles += tallies[i].sum()
+		cycles += float64(tallies[i].Cycles)
 	}
 	return cycles
 }

@@ -20,44 +20,19 @@ type runner struct {
 // distinct compares the throughput of goroutines that share a client but lock separate
 // names.
 func distinct(s *env) {
-	s.Title = fmt.Sprintf("Uncontended: %d goroutines, each on its own name", parallelism)
-	s.Text = fmt.Sprintf("Throughput in %d rounds in random order, with %d operations per goroutine. "+
-		"Ratios are medians with 95 %% intervals, and omit rounds with a stall. "+
-		"All but rueidislock use go-redis with the same settings and its default pool of ten connections "+
-		"per core. This library pipelines the commands of several goroutines, and rueidislock batches "+
-		"all commands on one connection.", s.rounds, s.parallelOps())
-	client := s.client(true)
-	runners := []runner{{byHand, rawOn(client)}}
+	runners := []runner{{byHand, rawOn(s.client(true))}}
 	for _, p := range append([]peer{peerOf(us), peerOf(usFenced)}, others...) {
 		runners = append(runners, runner{p.name, s.open(p).once})
 	}
-	// Compare our pipelining with go-redis's.
-	runners = append(runners,
-		runner{"the `Store` alone", storeOnce(client)},
-		runner{"raw, by go-redis's AutoPipeline", rawOn(must(client.AutoPipeline()))})
-	fastestOther := func(rates [][]float64) int {
-		const first = 3 // after the raw commands and our two rows
-		best := first
-		for i := first; i < first+len(others); i++ {
-			if median(rates[i]).Center > median(rates[best]).Center {
-				best = i
-			}
-		}
-		return best
-	}
-	s.throughput(runners, fastestOther)
-}
-
-// throughput measures the runners in rounds, and compares each with the first and with
-// the one that baseline selects.
-func (s *env) throughput(runners []runner, baseline func(rates [][]float64) int) {
 	rates, stalls := s.rates(s.rounds, runners)
-	best := baseline(rates)
-	t := s.Table("", "", "cycles/s", "relative to "+runners[0].name, "relative to "+runners[best].name, "stalls")
+	t := s.Table(fmt.Sprintf("%d goroutines, each locking its own name:", parallelism),
+		"Library", "Cycles/s", "Throughput relative to raw")
 	for i, r := range runners {
-		rate := median(rates[i]).Center
-		t.Add(r.name, fmt.Sprintf("%.0f", rate),
-			interval(ratios(rates[i], rates[0]), 2), interval(ratios(rates[i], rates[best]), 2), stalls[i])
+		name := label(r.name)
+		if stalls[i] > 0 {
+			name += fmt.Sprintf(" (stalled rounds omitted: %d)", stalls[i])
+		}
+		t.Add(name, fmt.Sprintf("%.0f", median(rates[i]).Center), ratio(ratios(rates[i], rates[0])))
 	}
 }
 

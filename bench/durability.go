@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -20,11 +19,11 @@ var durable = map[string][]lock.Option{
 	usBoth:     {lock.WithGracePeriod(ttl), lock.WithReplicas(1)},
 }
 
-// pageDurability compares each option with the default on the same server.
-func pageDurability(s *env) {
+// durability compares each option with the default on the same server.
+func durability(s *env) {
 	primary := s.startNode()
 	s.url = primary.url()
-	pairs, n := max(s.pairs*3/10, 10), min(8, slices.Max(s.processes))
+	n := min(8, s.processes)
 	t := s.Table("Relative to the same code without the options or `WAIT`, on the same server:",
 		"Library", "Local replicas", "Free lock, time", "Free lock, time on a default client",
 		fmt.Sprintf("%d processes, no hold, throughput", n))
@@ -35,11 +34,11 @@ func pageDurability(s *env) {
 			cycle := func(opts ...lock.Option) func() error {
 				return on(s.ctx, oursOn(lock.New(rdb, lock.WithTTL(ttl)).With(opts...)).once)
 			}
-			return ratio(s.compare(name, pairs, cycle(durable[name]...), cycle()).time)
+			return ratio(s.compare(s.pairs, cycle(durable[name]...), cycle()))
 		}
 		peers := []string{name, us}
-		rates := s.inRounds(max(s.rounds/10, 1), len(peers), func(i int) float64 {
-			k := contention{Name: newName(), Goroutines: 1, Each: s.each / 3}
+		rates := s.inRounds(max(s.rounds/5, 1), len(peers), func(i int) float64 {
+			k := contention{Name: newName(), Goroutines: 1, Each: s.run / 9}
 			result := s.inProcesses(n, s.url, contendJob{peers[i], k})
 			return result.rate()
 		})
@@ -53,7 +52,7 @@ func pageDurability(s *env) {
 	raw := func(contextTimeout bool) string {
 		rdb := s.client(contextTimeout)
 		waiting, plain := on(s.ctx, rawWaitingOn(rdb)), on(s.ctx, rawOn(rdb))
-		return ratio(s.compare(byHand, pairs, waiting, plain).time)
+		return ratio(s.compare(s.pairs, waiting, plain))
 	}
 	t.Add("raw, with `WAIT`", 1, raw(true), raw(false), "")
 }

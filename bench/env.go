@@ -90,16 +90,14 @@ func (s *env) client(contextTimeout bool) *redis.Client { return s.clientAt(s.ur
 
 // clientAt is client for another server.
 func (s *env) clientAt(url string, contextTimeout bool) *redis.Client {
-	o := must(redis.ParseURL(url))
-	o.ContextTimeoutEnabled = contextTimeout
-	rdb := redis.NewClient(o)
+	rdb := goRedis(url, contextTimeout)
 	s.Cleanup(func() { _ = rdb.Close() })
 	return rdb
 }
 
 // open returns a session that ends with the scenario.
 func (s *env) open(p peer) *session {
-	session := p.open(s.url, nil)
+	session := p.open(s.url, true)
 	s.Cleanup(session.close)
 	return session
 }

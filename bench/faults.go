@@ -35,7 +35,7 @@ var faults = []fault{
 	{name: "Replica promoted, primary still reachable", failover: true, inject: (*trial).promote},
 }
 
-func pageFaults(s *env) {
+func lostLocks(s *env) {
 	libraries, head := holders(s.faultTTL), []string{"Library"}
 	var columns [][]outcome
 	for _, f := range faults {

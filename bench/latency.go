@@ -3,11 +3,9 @@ package main
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/redistest"
 )
 
 const linger = 5 * time.Millisecond
@@ -18,18 +16,14 @@ var lingering = []peer{
 	{usLingerFenced, ours(lock.WithLinger(linger), lock.WithFencing())},
 }
 
-// pageLatency compares the libraries with a millisecond added to each round trip.
-func pageLatency(s *env) {
+// latency compares the libraries with a millisecond added to each round trip.
+func latency(s *env) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
-	// Go's timers cannot wait half a millisecond, so only one direction is delayed.
-	// Delaying replies would let pub/sub messages through for free.
-	proxy, url := s.proxy()
-	proxy.On(redistest.Any(), redistest.DelayRequest(time.Millisecond))
-	s.url = url
+	s.url = s.delayed(s.url, time.Millisecond)
 
 	peers := []string{us, usFenced, usLinger, usLingerFenced, byFasterPolls, bySlowPolls, byRedsync, byRueidis}
-	n, pairs := min(8, slices.Max(s.processes)), max(s.pairs/50, 6)
+	n, pairs := min(8, s.processes), max(s.pairs/15, 6)
 	runs := [][]tally{
 		s.compete(peers, n, contention{Goroutines: 1, Work: time.Millisecond}),
 		s.compete(peers, n, contention{Goroutines: 1}),
@@ -45,8 +39,8 @@ func pageLatency(s *env) {
 		fresh := func(l *session) func() error { return func() error { return l.once(ctx, newName()) } }
 		row := []any{
 			label(name),
-			ratio(s.compare(name, pairs, fresh(subject), fresh(baseline)).time),
-			ratio(s.compare(name, pairs, on(ctx, subject.once), on(ctx, baseline.once)).time),
+			ratio(s.compare(pairs, fresh(subject), fresh(baseline))),
+			ratio(s.compare(pairs, on(ctx, subject.once), on(ctx, baseline.once))),
 		}
 		for _, run := range runs {
 			row = append(row, run[i].brief())

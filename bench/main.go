@@ -20,7 +20,6 @@ import (
 	"github.com/zeromicro/go-zero/core/logx"
 
 	"github.com/lock/lock/bench/internal/report"
-	"github.com/lock/lock/internal/redistest"
 )
 
 // scenario is a measurement that can be selected on the command line.
@@ -29,22 +28,25 @@ type scenario struct {
 	run         func(*env)
 }
 
-// scenarios are run in this order.
+// scenarios are run in this order. Each fills the block of its name in
+// docs/performance.md.
 var scenarios = []scenario{
-	{"uncontended", "cost of a free lock, by client and option", uncontended},
-	{"distinct", "throughput of 64 goroutines on separate names", distinct},
-	{"contended", "goroutines of one process competing for one lock", contended},
-	{"processes", "processes competing for one lock", processes},
-	{"handoff", "latency from a release to the next holder", handoff},
+	{"setup", "date, commit, versions and hardware", func(s *env) { s.Text = s.introduction() }},
+	{"arrivals", "tail latency under random arrivals, and its chart", arrivals},
+	{"uncontended", "cost of a free lock", uncontended},
+	{"latency", "free and contended locks with network latency, and WithLinger", latency},
+	{"distinct", "throughput on separate names", distinct},
 	{"burst", "overload by simultaneous acquisitions", burst},
-	{"busy", "leases kept under CPU starvation", busy},
-	{"holding", "CPU and memory cost of held locks", holding},
-	{"slow", "round trips per operation, on a slow network", slow},
-	{"growth", "scaling with waiters, names and held locks", growth},
-	{"cluster", "Redis Cluster compared with one server", onCluster},
-	{"redlock", "Redlock compared with redsync", quorum},
-	{"family", "cost of DoAll, semaphores, Once and Handover", family},
-	{"poller", "wait of a polling client for a busy lock", poller},
+	{"processes", "throughput and longest wait on one name", processes},
+	{"family", "DoAll, semaphores and free read-write locks", family},
+	{"readwrite", "readers and writers in contention", readWrite},
+	{"redlock", "Redlock on three nodes", quorum},
+	{"faults", "two holders after a flush, restart or failover", lostLocks},
+	{"durability", "cost of WithGracePeriod and WithReplicas", durability},
+	{"holding", "cost of held locks", holding},
+	{"busy", "CPU starvation", busy},
+	{"capacity", "CPU and network cost per operation", costs},
+	{"release", "time relative to the previous release", versusRelease},
 }
 
 func main() {
@@ -80,15 +82,13 @@ func run(ctx context.Context, c config, names []string) (failed error) {
 	defer home.close()
 	if err := try(func() {
 		home.url = home.server()
-		if c.doc == "" {
-			fmt.Printf("%s\n\n", home.introduction())
-		} else {
+		if c.doc != "" {
 			check(report.CheckBlocks(c.doc, names))
 		}
 	}); err != nil {
 		return err
 	}
-	for _, scenario := range c.scenarios() {
+	for _, scenario := range scenarios {
 		if !slices.Contains(names, scenario.name) {
 			continue
 		}
@@ -113,10 +113,10 @@ func run(ctx context.Context, c config, names []string) (failed error) {
 func (s *env) server() string {
 	url := os.Getenv("REDIS_URL")
 	if url == "" {
-		return "redis://" + redistest.Start(s, redistest.Redis7).Addr()
+		return s.startNode().url()
 	}
 	if !strings.HasPrefix(url, "redis://") {
-		s.Fatal("REDIS_URL: only redis:// is supported, because the benchmark counts and delays traffic")
+		s.Fatal("REDIS_URL: only redis:// is supported, because the benchmark delays traffic")
 	}
 	return url
 }

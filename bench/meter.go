@@ -12,38 +12,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// comparison is the result of paired rounds of operations A and B.
-type comparison struct {
-	time, cpu     benchmath.Summary // ratios of A to B
-	each, eachCPU time.Duration     // median per operation of A
-	other         time.Duration     // median per operation of B
-}
-
-// compare runs paired rounds in random order, after one warm-up round of each.
-func (s *env) compare(name string, pairs int, a, b func() error) comparison {
+// compare returns the time of a relative to b. It runs paired rounds in random order,
+// after one warm-up round of each.
+func (s *env) compare(pairs int, a, b func() error) benchmath.Summary {
 	ops := [2]func() error{a, b}
-	s.round(a)
-	s.round(b)
-	var times, cpus, each, eachCPU, other []float64
-	for n := range pairs {
-		s.progress("%s: %d of %d pairs", name, n, pairs)
-		var took, cpu [2]float64
-		for _, i := range rand.Perm(2) {
-			took[i], cpu[i] = s.round(ops[i])
-		}
-		times, cpus = append(times, took[0]/took[1]), append(cpus, cpu[0]/cpu[1])
-		each, eachCPU, other = append(each, took[0]), append(eachCPU, cpu[0]), append(other, took[1])
+	round := func(i int) float64 {
+		start := time.Now()
+		check(repeat(s.ops, ops[i]))
+		return float64(time.Since(start))
 	}
-	center := func(values []float64) time.Duration { return time.Duration(median(values).Center) }
-	return comparison{median(times), median(cpus), center(each), center(eachCPU), center(other)}
-}
-
-// round returns the time and the CPU time of an operation, in nanoseconds.
-func (s *env) round(op func() error) (took, cpu float64) {
-	check(s.ctx.Err())
-	start, used := time.Now(), cpuTime()
-	check(repeat(s.ops, op))
-	return float64(time.Since(start)) / float64(s.ops), float64(max(cpuTime()-used, 1)) / float64(s.ops)
+	s.inRounds(1, len(ops), round)
+	times := s.inRounds(pairs, len(ops), round)
+	return ratios(times[0], times[1])
 }
 
 // inRounds measures each of n subjects once per round, in random order, and returns the
@@ -151,12 +131,12 @@ func ratios(a, b []float64) benchmath.Summary {
 	return median(all)
 }
 
-// interval formats a median, with its 95 % interval if there are enough values.
-func interval(s benchmath.Summary, digits int) string {
+// ratio formats a median, with its 95 % interval if there are enough values.
+func ratio(s benchmath.Summary) string {
 	if math.IsInf(s.Lo, 0) || math.IsInf(s.Hi, 0) {
-		return fmt.Sprintf("%.*f", digits, s.Center)
+		return fmt.Sprintf("%.2f", s.Center)
 	}
-	return fmt.Sprintf("%.*f (%.*f - %.*f)", digits, s.Center, digits, s.Lo, digits, s.Hi)
+	return fmt.Sprintf("%.2f (%.2f–%.2f)", s.Center, s.Lo, s.Hi)
 }
 
 // quantile sorts the times and returns the q-quantile, or zero if there are none.

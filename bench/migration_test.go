@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/rueidis"
 	"github.com/redis/rueidis/rueidislock"
@@ -40,13 +41,15 @@ const (
 
 // programs are what a child of this binary can run. redis-py needs a Python process
 // instead.
-var programs = map[string]func(urls string, w *wire) *session{
+var programs = map[string]func(urls string, contextTimeout bool) *session{
 	byRedislock: redislocks(oldPause),
 	byRedsync:   openRedsync,
 	byHand:      openRetryingRaw,
 	byRueidis:   rueidislocks(ttl),
 	byThreeKeys: openThreeKeys,
-	onOneNode:   func(urls string, w *wire) *session { return redislocks(oldPause)(firstOf(urls), w) },
+	onOneNode: func(urls string, contextTimeout bool) *session {
+		return redislocks(oldPause)(firstOf(urls), contextTimeout)
+	},
 
 	us:           ours(),
 	atOldKey:     ours(lock.WithPollers(), lock.WithKey(func(name string) string { return name })),
@@ -167,7 +170,7 @@ func oneProcess(program, urls, name, side string) {
 // Redis so that any language can use it.
 func statsKey(name string) string { return name + ":book" }
 
-func openStats(urls string) *redis.Client { return goRedis(firstOf(urls), nil) }
+func openStats(urls string) *redis.Client { return goRedis(firstOf(urls), true) }
 
 func firstOf(urls string) string {
 	first, _, _ := strings.Cut(urls, ",")
@@ -204,23 +207,22 @@ for _ in range(10000):
 `
 
 // openRetryingRaw is a hand-written lock that retries until it succeeds.
-func openRetryingRaw(url string, w *wire) *session {
-	s := openRaw(url, w)
-	once := s.acquire
-	s.acquire = func(ctx context.Context, name string) (releaser, error) {
+func openRetryingRaw(url string, contextTimeout bool) *session {
+	rdb := goRedis(url, contextTimeout)
+	acquire := func(ctx context.Context, name string) (releaser, error) {
+		held := rawLock{rdb, name, uuid.NewString()}
 		for {
-			held, err := once(ctx, name)
-			if err == nil || ctx.Err() != nil {
+			if err := held.acquire(ctx); err == nil || ctx.Err() != nil {
 				return held, err
 			}
 			time.Sleep(oldPause)
 		}
 	}
-	return s
+	return &session{acquire: acquire, close: func() { _ = rdb.Close() }}
 }
 
 // openThreeKeys is rueidislock with its default majority: a holder has two of three keys.
-func openThreeKeys(url string, _ *wire) *session {
+func openThreeKeys(url string, _ bool) *session {
 	l := must(rueidislock.NewLocker(rueidislock.LockerOption{
 		ClientOption: must(rueidis.ParseURL(url)), KeyValidity: ttl,
 		TryNextAfter: time.Second, // see rueidislocks
@@ -240,11 +242,11 @@ const within = ", and within it "
 // openProgram returns a session for a program, which may be nested.
 func openProgram(program, urls string) *session {
 	first, second, two := strings.Cut(program, within)
-	outer := programs[first](urls, nil)
+	outer := programs[first](urls, true)
 	if !two {
 		return outer
 	}
-	inner := programs[second](urls, nil)
+	inner := programs[second](urls, true)
 	return &session{acquire: func(ctx context.Context, name string) (releaser, error) {
 		held, err := outer.acquire(ctx, name)
 		if err != nil {

@@ -30,7 +30,7 @@ func TestRunRegeneratesEveryBlockOfPage(t *testing.T) {
 	require.NoError(t, err)
 	require.NotContains(t, string(got), "OUTDATED")
 	require.Equal(t, string(outdate(page)), string(outdate(got)), "the prose changed")
-	require.FileExists(t, filepath.Join(dir, "performance", "processes.svg"))
+	require.FileExists(t, filepath.Join(dir, "performance", "arrivals.svg"))
 }
 
 func TestLongestWaitSpanningRunIsStarved(t *testing.T) {

@@ -2,9 +2,7 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
-	"net"
 	"slices"
 	"strings"
 	"time"
@@ -25,12 +23,12 @@ import (
 
 const ttl = 10 * time.Second // of all locks, unless a scenario overrides it
 
-// peer is a library in one configuration. open creates one process's session, and dials
-// through w unless that is nil. url is one server or, for Redlock, a comma-separated
-// list.
+// peer is a library in one configuration. open creates one process's session. url is one
+// server or, for Redlock, a comma-separated list. contextTimeout sets go-redis's
+// ContextTimeoutEnabled.
 type peer struct {
 	name string
-	open func(url string, w *wire) *session
+	open func(url string, contextTimeout bool) *session
 }
 
 // session acquires locks. Each measurement uses new names, because some leave keys
@@ -63,6 +61,7 @@ const (
 	byRedislock    = "redislock"
 	bySlowPolls    = "redislock, 100 ms polls"
 	byFasterPolls  = "redislock, 1 ms polls"
+	byFastPolls    = "redislock, 5 ms polls"
 	byRedsync      = "redsync"
 	byGoZero       = "go-zero"
 	byHand         = "raw"
@@ -74,6 +73,7 @@ var waiting = []peer{
 	{usFenced, ours(lock.WithFencing())},
 	{byRueidis, rueidislocks(ttl)},
 	{byFasterPolls, redislocks(time.Millisecond)},
+	{byFastPolls, redislocks(5 * time.Millisecond)},
 	{bySlowPolls, redislocks(100 * time.Millisecond)},
 	{byRedsync, openRedsync},
 }
@@ -90,7 +90,7 @@ func peerOf(name string) peer {
 	if opts, ok := durable[name]; ok {
 		return peer{name, ours(opts...)}
 	}
-	for _, p := range slices.Concat(waiting, lingering, []peer{semaphorePeer, readPeer, writePeer}) {
+	for _, p := range slices.Concat(waiting, lingering, []peer{readPeer, writePeer}) {
 		if p.name == name {
 			return p
 		}
@@ -105,41 +105,35 @@ func stalled(ctx context.Context, err error) bool {
 }
 
 // nodes returns a client for each URL.
-func nodes(urls string, w *wire) (clients []redis.UniversalClient, closeAll func()) {
+func nodes(urls string, contextTimeout bool) (clients []redis.UniversalClient) {
 	for url := range strings.SplitSeq(urls, ",") {
-		clients = append(clients, goRedis(url, w))
+		clients = append(clients, goRedis(url, contextTimeout))
 	}
-	return clients, func() {
-		for _, c := range clients {
-			_ = c.Close()
-		}
+	return clients
+}
+
+func closeAll(clients []redis.UniversalClient) {
+	for _, c := range clients {
+		_ = c.Close()
 	}
 }
 
-// goRedis returns a client with the settings that all go-redis peers share.
-func goRedis(url string, w *wire) *redis.Client {
+// goRedis returns a client with default settings, apart from ContextTimeoutEnabled.
+func goRedis(url string, contextTimeout bool) *redis.Client {
 	o := must(redis.ParseURL(url))
-	o.ContextTimeoutEnabled = true
-	if w != nil {
-		o.Dialer = w.dial
-	}
+	o.ContextTimeoutEnabled = contextTimeout
 	return redis.NewClient(o)
 }
 
-func ours(opts ...lock.Option) func(string, *wire) *session {
-	return func(url string, w *wire) *session {
-		clients, closeAll := nodes(url, w)
-		s := oursOn(newLocker(clients, append([]lock.Option{lock.WithTTL(ttl)}, opts...)...))
-		wait := s.close
-		s.close = func() {
-			wait()
-			closeAll()
-		}
-		return s
+func ours(opts ...lock.Option) func(string, bool) *session {
+	return func(url string, contextTimeout bool) *session {
+		clients := nodes(url, contextTimeout)
+		return oursOn(newLocker(clients, append([]lock.Option{lock.WithTTL(ttl)}, opts...)...), clients...)
 	}
 }
 
-func oursOn(l *lock.Locker) *session {
+// oursOn returns a session of l that closes the given clients when it ends.
+func oursOn(l *lock.Locker, clients ...redis.UniversalClient) *session {
 	return &session{
 		acquire: func(ctx context.Context, name string) (releaser, error) { return l.Acquire(ctx, name) },
 		close: func() {
@@ -148,6 +142,7 @@ func oursOn(l *lock.Locker) *session {
 			ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 			defer cancel()
 			_ = l.Wait(ctx)
+			closeAll(clients)
 		},
 	}
 }
@@ -159,9 +154,9 @@ func newLocker(clients []redis.UniversalClient, opts ...lock.Option) *lock.Locke
 	return redlock.New(clients, opts...)
 }
 
-func redislocks(poll time.Duration) func(string, *wire) *session {
-	return func(url string, w *wire) *session {
-		return redislockOn(goRedis(url, w), poll)
+func redislocks(poll time.Duration) func(string, bool) *session {
+	return func(url string, contextTimeout bool) *session {
+		return redislockOn(goRedis(url, contextTimeout), poll)
 	}
 }
 
@@ -180,8 +175,8 @@ func (m redsyncMutex) Release(ctx context.Context) error {
 	return err
 }
 
-func openRedsync(url string, w *wire) *session {
-	clients, closeAll := nodes(url, w)
+func openRedsync(url string, contextTimeout bool) *session {
+	clients := nodes(url, contextTimeout)
 	var pools []redsyncredis.Pool
 	for _, c := range clients {
 		pools = append(pools, goredis.NewPool(c))
@@ -192,7 +187,7 @@ func openRedsync(url string, w *wire) *session {
 			m := rs.NewMutex(name, redsync.WithExpiry(ttl), redsync.WithTries(1<<30))
 			return redsyncMutex{m}, m.LockContext(ctx)
 		},
-		close: closeAll,
+		close: func() { closeAll(clients) },
 	}
 }
 
@@ -203,14 +198,9 @@ func (c rueidisCancel) Release(context.Context) error {
 	return nil
 }
 
-func rueidislocks(ttl time.Duration) func(string, *wire) *session {
-	return func(url string, w *wire) *session {
+func rueidislocks(ttl time.Duration) func(string, bool) *session {
+	return func(url string, _ bool) *session {
 		o := must(rueidis.ParseURL(url))
-		if w != nil {
-			o.DialCtxFn = func(ctx context.Context, addr string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
-				return w.dial(ctx, "tcp", addr)
-			}
-		}
 		l := newRueidisLocker(o, ttl)
 		return &session{
 			acquire: func(ctx context.Context, name string) (releaser, error) {
@@ -239,7 +229,7 @@ func (l zeroLock) Release(ctx context.Context) error {
 // openGoZero uses go-zero's lock, which cannot wait, on that framework's client. The
 // client is go-redis with hooks, including a circuit breaker that opens under high
 // concurrency.
-func openGoZero(url string, _ *wire) *session {
+func openGoZero(url string, _ bool) *session {
 	addr := must(redis.ParseURL(url)).Addr
 	store := must(zero.NewRedis(zero.RedisConf{Host: addr, Type: zero.NodeType, NonBlock: true}))
 	return &session{
@@ -296,21 +286,18 @@ func rawOn(rdb redis.Cmdable) func(ctx context.Context, key string) error {
 	}
 }
 
-func openRaw(url string, w *wire) *session {
-	rdb := goRedis(url, w)
-	return &session{
-		acquire: func(ctx context.Context, name string) (releaser, error) {
-			l := rawLock{rdb, name, uuid.NewString()}
-			return l, l.acquire(ctx)
-		},
-		close: func() { _ = rdb.Close() },
-	}
-}
-
 func newName() string { return "bench:" + uuid.NewString() }
 
 // on binds once to ctx and a new name.
 func on(ctx context.Context, once func(context.Context, string) error) func() error {
 	name := newName()
 	return func() error { return once(ctx, name) }
+}
+
+// label returns a peer's name as the docs spell it.
+func label(name string) string {
+	if strings.HasPrefix(name, byRedislock) {
+		return "bsm/" + name
+	}
+	return name
 }

@@ -15,20 +15,20 @@ var (
 	writePeer = peer{"write side", onSide(false)}
 )
 
-func onSide(reads bool) func(string, *wire) *session {
-	return func(url string, w *wire) *session {
-		rdb := goRedis(url, w)
+func onSide(reads bool) func(string, bool) *session {
+	return func(url string, contextTimeout bool) *session {
+		rdb := goRedis(url, contextTimeout)
 		read, l := rwlock.New(rdb, lock.WithTTL(ttl))
 		if reads {
 			l = read
 		}
-		return oursOn(l).closing(rdb)
+		return oursOn(l, rdb)
 	}
 }
 
-// pageReadWrite has ten readers and two writers compete for a read-write lock, and
+// readWrite has ten readers and two writers compete for a read-write lock, and
 // for a plain one.
-func pageReadWrite(s *env) {
+func readWrite(s *env) {
 	const readers, writers = 10, 2
 	t := s.Table(fmt.Sprintf("Cycles per second and longest wait of %d readers and %d writers that never pause, "+
 		"with a 1ms hold. Each writer is a process:", readers, writers), "Readers are", "Lock", "Readers", "Writers")
@@ -43,7 +43,7 @@ func pageReadWrite(s *env) {
 		{"goroutines", "plain", 1, us, us},
 	} {
 		write := contention{
-			Name: newName(), Goroutines: 1, Each: s.pageRun(), Work: time.Millisecond,
+			Name: newName(), Goroutines: 1, Each: s.run, Work: time.Millisecond,
 			Start: time.Now().Add(600 * time.Millisecond),
 		}
 		read := write

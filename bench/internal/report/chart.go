@@ -3,7 +3,7 @@ package report
 import (
 	"bytes"
 	"image/color"
-	"strconv"
+	"slices"
 	"time"
 
 	"gonum.org/v1/plot"
@@ -13,13 +13,20 @@ import (
 	"gonum.org/v1/plot/vg/vgsvg"
 )
 
-// Chart plots throughput and longest wait against the number of processes.
+// Chart plots durations on a log scale, in panels that share their axes.
 type Chart struct {
-	Run    time.Duration // length of each measurement
-	Series []Series      // at least one, all with the same process counts
+	X, Y   string        // labels of the axes
+	Mark   time.Duration // where to draw a dashed line
+	Panels []Panel
 }
 
-// Series holds the results of one library.
+// Panel is one plot of a Chart.
+type Panel struct {
+	Title  string
+	Series []Series
+}
+
+// Series holds the results of one library. A name has the same style in every panel.
 type Series struct {
 	Name   string
 	Points []Point
@@ -27,97 +34,87 @@ type Series struct {
 
 // Point is the result of one measurement.
 type Point struct {
-	Processes int
-	Rate      float64 // cycles per second
-	Longest   time.Duration
-	Starved   bool // the longest wait spanned the run
+	X float64
+	Y time.Duration
 }
 
 // The colours are from Okabe and Ito's colour-blind-safe palette.
 var styles = []draw.GlyphStyle{
-	{Color: color.RGBA{0, 114, 178, 255}, Radius: 3.5, Shape: draw.CircleGlyph{}},
-	{Color: color.RGBA{230, 159, 0, 255}, Radius: 3.5, Shape: draw.BoxGlyph{}},
-	{Color: color.RGBA{213, 94, 0, 255}, Radius: 5, Shape: draw.SquareGlyph{}},
-	{Color: color.RGBA{0, 158, 115, 255}, Radius: 4, Shape: draw.PyramidGlyph{}},
-	{Color: color.RGBA{204, 121, 167, 255}, Radius: 5, Shape: draw.RingGlyph{}},
+	{Color: color.RGBA{0, 114, 178, 255}, Radius: 3, Shape: draw.CircleGlyph{}},
+	{Color: color.RGBA{86, 180, 233, 255}, Radius: 3, Shape: draw.RingGlyph{}},
+	{Color: color.RGBA{230, 159, 0, 255}, Radius: 3, Shape: draw.BoxGlyph{}},
+	{Color: color.RGBA{213, 94, 0, 255}, Radius: 3.5, Shape: draw.SquareGlyph{}},
+	{Color: color.RGBA{0, 158, 115, 255}, Radius: 3.5, Shape: draw.PyramidGlyph{}},
+	{Color: color.RGBA{204, 121, 167, 255}, Radius: 3.5, Shape: draw.CrossGlyph{}},
 }
 
-// SVG draws the two panels side by side, with the legend below them.
+// SVG draws the panels side by side, with the legend below them.
 func (c *Chart) SVG() ([]byte, error) {
-	const width, height, legendHeight vg.Length = 680, 290, 30
+	const width, height, legendHeight vg.Length = 720, 290, 30
 	canvas := vgsvg.New(width, height)
 	dc := draw.New(canvas)
 	dc.SetColor(color.White)
 	dc.Fill(dc.Rectangle.Path())
 
-	rate := c.panel("Cycles per second (higher is better)")
-	wait := c.panel("Longest wait (log scale, lower is better)")
-	legendX := vg.Length(40)
-	for i, series := range c.Series {
-		legend := plot.NewLegend()
-		for panel, y := range map[*plot.Plot]func(Point) float64{
-			rate: func(p Point) float64 { return p.Rate },
-			wait: c.waitSeconds,
-		} {
-			var xys plotter.XYs
-			for _, p := range series.Points {
-				xys = append(xys, plotter.XY{X: float64(p.Processes), Y: y(p)})
-			}
-			line, points, err := plotter.NewLinePoints(xys)
+	var names []string
+	var plots []*plot.Plot
+	legendX, maxX := vg.Length(20), 0.0
+	for _, panel := range c.Panels {
+		p := c.newPlot(panel.Title)
+		for _, series := range panel.Series {
+			line, points, err := plotter.NewLinePoints(series.xys())
 			if err != nil {
 				return nil, err
 			}
-			points.GlyphStyle = styles[i%len(styles)]
+			isNew := !slices.Contains(names, series.Name)
+			if isNew {
+				names = append(names, series.Name)
+			}
+			points.GlyphStyle = styles[slices.Index(names, series.Name)%len(styles)]
 			line.Color, line.Width = points.Color, 1.5
-			panel.Add(line, points)
-			if panel == rate {
+			p.Add(line, points)
+			if isNew {
+				legend := plot.NewLegend()
 				legend.Add(series.Name, line, points)
+				legend.Left, legend.XOffs, legend.YOffs = true, legendX, 8
+				legend.Draw(dc)
+				legendX += legend.Rectangle(dc).Size().X + 14
 			}
 		}
-		legend.Left, legend.XOffs, legend.YOffs = true, legendX, 8
-		legend.Draw(dc)
-		legendX += legend.Rectangle(dc).Size().X + 18
+		plots, maxX = append(plots, p), max(maxX, p.X.Max)
 	}
-	rate.Y.Min, rate.Y.Max = 0, 1.1*rate.Y.Max
-	wait.Y.Min, wait.Y.Max = wait.Y.Min/2, c.Run.Seconds()
-	wait.Y.Scale, wait.Y.Tick.Marker = plot.LogScale{}, c.waitTicks()
-	rate.Draw(draw.Crop(dc, 10, -width/2-25, legendHeight, -8))
-	wait.Draw(draw.Crop(dc, width/2-10, -10, legendHeight, -8))
+	tiles := draw.Tiles{Rows: 1, Cols: len(plots), PadX: 20, PadLeft: 10, PadRight: 10, PadTop: 8, PadBottom: legendHeight}
+	for i, p := range plots {
+		p.X.Max = maxX
+		p.Draw(tiles.At(dc, i, 0))
+	}
 
 	var b bytes.Buffer
 	_, err := canvas.WriteTo(&b)
 	return b.Bytes(), err
 }
 
-func (c *Chart) panel(title string) *plot.Plot {
+// newPlot returns an empty plot for durations from 5 ms to a second.
+func (c *Chart) newPlot(title string) *plot.Plot {
 	var ticks plot.ConstantTicks
-	for _, p := range c.Series[0].Points {
-		ticks = append(ticks, plot.Tick{Value: float64(p.Processes), Label: strconv.Itoa(p.Processes)})
+	for _, ms := range []time.Duration{10, 30, 100, 300, 1000} {
+		d := ms * time.Millisecond
+		ticks = append(ticks, plot.Tick{Value: d.Seconds(), Label: d.String()})
 	}
 	p := plot.New()
-	p.Title.Text, p.Title.Padding, p.X.Label.Text = title, 8, "Processes"
-	p.X.Scale, p.X.Tick.Marker = plot.LogScale{}, ticks
+	p.Title.Text, p.Title.Padding, p.X.Label.Text, p.Y.Label.Text = title, 8, c.X, c.Y
+	p.Y.Scale, p.Y.Tick.Marker, p.Y.Min, p.Y.Max = plot.LogScale{}, ticks, 0.005, 1
 	grid := plotter.NewGrid()
-	grid.Vertical.Color, grid.Horizontal.Color = nil, color.Gray{Y: 190}
-	p.Add(grid)
+	grid.Vertical.Color, grid.Horizontal.Color = nil, color.Gray{Y: 210}
+	mark := plotter.NewFunction(func(float64) float64 { return c.Mark.Seconds() })
+	mark.Dashes = []vg.Length{4, 3}
+	p.Add(grid, mark)
 	return p
 }
 
-func (c *Chart) waitSeconds(p Point) float64 {
-	if p.Starved {
-		return c.Run.Seconds()
+func (s Series) xys() (xys plotter.XYs) {
+	for _, p := range s.Points {
+		xys = append(xys, plotter.XY{X: p.X, Y: max(p.Y, time.Microsecond).Seconds()}) // a log scale has no zero
 	}
-	return max(p.Longest, time.Microsecond).Seconds() // a log scale has no zero
-}
-
-func (c *Chart) waitTicks() plot.ConstantTicks {
-	ticks := plot.ConstantTicks{{Value: c.Run.Seconds(), Label: "starved for\nthe whole run"}}
-	for decade := time.Millisecond; decade < c.Run; decade *= 10 {
-		for _, d := range []time.Duration{decade, 3 * decade} {
-			if d < c.Run/2 { // leave room for the top label
-				ticks = append(ticks, plot.Tick{Value: d.Seconds(), Label: d.String()})
-			}
-		}
-	}
-	return ticks
+	return xys
 }

@@ -9,8 +9,8 @@ import (
 
 // Section holds the results of one scenario.
 type Section struct {
-	Title, Text string // Text describes the method
-	Tables      []*Table
+	Text   string // describes the method
+	Tables []*Table
 }
 
 // Table is part of a Section. Each row has as many cells as Head.
@@ -30,12 +30,9 @@ func (s *Section) Table(text string, head ...string) *Table {
 // Add appends a row.
 func (t *Table) Add(cells ...any) { t.Rows = append(t.Rows, cells) }
 
-// Markdown formats the section, omitting an empty title or text.
+// Markdown formats the section.
 func (s *Section) Markdown() string {
 	var b strings.Builder
-	if s.Title != "" {
-		paragraph(&b, "## "+s.Title)
-	}
 	paragraph(&b, s.Text)
 	for _, t := range s.Tables {
 		paragraph(&b, t.Text)

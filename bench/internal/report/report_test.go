@@ -4,6 +4,7 @@ import (
 	"encoding/xml"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -31,18 +32,12 @@ func TestReplaceBlockRejectsMissingMarkers(t *testing.T) {
 	}
 }
 
-func TestSVGDrawsStarvedWaitsAtRunLength(t *testing.T) {
-	draw := func(longest time.Duration, starved bool) string {
-		points := []Point{{Processes: 2}, {Processes: 4, Rate: 9, Longest: longest, Starved: starved}}
-		svg, err := (&Chart{Run: time.Second, Series: []Series{{"a < b", points}}}).SVG()
-		require.NoError(t, err)
-		require.NoError(t, xml.Unmarshal(svg, new(struct{})))
-		return string(svg)
-	}
-	starved := draw(11*time.Second, true)
-	require.Contains(t, starved, "starved")
-	require.Equal(t, draw(time.Second, false), starved)
-	require.NotEqual(t, draw(time.Millisecond, false), starved)
+func TestSVGNamesEachSeriesOnce(t *testing.T) {
+	panel := Panel{"title", []Series{{"a < b", []Point{{0, 0}, {25, time.Second}}}}}
+	svg, err := (&Chart{Mark: time.Second / 10, Panels: []Panel{panel, panel}}).SVG()
+	require.NoError(t, err)
+	require.NoError(t, xml.Unmarshal(svg, new(struct{})))
+	require.Equal(t, 1, strings.Count(string(svg), "a &lt; b"))
 }
 
 func write(t *testing.T, text string) string {

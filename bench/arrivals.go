@@ -1,0 +1,141 @@
+package main
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lock/lock/bench/internal/report"
+)
+
+// goodTail is the 99th percentile up to which a library counts as keeping up.
+const goodTail = 100 * time.Millisecond
+
+// sweep holds one library's latencies at each rate of the busy name, from zero up.
+type sweep struct {
+	peer   string
+	points []sweepPoint
+}
+
+type sweepPoint struct {
+	rate         int
+	median, tail time.Duration // tail is the 99th percentile
+}
+
+// arrivals measures the latency of a service whose requests keep arriving, while a
+// growing share of them needs the same lock.
+func arrivals(s *env) {
+	var nodes []string
+	for _, url := range s.threeNodes() {
+		nodes = append(nodes, s.delayed(url, serviceRoundTrip))
+	}
+	single := s.sweeps(s.delayed(s.url, serviceRoundTrip), us, usLinger, byFastPolls, bySlowPolls, byRedsync, byRueidis)
+	quorum := s.sweeps(strings.Join(nodes, ","), us, byRedsync)
+
+	s.Text = fmt.Sprintf("%d processes with default clients receive %d requests a second in all, at random times. "+
+		"Each request has a deadline of %v, and holds a lock for %v. A proxy adds %v to each round trip, half in "+
+		"each direction. Some requests lock one busy name, and the others lock a new name each. The busy name's rate "+
+		"rises in steps of %d a second. Each step lasts %v after a warm-up, and every library gets the same requests.",
+		serviceProcesses, serviceRate, serviceDeadline, serviceWork, serviceRoundTrip, s.rateStep, s.run)
+	const shown = 100 // the rate of the last column
+	t := s.Table("", "Servers", "Library", fmt.Sprintf("Highest rate with a 99th percentile under %v", goodTail),
+		"Median and 99th percentile without a busy name", fmt.Sprintf("The same at %d a second", shown))
+	chart := report.Chart{
+		X: "Requests per second for the busy name", Y: "99th percentile of latency", Mark: goodTail,
+	}
+	for i, sweeps := range [][]sweep{single, quorum} {
+		panel := report.Panel{Title: []string{"One server", "Redlock on three servers"}[i]}
+		for _, w := range sweeps {
+			t.Add([]string{"one", "three"}[i], label(w.peer), w.highestGoodRate(), w.at(0), w.at(shown))
+			panel.Series = append(panel.Series, w.series())
+		}
+		chart.Panels = append(chart.Panels, panel)
+	}
+	s.compareLingering(single[0], single[1])
+	if s.doc != "" {
+		path := filepath.Join(filepath.Dir(s.doc), "performance", "arrivals.svg")
+		check(os.MkdirAll(filepath.Dir(path), 0o755))
+		check(os.WriteFile(path, must(chart.SVG()), 0o644))
+	}
+}
+
+// sweeps raises the busy name's rate until every peer is saturated, that is, until over
+// 1 % of its requests miss the deadline. At each rate, the peers run in random order.
+func (s *env) sweeps(urls string, peers ...string) []sweep {
+	sweeps := make([]sweep, len(peers))
+	for i := range sweeps {
+		sweeps[i].peer = peers[i]
+	}
+	for rate := 0; rate <= serviceRate; rate += s.rateStep {
+		for _, i := range rand.Perm(len(peers)) {
+			if w := &sweeps[i]; rate == 0 || w.points[len(w.points)-1].tail < serviceDeadline {
+				s.progress("%d a second: %s", rate, w.peer)
+				w.points = append(w.points, s.measureArrivals(urls, w.peer, rate))
+			}
+		}
+	}
+	return sweeps
+}
+
+func (s *env) measureArrivals(urls, peer string, rate int) sweepPoint {
+	name, start := newName(), time.Now().Add(300*time.Millisecond) // time for the processes to start
+	var jobs []job
+	for seed := range uint64(serviceProcesses) {
+		jobs = append(jobs, job{URL: urls, Arrivals: &arrivalsJob{
+			Peer: peer, BusyName: name, BusyRate: rate, Seed: seed, Start: start, WarmUp: s.run / 9, Run: s.run,
+		}})
+	}
+	latencies := slices.Concat(inChildren[[]time.Duration](s, jobs)...)
+	return sweepPoint{rate, quantile(latencies, 0.5), quantile(latencies, 0.99)}
+}
+
+// compareLingering adds a table of the latencies with and without WithLinger, at the
+// rates at which either keeps up.
+func (s *env) compareLingering(plain, lingering sweep) {
+	t := s.Table(fmt.Sprintf("Median and 99th percentile on one server, without and with `WithLinger(%v)`:", linger),
+		"Requests per second for the busy name", "Default", "`WithLinger`", "Ratio of the 99th percentiles")
+	for i := range min(len(plain.points), len(lingering.points)) {
+		if a, b := plain.points[i], lingering.points[i]; i == 0 || min(a.tail, b.tail) < 2*goodTail {
+			t.Add(a.rate, a, b, fmt.Sprintf("%.2f", b.tail.Seconds()/a.tail.Seconds()))
+		}
+	}
+}
+
+// highestGoodRate returns the last rate before the first one with a bad tail.
+func (w sweep) highestGoodRate() string {
+	highest := "none"
+	for _, p := range w.points {
+		if p.tail >= goodTail {
+			break
+		}
+		highest = fmt.Sprintf("%d/s", p.rate)
+	}
+	return highest
+}
+
+// at formats the latencies at a rate, if the sweep has included it.
+func (w sweep) at(rate int) string {
+	if i := slices.IndexFunc(w.points, func(p sweepPoint) bool { return p.rate == rate }); i >= 0 {
+		return w.points[i].String()
+	}
+	return "not measured"
+}
+
+func (w sweep) series() report.Series {
+	series := report.Series{Name: strings.ReplaceAll(label(w.peer), "`", "")}
+	for _, p := range w.points {
+		series.Points = append(series.Points, report.Point{X: float64(p.rate), Y: p.tail})
+	}
+	return series
+}
+
+func (p sweepPoint) String() string {
+	if p.tail >= serviceDeadline {
+		return brief(p.median) + ", timed out"
+	}
+	return brief(p.median) + ", " + brief(p.tail)
+}

@@ -1,0 +1,104 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock"
+)
+
+const previousRelease = "2b1aab1"
+
+// previousOn returns a session of the previous release. It is nil unless the program
+// was built with release_previous.go.
+var previousOn func(*redis.Client) *session
+
+// linkPrevious builds this program with the previous release in it. A program cannot
+// import two versions of one module, so the release gets the module path "previous/lock".
+const linkPrevious = `set -eu
+release=$1 dir=$2 bench=$PWD
+shift 2
+mkdir "$dir/lock"
+git -C .. archive -o "$dir/source.tar" "$release"
+(
+  cd "$dir"
+  tar -xf source.tar -C lock
+  grep -rl --include='*.go' --include=go.mod github.com/lock/lock lock |
+    xargs sed -i s,github.com/lock/lock,previous/lock,
+  GOWORK=$dir/go.work go work init ./lock "$bench"
+)
+GOWORK=$dir/go.work go build -o "$dir/bench" "$@"
+`
+
+// versusRelease compares this tree with the previous release, within one process. It
+// shows the sum of changes that were each too small to notice.
+func versusRelease(s *env) {
+	dir := s.TempDir()
+	// Files that are named on the command line are built whatever their constraints.
+	files := slices.DeleteFunc(must(filepath.Glob("*.go")), func(f string) bool { return strings.HasSuffix(f, "_test.go") })
+	args := append([]string{"-c", linkPrevious, "link", previousRelease, dir}, files...)
+	if out, err := exec.CommandContext(s.ctx, "sh", args...).CombinedOutput(); err != nil {
+		s.Fatalf("building with %s (run this in the bench directory of a full clone): %v\n%s", previousRelease, err, out)
+	}
+	j := releaseJob{Rounds: 3 * s.pairs, Ops: s.ops}
+	t := s.Table(fmt.Sprintf("Both versions run in one process, on loopback, in %d paired rounds:", j.Rounds),
+		"Workload", "Time relative to "+previousRelease)
+	cmd := job{URL: s.url, Release: &j}.runBy(s.ctx, filepath.Join(dir, "bench"))
+	for i, ratio := range must(resultOf[[]string](cmd)) {
+		t.Add(workloads[i].name, ratio)
+	}
+}
+
+// workload is a number of goroutines that each acquire and release in a loop.
+type workload struct {
+	name                       string
+	goroutines, lockers, names int     // goroutines share the Lockers and the names evenly
+	cycles                     float64 // per goroutine and round, as a multiple of the -ops flag
+}
+
+var workloads = []workload{
+	{"A free lock", 1, 1, 1, 1},
+	{"64 goroutines, each on its own name", parallelism, 1, parallelism, 0.1},
+	{"64 goroutines on one name", parallelism, 1, 1, 0.5},
+	{"8 Lockers on one name, each with its own client", 8, 8, 1, 0.1},
+}
+
+// releaseJob makes a child measure each workload, and return the formatted ratios.
+type releaseJob struct{ Rounds, Ops int }
+
+func (j *releaseJob) run(s *env) (results []string) {
+	currentOn := func(rdb *redis.Client) *session { return oursOn(lock.New(rdb, lock.WithTTL(ttl))) }
+	for _, w := range workloads {
+		var sessions [2][]*session
+		for range w.lockers {
+			sessions[0] = append(sessions[0], currentOn(s.client(true)))
+			sessions[1] = append(sessions[1], previousOn(s.client(true)))
+		}
+		round := func(i int) float64 {
+			start := time.Now()
+			check(w.run(s.ctx, sessions[i], max(int(w.cycles*float64(j.Ops)), 1)))
+			return float64(time.Since(start))
+		}
+		s.inRounds(1, len(sessions), round) // warm-up
+		times := s.inRounds(j.Rounds, len(sessions), round)
+		results = append(results, ratio(ratios(times[0], times[1])))
+	}
+	return results
+}
+
+func (w workload) run(ctx context.Context, sessions []*session, cycles int) error {
+	ctx, cancel := context.WithCancel(ctx) // as a request's context is
+	defer cancel()
+	prefix := newName()
+	return each(w.goroutines, func(i int) error {
+		name := fmt.Sprint(prefix, ":", i%w.names)
+		return repeat(cycles, func() error { return sessions[i%w.lockers].once(ctx, name) })
+	})
+}

@@ -1,0 +1,20 @@
+//go:build ignore
+
+// Only versusRelease builds this file, once it has extracted the module that it imports.
+
+package main
+
+import (
+	"context"
+
+	"github.com/redis/go-redis/v9"
+
+	"previous/lock"
+)
+
+func init() {
+	previousOn = func(rdb *redis.Client) *session {
+		l := lock.New(rdb, lock.WithTTL(ttl))
+		return &session{acquire: func(ctx context.Context, name string) (releaser, error) { return l.Acquire(ctx, name) }}
+	}
+}
