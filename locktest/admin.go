@@ -150,7 +150,8 @@ var adminTests = []test{
 		if b.Unlisted {
 			return
 		}
-		n, l := b.name(), b.locker(t, lock.WithOwner("one"))
+		// A scan of a cluster can take long, and renewals are not the subject here.
+		n, l := b.name(), b.locker(t, lock.WithOwner("one"), lock.WithTTL(time.Minute))
 		var held []*lock.Lock
 		for _, suffix := range []string{":a", ":b", ":*", "-no"} {
 			held = append(held, acquire(t, l, n+suffix))
