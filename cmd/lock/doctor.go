@@ -246,9 +246,9 @@ func isFull(info map[string]string) bool {
 		return n
 	}
 	policy := info["maxmemory_policy"]
-	for field, value := range info { // as in db0:keys=5,expires=0,avg_ttl=0
+	for _, value := range info { // as in db0:keys=5,expires=0,avg_ttl=0
 		evictable := strings.HasPrefix(policy, "allkeys") || !strings.Contains(value, ",expires=0,")
-		if policy != "noeviction" && strings.HasPrefix(field, "db") && evictable {
+		if policy != "noeviction" && strings.HasPrefix(value, "keys=") && evictable {
 			return false
 		}
 	}

@@ -132,8 +132,14 @@ func TestDoctorSlowReplyIsNotWrongClock(t *testing.T) {
 }
 
 func TestDoctorFullServer(t *testing.T) {
+	for _, version := range []redistest.Kind{redistest.Redis7, redistest.Redis8} {
+		t.Run(string(version), func(t *testing.T) { testDoctorFullServer(t, version) })
+	}
+}
+
+func testDoctorFullServer(t *testing.T, version redistest.Kind) {
 	s := newShell(t)
-	s.use(redistest.Start(t, redistest.Redis7, "--maxmemory", "1gb"))
+	s.use(redistest.Start(t, version, "--maxmemory", "1gb"))
 	require.NotContains(t, s.expect(`lock doctor`, 0), "is full")
 	admin := s.server.Client(t)
 	require.NoError(t, admin.Set(t.Context(), "data", "x", 0).Err())
