@@ -3,6 +3,7 @@
 package main
 
 import (
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -48,6 +49,31 @@ func TestRunWithDocumentedPermissionsIsSilent(t *testing.T) {
 				}
 			}
 			s.expect(`lock run j lock run -s j true`, 0, "also in use")
+		})
+	}
+}
+
+func TestRunNestedWithNoWait(t *testing.T) {
+	s := newShell(t)
+	s.expect(`lock run -s j lock run -n -s j true`, 0, "an enclosing lock run")
+	assert.Empty(t, s.expect(`lock run --permits 2 j lock run -n --permits 2 j true`, 0))
+}
+
+func TestRunWarningToFullPipeDoesNotBlock(t *testing.T) {
+	for name, inner := range map[string]string{"other kind": "lock run j", "nested": "lock run -s j"} {
+		t.Run(name, func(t *testing.T) {
+			s := newShell(t)
+			r, w, err := os.Pipe()
+			require.NoError(t, err)
+			defer r.Close()
+			defer w.Close()
+			require.NoError(t, w.SetWriteDeadline(time.Now().Add(time.Second)))
+			_, err = w.Write(make([]byte, 4<<20))
+			require.ErrorIs(t, err, os.ErrDeadlineExceeded)
+			c := s.command("lock run -s j " + inner + " touch ran")
+			c.Stderr = w
+			require.NoError(t, c.Run())
+			require.FileExists(t, s.path("ran"))
 		})
 	}
 }

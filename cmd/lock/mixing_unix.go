@@ -13,27 +13,37 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
-// mixingTimeout limits how long the search for other kinds delays the command.
+// mixingTimeout limits how long the warnings about mixing delay the command.
 const mixingTimeout = 2 * time.Second
 
-// warnOfOtherKinds warns if name is held or awaited as another kind of lock. Call
-// it after acquiring: of two runs that start together, one then sees the other.
-func (o *options) warnOfOtherKinds(ctx context.Context, c redis.UniversalClient, name string) {
-	if o.verbatim || o.keys || len(o.urls) > 1 { // one key for all kinds, or only one kind
+// warnOfMixing warns of a nested run, and if name is held or awaited as another
+// kind of lock. Call it after acquiring: of two runs that start together, one then
+// sees the other. The lock is held meanwhile, so neither a silent server nor a full
+// pipe on standard error may block it.
+func (o *options) warnOfMixing(ctx context.Context, c redis.UniversalClient, name string) {
+	if o.verbatim || len(o.urls) > 1 { // a Redlock has only plain locks
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, mixingTimeout)
-	defer cancel()
-	found := make(chan []kind, 1)
-	go func() { found <- o.otherKindsInUse(ctx, c, name) }() // a client may ignore ctx
-	select {
-	case others := <-found:
-		for _, k := range others {
+	go func() {
+		defer cancel()
+		// With -n, a run on a semaphore is meant to fail if no permit is free.
+		if o.nested(name) && (o.shared || (o.permits > 1 && !o.noWait)) {
+			o.warnUnlessVerbatim(fmt.Sprintf("an enclosing lock run appears to hold %s, so this run cannot wait, "+
+				"and will exit with %d whenever the %v is contended", quote(name), o.conflictStatus, o.kind()))
+		}
+		if o.keys { // all kinds have the same key
+			return
+		}
+		for _, k := range o.otherKindsInUse(ctx, c, name) {
+			if ctx.Err() != nil { // the command may have the terminal by now
+				return
+			}
 			o.warnUnlessVerbatim(fmt.Sprintf("%s is also in use as a %v (%s), which this %v does not exclude",
 				quote(name), k, kinds[k].runFlags, o.kind()))
 		}
-	case <-ctx.Done():
-	}
+	}()
+	<-ctx.Done()
 }
 
 // readableKeys returns those of its arguments that the user's ACL allows, so that

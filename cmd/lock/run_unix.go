@@ -65,7 +65,7 @@ func run(ctx context.Context, o *options) error {
 	default:
 		return exitf(o.conflictStatus, "%v", err)
 	}
-	o.warnOfOtherKinds(ctx, clients[0], name)
+	o.warnOfMixing(ctx, clients[0], name)
 	stopReaping()                                   // the supervisor needs the command's status
 	if time.Until(lk.Deadline()) < o.ttl-o.ttl/10 { // a queued grant counts from an earlier check
 		if err = lk.Extend(ctx, o.ttl); err != nil {
@@ -215,10 +215,6 @@ func (o *options) acquire(ctx context.Context, l *lock.Locker, name string) (*lo
 	if nested && errors.Is(err, lock.ErrHeld) {
 		err = fmt.Errorf("%w: an enclosing lock run appears to hold it, so waiting would deadlock; "+
 			"if that run has ended or uses another server, unset %s", err, heldVariable)
-	}
-	if nested && err == nil && (o.shared || o.permits > 1) {
-		o.warnUnlessVerbatim(fmt.Sprintf("an enclosing lock run already holds %s, so this run cannot wait, "+
-			"and will exit with %d whenever the %v is contended", quote(name), o.conflictStatus, o.kind()))
 	}
 	return lk, err
 }
