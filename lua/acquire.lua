@@ -35,7 +35,6 @@ local epoch_key = grace_ms > 0 and KEYS[#KEYS]
 
 --@include lib/counter.lua
 --@include lib/value.lua
---@include storage/counter.lua
 --@include storage/lock.lua
 
 if grace_ms > 0 then
@@ -72,19 +71,15 @@ end
 -- that a free lock does not pay for them.
 --@include lib/holder.lua
 --@include lib/replica.lua
---@include lib/ttl.lua
+--@include lib/time.lua
 
 if is_held_by(value, token) then
-  raise_ttl(lock, ttl_ms)
-  if not counter_key then
-    return {NO_FENCE}
-  end
-  local fence = holder_fence(lock, counter_key)
-  return {fence or reserve_fences(lock, counter_key, fence_count, fence_mode)}
+--@include lib/reacquire.lua
+  return reacquire(lock, ttl_ms, counter_key, fence_count, fence_mode)
 end
 
 if fence_mode == 'clock' then
-  require_time() -- fail now, not after the wait
+  require_time('clock fencing') -- fail now, not after the wait
 end
 local holder = describe_holder(value or '')
 return replica_error(lock, value) or {lock_ttl_ms(lock), holder}

@@ -80,18 +80,12 @@ end
 --@include lib/fairness.lua
 --@include lib/grant.lua
 --@include lib/replica.lua
---@include lib/ttl.lua
+--@include lib/time.lua
 --@include lib/waiter.lua
---@include storage/counter.lua
 
-local fenced = fence_mode ~= ''
 if already_held then
-  raise_ttl(lock, ttl_ms)
-  if not fenced then
-    return {NO_FENCE}
-  end
-  local fence = holder_fence(lock, counter_key)
-  return {fence or reserve_fences(lock, counter_key, fence_count, fence_mode)}
+--@include lib/reacquire.lua
+  return reacquire(lock, ttl_ms, counter_key, fence_count, fence_mode)
 end
 
 -- Find the caller's entry, and check that a grant would reach the caller.
@@ -107,7 +101,7 @@ end
 local waiters = redis.call('LLEN', queue_key)
 if attempt == 'new' then
   if fence_mode == 'clock' then
-    require_time() -- fail now, not after the wait
+    require_time('clock fencing') -- fail now, not after the wait
   end
   if value or waiters > 0 then
     position = enqueue(queue_key, entry)
@@ -139,7 +133,7 @@ if not value then
     end
     return NEED_COUNTER
   elseif outcome == NOBODY_AHEAD then
-    local fence = fenced and reserve_fences(lock, counter_key, fence_count, fence_mode)
+    local fence = fence_mode ~= '' and reserve_fences(lock, counter_key, fence_count, fence_mode)
     write_lock(lock, token .. owner_suffix, ttl_ms)
     return fence or NO_FENCE
   end

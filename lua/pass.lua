@@ -48,8 +48,8 @@ end
 local lock, value = open_lock(lock_key, token)
 local may_release = value == token
 if not may_release then
---@include lib/value.lua
-  may_release = is_held_by(value, token) or has_mark(value, token, MARK_BROKEN)
+--@include lib/releasable.lua
+  may_release = is_releasable_by(value, token)
 end
 
 --@include lib/publish.lua

@@ -19,8 +19,8 @@ local keys_per_lock = #KEYS / lock_count
 
 --@include lib/publish.lua
 --@include lib/release.lua
+--@include lib/releasable.lua
 --@include lib/replica.lua
---@include lib/value.lua
 --@include storage/lock.lua
 
 local NO_UNAWARE_CLIENTS = ''
@@ -28,7 +28,7 @@ local NO_UNAWARE_CLIENTS = ''
 -- Releases one lock, and returns its reply.
 local function release_one(lock_key, queue_key, counter_key, token, channel, message)
   local lock, value = open_lock(lock_key, token)
-  if is_held_by(value, token) or has_mark(value, token, MARK_BROKEN) then
+  if is_releasable_by(value, token) then
     local queued = redis.call('LLEN', queue_key) > 0
     return release_to_queue(
       lock, queue_key, counter_key, queued, channel, message, NO_UNAWARE_CLIENTS)

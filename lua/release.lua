@@ -21,8 +21,8 @@ local token, message, channel = ARGV[1], ARGV[2], ARGV[3]
 local grace_ms, ttl_ms = tonumber(ARGV[4]) or 0, ARGV[5]
 
 --@include lib/publish.lua
+--@include lib/releasable.lua
 --@include lib/replica.lua
---@include lib/value.lua
 --@include storage/lock.lua
 
 -- With no queue to serve, only the announcement can wake a classic subscriber.
@@ -37,7 +37,7 @@ if grace_ms > 0 then
 end
 
 local lock, value = open_lock(lock_key, token)
-if is_held_by(value, token) or has_mark(value, token, MARK_BROKEN) then
+if is_releasable_by(value, token) then
   delete_lock(lock)
   return announce_release(channel, message, CHECK_CLASSIC)
 end

@@ -11,6 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/internal/redisstore"
+	"github.com/lock/lock/internal/script"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -38,7 +39,7 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 	if key == "" {
 		return errors.New("semaphore: resize: empty key")
 	}
-	if err := resize(ctx, transport.NewBatcher(transport.New(rdb)), key, n); err != nil {
+	if err := resize(ctx, transport.NewBatcher(transport.New(rdb)), loadResize(rdb), key, n); err != nil {
 		return fmt.Errorf("semaphore: resize %s: %w", key, err)
 	}
 	return nil
@@ -46,14 +47,14 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 
 var errNoSemaphore = errors.New("the key belongs to a plain lock, not a semaphore")
 
-func resize(ctx context.Context, client *transport.Batcher, key string, n int) error {
+func resize(ctx context.Context, client *transport.Batcher, lua *script.Script, key string, n int) error {
 	now, err := serverTime(ctx, client, key)
 	if err != nil {
 		return err
 	}
 	until := strconv.FormatInt(now.Add(resizeLasts).UnixMilli(), 10)
 	mayCreate := !strings.Contains(key, "lock:") || strings.Contains(key, "semaphore:lock:")
-	reply, _, err := client.Run(ctx, resizeScript, 0, 0, func(m *transport.Message, args []any) []any {
+	reply, _, err := client.Run(ctx, lua, 0, 0, func(m *transport.Message, args []any) []any {
 		return append(args, 1, key, m.Marker(until), mayCreate, n)
 	})
 	if reply == int64(0) {

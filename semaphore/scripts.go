@@ -3,6 +3,10 @@ package semaphore
 import (
 	"embed"
 
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redisstore"
 	"github.com/lock/lock/internal/script"
 )
 
@@ -12,4 +16,8 @@ import (
 //go:embed lua
 var luaFiles embed.FS
 
-var resizeScript = script.Load("resize", luaFiles)
+// loadResize loads lua/resize.lua. It includes a file of package lock, which only
+// a Store can reach.
+func loadResize(rdb redis.UniversalClient) *script.Script {
+	return lock.NewStore(rdb).(*redisstore.Store).LoadScript("resize", luaFiles)
+}

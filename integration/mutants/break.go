@@ -12,18 +12,9 @@ var breakMutants = []Mutant{
 	},
 	{
 		Name: "release does not recognize a broken lock",
-		Edits: []Edit{
-			{
-				File: "lua/pass.lua",
-				Old:  "is_held_by(value, token) or has_mark(value, token, MARK_BROKEN)",
-				New:  "is_held_by(value, token)",
-			},
-			{
-				File: "lua/pass_each.lua",
-				Old:  "is_held_by(value, token) or has_mark(value, token, MARK_BROKEN)",
-				New:  "is_held_by(value, token)",
-			},
-		},
+		File: "lua/lib/releasable.lua",
+		Old:  "is_held_by(value, token) or has_mark(value, token, MARK_BROKEN)",
+		New:  "is_held_by(value, token)",
 
 		Package: clienttest,
 		Run:     conformance + "Release_succeeds_before_a_break_is_noticed",

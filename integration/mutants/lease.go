@@ -52,7 +52,7 @@ var leaseMutants = []Mutant{
 	},
 	{
 		Name: "retry that finds its own token does not raise the TTL",
-		File: "lua/acquire.lua",
+		File: "lua/lib/reacquire.lua",
 		Old:  "raise_ttl(lock, ttl_ms)",
 		New:  "",
 
@@ -152,7 +152,7 @@ var leaseMutants = []Mutant{
 	},
 	{
 		Name: "duplicate acquire shortens the TTL",
-		File: "lua/acquire.lua",
+		File: "lua/lib/reacquire.lua",
 		Old:  "raise_ttl(lock, ttl_ms)",
 		New:  "expire_lock(lock, ttl_ms)",
 

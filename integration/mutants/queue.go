@@ -181,7 +181,7 @@ var queueMutants = []Mutant{
 	},
 	{
 		Name: "confirmation leaves the short TTL",
-		File: "lua/enter.lua",
+		File: "lua/lib/reacquire.lua",
 		Old:  "  raise_ttl(lock, ttl_ms)\n",
 		New:  "",
 

@@ -4,18 +4,9 @@ package mutants
 var releaseMutants = []Mutant{
 	{
 		Name: "release deletes without checking the token",
-		Edits: []Edit{
-			{
-				File: "lua/pass.lua",
-				Old:  "is_held_by(value, token) or has_mark(value, token, MARK_BROKEN)",
-				New:  "true",
-			},
-			{
-				File: "lua/pass_each.lua",
-				Old:  "is_held_by(value, token) or has_mark(value, token, MARK_BROKEN)",
-				New:  "true",
-			},
-		},
+		File: "lua/lib/releasable.lua",
+		Old:  "is_held_by(value, token) or has_mark(value, token, MARK_BROKEN)",
+		New:  "true",
 
 		Package: coordinator, Run: "TestReleaseDelayedDeleteKeepsNextLease",
 	},

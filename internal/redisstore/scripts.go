@@ -35,6 +35,11 @@ func LoadScripts(sources ...fs.FS) *Scripts {
 	}
 }
 
+// LoadScript loads a script of overlay, which may include the Store's files.
+func (s *Store) LoadScript(name string, overlay fs.FS) *script.Script {
+	return script.Load(name, overlay, s.scripts.files)
+}
+
 // appendKeys appends the number of keys, and the keys. It leaves out empty ones.
 func appendKeys(args []any, keys ...any) []any {
 	keys = slices.DeleteFunc(keys, func(key any) bool { return key == "" })

@@ -1,26 +1,17 @@
 -- The fence counter, which holds the highest fence reserved so far.
 
 --@include fence.lua
+--@include time.lua
 --@include ../storage/counter.lua
 
 local NO_FENCE = '0'
-
--- Returns the server's time in microseconds, or fails the script with the
--- reason. Some managed servers refuse TIME in scripts.
-local function require_time()
-  local time = redis.pcall('TIME')
-  if time.err then
-    error('TIME is required for clock fencing: ' .. time.err)
-  end
-  return time[1] * 1000000 + time[2]
-end
 
 -- Reserves count fences and returns the last. All are above floor, if that is
 -- given. If mode is "clock", none is below the server's time in microseconds.
 local function reserve_fences(lock, counter_key, count, mode, floor)
   floor = floor or NO_FENCE
   if mode == 'clock' then
-    local clock_floor = string.format('%.0f', require_time() - 1)
+    local clock_floor = string.format('%.0f', require_time('clock fencing') - 1)
     if fence_less(floor, clock_floor) then
       floor = clock_floor
     end

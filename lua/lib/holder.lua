@@ -1,3 +1,6 @@
+--@include split.lua
+--@include value.lua
+
 local HOLDER_FOREIGN = 0 -- another library, or a claim with its caller's token and no owner
 local HOLDER_QUEUE_AWARE = 1 -- its release grants the lock to the next waiter
 local HOLDER_QUEUE_UNAWARE = 2 -- it only publishes its release
@@ -10,12 +13,8 @@ local HOLDER_MARK = 3 -- a queue-aware holder has released, and left a mark to e
 --      nothing for a kept mark, and otherwise by the rest of the value
 --   2. a HOLDER_ constant, which follows from the token's UUID version and its mark
 local function describe_holder(value)
-  local HASH_DIGITS, MIN_TIME_DIGITS, QUEUE_AWARE_VERSION = 16, 9, '8'
-  local token, rest = string.match(value, '^([^ \n]*)(.*)$')
-  local unmarked, mark = string.match(token, '^(.*):(%l+)$')
-  if mark == 'broken' or mark == 'done' or mark == 'kept' then
-    token = unmarked
-  end
+  local HASH_DIGITS, QUEUE_AWARE_VERSION = 16, '8'
+  local token, mark, rest = split_value(value)
   local version = string.match(token, '^%x+%-%x+%-([48])%x+%-%x+%-%x+$')
   if not version then
     -- Only its owner suffix tells a claim from another library's lock.

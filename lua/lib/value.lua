@@ -11,13 +11,14 @@
 -- is a reply to GET, so it is false if the key does not exist.
 
 local MARK_BROKEN = ':broken'
+local MIN_TIME_DIGITS = 9 -- of a plausible time in an owner suffix
 
 -- Reports whether value begins with token, then mark, then an owner suffix.
 --
 -- A claim's token may be any word, with which another library's value may begin
 -- too. So the time must be plausible, unless the token is a random one.
 local function has_owner(value, token, mark)
-  local MIN_TIME_DIGITS, UUID_PATTERN = 9, '^%x+%-%x+%-%x+%-%x+%-%x+'
+  local UUID_PATTERN = '^%x+%-%x+%-%x+%-%x+%-%x+'
 
   local start = token .. mark
   local seconds = string.sub(value, 1, #start) == start

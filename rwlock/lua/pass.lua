@@ -18,13 +18,13 @@ local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
 
 --@include lib/leave.lua
 --@include lib/publish.lua
+--@include lib/releasable.lua
 --@include lib/replica.lua
---@include lib/value.lua
 --@include storage/lock.lua
 
 local queued = redis.call('LLEN', queue_key) > 0 -- first, so that a refusal releases nothing
 local rw, value = open_lock(lock_key, token)
-local released = is_held_by(value, token) or has_mark(value, token, MARK_BROKEN)
+local released = is_releasable_by(value, token)
 if released then
   delete_lock(rw)
 elseif entry == '' or not leave_queue(queue_key, entry) then

@@ -1,10 +1,9 @@
 --@include counter.lua
 --@include holders.lua
 --@include queue.lua
+--@include reacquire.lua
 --@include serve.lua
---@include ttl.lua
 --@include value.lua
---@include ../storage/counter.lua
 --@include ../storage/lock.lua
 --@include ../storage/noop.lua
 
@@ -25,11 +24,8 @@ local function try_acquire(rw, queue_key, counter_key, caller)
   end
   rw.current, rw.side = own or any_holder(rw), side
 
-  local fenced = caller.fence_mode ~= ''
   if own and is_held_by(own.value, caller.token) then
-    raise_ttl(rw, caller.ttl_ms)
-    return {fenced and (holder_fence(rw, counter_key)
-      or reserve_fences(rw, counter_key, caller.fence_count, caller.fence_mode)) or NO_FENCE}
+    return reacquire(rw, caller.ttl_ms, counter_key, caller.fence_count, caller.fence_mode)
   end
 
   local is_first = first and first == caller.entry
@@ -49,6 +45,7 @@ local function try_acquire(rw, queue_key, counter_key, caller)
   elseif previous then
     noop_write(rw) -- a server that is out of memory accepts the rest only after a write
   end
+  local fenced = caller.fence_mode ~= ''
   local fence = fenced and reserve_fences(rw, counter_key, caller.fence_count, caller.fence_mode)
   write_lock(rw, caller.token .. caller.owner_suffix, caller.ttl_ms)
   if previous then

@@ -12,17 +12,15 @@
 --
 -- The parameter rw is the table that load_rwlock returns.
 
+--@include time.lua
+
 local READ = 'read'
 local WRITE = 'write'
 
 local function load_rwlock(key)
-  local time = redis.pcall('TIME')
-  if time.err then
-    error('TIME is required for read-write locks: ' .. time.err)
-  end
   return {
     key = key,
-    now = time[1] * 1000 + math.floor(time[2] / 1000),
+    now = math.floor(require_time('read-write locks') / 1000),
     current = nil, -- the holder that the script is working on
     side = nil, -- of the holder that is written next
   }

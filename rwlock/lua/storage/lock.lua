@@ -3,18 +3,13 @@
 -- lua/storage. What a script calls the lock is then one holder, rw.current.
 
 --@include ../lib/holders.lua
-
--- Returns the token that a lock's value begins with, without any mark.
-local function token_of(value)
-  local first = string.match(value, '^[^ \n]*')
-  local token, mark = string.match(first, '^(.*):(%l+)$')
-  return (mark == 'broken' or mark == 'done' or mark == 'kept') and token or first
-end
+--@include ../lib/split.lua
 
 -- Selects the holder of token, and returns its value or false.
 local function open_lock(lock_key, token)
   local rw = load_rwlock(lock_key)
-  rw.current = find_holder(rw, token_of(token))
+  local unmarked = split_value(token)
+  rw.current = find_holder(rw, unmarked)
   rw.side = rw.current and rw.current.side
   return rw, rw.current and rw.current.value or false
 end
@@ -25,7 +20,7 @@ end
 
 -- Writes a holder, and selects it. The hash lasts at least as long.
 local function write_lock(rw, value, ttl_ms)
-  local token = token_of(value)
+  local token = split_value(value)
   rw.current = {token = token, ttl_ms = tonumber(ttl_ms), side = rw.side, value = value}
   local field = string.format('%.0f %s', rw.now + ttl_ms, rw.side) .. string.sub(value, #token + 1)
   redis.call('HSET', rw.key, token, field)

@@ -19,6 +19,8 @@
 --
 -- The parameter sem is the table that load_semaphore returns.
 
+--@include time.lua
+
 local STATE_FIELD = 'places'
 local NOT_RESIZED = '0'
 local TOKEN_LENGTH = 36
@@ -155,11 +157,7 @@ end
 -- Loads the semaphore at key. If that does not exist, its size is permits, which
 -- a script that adds no holder may omit.
 local function load_semaphore(key, permits)
-  local time = redis.pcall('TIME')
-  if time.err then
-    error('TIME is required for semaphores: ' .. time.err)
-  end
-  local now = time[1] * 1000 + math.floor(time[2] / 1000)
+  local now = math.floor(require_time('semaphores') / 1000)
 
   local state = redis.call('HGET', key, STATE_FIELD) or ((permits or 1) .. ' 0 0 0 ')
   local size, resized_until, next_expiry, used, free =
