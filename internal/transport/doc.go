@@ -22,7 +22,8 @@
 //   - Flight. The limit counts from the write if the command passed zero, or if it
 //     was queued and the server keeps replying to others.
 //
-// Time in which the process itself is short of CPU does not count: see primary.state.
+// Time in which the process itself is short of CPU does not count (see
+// primary.state), except in the wait for a probe (see Client.probe).
 //
 // By default go-redis ignores the context while it reads a reply. So a command
 // runs on a worker goroutine, alone or in a [Batcher]'s pipeline, and the caller
