@@ -154,7 +154,7 @@ var leaseMutants = []Mutant{
 		Name: "duplicate acquire shortens the TTL",
 		File: "lua/lib/reacquire.lua",
 		Old:  "raise_ttl(lock, ttl_ms)",
-		New:  "expire_lock(lock, ttl_ms)",
+		New:  "redis.call('PEXPIRE', lock, ttl_ms)",
 
 		Package: root, Run: "TestExtendNotShortenedByDelayedAcquire",
 	},
