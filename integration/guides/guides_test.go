@@ -39,6 +39,7 @@ var packages = map[string]string{
 	"syscall":   "syscall",
 	"testing":   "testing",
 	"time":      "time",
+	"miniredis": "github.com/alicebob/miniredis/v2",
 	"redis":     "github.com/redis/go-redis/v9",
 	"lock":      "github.com/lock/lock",
 	"leader":    "github.com/lock/lock/leader",

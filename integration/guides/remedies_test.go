@@ -3,7 +3,9 @@ package guides
 import (
 	"context"
 	"errors"
+	"io"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/alicebob/miniredis/v2"
@@ -14,10 +16,12 @@ import (
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/locktest"
+	"github.com/lock/lock/rwlock"
 	"github.com/lock/lock/semaphore"
 )
 
-// These tests follow the advice in docs/usage.md and docs/testing.md.
+// These tests follow the advice in docs/usage.md, docs/guarantees.md and
+// docs/testing.md.
 
 func succeed(context.Context) error { return nil }
 
@@ -85,4 +89,56 @@ func TestExtendGivesTicketMoreTime(t *testing.T) {
 		time.Sleep(59 * time.Minute)
 		require.NoError(t, testenv.Must(w.Direct(t).Resume(ctx, ticket)).Do(succeed))
 	})
+}
+
+func TestClaimSimulatesCrashedReaderOnMiniredis(t *testing.T) {
+	server, rdb := startMiniredis(t)
+	ctx := t.Context()
+	read, write := rwlock.New(rdb)
+	testenv.Must(read.TryClaim(ctx, "n", "", time.Minute))
+	require.ErrorIs(t, write.TryDo(ctx, "n", succeed), lock.ErrHeld)
+	server.FastForward(2 * time.Minute)
+	server.SetTime(time.Now().Add(2 * time.Minute))
+	require.NoError(t, write.TryDo(ctx, "n", succeed))
+}
+
+func TestVariantWithoutGracePeriodAllowsLongClaim(t *testing.T) {
+	ctx := t.Context()
+	l := lock.New(redistest.Start(t, redistest.Redis7).Client(t), lock.WithGracePeriod(10*time.Second))
+	_, err := l.TryClaim(ctx, "n", "", time.Hour)
+	require.ErrorContains(t, err, "longer than the grace period")
+
+	long := l.With(lock.WithGracePeriod(0))
+	claim := testenv.Must(long.TryClaim(ctx, "n", "", time.Hour))
+	require.NoError(t, long.ReleaseClaim(ctx, claim.Name, claim.Token))
+}
+
+func TestOnlyCallerWithoutMaxWaitTakesOverFailedJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, store := t.Context(), locktest.New(t)
+		first := make(chan error, 1)
+		go func() {
+			first <- lock.NewWithStore(store).Once(ctx, "n", time.Hour, func(context.Context) error {
+				time.Sleep(time.Minute)
+				return io.EOF
+			})
+		}()
+		synctest.Wait()
+		standby := lock.NewWithStore(store, lock.WithMaxWait(5*time.Second))
+		err := standby.Once(ctx, "n", time.Hour, succeed)
+		require.ErrorIs(t, err, lock.ErrHeld)
+		require.NotErrorIs(t, err, lock.ErrDone)
+		require.NoError(t, standby.With(lock.WithMaxWait(0)).Once(ctx, "n", time.Hour, succeed))
+		require.ErrorIs(t, <-first, io.EOF)
+	})
+}
+
+func TestLostLockIsReportedAfterSuccessAndCanBeRetried(t *testing.T) {
+	store := locktest.New(t)
+	ctx, l := t.Context(), lock.NewWithStore(store)
+	require.ErrorIs(t, l.Do(ctx, "n", func(context.Context) error {
+		store.Lose("n")
+		return nil
+	}), lock.ErrLost)
+	require.NoError(t, l.Do(ctx, "n", succeed))
 }

@@ -28,6 +28,9 @@ func accounts() *sql.DB {
 	if err == nil {
 		_, err = db.Exec(`CREATE TABLE account (id TEXT PRIMARY KEY, balance INTEGER, fence BIGINT NOT NULL DEFAULT 0)`)
 	}
+	if err == nil {
+		_, err = db.Exec(`INSERT INTO account (id, balance) VALUES ('alice', 0)`)
+	}
 	if err != nil {
 		panic(err)
 	}
