@@ -226,9 +226,10 @@ func WithMaxHandoffs(n int) Option {
 // in the background. A caller thus waits for one round trip instead of two, or
 // for none if the lease was lingering.
 //
-// While other processes are waiting for the lock, the lease lingers only if the
-// previous call for this name came within d of the release before it. A process
-// that rarely reuses the lease therefore does not keep the others waiting.
+// Once the Locker knows that other processes are waiting for the lock, the lease
+// lingers for at most 20 ms, and only if its last holder had itself arrived
+// within d, and 20 ms at most, of a release. A process that rarely reuses the
+// lease therefore passes it on at once while there is a queue.
 //
 // The default, zero, disables lingering. A few milliseconds are usually enough.
 // With one nanosecond, the option only moves the release to the background. On

@@ -95,8 +95,12 @@ func (c *Coordinator) hasWaiter(key string) bool {
 }
 
 // lingeringFor returns the lease that lingers at req's key, or nil. If req has other
-// terms, another grace period or other replicas, it starts the release.
+// terms, another grace period or other replicas, it starts the release. It also
+// records in req whether the caller has come in time.
 func (c *Coordinator) lingeringFor(req *Request) *lingering {
+	if req.Hold.Linger > 0 && c.lingering.isRecent(req.Key.Lock) {
+		req.Hold.InTime = true
+	}
 	in := c.lingering.find(req.Key.Lock)
 	if in == nil || req.From != "" { // only Redis can tell whether a ticket is valid
 		return nil
@@ -111,7 +115,6 @@ func (c *Coordinator) lingeringFor(req *Request) *lingering {
 // not possible, it waits for the release as for a first try, and returns nil. It
 // fails only if the caller's context ends first.
 func (c *Coordinator) takeLingering(caller, waiting context.Context, req *Request) (*lease.Grant, error) {
-	req.Hold.InTime = req.Hold.Linger > 0 && c.lingering.isRecent(req.Key.Lock)
 	in := c.lingeringFor(req)
 	if in == nil {
 		return nil, nil
@@ -258,7 +261,10 @@ func (s *lingeringSet) yield(key string, end time.Time) {
 func (s *lingeringSet) noteRelease(key string, d time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var timer *time.Timer
+	timer := s.recent[key]
+	if timer != nil {
+		timer.Stop()
+	}
 	timer = time.AfterFunc(d, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()

@@ -36,7 +36,9 @@ type localWaiter[K, T any] struct {
 	info    K
 	ticket  uint64        // rises from the front of the list to the back
 	element *list.Element // nil once the waiter is removed
-	result  chan T        // receives at most one value
+
+	result    T
+	delivered chan struct{} // closed once result is set; a channel of T would take two allocations
 }
 
 // enter makes the caller the head and returns a nil waiter, or queues the
@@ -51,7 +53,7 @@ func (q *localQueue[K, T]) enter(key string, info K, ticket uint64) (*localWaite
 	if free {
 		return nil, kq.state
 	}
-	w := &localWaiter[K, T]{queue: q, owner: kq, info: info, ticket: ticket, result: make(chan T, 1)}
+	w := &localWaiter[K, T]{queue: q, owner: kq, info: info, ticket: ticket, delivered: make(chan struct{})}
 	for e := kq.waiters.Front(); ticket != 0 && e != nil; e = e.Next() {
 		if waiterAt[K, T](e).ticket > ticket {
 			w.element = kq.waiters.InsertBefore(w, e)
@@ -236,15 +238,18 @@ func (w *localWaiter[K, T]) dismissLocked(t T) {
 }
 
 // deliver wakes a waiter that was removed from the list. It never blocks.
-func (w *localWaiter[K, T]) deliver(t T) { w.result <- t }
+func (w *localWaiter[K, T]) deliver(t T) {
+	w.result = t
+	close(w.delivered)
+}
 
 // wait returns the value that is delivered to w and true, even if ctx has ended
 // meanwhile. If ctx ends first, the waiter leaves the queue, and wait returns the
 // head's state and false.
 func (w *localWaiter[K, T]) wait(ctx context.Context) (T, bool) {
 	select {
-	case t := <-w.result:
-		return t, true
+	case <-w.delivered:
+		return w.result, true
 	case <-ctx.Done():
 	}
 	w.queue.mu.Lock()
@@ -255,5 +260,6 @@ func (w *localWaiter[K, T]) wait(ctx context.Context) (T, bool) {
 		return state, false
 	}
 	w.queue.mu.Unlock()
-	return <-w.result, true // the waiter was removed, so a value is on its way
+	<-w.delivered // the waiter was removed, so a value is on its way
+	return w.result, true
 }

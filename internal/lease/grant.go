@@ -19,10 +19,6 @@ type Grant struct {
 	Logger   *slog.Logger // nil: slog.Default()
 	Observer Observer     // optional
 
-	// See HoldOptions. Only the holder uses these fields.
-	linger time.Duration
-	inTime bool
-
 	// Lease.mu guards these fields.
 	cancel     context.CancelCauseFunc // cancels the Lock's context; nil before Attach
 	cause      error                   // argument for cancel
@@ -34,6 +30,10 @@ type Grant struct {
 	deadline   time.Time               // the lease's deadline when the grant ended
 
 	canceled atomic.Bool // Lease.unlock has canceled the context
+
+	// See HoldOptions. Only the holder uses these fields.
+	inTime bool
+	linger time.Duration
 }
 
 // HoldOptions are the settings that may differ between grants of one lease.
