@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -34,13 +35,14 @@ func arrivals(s *env) {
 		nodes = append(nodes, s.delayed(url, serviceRoundTrip))
 	}
 	single := s.sweeps(s.delayed(s.url, serviceRoundTrip), us, usLinger, byFastPolls, bySlowPolls, byRedsync, byRueidis)
-	quorum := s.sweeps(strings.Join(nodes, ","), us, byRedsync)
+	quorum := s.sweeps(strings.Join(nodes, ","), us, byRedsync, byFastRedsync)
 
 	s.Text = fmt.Sprintf("%d processes with default clients receive %d requests a second in all, at random times. "+
 		"Each request has a deadline of %v, and holds a lock for %v. A proxy adds %v to each round trip, half in "+
 		"each direction. Some requests lock one busy name, and the others lock a new name each. The busy name's rate "+
-		"rises in steps of %d a second. Each step lasts %v after a warm-up, and every library gets the same requests.",
-		serviceProcesses, serviceRate, serviceDeadline, serviceWork, serviceRoundTrip, s.rateStep, s.run)
+		"rises in steps of %d a second. Each step lasts %v after a warm-up, and every library gets the same requests. "+
+		"A library's first step above %v is run three times, and the median counts.",
+		serviceProcesses, serviceRate, serviceDeadline, serviceWork, serviceRoundTrip, s.rateStep, s.run, goodTail)
 	const shown = 100 // the rate of the last column
 	t := s.Table("", "Servers", "Library", fmt.Sprintf("Highest rate with a 99th percentile under %v", goodTail),
 		"Median and 99th percentile without a busy name", fmt.Sprintf("The same at %d a second", shown))
@@ -64,7 +66,7 @@ func arrivals(s *env) {
 }
 
 // sweeps raises the busy name's rate until every peer is saturated, that is, until over
-// 1 % of its requests miss the deadline. At each rate, the peers run in random order.
+// 1 % of its requests fail or miss the deadline. At each rate, the peers run in random order.
 func (s *env) sweeps(urls string, peers ...string) []sweep {
 	sweeps := make([]sweep, len(peers))
 	for i := range sweeps {
@@ -74,11 +76,23 @@ func (s *env) sweeps(urls string, peers ...string) []sweep {
 		for _, i := range rand.Perm(len(peers)) {
 			if w := &sweeps[i]; rate == 0 || w.points[len(w.points)-1].tail < serviceDeadline {
 				s.progress("%d a second: %s", rate, w.peer)
-				w.points = append(w.points, s.measureArrivals(urls, w.peer, rate))
+				w.add(func() sweepPoint { return s.measureArrivals(urls, w.peer, rate) })
 			}
 		}
 	}
 	return sweeps
+}
+
+// add measures the next point. The first bad tail decides the library's result, and one
+// stall of the machine can cause it, so that point is the median of three runs.
+func (w *sweep) add(measure func() sweepPoint) {
+	isBad := func(p sweepPoint) bool { return p.tail >= goodTail }
+	runs := []sweepPoint{measure()}
+	if isBad(runs[0]) && !slices.ContainsFunc(w.points, isBad) {
+		runs = append(runs, measure(), measure())
+	}
+	slices.SortFunc(runs, func(a, b sweepPoint) int { return cmp.Compare(a.tail, b.tail) })
+	w.points = append(w.points, runs[len(runs)/2])
 }
 
 func (s *env) measureArrivals(urls, peer string, rate int) sweepPoint {
@@ -135,7 +149,7 @@ func (w sweep) series() report.Series {
 
 func (p sweepPoint) String() string {
 	if p.tail >= serviceDeadline {
-		return brief(p.median) + ", timed out"
+		return brief(p.median) + ", failed"
 	}
 	return brief(p.median) + ", " + brief(p.tail)
 }

@@ -50,6 +50,18 @@ func TestHighestGoodRateStopsAtFirstBadTail(t *testing.T) {
 	require.Equal(t, "none", sweep{points: w.points[2:]}.highestGoodRate())
 }
 
+func TestSweepRepeatsOnlyFirstBadTail(t *testing.T) {
+	var w sweep
+	tails := []time.Duration{1, time.Second, 2, 3, 3 * goodTail, goodTail, 2 * goodTail, time.Second}
+	for len(tails) > 0 {
+		w.add(func() (p sweepPoint) {
+			p.tail, tails = tails[0], tails[1:]
+			return p
+		})
+	}
+	require.Equal(t, []sweepPoint{{tail: 1}, {tail: 3}, {tail: 2 * goodTail}, {tail: time.Second}}, w.points)
+}
+
 func TestDelayedAddsHalfInEachDirection(t *testing.T) {
 	s := &env{ctx: t.Context()}
 	const roundTrip = 40 * time.Millisecond

@@ -63,6 +63,7 @@ const (
 	byFasterPolls  = "redislock, 1 ms polls"
 	byFastPolls    = "redislock, 5 ms polls"
 	byRedsync      = "redsync"
+	byFastRedsync  = "redsync, 5 ms polls"
 	byGoZero       = "go-zero"
 	byHand         = "raw"
 )
@@ -76,6 +77,7 @@ var waiting = []peer{
 	{byFastPolls, redislocks(5 * time.Millisecond)},
 	{bySlowPolls, redislocks(100 * time.Millisecond)},
 	{byRedsync, openRedsync},
+	{byFastRedsync, redsyncs(redsync.WithRetryDelay(5 * time.Millisecond))},
 }
 
 // others lists the other libraries for uncontended measurements, where the retry policy
@@ -175,19 +177,24 @@ func (m redsyncMutex) Release(ctx context.Context) error {
 	return err
 }
 
-func openRedsync(url string, contextTimeout bool) *session {
-	clients := nodes(url, contextTimeout)
-	var pools []redsyncredis.Pool
-	for _, c := range clients {
-		pools = append(pools, goredis.NewPool(c))
-	}
-	rs := redsync.New(pools...)
-	return &session{
-		acquire: func(ctx context.Context, name string) (releaser, error) {
-			m := rs.NewMutex(name, redsync.WithExpiry(ttl), redsync.WithTries(1<<30))
-			return redsyncMutex{m}, m.LockContext(ctx)
-		},
-		close: func() { closeAll(clients) },
+var openRedsync = redsyncs()
+
+func redsyncs(opts ...redsync.Option) func(string, bool) *session {
+	opts = append(opts, redsync.WithExpiry(ttl), redsync.WithTries(1<<30))
+	return func(url string, contextTimeout bool) *session {
+		clients := nodes(url, contextTimeout)
+		var pools []redsyncredis.Pool
+		for _, c := range clients {
+			pools = append(pools, goredis.NewPool(c))
+		}
+		rs := redsync.New(pools...)
+		return &session{
+			acquire: func(ctx context.Context, name string) (releaser, error) {
+				m := rs.NewMutex(name, opts...)
+				return redsyncMutex{m}, m.LockContext(ctx)
+			},
+			close: func() { closeAll(clients) },
+		}
 	}
 }
 

@@ -42,12 +42,13 @@ GOWORK=$dir/go.work go build -o "$dir/bench" "$@"
 func versusRelease(s *env) {
 	dir := s.TempDir()
 	// Files that are named on the command line are built whatever their constraints.
-	files := slices.DeleteFunc(must(filepath.Glob("*.go")), func(f string) bool { return strings.HasSuffix(f, "_test.go") })
+	isTest := func(file string) bool { return strings.HasSuffix(file, "_test.go") }
+	files := slices.DeleteFunc(must(filepath.Glob("*.go")), isTest)
 	args := append([]string{"-c", linkPrevious, "link", previousRelease, dir}, files...)
 	if out, err := exec.CommandContext(s.ctx, "sh", args...).CombinedOutput(); err != nil {
-		s.Fatalf("building with %s (run this in the bench directory of a full clone): %v\n%s", previousRelease, err, out)
+		s.Fatalf("linking %s (run this in bench, in a full clone): %v\n%s", previousRelease, err, out)
 	}
-	j := releaseJob{Rounds: 3 * s.pairs, Ops: s.ops}
+	j := releaseJob{Rounds: 2 * s.pairs, Ops: s.ops}
 	t := s.Table(fmt.Sprintf("Both versions run in one process, on loopback, in %d paired rounds:", j.Rounds),
 		"Workload", "Time relative to "+previousRelease)
 	cmd := job{URL: s.url, Release: &j}.runBy(s.ctx, filepath.Join(dir, "bench"))
@@ -61,25 +62,32 @@ type workload struct {
 	name                       string
 	goroutines, lockers, names int     // goroutines share the Lockers and the names evenly
 	cycles                     float64 // per goroutine and round, as a multiple of the -ops flag
+	defaultClient              bool    // without ContextTimeoutEnabled
+	noise                      bool    // compare the previous release with itself
 }
 
 var workloads = []workload{
-	{"A free lock", 1, 1, 1, 1},
-	{"64 goroutines, each on its own name", parallelism, 1, parallelism, 0.1},
-	{"64 goroutines on one name", parallelism, 1, 1, 0.5},
-	{"8 Lockers on one name, each with its own client", 8, 8, 1, 0.1},
+	{name: "Noise check: the release against itself", goroutines: 1, lockers: 1, names: 1, cycles: 1, noise: true},
+	{name: "A free lock", goroutines: 1, lockers: 1, names: 1, cycles: 1},
+	{name: "A free lock, default client", goroutines: 1, lockers: 1, names: 1, cycles: 1, defaultClient: true},
+	{name: "64 goroutines, each on its own name", goroutines: 64, lockers: 1, names: 64, cycles: 0.1},
+	{name: "64 goroutines on one name", goroutines: 64, lockers: 1, names: 1, cycles: 0.3},
+	{name: "8 Lockers on one name, each with its own client", goroutines: 8, lockers: 8, names: 1, cycles: 0.05},
 }
 
 // releaseJob makes a child measure each workload, and return the formatted ratios.
 type releaseJob struct{ Rounds, Ops int }
 
 func (j *releaseJob) run(s *env) (results []string) {
-	currentOn := func(rdb *redis.Client) *session { return oursOn(lock.New(rdb, lock.WithTTL(ttl))) }
 	for _, w := range workloads {
+		currentOn := func(rdb *redis.Client) *session { return oursOn(lock.New(rdb, lock.WithTTL(ttl))) }
+		if w.noise {
+			currentOn = previousOn
+		}
 		var sessions [2][]*session
 		for range w.lockers {
-			sessions[0] = append(sessions[0], currentOn(s.client(true)))
-			sessions[1] = append(sessions[1], previousOn(s.client(true)))
+			sessions[0] = append(sessions[0], currentOn(s.client(!w.defaultClient)))
+			sessions[1] = append(sessions[1], previousOn(s.client(!w.defaultClient)))
 		}
 		round := func(i int) float64 {
 			start := time.Now()

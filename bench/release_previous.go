@@ -15,6 +15,8 @@ import (
 func init() {
 	previousOn = func(rdb *redis.Client) *session {
 		l := lock.New(rdb, lock.WithTTL(ttl))
-		return &session{acquire: func(ctx context.Context, name string) (releaser, error) { return l.Acquire(ctx, name) }}
+		return &session{
+			acquire: func(ctx context.Context, name string) (releaser, error) { return l.Acquire(ctx, name) },
+		}
 	}
 }

@@ -46,11 +46,12 @@ var styles = []draw.GlyphStyle{
 	{Color: color.RGBA{213, 94, 0, 255}, Radius: 3.5, Shape: draw.SquareGlyph{}},
 	{Color: color.RGBA{0, 158, 115, 255}, Radius: 3.5, Shape: draw.PyramidGlyph{}},
 	{Color: color.RGBA{204, 121, 167, 255}, Radius: 3.5, Shape: draw.CrossGlyph{}},
+	{Color: color.RGBA{0, 0, 0, 255}, Radius: 3.5, Shape: draw.TriangleGlyph{}},
 }
 
 // SVG draws the panels side by side, with the legend below them.
 func (c *Chart) SVG() ([]byte, error) {
-	const width, height, legendHeight vg.Length = 720, 290, 30
+	const width, height, legendHeight vg.Length = 800, 300, 30
 	canvas := vgsvg.New(width, height)
 	dc := draw.New(canvas)
 	dc.SetColor(color.White)
@@ -83,7 +84,9 @@ func (c *Chart) SVG() ([]byte, error) {
 		}
 		plots, maxX = append(plots, p), max(maxX, p.X.Max)
 	}
-	tiles := draw.Tiles{Rows: 1, Cols: len(plots), PadX: 20, PadLeft: 10, PadRight: 10, PadTop: 8, PadBottom: legendHeight}
+	tiles := draw.Tiles{
+		Rows: 1, Cols: len(plots), PadX: 20, PadLeft: 10, PadRight: 10, PadTop: 8, PadBottom: legendHeight,
+	}
 	for i, p := range plots {
 		p.X.Max = maxX
 		p.Draw(tiles.At(dc, i, 0))
