@@ -45,7 +45,9 @@ func (j *arrivalsJob) requests() (all []request) {
 }
 
 func (j *arrivalsJob) run(s *env) []time.Duration {
-	// The session ends with the process, because closing a saturated peer can stall.
+	// Let releases in the background finish, or the other processes would wait for an
+	// expiry. Closing the session would do that too, but can stall on a saturated peer.
+	defer time.Sleep(100 * time.Millisecond)
 	return j.serve(s.ctx, peerOf(j.Peer).open(s.url, false))
 }
 
