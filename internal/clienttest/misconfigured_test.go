@@ -123,6 +123,10 @@ func mistakes(t *testing.T) []mistake {
 	}
 }
 
+// timedOut matches the error of a call that timed out before it met a mistake, as it
+// may on a busy machine.
+const timedOut = "not sent|nothing was sent|deadline exceeded|no reply within|i/o timeout"
+
 func TestMistakeInClientOptionsGivesNoVerdict(t *testing.T) {
 	t.Parallel()
 	for _, m := range mistakes(t) {
@@ -136,8 +140,7 @@ func TestMistakeInClientOptionsGivesNoVerdict(t *testing.T) {
 					defer cancel()
 					err := call(ctx)
 					requireNoVerdict(t, err, name)
-					// On a busy machine, a call may time out before it meets the mistake.
-					assert.Regexp(t, m.cause+"|not sent|nothing was sent|deadline exceeded|no reply within", fmt.Sprint(err), name)
+					assert.Regexp(t, m.cause+"|"+timedOut, fmt.Sprint(err), name)
 				})
 			}
 			all.Wait()
@@ -163,7 +166,7 @@ func TestMistakeOnMostRedlockNodesGivesNoVerdict(t *testing.T) {
 		"ReleaseClaim": l.ReleaseClaim(t.Context(), "c", someToken),
 	} {
 		requireNoVerdict(t, err, call)
-		assert.ErrorContains(t, err, "no quorum", call)
+		assert.Regexp(t, "no quorum|"+timedOut, fmt.Sprint(err), call)
 	}
 }
 

@@ -1,6 +1,8 @@
 package clienttest_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -301,6 +303,9 @@ func TestReleaseWakesClassicListenerWithoutQueue(t *testing.T) {
 	rdb := testenv.User(t, s, "u", "+@all", "~*", "&*", "-ssubscribe")
 	store := lock.NewStore(rdb)
 	stop, err := store.Listen(t.Context(), key, func(string) {})
+	for ctx := testenv.Within(t); errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil; {
+		stop, err = store.Listen(ctx, key, func(string) {}) // as a waiter does after Listen's time limit
+	}
 	require.NoError(t, err)
 	defer stop()
 	require.NoError(t, rdb.Set(t.Context(), key.Lock, "holder", 0).Err())

@@ -97,7 +97,7 @@ func TestReplicasStalledRetryFindsOwnToken(t *testing.T) {
 	}))
 	proxy.On(redistest.Cmd("SET"), redistest.ReplaceReply("ERR upstream request timeout")).Times(1)
 	replica.Pause()
-	l := lock.New(rdb, withReplica)
+	l := lock.New(rdb, withReplica, lock.WithTTL(time.Minute)) // the rollback is retried for a TTL
 	require.ErrorIs(t, l.TryDo(t.Context(), "n", succeed), lock.ErrNotReplicated)
 	testenv.Settle(t, l)
 	require.NotZero(t, proxy.Count(testenv.Runs("acquire")), "retries")

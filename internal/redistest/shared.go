@@ -97,14 +97,10 @@ func launchShared(kind Kind, args []string) (*Server, error) {
 	return s, err
 }
 
-// parallelism returns how many tests may run in parallel. They mostly wait for
-// leases to expire, and use little CPU except under the race detector.
-func parallelism() string {
-	if Race {
-		return strconv.Itoa(12 * runtime.NumCPU())
-	}
-	return "100"
-}
+// testsPerCore limits the tests that run in parallel. They mostly wait for leases
+// to expire, but with many more, a busy machine delays each by over a second,
+// which is the library's own limit for some commands.
+const testsPerCore = 12
 
 // Main runs the tests, stops the servers of [Shared] and returns the exit code:
 //
@@ -118,7 +114,7 @@ func Main(m *testing.M) int {
 	explicit := false
 	flag.Visit(func(f *flag.Flag) { explicit = explicit || f.Name == "test.parallel" })
 	if !explicit {
-		_ = flag.Set("test.parallel", parallelism())
+		_ = flag.Set("test.parallel", strconv.Itoa(testsPerCore*runtime.NumCPU()))
 	}
 	debug.SetGCPercent(400)
 	shared.mu.Lock()
