@@ -41,7 +41,8 @@ func arrivals(s *env) {
 		"Each request has a deadline of %v, and holds a lock for %v. A proxy adds %v to each round trip, half in "+
 		"each direction. Some requests lock one busy name, and the others lock a new name each. The busy name's rate "+
 		"rises in steps of %d a second. Each step lasts %v after a warm-up, and every library gets the same requests. "+
-		"A library's first step above %v is run three times, and the median counts.",
+		"A library's first step above %v is run three times, and the median counts. "+
+		"A run from which the hypervisor stole over 1%% of the CPU time is repeated, at most twice.",
 		serviceProcesses, serviceRate, serviceDeadline, serviceWork, serviceRoundTrip, s.rateStep, s.run, goodTail)
 	const shown = 100 // the rate of the last column
 	t := s.Table("", "Servers", "Library", fmt.Sprintf("Highest rate with a 99th percentile under %v", goodTail),
@@ -76,7 +77,8 @@ func (s *env) sweeps(urls string, peers ...string) []sweep {
 		for _, i := range rand.Perm(len(peers)) {
 			if w := &sweeps[i]; rate == 0 || w.points[len(w.points)-1].tail < serviceDeadline {
 				s.progress("%d a second: %s", rate, w.peer)
-				w.add(func() sweepPoint { return s.measureArrivals(urls, w.peer, rate) })
+				measure := func() sweepPoint { return s.measureArrivals(urls, w.peer, rate) }
+				w.add(func() sweepPoint { return undisturbed(stolenTime, measure) })
 			}
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -60,6 +61,21 @@ func TestSweepRepeatsOnlyFirstBadTail(t *testing.T) {
 		})
 	}
 	require.Equal(t, []sweepPoint{{tail: 1}, {tail: 3}, {tail: 2 * goodTail}, {tail: time.Second}}, w.points)
+}
+
+func TestUndisturbedChoosesByStolenTimeAlone(t *testing.T) {
+	for want, percents := range [][]time.Duration{{0}, {9, 1}, {9, 5, 2}} {
+		synctest.Test(t, func(t *testing.T) {
+			var stolen time.Duration
+			run := -1
+			require.Equal(t, want, undisturbed(func() time.Duration { return stolen }, func() int {
+				run++
+				stolen += percents[run] * time.Second / 100
+				time.Sleep(time.Second)
+				return run
+			}))
+		})
+	}
 }
 
 func TestDelayedAddsHalfInEachDirection(t *testing.T) {

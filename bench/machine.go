@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"math"
 	"os"
 	"os/exec"
 	"runtime"
@@ -75,4 +76,25 @@ func (s *env) infoNumber(rdb *redis.Client, section, name string) float64 {
 // serverCPU returns the CPU time that the server has used, in seconds.
 func (s *env) serverCPU(rdb *redis.Client) float64 {
 	return s.infoNumber(rdb, "cpu", "used_cpu_user") + s.infoNumber(rdb, "cpu", "used_cpu_sys")
+}
+
+// stolenTime returns the CPU time per core that the hypervisor has given to other machines.
+func stolenTime() time.Duration {
+	const stealColumn, tick = 8, 10 * time.Millisecond
+	columns := strings.Fields(string(must(os.ReadFile("/proc/stat"))))
+	return time.Duration(must(strconv.Atoi(columns[stealColumn]))) * tick / time.Duration(runtime.NumCPU())
+}
+
+// undisturbed measures until a run loses at most 1 % of its time to the hypervisor, whose
+// pauses would pass for tail latency. After three runs it returns the least disturbed.
+func undisturbed[T any](stolen func() time.Duration, measure func() T) (best T) {
+	least := math.Inf(1)
+	for runs := 0; runs < 3 && least > 0.01; runs++ {
+		start, before := time.Now(), stolen()
+		result := measure()
+		if share := float64(stolen()-before) / float64(time.Since(start)); share < least {
+			best, least = result, share
+		}
+	}
+	return best
 }
