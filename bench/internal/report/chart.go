@@ -51,7 +51,7 @@ var styles = []draw.GlyphStyle{
 
 // SVG draws the panels side by side, with the legend below them.
 func (c *Chart) SVG() ([]byte, error) {
-	const width, height, legendHeight vg.Length = 800, 300, 30
+	const width, height, legendHeight vg.Length = 820, 300, 30
 	canvas := vgsvg.New(width, height)
 	dc := draw.New(canvas)
 	dc.SetColor(color.White)
