@@ -7,21 +7,28 @@ import (
 	"github.com/lock/lock/internal/errwrap"
 )
 
-// Durability says how a key is protected against a server that loses data.
+// Durability says how a lock is protected against a server that loses data, as
+// in a restart or a failover. It carries the settings of lock.WithGracePeriod
+// and lock.WithReplicas.
 type Durability struct {
-	// Grace is how long Acquire fails with a [*GracePeriodError] after keys may
-	// have been lost. During that time Renew restores a lost key. No request
-	// has a longer TTL. Zero disables the grace period.
+	// Grace is the length of the grace period, or zero if there is none. The
+	// period starts when the Store notices that the server may have lost keys.
+	// During the period, Acquire fails with a [*GracePeriodError], and Renew
+	// writes a lost key again. No request has a TTL longer than Grace.
 	Grace time.Duration
-	Epoch string // with Grace: the key that reveals a loss; shared by all names
 
-	// Replicas is how many replicas must acknowledge an Acquire or Renew.
-	// Otherwise it fails with ErrNotReplicated.
+	// Epoch is the name of the epoch key, which the Store uses to notice that
+	// the server may have lost keys. All locks with the same prefix share that
+	// key. Epoch is used only if Grace is set.
+	Epoch string
+
+	// Replicas is the number of replicas that must acknowledge an Acquire or a
+	// Renew. If fewer do, the call fails with ErrNotReplicated.
 	Replicas int
 }
 
-// Durable is a Store that honors Key.Durability. No other Store is asked to
-// acquire a key that has one.
+// A Durable is a Store that honors Key.Durability. If a Store is not a Durable,
+// the Locker refuses to acquire a lock that has a Durability.
 type Durable interface {
 	// CheckDurability returns an error that matches errors.ErrUnsupported if
 	// the Store cannot provide d. It does no I/O.
@@ -33,18 +40,23 @@ var (
 	// may have lost keys. It does not match ErrHeld.
 	ErrGracePeriod = errwrap.Sentinel("grace period after possible data loss")
 
-	// ErrNotReplicated means that too few replicas acknowledged a write. A
-	// Renew may have raised the TTL anyway. An Acquire sets PlaceLost, and has
-	// deleted the key unless the error also matches ErrUnknown.
+	// ErrNotReplicated means that too few replicas acknowledged a write. If
+	// Renew returns this error, the primary may have raised the TTL anyway. If
+	// Acquire has written the key and then returns this error, it sets
+	// AcquireReply.PlaceLost. It has also deleted the key again, unless the
+	// error matches ErrUnknown too.
 	ErrNotReplicated = errwrap.Sentinel("not acknowledged by enough replicas")
 )
 
-// GracePeriodError is an error that matches ErrGracePeriod.
+// A GracePeriodError is the error that Acquire returns during a grace period.
+// It matches [ErrGracePeriod].
 type GracePeriodError struct {
-	Remaining time.Duration // of the period, when the server last replied
+	// Remaining is how much of the grace period was left when the server last
+	// replied.
+	Remaining time.Duration
 }
 
-// Error includes the remaining time.
+// Error returns a message that includes the remaining time.
 func (e *GracePeriodError) Error() string {
 	return fmt.Sprintf("%v: %v left", ErrGracePeriod, e.Remaining)
 }
