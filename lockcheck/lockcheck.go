@@ -5,20 +5,25 @@
 //
 // Each rule is a separate analyzer in [Analyzers], and reports only clear
 // mistakes. Tests often misuse locks on purpose, so _test.go files and files
-// that import testing are skipped.
+// that import testing are skipped. The sections below describe the rules, and
+// the [glossary] defines their terms.
 //
 // # lockcontext
 //
 // The context that Do passes to its function is canceled when the lock is lost.
-// Work that uses another context can overlap with the next holder.
+// Work that uses another context does not stop then, and can overlap with the
+// work of the next holder. This rule reports a function that does its work with
+// an outer context.
 //
 //	locker.Do(ctx, "n", func(context.Context) error { return work(ctx) })     // wrong
 //	locker.Do(ctx, "n", func(ctx context.Context) error { return work(ctx) }) // right
 //
 // # lockloss
 //
-// A Lock's context is canceled when the lock is lost. A function that does not
-// use that context, the fence or Valid can overlap with the next holder.
+// A Lock's context is canceled when the lock is lost. Work that ignores the
+// loss can overlap with the work of the next holder. This rule reports a
+// function that acquires a Lock and works with another context, without ever
+// using a method such as Lock.Context, Lock.Fence or Lock.Valid.
 //
 //	lk, err := locker.Acquire(ctx, "n")
 //	...
@@ -27,8 +32,9 @@
 //
 // # lockrelease
 //
-// A leaked lock blocks other callers until it has been garbage-collected and
-// its lease has expired.
+// A Lock that is never released blocks other callers until it has been
+// garbage-collected and its lease has expired. This rule reports a function
+// that can return without releasing a Lock that it has acquired.
 //
 //	lk, err := locker.Acquire(ctx, "n")
 //	if err != nil {
@@ -40,8 +46,10 @@
 //
 // # lockfence
 //
-// A newer holder can write between the comparison and the write. The resource
-// must compare and write atomically.
+// A fence lets a resource, such as a database, reject writes from an earlier
+// holder. The resource must compare the fence and write in one atomic step, or
+// a newer holder can write between the two steps. This rule reports code that
+// compares a fence in Go and then writes.
 //
 //	if stored <= fence {
 //		_, err = db.ExecContext(ctx, "UPDATE t SET v = ?, fence = ?", v, fence) // wrong
@@ -50,8 +58,9 @@
 //
 // # lockreentry
 //
-// Locks are not reentrant. The inner call would deadlock, so it returns
-// ErrReentrant.
+// Locks are not reentrant. A holder that acquired its own lock again would
+// deadlock, so such a call returns lock.ErrReentrant. This rule reports the
+// call.
 //
 //	locker.Do(ctx, "n", func(ctx context.Context) error {
 //		return locker.Do(ctx, "n", work) // wrong
@@ -61,11 +70,14 @@
 //
 // A busy process may not renew a short lease in time, and a long lease delays
 // recovery from a crash. The TTL need not cover the work, because a held lock
-// is renewed.
+// is renewed. This rule reports a constant TTL of less than one second or more
+// than ten minutes.
 //
 //	lock.WithTTL(100*time.Millisecond) // wrong
 //	lock.WithTTL(time.Hour)            // wrong
 //	lock.WithTTL(10*time.Second)       // right
+//
+// [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 package lockcheck
 
 import "golang.org/x/tools/go/analysis"

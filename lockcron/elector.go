@@ -30,7 +30,8 @@ var errNotLeader = errors.New("another process leads, or no leader can be electe
 type electionKey = struct{ LockElection string }
 
 // Elector reports whether this process is the leader. Create it with
-// [Campaign]; the zero value never leads. It is safe for concurrent use.
+// [Campaign]. The zero value is never the leader. An Elector is safe for
+// concurrent use.
 type Elector struct {
 	startup chan struct{} // closed once IsLeader need not wait
 	once    sync.Once     // closes startup
@@ -39,8 +40,9 @@ type Elector struct {
 	failed atomic.Pointer[error]     // the latest failure, if any
 }
 
-// Campaign returns an Elector for gocron.WithDistributedElector. It competes
-// for the named lock in the background until ctx ends, and retries on errors.
+// Campaign returns an Elector for gocron.WithDistributedElector. The process
+// that holds the named lock is the leader. The Elector competes for that lock
+// in the background until ctx ends, and retries after errors.
 //
 // Canceling ctx lets another process lead at once, even if a job is still
 // running here. So do not pass a context that a signal cancels, and shut down
@@ -100,10 +102,13 @@ func (e *Elector) lead(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// IsLeader returns nil if this process is the leader, and otherwise the reason
-// why not. It sends no command. During the campaign's first five seconds it
-// waits for the result of the first election, or for ctx to end, so that a job
-// due at startup is not skipped. A grace period can outlast that wait.
+// IsLeader returns nil if this process is the leader, and otherwise an error
+// that says why it is not. IsLeader sends no command to Redis.
+//
+// During the first five seconds after [Campaign], IsLeader waits until the
+// first election has a result or ctx ends, so that a job that is due at startup
+// is not skipped. If a grace period delays the election for longer than that,
+// the job is still skipped.
 func (e *Elector) IsLeader(ctx context.Context) error {
 	if e.startup != nil {
 		select {

@@ -9,9 +9,11 @@ import (
 	"github.com/lock/lock"
 )
 
-// Hook returns a Redis client hook that wraps the library's background commands
-// in a span named after their purpose, such as "lock renewal". Add it before
-// redisotel's hook, which would otherwise trace each as a bare EVALSHA.
+// Hook returns a go-redis hook that wraps each of the library's background
+// commands in a span. The span is named after the command's [lock.Purpose], as
+// in "lock renewal". Pass the hook to the client's AddHook method before you
+// add the hook of redisotel. The spans of redisotel, which show only a command
+// such as EVALSHA, then become children of these spans.
 func (t *Telemetry) Hook() redis.Hook { return hook{t.tracer} }
 
 type hook struct{ tracer trace.Tracer }

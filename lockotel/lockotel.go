@@ -3,12 +3,16 @@
 //	telemetry, err := lockotel.New()
 //	locker := lock.New(rdb, lock.WithObserver(telemetry.Observe))
 //
-// If the caller's context is part of a trace, each acquisition adds two spans
-// to that trace: "lock wait" and "lock hold". The hold span links to the wait
-// span. [Telemetry.Hook] adds spans for background commands, such as renewals.
-// The [monitoring guide] lists the metrics.
+// If the caller's context is part of a trace, each acquisition adds a span
+// called "lock wait" to that trace. If the acquisition succeeds, a "lock hold"
+// span follows when the lock is released or lost, with a link to the wait span.
+// [Telemetry.Hook] adds spans for background commands, such as renewals.
+//
+// The [monitoring guide] lists the metrics, and the [glossary] defines the
+// terms that they use.
 //
 // [monitoring guide]: https://github.com/lock/lock/blob/main/docs/monitoring.md
+// [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 package lockotel
 
 import (
@@ -24,8 +28,9 @@ import (
 const scope = "github.com/lock/lock/lockotel"
 
 // Telemetry records the events of one or more Lockers. Create it with [New]. It
-// is safe for concurrent use. Use one Telemetry per meter provider: several
-// would overwrite each other's lock.oldest_hold and lock.oldest_wait.
+// is safe for concurrent use. Use one Telemetry per meter provider, because
+// several would overwrite each other's values of the metrics lock.oldest_hold
+// and lock.oldest_wait.
 type Telemetry struct {
 	tracker *tracker
 	tracer  trace.Tracer
@@ -39,16 +44,18 @@ type Telemetry struct {
 // An Option configures [New].
 type Option func(*Telemetry)
 
-// WithGroup derives the "lock.group" attribute of every metric from the
-// lock's name. Each group has its own time series, so f should return few
-// distinct values; see [WithMaxGroups]. By default the attribute is omitted.
+// WithGroup sets a function that maps a lock's name to the "lock.group"
+// attribute of every metric. For example, f might map "account:42" to
+// "account". Each group has its own time series, so f should return few
+// distinct values: see [WithMaxGroups]. By default the attribute is omitted.
 func WithGroup(f func(name string) string) Option {
 	return func(t *Telemetry) { t.tracker.groupOf = f }
 }
 
-// WithMaxGroups limits the number of groups, 100 by default. The first n keep
-// their names, and later ones are reported together as "_overflow". It panics
-// if n is not positive.
+// WithMaxGroups limits the number of groups that [WithGroup] can create. The
+// first n groups that occur keep their names, and all later groups are reported
+// together as "_overflow". The default is 100. WithMaxGroups panics if n is not
+// positive.
 func WithMaxGroups(n int) Option {
 	if n < 1 {
 		panic("lockotel: WithMaxGroups needs a positive limit")
@@ -56,19 +63,22 @@ func WithMaxGroups(n int) Option {
 	return func(t *Telemetry) { t.tracker.maxGroups = n }
 }
 
-// WithLongLived identifies locks that are meant to be held for a long time.
-// They do not count towards the age of the oldest hold and wait, so they do not
-// look stuck. leader.Run and lockcron.Campaign are excluded automatically.
+// WithLongLived sets a function that reports whether the named lock is meant to
+// be held for a long time. The metrics lock.oldest_hold and lock.oldest_wait
+// ignore such locks, so that an alert does not report them as stuck. The locks
+// of leader.Run and lockcron.Campaign always count as long-lived.
 func WithLongLived(f func(name string) bool) Option {
 	return func(t *Telemetry) { t.tracker.longLived = f }
 }
 
-// WithTracerProvider replaces the global tracer provider.
+// WithTracerProvider makes the Telemetry use p instead of the global tracer
+// provider.
 func WithTracerProvider(p trace.TracerProvider) Option {
 	return func(t *Telemetry) { t.tracer = p.Tracer(scope) }
 }
 
-// WithMeterProvider replaces the global meter provider.
+// WithMeterProvider makes the Telemetry use p instead of the global meter
+// provider.
 func WithMeterProvider(p metric.MeterProvider) Option {
 	return func(t *Telemetry) { t.meter = p.Meter(scope) }
 }
@@ -92,8 +102,9 @@ func New(opts ...Option) (*Telemetry, error) {
 	return t, nil
 }
 
-// Observe records an event. Pass it to [lock.WithObserver]. A Locker has only
-// one observer, so to use several, call them all from one function.
+// Observe records an event. Pass this method to [lock.WithObserver]. A Locker
+// has only one observer, so if you need several, pass a function that calls
+// each of them.
 func (t *Telemetry) Observe(e lock.Event) {
 	t.recordMetrics(e)
 	t.recordSpans(e)

@@ -5,9 +5,11 @@
 //	locker := lock.New(rdb, lock.WithObserver(metrics.Observe))
 //
 // The module includes a Grafana dashboard, dashboard.json, and alerting rules,
-// alerts.yml. The [monitoring guide] describes both, and lists the metrics.
+// alerts.yml. The [monitoring guide] describes both, and lists the metrics. The
+// [glossary] defines the terms that the metrics use.
 //
 // [monitoring guide]: https://github.com/lock/lock/blob/main/docs/monitoring.md
+// [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 package lockprom
 
 import (
@@ -34,16 +36,18 @@ type Metrics struct {
 // An Option configures [New].
 type Option func(*Metrics)
 
-// WithGroup derives the "group" label of every metric from the lock's
-// name. Each group has its own time series, so f should return few distinct
-// values; see [WithMaxGroups]. By default the label is empty.
+// WithGroup sets a function that maps a lock's name to the "group" label of
+// every metric. For example, f might map "account:42" to "account". Each group
+// has its own time series, so f should return few distinct values: see
+// [WithMaxGroups]. By default the label is empty.
 func WithGroup(f func(name string) string) Option {
 	return func(m *Metrics) { m.tracker.groupOf = f }
 }
 
-// WithMaxGroups limits the number of groups, 100 by default. The first n keep
-// their names, and later ones are reported together as "_overflow". It panics
-// if n is not positive.
+// WithMaxGroups limits the number of groups that [WithGroup] can create. The
+// first n groups that occur keep their names, and all later groups are reported
+// together as "_overflow". The default is 100. WithMaxGroups panics if n is not
+// positive.
 func WithMaxGroups(n int) Option {
 	if n < 1 {
 		panic("lockprom: WithMaxGroups needs a positive limit")
@@ -51,15 +55,17 @@ func WithMaxGroups(n int) Option {
 	return func(m *Metrics) { m.tracker.maxGroups = n }
 }
 
-// WithLongLived identifies locks that are meant to be held for a long time.
-// They do not count towards the age of the oldest hold and wait, so they do not
-// look stuck. leader.Run and lockcron.Campaign are excluded automatically.
+// WithLongLived sets a function that reports whether the named lock is meant to
+// be held for a long time. The metrics lock_oldest_hold_seconds and
+// lock_oldest_wait_seconds ignore such locks, so that an alert does not report
+// them as stuck. The locks of leader.Run and lockcron.Campaign always count as
+// long-lived.
 func WithLongLived(f func(name string) bool) Option {
 	return func(m *Metrics) { m.tracker.longLived = f }
 }
 
-// New returns Metrics with every metric at zero. Register it, and pass its
-// Observe method to [lock.WithObserver].
+// New returns a Metrics in which every metric is zero. Register the result with
+// Prometheus, and pass its Observe method to [lock.WithObserver].
 func New(opts ...Option) *Metrics {
 	histogram := func(name, help string, buckets []float64, labels ...string) *prometheus.HistogramVec {
 		return prometheus.NewHistogramVec(prometheus.HistogramOpts{
@@ -137,8 +143,9 @@ func (m *Metrics) initGroup(group string) {
 	m.waiting.WithLabelValues(group)
 }
 
-// Observe records an event. Pass it to [lock.WithObserver]. A Locker has only
-// one observer, so to use several, call them all from one function.
+// Observe records an event. Pass this method to [lock.WithObserver]. A Locker
+// has only one observer, so if you need several, pass a function that calls
+// each of them.
 func (m *Metrics) Observe(e lock.Event) {
 	group, first := m.tracker.group(e.Name)
 	if first {

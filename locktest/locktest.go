@@ -14,10 +14,18 @@
 //		})
 //	}
 //
-// It also provides a conformance suite for Store implementations, in the manner
-// of testing/slogtest. Describe the Store with a [Backend], and the suite
-// checks a Locker's guarantees on it. [Run] uses real time with generous
-// timeouts, and [RunInBubbles] the virtual time of testing/synctest.
+// See [Memory] for the faults that a test can simulate. The [glossary] defines
+// the terms that this package uses.
+//
+// # Testing a Store of your own
+//
+// The package also provides a conformance suite for Store implementations, in
+// the manner of testing/slogtest. Describe the Store with a [Backend], and the
+// suite checks that a Locker keeps its guarantees on that Store. [Run] uses
+// real time with generous timeouts. [RunInBubbles] uses the virtual time of
+// testing/synctest.
+//
+// [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 package locktest
 
 import (
@@ -33,28 +41,39 @@ import (
 	"github.com/lock/lock"
 )
 
-// Backend describes the Store under test. Its functions receive full names,
-// including any prefix.
+// A Backend describes the Store under test to the conformance suite. Its
+// functions receive the name of a lock, not the lock's key.
 type Backend struct {
-	// New returns a Locker with its own client, to simulate a process.
+	// New returns a Locker with the given options. Each Locker stands for a
+	// separate process, so it should have its own client. All Lockers of one
+	// Backend must share their locks.
 	New func(t *testing.T, opts ...lock.Option) *lock.Locker
+
 	// Delete removes the named lock without notifying its holder.
 	Delete func(t *testing.T, name string)
-	// Overwrite assigns the named lock to an unknown holder for a minute.
+
+	// Overwrite gives the named lock to a holder that is not one of the test's
+	// Lockers, for one minute. It replaces any current holder.
 	Overwrite func(t *testing.T, name string)
-	// SetFence sets the name's fence counter. It is nil if unsupported.
+
+	// SetFence sets the fence counter of the named lock to n. Leave SetFence
+	// nil if the Store's counters cannot be set.
 	SetFence func(t *testing.T, name string, n lock.Fence)
-	// Waiting returns the number of processes queued for the name. It is nil if
-	// the Store has no wait queue.
+
+	// Waiting returns the number of entries in the wait queue of the named
+	// lock. Leave Waiting nil if the Store has no wait queue.
 	Waiting func(t *testing.T, name string) int
+
 	// FenceStep is the difference between consecutive fences. Zero means 1.
 	FenceStep lock.Fence
-	// Unlisted skips the test of List, for a client hook that rewrites keys.
+
+	// Unlisted skips the test of lock.Locker.List. Set it if a client hook
+	// rewrites keys, because List then finds no locks.
 	Unlisted bool
 }
 
-// Run runs the conformance suite and calls open once per test. The tests run in
-// parallel, because they mostly wait.
+// Run runs the conformance suite. Each test calls open once to get its Backend.
+// The tests run in parallel, because they spend most of their time waiting.
 func Run(t *testing.T, open func(t *testing.T) Backend) {
 	t.Helper()
 	for _, test := range tests {
@@ -65,7 +84,9 @@ func Run(t *testing.T, open func(t *testing.T) Backend) {
 	}
 }
 
-// RunInBubbles is Run with a synctest bubble around each test.
+// RunInBubbles is like [Run], but runs the tests one after another, each in its
+// own testing/synctest bubble, where time is virtual. It calls open inside the
+// bubble.
 func RunInBubbles(t *testing.T, open func(t *testing.T) Backend) {
 	t.Helper()
 	for _, test := range tests {
@@ -111,7 +132,8 @@ func (b *harness) step() lock.Fence { return max(b.FenceStep, 1) }
 func (b *harness) name() string { return rand.Text() }
 
 // Caller is the context key under which the suite stores the test's name in the
-// contexts that it passes to the library.
+// contexts that it passes to a Locker. A client hook can use it to tell a
+// test's own commands from background commands, such as renewals.
 type Caller struct{}
 
 func testContext(t *testing.T) context.Context {

@@ -18,12 +18,16 @@ import (
 
 // Memory is an in-memory Store for tests. Create it with [New], and pass it to
 // lock.NewWithStore. Several Lockers on one Memory simulate several processes.
-// Inspect lists the Lockers that are waiting, but unlike on Redis, they get the
-// lock in arbitrary order. A Memory follows the virtual time of
-// testing/synctest, and is safe for concurrent use.
+// A Memory follows the virtual time of testing/synctest, and is safe for
+// concurrent use.
 //
-// Lose and Take accept a lock's name. With lock.WithPrefix or lock.WithKey,
-// pass the result of Locker.Key instead.
+// [Memory.Lose] and [Memory.Take] simulate a lost lock and another holder. Both
+// accept a lock's name. If the Locker uses lock.WithPrefix or lock.WithKey,
+// pass the result of lock.Locker.Key instead. [Memory.Silence] and
+// [Memory.Fail] simulate an outage.
+//
+// Unlike on Redis, waiting Lockers get the lock in arbitrary order, although
+// Inspect lists them in order of arrival.
 type Memory struct {
 	listeners sched.Counter
 
@@ -57,8 +61,10 @@ var (
 	_ driver.Queuer      = (*Memory)(nil)
 )
 
-// New returns a Memory. The test fails if a lock other than a claim is still
-// held when it ends. With lock.WithLinger, call Locker.Wait first.
+// New returns an empty Memory. The test fails if a Locker still holds a lock,
+// other than a claim, when the test ends. If you use lock.WithLinger, call
+// lock.Locker.Wait before the test ends, because a lingering lease counts as
+// held.
 func New(tb testing.TB) *Memory {
 	tb.Helper()
 	m := &Memory{
@@ -76,7 +82,10 @@ func New(tb testing.TB) *Memory {
 	return m
 }
 
-// Held returns the sorted names that Lockers hold. It omits those set by Take.
+// Held returns the names of the locks that Lockers hold, including claims, in
+// sorted order. It omits the locks that [Memory.Take] has assigned. For a
+// Locker that uses lock.WithPrefix or lock.WithKey, Held returns the lock's key
+// instead of its name, without any leading "lock:".
 func (m *Memory) Held() (names []string) { return m.held(true) }
 
 func (m *Memory) held(withClaims bool) (names []string) {
@@ -101,7 +110,9 @@ func (m *Memory) Lose(name string) {
 	}
 }
 
-// Take assigns a lock to an external holder for d, replacing any current one.
+// Take gives a lock to a holder that is not a Locker, such as another library,
+// for the duration d. Any current holder loses the lock, and finds out at its
+// next renewal.
 func (m *Memory) Take(name string, d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -110,8 +121,9 @@ func (m *Memory) Take(name string, d time.Duration) {
 	}
 }
 
-// Silence makes commands block until Heal is called. A command that times out
-// first has no effect.
+// Silence simulates a server that does not reply: commands block until
+// [Memory.Heal] is called. A command that times out before then has no effect,
+// and fails with an error that matches lock.ErrUnknown.
 func (m *Memory) Silence() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -120,7 +132,8 @@ func (m *Memory) Silence() {
 	}
 }
 
-// Heal undoes Silence and Fail.
+// Heal undoes [Memory.Silence] and [Memory.Fail]. Commands that Silence is
+// blocking then run.
 func (m *Memory) Heal() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -131,8 +144,9 @@ func (m *Memory) Heal() {
 	m.failures = nil
 }
 
-// Fail makes the next n commands return err and have no effect. Wrap err with
-// [driver.Permanent] to prevent retries.
+// Fail makes the next n commands return err and have no effect. Background
+// commands, such as renewals, count too. A Locker normally retries after an
+// error. To prevent that, wrap err with [driver.Permanent].
 func (m *Memory) Fail(n int, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -12,8 +12,9 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
-// OnRedis returns a Backend for a Redis deployment. It calls client once per
-// Locker, and uses direct to read and modify keys without the library.
+// OnRedis returns a Backend whose Lockers come from [lock.New]. The Backend
+// calls client once for each Locker. It uses direct, which must reach the same
+// Redis, to read and modify keys without going through the library.
 func OnRedis(direct redis.UniversalClient, client func(t *testing.T) redis.UniversalClient) Backend {
 	ctx := context.Background()
 	return Backend{

@@ -20,9 +20,10 @@ type waiter struct {
 
 var errNotSubscribed = errors.New("locktest: no subscription to reuse")
 
-// Attend implements driver.Queuer. The wait queue only records who is waiting:
-// a release wakes all waiters instead of granting the lock to the first. A
-// cancelled waiter therefore never holds a lock at the end of a test.
+// Attend implements driver.Queuer. The wait queue of a Memory only records who
+// is waiting: a release wakes all waiters instead of granting the lock to the
+// first. A waiter that has given up is therefore never granted a lock, which
+// would still be held at the end of the test.
 func (m *Memory) Attend(
 	ctx context.Context, key driver.Key, ready bool, notify func(driver.Grant),
 ) (stop func(), err error) {
