@@ -2,9 +2,10 @@
 // when it stops. Use it for control loops, schedulers and consumers that must
 // run as a single instance.
 //
-// The leader holds a lock. Under the assumptions of package lock, its context
-// is cancelled before another process can lead. client-go's leaderelection and
-// etcd's Election do not guarantee that:
+// The leader is the process that holds a lock. Under the assumptions in the
+// Guarantee section of package lock, the leader's context is cancelled before
+// another process can lead. client-go's leaderelection and etcd's Election do
+// not guarantee that:
 //
 //	                       this package          client-go            etcd Election
 //	leader's context ends  before another leads  when renewal fails   never: watch Session.Done
@@ -13,8 +14,10 @@
 //	failover on a crash    the TTL, 10 s         LeaseDuration, 15 s  the session's TTL, 60 s
 //
 // As with any lock, a process can be paused between checking its context and
-// acting. Where that matters, have the resource check a fence, as the example
-// does.
+// acting. Where that matters, have the resource that the leader writes to check
+// a [fencing token], as the example does.
+//
+// [fencing token]: https://github.com/lock/lock/blob/main/docs/glossary.md#fencing-token
 package leader
 
 import (
@@ -30,9 +33,11 @@ import (
 
 // Run waits until this process is the leader for name, then calls lead. If lead
 // returns nil, Run gives up leadership and returns nil. If lead fails or
-// leadership is lost, Run rejoins the election after a backoff of up to
-// 250 ms. It returns an error only if lead is nil, ctx ends or Locker.Acquire
-// fails permanently. It waits through a grace period or a lack of replicas.
+// leadership is lost, Run rejoins the election after a backoff of up to 250 ms.
+// Run returns an error only if lead is nil, ctx ends or [lock.Locker.Acquire]
+// fails permanently. It keeps waiting during a grace period (see
+// [lock.WithGracePeriod]) and while too few replicas reply (see
+// [lock.WithReplicas]).
 //
 // The context passed to lead is cancelled when ctx ends or leadership is lost,
 // and lead should then return promptly. Run logs errors from lead to

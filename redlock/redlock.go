@@ -7,7 +7,8 @@
 // with a quorum in place of the single server. A quorum is more than half of
 // the nodes, and a lock is held while a quorum has its token. Asking all nodes
 // for a lock is called a vote. The algorithm is Redlock, which is described in
-// "Distributed Locks with Redis" on redis.io.
+// "Distributed Locks with Redis" on redis.io. The [glossary] defines the other
+// terms that this package uses.
 //
 // Handover, WithGracePeriod, WithReplicas and claims with a token of your own
 // are not supported.
@@ -20,10 +21,11 @@
 //
 // Like a single server, Redlock does not protect against a process that pauses
 // between its last check and its write, or against a node's clock jumping. It
-// also assumes that a node does not forget a grant: if one loses its data and
-// returns within a TTL, another client can win its vote. So enable persistence
-// (appendonly yes, appendfsync always), or delay restarts by the longest TTL in
-// use. Nodes must not be replicas of each other or members of one cluster.
+// also assumes that a node does not forget a grant: if a node loses its data
+// and returns within a TTL, that node can grant the same lock to a second
+// client. So enable persistence (appendonly yes, appendfsync always), or delay
+// restarts by the longest TTL in use. Nodes must not be replicas of each other
+// or members of one cluster.
 //
 // If the protected resource can check a fence, a single server with fencing is
 // simpler and safer. Choose Redlock for availability, when waiting for one
@@ -77,10 +79,10 @@
 //   - [lock.ErrHeld]: another holder has a quorum.
 //   - [ErrNoQuorum]: too few nodes replied.
 //   - [ErrSplit]: the votes stayed split.
-//   - [lock.ErrUnknown]: the outcome is open. Either the context ended first,
-//     or so many replies are missing that a quorum may have the token, or the
-//     replies came too late to use the lease, or an earlier vote of this Locker
-//     is still being rolled back.
+//   - [lock.ErrUnknown]: the outcome is unknown. Either the context ended
+//     first, or so many replies are missing that a quorum may have the token,
+//     or the replies came too late to use the lease, or an earlier vote of this
+//     Locker is still being rolled back.
 //
 // [NodeErrors] returns the error of each node. Keys that a failed acquire may
 // have set, even through delayed commands, are deleted in the background.
@@ -88,21 +90,21 @@
 //
 // # Claims
 //
-// A claim that is longer than the Locker's TTL takes two round trips: a vote with
-// the Locker's TTL, and a renewal with the claim's.
+// A claim that is longer than the Locker's TTL takes two round trips: a vote
+// with the Locker's TTL, and a renewal with the claim's TTL.
 //
 // # Once
 //
-// A job is done when a quorum of nodes has its done mark: only then does Once
-// return nil, and later calls [lock.ErrDone]. A mark on a minority does not
-// keep the job from running again. If nodes with the mark are down and the rest
-// cannot decide, the job does not run: Once waits for them, and TryOnce fails
-// without ErrDone.
+// A job is done when a quorum of nodes has its done mark. Only then does Once
+// return nil, and only then do later calls return [lock.ErrDone]. A mark on a
+// minority of the nodes does not keep the job from running again. If nodes with
+// the mark are down and the rest cannot decide, the job does not run: Once
+// waits for them, and TryOnce fails without ErrDone.
 //
 // # Break
 //
 // Break and BreakNow act on the token that holds a quorum, and leave other
-// votes alone. If no token is seen on a quorum, they act on whatever each node
+// tokens alone. If no token is seen on a quorum, they act on whatever each node
 // holds.
 //
 // # Fences
@@ -116,6 +118,8 @@
 // With [lock.WithClockFencing], acquiring always takes two round trips. Fences
 // then also increase after a loss of data, provided that the nodes' clocks
 // agree.
+//
+// [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 package redlock
 
 import (
@@ -210,8 +214,11 @@ var (
 
 // NodeError is the error of one node. See [NodeErrors].
 type NodeError struct {
-	Node int // index in the slice passed to New
-	Err  error
+	// Node is the node's index in the slice that was passed to New.
+	Node int
+
+	// Err is the error of the command on that node.
+	Err error
 }
 
 // Error returns the node's index and error message.

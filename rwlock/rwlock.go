@@ -8,7 +8,8 @@
 // Each holder has its own lease, with the guarantees of package lock: the lease
 // is renewed automatically, and the holder's context is cancelled before a
 // conflicting holder can start. If a holder dies, its lease expires after its
-// own TTL, however long the other readers stay.
+// own TTL, however long the other readers stay. The [glossary] defines the
+// terms that this package uses.
 //
 // # Order
 //
@@ -24,9 +25,10 @@
 // only if it was already waiting when the position was taken.
 //
 // If a waiting writer gives up, the readers behind it are admitted at once. If
-// it dies, they are delayed by less than a second, or by about two seconds if
-// its connection stays open. If the dead writer is granted the lock before its
-// death is noticed, the readers wait until that lease expires.
+// the writer dies, those readers are delayed by less than a second, or by about
+// two seconds if the writer's connection stays open. If the dead writer is
+// granted the lock before its death is noticed, the readers wait until that
+// lease expires.
 //
 // If the first waiter does not contact Redis for 1.5 s, all waiters have to
 // queue again, and new readers can then get ahead of a live writer. A client
@@ -53,18 +55,20 @@
 //   - Those four calls block Redis for roughly 10 µs per reader, and with
 //     100,000 readers they can time out and return lock.ErrUnknown. The first
 //     command after many readers have died also takes time for each of them.
-//   - Each hold costs one round trip to acquire and one to release.
-//     WithMaxHandoffs and WithPollers have no effect.
+//   - Every acquisition and every release costs one round trip. WithMaxHandoffs
+//     and WithPollers have no effect.
 //   - With WithGracePeriod, WithLinger or WithKey, acquiring fails with
 //     [errors.ErrUnsupported]. Once, WithExclusive and leader.Run fail in the
 //     same way on the read side.
 //   - While a cluster migrates the name's slot, holders keep the lock and can
 //     release it, but acquiring can fail. Acquire then retries, and TryAcquire
 //     returns the error.
-//   - It does not exclude a lock or a semaphore of the same name: its keys start
-//     with the prefix and "readwrite:". In addition to the commands of a lock and
-//     its wait queue, the server must allow HGET, HSET, HDEL, HLEN, HKEYS,
-//     HRANDFIELD, LRANGE and TIME.
+//   - A read-write lock does not exclude a lock or a semaphore of the same
+//     name: its keys start with the prefix and "readwrite:". In addition to the
+//     commands of a lock and its wait queue, the server must allow HGET, HSET,
+//     HDEL, HLEN, HKEYS, HRANDFIELD, LRANGE and TIME.
+//
+// [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 package rwlock
 
 import (
@@ -87,8 +91,8 @@ const MaxReaders = 100_000
 //go:embed lua
 var luaFiles embed.FS
 
-// New returns the two sides of a read-write lock, both with opts. It does no
-// I/O. It panics if [lock.New] would.
+// New returns the two sides of a read-write lock, and applies opts to both. It
+// does no I/O. It panics in the same cases as [lock.New].
 func New(rdb redis.UniversalClient, opts ...lock.Option) (read, write *lock.Locker) {
 	readStore, writeStore := NewStores(rdb)
 	return lock.NewWithStore(readStore, opts...), lock.NewWithStore(writeStore, opts...)

@@ -11,7 +11,7 @@
 // in the API. The guarantees of a lock apply to each permit: it has one holder,
 // the holder's context is cancelled before its lease can expire, and waiters
 // are queued in order of arrival. The permit of a dead process is freed when
-// its TTL expires.
+// its TTL expires. The [glossary] defines the terms that this package uses.
 //
 // A semaphore differs from a lock in these ways:
 //
@@ -41,9 +41,10 @@
 //
 // # Inspecting and breaking
 //
-// Each call acts on one permit, which it chooses by the permit's status. A
-// permit in use is either held, broken (revoked by Break), or kept. A kept
-// permit has no holder, but lock.WithMinHold or Once still blocks it.
+// Each call of Inspect, List, Break or BreakNow acts on one permit of a name,
+// which it chooses by the permit's status. A permit in use is either held,
+// broken (revoked by Break), or kept. A kept permit has no holder, but
+// lock.WithMinHold or Once still blocks it.
 //
 //   - Inspect, List and Break choose a held permit, else a kept one, else a
 //     broken one. So a second Break breaks a second holder.
@@ -57,6 +58,8 @@
 // A holder cannot be selected by name, and BreakNow is not idempotent: when the
 // broken permit has been freed or has expired, it evicts another holder, which
 // may be alive. Do not retry it blindly. Break alone is always safe.
+//
+// [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 package semaphore
 
 import (
@@ -102,7 +105,8 @@ func checkPermits(n int) error {
 
 // Place returns the number of lk's permit, from 0 to n-1. No other holder has
 // that number until the lease ends. The number is encoded in the fence, so
-// Place returns -1 without lock.WithFencing.
+// Place returns -1 unless the Locker uses [lock.WithFencing] or
+// [lock.WithClockFencing].
 func Place(lk *lock.Lock) int {
 	if lk.Fence() == 0 {
 		return -1
