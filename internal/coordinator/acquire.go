@@ -34,6 +34,7 @@ func (c *Coordinator) Acquire(ctx context.Context, req Request) (*lease.Grant, e
 	waiting, cancel := req.waitContext(ctx)
 	defer cancel()
 	q.waiting = waiting
+	q.noteArrival(&q.req)
 	if g, err := q.takeLingering(ctx, waiting, &q.req); g != nil || err != nil {
 		return g, err
 	}

@@ -94,13 +94,17 @@ func (c *Coordinator) hasWaiter(key string) bool {
 	return found
 }
 
-// lingeringFor returns the lease that lingers at req's key, or nil. If req has other
-// terms, another grace period or other replicas, it starts the release. It also
-// records in req whether the caller has come in time.
-func (c *Coordinator) lingeringFor(req *Request) *lingering {
+// noteArrival records in req that its caller has come in time, if the lock was
+// released a moment ago.
+func (c *Coordinator) noteArrival(req *Request) {
 	if req.Hold.Linger > 0 && c.lingering.isRecent(req.Key.Lock) {
 		req.Hold.InTime = true
 	}
+}
+
+// lingeringFor returns the lease that lingers at req's key, or nil. If req has other
+// terms, another grace period or other replicas, it starts the release.
+func (c *Coordinator) lingeringFor(req *Request) *lingering {
 	in := c.lingering.find(req.Key.Lock)
 	if in == nil || req.From != "" { // only Redis can tell whether a ticket is valid
 		return nil

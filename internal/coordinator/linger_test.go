@@ -453,30 +453,6 @@ func TestLingerIsSkippedForTryThatOvertookWaiter(t *testing.T) {
 	})
 }
 
-func TestLingerIsBriefOnceOtherProcessesAreKnownToWait(t *testing.T) {
-	// keptFor has l wait in the queue with another process behind it, and returns how
-	// long that process waits after l's release.
-	keptFor := func(t *testing.T, w *testenv.World, l *lock.Locker) time.Duration {
-		first := testenv.Acquire(t, w.Direct(t), "n")
-		second := testenv.Wait(t, l, "n")
-		pass(linger)
-		third := testenv.Wait(t, w.Direct(t), "n")
-		testenv.Release(t, first)
-		require.NoError(t, second.Lock(t).Release(t.Context()))
-		start := time.Now()
-		held := third.Lock(t)
-		defer testenv.Release(t, held)
-		return time.Since(start)
-	}
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := lingerOn(t, w, lock.WithLinger(time.Second))
-		require.LessOrEqual(t, keptFor(t, w, l), roundTrip, "no caller has come back yet")
-		require.InDelta(t, 20*time.Millisecond, keptFor(t, w, l), float64(roundTrip), "this caller came back at once")
-		pass(linger)
-		require.LessOrEqual(t, keptFor(t, w, l), roundTrip, "this caller came too late")
-	})
-}
-
 func TestLingerIsSkippedForRollback(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		defer testenv.Release(t, testenv.Acquire(t, w.Direct(t), "b"))

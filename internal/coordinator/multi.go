@@ -35,6 +35,7 @@ func (c *Coordinator) AcquireFree(
 	heads := make([]*Request, 0, len(reqs)) // locks for which the caller is the queue head
 	index := make([]int, 0, len(reqs))      // of each of those in reqs
 	for i := range reqs {
+		c.noteArrival(&reqs[i])
 		c.lingeringFor(&reqs[i]) // so that any releases run concurrently
 	}
 	for i := range reqs {
