@@ -202,7 +202,7 @@ var transportMutants = []Mutant{
 		Old:  "pubsub.For(transport.Unwrap(rdb))",
 		New:  "pubsub.For(rdb)",
 
-		Package: clienttest, Run: "TestReleaseWakesWaitersOnWrappedClusterClient",
+		Package: clienttest, Run: "TestListenHearsReleasesOnWrappedClusterClient",
 	},
 	{
 		Name: "background panic not logged",

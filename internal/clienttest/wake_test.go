@@ -155,7 +155,7 @@ func TestAcquirePollsWhenPubSubDenied(t *testing.T) {
 	var log testenv.LogBuffer
 	l := lock.New(mute, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 	listening := lock.New(server.Client(t)) // may publish, but l cannot subscribe
-	for range 5 {
+	takeTurns := func() {
 		lk := testenv.Acquire(t, l, "n")
 		next := make(chan *lock.Lock)
 		go func() { next <- testenv.Acquire(t, listening, "n") }()
@@ -166,20 +166,29 @@ func TestAcquirePollsWhenPubSubDenied(t *testing.T) {
 		time.AfterFunc(50*time.Millisecond, func() { _ = lk.Release(context.Background()) })
 		testenv.Release(t, <-next)
 	}
+	// A release in a fairness window does not notice the denial, and a caller that
+	// finds the lock free does not subscribe. So the first turns may log nothing.
+	denials := []string{"cannot subscribe to releases", "cannot publish releases"}
+	ctx := testenv.Within(t)
+	for _, words := range denials {
+		for !strings.Contains(log.String(), words) {
+			require.NoError(t, ctx.Err(), "not logged: %s", words)
+			takeTurns()
+		}
+	}
+	testenv.Settle(t, l)
+	admin := server.Client(t)
+	require.NoError(t, admin.ACLLogReset(t.Context()).Err())
+
+	for range 4 {
+		takeTurns()
+	}
 	testenv.Settle(t, l)
 	testenv.Settle(t, listening)
-	for _, words := range []string{"cannot subscribe to releases", "cannot publish releases"} {
-		require.Eventually(t, func() bool {
-			return strings.Contains(log.String(), words)
-		}, 10*time.Second, time.Millisecond)
+	require.Empty(t, testenv.Must(admin.ACLLog(t.Context(), 100).Result()), "a denied command was tried again")
+	for _, words := range denials {
 		require.Equal(t, 1, strings.Count(log.String(), words), log.String())
 	}
-	denied := 0
-	for _, entry := range server.Client(t).ACLLog(t.Context(), 100).Val() {
-		denied += int(entry.Count)
-	}
-	require.LessOrEqual(t, denied, 6,
-		"each kind of pub/sub is tried once; a release in the fairness window does not notice the denial")
 }
 
 func TestReleaseWakesWaitersWhenQueueDenied(t *testing.T) {
@@ -307,7 +316,7 @@ func TestDoIsFairAcrossProcesses(t *testing.T) {
 
 // A waiter also finds a free lock by polling, so the test listens beside it for
 // the message of a release.
-func TestReleaseWakesWaitersOnWrappedClusterClient(t *testing.T) {
+func TestListenHearsReleasesOnWrappedClusterClient(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.SharedCluster(t)
 	store := lock.NewStore(&houseClient{cluster.Client(t)})
