@@ -133,7 +133,8 @@ func oneNode(t *testing.T, p *redistest.Proxy, inline bool) *redis.ClusterClient
 func TestLeaseSurvivesHalfOpenClusterAndWrapperConnections(t *testing.T) {
 	t.Parallel()
 	server := redistest.Shared(t, redistest.Redis7)
-	const dead = 10 // half-open connections in each pool
+	const dead = 10       // half-open connections in each pool
+	const triesPerTTL = 6 // of a renewal
 	for _, kind := range []string{"cluster", "wrapper"} {
 		for _, inline := range []bool{false, true} {
 			for _, leases := range []int{1, 3} { // sent alone, and in a pipeline
@@ -182,7 +183,7 @@ func TestLeaseSurvivesHalfOpenClusterAndWrapperConnections(t *testing.T) {
 					}
 					for i := range held {
 						answered[i].Wait(t, 1)
-						require.Less(t, sent[i].Hits()-answered[i].Hits(), dead, inSequence)
+						require.Less(t, sent[i].Hits()-answered[i].Hits(), triesPerTTL, "the lease would have expired")
 					}
 					for _, lk := range held {
 						if err := lk.Release(t.Context()); err != nil { // a busy machine may need more time

@@ -99,8 +99,10 @@ func TestReplicasStalledRetryFindsOwnToken(t *testing.T) {
 	replica.Pause()
 	l := lock.New(rdb, withReplica, lock.WithTTL(time.Minute)) // the rollback is retried for a TTL
 	require.ErrorIs(t, l.TryDo(t.Context(), "n", succeed), lock.ErrNotReplicated)
-	testenv.Settle(t, l)
 	require.NotZero(t, proxy.Count(testenv.Runs("acquire")), "retries")
+	// Locker.Wait would take the whole TTL, because the first try might still arrive.
+	gone := func() bool { return admin.Exists(t.Context(), "lock:n").Val() == 0 }
+	require.Eventually(t, gone, 30*time.Second, 10*time.Millisecond)
 	requireNoKeys(t, primary)
 }
 
