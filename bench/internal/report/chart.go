@@ -51,7 +51,7 @@ var styles = []draw.GlyphStyle{
 
 // SVG draws the panels side by side, with the legend below them.
 func (c *Chart) SVG() ([]byte, error) {
-	const width, height, legendHeight vg.Length = 820, 300, 30
+	const width, height, legendHeight vg.Length = 820, 320, 50
 	canvas := vgsvg.New(width, height)
 	dc := draw.New(canvas)
 	dc.SetColor(color.White)
@@ -59,7 +59,7 @@ func (c *Chart) SVG() ([]byte, error) {
 
 	var names []string
 	var plots []*plot.Plot
-	legendX, maxX := vg.Length(20), 0.0
+	maxX := 0.0
 	for _, panel := range c.Panels {
 		p := c.newPlot(panel.Title)
 		for _, series := range panel.Series {
@@ -75,11 +75,7 @@ func (c *Chart) SVG() ([]byte, error) {
 			line.Color, line.Width = points.Color, 1.5
 			p.Add(line, points)
 			if isNew {
-				legend := plot.NewLegend()
-				legend.Add(series.Name, line, points)
-				legend.Left, legend.XOffs, legend.YOffs = true, legendX, 8
-				legend.Draw(dc)
-				legendX += legend.Rectangle(dc).Size().X + 14
+				drawLegendEntry(dc, len(names)-1, series.Name, line, points)
 			}
 		}
 		plots, maxX = append(plots, p), max(maxX, p.X.Max)
@@ -94,7 +90,20 @@ func (c *Chart) SVG() ([]byte, error) {
 
 	var b bytes.Buffer
 	_, err := canvas.WriteTo(&b)
-	return b.Bytes(), err
+	// Times has the same metrics as the font of the layout, and more viewers have it.
+	const font = "font-family:Liberation Serif"
+	return bytes.ReplaceAll(b.Bytes(), []byte(font), []byte(font+",Times New Roman,Times,serif")), err
+}
+
+// drawLegendEntry draws the i-th entry of a legend with two rows. The columns are
+// wide enough for a viewer that substitutes a wider font.
+func drawLegendEntry(dc draw.Canvas, i int, name string, thumbnails ...plot.Thumbnailer) {
+	const columnWidth, rowHeight = 200, 18
+	legend := plot.NewLegend()
+	legend.Add(name, thumbnails...)
+	legend.Left = true
+	legend.XOffs, legend.YOffs = vg.Length(40+i/2*columnWidth), vg.Length(26-i%2*rowHeight)
+	legend.Draw(dc)
 }
 
 // newPlot returns an empty plot for durations from 5 ms to a second.
