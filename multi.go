@@ -45,8 +45,8 @@ func (l *Locker) DoAll(ctx context.Context, names []string, fn func(ctx context.
 
 // AcquireAll waits until it holds the locks of all names, or fails and holds
 // none. Order and duplicates do not matter: it waits in key order, so calls of
-// AcquireAll and DoAll cannot deadlock with each other. Free locks are acquired
-// in one round trip; in a Cluster that requires names in one slot.
+// AcquireAll and DoAll cannot deadlock with each other. Up to 256 free locks
+// are acquired in one round trip. In a Cluster, that requires names in one slot.
 //
 // If one lock is lost during the wait for the others, AcquireAll releases them
 // all and starts again, with whatever remains of [WithMaxWait]. [WithMaxHold]

@@ -313,7 +313,8 @@ func WithObserver(f func(Event)) Option {
 // to 200 printable bytes, empty by default. It is stored in the key's value,
 // and appears in [Locker.Inspect] and in the errors of callers that find the
 // lock held. It costs no extra command, except that a refused TryAcquire sends
-// one to identify the holder.
+// one to identify the holder. A Locker without this option may skip that command,
+// so set the option in every process.
 func WithOwner(text string) Option {
 	return func(o *options) { o.owner = text }
 }

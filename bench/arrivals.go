@@ -41,7 +41,7 @@ func arrivals(s *env) {
 		"Each request has a deadline of %v, and holds a lock for %v. A proxy adds %v to each round trip, half in "+
 		"each direction. Some requests lock one busy name, and the others lock a new name each. The busy name's rate "+
 		"rises in steps of %d a second. Each step lasts %v after a warm-up, and every library gets the same requests. "+
-		"A library's first step above %v is run three times, and the median counts. "+
+		"The first rate at which a library's 99th percentile exceeds %v is run three times, and the median counts. "+
 		"A run from which the hypervisor stole over 1%% of the CPU time is repeated, at most twice.",
 		serviceProcesses, serviceRate, serviceDeadline, serviceWork, serviceRoundTrip, s.rateStep, s.run, goodTail)
 	const shown = 100 // the rate of the last column

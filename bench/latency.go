@@ -29,8 +29,9 @@ func latency(s *env) {
 		s.compete(peers, n, contention{Goroutines: 1}),
 		s.compete(peers, n, contention{Goroutines: 1, Work: time.Millisecond, Pause: 2 * linger}),
 	}
-	t := s.Table(fmt.Sprintf("Time of a free lock relative to bsm/redislock, in %d paired rounds of %d cycles; "+
-		"then cycles per second and longest wait of %d competing processes. `WithLinger` is %v:",
+	t := s.Table(fmt.Sprintf("The first two columns give the time of a free lock relative to bsm/redislock, "+
+		"in %d paired rounds of %d cycles. The other three give the cycles per second and the longest wait "+
+		"of %d competing processes. `WithLinger` is %v:",
 		pairs, s.ops, n, linger),
 		"Library", "New names", "One name", "1ms hold", "No hold", fmt.Sprintf("1ms hold, %v pause", 2*linger))
 	baseline := s.open(peerOf(byFasterPolls))
