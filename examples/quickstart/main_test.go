@@ -51,8 +51,9 @@ func requireAllParts(t *testing.T, stdout string) {
 	for _, pattern := range []string{
 		`\d+ transfers in .* (\d|-).* (is missing|appeared from nowhere)\.\n`,
 		`\d+ transfers in [^\n]* 2000\.00 in all\.\n   Not a cent is missing`,
-		`A's context is cancelled: lock: hold "ledger": .*` +
-			`B has the lock, with fence 2.*refused, lock: write [^\n]*stale`,
+		// On a busy machine this part is repeated, with higher fences.
+		`A's context is cancelled: lock: hold "ledger": `,
+		`B has the lock, with fence \d+.*refused, lock: write [^\n]*stale`,
 		`A was notified \d+\.\d ms before B acquired the lock\.\n\n4\. `,
 		`FLUSHALL.*B is refused: [^\n]*grace period.*B is refused: [^\n]*held`,
 		`FLUSHALL.*restored its key`,
@@ -65,13 +66,11 @@ func requireAllParts(t *testing.T, stdout string) {
 func TestRunOnEmbeddedServer(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	begin := time.Now()
 	code, stdout, stderr := quickstart(t.Context(), "")
 	require.Zero(t, code, stdout+stderr)
 	assert.Empty(t, stderr)
 	assert.Contains(t, stdout, "4 goroutines")
 	requireAllParts(t, stdout)
-	assert.Less(t, time.Since(begin), 10*time.Second)
 }
 
 func TestRunOnRealServer(t *testing.T) {

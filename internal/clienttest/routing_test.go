@@ -128,7 +128,15 @@ func TestCallsFollowClusterSwitchover(t *testing.T) {
 			})
 			add("ReleaseClaim", func(l *lock.Locker) func() error {
 				testenv.Must(l.Claim(ctx, "n", "token", time.Hour))
-				return func() error { return l.ReleaseClaim(ctx, "n", "token") }
+				return func() error {
+					err := l.ReleaseClaim(ctx, "n", "token")
+					if !errors.Is(err, lock.ErrUnknown) {
+						return err
+					}
+					// A slow reply makes the outcome unknown, but the retry must have freed the lock.
+					assert.ErrorContains(t, err, "the token no longer holds the lock")
+					return l.Do(testenv.Within(t), "n", noWork)
+				}
 			})
 			add("WithReplicas", func(l *lock.Locker) func() error {
 				return func() error { return l.With(lock.WithReplicas(1)).Do(testenv.Within(t), "n", noWork) }
