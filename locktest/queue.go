@@ -51,10 +51,15 @@ var queueTests = []test{
 		if b.Waiting == nil {
 			return // no wait queue, so the order is arbitrary
 		}
-		// Redlock's order is best effort: a slow node can cost a waiter its turn.
-		// A random order would pass three attempts once in forty runs.
+		info, err := b.locker(t).Inspect(testContext(t), b.name())
+		attempts := 1
+		if err == nil && len(info.Nodes) > 1 {
+			// Redlock's order is best effort: a slow node can cost a waiter its turn.
+			// A random order would pass three attempts once in forty runs.
+			attempts = 3
+		}
 		var order []int
-		for range 3 {
+		for range attempts {
 			if order = serveFive(t, b); slices.IsSorted(order) {
 				return
 			}
