@@ -115,13 +115,13 @@ func (s *recordingStore) recordReply(
 	case err == nil:
 		a, sent := s.requestLocked(token), sentAt(reply.Sent, called)
 		_, isReadWrite := s.Store.(driver.ReadWriter)
-		if isReadWrite && a.sent != 0 && a.fence == 0 && reply.Fence != 0 { // the message may still come
-			a.fence, a.last, a.published = reply.Fence, reply.Fence, &driver.Grant{Fence: reply.Fence}
-			s.addLocked(s.name(r.Key, a.fence), a)
+		awaitsGrant := a.sent != 0 && a.fence == 0
+		if awaitsGrant && reply.Fence != 0 && (reply.AlreadyOurs || isReadWrite) { // the message may still come
+			s.anticipateGrantLocked(r.Key, a, reply.Fence)
 		}
 		if a.fence != 0 && reply.Fence == a.last && (reply.AlreadyOurs || a.published != nil) {
-			// The grant has already been published: by a release or, for a read-write lock, by
-			// this very command. The caller may rely on either deadline.
+			// The grant may have been published: by a release or, for a read-write lock, by this
+			// very command. The caller may rely on either deadline.
 			s.rec.Add(history.Event{
 				Kind: history.Renewed, Name: s.name(r.Key, a.fence), At: history.Now(), Sent: sent,
 				TTL: r.TTL, Lease: a.fence, Deadline: sent + r.TTL - Drift(r.TTL),
@@ -177,6 +177,18 @@ func (s *recordingStore) grantLocked(key driver.Key, a *request) {
 	}
 }
 
+// anticipateGrantLocked records a grant that a reply has reported before its message. The
+// lease is assumed to include the fences that the queue entry reserves, except for those
+// of an earlier lease: a check in doubt may have taken the key itself, with fewer fences.
+func (s *recordingStore) anticipateGrantLocked(key driver.Key, a *request, last int64) {
+	name, first := s.name(key, last), last-a.reserve
+	if earlier := s.leaseLocked(name, last); earlier.last < last {
+		first = max(first, earlier.last+1)
+	}
+	a.fence, a.last, a.published = first, last, &driver.Grant{Fence: last}
+	s.addLocked(name, a)
+}
+
 func (s *recordingStore) addLocked(name string, a *request) {
 	const keep = 16
 	all := append(s.leases[name], a)
@@ -188,6 +200,10 @@ func (s *recordingStore) addLocked(name string, a *request) {
 func (s *recordingStore) lease(name string, fence int64) request {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.leaseLocked(name, fence)
+}
+
+func (s *recordingStore) leaseLocked(name string, fence int64) request {
 	var found request
 	for _, a := range s.leases[name] {
 		if found.fence < a.fence && a.fence <= fence {
