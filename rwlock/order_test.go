@@ -161,8 +161,11 @@ func TestWriterKeepsItsPlaceWhileReadersDrain(t *testing.T) {
 		// The drain outlasts the writer's TTL, and the queue's.
 		first := testenv.Wait(t, p.write.With(lock.WithTTL(100*time.Millisecond)), "n")
 		reader, second := testenv.Wait(t, p.read, "n"), testenv.Wait(t, direct(t, w).write, "n")
+		_, queue := keys("n")
+		entries := testenv.Must(w.Mini.List(queue))
 		for _, lk := range readers {
 			advance(6 * time.Second)
+			require.Equal(t, entries, testenv.Must(w.Mini.List(queue)), "no waiter has had to queue again")
 			requireHeld(t, p.read)
 			requireNoneRuns(t, first, reader, second)
 			testenv.Release(t, lk)
@@ -187,6 +190,43 @@ func TestWriterKeepsItsPlaceWhenLastReaderExpires(t *testing.T) {
 		advance(time.Second)
 		requireAllRun(t, writer)
 		requireAllRun(t, reader)
+	})
+}
+
+func TestOnlyFirstWaiterChecksWhenReaderExpires(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		p := direct(t, w)
+		testenv.Must(p.read.Claim(t.Context(), "n", "", 200*time.Millisecond))
+		writer := testenv.Wait(t, p.write, "n")
+		reader := testenv.Wait(t, newProcess(t, w.Client).read, "n")
+		checks := w.Proxy.Count(testenv.Runs("enter"))
+		require.Positive(t, checks)
+
+		advance(300 * time.Millisecond) // less than a check interval
+		require.Equal(t, checks, w.Proxy.Count(testenv.Runs("enter")))
+		requireAllRun(t, writer)
+		requireAllRun(t, reader)
+	})
+}
+
+func TestWriterKeepsItsPlaceAfterLateCheck(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		p := direct(t, w)
+		first := testenv.Acquire(t, p.read, "n")
+		writer := testenv.Wait(t, newProcess(t, w.Client).write, "n")
+		_, queue := keys("n")
+		entries := testenv.Must(w.Mini.List(queue))
+
+		// To any other caller, the writer would look silent by the time its check arrives.
+		check := w.Proxy.On(testenv.Runs("enter"), redistest.HoldRequest()).Times(1)
+		advance(1600 * time.Millisecond)
+		require.Equal(t, 1, check.Hits())
+		check.Release()
+		synctest.Wait()
+		require.Equal(t, entries, testenv.Must(w.Mini.List(queue)))
+		requireHeld(t, p.read)
+		testenv.Release(t, first)
+		requireAllRun(t, writer)
 	})
 }
 

@@ -43,7 +43,7 @@ var lingerMutants = []Mutant{
 		Old:  "in.coordinator != c || ",
 		New:  "",
 
-		Package: coordinator, Run: "TestLingerNeverDelaysOrRefusesLocalCall/replicas",
+		Package: coordinator, Run: "TestLingerNeverDelaysOrRefusesLocalCall/replicas/Do",
 	},
 	{
 		Name: "lingering lease overtaken by a local call",

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -175,9 +176,13 @@ func TestMutantTestsPassOnOriginal(t *testing.T) {
 	for pkg, tests := range patterns {
 		output, passed := goTest(t, pkg, "-v", "-overlay", overlay(t, pruneTests(t, pkg, keep[pkg]...)),
 			"-run", strings.Join(slices.Sorted(maps.Keys(tests)), "|"))
-		require.True(t, passed, brief(output))
+		if !assert.True(t, passed, brief(output)) {
+			continue
+		}
 		for _, name := range tests {
-			require.Contains(t, output, "--- PASS: "+name+" (", "it has not run")
+			if !strings.Contains(output, "--- PASS: "+name+" (") {
+				t.Errorf("%s has no test %s", pkg, name)
+			}
 		}
 	}
 }

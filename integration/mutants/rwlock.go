@@ -123,10 +123,19 @@ var rwlockMutants = []Mutant{
 		Package: rwlock, Run: "TestWriterThatDiesWhileWaitingAdmitsReaders",
 	},
 	{
-		Name: "live writer taken for silent",
+		Name: "writer's late check resets the queue",
 		File: "rwlock/lua/enter.lua",
 		Old:  "if first_entry(queue_key) == entry then",
 		New:  "if false then",
+
+		Package: rwlock, Run: "TestWriterKeepsItsPlaceAfterLateCheck",
+	},
+	{
+		Name: "live writer taken for silent",
+		Edits: []Edit{
+			{"rwlock/lua/enter.lua", "if first_entry(queue_key) == entry then", "if false then"},
+			{"rwlock/lua/enter.lua", "if position == 1 then", "if position == 1 and attempt == 'new' then"},
+		},
 
 		Package: rwlock, Run: "TestWriterKeepsItsPlaceWhileReadersDrain",
 	},
@@ -139,12 +148,12 @@ var rwlockMutants = []Mutant{
 		Package: rwlock, Run: "TestWriterFromFarBackKeepsItsPlace",
 	},
 	{
-		Name: "expired reader costs the writer its place",
+		Name: "every waiter checks when a reader expires",
 		File: "rwlock/lua/enter.lua",
 		Old:  "== READ and position > 1",
 		New:  "== READ and false",
 
-		Package: rwlock, Run: "TestWriterKeepsItsPlaceWhenLastReaderExpires",
+		Package: rwlock, Run: "TestOnlyFirstWaiterChecksWhenReaderExpires",
 	},
 	{
 		Name: "writer loses its place to a failed grant",

@@ -52,8 +52,8 @@ end
 local ttl_ms, holder, kind = lock_ttl_ms(rw), '', HOLDER_QUEUE_AWARE
 if rw.current then
   holder, kind = describe_holder(rw.current.value)
-  -- Only the front waits for a reader to expire. Another waiter might have been
-  -- told of the last reader first, and would then take the writer's place.
+  -- Only the first waiter checks when a reader's lease expires. The others cannot
+  -- run before it does, so their checks would only add load.
   if rw.current.side == READ and position > 1 then
     ttl_ms = -2 -- unknown
   end
