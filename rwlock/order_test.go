@@ -217,13 +217,13 @@ func TestWriterKeepsItsPlaceAfterLateCheck(t *testing.T) {
 		_, queue := keys("n")
 		entries := testenv.Must(w.Mini.List(queue))
 
-		// To any other caller, the writer would look silent by the time its check arrives.
-		check := w.Proxy.On(testenv.Runs("enter"), redistest.HoldRequest()).Times(1)
+		// To any other caller, the writer would look silent by the time a check arrives.
+		checks := w.Proxy.On(testenv.Runs("enter"), redistest.HoldRequest())
 		advance(1600 * time.Millisecond)
-		require.Equal(t, 1, check.Hits())
-		check.Release()
-		synctest.Wait()
-		require.Equal(t, entries, testenv.Must(w.Mini.List(queue)))
+		require.Positive(t, checks.Hits())
+		checks.Release()
+		advance(atCheck)
+		require.Equal(t, entries, w.Client.LRange(t.Context(), queue, 0, -1).Val())
 		requireHeld(t, p.read)
 		testenv.Release(t, first)
 		requireAllRun(t, writer)

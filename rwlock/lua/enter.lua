@@ -52,8 +52,9 @@ end
 local ttl_ms, holder, kind = lock_ttl_ms(rw), '', HOLDER_QUEUE_AWARE
 if rw.current then
   holder, kind = describe_holder(rw.current.value)
-  -- Only the first waiter checks when a reader's lease expires. The others cannot
-  -- run before it does, so their checks would only add load.
+  -- Only the first waiter learns when a reader's lease expires. The others run
+  -- after that waiter, so this saves their checks. If the first waiter has died,
+  -- they notice at their next regular check.
   if rw.current.side == READ and position > 1 then
     ttl_ms = -2 -- unknown
   end
