@@ -207,13 +207,18 @@ func (c silence) test(t *testing.T) {
 
 func TestSilentWaitersCostOneTTLInAll(t *testing.T) {
 	const short = 200 * time.Millisecond
+	// A waiter this far back does not check again when a fairness window ends. So the
+	// check that would reset the queue costs another interval if it falls in a window.
+	farBack := strings.Repeat("s", 20) + "l"
+	const clearOfWindow = 1500 * time.Millisecond // windows then begin after 0.46 s and 2.46 s
 	for name, c := range map[string]silence{
 		"with the holder":      {"ssssssssl", 2 * time.Second, 0, true, 2 * time.Second},
 		"old, with the holder": {"ssssssssl", 2 * time.Second, 3 * time.Second, true, 2 * time.Second},
 		"new":                  {"ssssssssssl", 2 * time.Second, 0, false, 2 * time.Second},
 		"old":                  {"ssssssssssl", 30 * time.Second, 3 * time.Second, false, given},
 		"behind a silent run":  {"sslslsl", 30 * time.Second, 3 * time.Second, false, given},
-		"TTL below the checks": {strings.Repeat("s", 20) + "l", short, 0, false, maxSilence + short},
+		"TTL below the checks": {farBack, short, clearOfWindow, false, maxSilence + short},
+		"maybe in a window":    {farBack, short, 0, false, maxSilence + short + atCheck},
 		"expiry in a window":   {"ssssl", 1980 * time.Millisecond, 0, false, 2 * time.Second},
 		"far back":             {strings.Repeat("s", 60) + "lsl", 3 * time.Second, 0, false, 3100 * time.Millisecond},
 	} {
