@@ -21,12 +21,16 @@ func (p *progress) checkOvertaken(c *call, others []*call) {
 	}
 	for _, queued := range c.wait().gaps(breaks, 1) {
 		turns, windows := map[int]int{}, map[int]int{} // that each worker has used
-		for _, g := range turnsDuring(Window{queued.From + p.prompt(), queued.To}, c, others) {
+		// A Locker does not yield after a claim, so it may use the same window again.
+		windowEnd := map[int]time.Duration{}
+		for _, g := range turnsDuring(Window{p.inQueueBy(c, queued, others), queued.To}, c, others) {
 			free, expired := p.firstTry(g)
 			switch {
 			case g.Try || g.OwnToken || free && expired: // it did not have to queue
+			case free && g.At < windowEnd[g.Worker]:
 			case free && windows[g.Worker] <= int((g.At-queued.From)/fairnessPeriod):
 				windows[g.Worker]++
+				windowEnd[g.Worker] = g.At + p.window
 			case turns[g.Worker] == 0:
 				turns[g.Worker]++
 			default:
@@ -34,8 +38,27 @@ func (p *progress) checkOvertaken(c *call, others []*call) {
 					"was overtaken twice by worker %d, which had to queue", g.Worker)
 				return
 			}
+			if !g.Claim {
+				delete(windowEnd, g.Worker)
+			}
 		}
 	}
+}
+
+// inQueueBy returns when c must be in the wait queue, if it is first in its Locker
+// during w. A Redlock waiter leaves the queue if the holder lacks the key on the
+// queue's node, and returns some time after it has seen the next holder.
+func (p *progress) inQueueBy(c *call, w Window, others []*call) time.Duration {
+	if !p.Redlock {
+		return w.From + p.prompt()
+	}
+	nextHolder := w.To
+	for _, g := range others {
+		if g.Kind == Acquired && c.conflicts(g) && g.At > w.From {
+			nextHolder = min(nextHolder, g.At)
+		}
+	}
+	return nextHolder + requeueLimit + p.prompt()
 }
 
 // turnsDuring returns the first grant of each turn that kept c out, of the calls

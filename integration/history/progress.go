@@ -11,6 +11,7 @@ type Progress struct {
 	Faults    []Fault
 	RoundTrip time.Duration // the longest, apart from faults
 	Linger    time.Duration // the longest WithLinger
+	Redlock   bool          // the order of waiters is best effort
 }
 
 // Fault is a time in which a worker could not rely on Redis.
@@ -43,7 +44,8 @@ type Delay struct {
 }
 
 // These bounds are from docs/guarantees.md, except for the yield after a release, the
-// streak of handoffs and the two intervals of background work, which are in the source.
+// streak of handoffs, the return to the queue and the two intervals of background work,
+// which are in the source.
 const (
 	fairnessPeriod     = 2 * time.Second
 	fairnessWindow     = 40 * time.Millisecond
@@ -56,6 +58,7 @@ const (
 	cleanupInterval    = 2 * time.Second
 	subscriptionLinger = time.Second
 	streakLimit        = time.Second
+	requeueLimit       = 1250 * time.Millisecond // a delay of 250 ms, and then the next try
 	queueTTL           = 10 * time.Second
 
 	// roundTripsToQueue covers a first try, a subscription, a queue entry and a

@@ -70,6 +70,12 @@ func TestProgress(t *testing.T) {
 	turns := func(edits ...func(*Event)) []Event {
 		return series(0, 1000, 100, func(t int) []Event { return served(2, t, t, t+100, edits...) })
 	}
+	reacquired := func(every int, edits ...func(*Event)) []Event { // six times, each time finding the name free
+		return slices.Concat(
+			served(3, 0, 0, 1000-6*every),
+			series(1000-6*every, 1000, every, func(t int) []Event { return served(2, t, t+1, t+every, edits...) }),
+		)
+	}
 	writers := series(0, 3000, 200, func(t int) []Event { return refused(2, t, t+600) })
 	longClaim := refused(2, 0, 9000, failed, claimFor(time.Hour))
 	for _, c := range []struct {
@@ -78,6 +84,7 @@ func TestProgress(t *testing.T) {
 		history events
 		faults  []Fault
 		permits int
+		redlock bool
 	}{
 		{name: "prompt after a release", history: events{served(1, 0, 0, 500), served(2, 10, 650, 700)}},
 		{name: "late after a release", want: Idle, history: events{served(1, 0, 0, 500), served(2, 10, 660, 700)}},
@@ -121,6 +128,17 @@ func TestProgress(t *testing.T) {
 		{name: "overtaken by one streak of handoffs",
 			history: events{turns(func(e *Event) { e.Lease = 7 }), served(1, 10, 1000, 1100)}},
 		{name: "overtaken after a fault", faults: fault(3, 0, 10), history: events{turns(), served(1, 10, 1000, 1100)}},
+		{name: "overtaken by claims in one fairness window",
+			history: events{reacquired(5, claimFor(time.Second)), served(1, 10, 1000, 1100)}},
+		{name: "overtaken by claims for longer than a window", want: Overtaken,
+			history: events{reacquired(20, claimFor(time.Second)), served(1, 10, 1000, 1100)}},
+		{name: "overtaken by a Locker that does not yield", want: Overtaken,
+			history: events{reacquired(5), served(1, 10, 1000, 1100)}},
+		{name: "overtaken while outside Redlock's queue", redlock: true,
+			history: events{turns(), served(1, 10, 1000, 1100)}},
+		{name: "overtaken for longer on Redlock", want: Overtaken, redlock: true, history: events{
+			series(0, 2000, 100, func(t int) []Event { return served(2, t, t, t+100) }), served(1, 10, 2000, 2100),
+		}},
 		{name: "overtaken by claims that expire", want: Overtaken, history: events{
 			series(0, 1000, 100, func(t int) []Event { return unreleased(2, max(0, t-100), t, claimFor(100*ms)) }),
 			served(1, 10, 1000, 1100),
@@ -142,7 +160,7 @@ func TestProgress(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := Check(slices.Concat(c.history...), Conditions{
-				Drift: drift, Permits: c.permits, Progress: &Progress{RoundTrip: ms, Faults: c.faults},
+				Drift: drift, Permits: c.permits, Progress: &Progress{RoundTrip: ms, Faults: c.faults, Redlock: c.redlock},
 			})
 			require.Len(t, r.Violations, len(r.Delays), "only progress is at stake")
 			if c.want == "" {
@@ -165,6 +183,24 @@ func TestFenceMustRiseAcrossDataLoss(t *testing.T) {
 	}
 	require.Empty(t, violations(15), "its lease may be the one that was lost")
 	require.NotEmpty(t, violations(25))
+}
+
+func TestFenceMayFallJustAfterDataLoss(t *testing.T) {
+	fence := func(n int64) func(*Event) { return func(e *Event) { e.Fence = n } }
+	violations := func(granted int, lossy ...Window) []string {
+		events := slices.Concat(served(1, 19, 19, 20, fence(9)), served(2, granted, granted, 40, fence(8)))
+		return Check(events, Conditions{Drift: drift, SteadyClock: true, Lossy: lossy}).Violations
+	}
+	flush := Window{at(20), at(21)}
+	require.Empty(t, violations(22, flush), "the first fence may have been ahead of the clock")
+	require.NotEmpty(t, violations(23, flush))
+	require.NotEmpty(t, violations(22))
+
+	shared := func(e *Event) { e.Lease = 7 }
+	handoff := slices.Concat(
+		served(1, 19, 19, 20, fence(9)), served(2, 22, 22, 40, fence(7), shared), served(2, 30, 40, 50, fence(8), shared),
+	)
+	require.Empty(t, Check(handoff, Conditions{Drift: drift, SteadyClock: true, Lossy: []Window{flush}}).Violations)
 }
 
 func TestGaps(t *testing.T) {

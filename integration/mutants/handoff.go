@@ -53,6 +53,14 @@ var handoffMutants = []Mutant{
 		Package: coordinator, Run: "TestHandoffInvalidatesPreviousLock",
 	},
 	{
+		Name: "leases without handoffs reserve the fences of an earlier streak",
+		File: "internal/lease/handoff.go",
+		Old:  "return int(min(l.streak.size, 2*l.streak.handoffs))",
+		New:  "return int(l.streak.size)",
+
+		Package: coordinator, Run: "TestClockFencesOfLongStreakAreNotReservedAgain",
+	},
+	{
 		Name: "handoff near the deadline",
 		File: "internal/lease/handoff.go",
 		Old:  " && !now.Add(l.Terms.TTL/3).After(l.deadline)",

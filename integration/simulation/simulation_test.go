@@ -76,7 +76,7 @@ func simulate(t *testing.T, seed uint64) {
 func (w *world) conditions() history.Conditions {
 	c := history.Conditions{
 		Drift: testenv.Drift, Permits: w.permits, SteadyClock: true,
-		Progress: &history.Progress{RoundTrip: w.roundTrip, Linger: w.linger},
+		Progress: &history.Progress{RoundTrip: w.roundTrip, Linger: w.linger, Redlock: w.kind == quorum},
 	}
 	for _, f := range w.faults {
 		met := history.Fault{Window: f.Window, Worker: f.process, Minority: f.node != 0}

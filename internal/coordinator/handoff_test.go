@@ -14,6 +14,7 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/locktest"
 )
 
 func TestHandoffSendsNoCommand(t *testing.T) {
@@ -375,5 +376,26 @@ func TestHandoffAfterKeyDeleted(t *testing.T) {
 			require.ErrorIs(t, waiter.Lock(t).Release(t.Context()), want[1])
 			synctest.Wait()
 		}
+	})
+}
+
+// Waiters with different TTLs cannot share a lease, so their leases hand nothing off.
+func TestClockFencesOfLongStreakAreNotReservedAgain(t *testing.T) {
+	const streak, singles = 300, 100
+	synctest.Test(t, func(t *testing.T) {
+		l := lock.NewWithStore(locktest.New(t), lock.WithClockFencing())
+		lk := testenv.Acquire(t, l, "n")
+		waiters := testenv.Waiters(t, l, "n", streak)
+		for i := range singles {
+			waiters = append(waiters, testenv.Wait(t, l.With(lock.WithTTL(time.Minute+time.Duration(i)*time.Second)), "n"))
+		}
+		for _, waiter := range waiters {
+			require.NoError(t, lk.Release(t.Context()))
+			lk = waiter.Lock(t)
+			synctest.Wait() // for any reservation; the clock stands still
+		}
+		require.NoError(t, lk.Release(t.Context()))
+		testenv.Settle(t, l)
+		require.LessOrEqual(t, int64(lk.Fence())-time.Now().UnixMicro(), int64(20*len(waiters)))
 	})
 }
