@@ -116,8 +116,8 @@
 // as long as no node of the last such quorum loses its counter.
 //
 // With [lock.WithClockFencing], acquiring always takes two round trips. Fences
-// then also increase after a loss of data, provided that the nodes' clocks
-// agree.
+// then also increase after a loss of data, within the limits of that option and
+// provided that the nodes' clocks agree.
 //
 // [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 package redlock
