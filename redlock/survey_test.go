@@ -110,6 +110,29 @@ func TestContendedRunsAtSpeedOfQuorum(t *testing.T) {
 	}
 }
 
+// A competing vote has one of the two near nodes. The far node could break the tie,
+// but a second vote of the near nodes is quicker.
+func TestSplitVoteDoesNotWaitForFarNode(t *testing.T) {
+	const near, far, ttl = 2 * time.Millisecond, 100 * time.Millisecond, 10 * time.Second
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		for i, latency := range []time.Duration{near, near, far} {
+			w.proxies[i].Latency(latency)
+		}
+		l := w.locker(t, lock.WithTTL(ttl))
+		contend(t, []*lock.Locker{l}, 2*time.Second) // the Locker learns the latencies
+		time.Sleep(time.Second)                      // the far node catches up
+
+		w.setToken(t, "", 1)
+		w.minis[1].SetTTL("lock:n", ttl)
+		time.AfterFunc(2*near, func() { w.minis[1].Del("lock:n") }) // the competitor rolls back
+		start := time.Now()
+		lk, err := l.TryAcquire(t.Context(), "n")
+		require.NoError(t, err)
+		assert.Less(t, time.Since(start), far/2)
+		testenv.Release(t, lk)
+	})
+}
+
 func TestQueueSharedDespiteOrderAndAddresses(t *testing.T) {
 	for ownAddresses, wantNode := range map[bool]int{false: 0, true: 2} {
 		inVirtualTime(t, 3, func(t *testing.T, w *world) {

@@ -329,7 +329,7 @@ var redlockMutants = []Mutant{
 		Old:  " && v.racing()",
 		New:  " && false",
 
-		Package: redlock, Run: "TestContendedRunsAtSpeedOfQuorum/release_reaches_a_node_late",
+		Package: redlock, Run: "TestSplitVoteDoesNotWaitForFarNode",
 	},
 	{
 		Name: "Redlock abandons a contested vote before a quorum replies",
