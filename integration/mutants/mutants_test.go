@@ -134,6 +134,10 @@ func TestEveryEditFits(t *testing.T) {
 // part lets CI run a subset of the mutants.
 var part = flag.String("part", "0/1", "the part of the mutants to try: the first is 0/N")
 
+// maxRuns is how many runs a test gets to catch its mutant. Some faults show only
+// when callers race, and the library's random delays prevent that race in a few runs.
+const maxRuns = 4
+
 func TestEveryMutantIsCaught(t *testing.T) {
 	var this, parts int
 	_, err := fmt.Sscanf(*part, "%d/%d", &this, &parts)
@@ -147,11 +151,16 @@ func TestEveryMutantIsCaught(t *testing.T) {
 			start := time.Now()
 			files := pruneTests(t, m.Package, m.testFunc())
 			maps.Copy(files, m.files(t))
-			output, passed := goTest(t, m.Package, "-failfast", "-overlay", overlay(t, files), "-run", m.pattern())
+			args := []string{"-failfast", "-overlay", overlay(t, files), "-run", m.pattern()}
+			output, passed := goTest(t, m.Package, args...)
+			for run := 1; passed && run < maxRuns; run++ {
+				t.Logf("survived run %d", run)
+				output, passed = goTest(t, m.Package, args...)
+			}
 			require.NotContains(t, output, "[build failed]", brief(output))
 			require.NotContains(t, output, "[setup failed]", brief(output))
 			require.NotContains(t, output, "no tests to run")
-			require.False(t, passed, "%s does not notice", m.Run)
+			require.False(t, passed, "%s does not notice in %d runs", m.Run, maxRuns)
 			require.NotContains(t, output, "test timed out", brief(output))
 			require.Contains(t, output, m.Says, brief(output))
 			failed := failedTest.FindStringSubmatch(output)
