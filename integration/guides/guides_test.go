@@ -47,6 +47,11 @@ var packages = map[string]string{
 	"redlock":   "github.com/lock/lock/redlock",
 	"rwlock":    "github.com/lock/lock/rwlock",
 	"semaphore": "github.com/lock/lock/semaphore",
+
+	"lockotel":   "github.com/lock/lock/lockotel",
+	"lockprom":   "github.com/lock/lock/lockprom",
+	"prometheus": "github.com/prometheus/client_golang/prometheus",
+	"promhttp":   "github.com/prometheus/client_golang/prometheus/promhttp",
 }
 
 var blocks = regexp.MustCompile("(?ms)^```go\n(.*?)^```")
@@ -124,20 +129,33 @@ func complete(t *testing.T, code string) string {
 	return before + code + strings.Join(names, "\n")
 }
 
-func TestDocumentedCodeRuns(t *testing.T) {
+// moduleFiles returns the go.mod and go.sum for the manual's code. They are
+// those of this module plus the exporters, which it does not otherwise need.
+func moduleFiles(t *testing.T) (mod, sum string) {
+	t.Helper()
 	root, err := filepath.Abs("../..")
 	require.NoError(t, err)
+	mods, sums := readFiles(t, ".mod"), readFiles(t, ".sum")
+	mod = strings.ReplaceAll(mods["integration/go.mod"], "=> ../", fmt.Sprintf("=> %q", root))
+	sum = sums["integration/go.sum"]
+	for _, exporter := range []string{"lockotel", "lockprom"} {
+		mod += fmt.Sprintf("require %s v0.0.0\n", packages[exporter])
+		mod += fmt.Sprintf("replace %s => %q\n", packages[exporter], filepath.Join(root, exporter))
+		sum += sums[exporter+"/go.sum"]
+	}
+	return mod, sum
+}
+
+func TestDocumentedCodeRuns(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) {
 		t.Helper()
 		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700))
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
-	for _, name := range []string{"go.mod", "go.sum"} {
-		text, err := os.ReadFile(filepath.Join("..", name))
-		require.NoError(t, err)
-		write(name, strings.ReplaceAll(string(text), "=> ../", "=> "+root))
-	}
+	mod, sum := moduleFiles(t)
+	write("go.mod", mod)
+	write("go.sum", sum)
 	frame, err := os.ReadFile("testdata/frame.go")
 	require.NoError(t, err)
 	write("frame_test.go", string(frame))

@@ -12,6 +12,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/lockotel"
+	"github.com/lock/lock/lockprom"
 	_ "modernc.org/sqlite"
 )
 
@@ -20,7 +22,18 @@ var (
 	a, b, c = node(), node(), node()
 	locker  = lock.New(rdb)
 	db      = accounts()
+
+	metrics   = lockprom.New()
+	telemetry = newTelemetry()
 )
+
+func newTelemetry() *lockotel.Telemetry {
+	exporter, err := lockotel.New()
+	if err != nil {
+		panic(err)
+	}
+	return exporter
+}
 
 // accounts is a table as in the guide on fencing.
 func accounts() *sql.DB {
