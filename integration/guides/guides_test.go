@@ -130,7 +130,7 @@ func complete(t *testing.T, code string) string {
 }
 
 // moduleFiles returns the go.mod and go.sum for the manual's code. They are
-// those of this module plus the exporters, which it does not otherwise need.
+// those of this module plus the exporters, which only the manual imports.
 func moduleFiles(t *testing.T) (mod, sum string) {
 	t.Helper()
 	root, err := filepath.Abs("../..")

@@ -148,9 +148,9 @@ func TestClockFencesRiseAcrossFlushOnlyWithoutHandoffs(t *testing.T) {
 		opts  []lock.Option
 		rises bool
 	}{
-		"default":                {nil, false},
-		"no handoffs":            {[]lock.Option{lock.WithMaxHandoffs(0)}, true},
-		"no handoffs, lingering": {[]lock.Option{lock.WithMaxHandoffs(0), lock.WithLinger(time.Millisecond)}, true},
+		"default":                 {nil, false},
+		"no handoffs":             {[]lock.Option{lock.WithMaxHandoffs(0)}, true},
+		"no handoffs, WithLinger": {[]lock.Option{lock.WithMaxHandoffs(0), lock.WithLinger(time.Millisecond)}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
@@ -170,7 +170,9 @@ func lastFenceOfBusyLock(t *testing.T, l *lock.Locker) lock.Fence {
 	t.Helper()
 	held := testenv.Acquire(t, l, "n")
 	waiters := testenv.Waiters(t, l, "n", 100)
-	// A waiter with another TTL needs a new lease, which skips any reserved fences.
+	// A waiter with another TTL needs a new lease. After so many handoffs, the
+	// first new lease reserves more fences than its hold lasts in microseconds.
+	// The second skips those fences, which puts its own ahead of the clock.
 	for _, ttl := range []time.Duration{time.Minute, time.Hour} {
 		waiters = append(waiters, testenv.Wait(t, l.With(lock.WithTTL(ttl)), "n"))
 	}
