@@ -14,7 +14,7 @@ import (
 	"github.com/lock/lock"
 )
 
-const previousRelease = "2b1aab1"
+const previousRelease = "d1903a6"
 
 // previousOn returns a session of the previous release. It is nil unless the program
 // was built with release_previous.go.

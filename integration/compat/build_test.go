@@ -19,10 +19,11 @@ const (
 	extendedRelease = "aeeb604" // queues, done marks, semaphores and tickets
 	durableRelease  = "ffd54d9" // epochs, kept marks and final grants
 	claimsRelease   = "2b1aab1" // claims and read-write locks
+	progressRelease = "d1903a6" // queues that keep their order after an expiry
 	current         = "current"
 )
 
-var releases = []string{basicRelease, extendedRelease, durableRelease, claimsRelease}
+var releases = []string{basicRelease, extendedRelease, durableRelease, claimsRelease, progressRelease}
 
 // run runs a command in dir, requires it to succeed, and returns its output.
 func run(t *testing.T, dir, name string, args ...string) string {
