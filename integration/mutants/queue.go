@@ -283,4 +283,12 @@ var queueMutants = []Mutant{
 
 		Package: clienttest, Run: "TestEnterRefusedByReplica",
 	},
+	{
+		Name: "queue reset before its first waiter is overdue",
+		File: "lua/lib/grant.lua",
+		Old:  "MAX_SILENCE_MS = 1500",
+		New:  "MAX_SILENCE_MS = 1400",
+
+		Package: coordinator, Run: "TestSilentWaiterIsGrantedLockOnlyWithinMaxSilence",
+	},
 }

@@ -195,6 +195,9 @@ func (c silence) test(t *testing.T) {
 		live, cancelSilent := queueUp(t, w, newLocker, c.order, c.ttl)
 		time.Sleep(c.age)
 		start := testenv.SkipFairnessWindow()
+		if c.silentHolder { // otherwise the jitter of its renewals decides how much of the TTL is left
+			require.NoError(t, lk.Extend(t.Context(), c.ttl))
+		}
 		w.Proxy.Silence()
 		if !c.silentHolder {
 			testenv.Release(t, lk)
@@ -223,6 +226,31 @@ func TestSilentWaitersCostOneTTLInAll(t *testing.T) {
 		"far back":             {strings.Repeat("s", 60) + "lsl", 3 * time.Second, 0, false, 3100 * time.Millisecond},
 	} {
 		t.Run(name, c.test)
+	}
+}
+
+// A waiter counts as alive for maxSilence after its last check. So a lease that
+// expires within that time is followed by an unused one.
+func TestSilentWaiterIsGrantedLockOnlyWithinMaxSilence(t *testing.T) {
+	const margin = 20 * time.Millisecond // the ninth waiter checks 17 ms after an expiry
+	for left, unused := range map[time.Duration]time.Duration{maxSilence - margin: given, maxSilence: 0} {
+		t.Run(left.String(), func(t *testing.T) {
+			onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
+				const age = 3 * time.Second
+				testenv.Must(newLocker(w.Client).Claim(t.Context(), "n", "", age+left))
+				live, cancelSilent := queueUp(t, w, newLocker, "ssssssssl", 2*time.Second)
+				time.Sleep(age)
+				w.Proxy.Silence()
+				for _, key := range w.Mini.Keys() {
+					if strings.Contains(key, "queue:") {
+						w.Mini.SetTTL(key, 10*time.Second-time.Millisecond) // last checked a millisecond ago
+					}
+				}
+				serveAll(t, live)
+				assert.InDelta(t, age+left+unused, w.Elapsed(), float64(2*margin))
+				cancelSilent()
+			})
+		})
 	}
 }
 
