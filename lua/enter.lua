@@ -108,8 +108,6 @@ if attempt == 'new' then
   end
 end
 
-local window_ms = not value and waiters > 0 and waiter_window_ms(queue_key, attempt, unaware) or 0
-
 -- Either branch fails on a replica, which may still list an entry that the
 -- primary has granted. The grant's deadline must not count from such a check.
 if position == 1 then
@@ -123,6 +121,7 @@ end
 
 -- A free lock goes to the first waiter, which may be the caller.
 if not value then
+  local window_ms = waiters > 0 and fairness_window_ms(unaware) or 0
   if window_ms > 0 then
     return {window_ms, '', position, HOLDER_QUEUE_AWARE, subscription}
   end

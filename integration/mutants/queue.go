@@ -291,4 +291,12 @@ var queueMutants = []Mutant{
 
 		Package: coordinator, Run: "TestSilentWaiterIsGrantedLockOnlyWithinMaxSilence",
 	},
+	{
+		Name: "a waiter's check ends a fairness window",
+		File: "lua/enter.lua",
+		Old:  "if window_ms > 0 then",
+		New:  "if window_ms > 0 and attempt == 'new' then",
+
+		Package: coordinator, Run: "TestFairnessWindowSurvivesSimultaneousChecks",
+	},
 }

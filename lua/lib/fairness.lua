@@ -2,8 +2,6 @@
 -- would starve queue-unaware clients. So at the end of each period, by the
 -- server's clock, a released lock is left free although waiters are queued.
 
---@include queue.lua
-
 -- Returns the ms that remain of the current window, or 0 outside a window.
 -- Without TIME there are no windows.
 --
@@ -33,20 +31,4 @@ local function fairness_window_ms(unaware)
     return remaining_ms(LISTEN_PERIOD_US, LISTEN_WINDOW_US)
   end
   return poll_ms
-end
-
--- Returns how long a waiter that finds the lock free has to stand back, in ms.
--- attempt is that of enter.lua, which must not have renewed the queue's TTL yet.
---
--- A waiter checks again after it has sat out the window. If the queue has not
--- aged by then, the server's clock stands still, as a test server's may, and the
--- window would never end. On a real server, two checks in one millisecond look
--- the same, and merely end a window early.
-local function waiter_window_ms(queue_key, attempt, unaware)
-  local window_ms = fairness_window_ms(unaware)
-  local sat_out = window_ms > 0 and attempt == 'again'
-  if sat_out and redis.call('PTTL', queue_key) == tonumber(QUEUE_TTL_MS) then
-    return 0
-  end
-  return window_ms
 end
