@@ -72,4 +72,5 @@ var All = slices.Concat(
 	semaphoreMutants,
 	serverMutants,
 	transportMutants,
+	waitingMutants,
 )

@@ -227,6 +227,7 @@ func (q *acquisition) contend(head *headState) *lease.Lease {
 	if d, ok := q.waiting.Deadline(); ok && !head.notBefore.Before(d) {
 		head.notBefore = time.Time{} // the yield would outlast the wait, so try now
 	}
+	head.yieldToPollers(q.waiting)
 	if head.attempt == nil && !head.notBefore.IsZero() && !q.req.Try {
 		head.attempt = &attempt{Coordinator: q.Coordinator, request: *request, nextTry: head.notBefore}
 		head.attempt.sub.inbox = newInbox()

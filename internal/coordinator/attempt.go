@@ -142,7 +142,7 @@ func (a *attempt) apply(r *result) *lease.Lease {
 		return lease.New(a.schedule, &lease.Acquired{
 			Key: a.request.Key, Terms: a.request.Terms, Token: a.token.value, InDoubt: a.token.inDoubt,
 			Sent: r.sent, Fence: r.Fence, Reserved: int64(r.reserved), FromQueue: r.fromQueue,
-			StreakLimit: a.contention.streakLimit, Yields: a.contention.yields,
+			StreakLimit: a.contention.streakLimit, Yields: a.contention.yields, Busy: a.contention.busy,
 		})
 	}
 	a.last = *r

@@ -31,6 +31,7 @@ type Coordinator struct {
 
 	queue      localQueue[waiterInfo, headState]
 	noQueue    refusal.Cache[string] // keys whose wait queue was refused
+	noPubSub   refusal.Cache[string] // keys whose subscriptions were refused
 	lastQueued atomic.Int64          // last use of a wait queue, in Unix ns
 	stoppable  atomic.Int64          // calls with Request.StopAt; without any, no queue is searched
 

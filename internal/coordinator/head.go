@@ -44,8 +44,9 @@ type headState struct {
 // contention is what earlier leases revealed about other processes that want
 // the same lock.
 type contention struct {
-	streakLimit int // handoffs allowed per lease, if above Terms.Handoffs
-	yields      int // consecutive yields that no other process made use of
+	streakLimit int           // handoffs allowed per lease, if above Terms.Handoffs
+	yields      int           // consecutive yields that no other process made use of
+	busy        time.Duration // time held since the last pause for pollers: see maxBusy
 }
 
 // waiterInfo describes a goroutine in the local queue.
@@ -104,20 +105,36 @@ const (
 func (c *Coordinator) passHeadAfterRelease(
 	l *lease.Lease, reply *driver.ReleaseReply, took time.Duration,
 ) {
+	if !l.IsHead() {
+		return
+	}
+	pause, others := pauseAfterRelease(l, reply, took)
+	if c.assumesPollers(&l.Key) && !reply.Passed {
+		others.busy = l.Busy()
+	}
+	if pause > 0 || others.busy > 0 {
+		c.yield(l.Key.Lock, pause, others)
+	} else {
+		c.queue.pass(l.Key.Lock, headState{contention: others})
+	}
+}
+
+// pauseAfterRelease returns how long the next head yields, and what it knows of
+// other processes.
+func pauseAfterRelease(l *lease.Lease, reply *driver.ReleaseReply, took time.Duration) (time.Duration, contention) {
 	switch {
-	case !l.IsHead():
 	case reply.Passed: // granted to a waiter in the wait queue
-		c.queue.pass(l.Key.Lock, headState{})
+		return 0, contention{}
 	case reply.Ajar > 0: // a fairness window: the lock is left free for polling clients
-		c.yield(l.Key.Lock, reply.Ajar, contention{})
+		return reply.Ajar, contention{}
 	case reply.Listeners == 0 && l.StreakExpired():
-		c.yield(l.Key.Lock, fairnessWindow, contention{streakLimit: l.StreakLimit()})
+		return fairnessWindow, contention{streakLimit: l.StreakLimit()}
 	case reply.Listeners == 0:
-		c.queue.pass(l.Key.Lock, headState{contention: contention{streakLimit: l.StreakLimit()}})
+		return 0, contention{streakLimit: l.StreakLimit()}
 	default:
 		yields := l.Yields()
 		pause := min(max(4*took, minYield)<<yields, maxYield)
-		c.yield(l.Key.Lock, pause, contention{yields: min(yields+1, maxYieldDoublings)})
+		return pause, contention{yields: min(yields+1, maxYieldDoublings)}
 	}
 }
 
@@ -126,6 +143,9 @@ func (c *Coordinator) passHeadAfterRelease(
 func (c *Coordinator) yield(key string, pause time.Duration, others contention) {
 	head := headState{notBefore: time.Now().Add(pause), contention: others}
 	c.lingering.yield(key, head.notBefore)
+	if others.busy > 0 { // remember it across a gap that is too short for pollers
+		pause = max(pause, fairnessWindow)
+	}
 	if forget := c.queue.passOrKeep(key, head); forget != nil {
 		time.AfterFunc(pause, forget)
 	}

@@ -115,6 +115,7 @@ func (a *attempt) subscribe(ctx context.Context) bool {
 	var queueErr error
 	if a.queuer != nil && s.requeueAt.IsZero() {
 		if queueErr = a.subscribeGrants(ctx, false); queueErr == nil {
+			a.noPubSub.Delete(a.request.Key.Lock)
 			return true
 		}
 		if !errors.Is(queueErr, errors.ErrUnsupported) { // the failure may be temporary
@@ -130,6 +131,7 @@ func (a *attempt) subscribe(ctx context.Context) bool {
 			s.wake()
 		}
 	})
+	a.recordSubscription(a.request.Key.Lock, queueErr, err)
 	if err == nil {
 		s.stop = stop
 		a.queueDenied.report(queueErr, a.request.Hold.Observer, a.request.Hold.Logger, a.request.Terms.Name,

@@ -17,6 +17,7 @@ type streak struct {
 	limit                int32         // handoffs allowed
 	size                 int32         // handoffs that the next reservation asks for
 	yields               int32         // see Lease.Yields
+	busyBefore           time.Duration // see Lease.Busy
 	retryAt              time.Time     // earliest reservation after a failed one
 	reserving            chan struct{} // closed when the reservation in flight ends; nil if there is none
 	lingered             bool          // the lease was kept for a caller that had not arrived yet
@@ -58,7 +59,7 @@ func newStreak(t *Acquired) streak {
 		// A lease from the wait queue usually has other waiters behind it.
 		checkedAt: began, contended: t.FromQueue, contendedSince: began,
 		began: began, limit: max(size, t.Terms.Handoffs), size: size, yields: int32(t.Yields),
-		nextFence: t.Fence - t.Reserved + 1, lastFence: t.Fence,
+		nextFence: t.Fence - t.Reserved + 1, lastFence: t.Fence, busyBefore: t.Busy,
 	}
 }
 
@@ -80,6 +81,10 @@ func (l *Lease) StreakExpired() bool {
 // Yields returns how many consecutive times the process yielded before this
 // lease without another process taking the lock.
 func (l *Lease) Yields() int { return int(l.streak.yields) }
+
+// Busy returns how long the process has held the lock, under this lease and
+// those that came directly before it.
+func (l *Lease) Busy() time.Duration { return l.streak.busyBefore + time.Since(l.streak.began) }
 
 // HandOff ends g and returns a new grant of the same lease for a waiter with
 // the given terms. The caller must then call g.EndContext. HandOff returns nil

@@ -88,8 +88,9 @@ type Acquired struct {
 	Reserved  int64   // how many of the fences are for later grants
 	InDoubt   InDoubt // earlier sends of the token
 
-	StreakLimit int // handoffs allowed, if above Terms.Handoffs
-	Yields      int // see Lease.Yields
+	StreakLimit int           // handoffs allowed, if above Terms.Handoffs
+	Yields      int           // see Lease.Yields
+	Busy        time.Duration // of the previous lease: see Lease.Busy
 }
 
 // A Lease is one token's ownership of a key. Create one with [New]. Its

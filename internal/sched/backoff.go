@@ -13,13 +13,15 @@ import (
 
 const (
 	minDelay       = 5 * time.Millisecond
-	maxDelay       = 250 * time.Millisecond // for Next and Polling
 	minQueuedDelay = 500 * time.Millisecond // for Queued
 	minPollDelay   = 50 * time.Millisecond  // for Polling
 
 	frontWaiters   = 10                   // this many waiters also wake at lease expiry
 	delayPerWaiter = 2 * time.Millisecond // added for each waiter ahead
 	maxQueuedDelay = 5 * time.Second
+
+	// MaxDelay is where the delays of Next and Polling stop growing.
+	MaxDelay = 250 * time.Millisecond
 
 	// FallbackInterval is the longest delay of a waiter that subscribes to
 	// releases. It still has to poll, because not every release is published.
@@ -38,7 +40,7 @@ func (b *Backoff) Next(remaining time.Duration) time.Duration {
 		b.next = minDelay
 	}
 	d := b.next/2 + rand.N(b.next/2)
-	b.next = min(b.next*3/2, maxDelay)
+	b.next = min(b.next*3/2, MaxDelay)
 	return capAtExpiry(d, remaining)
 }
 
@@ -65,7 +67,7 @@ func (b *Backoff) Queued(ahead int, remaining time.Duration) time.Duration {
 // release. The delay grows, and resets if the holder has changed since the last
 // poll. Unless remaining caps it, it allows at most twenty polls a second.
 func (b *Backoff) Polling(changed bool, remaining time.Duration) time.Duration {
-	b.next = min(max(b.next*3/2, minPollDelay), maxDelay)
+	b.next = min(max(b.next*3/2, minPollDelay), MaxDelay)
 	if changed {
 		b.next = minPollDelay
 	}

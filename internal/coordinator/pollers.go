@@ -1,0 +1,61 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/refusal"
+	"github.com/lock/lock/internal/sched"
+)
+
+// A Locker that cannot subscribe assumes that other Lockers cannot either. They
+// poll, so nothing in Redis shows that they wait. After it has kept a lock busy
+// for maxBusy, it therefore leaves the lock free for one poll interval.
+//
+// lock.WithPollers would also serve them, but it cuts every handoff streak
+// short, which costs far more.
+const maxBusy = time.Second
+
+// recordSubscription remembers whether pub/sub is denied for key, given the
+// errors of subscribing to grants and then to releases. The first counts too,
+// because a yield may be too short for the second reply.
+func (c *Coordinator) recordSubscription(key string, grantsErr, releasesErr error) {
+	_, grantsDenied := errors.AsType[refusal.Subscription](grantsErr)
+	switch {
+	case releasesErr == nil:
+		c.noPubSub.Delete(key)
+	case grantsDenied, errors.Is(releasesErr, errors.ErrUnsupported):
+		c.noPubSub.Add(key, releasesErr, refusal.Long)
+	}
+}
+
+// assumesPollers reports whether maxBusy applies to key.
+func (c *Coordinator) assumesPollers(key *driver.Key) bool {
+	return !key.Polled && c.noPubSub.Has(key.Lock)
+}
+
+// pollersPause returns how long the lock should now stay free for pollers.
+func (c contention) pollersPause() time.Duration {
+	if c.busy < maxBusy {
+		return 0
+	}
+	return sched.MaxDelay
+}
+
+// yieldToPollers lengthens the head's yield if a pause for pollers is due. The
+// caller keeps at least half of its wait, in which to acquire the lock.
+func (h *headState) yieldToPollers(waiting context.Context) {
+	pause := h.contention.pollersPause()
+	if pause == 0 {
+		return
+	}
+	if end, ok := waiting.Deadline(); ok {
+		pause = min(pause, time.Until(end)/2)
+	}
+	if end := time.Now().Add(pause); end.After(h.notBefore) {
+		h.notBefore = end
+	}
+	h.contention.busy = 0
+}

@@ -1,0 +1,127 @@
+package coordinator_test
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+)
+
+func denySubscriptions(w *testenv.World) *redistest.Rule {
+	return w.Proxy.On(redistest.Cmd("SUBSCRIBE", "SSUBSCRIBE"),
+		redistest.ReplyError("NOPERM No permissions to access a channel"))
+}
+
+// workFor returns a critical section that takes d.
+func workFor(d time.Duration) func(context.Context) error {
+	return func(context.Context) error {
+		time.Sleep(d)
+		return nil
+	}
+}
+
+// keepBusy runs sections of 10 ms on several goroutines. stop returns how many
+// have run.
+func keepBusy(t *testing.T, l *lock.Locker, goroutines int) (stop func() int64) {
+	var all sync.WaitGroup
+	var stopped atomic.Bool
+	var sections atomic.Int64
+	for range goroutines {
+		all.Go(func() {
+			for !stopped.Load() && assert.NoError(t, l.Do(t.Context(), "n", workFor(10*time.Millisecond))) {
+				sections.Add(1)
+			}
+		})
+	}
+	return func() int64 {
+		stopped.Store(true)
+		all.Wait()
+		return sections.Load()
+	}
+}
+
+func TestLockerWithoutPubSubLetsOthersIn(t *testing.T) {
+	for _, latency := range []time.Duration{0, time.Millisecond, 30 * time.Millisecond} {
+		t.Run(latency.String(), func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				denySubscriptions(w)
+				w.Proxy.Latency(latency)
+				defer keepBusy(t, w.Locker(t), 3)()
+				time.Sleep(500 * time.Millisecond)
+				others := 8
+				if latency > time.Millisecond {
+					others = 1 // more would collide by chance
+				}
+				var all sync.WaitGroup
+				for range others {
+					l := w.Locker(t, lock.WithMaxWait(6*time.Second))
+					all.Go(func() { assert.NoError(t, l.Do(t.Context(), "n", workFor(0))) })
+				}
+				all.Wait()
+			})
+		})
+	}
+}
+
+// deniedLocker returns a Locker that has found out that it cannot subscribe.
+func deniedLocker(t *testing.T, w *testenv.World) (*lock.Locker, *redistest.Rule) {
+	denial, l := denySubscriptions(w), w.Locker(t)
+	lk := testenv.Acquire(t, w.Direct(t), "n")
+	waiter := testenv.Wait(t, l, "n")
+	waiter.Cancel()
+	<-waiter.Result
+	testenv.Release(t, lk)
+	return l, denial
+}
+
+func TestLockerWithoutPubSubPausesAfterBusySecond(t *testing.T) {
+	const ms = time.Millisecond
+	for name, c := range map[string]struct{ busy, gap, maxWait, want time.Duration }{
+		"under a second":    {busy: 998 * ms},
+		"a second":          {busy: 1000 * ms, want: 250 * ms},
+		"with a short gap":  {busy: 1000 * ms, gap: 19 * ms, want: 250 * ms},
+		"with a longer gap": {busy: 1000 * ms, gap: 21 * ms},
+		"a long wait":       {busy: 1000 * ms, maxWait: 502 * ms, want: 250 * ms},
+		"a short wait":      {busy: 1000 * ms, maxWait: 498 * ms, want: 249 * ms},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				l, _ := deniedLocker(t, w)
+				for range 2 {
+					time.Sleep(c.gap)
+					require.NoError(t, l.Do(t.Context(), "n", workFor(c.busy/2)))
+				}
+				if c.maxWait > 0 {
+					l = l.With(lock.WithMaxWait(c.maxWait))
+				}
+				start := time.Now()
+				for range 2 { // only the first pauses
+					require.NoError(t, l.Do(t.Context(), "n", workFor(0)))
+				}
+				require.Equal(t, c.want, time.Since(start))
+			})
+		})
+	}
+}
+
+func TestLockerStopsPausingWhenPubSubIsAllowed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, denial := deniedLocker(t, testenv.NewWorld(t, true))
+		denial.Off()
+		for range 55 { // outlasts the memory of the refusal
+			require.NoError(t, l.Do(t.Context(), "n", workFor(time.Second)))
+		}
+		start := time.Now()
+		require.NoError(t, l.Do(t.Context(), "n", workFor(0)))
+		require.Zero(t, time.Since(start))
+	})
+}
