@@ -1,6 +1,8 @@
 package redlock_test
 
 import (
+	"context"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -104,6 +106,69 @@ func TestClaimHasItsTTLOnEveryNode(t *testing.T) {
 		testenv.Must(l.TryClaim(t.Context(), "n", "", time.Hour))
 		time.Sleep(time.Minute)
 		require.Equal(t, 3, w.nodesHolding("n"))
+	})
+}
+
+func TestLongClaimReachesFarNodeBeforeItReturns(t *testing.T) {
+	for _, used := range []bool{false, true} {
+		inVirtualTime(t, 3, func(t *testing.T, w *world) {
+			w.proxies[2].Latency(40 * time.Millisecond)
+			l := w.locker(t)
+			if used {
+				testenv.Release(t, testenv.Acquire(t, l, "n"))
+				settle(t, l)
+			}
+			claim := testenv.Must(l.Claim(t.Context(), "n", "", time.Hour))
+			w.silence(t) // the process exits
+			time.Sleep(time.Minute)
+			w.minis[0].FlushAll()
+			_, err := w.direct(t).ExtendClaim(t.Context(), "n", claim.Token, time.Hour)
+			require.NoError(t, err)
+		})
+	}
+}
+
+func TestLongClaimWaitsBrieflyForFrozenNode(t *testing.T) {
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		latency, ttl, deadline, want time.Duration // no latency means a new Locker
+	}{
+		"near node":      {ms, time.Hour, time.Minute, 50 * ms},
+		"far node":       {20 * ms, time.Hour, time.Minute, 160 * ms},
+		"new Locker":     {0, time.Hour, time.Minute, 250 * ms}, // the vote's timeout
+		"short claim":    {0, 2 * time.Second, time.Minute, 100 * ms},
+		"short deadline": {0, time.Hour, 60 * ms, 30 * ms},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, 3, func(t *testing.T, w *world) {
+				l := w.locker(t, lock.WithTTL(time.Second))
+				w.proxies[2].Latency(c.latency)
+				for i := 0; c.latency > 0 && i < 20; i++ {
+					testenv.Release(t, testenv.Acquire(t, l, "n"))
+					settle(t, l)
+				}
+				w.proxies[2].Silence()
+				defer w.proxies[2].Heal()
+				for i, want := range []time.Duration{c.want, 0} { // the second knows of the failure
+					ctx, cancel := context.WithTimeout(t.Context(), c.deadline)
+					start := time.Now()
+					testenv.Must(l.Claim(ctx, strconv.Itoa(i), "", c.ttl))
+					cancel()
+					require.InDelta(t, want, time.Since(start), float64(2*ms))
+					time.Sleep(time.Second)
+				}
+			})
+		})
+	}
+}
+
+// The majority extends the lease in time, and the far node replies after the
+// Locker's TTL.
+func TestLongClaimSurvivesWaitBeyondLockerTTL(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		w.proxies[2].On(redistest.Arg("3600000"), redistest.DelayReply(40*time.Millisecond))
+		_, err := w.locker(t, lock.WithTTL(30*time.Millisecond)).TryClaim(t.Context(), "n", "", time.Hour)
+		require.NoError(t, err)
 	})
 }
 

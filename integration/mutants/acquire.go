@@ -114,15 +114,15 @@ var acquireMutants = []Mutant{
 	{
 		Name: "interrupted check hides ErrHeld",
 		File: "internal/coordinator/errors.go",
-		Old:  "took < 2*h.roundTrip+replyJitter",
+		Old:  "took < replyDue(h.roundTrip)",
 		New:  "took < 0",
 
-		Package: coordinator, Run: "TestAcquireReportsHeldWhenWaitEndsDuringCheck",
+		Package: coordinator, Run: "TestInterruptedCheckKeepsHolderInError",
 	},
 	{
 		Name: "overdue reply reported as ErrHeld",
 		File: "internal/coordinator/errors.go",
-		Old:  "took < 2*h.roundTrip+replyJitter",
+		Old:  "took < replyDue(h.roundTrip)",
 		New:  "took > 0",
 
 		Package: coordinator, Run: "TestAcquireReportsUnknownWhenLastReplyLost",

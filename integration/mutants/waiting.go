@@ -35,4 +35,36 @@ var waitingMutants = []Mutant{
 
 		Package: coordinator, Run: "TestLockerStopsPausingWhenPubSubIsAllowed",
 	},
+	{
+		Name: "ErrHeld dropped between holders",
+		File: "internal/coordinator/held.go",
+		Old:  "errwrap.WithContext(q.caller, driver.ErrHeld)",
+		New:  "err",
+
+		Package: coordinator, Run: "TestErrHeldStandsBetweenHoldersUntilReplyIsOverdue",
+	},
+	{
+		Name: "ErrHeld stands after a reply is overdue",
+		File: "internal/coordinator/held.go",
+		Old:  "time.Now().Before(h.until)",
+		New:  "!h.until.IsZero()",
+
+		Package: coordinator, Run: "TestErrHeldStandsBetweenHoldersUntilReplyIsOverdue",
+	},
+	{
+		Name: "ErrHeld hides a failure after a release",
+		File: "internal/coordinator/held.go",
+		Old:  "r.err != nil && !r.cutOff",
+		New:  "false",
+
+		Package: coordinator, Run: "TestErrHeldDoesNotHideFailureAfterRelease",
+	},
+	{
+		Name: "ErrHeld for a holder that left before the call",
+		File: "internal/coordinator/held.go",
+		Old:  "!h.at.Before(began) && ",
+		New:  "",
+
+		Package: coordinator, Run: "TestErrHeldNotReportedForHolderThatLeftBeforeCall",
+	},
 }

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -17,6 +18,9 @@ type acquisition struct {
 	req     Request
 	caller  context.Context // the caller's context
 	waiting context.Context // caller, bounded by MaxWait
+
+	queued   time.Time // when the caller first had to queue locally, or zero
+	lastHeld LastHeld  // as of when the caller last left the local queue
 }
 
 // Acquire returns a grant of the lock, waiting for it unless req.Try is set. On
@@ -29,7 +33,8 @@ func (c *Coordinator) Acquire(ctx context.Context, req Request) (*lease.Grant, e
 	if p := req.pending; p != nil && !p.consumed {
 		p.consumed, q.waiting = true, p.waiting
 		defer p.cancel()
-		return q.acquireAsHead(p.headState)
+		g, err := q.acquireAsHead(p.headState)
+		return g, q.heldOr(err)
 	}
 	waiting, cancel := req.waitContext(ctx)
 	defer cancel()
@@ -46,7 +51,8 @@ func (c *Coordinator) Acquire(ctx context.Context, req Request) (*lease.Grant, e
 			return g, err
 		}
 	}
-	return q.wait()
+	g, err := q.wait()
+	return g, q.heldOr(err)
 }
 
 // bargeBeforeWait barges for a caller that may wait. It returns neither a grant
@@ -90,11 +96,13 @@ func (q *acquisition) wait() (*lease.Grant, error) {
 		q.ExpireLingering(key) // a lease may have just begun to linger
 		delivered := true
 		if w != nil {
+			q.queued = cmp.Or(q.queued, time.Now())
 			q.notifyWait()
 			if head.kind == headHolding {
 				q.reserveIfNeeded(head.held) // this waiter may need a handoff
 			}
 			head, delivered = w.wait(q.waiting)
+			q.lastHeld = w.lastHeld
 		}
 		switch ended := q.waiting.Err() != nil; {
 		case !delivered, head.kind == headDismisses:
@@ -133,6 +141,8 @@ func (q *acquisition) giveUp(head *headState) (*lease.Grant, error) {
 	case err == nil && q.req.mayTry():
 		q.req.Try = true
 		return q.try()
+	case head.held != nil: // its release is under way
+		q.lastHeld = HeldAt(head.held.ReleasedAt(), 0)
 	}
 	return nil, errorHistory{own: err}.explain(q.caller, q.waiting)
 }
@@ -188,6 +198,7 @@ func (q *acquisition) acquireAsHead(head headState) (*lease.Grant, error) {
 	}()
 	l := q.contend(&head)
 	if l == nil {
+		q.lastHeld = q.queue.lastHeld(key)
 		return nil, head.attempt.errs.explain(q.caller, q.waiting)
 	}
 	taken = true

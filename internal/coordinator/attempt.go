@@ -139,6 +139,7 @@ func (a *attempt) handleReply(
 func (a *attempt) apply(r *result) *lease.Lease {
 	a.advance(r)
 	if r.outcome == outcomeGranted {
+		a.updateLastHeld(r)
 		return lease.New(a.schedule, &lease.Acquired{
 			Key: a.request.Key, Terms: a.request.Terms, Token: a.token.value, InDoubt: a.token.inDoubt,
 			Sent: r.sent, Fence: r.Fence, Reserved: int64(r.reserved), FromQueue: r.fromQueue,
@@ -149,6 +150,7 @@ func (a *attempt) apply(r *result) *lease.Lease {
 	a.contention = contention{} // it is stale now
 	a.holder.record(r)
 	a.errs.record(r)
+	a.updateLastHeld(r)
 	if a.token.inDoubt.Sends == 0 {
 		a.errs.inDoubt = nil
 	}

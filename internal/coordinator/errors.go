@@ -26,9 +26,6 @@ type errorHistory struct {
 	roundTrip time.Duration // of the last try that found the lock held
 }
 
-// replyJitter is how much longer than two round trips a healthy reply may take.
-const replyJitter = 250 * time.Millisecond
-
 // record adds a failed try. ErrHeld stands unless the try casts doubt on it,
 // which one that was cut off before its reply was due does not.
 func (h *errorHistory) record(r *result) {
@@ -48,7 +45,7 @@ func (h *errorHistory) record(r *result) {
 			h.inDoubt = errAbandoned
 		}
 	}
-	inconclusive := r.incidental || (r.cutOff && took < 2*h.roundTrip+replyJitter)
+	inconclusive := r.incidental || (r.cutOff && took < replyDue(h.roundTrip))
 	switch {
 	case inconclusive && !panicked && errors.Is(h.shared, driver.ErrHeld):
 		h.own = h.shared

@@ -103,7 +103,7 @@ const (
 // and the duration of a release. If other processes may want the lock, the new
 // head yields to them. It subscribes meanwhile, so it notices an early release.
 func (c *Coordinator) passHeadAfterRelease(
-	l *lease.Lease, reply *driver.ReleaseReply, took time.Duration,
+	l *lease.Lease, reply *driver.ReleaseReply, took time.Duration, released bool,
 ) {
 	if !l.IsHead() {
 		return
@@ -112,6 +112,12 @@ func (c *Coordinator) passHeadAfterRelease(
 	if c.assumesPollers(&l.Key) && !reply.Passed {
 		others.busy = l.Busy()
 	}
+	var last LastHeld
+	if released {
+		last = HeldAt(time.Now(), took)
+		last.until = last.until.Add(max(pause, others.pollersPause()))
+	}
+	c.queue.setLastHeld(l.Key.Lock, last)
 	if pause > 0 || others.busy > 0 {
 		c.yield(l.Key.Lock, pause, others)
 	} else {

@@ -27,6 +27,8 @@ type keyQueue[K, T any] struct {
 	state   T
 	waiters list.List // of *localWaiter[K, T]
 	vacant  bool      // there is no head; the next to enter inherits state
+
+	lastHeld LastHeld // unlike state, it outlasts a head
 }
 
 // localWaiter is a goroutine queued behind the head.
@@ -37,6 +39,7 @@ type localWaiter[K, T any] struct {
 	ticket  uint64        // rises from the front of the list to the back
 	element *list.Element // nil once the waiter is removed
 
+	lastHeld  LastHeld // the key's, when the waiter was removed
 	result    T
 	delivered chan struct{} // closed once result is set; a channel of T would take two allocations
 }
@@ -100,6 +103,25 @@ func (q *localQueue[K, T]) setState(key string, t T) {
 	if kq := q.byKey[key]; kq != nil {
 		kq.state = t
 	}
+}
+
+// setLastHeld records when key last had a holder, unless key is unused.
+func (q *localQueue[K, T]) setLastHeld(key string, h LastHeld) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if kq := q.byKey[key]; kq != nil {
+		kq.lastHeld = h
+	}
+}
+
+// lastHeld returns what setLastHeld has recorded.
+func (q *localQueue[K, T]) lastHeld(key string) LastHeld {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if kq := q.byKey[key]; kq != nil {
+		return kq.lastHeld
+	}
+	return LastHeld{}
 }
 
 // has reports whether key has a head, or state that is kept for the next one.
@@ -230,6 +252,7 @@ func waiterAt[K, T any](e *list.Element) *localWaiter[K, T] {
 func (w *localWaiter[K, T]) removeLocked() {
 	w.owner.waiters.Remove(w.element)
 	w.element = nil
+	w.lastHeld = w.owner.lastHeld
 }
 
 func (w *localWaiter[K, T]) dismissLocked(t T) {

@@ -63,7 +63,7 @@ func (r *Releaser) Release(ctx context.Context) (result error, final bool) {
 			if g.Marked() {
 				c.dismissOnce(l.Key.Lock, time.Now())
 			}
-			c.passHeadAfterRelease(l, &reply, time.Since(start.at))
+			c.passHeadAfterRelease(l, &reply, time.Since(start.at), final && result == nil)
 		}()
 	}
 	if result, final = g.ReleaseResult(); final { // known from a renewal or an earlier delete
@@ -121,6 +121,7 @@ func (r *Releaser) Detach() error {
 	l := r.grant.Lease
 	wasHeld, reason := r.grant.End()
 	if wasHeld && l.IsHead() {
+		r.coordinator.queue.setLastHeld(l.Key.Lock, HeldAt(time.Now(), 0))
 		r.coordinator.queue.pass(l.Key.Lock, headState{})
 	}
 	if reason != lease.ErrReleased {

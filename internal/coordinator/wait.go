@@ -142,6 +142,9 @@ func (a *attempt) sleep(ctx context.Context) bool {
 	if d <= 0 {
 		return ctx.Err() == nil
 	}
+	if errors.Is(a.errs.shared, driver.ErrHeld) {
+		defer a.recordHeld()
+	}
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {

@@ -207,6 +207,7 @@ func (g *Grant) End() (first bool, reason error) {
 	g.Lease.checkLocked(suspended)
 	if first = g.ended == nil; first {
 		g.Lease.deletes.suspended = suspended
+		g.Lease.deletes.released = time.Now()
 		g.Lease.endLocked(ErrReleased)
 	}
 	return first, g.ended

@@ -13,11 +13,20 @@ import (
 // deleteState records the deletes sent for a lease. Lease.mu guards it.
 type deleteState struct {
 	serial    chan struct{} // serializes deletes; nil until background deletes begin
+	released  time.Time     // when the holder released, or zero
 	suspended time.Duration // SuspendedAtLeast when the holder released
 	inDoubt   bool          // a delete got no reply and may have succeeded
 	confirmed bool          // the store has reported success
 	done      bool          // the release is complete; nothing is left to delete
 	late      bool          // the key was found gone only after the deadline
+}
+
+// ReleasedAt returns when the last holder released l, or zero if l is held or
+// was lost.
+func (l *Lease) ReleasedAt() time.Time {
+	l.mu.Lock()
+	defer l.unlock()
+	return l.deletes.released
 }
 
 // releaseOutcome returns the result of a release whose delete returned err, and
