@@ -226,28 +226,22 @@ func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duratio
 // than the Locker's TTL waits under the latter, and is then extended.
 func (c *claimer) withRandomToken(ctx context.Context) (Claim, error) {
 	c.req.Claim = true
-	whole := c.req
-	whole.Terms.TTL = c.ttl
 	if c.ttl <= c.req.Terms.TTL {
-		return c.claimOf(c.acquireDetached(ctx, whole))
+		c.req.Terms.TTL = c.ttl
+		return c.claimOf(c.acquireDetached(ctx, c.req))
 	}
 	// A free lock takes one command. A quorum always takes two, because its nodes
-	// would otherwise need cleanups for as long as the claim lasts. That
-	// command does not queue, so a caller that may wait leaves it to those who do.
-	if c.moves && (c.req.Try || !c.coordinator.InUse(c.req.Key)) {
-		whole.Try, whole.MaxDelay = true, c.req.Terms.TTL
-		claim, err := c.claimOf(c.acquireDetached(ctx, whole))
-		if c.req.Try || c.final(ctx, c.record(err)) {
-			return claim, err
-		}
+	// would otherwise need cleanups for as long as the claim lasts.
+	if c.moves {
+		c.req.FreeTTL = c.ttl
 	}
 	for backoff := (sched.Backoff{}); ; sched.Sleep(ctx, backoff.Next(0)) {
 		g, err := c.acquireDetached(ctx, c.withTimeLeft(c.req))
 		if err == nil || errors.Is(err, ErrHeld) {
 			c.inDoubt = nil // earlier tokens are being rolled back
 		}
-		if err != nil {
-			return Claim{}, err
+		if err != nil || g.Lease.Terms.TTL == c.ttl {
+			return c.claimOf(g, err)
 		}
 		claim, err := c.extendGrant(ctx, g)
 		if c.req.Try || c.final(ctx, err) {
@@ -310,12 +304,17 @@ func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
 	defer cancel()
 	c.coordinator.ReleaseLingering(first, wait.Key.Lock)
 	for backoff := (sched.Backoff{}); ; sched.Sleep(ctx, backoff.Next(0)) {
+		sent := time.Now()
 		claim, err := c.send(ctx, "")
 		if c.req.Try && errors.Is(err, ErrUnknown) && !c.final(ctx, err) {
 			claim, err = c.send(ctx, "")
 		}
 		if c.req.Try || c.final(ctx, err) {
 			return claim, err
+		}
+		wait.LastHeld = coordinator.LastHeld{}
+		if errors.Is(err, ErrHeld) {
+			wait.LastHeld = coordinator.HeldAt(time.Now(), time.Since(sent))
 		}
 		// The token may get the key during the wait, from a command in doubt or from
 		// another call. If it is the holder now and was refused, it has been broken.

@@ -69,7 +69,7 @@ var claimMutants = []Mutant{
 	{
 		Name: "rollback of a claim lasts for its TTL",
 		File: "internal/coordinator/rollback.go",
-		Old:  "cmp.Or(p.MaxDelay, p.Terms.TTL)",
+		Old:  "cmp.Or(p.maxDelay, p.Terms.TTL)",
 		New:  "cmp.Or(p.Terms.TTL)",
 
 		Package: root, Run: "TestClaimRollbackEndsLongBeforeTTL",
@@ -156,10 +156,35 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "long claim overtakes local waiters",
-		File: "claim.go",
-		Old:  "!c.coordinator.InUse(c.req.Key)",
-		New:  "true",
+		File: "internal/coordinator/acquire.go",
+		Old:  "(req.Terms.Permits > 1 || req.Once) && q.shouldBarge()",
+		New:  "req.FreeTTL > 0",
 
 		Package: coordinator, Run: "TestLongClaimWaitsBehindLocalWaiter",
+	},
+	{
+		Name: "long claim forgets its first reply",
+		File: "internal/coordinator/acquire.go",
+		Old:  "a.request = q.req",
+		New: "a.request, a.errs, a.last = q.req, errorHistory{}, result{}\n" +
+			"q.queue.setLastHeld(q.req.Key.Lock, LastHeld{})",
+
+		Package: coordinator, Run: "TestLongClaimReportsHeldAfterOneRoundTrip/random",
+	},
+	{
+		Name: "claim with a token forgets its first reply",
+		File: "internal/coordinator/held.go",
+		Old:  "last := q.req.LastHeld",
+		New:  "last := LastHeld{}",
+
+		Package: coordinator, Run: "TestLongClaimReportsHeldAfterOneRoundTrip/own",
+	},
+	{
+		Name: "long claim of a free name is extended",
+		File: "claim.go",
+		Old:  "c.req.FreeTTL = c.ttl",
+		New:  "c.req.FreeTTL = 0",
+
+		Package: coordinator, Run: "TestLongClaimOfFreeNameNeedsNoExtension",
 	},
 }

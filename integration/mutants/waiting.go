@@ -46,8 +46,8 @@ var waitingMutants = []Mutant{
 	{
 		Name: "ErrHeld stands after a reply is overdue",
 		File: "internal/coordinator/held.go",
-		Old:  "time.Now().Before(h.until)",
-		New:  "!h.until.IsZero()",
+		Old:  "time.Now().Before(last.until)",
+		New:  "!last.until.IsZero()",
 
 		Package: coordinator, Run: "TestErrHeldStandsBetweenHoldersUntilReplyIsOverdue",
 	},
@@ -62,7 +62,7 @@ var waitingMutants = []Mutant{
 	{
 		Name: "ErrHeld for a holder that left before the call",
 		File: "internal/coordinator/held.go",
-		Old:  "!h.at.Before(began) && ",
+		Old:  "!q.lastHeld.at.Before(q.queued) && ",
 		New:  "",
 
 		Package: coordinator, Run: "TestErrHeldNotReportedForHolderThatLeftBeforeCall",

@@ -44,6 +44,9 @@ func (c *Coordinator) Acquire(ctx context.Context, req Request) (*lease.Grant, e
 		return g, err
 	}
 	if req.Try {
+		if req.FreeTTL > 0 {
+			q.req = *req.withFreeTTL()
+		}
 		return q.try()
 	}
 	if (req.Terms.Permits > 1 || req.Once) && q.shouldBarge() {
@@ -243,15 +246,39 @@ func (q *acquisition) contend(head *headState) *lease.Lease {
 		head.attempt = &attempt{Coordinator: q.Coordinator, request: *request, nextTry: head.notBefore}
 		head.attempt.sub.inbox = newInbox()
 	}
-	if head.attempt != nil {
+	var l *lease.Lease
+	switch {
+	case head.attempt != nil:
 		head.attempt.adopt(request, head.contention)
-	} else if l := q.tryFirst(q.waiting, request, head.contention, &head.attempt); l != nil {
+	case request.FreeTTL > 0 && q.queued.IsZero():
+		l = q.tryWithFreeTTL(head)
+	default:
+		l = q.tryFirst(q.waiting, request, head.contention, &head.attempt)
+	}
+	if l != nil {
 		return l
 	}
 	q.notifyWait()
-	l := head.attempt.retry(q.waiting)
+	l = head.attempt.retry(q.waiting)
 	if l != nil {
 		head.attempt.sub.end()
+	}
+	return l
+}
+
+// tryWithFreeTTL makes the first try with Request.FreeTTL. If that fails, it
+// leaves an attempt in head that goes on with the usual TTL. That needs a new
+// token, because a delayed command could still give the old one FreeTTL.
+func (q *acquisition) tryWithFreeTTL(head *headState) *lease.Lease {
+	l := q.tryFirst(q.waiting, q.req.withFreeTTL(), head.contention, &head.attempt)
+	a := head.attempt
+	if l == nil && a.last.unknown {
+		l = a.retry(q.waiting)
+	}
+	if l == nil {
+		a.errs.rolledBack = a.errs.inDoubt
+		a.replaceToken()
+		a.request = q.req
 	}
 	return l
 }

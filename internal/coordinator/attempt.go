@@ -187,6 +187,7 @@ func (a *attempt) close() {
 // departing caller. It returns the error that other waiters may see.
 func (a *attempt) leave() error {
 	a.last, a.errs.own = result{}, a.errs.shared
+	a.errs.rolledBack = nil
 	return a.errs.shared
 }
 

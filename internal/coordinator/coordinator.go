@@ -86,10 +86,6 @@ func (c *Coordinator) primaryOf(key string) string {
 // Waiting returns the number of goroutines queued behind the head for key.
 func (c *Coordinator) Waiting(key string) int { return c.queue.waiting(key) }
 
-// InUse reports whether a goroutine holds key or waits for it, or the process is
-// yielding it to others.
-func (c *Coordinator) InUse(key driver.Key) bool { return c.forKey(&key).queue.has(key.Lock) }
-
 // WaitForCleanup waits until all background cleanups finish or ctx ends.
 func (c *Coordinator) WaitForCleanup(ctx context.Context) error { return c.cleanup.Wait(ctx) }
 

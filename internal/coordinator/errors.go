@@ -21,9 +21,10 @@ type errorHistory struct {
 	// alone: that of its context, a panic, or a refusal of its options.
 	own, shared error
 
-	earlier   error         // shared before the last try
-	inDoubt   error         // of the last try that may still have taken the lock
-	roundTrip time.Duration // of the last try that found the lock held
+	earlier    error         // shared before the last try
+	inDoubt    error         // of the last try that may still have taken the lock
+	rolledBack error         // inDoubt of the caller's token with Request.FreeTTL
+	roundTrip  time.Duration // of the last try that found the lock held
 }
 
 // record adds a failed try. ErrHeld stands unless the try casts doubt on it,
@@ -68,6 +69,7 @@ func (h errorHistory) explain(caller, waiting context.Context) error {
 	if _, panicked := errwrap.Panicked(err); panicked {
 		return err // the panic propagates to the caller
 	}
+	h.inDoubt = cmp.Or(h.inDoubt, h.rolledBack)
 	if h.inDoubt != nil && !errors.Is(err, driver.ErrHeld) && !errors.Is(err, driver.ErrUnknown) {
 		err = fmt.Errorf("%w; earlier error: %w", err, h.inDoubt)
 	}

@@ -112,9 +112,9 @@ func (c *Coordinator) passHeadAfterRelease(
 	if c.assumesPollers(&l.Key) && !reply.Passed {
 		others.busy = l.Busy()
 	}
-	var last LastHeld
+	last := LastHeld{at: time.Now()}
 	if released {
-		last = HeldAt(time.Now(), took)
+		last = HeldAt(last.at, took)
 		last.until = last.until.Add(max(pause, others.pollersPause()))
 	}
 	c.queue.setLastHeld(l.Key.Lock, last)

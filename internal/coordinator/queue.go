@@ -124,13 +124,6 @@ func (q *localQueue[K, T]) lastHeld(key string) LastHeld {
 	return LastHeld{}
 }
 
-// has reports whether key has a head, or state that is kept for the next one.
-func (q *localQueue[K, T]) has(key string) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.byKey[key] != nil
-}
-
 // waiting returns the number of waiters behind the head.
 func (q *localQueue[K, T]) waiting(key string) int {
 	q.mu.Lock()

@@ -25,13 +25,30 @@ type Request struct {
 	MaxWait time.Duration   // see lock.WithMaxWait
 	Caller  context.Context // with MaxWait, the caller's own context; else nil
 
-	// MaxDelay, if set, is how long a rollback waits for a delayed acquire. It is
+	// FreeTTL, if set, replaces Terms.TTL if the caller takes the lock without
+	// waiting. It is for a claim that is too long to be granted to a waiter.
+	FreeTTL time.Duration
+
+	// LastHeld is set if the caller's own command has just found a holder.
+	LastHeld LastHeld
+
+	// maxDelay, if set, is how long a rollback waits for a delayed acquire. It is
 	// otherwise Terms.TTL, which for a claim may be hours.
-	MaxDelay time.Duration
+	maxDelay time.Duration
 
 	pending *pendingAcquire // set by AcquireFree after a failed try
 	joins   bool            // see driver.AcquireRequest
 	arrived time.Time       // when a writer entered the local queue; zero for other callers
+}
+
+// withFreeTTL returns a request for FreeTTL, which never joins the wait queue.
+func (req *Request) withFreeTTL() *Request {
+	free := *req
+	free.Try = true
+	free.maxDelay = req.Terms.TTL
+	free.Terms.TTL = req.FreeTTL
+	free.FreeTTL = 0
+	return &free
 }
 
 // waitContext returns ctx, bounded by MaxWait if that is set.
