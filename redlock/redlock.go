@@ -91,7 +91,13 @@
 // # Claims
 //
 // A claim that is longer than the Locker's TTL takes two round trips: a vote
-// with the Locker's TTL, and a renewal with the claim's TTL.
+// with the Locker's TTL, and a renewal with the claim's TTL. Claim waits for
+// that renewal on every responsive node, so that the claim survives the loss of
+// a node even if the process exits at once. Such a claim is therefore as slow
+// as the farthest node. A node that has just stopped replying delays it by
+// eight round trips or 50 ms, whichever is longer, or by the node's timeout if
+// it has never replied. The delay is at most a second. Other calls return with
+// a majority, so call [lock.Locker.Wait] before the process exits.
 //
 // # Once
 //

@@ -45,7 +45,7 @@ var claimMutants = []Mutant{
 	{
 		Name: "late claim accepted",
 		File: "claim.go",
-		Old:  "!sent.Usable(c.ttl, time.Now())",
+		Old:  "!sent.Usable(c.ttl, c.replied)",
 		New:  "false",
 
 		Package: root, Run: "TestClaimNeverDeletesCallersToken",
@@ -149,7 +149,7 @@ var claimMutants = []Mutant{
 	{
 		Name: "claim extended after its grant has expired",
 		File: "claim.go",
-		Old:  "time.Now().Before(g.Deadline())",
+		Old:  "c.replied.Before(g.Deadline())",
 		New:  "ctx.Err() == nil",
 
 		Package: redlock, Run: "TestClaimExtendedTooLateReturnsNoStaleFence",
@@ -186,5 +186,29 @@ var claimMutants = []Mutant{
 		New:  "c.req.FreeTTL = 0",
 
 		Package: coordinator, Run: "TestLongClaimOfFreeNameNeedsNoExtension",
+	},
+	{
+		Name: "Redlock claim returns before a far node has its TTL",
+		File: "redlock/claim.go",
+		Old:  "if won {",
+		New:  "if won && false {",
+
+		Package: redlock, Run: "TestLongClaimReachesFarNodeBeforeItReturns",
+	},
+	{
+		Name: "Redlock claim waits for a failed node",
+		File: "redlock/claim.go",
+		Old:  "q.all &^ q.unresponsive()",
+		New:  "q.all",
+
+		Package: redlock, Run: "TestLongClaimWaitsBrieflyForFrozenNode",
+	},
+	{
+		Name: "wait for a far node makes a claim late",
+		File: "claim.go",
+		Old:  "c.replied.Before(g.Deadline())",
+		New:  "time.Now().Before(g.Deadline())",
+
+		Package: redlock, Run: "TestLongClaimSurvivesWaitBeyondLockerTTL",
 	},
 }
