@@ -65,6 +65,7 @@ type Event struct {
 	Try       bool          `json:",omitempty"` // the call does not wait
 	Several   bool          `json:",omitempty"` // the call holds some names while it waits for others
 	LockerTTL time.Duration `json:",omitempty"` // of a claim's Locker; 0 means TTL
+	Patience  time.Duration `json:",omitempty"` // how long the call may wait, if known
 }
 
 // Now reads the clock that all processes share.

@@ -10,16 +10,7 @@ import (
 // could have cost it its position. A later call of each Locker may then get one
 // turn, because its Locker may have queued before c.
 func (p *progress) checkOvertaken(c *call, others []*call) {
-	var breaks []Window
-	for _, f := range p.faults.during(Window{c.Called - p.recovery(), c.At}, func(Fault) bool { return true }) {
-		breaks = append(breaks, Window{f.From, f.To + p.recovery()})
-	}
-	for _, other := range others {
-		if c.follows(other) {
-			breaks = append(breaks, Window{other.Called, other.freed})
-		}
-	}
-	for _, queued := range c.wait().gaps(breaks, 1) {
+	for _, queued := range p.undisturbedAsHead(c, others) {
 		turns, windows := map[int]int{}, map[int]int{} // that each worker has used
 		// A Locker does not yield after a claim, so it may use the same window again.
 		windowEnd := map[int]time.Duration{}
@@ -43,6 +34,21 @@ func (p *progress) checkOvertaken(c *call, others []*call) {
 			}
 		}
 	}
+}
+
+// undisturbedAsHead returns the times when c was first in its Locker, and no
+// fault was recent.
+func (p *progress) undisturbedAsHead(c *call, others []*call) []Window {
+	var breaks []Window
+	for _, f := range p.faults.during(Window{c.Called - p.recovery(), c.At}, func(Fault) bool { return true }) {
+		breaks = append(breaks, Window{f.From, f.To + p.recovery()})
+	}
+	for _, other := range others {
+		if c.follows(other) {
+			breaks = append(breaks, Window{other.Called, other.freed})
+		}
+	}
+	return c.wait().gaps(breaks, 1)
 }
 
 // inQueueBy returns when c must be in the wait queue, if it is first in its Locker

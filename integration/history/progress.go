@@ -12,6 +12,7 @@ type Progress struct {
 	RoundTrip time.Duration // the longest, apart from faults
 	Linger    time.Duration // the longest WithLinger
 	Redlock   bool          // the order of waiters is best effort
+	NoPubSub  bool          // subscriptions are refused, so waiters poll
 }
 
 // Fault is a time in which a worker could not rely on Redis.
@@ -29,6 +30,7 @@ const (
 	Idle      Rule = "idle"      // a waiter gets a name that it could have
 	Blocked   Rule = "blocked"   // a grant that nobody received ends within the Locker's TTL
 	Overtaken Rule = "overtaken" // later calls pass a waiter a bounded number of times
+	Starved   Rule = "starved"   // without pub/sub, a busy Locker lets others in
 	NotHeld   Rule = "not held"  // ErrHeld is true
 	Restless  Rule = "restless"  // all work ends after the last call
 )
@@ -52,6 +54,7 @@ const (
 	pollersWindow      = 300 * time.Millisecond // once a claim with the caller's token was seen
 	longestYield       = 100 * time.Millisecond
 	checkInterval      = 650 * time.Millisecond // near the front of the queue
+	pollInterval       = 250 * time.Millisecond // without pub/sub; also the pause for such waiters
 	silenceLimit       = 1500 * time.Millisecond
 	commandLimit       = time.Second
 	releaseLimit       = 2 * time.Second
@@ -113,7 +116,9 @@ func checkProgress(events []Event, c *Conditions, r *Report) {
 	}
 	p := &progress{Conditions: c, Progress: c.Progress, report: r, permits: max(1, c.Permits)}
 	p.window = fairnessWindow
-	if r.OwnTokens > 0 {
+	if p.NoPubSub {
+		p.window = pollInterval
+	} else if r.OwnTokens > 0 {
 		p.window = pollersWindow
 	}
 	p.faults = newIndex(faults, func(f Fault) Window { return f.Window })
@@ -135,7 +140,11 @@ func checkProgress(events []Event, c *Conditions, r *Report) {
 				others := p.calls.during(c.wait(), func(other *call) bool { return other != c })
 				faults := p.faults.during(c.wait(), func(Fault) bool { return true })
 				p.checkIdle(c, others, faults)
-				p.checkOvertaken(c, others)
+				if p.NoPubSub {
+					p.checkStarved(c, others)
+				} else {
+					p.checkOvertaken(c, others)
+				}
 			}
 		}
 		for _, e := range events {

@@ -43,4 +43,12 @@ var progressMutants = []Mutant{
 
 		Package: simulation, Run: "TestSimulation/2", Says: ": restless: ",
 	},
+	{
+		Name: "a busy Locker starves waiters that poll",
+		File: "internal/coordinator/pollers.go",
+		Old:  "return sched.MaxDelay",
+		New:  "return 0 * sched.MaxDelay",
+
+		Package: simulation, Run: "TestPubSubDenied/3", Says: ": starved: ",
+	},
 }

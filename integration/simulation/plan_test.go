@@ -26,6 +26,7 @@ type plan struct {
 	linger    time.Duration
 	ttls      []time.Duration // of each process's Locker
 	faulty    bool
+	noPubSub  bool    // the servers refuse subscriptions
 	claims    float64 // the share of groups that take claims
 	phases    []phase
 }
@@ -143,6 +144,18 @@ func (p *plan) drawPhase(d dice) phase {
 	return ph
 }
 
+// denyPubSub makes the servers refuse subscriptions. Few phases last long
+// enough to starve a waiter, so some plans get one that does instead of theirs.
+func (p *plan) denyPubSub(seed uint64) {
+	p.noPubSub = true
+	if seed%2 == 0 || p.pace == hot || len(p.ttls) == 1 {
+		return
+	}
+	busy := group{process: 1, goroutines: 3, patience: 30 * time.Second, hold: max(p.pace, 100*ms)}
+	rare := group{process: 2, goroutines: 1, patience: 30 * time.Second, pause: time.Second}
+	p.phases = []phase{{lasts: 10 * time.Second, groups: []group{busy, rare}, faults: p.phases[0].faults}}
+}
+
 // drawTTL draws a TTL that leaves time for the round trips of a grant.
 func (p *plan) drawTTL(d dice, most time.Duration) time.Duration {
 	least := max(50*ms, 12*p.roundTrip)
@@ -211,6 +224,9 @@ func (g group) String() string {
 func (p *plan) String() string {
 	text := fmt.Sprintf("%s, %d permits, fencing %q, round trip %v, %d handoffs, linger %v, TTLs %v",
 		p.kind, max(1, p.permits), p.fencing, p.roundTrip, p.handoffs, p.linger, p.ttls)
+	if p.noPubSub {
+		text += ", pub/sub denied"
+	}
 	for i, ph := range p.phases {
 		for _, g := range ph.groups {
 			text += fmt.Sprintf("\nphase %d, %v", i+1, g)

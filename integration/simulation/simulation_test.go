@@ -40,7 +40,16 @@ func TestMain(m *testing.M) {
 
 func TestSimulation(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
-		runSeed(t, seed)
+		runSeed(t, seed, newPlan(seed))
+	}
+}
+
+// The first quarter of the seeds runs again with pub/sub denied.
+func TestPubSubDenied(t *testing.T) {
+	for seed := *firstSeed; seed < *firstSeed+(*seeds+3)/4; seed++ {
+		p := newPlan(seed)
+		p.denyPubSub(seed)
+		runSeed(t, seed, p)
 	}
 }
 
@@ -53,18 +62,18 @@ func TestSeedsThatFoundFaults(t *testing.T) {
 		1005, 2809, // readers started one by one after an outage
 		1503, 2639, // clock fences fell after a flush
 	} {
-		runSeed(t, seed)
+		runSeed(t, seed, newPlan(seed))
 	}
 }
 
-func runSeed(t *testing.T, seed uint64) {
+func runSeed(t *testing.T, seed uint64, p *plan) {
 	t.Run(fmt.Sprint(seed), func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) { simulate(t, seed) })
+		synctest.Test(t, func(t *testing.T) { simulate(t, seed, p) })
 	})
 }
 
-func simulate(t *testing.T, seed uint64) {
-	w := newWorld(t, newPlan(seed), seed)
+func simulate(t *testing.T, seed uint64, p *plan) {
+	w := newWorld(t, p, seed)
 	w.run(seed)
 	w.watchQuiet()
 	r := history.Check(w.events, w.conditions())
@@ -76,7 +85,9 @@ func simulate(t *testing.T, seed uint64) {
 func (w *world) conditions() history.Conditions {
 	c := history.Conditions{
 		Drift: testenv.Drift, Permits: w.permits, SteadyClock: true,
-		Progress: &history.Progress{RoundTrip: w.roundTrip, Linger: w.linger, Redlock: w.kind == quorum},
+		Progress: &history.Progress{
+			RoundTrip: w.roundTrip, Linger: w.linger, Redlock: w.kind == quorum, NoPubSub: w.noPubSub,
+		},
 	}
 	for _, f := range w.faults {
 		met := history.Fault{Window: f.Window, Worker: f.process, Minority: f.node != 0}

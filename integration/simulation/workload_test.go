@@ -101,6 +101,7 @@ func (c *caller) callOnce(ctx context.Context) {
 		Shared: c.reads, Claim: c.claims, OwnToken: c.ownToken, Try: c.Float64() < c.tries,
 	}
 	patience := c.patience/2 + c.upTo(c.patience/2)
+	e.Patience = patience
 	if c.maxWait {
 		locker, patience = locker.With(lock.WithMaxWait(patience)), day
 	}

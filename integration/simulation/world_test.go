@@ -75,6 +75,10 @@ func newWorld(t *testing.T, p *plan, seed uint64) *world {
 				pr.lastCommand.Store(activity(pr.id, "the command "+args[0], w.now()))
 				return true
 			}, redistest.Watch())
+			if p.noPubSub {
+				link.On(redistest.Cmd("SUBSCRIBE", "SSUBSCRIBE"),
+					redistest.ReplyError("NOPERM No permissions to access a channel"))
+			}
 			pr.links = append(pr.links, link)
 			clients = append(clients, link.Client(t, func(o *redis.Options) {
 				o.Addr, o.ContextTimeoutEnabled = fmt.Sprintf("127.0.0.1:%d", n+1), (seed>>i)&1 == 0
