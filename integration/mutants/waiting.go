@@ -30,8 +30,8 @@ var waitingMutants = []Mutant{
 	{
 		Name: "pause for pollers outlasts the refusal",
 		File: "internal/coordinator/subscribe.go",
-		Old:  "a.noPubSub.Delete(a.request.Key.Lock)",
-		New:  "",
+		Old:  "a.noPubSub.Delete(a.request.Key.Lock)\n\t\t\treturn true",
+		New:  "return true",
 
 		Package: coordinator, Run: "TestLockerStopsPausingWhenPubSubIsAllowed",
 	},
@@ -66,5 +66,13 @@ var waitingMutants = []Mutant{
 		New:  "",
 
 		Package: coordinator, Run: "TestErrHeldNotReportedForHolderThatLeftBeforeCall",
+	},
+	{
+		Name: "refusal of a subscription missed on a slow link",
+		File: "internal/coordinator/wait.go",
+		Old:  "a.probeSubscription()",
+		New:  "",
+
+		Package: coordinator, Run: "TestLockerLearnsOfRefusalThatOutlastsYield",
 	},
 }

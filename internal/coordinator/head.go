@@ -47,6 +47,8 @@ type contention struct {
 	streakLimit int           // handoffs allowed per lease, if above Terms.Handoffs
 	yields      int           // consecutive yields that no other process made use of
 	busy        time.Duration // time held since the last pause for pollers: see maxBusy
+
+	streakExpired bool // the last lease was handed off for as long as it may be
 }
 
 // waiterInfo describes a goroutine in the local queue.
@@ -109,6 +111,7 @@ func (c *Coordinator) passHeadAfterRelease(
 		return
 	}
 	pause, others := pauseAfterRelease(l, reply, took)
+	others.streakExpired = pause > 0 && l.StreakExpired()
 	if c.assumesPollers(&l.Key) && !reply.Passed {
 		others.busy = l.Busy()
 	}

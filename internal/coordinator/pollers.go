@@ -2,11 +2,10 @@ package coordinator
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/refusal"
+	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/sched"
 )
 
@@ -18,17 +17,19 @@ import (
 // short, which costs far more.
 const maxBusy = time.Second
 
-// recordSubscription remembers whether pub/sub is denied for key, given the
-// errors of subscribing to grants and then to releases. The first counts too,
-// because a yield may be too short for the second reply.
-func (c *Coordinator) recordSubscription(key string, grantsErr, releasesErr error) {
-	_, grantsDenied := errors.AsType[refusal.Subscription](grantsErr)
-	switch {
-	case releasesErr == nil:
-		c.noPubSub.Delete(key)
-	case grantsDenied, errors.Is(releasesErr, errors.ErrUnsupported):
-		c.noPubSub.Add(key, releasesErr, refusal.Long)
-	}
+// probeSubscription finds out in the background whether pub/sub is denied. A
+// Locker that never loses the lock subscribes only while it yields, and on a
+// slow link that ends before the reply.
+func (a *attempt) probeSubscription() {
+	probe := &attempt{Coordinator: a.Coordinator, request: a.request}
+	probe.request.Hold.Observer = nil // the call may have ended by then
+	probe.sub.inbox = newInbox()
+	a.schedule.Busy.Go(func() {
+		ctx, cancel := context.WithTimeout(observe.SubscriptionContext, sched.Timeout)
+		defer cancel()
+		probe.subscribe(ctx)
+		probe.sub.end()
+	})
 }
 
 // assumesPollers reports whether maxBusy applies to key.

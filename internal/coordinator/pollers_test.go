@@ -2,6 +2,7 @@ package coordinator_test
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 )
@@ -29,23 +31,20 @@ func workFor(d time.Duration) func(context.Context) error {
 	}
 }
 
-// keepBusy runs sections of 10 ms on several goroutines. stop returns how many
-// have run.
-func keepBusy(t *testing.T, l *lock.Locker, goroutines int) (stop func() int64) {
+// keepBusy runs sections of 10 ms on several goroutines, until stop.
+func keepBusy(t *testing.T, l *lock.Locker, goroutines int) (stop func()) {
 	var all sync.WaitGroup
 	var stopped atomic.Bool
-	var sections atomic.Int64
 	for range goroutines {
 		all.Go(func() {
-			for !stopped.Load() && assert.NoError(t, l.Do(t.Context(), "n", workFor(10*time.Millisecond))) {
-				sections.Add(1)
+			for !stopped.Load() && !t.Failed() {
+				assert.NoError(t, l.Do(t.Context(), "n", workFor(10*time.Millisecond)))
 			}
 		})
 	}
-	return func() int64 {
+	return func() {
 		stopped.Store(true)
 		all.Wait()
-		return sections.Load()
 	}
 }
 
@@ -123,5 +122,27 @@ func TestLockerStopsPausingWhenPubSubIsAllowed(t *testing.T) {
 		start := time.Now()
 		require.NoError(t, l.Do(t.Context(), "n", workFor(0)))
 		require.Zero(t, time.Since(start))
+	})
+}
+
+// slowRefusal is a Store that takes longer than any yield to refuse Listen.
+type slowRefusal struct{ lock.Store }
+
+func (*slowRefusal) Listen(ctx context.Context, _ driver.Key, _ func(string)) (func(), error) {
+	select {
+	case <-time.After(200 * time.Millisecond):
+		return nil, errors.ErrUnsupported
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func TestLockerLearnsOfRefusalThatOutlastsYield(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := lock.NewWithStore(&slowRefusal{lock.NewStore(w.Client)})
+		defer testenv.Settle(t, l)
+		defer keepBusy(t, l, 3)()
+		time.Sleep(2200 * time.Millisecond) // within the pause after the second streak
+		require.False(t, w.Mini.Exists("lock:n"))
 	})
 }

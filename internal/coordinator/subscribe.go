@@ -131,15 +131,16 @@ func (a *attempt) subscribe(ctx context.Context) bool {
 			s.wake()
 		}
 	})
-	a.recordSubscription(a.request.Key.Lock, queueErr, err)
 	if err == nil {
 		s.stop = stop
+		a.noPubSub.Delete(a.request.Key.Lock)
 		a.queueDenied.report(queueErr, a.request.Hold.Observer, a.request.Hold.Logger, a.request.Terms.Name,
 			"lock: cannot use the wait queue; processes acquire in arbitrary order")
 		return true
 	}
 	s.backOff(ctx)
 	if errors.Is(err, errors.ErrUnsupported) {
+		a.noPubSub.Add(a.request.Key.Lock, err, refusal.Long)
 		a.subscribeDenied.report(err, a.request.Hold.Observer, a.request.Hold.Logger, a.request.Terms.Name,
 			"lock: cannot subscribe to releases; polling a few times a second")
 	}

@@ -37,7 +37,9 @@ func (h *holderInfo) record(r *result) { h.changed, h.id = r.Holder != h.id, r.H
 func (a *attempt) retry(ctx context.Context) *lease.Lease {
 	if a.last.err == nil && time.Until(a.nextTry) > 0 { // use the delay to subscribe
 		soon, cancel := context.WithDeadline(ctx, a.nextTry)
-		a.subscribe(soon)
+		if !a.subscribe(soon) && soon.Err() != nil && a.contention.streakExpired {
+			a.probeSubscription()
+		}
 		cancel()
 	}
 	for again := false; ; again = true {

@@ -389,7 +389,7 @@ func (s *subscriber) handleErrorLocked(c *conn, err error) error {
 // denyLocked fails subscriptions to a channel for ttl. Then it resubscribes, if
 // earlier listeners still want the channel.
 func (s *subscriber) denyLocked(c *conn, name string, cause error, ttl time.Duration) {
-	err := s.hub.denied.Add(name, refusal.Subscription{Reply: cause}, ttl)
+	err := s.hub.denied.Add(name, cause, ttl)
 	ch := s.channels[name]
 	if ch == nil {
 		return

@@ -30,15 +30,6 @@ func (e *Error) Error() string { return e.Cause.Error() }
 // Unwrap returns the cause and errors.ErrUnsupported.
 func (e *Error) Unwrap() []error { return []error{e.Cause, errors.ErrUnsupported} }
 
-// Subscription marks a server's reply as the refusal of a subscription.
-type Subscription struct{ Reply error }
-
-// Error returns the text of the reply.
-func (e Subscription) Error() string { return e.Reply.Error() }
-
-// Unwrap returns the reply.
-func (e Subscription) Unwrap() error { return e.Reply }
-
 // Remaining returns how much longer the refusal in err is remembered, or
 // Long if err does not come from a Cache.
 func Remaining(err error) time.Duration {
