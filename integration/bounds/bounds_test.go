@@ -1,0 +1,80 @@
+package bounds
+
+import (
+	"flag"
+	"log/slog"
+	"os"
+	"regexp"
+	"runtime"
+	"slices"
+	"testing"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock/internal/redistest"
+)
+
+var (
+	pattern = flag.String("cells", "", "run the cells that match this regular expression, instead of the sample")
+	procs   = flag.Int("procs", 2, "GOMAXPROCS, on which the pool's size and the library's thresholds depend")
+)
+
+func TestMain(m *testing.M) {
+	flag.Parse()
+	runtime.GOMAXPROCS(*procs)
+	slog.SetDefault(slog.New(slog.DiscardHandler))
+	redis.SetLogger(&logging.VoidLogger{})
+	os.Exit(redistest.Main(m))
+}
+
+// pinned matches cells that the sample always has, because their faults need
+// more than a pair of values to show.
+var pinned = regexp.MustCompile(`(server-hung/100/Fence.Set/used|server-half-open/3000/Release/used|` +
+	`cluster-one-frozen/3000/TryDo/new|redlock-slow/3000/Do/used)/default`)
+
+// selectedCells returns the cells that the flags ask for.
+func selectedCells(t *testing.T) []cell {
+	matcher, sampled := pinned, sample(allCells())
+	if *pattern != "" {
+		var err error
+		matcher, err = regexp.Compile(*pattern)
+		require.NoError(t, err, "-cells")
+		sampled = nil
+	}
+	cells := slices.DeleteFunc(allCells(), func(c cell) bool {
+		return !matcher.MatchString(c.String()) && !slices.Contains(sampled, c)
+	})
+	require.NotEmpty(t, cells, "no cell matches; a cell's name looks like %s", allCells()[0])
+	return cells
+}
+
+func TestBounds(t *testing.T) {
+	if *against != "" {
+		t.Skip("-against selects the comparison")
+	}
+	s := startServers(t)
+	for _, c := range selectedCells(t) {
+		t.Run(c.String(), func(t *testing.T) {
+			r := s.measure(t, c)
+			t.Log(r)
+			for _, violation := range c.violations(r) {
+				t.Error(violation)
+			}
+		})
+	}
+}
+
+func TestSampleCoversAllPairs(t *testing.T) {
+	pairsOf := func(cells []cell) map[pair]bool {
+		pairs := map[pair]bool{}
+		for _, c := range cells {
+			for _, p := range c.pairs() {
+				pairs[p] = true
+			}
+		}
+		return pairs
+	}
+	require.Equal(t, pairsOf(allCells()), pairsOf(sample(allCells())))
+}

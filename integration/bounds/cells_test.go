@@ -1,0 +1,124 @@
+package bounds
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+type topology string
+
+const (
+	server  topology = "server"
+	cluster topology = "cluster" // three primaries
+	quorum  topology = "redlock" // three nodes
+)
+
+type fault string
+
+const (
+	healthy   fault = "healthy"
+	slow      fault = "slow"       // round trips take slowRoundTrip
+	hung      fault = "hung"       // servers accept connections, but do not reply
+	refusing  fault = "refusing"   // servers close and refuse connections
+	halfOpen  fault = "half-open"  // open connections are dead, but new ones work
+	exhausted fault = "exhausted"  // the application occupies the whole main pool
+	oneFrozen fault = "one-frozen" // the first server is hung
+)
+
+type condition struct {
+	topology topology
+	fault    fault
+}
+
+var conditions = []condition{
+	{server, healthy}, {server, slow}, {server, hung}, {server, refusing}, {server, halfOpen}, {server, exhausted},
+	{cluster, slow}, {cluster, halfOpen}, {cluster, oneFrozen},
+	{quorum, slow}, {quorum, hung}, {quorum, halfOpen}, {quorum, oneFrozen},
+}
+
+// loads are numbers of concurrent calls, each on its own name.
+var loads = []int{1, 100, 3000}
+
+type caller string
+
+const (
+	newLocker     caller = "new"      // on a client that has few connections
+	usedLocker    caller = "used"     // on a client whose pools are full
+	lockerPerCall caller = "per-call" // the same
+)
+
+type client string
+
+const (
+	defaultClient  client = "default"
+	timeoutsClient client = "timeouts" // with ContextTimeoutEnabled
+)
+
+type cell struct {
+	condition
+	load   int
+	call   *call
+	caller caller
+	client client
+}
+
+// values returns the cell's value in each dimension of the table.
+func (c cell) values() []string {
+	return []string{
+		string(c.topology) + "-" + string(c.fault), strconv.Itoa(c.load), c.call.name, string(c.caller), string(c.client),
+	}
+}
+
+func (c cell) String() string { return strings.Join(c.values(), "/") }
+
+func allCells() (cells []cell) {
+	for _, condition := range conditions {
+		for _, load := range loads {
+			for _, call := range calls {
+				if condition.topology == quorum && call.notOnRedlock {
+					continue
+				}
+				for _, caller := range []caller{newLocker, usedLocker, lockerPerCall} {
+					cells = append(cells,
+						cell{condition, load, call, caller, defaultClient},
+						cell{condition, load, call, caller, timeoutsClient})
+				}
+			}
+		}
+	}
+	return cells
+}
+
+type pair [2]string
+
+func (c cell) pairs() (pairs []pair) {
+	values := c.values()
+	for i, a := range values {
+		for _, b := range values[:i] {
+			pairs = append(pairs, pair{a, b})
+		}
+	}
+	return pairs
+}
+
+// sample returns a fixed subset of cells in which every two values still meet.
+// It prefers the cells that add the most pairs.
+func sample(cells []cell) (chosen []cell) {
+	order := rand.New(rand.NewPCG(1, 1)).Perm(len(cells))
+	covered := map[pair]bool{}
+	for least := len(cells[0].pairs()); least > 0; least-- {
+		for _, i := range order {
+			added := slices.DeleteFunc(cells[i].pairs(), func(p pair) bool { return covered[p] })
+			if len(added) < least {
+				continue
+			}
+			chosen = append(chosen, cells[i])
+			for _, p := range added {
+				covered[p] = true
+			}
+		}
+	}
+	return chosen
+}

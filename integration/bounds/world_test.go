@@ -1,0 +1,156 @@
+package bounds
+
+import (
+	"context"
+	"net"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/redlock"
+)
+
+const (
+	fastRoundTrip = time.Millisecond // not zero, or calls would hardly overlap
+	slowRoundTrip = 100 * time.Millisecond
+
+	// These hash tags select the shard of a name.
+	firstShard = "{b}"
+	otherShard = "{a}"
+)
+
+// poolSize is go-redis's default for a single server.
+func poolSize() int { return 10 * *procs }
+
+// servers holds a direct client of each server of a topology.
+type servers map[topology][]*redis.Client
+
+func startServers(t *testing.T) servers {
+	s := servers{}
+	for _, shard := range redistest.StartCluster(t, redistest.Redis7, 3).Servers {
+		s[cluster] = append(s[cluster], shard.Client(t))
+		s[quorum] = append(s[quorum], redistest.Start(t, redistest.Redis7).Client(t))
+	}
+	s[server] = s[quorum][:1]
+	return s
+}
+
+// reset empties the servers of a topology, and returns their addresses.
+func (s servers) reset(t *testing.T, of topology) (addrs []string) {
+	for _, rdb := range s[of] {
+		require.NoError(t, rdb.FlushAll(t.Context()).Err())
+		require.NoError(t, rdb.ScriptFlush(t.Context()).Err())
+		addrs = append(addrs, rdb.Options().Addr)
+	}
+	return addrs
+}
+
+// A world is the network and the clients of one cell.
+type world struct {
+	cell
+	t       *testing.T
+	proxies []*redistest.Proxy
+	clients []redis.UniversalClient // one, or one for each Redlock node
+}
+
+func newWorld(t *testing.T, c cell, addrs []string) *world {
+	t.Cleanup(func() { time.Sleep(2 * time.Minute) }) // lets timers and dials run out
+	w := &world{cell: c, t: t}
+	for _, addr := range addrs {
+		p := redistest.ProxyInBubble(t, addr)
+		p.Latency(fastRoundTrip)
+		w.proxies = append(w.proxies, p)
+	}
+	w.clients = w.connect(addrs)
+	return w
+}
+
+// connect returns the clients of one process.
+func (w *world) connect(addrs []string) (clients []redis.UniversalClient) {
+	o := redis.UniversalOptions{
+		Addrs: addrs, PoolSize: poolSize(), ContextTimeoutEnabled: w.client == timeoutsClient,
+		Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			return w.proxies[slices.Index(addrs, addr)].Dial(ctx, network, addr)
+		},
+		// Otherwise go-redis holds a mutex during a handshake, which stops virtual time.
+		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
+	}
+	if w.topology == cluster {
+		clients = append(clients, redis.NewClusterClient(o.Cluster()))
+	} else {
+		for i := range addrs {
+			o.Addrs = addrs[i:]
+			clients = append(clients, redis.NewClient(o.Simple()))
+		}
+	}
+	for _, rdb := range clients {
+		w.t.Cleanup(func() { _ = rdb.Close() })
+	}
+	return clients
+}
+
+// locker returns a new Locker of the kind that the cell's call needs.
+func (w *world) locker(clients []redis.UniversalClient) *lock.Locker {
+	switch {
+	case w.topology == quorum:
+		return redlock.New(clients)
+	case w.call.newLocker != nil:
+		return w.call.newLocker(clients[0])
+	}
+	return lock.New(clients[0])
+}
+
+// fillPools opens as many connections as a busy application has.
+func (w *world) fillPools() {
+	ctx := w.t.Context()
+	var all sync.WaitGroup
+	for _, rdb := range w.clients {
+		for _, key := range slices.Repeat([]string{firstShard, otherShard}, poolSize()) {
+			all.Go(func() { assert.NoError(w.t, rdb.TTL(ctx, key).Err()) })
+			all.Go(func() {
+				_, err := rdb.Pipelined(ctx, func(p redis.Pipeliner) error { return p.TTL(ctx, key).Err() })
+				assert.NoError(w.t, err)
+			})
+		}
+	}
+	all.Wait()
+}
+
+// beginFault starts the cell's fault. endOutage brings back hung and refusing
+// servers. The other faults stay, because locks must survive them for ever.
+func (w *world) beginFault() (endOutage func()) {
+	var frozen []*redistest.Rule
+	for i, p := range w.proxies {
+		switch {
+		case w.fault == slow:
+			p.Latency(slowRoundTrip)
+		case w.fault == hung, w.fault == oneFrozen && i == 0:
+			frozen = append(frozen, p.On(func([]string) bool { return true }, redistest.HoldRequest()))
+		case w.fault == refusing:
+			p.RefuseAll()
+		case w.fault == halfOpen:
+			p.HalfOpen()
+		case w.fault == exhausted:
+			for range poolSize() {
+				require.NoError(w.t, w.clients[i].(*redis.Client).Conn().Ping(w.t.Context()).Err())
+			}
+		}
+	}
+	return func() {
+		for _, rule := range frozen {
+			rule.Off()
+			rule.Release()
+		}
+		for _, p := range w.proxies {
+			p.Heal()
+		}
+	}
+}
