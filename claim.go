@@ -11,6 +11,7 @@ import (
 	"github.com/lock/lock/internal/coordinator"
 	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/lease"
+	"github.com/lock/lock/internal/redisstore"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
 )
@@ -311,7 +312,7 @@ func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
 	for backoff := (sched.Backoff{}); ; sched.Sleep(ctx, backoff.Next(0)) {
 		sent := time.Now()
 		claim, err := c.send(ctx, "")
-		if c.req.Try && errors.Is(err, ErrUnknown) && !c.final(ctx, err) {
+		if c.req.Try && redisstore.MayResend(err) && !c.final(ctx, err) {
 			claim, err = c.send(ctx, "")
 		}
 		if c.req.Try || c.final(ctx, err) {

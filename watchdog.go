@@ -14,7 +14,6 @@ import (
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/sched"
-	"github.com/lock/lock/internal/transport"
 )
 
 // watchdog renews the leases of a Locker and its variants, and expires them at
@@ -165,8 +164,7 @@ func (lk *Lock) extend(ctx context.Context, ttl time.Duration) error {
 	}
 	r := l.RenewRequest(leaseTTL(lease.WithDrift(ttl), l.Key.Durability))
 	err := coordinator.Retry(ctx, func(unanswered int) error {
-		// There is time for few attempts, so the second already probes.
-		r.Unanswered = transport.RenewalRoutes.Backwards(unanswered)
+		r.Unanswered = unanswered
 		if err := lk.grant.Extend(r.TTL); err != nil {
 			return err
 		}

@@ -8,9 +8,9 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-// maxAdmitted limits the acquires and releases in progress. It leaves room on
-// each node for their rollbacks, and for renewals.
-const maxAdmitted = maxUnresponsive / 2
+// maxAdmitted limits the votes in progress. It is enough to fill each node's
+// pipelines on a slow link, and leaves room for rollbacks and renewals.
+const maxAdmitted = maxInFlight / 4
 
 // admission queues the callers of an overloaded quorum. They must wait before
 // their vote, not on each node: the nodes' queues would drift apart, and the wait
@@ -19,6 +19,13 @@ type admission struct {
 	mu      sync.Mutex // guards the fields below
 	running int
 	waiting sched.Queue[chan bool] // each receives whether it is admitted
+}
+
+// count returns the number of admitted callers.
+func (a *admission) count() int {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.running
 }
 
 // unreachableError is what a waiting caller gets when too few nodes reply.

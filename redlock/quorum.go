@@ -46,6 +46,7 @@ type node struct {
 	failed    atomic.Int32 // consecutive commands without a reply, sent or not
 	missed    atomic.Int64 // consecutive commands sent without a reply
 	sweeper   *sched.Sweeper
+	admission *admission // of the quorum
 
 	noQueue  refusal.Cache[string] // lock keys for which it has refused an enqueue
 	noGrants refusal.Cache[string] // and for which subscribing to grants has failed
@@ -118,6 +119,8 @@ func (n *node) recordReply(yes bool) {
 func (n *node) admit() bool {
 	switch busy := n.busy.Add(1); {
 	case busy <= maxUnresponsive:
+		return true
+	case int(busy) <= 2*n.admission.count(): // on a slow link, no reply to these is due yet
 		return true
 	case busy <= maxInFlight && time.Since(n.began)-time.Duration(n.lastReply.Load()) < unresponsiveAfter:
 		return true
@@ -198,7 +201,7 @@ func newQuorum(stores []driver.Store) *quorum {
 	}
 	for _, s := range stores {
 		q.nodes = append(q.nodes, &node{
-			Store: s, began: time.Now(),
+			Store: s, began: time.Now(), admission: &q.admission,
 			sweeper: sched.NewSweeper(observe.CleanupContext, sweeps, maxNodeTimeout),
 		})
 	}

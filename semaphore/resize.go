@@ -64,13 +64,14 @@ func resize(ctx context.Context, client *transport.Batcher, lua *script.Script, 
 }
 
 // serverTime returns the time of key's primary. A cluster client would send a
-// plain TIME to any node. Only ctx and the client's own timeouts bound the wait,
-// because the command has no write marker.
+// plain TIME to any node.
 func serverTime(ctx context.Context, client *transport.Batcher, key string) (time.Time, error) {
 	var cmd *redis.TimeCmd
-	err := redisstore.ResendOnce(ctx, func(int) error {
-		cmd = redis.NewTimeCmd(ctx, "eval", "return redis.call('TIME')", 1, key)
-		return redisstore.Outcome(client, client.Process(ctx, &transport.Message{Cmder: cmd}, time.Minute))
+	err := redisstore.ResendOnce(ctx, func(unanswered int) error {
+		m := &transport.Message{Route: transport.CommandRoutes.After(unanswered)}
+		cmd = redis.NewTimeCmd(ctx, "eval", "return redis.call('TIME')", 1, key, m.Marker(""))
+		m.Cmder = cmd
+		return redisstore.Outcome(client, client.Process(ctx, m, 0))
 	})
 	if err != nil {
 		return time.Time{}, err // a worker may still be writing to cmd

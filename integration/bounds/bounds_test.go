@@ -3,17 +3,16 @@ package bounds
 import (
 	"flag"
 	"log/slog"
-	"os"
 	"regexp"
 	"runtime"
+	"runtime/debug"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/logging"
 	"github.com/stretchr/testify/require"
-
-	"github.com/lock/lock/internal/redistest"
 )
 
 var (
@@ -26,7 +25,11 @@ func TestMain(m *testing.M) {
 	runtime.GOMAXPROCS(*procs)
 	slog.SetDefault(slog.New(slog.DiscardHandler))
 	redis.SetLogger(&logging.VoidLogger{})
-	os.Exit(redistest.Main(m))
+	// Each cell starts with a collection. At the default pace, the runtime would
+	// return the heap to the system each time.
+	debug.SetGCPercent(-1)
+	debug.SetMemoryLimit(1 << 30)
+	m.Run()
 }
 
 // pinned matches cells that the sample always has, because their faults need
@@ -51,19 +54,38 @@ func selectedCells(t *testing.T) []cell {
 }
 
 func TestBounds(t *testing.T) {
-	if *against != "" {
-		t.Skip("-against selects the comparison")
+	cells := selectedCells(t)
+	var older []version
+	for commit := range strings.FieldsFuncSeq(*against, func(r rune) bool { return r == ',' }) {
+		older = append(older, startVersion(t, commit))
 	}
-	s := startServers(t)
-	for _, c := range selectedCells(t) {
+	var first, again func(*testing.T, cell) result
+	if *commit == "" {
+		s := startServers(t)
+		first, again = s.check, s.check
+	} else {
+		require.NotEmpty(t, older, "-commit needs -against")
+		v := startVersion(t, *commit)
+		first, again = v.cached, v.measure
+	}
+	for _, c := range cells {
 		t.Run(c.String(), func(t *testing.T) {
-			r := s.measure(t, c)
+			r := first(t, c)
 			t.Log(r)
-			for _, violation := range c.violations(r) {
-				t.Error(violation)
+			for _, v := range older {
+				v.compare(t, c, r, again)
 			}
 		})
 	}
+}
+
+// check measures a cell, and fails the test if the result breaks a rule.
+func (s servers) check(t *testing.T, c cell) result {
+	r := s.measure(t, c)
+	for _, violation := range c.violations(r) {
+		t.Error(violation)
+	}
+	return r
 }
 
 func TestSampleCoversAllPairs(t *testing.T) {

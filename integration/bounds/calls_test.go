@@ -23,6 +23,10 @@ type call struct {
 	waits        bool          // it retries until its context ends
 	holder       bool          // it serves a holder, and gets no extra time to connect
 	reportsDoubt bool          // after a lost reply it returns an error by design
+	everyNode    bool          // on Redlock it waits for all nodes, and not only for a quorum
+	keepsLimit   bool          // its time limit runs while it is queued
+	neverBatched bool          // its commands share no pipeline with other calls
+	renews       bool          // its lock is held for long enough to be renewed
 	deadline     time.Duration // of its context, if that is the point of the call
 	maxWait      time.Duration
 	notOnRedlock bool
@@ -86,20 +90,32 @@ var tryDo = &call{name: "TryDo", commands: 2, run: func(ctx context.Context, u *
 	return u.TryDo(ctx, u.name, noWork)
 }}
 
+var list = &call{
+	name: "List", everyNode: true, neverBatched: true, commands: 4,
+	run: func(ctx context.Context, u *user) error {
+		for _, err := range u.List(ctx, u.name) {
+			return err
+		}
+		return nil
+	},
+}
+
 var calls = []*call{
 	tryDo,
 	{name: "Do", commands: 2, waits: true, run: do},
-	{name: "Acquire", waits: true, run: acquire},
+	{name: "Acquire", renews: true, waits: true, run: acquire},
 	{name: "Acquire-deadline", waits: true, deadline: 250 * time.Millisecond, run: acquire},
 	{name: "Acquire-WithMaxWait", maxWait: 1500 * time.Millisecond, run: acquire},
-	{name: "TryAcquire", run: func(ctx context.Context, u *user) error { return u.keep(u.TryAcquire(ctx, u.name)) }},
+	{name: "TryAcquire", renews: true, run: func(ctx context.Context, u *user) error {
+		return u.keep(u.TryAcquire(ctx, u.name))
+	}},
 	{name: "Once", commands: 2, waits: true, run: func(ctx context.Context, u *user) error {
 		return u.Once(ctx, u.name, time.Minute, noWork)
 	}},
 	{name: "TryOnce", commands: 2, run: func(ctx context.Context, u *user) error {
 		return u.TryOnce(ctx, u.name, time.Minute, noWork)
 	}},
-	{name: "AcquireAll", commands: 2, waits: true, run: acquireAll},
+	{name: "AcquireAll", renews: true, commands: 2, waits: true, run: acquireAll},
 	{name: "DoAll", commands: 4, waits: true, run: func(ctx context.Context, u *user) error {
 		return u.DoAll(ctx, u.names(), noWork)
 	}},
@@ -107,20 +123,26 @@ var calls = []*call{
 	{name: "Release", holder: true, prepare: acquire, run: func(ctx context.Context, u *user) error {
 		return u.drop()[0].Release(ctx)
 	}},
-	{name: "Locks.Release", commands: 2, holder: true, prepare: acquireAll, run: func(ctx context.Context, u *user) error {
-		return u.drop().Release(ctx)
-	}},
-	{name: "Extend", holder: true, prepare: acquire, run: func(ctx context.Context, u *user) error {
+	{
+		name: "Locks.Release", commands: 2, holder: true, prepare: acquireAll,
+		run: func(ctx context.Context, u *user) error {
+			return u.drop().Release(ctx)
+		},
+	},
+	{name: "Extend", renews: true, keepsLimit: true, holder: true, prepare: acquire, run: func(ctx context.Context, u *user) error {
 		return u.held[0].Extend(ctx, ttl)
 	}},
-	{name: "Handover", holder: true, notOnRedlock: true, prepare: acquire, run: func(ctx context.Context, u *user) error {
-		_, err := u.held[0].Handover(ctx)
-		if err == nil {
-			u.drop()
-		}
-		return err
-	}},
-	{name: "Resume", notOnRedlock: true, prepare: makeTicket, run: func(ctx context.Context, u *user) error {
+	{
+		name: "Handover", renews: true, keepsLimit: true, holder: true, notOnRedlock: true, prepare: acquire,
+		run: func(ctx context.Context, u *user) error {
+			_, err := u.held[0].Handover(ctx)
+			if err == nil {
+				u.drop()
+			}
+			return err
+		},
+	},
+	{name: "Resume", renews: true, notOnRedlock: true, prepare: makeTicket, run: func(ctx context.Context, u *user) error {
 		return u.keep(u.Resume(ctx, u.token))
 	}},
 	{
@@ -134,39 +156,45 @@ var calls = []*call{
 	{name: "TryClaim", notOnRedlock: true, run: func(ctx context.Context, u *user) error {
 		return errorOf(u.TryClaim(ctx, u.name, "token", time.Minute))
 	}},
-	{name: "ExtendClaim", holder: true, prepare: makeClaim, run: func(ctx context.Context, u *user) error {
-		return errorOf(u.ExtendClaim(ctx, u.name, u.token, time.Minute))
-	}},
+	{
+		name: "ExtendClaim", keepsLimit: true, holder: true, prepare: makeClaim,
+		run: func(ctx context.Context, u *user) error {
+			return errorOf(u.ExtendClaim(ctx, u.name, u.token, time.Minute))
+		},
+	},
 	{
 		name: "ReleaseClaim", holder: true, reportsDoubt: true, prepare: makeClaim,
 		run: func(ctx context.Context, u *user) error { return u.ReleaseClaim(ctx, u.name, u.token) },
 	},
 
-	{name: "Inspect", run: func(ctx context.Context, u *user) error { return errorOf(u.Inspect(ctx, u.name)) }},
-	{name: "List", commands: 4, run: func(ctx context.Context, u *user) error {
-		for _, err := range u.List(ctx, u.name) {
-			return err
-		}
-		return nil
+	{name: "Inspect", everyNode: true, run: func(ctx context.Context, u *user) error {
+		return errorOf(u.Inspect(ctx, u.name))
 	}},
-	{name: "Break", commands: 3, prepare: makeClaim, run: func(ctx context.Context, u *user) error {
+	list,
+	{name: "Break", everyNode: true, commands: 3, prepare: makeClaim, run: func(ctx context.Context, u *user) error {
 		return u.Break(ctx, u.name, "")
 	}},
-	{name: "BreakNow", commands: 3, prepare: makeClaim, run: func(ctx context.Context, u *user) error {
+	{name: "BreakNow", everyNode: true, commands: 3, prepare: makeClaim, run: func(ctx context.Context, u *user) error {
 		return u.BreakNow(ctx, u.name)
 	}},
 	{name: "RaiseFence", run: func(ctx context.Context, u *user) error { return u.RaiseFence(ctx, u.name, 1) }},
-	{name: "Fence.Set", reportsDoubt: true, notOnRedlock: true, run: func(ctx context.Context, u *user) error {
-		return lock.Fence(1).Set(ctx, u.rdb, u.name, "value")
-	}},
+	{
+		name: "Fence.Set", neverBatched: true, reportsDoubt: true, notOnRedlock: true,
+		run: func(ctx context.Context, u *user) error {
+			return lock.Fence(1).Set(ctx, u.rdb, u.name, "value")
+		},
+	},
 
 	{
 		name: "semaphore.Do", commands: 2, waits: true, notOnRedlock: true, run: do,
 		newLocker: func(rdb redis.UniversalClient) *lock.Locker { return semaphore.New(rdb, 2) },
 	},
-	{name: "semaphore.Resize", commands: 2, notOnRedlock: true, run: func(ctx context.Context, u *user) error {
-		return semaphore.Resize(ctx, u.rdb, "semaphore:lock:"+u.name, 2)
-	}},
+	{
+		name: "semaphore.Resize", neverBatched: true, commands: 2, notOnRedlock: true,
+		run: func(ctx context.Context, u *user) error {
+			return semaphore.Resize(ctx, u.rdb, "semaphore:lock:"+u.name, 2)
+		},
+	},
 	{
 		name: "rwlock.Do", commands: 2, waits: true, notOnRedlock: true, run: do,
 		newLocker: func(rdb redis.UniversalClient) *lock.Locker {
@@ -177,7 +205,7 @@ var calls = []*call{
 	{name: "leader.Run", commands: 2, waits: true, run: func(ctx context.Context, u *user) error {
 		return leader.Run(ctx, u.Locker, u.name, noWork)
 	}},
-	{name: "leader.Watch", run: func(ctx context.Context, u *user) error {
+	{name: "leader.Watch", everyNode: true, run: func(ctx context.Context, u *user) error {
 		for _, err := range leader.Watch(ctx, u.Locker, u.name) {
 			return err
 		}

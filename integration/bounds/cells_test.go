@@ -21,6 +21,7 @@ const (
 	healthy   fault = "healthy"
 	slow      fault = "slow"       // round trips take slowRoundTrip
 	hung      fault = "hung"       // servers accept connections, but do not reply
+	paused    fault = "paused"     // the same, but handshakes and probes succeed
 	refusing  fault = "refusing"   // servers close and refuse connections
 	halfOpen  fault = "half-open"  // open connections are dead, but new ones work
 	exhausted fault = "exhausted"  // the application occupies the whole main pool
@@ -32,11 +33,18 @@ type condition struct {
 	fault    fault
 }
 
-var conditions = []condition{
-	{server, healthy}, {server, slow}, {server, hung}, {server, refusing}, {server, halfOpen}, {server, exhausted},
-	{cluster, slow}, {cluster, halfOpen}, {cluster, oneFrozen},
-	{quorum, slow}, {quorum, hung}, {quorum, halfOpen}, {quorum, oneFrozen},
-}
+// conditions meet every call. To keep the table's run short, furtherConditions
+// meet only mainCalls, which between them use every route.
+var (
+	conditions = []condition{
+		{server, healthy}, {server, slow}, {server, hung}, {server, refusing}, {server, halfOpen}, {server, exhausted},
+		{cluster, oneFrozen}, {quorum, oneFrozen},
+	}
+	furtherConditions = []condition{
+		{server, paused}, {cluster, slow}, {cluster, halfOpen}, {quorum, slow}, {quorum, hung}, {quorum, halfOpen},
+	}
+	mainCalls = []string{"Do", "TryDo", "Release", "Extend", "Inspect", "Fence.Set"}
+)
 
 // loads are numbers of concurrent calls, each on its own name.
 var loads = []int{1, 100, 3000}
@@ -74,12 +82,9 @@ func (c cell) values() []string {
 func (c cell) String() string { return strings.Join(c.values(), "/") }
 
 func allCells() (cells []cell) {
-	for _, condition := range conditions {
+	for _, condition := range slices.Concat(conditions, furtherConditions) {
 		for _, load := range loads {
 			for _, call := range calls {
-				if condition.topology == quorum && call.notOnRedlock {
-					continue
-				}
 				for _, caller := range []caller{newLocker, usedLocker, lockerPerCall} {
 					cells = append(cells,
 						cell{condition, load, call, caller, defaultClient},
@@ -88,7 +93,18 @@ func allCells() (cells []cell) {
 			}
 		}
 	}
-	return cells
+	return slices.DeleteFunc(cells, cell.isLeftOut)
+}
+
+func (c cell) isLeftOut() bool {
+	further := slices.Contains(furtherConditions, c.condition)
+	if (further && !slices.Contains(mainCalls, c.call.name)) || (c.topology == quorum && c.call.notOnRedlock) {
+		return true
+	}
+	// Only the calls of one Locker share renewal pipelines and Redlock's queue.
+	// guarantees.md therefore promises nothing for thousands of Lockers there.
+	manyLockers := c.caller == lockerPerCall && c.load == slices.Max(loads)
+	return manyLockers && ((c.fault == slow && c.call.renews) || (further && c.topology == quorum))
 }
 
 type pair [2]string

@@ -16,8 +16,9 @@ import (
 )
 
 var (
-	against = flag.String("against", "", "list the cells that are worse than at this commit")
-	commit  = flag.String("commit", "", "with -against, judge this commit instead of the working tree")
+	against = flag.String("against", "", "list the cells that are worse than at any of these comma-separated commits")
+	cache   = flag.String("cache", "", "with -against, a directory that keeps the results of commits for the next run")
+	commit  = flag.String("commit", "", "with -against, compare this commit instead of checking the working tree")
 	serve   = flag.Bool("serve", false, "used by -against: measure the cells that standard input names")
 )
 
@@ -25,24 +26,16 @@ var (
 // scheduler are random, so one version differs from itself now and then.
 const comparisons = 4
 
-func TestNoCellIsWorse(t *testing.T) {
-	if *against == "" {
-		t.Skip("needs -against")
+// compare fails the test if a cell's result, and each that again returns, is
+// worse than v's.
+func (v version) compare(t *testing.T, c cell, is result, again func(*testing.T, cell) result) {
+	was := v.cached(t, c)
+	for i := 1; i < comparisons && is.worseThan(was); i++ {
+		was, is = v.measure(t, c), again(t, c)
 	}
-	cells, older, newer := selectedCells(t), startVersion(t, *against), startVersion(t, *commit)
-	for _, c := range cells {
-		var was, is result
-		worse := true
-		for i := 0; worse && i < comparisons; i++ {
-			awaitOlder, awaitNewer := older.measure(t, c), newer.measure(t, c)
-			was, is = awaitOlder(), awaitNewer()
-			worse = is.worseThan(was)
-		}
-		if worse {
-			t.Errorf("%s\nbefore: %v\nafter:  %v", c, was, is)
-		}
+	if is.worseThan(was) {
+		t.Errorf("worse than %s\nbefore: %v\nafter:  %v", v.commit, was, is)
 	}
-	t.Logf("compared %d cells", len(cells))
 }
 
 // worseThan reports whether r fails more calls, loses more locks or takes clearly
@@ -78,28 +71,23 @@ for path in integration/bounds internal/redistest go.mod go.sum integration/go.m
   rm -rf "$dir/$path"
   cp -R "$path" "$dir/$path"
 done
-go -C "$dir/integration" test -vet=off -c -o "$dir/bounds.test" ./bounds
+go -C "$dir/integration" test -vet=off -trimpath -c -o "$dir/bounds.test" ./bounds
 `
 
 // A version is a process that measures cells with one version of the library.
 type version struct {
+	commit  string
 	cells   io.Writer
 	results *json.Decoder
 }
 
-// startVersion starts the process for a commit, or for the working tree if that
-// is empty.
 func startVersion(t *testing.T, commit string) version {
-	program, err := os.Executable()
-	require.NoError(t, err)
-	if commit != "" {
-		dir := t.TempDir()
-		build := exec.Command("sh", "-c", buildScript, "sh", commit, dir)
-		build.Dir = "../.."
-		out, err := build.CombinedOutput()
-		require.NoError(t, err, "building %s, which must be 2b1aab1 or later:\n%s", commit, out)
-		program = filepath.Join(dir, "bounds.test")
-	}
+	dir := t.TempDir()
+	build := exec.Command("sh", "-c", buildScript, "sh", commit, dir)
+	build.Dir = "../.."
+	out, err := build.CombinedOutput()
+	require.NoError(t, err, "building %s, which must be 2b1aab1 or later:\n%s", commit, out)
+	program := filepath.Join(dir, "bounds.test")
 	results, resultsEnd, err := os.Pipe()
 	require.NoError(t, err)
 	defer resultsEnd.Close()
@@ -113,23 +101,36 @@ func startVersion(t *testing.T, commit string) version {
 		require.NoError(t, cells.Close())
 		require.NoError(t, cmd.Wait())
 	})
-	return version{cells, json.NewDecoder(results)}
+	return version{commit, cells, json.NewDecoder(results)}
 }
 
-// measure starts a cell, and returns a function that waits for its result.
-func (v version) measure(t *testing.T, c cell) (await func() result) {
-	_, err := fmt.Fprintln(v.cells, c)
-	require.NoError(t, err)
-	return func() (r result) {
-		require.NoError(t, v.results.Decode(&r), "in %s", c)
+func (v version) measure(t *testing.T, c cell) (r result) {
+	require.NoError(t, errorOf(fmt.Fprintln(v.cells, c)))
+	require.NoError(t, v.results.Decode(&r))
+	return r
+}
+
+// cached is like measure, but uses the directory of -cache if there is one.
+func (v version) cached(t *testing.T, c cell) (r result) {
+	if *cache == "" {
+		return v.measure(t, c)
+	}
+	file := filepath.Join(*cache, fmt.Sprint(v.commit, "-", *procs), c.String())
+	if text, err := os.ReadFile(file); err == nil && json.Unmarshal(text, &r) == nil {
 		return r
 	}
+	r = v.measure(t, c)
+	text, err := json.Marshal(r)
+	require.NoError(t, err)
+	require.NoError(t, os.MkdirAll(filepath.Dir(file), 0o755))
+	require.NoError(t, os.WriteFile(file, text, 0o644))
+	return r
 }
 
 // TestServeCells is the main function of a version's process.
 func TestServeCells(t *testing.T) {
 	if !*serve {
-		t.Skip("runs only as a child of TestNoCellIsWorse")
+		t.Skip("runs only as a child of TestBounds")
 	}
 	s, results, byName := startServers(t), json.NewEncoder(os.NewFile(3, "results")), map[string]cell{}
 	for _, c := range allCells() {

@@ -9,6 +9,6 @@
 //	go test ./bounds                          # a sample that covers all pairs
 //	go test ./bounds -cells . -timeout 0      # every cell
 //	go test ./bounds -cells hung/100/ -v      # the matching cells, with results
-//	go test ./bounds -against COMMIT          # lists cells that have got worse
-//	go test ./bounds -against OLD -commit NEW # the same for two commits
+//	go test ./bounds -against COMMIT          # also lists cells that are worse
+//	go test ./bounds -against OLD -commit NEW # only compares two commits
 package bounds

@@ -17,12 +17,14 @@ const (
 	afterDeadline   = 20 * time.Millisecond
 	aboutTwoSeconds = 2300 * time.Millisecond
 	handshakeLimit  = 6 * time.Second
+	searchLimit     = 30 * time.Second
+	halfOpenDelay   = 1300 * time.Millisecond
 	setupRoundTrips = 5 // for a handshake, and to load a script
 )
 
 // isOutage reports whether the callers' locks have no working server or quorum.
 func (c cell) isOutage() bool {
-	return c.fault == hung || c.fault == refusing || c.condition == condition{cluster, oneFrozen}
+	return c.fault == hung || c.fault == paused || c.fault == refusing || c.condition == condition{cluster, oneFrozen}
 }
 
 // isSpared reports whether a role uses another shard than the callers.
@@ -30,7 +32,14 @@ func (c cell) isSpared(who role) bool { return c.topology == cluster && who != c
 
 // reachable reports whether a role's commands can get replies.
 func (c cell) reachable(who role) bool {
-	return c.isSpared(who) || !c.isOutage() && c.fault != exhausted
+	return !c.keepsDeadConnections() && (c.isSpared(who) || !c.isOutage() && c.fault != exhausted)
+}
+
+// keepsDeadConnections reports whether single commands fill the pool of a client
+// that offers no way to close their connections ("Half-open connections").
+func (c cell) keepsDeadConnections() bool {
+	return c.condition == condition{cluster, halfOpen} && c.client == defaultClient &&
+		(c.caller == lockerPerCall || c.caller == usedLocker && c.call.neverBatched)
 }
 
 // bound returns how long a call may take.
@@ -43,16 +52,30 @@ func (c cell) bound(who role) time.Duration {
 		return c.deadline(who) + afterDeadline
 	case call.maxWait > 0:
 		return call.maxWait + afterDeadline
+	case c.topology == cluster && call == list && c.fault != slow:
+		return searchLimit // it reloads the slot map
+	case c.topology == quorum && call.everyNode && c.fault != slow:
+		return time.Duration(max(call.commands, 1)) * c.timeToFail(call)
 	case c.reachable(who):
 		return c.timeToServe(who)
-	case c.caller == newLocker && !call.holder && (c.fault == hung || c.fault == oneFrozen):
-		return aboutTwoSeconds + handshakeLimit // only this client has room for a new connection
+	}
+	return c.timeToFail(call)
+}
+
+// timeToFail returns how long a call that does not wait may go without a reply.
+func (c cell) timeToFail(call *call) time.Duration {
+	connects := c.caller == newLocker || c.caller == lockerPerCall && c.topology == quorum
+	if connects && !call.holder && (c.fault == hung || c.fault == oneFrozen) {
+		return aboutTwoSeconds + handshakeLimit
+	}
+	if c.fault == paused && !call.holder {
+		return aboutTwoSeconds + time.Second // for a connection from the full pool
 	}
 	return aboutTwoSeconds
 }
 
 // timeToServe returns twice the time that plain commands need on the client's
-// pool ("Overload"). Dead connections may add a second to each command.
+// pool ("Overload"). Dead connections may delay each command.
 func (c cell) timeToServe(who role) time.Duration {
 	roundTrip, own, all := fastRoundTrip, max(c.callOf(who).commands, 1), c.load*max(c.call.commands, 1)
 	if c.fault == slow {
@@ -63,7 +86,7 @@ func (c cell) timeToServe(who role) time.Duration {
 	}
 	d := 2 * time.Duration(own*setupRoundTrips+all/poolSize()) * roundTrip
 	if c.fault == halfOpen {
-		d += time.Duration(own) * aboutTwoSeconds / 2
+		d += time.Duration(own) * halfOpenDelay
 	}
 	return d
 }
@@ -78,12 +101,12 @@ func (c cell) allows(who role, err error) bool {
 		return false // whatever is sent gets its reply
 	case c.deadline(who) > 0 && !is(lock.ErrNotMarked):
 		return is(context.DeadlineExceeded) && (!c.reachable(who) || c.timeToServe(who) > c.deadline(who))
-	case c.deadline(who) == 0 && (is(context.DeadlineExceeded) || is(context.Canceled)):
-		return false // the caller's context has not ended
 	case call.maxWait > 0:
 		return !c.reachable(who) || c.timeToServe(who) > call.maxWait
+	case c.fault == slow && c.caller == lockerPerCall && (call.keepsLimit || c.topology == quorum && call.everyNode):
+		return c.timeToServe(who) > aboutTwoSeconds // the exception in "Overload"
 	case c.reachable(who):
-		return c.fault == halfOpen && call.reportsDoubt
+		return c.fault == halfOpen && (call.reportsDoubt || c.topology == quorum && !call.waits && !call.holder)
 	}
 	return c.topology != quorum || is(redlock.ErrNoQuorum) || is(lock.ErrUnknown)
 }

@@ -134,6 +134,8 @@ func (w *world) beginFault() (endOutage func()) {
 			p.Latency(slowRoundTrip)
 		case w.fault == hung, w.fault == oneFrozen && i == 0:
 			frozen = append(frozen, p.On(func([]string) bool { return true }, redistest.HoldRequest()))
+		case w.fault == paused:
+			frozen = append(frozen, p.On(redistest.Cmd("SET", "EVAL", "EVALSHA", "SCAN"), redistest.HoldRequest()))
 		case w.fault == refusing:
 			p.RefuseAll()
 		case w.fault == halfOpen:

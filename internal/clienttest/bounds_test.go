@@ -1,7 +1,7 @@
 package clienttest_test
 
-// This file checks that the documented time bounds hold under load and while a
-// client sets up.
+// This file checks that the documented time bounds hold while a client sets up.
+// For faults under load, see integration/bounds.
 
 import (
 	"context"
@@ -41,51 +41,6 @@ func manyNames(n int) []string {
 		names[i] = distinct(i)
 	}
 	return names
-}
-
-func TestCallsOnFrozenServerEndInTimeAtAnyLoad(t *testing.T) {
-	const bound = 2300 * time.Millisecond // "about two seconds"
-	for name, call := range map[string]func(l *lock.Locker, held lock.Locks, i int) error{
-		"Release": func(_ *lock.Locker, held lock.Locks, i int) error { return held[i].Release(context.Background()) },
-		"Extend": func(_ *lock.Locker, held lock.Locks, i int) error {
-			return held[i].Extend(context.Background(), time.Hour)
-		},
-		"TryAcquire": func(l *lock.Locker, _ lock.Locks, i int) error {
-			_, err := l.TryAcquire(context.Background(), fmt.Sprint("other", i))
-			return err
-		},
-		"Break": func(l *lock.Locker, _ lock.Locks, i int) error {
-			return l.Break(context.Background(), distinct(i), "")
-		},
-		"RaiseFence": func(l *lock.Locker, _ lock.Locks, i int) error {
-			return l.RaiseFence(context.Background(), distinct(i), 1)
-		},
-		"Locks.Release": func(_ *lock.Locker, held lock.Locks, i int) error {
-			if i > 0 {
-				return lock.ErrReleased
-			}
-			return held.Release(context.Background())
-		},
-	} {
-		for _, n := range []int{500, 5000} {
-			if n > 500 && (redistest.Race || testing.Short() || name == "Extend") {
-				continue // too slow, or more callers than a pool serves in virtual time
-			}
-			t.Run(fmt.Sprint(name, "/", n), func(t *testing.T) {
-				testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-					l := lock.New(w.Client, lock.WithTTL(time.Minute))
-					held := acquireAll(t, l, manyNames(n)...)
-					w.Proxy.On(everything, redistest.HoldRequest())
-					took := slowest(n, func(i int) { assert.Error(t, call(l, held, i)) })
-					require.LessOrEqual(t, took, bound)
-					require.NoError(t, w.Client.Close()) // ends the cleanup
-					w.Proxy.Cut()
-					_ = held.Release(t.Context())
-					testenv.Settle(t, l)
-				})
-			})
-		}
-	}
 }
 
 // calls returns the calls that a new process may begin with.

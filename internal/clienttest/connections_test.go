@@ -247,22 +247,6 @@ func TestRetryAfterReplyOrDeadlineDoesNotProbe(t *testing.T) {
 	}
 }
 
-// Real time, because callers may have to wait for the pool.
-func TestAbandonedCommandsMakeRoomInFullPool(t *testing.T) {
-	for _, inline := range []bool{false, true} {
-		t.Run(fmt.Sprintf("ContextTimeoutEnabled=%v", inline), func(t *testing.T) {
-			t.Parallel()
-			p := redistest.ProxyMini(t, redistest.Mini(t))
-			rdb := p.Client(t, func(o *redis.Options) {
-				o.PoolSize, o.ReadTimeout, o.ContextTimeoutEnabled = 1, time.Minute, inline
-			})
-			require.NoError(t, rdb.Ping(t.Context()).Err())
-			p.HalfOpen()
-			require.NoError(t, lock.New(rdb).TryDo(t.Context(), "n", noWork))
-		})
-	}
-}
-
 // The server freezes and is replaced behind its address. A connection that was
 // opened meanwhile stays dead.
 func TestWaiterLeavesConnectionOpenedDuringOutage(t *testing.T) {

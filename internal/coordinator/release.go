@@ -85,7 +85,7 @@ func (r *Releaser) Release(ctx context.Context) (result error, final bool) {
 			r.continueInBackground()
 		}
 	}()
-	result = Retry(ctx, func(unanswered int) (err error) {
+	result = retrySince(ctx, start.at, func(unanswered int) (err error) {
 		req := c.keepRequest(g)
 		req.Unanswered = unanswered
 		reply, err, final = c.delete(ctx, g, req, start)

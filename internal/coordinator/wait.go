@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/refusal"
@@ -63,10 +64,11 @@ func (a *attempt) retry(ctx context.Context) *lease.Lease {
 // worthSecondTry reports whether a caller that does not wait should retry. A
 // second try can resolve an in-doubt one, unless the token was rolled back. It
 // can also identify the holder for users of WithOwner, which a refused SET does
-// not.
+// not. And it can get past the dead connections that kept the first in a queue.
 func (a *attempt) worthSecondTry() bool {
 	wantsOwner := a.request.Terms.Owner != "" && a.last.held && a.last.Holder == ""
-	return wantsOwner || (a.last.unknown && a.token.state != stateUnsent)
+	inDoubt := a.last.unknown && a.token.state != stateUnsent
+	return wantsOwner || inDoubt || (errwrap.Blocked(a.last.err) && !a.last.TokenSpent)
 }
 
 // reportFailure shares the last error with the local waiters. It also warns, at

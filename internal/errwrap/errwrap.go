@@ -129,6 +129,15 @@ type CommandError interface {
 	error
 	HookPanic() any // the value of a hook's panic, or nil
 	Executed() bool // a late reply has arrived since, so the command cannot run any later
+	Blocked() bool  // see the function Blocked
+}
+
+// Blocked reports whether a command was not sent because those ahead of it in a
+// queue got no reply. Without the queue it would have been one of them, so a
+// caller that resends an unanswered command should resend this one too.
+func Blocked(err error) bool {
+	e, found := errors.AsType[CommandError](err)
+	return found && e.Blocked()
 }
 
 // Panicked returns the panic value if err resulted from a panic in a hook.

@@ -223,11 +223,15 @@ func (s *Store) breakLease(ctx context.Context, r *driver.BreakRequest, info *dr
 	})
 }
 
+// MayResend reports whether a call that does not wait should send its command a
+// second time, because the first may have met a dead connection.
+func MayResend(err error) bool { return errors.Is(err, driver.ErrUnknown) || errwrap.Blocked(err) }
+
 // ResendOnce repeats an idempotent command that got no reply, as after a load
 // balancer has closed an idle connection. send returns a driver error.
 func ResendOnce(ctx context.Context, send func(unanswered int) error) error {
 	err := send(0)
-	if _, panicked := errwrap.Panicked(err); panicked || !errors.Is(err, driver.ErrUnknown) || ctx.Err() != nil {
+	if _, panicked := errwrap.Panicked(err); panicked || !MayResend(err) || ctx.Err() != nil {
 		return err
 	}
 	again := send(1)
@@ -256,8 +260,8 @@ func (s *Store) Keys(ctx context.Context, pattern string) iter.Seq2[string, erro
 			}
 			for cursor := uint64(0); ; {
 				var cmd *redis.ScanCmd
-				err := ResendOnce(ctx, func(int) error {
-					m := new(transport.Message)
+				err := ResendOnce(ctx, func(unanswered int) error {
+					m := &transport.Message{Route: transport.CommandRoutes.After(unanswered)}
 					cmd = redis.NewScanCmd(ctx, nil,
 						"scan", cursor, "match", m.Marker(pattern), "count", pageSize)
 					m.Cmder = cmd

@@ -20,11 +20,16 @@ import (
 func (s *Store) Renew(
 	ctx context.Context, rs []driver.RenewRequest, done func(int, driver.RenewReply, error),
 ) {
+	routes, alone := transport.RenewalRoutes, isSingle(ctx, rs)
+	if alone {
+		routes = transport.CommandRoutes
+	}
 	groups := map[renewalPipeline][]int{}
 	for i, r := range rs {
 		p := renewalPipeline{
 			node:     s.client.Node(ctx, r.Key.Lock),
-			route:    transport.RenewalRoutes.After(r.Unanswered),
+			route:    routes.After(r.Unanswered),
+			alone:    alone,
 			replicas: replicasOf(&r.Key),
 		}
 		groups[p] = append(groups[p], i)
@@ -41,6 +46,7 @@ type renewalPipeline struct {
 	node      *redis.Client
 	route     transport.Route
 	replicas  int
+	alone     bool // see isSingle
 	forceEval bool
 	restore   bool // see lua/lib/restore.lua
 	resender  transport.Resender
@@ -64,7 +70,7 @@ func (s *Store) renewGroup(
 	again := p
 	again.forceEval = true
 	client := s.client.Primary(rs[group[0]].Key.Lock).Client
-	errs := s.sendRenewals(ctx, client, ms, p, &rs[group[0]])
+	errs := s.sendRenewals(ctx, client, ms, p)
 	demoted := again.resender.Again(client, errs[0], 0)
 	for k, err := range errs {
 		r := &rs[group[k]]
@@ -98,19 +104,19 @@ func (s *Store) renewGroup(
 	}
 }
 
-// maxRenewing is the number of renewal pipelines from which single ones are queued.
-const maxRenewing = 64
+// isSingle reports whether rs is one call of Extend or one reservation for
+// handoffs. Thousands of these can come at once, so they queue and retry like a
+// release, and leave the pool to the watchdog.
+func isSingle(ctx context.Context, rs []driver.RenewRequest) bool {
+	return len(rs) == 1 && (needsProlong(&rs[0]) || observe.PurposeOf(ctx) != observe.PurposeOf(observe.RenewalContext))
+}
 
-// sendRenewals sends ms past the queue of other commands. But callers of Extend,
-// and reservations for handoffs, each send a renewal of their own. When many do,
-// these go to the front of that queue, and leave the pool to the watchdog.
+// sendRenewals sends the watchdog's renewals past the queue of other commands, and
+// a single one to its front.
 func (s *Store) sendRenewals(
 	ctx context.Context, primary *transport.Client, ms []*transport.Message, p renewalPipeline,
-	first *driver.RenewRequest,
 ) []error {
-	defer s.renewing.Add(-1)
-	watchdog := observe.PurposeOf(ctx) == observe.PurposeOf(observe.RenewalContext) && !needsProlong(first)
-	if s.renewing.Add(1) <= maxRenewing || watchdog || len(ms) > 1 || p.route == transport.Piped {
+	if !p.alone || p.route == transport.Piped {
 		return primary.WithReplicas(p.replicas).Pipeline(ctx, ms)
 	}
 	client := s.client

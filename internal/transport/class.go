@@ -47,6 +47,7 @@ type Failure struct {
 	reply      string   // an error reply, or ""
 	sent       bool     // if not, reply is to another command, as in a handshake
 	unanswered bool     // see Unanswered
+	blocked    bool     // see errwrap.Blocked
 	abandoned  *Message // the command, if a worker went on waiting for its reply
 }
 
@@ -56,6 +57,9 @@ func (f *Failure) Unanswered() bool { return f.unanswered }
 
 // HookPanic implements [errwrap.CommandError].
 func (f *Failure) HookPanic() any { return f.panicked }
+
+// Blocked implements [errwrap.CommandError].
+func (f *Failure) Blocked() bool { return f.blocked }
 
 // Executed implements [errwrap.CommandError].
 func (f *Failure) Executed() bool { return f.abandoned != nil && f.abandoned.executed.Load() }

@@ -254,7 +254,7 @@ func TestClassifyRepliesOfClusterThatIsDown(t *testing.T) {
 
 func TestHasCodeMatchesOnlyRefusals(t *testing.T) {
 	failed := func(err error) error {
-		return new(Client).newBudget(t.Context(), 0).commandError(t.Context(), new(Message), result{err: err}, true)
+		return new(Client).newBudget(t.Context(), nil, 0).commandError(t.Context(), new(Message), result{err: err}, true)
 	}
 	const wrongType = "WRONGTYPE Operation against a key holding the wrong kind of value"
 	require.True(t, HasCode(failed(reply("NOSCRIPT No matching script.")), "NOSCRIPT"))
@@ -280,7 +280,7 @@ func TestClassifyIgnoresContextCause(t *testing.T) {
 	} {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(cause)
-		e, m := new(Client).newBudget(ctx, 0), new(Message)
+		e, m := new(Client).newBudget(ctx, nil, 0), new(Message)
 		m.Marker("k")
 		err := e.commandError(ctx, m, result{err: cause}, true)
 		require.Equal(t, Retryable, ClassOf(err), "%v", cause)

@@ -17,6 +17,9 @@ var errConnClosed = errors.New("go-redis closed the connection, as it does after
 // handshake. A probe tells the two apart, because a closed client refuses every
 // command.
 func (c *Client) finish(ctx context.Context, res result, ms ...*Message) result {
+	if since := ms[0].marker.silentSince; since != nil && ms[0].marker.used && res.isReply() {
+		since.Store(0)
+	}
 	if res.err == nil || res.err == redis.Nil {
 		for _, m := range ms {
 			m.executed.Store(m.maybeSent() && (m.Err() == nil || m.Err() == redis.Nil))

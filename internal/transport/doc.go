@@ -14,16 +14,25 @@
 // whole timeline. Other commands pass zero, and get one second for the flight.
 //
 //   - Queue. Every reply from the server restarts the limit, so overload only
-//     delays a command. Its caller sleeps without a timer: Batcher.watch notices
+//     delays a command. Its caller sleeps without a timer: queue.watch notices
 //     silence for the whole queue. See [sched.Priority] for the order.
 //   - Setup. A command that passed zero waits while a connection may still come:
 //     1 s for a dial, 3 s with TLS, 6 s for a handshake, and 30 s for a Sentinel or
-//     cluster client. If the server has just timed out, it gets no extra time.
+//     cluster client. If the pool is full or the server has just timed out, it
+//     gets no extra time.
 //   - Flight. The limit counts from the write if the command passed zero, or if it
 //     was queued and the server keeps replying to others.
 //
 // Time in which the process itself is short of CPU does not count (see
-// primary.state), except in the wait for a probe (see Client.probe).
+// cpuDelay), except in the wait for a probe (see budget.probe).
+//
+// # Queues
+//
+// A command waits in one of two queues. A busy Locker's commands wait for the
+// next pipeline of its [Batcher]. A command that goes alone waits for a connection
+// of the pool, which all users of a go-redis client share, and then runs the same
+// code as one that did not wait. In both cases route.go decides whether a probe
+// comes first, and how long the command may keep its connection.
 //
 // By default go-redis ignores the context while it reads a reply. So a command
 // runs on a worker goroutine, alone or in a [Batcher]'s pipeline, and the caller
@@ -38,6 +47,6 @@
 //     Each has its own queue, probes, record of timeouts and limit on cleanups.
 //   - Recovery is bounded. Only a broken connection, or silence for a whole time
 //     limit, makes a retry probe the pool; an error reply or a caller's deadline
-//     does not. A Client's retries share at most one round of probes a second.
+//     does not. A pool's retries share at most one round of probes a second.
 //   - A connection to a replica is left at once: see [Resender].
 package transport

@@ -25,19 +25,6 @@ type Message struct {
 	executed atomic.Bool // see Failure.Executed
 }
 
-// Route selects the connection that a message is sent on.
-type Route int
-
-const (
-	// Pooled uses the main pool, which the application's commands may exhaust.
-	Pooled Route = iota
-	// Piped uses the pipeline pool. Process treats it as Pooled.
-	Piped
-	// Probed first probes the pool for a working connection, which costs at
-	// least one more round trip.
-	Probed
-)
-
 // NoRetry stops go-redis from resending the command, which would make its
 // outcome ambiguous.
 func (*Message) NoRetry() bool { return true }
@@ -110,6 +97,8 @@ type WriteMarker struct {
 	state     atomic.Int32 // one of the constants below
 	writtenAt time.Time    // set by MarshalBinary
 	buf       [36]byte     // holds a UUID without allocating
+
+	silentSince *atomic.Int64 // of the pool, if that is known
 }
 
 const (
@@ -127,6 +116,9 @@ func (p *WriteMarker) MarshalBinary() ([]byte, error) {
 	case p.state.CompareAndSwap(unwritten, writing):
 		p.writtenAt = time.Now()
 		p.state.Store(written)
+		if p.silentSince != nil {
+			p.silentSince.CompareAndSwap(0, p.writtenAt.UnixNano())
+		}
 	case p.state.Load() == withdrawn:
 		return nil, errWithdrawn
 	}

@@ -51,7 +51,8 @@ type settings struct {
 	noPipelinePool      bool
 	tls                 bool
 	divertsReads        bool          // to a replica or a client-side cache
-	poolSize            int           // of the main pool, or zero: see primary.isFull
+	poolSizes           [2]int        // by poolKind; zero if unknown
+	dialsAhead          bool          // so an idle connection may have its handshake ahead
 	readTimeout         time.Duration // noLimit if there is none
 	dialLimit           time.Duration // how long a dial that succeeds may take
 }
@@ -68,8 +69,11 @@ func settingsOf(rdb redis.UniversalClient) (s settings) {
 		s.noPipelinePool, s.readTimeout = o.PipelinePoolSize < 0, o.ReadTimeout
 		s.tls = o.TLSConfig != nil
 		s.divertsReads = o.ClientSideCacheConfig != nil || o.ClientSideCache != nil
-		if o.MinIdleConns == 0 { // or idle connections may have their handshake ahead
-			s.poolSize = min(o.PoolSize, cmp.Or(o.MaxActiveConns, o.PoolSize))
+		s.dialsAhead = o.MinIdleConns > 0 || o.PipelineMinIdleConns > 0
+		s.poolSizes[mainPool] = min(o.PoolSize, cmp.Or(o.MaxActiveConns, o.PoolSize))
+		s.poolSizes[pipelinePool] = cmp.Or(o.PipelinePoolSize, redis.DefaultPipelinePoolSize)
+		if s.noPipelinePool {
+			s.poolSizes[pipelinePool] = s.poolSizes[mainPool]
 		}
 		switch {
 		case o.Addr == "FailoverClient": // go-redis's name for a Sentinel client
@@ -106,7 +110,9 @@ func (c *Client) ReadArgs(command, key string, args ...any) []any {
 func (c *Client) PipelinePoolDisabled() bool { return c.noPipelinePool }
 
 // TLSUnproven reports whether the client uses TLS and has never had a reply.
-func (c *Client) TLSUnproven() bool { return c.tls && c.primary.lastReply().IsZero() }
+func (c *Client) TLSUnproven() bool {
+	return c.tls && c.primary.pools[pipelinePool].lastReply().IsZero()
+}
 
 // SharesPool reports whether c and other use the same go-redis client or
 // WithTimeout clones of it.

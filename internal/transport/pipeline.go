@@ -3,7 +3,6 @@ package transport
 import (
 	"cmp"
 	"context"
-	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -11,7 +10,8 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-// maxParallel limits the single commands that compete for the main pool.
+// maxParallel is the number of concurrent retries up to which each is handled on
+// its own.
 const maxParallel = 64
 
 // Pipeline sends ms together, by the Route of the first, and waits until ctx
@@ -21,14 +21,14 @@ func (c *Client) Pipeline(ctx context.Context, ms []*Message) []error {
 	defer time.AfterFunc(sched.Timeout, c.reloadSlots).Stop() // the resend may need a new primary
 	sendCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	b := c.newBudget(ctx, noLimit)
-	pool := pipelinePool
+	pool := &c.primary.pools[pipelinePool]
 	switch route := ms[0].Route; {
 	case route == Piped:
 	case len(ms) == 1, c.cloneable != nil, route == Probed && len(ms) <= maxParallel:
 		pool = c.pool()
 	}
-	errs := b.awaitPipeline(sendCtx, ms, startWorker(func() result { return c.sendOn(sendCtx, pool, ms, noLimit) }))
+	b := c.newBudget(ctx, pool, noLimit)
+	errs := b.awaitPipeline(sendCtx, ms, startWorker(func() result { return c.sendOn(sendCtx, pool, ms) }))
 	c.record(b, errs[0])
 	return errs
 }
@@ -45,10 +45,12 @@ func (b *Batcher) ProcessEach(ctx context.Context, ms []*Message) []error {
 	}
 	b = b.Primary(ms[0].Key())
 	defer b.active.Add(-1)
-	if b.active.Add(1) > b.maxDirect { // always, if a cluster's primary is unknown
+	pool := b.queue.pool
+	if b.active.Add(1) > b.maxDirect || !b.canPipeline() || !pool.tryEnter() {
 		return nil
 	}
-	budget := b.newBudget(ctx, 0)
+	defer pool.leave()
+	budget := b.newBudget(ctx, pool, 0)
 	errs := b.processPipeline(budget, ms)
 	b.record(budget, errs[0])
 	return errs
@@ -59,18 +61,19 @@ func (c *Client) processPipeline(b budget, ms []*Message) []error {
 	if b.ctx.Err() != nil {
 		return mapErrors(ms, func(*Message) error { return b.notSent() })
 	}
-	if c.canRunInline(b, pipelinePool) {
+	if c.canRunInline(b) {
 		ctx, cancel := c.inlineContext(b, ms[0])
 		defer cancel()
 		return b.pipelineErrors(ctx, ms, c.sendPipeline(ctx, ms, b.limit))
 	}
-	ctx, cancel := c.workerContext(b.ctx)
+	b.checkPool()
+	ctx, cancel, limit := b.forWorker()
 	defer cancel()
 	if deadline, ok := b.ctx.Deadline(); ok && c.replicas > 0 { // WAIT has to end before it
 		ctx, cancel = context.WithDeadline(ctx, deadline)
 		defer cancel()
 	}
-	return b.awaitPipeline(ctx, ms, startWorker(func() result { return c.sendPipeline(ctx, ms, setupLimit) }))
+	return b.awaitPipeline(ctx, ms, startWorker(func() result { return c.sendPipeline(ctx, ms, limit) }))
 }
 
 // awaitPipeline waits for the worker that sends ms under ctx, and abandons it
@@ -97,17 +100,17 @@ func mapErrors(ms []*Message, errorOf func(*Message) error) []error {
 	return errs
 }
 
-// sendOn sends ms on a pool, after a probe if one of them asks for that. It runs
-// on a worker.
-func (c *Client) sendOn(ctx context.Context, pool poolKind, ms []*Message, limit time.Duration) result {
-	if i := slices.IndexFunc(ms, func(m *Message) bool { return m.Route == Probed }); i >= 0 {
-		c.probe(c.newBudget(ctx, 0), ms[i], pool)
+// sendOn sends ms on a pool without a time limit, after a probe if the first asks
+// for that. It runs on a worker.
+func (c *Client) sendOn(ctx context.Context, pool *pool, ms []*Message) result {
+	if b := c.newBudget(ctx, pool, 0); b.needsProbe(ms[0]) {
+		b.probe(ms[0])
 	}
 	switch {
-	case pool == pipelinePool:
-		return c.sendPipeline(ctx, ms, limit)
+	case pool.kind == pipelinePool:
+		return c.sendPipeline(ctx, ms, noLimit)
 	case len(ms) == 1:
-		return c.send(ctx, ms[0], limit)
+		return c.send(ctx, ms[0], noLimit)
 	case c.cloneable == nil:
 		return c.sendParallel(ctx, ms)
 	}
@@ -121,6 +124,7 @@ func (c *Client) sendOn(ctx context.Context, pool poolKind, ms []*Message, limit
 // sendPipeline sends ms on the pipeline pool, in the current goroutine.
 func (c *Client) sendPipeline(ctx context.Context, ms []*Message, limit time.Duration) (res result) {
 	defer res.capturePanic()
+	c.primary.pools[pipelinePool].observe(ms...)
 	if c.replicas > 0 {
 		return c.finish(ctx, c.sendAndWait(ctx, ms, limit), ms...)
 	}

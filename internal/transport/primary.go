@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/weakmap"
 )
 
 const (
@@ -29,35 +29,49 @@ type primary struct {
 	settings
 	reloaded atomic.Bool // the slot map, within reloadInterval
 
+	pools [2]pool // by poolKind
+
 	mu       sync.Mutex // guards the fields below
-	answered time.Time  // when the last command that got a reply began
-	replied  time.Time  // when the last reply arrived
 	timedOut time.Time  // when a time limit last passed without any reply
 	readOnly time.Time  // when a Resender last found only a replica
-	rounds   [2]round   // the last round of probes, by poolKind
 }
 
-// isQuick reports whether a command began and got a reply just before now.
-func (p *primary) isQuick(now time.Time) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return now.Sub(p.answered) < quick
+// sharedPrimaries gives all users of a go-redis client one view of its pools.
+// Fence.Set, and a Locker that is made per call, would otherwise know nothing.
+var sharedPrimaries weakmap.Map[redis.Client, primary]
+
+// primaryOf returns the primary of rdb, which must be unwrapped.
+func primaryOf(rdb redis.UniversalClient) *primary {
+	if plain, ok := innermost(rdb).(*redis.Client); ok {
+		return sharedPrimaries.Get(plain, func() *primary { return newPrimary(plain) })
+	}
+	return newPrimary(rdb)
 }
 
-// isFull reports whether the main pool has no room for a new connection.
-func (p *primary) isFull() bool { return p.poolSize > 0 && int(p.stats().TotalConns) >= p.poolSize }
+func newPrimary(rdb redis.UniversalClient) *primary {
+	p := &primary{rdb: rdb, settings: settingsOf(rdb)}
+	for kind := range p.pools {
+		pl := &p.pools[kind]
+		*pl = pool{primary: p, kind: poolKind(kind), queue: queue{pool: pl}}
+		pl.free = min(cmp.Or(p.poolSizes[mainPool], maxAdmitted), maxAdmitted)
+	}
+	if !p.noPipelinePool {
+		p.pools[pipelinePool].free += p.poolSizes[pipelinePool]
+	}
+	return p
+}
+
+// stats returns the state of the pools, or zeros if that is unknown.
+func (p *primary) stats() (stats redis.PoolStats) {
+	defer func() { _ = recover() }() // a cluster client may run hooks to load its slot map
+	return *p.rdb.PoolStats()
+}
 
 // isBusy reports whether an open connection is in use, as it is in a handshake.
 func (p *primary) isBusy() bool {
 	all := p.stats()
 	piped := cmp.Or((*redis.PoolStats)(all.PipelineStats), &all)
 	return all.TotalConns > all.IdleConns || piped.TotalConns > piped.IdleConns
-}
-
-func (p *primary) lastReply() time.Time {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.replied
 }
 
 // serverState is what a review of waiting commands knows of their primary.
@@ -69,16 +83,16 @@ type serverState struct {
 // state returns the state for a review that was due at the given time. If this
 // goroutine has had to wait for a processor, so have those that read replies.
 // That is not the server's silence, so the review's clock is set back.
-func (p *primary) state(due time.Time) serverState {
-	runtime.Gosched() // a timer's goroutine runs ahead of the others
-	s := serverState{now: time.Now().Add(-commandTurns * time.Since(due)), setup: p.dialLimit}
+func (pl *pool) state(due time.Time) serverState {
+	p, delay := pl.primary, cpuDelay(due)
+	s := serverState{now: time.Now().Add(-delay), setup: p.dialLimit}
 	if s.setup < setupLimit && p.isBusy() {
 		s.setup = setupLimit
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s.replied = p.replied
-	if p.timedOut.After(p.replied) && time.Since(p.timedOut) < setupLimit {
+	s.replied = pl.replied
+	if time.Since(p.timedOut) < setupLimit {
 		s.setup = 0 // a new connection to a silent server is not worth waiting for
 	}
 	return s
@@ -92,9 +106,12 @@ func (c *Client) record(b budget, err error) {
 	p.mu.Lock()
 	switch {
 	case f == nil || f.reply != "":
-		p.answered, p.replied = b.start, now
-	case !b.overdue(p.replied): // others get replies, so an unsent command met no silence
-		f.unanswered = f.unanswered && f.Class == Unknown
+		c.answered.Store(b.start.UnixNano())
+		b.pool.replied = now
+		p.pools[pipelinePool].replied = now // it can use the connections of both
+		p.timedOut = time.Time{}
+	case !b.overdue(p.pools[pipelinePool].replied): // others get replies, so an unsent command met no silence
+		f.unanswered = f.unanswered && (f.Class == Unknown || f.blocked)
 	case b.overdue(b.start) && !sched.Expired(b.ctx):
 		p.timedOut = now
 	}
@@ -104,24 +121,6 @@ func (c *Client) record(b budget, err error) {
 	if (noReply || moved || IsWrongNode(err)) && !errors.Is(b.ctx.Err(), context.Canceled) {
 		c.reloadSlots()
 	}
-}
-
-// reloadSlots makes a cluster client reload its slot map in the background.
-func (c *Client) reloadSlots() {
-	cluster, ok := c.inner.(interface{ ReloadState(context.Context) })
-	if ok && c.primary.reloaded.CompareAndSwap(false, true) {
-		time.AfterFunc(reloadInterval, func() { c.primary.reloaded.Store(false) })
-		cluster.ReloadState(context.Background())
-	}
-}
-
-// awaitSlots reloads a cluster's slot map, and reports whether that was done within
-// a command's time limit.
-func (c *Client) awaitSlots(ctx context.Context, limit time.Duration) bool {
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(limit, sched.Timeout))
-	defer cancel()
-	_, err := c.Primaries(ctx)
-	return err == nil
 }
 
 // A Resender gets one command past the connections that still lead to a former
@@ -139,7 +138,7 @@ func (r *Resender) Again(c *Client, err error, limit time.Duration) bool {
 		return false
 	}
 	if r.began.IsZero() {
-		*r = Resender{c.idleConns(mainPool) + c.idleConns(pipelinePool) + 1, time.Now()}
+		*r = Resender{c.primary.pools[mainPool].idleConns() + c.primary.pools[pipelinePool].idleConns() + 1, time.Now()}
 	}
 	c.primary.mu.Lock()
 	defer c.primary.mu.Unlock()

@@ -15,29 +15,6 @@ import (
 // would, because a timeout closes the connection.
 const evictAfter = sched.Timeout / 4
 
-// poolKind selects one of the two connection pools of a go-redis client.
-type poolKind int
-
-const (
-	mainPool poolKind = iota
-	pipelinePool
-)
-
-// stats returns the state of the pools, or zeros if that is unknown.
-func (p *primary) stats() (stats redis.PoolStats) {
-	defer func() { _ = recover() }() // a cluster client may run hooks to load its slot map
-	return *p.rdb.PoolStats()
-}
-
-// idleConns returns the number of idle connections in a pool.
-func (c *Client) idleConns(pool poolKind) int {
-	stats := c.primary.stats()
-	if pool == pipelinePool && stats.PipelineStats != nil {
-		return int(stats.PipelineStats.IdleConns)
-	}
-	return int(stats.IdleConns)
-}
-
 // A round of probes finds a working connection for the retries of all callers.
 //
 // A NAT or load balancer that drops one idle connection has often dropped them
@@ -54,39 +31,63 @@ type round struct {
 // Wait blocks until background probes have finished or are overdue, or ctx ends.
 func (c *Client) Wait(ctx context.Context) error { return c.probes.Wait(ctx) }
 
-// probe starts a round for m's key, unless one is under way or began within the
-// last second. It reports whether that round was over within b.
-func (c *Client) probe(b budget, m *Message, pool poolKind) bool {
-	p, r := c.primary, &c.primary.rounds[pool]
-	p.mu.Lock()
-	if !r.open && time.Since(r.began) >= sched.Timeout && b.ctx.Err() == nil {
-		*r = round{b.start, true, make(chan struct{})}
-		c.probes.Add(1)
-		go c.WithReplicas(0).runRound(b.ctx, m.Key(), pool, r.over)
+// probe waits for a round, and reports whether it was over within b. If so, the wait
+// does not count: with the remainder of its limit the command could time out,
+// which would close the connection that was just found.
+func (b *budget) probe(m *Message) bool {
+	began := time.Now()
+	b.pool.probing.Add(1)
+	defer b.pool.probing.Add(-1)
+	over := b.startRound(b.pool, m)
+	if main := &b.pool.primary.pools[mainPool]; main != b.pool && main.idleConns() > 0 {
+		b.startRound(main, m) // while probes occupy their pool, pipelines use this one
 	}
-	over := r.over
-	p.mu.Unlock()
 	select {
 	case <-over:
+		b.start, b.probed = b.start.Add(time.Since(began)), true
 		return true
 	case <-b.ctx.Done():
-	case <-time.After(min(b.limit, sched.Timeout)):
+	case <-time.After(min(b.limit, sched.Timeout) - began.Sub(b.start)):
 	}
 	return false
+}
+
+// startRound starts a round for m's key, unless one is under way or began within
+// the last second. It returns that round's channel.
+func (b *budget) startRound(pool *pool, m *Message) (over <-chan struct{}) {
+	pool.primary.mu.Lock()
+	defer pool.primary.mu.Unlock()
+	r := &pool.round
+	if !r.open && time.Since(r.began) >= sched.Timeout && b.ctx.Err() == nil {
+		*r = round{time.Now(), true, make(chan struct{})}
+		b.client.probes.Add(1)
+		go b.client.prober().runRound(b.ctx, m.Key(), pool, r.over)
+	}
+	return r.over
+}
+
+// prober returns the Client that sends probes. It bypasses a cluster client or a
+// wrapper if it may, because they allow no timeout that closes a dead connection.
+func (c *Client) prober() *Client {
+	direct := c.WithReplicas(0)
+	if node := asCloneable(c.primary.rdb); node != nil && c.keys.kept.Load() {
+		direct.rdb, direct.cloneable = node, node
+	}
+	return direct
 }
 
 // runRound sends one round of probes and waits for them. While go-redis retries a
 // dial, another round would only add to the connections that a recovering server
 // gets. But one that is open and silent may be dead, so it holds up no round.
-func (c *Client) runRound(ctx context.Context, key string, pool poolKind, over chan struct{}) {
+func (c *Client) runRound(ctx context.Context, key string, pool *pool, over chan struct{}) {
 	ctx, cancel := c.workerContext(ctx)
 	defer cancel()
-	b, n, p := c.newBudget(ctx, sched.Timeout), c.idleConns(pool)+1, c.primary
+	b, n, p := c.newBudget(ctx, pool, sched.Timeout), pool.idleConns()+1, c.primary
 	forget := sync.OnceFunc(func() { c.probes.Add(-1) })
 	allowNext := sync.OnceFunc(func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.rounds[pool].open = false
+		pool.round.open = false
 	})
 	defer forget()
 	defer allowNext()
@@ -127,13 +128,13 @@ func (c *Client) runRound(ctx context.Context, key string, pool poolKind, over c
 }
 
 // sendProbe reports whether the server replies to a PTTL, even with an error.
-func (c *Client) sendProbe(ctx context.Context, key string, pool poolKind, limit time.Duration) bool {
+func (c *Client) sendProbe(ctx context.Context, key string, pool *pool, limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	m := &Message{Cmder: redis.NewCmd(ctx, c.ReadArgs("pttl", key)...)}
 	limit = min(limit, setupLimit) // of each read
 	var res result
-	if pool == pipelinePool {
+	if pool.kind == pipelinePool {
 		res = c.sendPipeline(ctx, []*Message{m}, limit)
 	} else {
 		res = c.send(ctx, m, limit)

@@ -1,81 +1,84 @@
 package transport
 
 import (
-	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/lock/lock/internal/sched"
 )
 
-// request is a message that goes through the queue.
+// A queue holds the commands that wait for a connection (see pool) or for a
+// pipeline (see Batcher). One timer enforces all their time limits, so waiting
+// costs nothing however long the queue is.
+type queue struct {
+	pool *pool
+
+	mu       sync.Mutex // guards the fields below, and all requests and batches
+	waiting  sched.Queue[*request]
+	inFlight []*batch      // those that a caller waits for, oldest first
+	watching bool          // a call of watch is scheduled
+	shortest time.Duration // of the limits since watching began
+}
+
+// request is a message that goes through a queue.
 type request struct {
 	budget
-	item  sched.QueueItem[*request]
-	m     *Message
-	batch *batch     // nil while queued
-	told  bool       // it was sent errOverdue
-	done  chan error // receives the result, errOverdue, or both
+	item     sched.QueueItem[*request]
+	m        *Message
+	dequeued bool
+	batch    *batch     // set when a Batcher dequeues it
+	told     bool       // it was sent errOverdue
+	done     chan error // receives the result, errOverdue, or both
 }
 
 var errOverdue = errors.New("the time limit has passed")
 
-// processQueued queues m and waits for its result. The caller has no timer, so
-// waiting costs nothing however long the queue is.
-func (b *Batcher) processQueued(ctx context.Context, m *Message, limit time.Duration) error {
-	r := &request{budget: b.newBudget(ctx, limit), m: m, done: make(chan error, 2)}
-	if ctx.Err() != nil {
-		return r.notSent()
-	}
+func newRequest(b budget, m *Message) *request {
+	r := &request{budget: b, m: m, done: make(chan error, 2)}
 	r.queued = true
 	r.item = sched.QueueItem[*request]{Value: r, Priority: m.Priority}
-	b.mu.Lock()
-	b.queue.Push(&r.item)
-	b.shortest = min(b.shortest, r.limit)
-	if !b.watching {
-		b.watchAfterLocked(min(quick, b.shortest))
-	}
-	b.dispatchLocked()
-	b.mu.Unlock()
-	if err, ok := receive(ctx, m, r.done, nil); ok && err != errOverdue {
-		return err
-	}
-	err := b.abandon(r)
-	b.record(r.budget, err)
-	return err
+	return r
 }
 
-// abandon stops waiting for r and returns its error.
-func (b *Batcher) abandon(r *request) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if r.batch == nil {
-		b.queue.Remove(&r.item)
-		return r.notSent()
+func (q *queue) pushLocked(r *request) {
+	q.waiting.Push(&r.item)
+	if !q.watching {
+		q.shortest = r.limit
+		q.watchAfterLocked(min(quick, r.limit))
 	}
-	err := r.abandon(r.m)
-	r.batch.pending--
-	if r.batch.pending == 0 {
-		b.endLocked(r.batch)
-	}
-	return err
+	q.shortest = min(q.shortest, r.limit)
 }
 
-func (b *Batcher) watchAfterLocked(d time.Duration) {
-	b.watching = true
+// popLocked removes the next request. Its wait counts against its limit only
+// since the server's last reply.
+func (q *queue) popLocked() *request {
+	r := q.waiting.Pop()
+	r.dequeued = true
+	if r.m.Priority == sched.Persistent {
+		r.start = time.Now()
+	} else if replied := q.pool.lastReply(); replied.After(r.start) {
+		r.start = replied
+	}
+	r.patient = r.patient && !r.isBlocked()
+	return r
+}
+
+func (q *queue) watchAfterLocked(d time.Duration) {
+	q.watching = true
 	due := time.Now().Add(d)
-	time.AfterFunc(d, func() { b.watch(due) })
+	time.AfterFunc(d, func() { q.watch(due) })
 }
 
 // watch tells the callers whose time limit has passed, and schedules itself again
 // while any are left. It looks at the queue only if the server has gone quiet.
-func (b *Batcher) watch(due time.Time) {
-	server := b.primary.state(due)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	next := min(quick, b.shortest)
+func (q *queue) watch(due time.Time) {
+	server := q.pool.state(due)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	next := min(quick, q.shortest)
 	check := func(r *request) (overdue bool) {
-		if left := r.wait(r.m, server, r.batch == nil).left(); left > 0 {
+		if left := r.wait(r.m, server, !r.dequeued).left(); left > 0 {
 			next = min(next, left)
 		} else if !r.told {
 			r.told = true
@@ -83,20 +86,20 @@ func (b *Batcher) watch(due time.Time) {
 		}
 		return r.told
 	}
-	if left := server.replied.Add(b.shortest).Sub(server.now); left > 0 {
+	if left := server.replied.Add(q.shortest).Sub(server.now); left > 0 {
 		next = min(next, left)
 	} else {
-		b.queue.Dismiss(check)
+		q.waiting.Dismiss(check)
 	}
-	for _, bt := range b.inFlight {
+	for _, bt := range q.inFlight {
 		for _, r := range bt.requests {
 			check(r)
 		}
 	}
-	if b.queue.Len()+len(b.inFlight) == 0 {
-		b.watching, b.shortest = false, noLimit
+	if q.waiting.Len()+len(q.inFlight) == 0 {
+		q.watching = false
 		return
 	}
 	// Reviewing a long queue for each caller's limit in turn would take all the CPU.
-	b.watchAfterLocked(max(next, min(time.Duration(b.queue.Len())*time.Microsecond, quick)))
+	q.watchAfterLocked(max(next, min(time.Duration(q.waiting.Len())*time.Microsecond, quick)))
 }

@@ -30,6 +30,11 @@ func (res *result) capturePanic() {
 // aborted reports whether a hook panicked or called runtime.Goexit.
 func (res *result) aborted() bool { return res.panicked != nil || res.err == errGoexit }
 
+// isReply reports whether the server replied, even if with an error.
+func (res *result) isReply() bool {
+	return res.err == nil || res.err == redis.Nil || replyText(res.err) != ""
+}
+
 var errGoexit = errors.New("hook called runtime.Goexit")
 
 // startWorker runs send in a new goroutine. The channel receives one result,
@@ -56,7 +61,7 @@ func (b budget) abandon(m *Message) error {
 
 // notSent returns the failure of a command that was not written in time.
 func (b budget) notSent() error {
-	return &Failure{Class: Retryable, err: b.notSentReason(), unanswered: b.overdue(b.start)}
+	return &Failure{Class: Retryable, err: b.notSentReason(), unanswered: b.overdue(b.start), blocked: b.isBlocked()}
 }
 
 func (b budget) notSentReason() error {

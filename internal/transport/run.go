@@ -58,24 +58,3 @@ func (b *Batcher) Run(
 		return m.cmd.Val(), m.Sent(), nil
 	}
 }
-
-// A RouteCycle lists the routes that a command and its retries take in turn while
-// none gets a reply. The count of driver.Unanswered is the position in the cycle.
-type RouteCycle []Route
-
-var (
-	// CommandRoutes is for single commands. Every sixth skips the shared probe,
-	// which may hang on a dial, or behind a proxy on another server's key.
-	CommandRoutes = RouteCycle{Pooled, Probed, Probed, Probed, Probed, Probed}
-
-	// RenewalRoutes has the pipeline pool in case the main pool is exhausted, and
-	// then a probe in case all connections are half-open.
-	RenewalRoutes = RouteCycle{Pooled, Pooled, Piped, Probed}
-)
-
-// After returns the route that follows that many unanswered attempts.
-func (c RouteCycle) After(unanswered int) Route { return c[uint(unanswered)%uint(len(c))] }
-
-// Backwards returns the count to send in place of unanswered, so that the retries
-// take the routes from the last to the first.
-func (c RouteCycle) Backwards(unanswered int) int { return unanswered * (len(c) - 1) }

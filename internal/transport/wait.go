@@ -32,15 +32,19 @@ const (
 // limit. Its methods build the errors that the caller sees.
 type budget struct {
 	client  *Client
+	pool    *pool
 	ctx     context.Context
 	start   time.Time
 	limit   time.Duration
 	patient bool // the limit does not count the setup of a connection
 	queued  bool // nor the time in which other commands get replies
+	probed  bool // it has waited for a probe
 }
 
-func (c *Client) newBudget(ctx context.Context, limit time.Duration) budget {
-	return budget{client: c, ctx: ctx, start: time.Now(), limit: cmp.Or(limit, sched.Timeout), patient: limit == 0}
+func (c *Client) newBudget(ctx context.Context, pool *pool, limit time.Duration) budget {
+	return budget{
+		client: c, pool: pool, ctx: ctx, start: time.Now(), limit: cmp.Or(limit, sched.Timeout), patient: limit == 0,
+	}
 }
 
 // overdue reports whether about a whole time limit has passed since t.
@@ -93,7 +97,7 @@ func (b budget) await(m *Message, done <-chan result) (result, bool) {
 		if ok || b.ctx.Err() != nil {
 			return res, ok
 		}
-		left := b.wait(m, b.client.primary.state(due), false).left()
+		left := b.wait(m, b.pool.state(due), false).left()
 		if left <= 0 {
 			return res, false
 		}

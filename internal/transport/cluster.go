@@ -1,0 +1,132 @@
+package transport
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/observe"
+	"github.com/lock/lock/internal/sched"
+)
+
+// maxPrimaries bounds byNode, which each failover may add to.
+const maxPrimaries = 1024
+
+// primaries holds the Batcher of each primary of a cluster.
+type primaries struct {
+	loading atomic.Bool // see loadSlots
+
+	mu     sync.Mutex // guards byNode
+	byNode map[*redis.Client]*Batcher
+}
+
+// withoutIO is an ended context, under which go-redis does not load a slot map.
+var withoutIO = func() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}()
+
+// Primary returns the Batcher of the primary that owns key. That is b itself
+// outside a cluster, or if the primary is unknown. It does no I/O.
+func (b *Batcher) Primary(key string) *Batcher {
+	ps := b.primaries
+	if ps == nil || key == "" || b.keys.hidePrimary() {
+		return b
+	}
+	node := b.Node(withoutIO, key)
+	if node == nil {
+		return b
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if ps.byNode[node] == nil {
+		if ps.byNode == nil || len(ps.byNode) >= maxPrimaries {
+			ps.byNode = map[*redis.Client]*Batcher{}
+		}
+		c := *b.Client
+		c.primary, c.answered = primaryOf(node), new(atomic.Int64)
+		ps.byNode[node] = newBatcher(&c)
+	}
+	return ps.byNode[node]
+}
+
+// loadSlots moves the commands that have queued before a cluster's slot map was
+// loaded to their primaries, as soon as it is. Those ahead of them may be waiting
+// for a frozen one.
+func (b *Batcher) loadSlots(key string) {
+	if b.primaries == nil || b.keys.hidePrimary() || !b.primaries.loading.CompareAndSwap(false, true) {
+		return
+	}
+	go func() {
+		if b.Node(observe.BatchContext, key) == nil {
+			b.primaries.loading.Store(false)
+			return
+		}
+		b.pool().leave() // admits one more command, which moves and so admits the next
+	}()
+}
+
+// IsCluster reports whether the client follows cluster redirects.
+func (c *Client) IsCluster() bool {
+	_, single := c.inner.(singleClient)
+	return !single
+}
+
+// Primaries returns a Client for each primary of a cluster, or just c for a
+// single server.
+func (c *Client) Primaries(ctx context.Context) ([]*Client, error) {
+	cluster, ok := c.inner.(interface {
+		ForEachMaster(context.Context, func(context.Context, *redis.Client) error) error
+	})
+	if !ok {
+		return []*Client{c}, nil
+	}
+	var mu sync.Mutex // guards all
+	var all []*Client
+	add := func(_ context.Context, primary *redis.Client) error {
+		mu.Lock()
+		defer mu.Unlock()
+		all = append(all, New(primary))
+		return nil
+	}
+	reload := func() result { return result{err: cluster.ForEachMaster(context.WithoutCancel(ctx), add)} }
+	b, m := c.newBudget(ctx, c.pool(), noLimit), &Message{marker: WriteMarker{used: true}}
+	res, ok := b.await(m, startWorker(reload)) // it may wait for a silent node
+	if !ok {
+		return nil, b.notSent()
+	}
+	return all, b.commandError(ctx, m, res, true)
+}
+
+// Node returns the client of the primary that owns key, or nil if it is unknown.
+// That may be stale: use it for grouping, not for routing.
+func (c *Client) Node(ctx context.Context, key string) (node *redis.Client) {
+	defer func() { _ = recover() }() // loading the slot map runs hooks, which may panic
+	if cluster, ok := c.inner.(primaryFinder); ok {
+		node, _ = cluster.MasterForKey(ctx, key)
+	}
+	return node
+}
+
+// reloadSlots makes a cluster client reload its slot map in the background.
+func (c *Client) reloadSlots() {
+	cluster, ok := c.inner.(interface{ ReloadState(context.Context) })
+	if ok && c.primary.reloaded.CompareAndSwap(false, true) {
+		time.AfterFunc(reloadInterval, func() { c.primary.reloaded.Store(false) })
+		cluster.ReloadState(context.Background())
+	}
+}
+
+// awaitSlots reloads a cluster's slot map, and reports whether that was done within
+// a command's time limit.
+func (c *Client) awaitSlots(ctx context.Context, limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(limit, sched.Timeout))
+	defer cancel()
+	_, err := c.Primaries(ctx)
+	return err == nil
+}

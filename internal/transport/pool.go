@@ -1,0 +1,117 @@
+package transport
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// poolKind selects one of the two connection pools of a go-redis client.
+type poolKind int
+
+const (
+	mainPool     poolKind = iota
+	pipelinePool          // go-redis falls back to the main pool if this one is busy
+)
+
+// maxAdmitted limits the connections that a burst takes from a large pool. It
+// also applies where a wrapper or a hook hides which pool a command will use.
+const maxAdmitted = 320
+
+// A pool is our view of one go-redis connection pool. It admits one command for
+// each connection, and queues the others. Inside go-redis, they would wait in no
+// order of priority, and their time limits would pass on a healthy server.
+type pool struct {
+	primary *primary
+	kind    poolKind
+
+	silentSince atomic.Int64 // Unix nanoseconds of the first write since the last reply, or zero
+	probing     atomic.Int64 // commands that wait for a probe
+	replied     time.Time    // guarded by primary.mu
+	round       round        // the last round of probes; guarded by primary.mu
+
+	queue queue
+	free  int // commands that may still be admitted; guarded by queue.mu
+}
+
+// tryEnter admits a command if that needs no wait. If so, leave must follow.
+func (p *pool) tryEnter() bool {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	if p.free == 0 {
+		return false
+	}
+	p.free--
+	return true
+}
+
+// enter queues m until it is admitted, and updates b for the wait. Unless it
+// fails, leave must follow.
+func (p *pool) enter(b *budget, m *Message) error {
+	q := &p.queue
+	b.checkPool()
+	r := newRequest(*b, m)
+	q.mu.Lock()
+	q.pushLocked(r)
+	p.admitLocked()
+	q.mu.Unlock()
+	select {
+	case <-r.done:
+	case <-b.ctx.Done():
+	}
+	q.mu.Lock()
+	q.waiting.Remove(&r.item)
+	*b = r.budget
+	admitted := r.dequeued
+	q.mu.Unlock()
+	if !admitted {
+		return b.notSent()
+	}
+	return nil
+}
+
+// leave admits the next command.
+func (p *pool) leave() {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	p.free++
+	p.admitLocked()
+}
+
+func (p *pool) admitLocked() {
+	for ; p.free > 0 && p.queue.waiting.Len() > 0; p.free-- {
+		p.queue.popLocked().done <- nil
+	}
+}
+
+// stats returns go-redis's counts for the pool.
+func (p *pool) stats() redis.PoolStats {
+	all := p.primary.stats()
+	if p.kind == pipelinePool && all.PipelineStats != nil {
+		return redis.PoolStats(*all.PipelineStats)
+	}
+	return all
+}
+
+func (p *pool) idleConns() int { return int(p.stats().IdleConns) }
+
+// isFull reports whether a command can get only a connection that is set up.
+func (p *pool) isFull() bool {
+	size := p.primary.poolSizes[p.kind]
+	return size > 0 && !p.primary.dialsAhead && int(p.stats().TotalConns) >= size
+}
+
+// lastReply returns when a connection that the pool can use last got a reply.
+func (p *pool) lastReply() time.Time {
+	p.primary.mu.Lock()
+	defer p.primary.mu.Unlock()
+	return p.replied
+}
+
+// observe makes the writes of ms count towards silentSince.
+func (p *pool) observe(ms ...*Message) {
+	for _, m := range ms {
+		m.marker.silentSince = &p.silentSince
+	}
+}
