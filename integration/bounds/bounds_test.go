@@ -34,8 +34,15 @@ func TestMain(m *testing.M) {
 
 // pinned matches cells that the sample always has, because their faults need
 // more than a pair of values to show.
-var pinned = regexp.MustCompile(`(server-hung/100/Fence.Set/used|server-half-open/3000/Release/used|` +
-	`cluster-one-frozen/3000/TryDo/new|redlock-slow/3000/Do/used)/default`)
+var pinned = regexp.MustCompile(strings.Join([]string{
+	"cluster-half-open/100/Release/used/default",
+	"cluster-one-frozen/3000/TryDo/new/default",
+	"redlock-slow/3000/Do/used/default",
+	"server-exhausted/100/Fence.Set/used/default",
+	"server-half-open/100/TryDo/per-call/default",
+	"server-half-open/3000/Release/used/default",
+	"server-hung/100/Fence.Set/used/default",
+}, "|"))
 
 // selectedCells returns the cells that the flags ask for.
 func selectedCells(t *testing.T) []cell {

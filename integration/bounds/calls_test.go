@@ -27,6 +27,7 @@ type call struct {
 	keepsLimit   bool          // its time limit runs while it is queued
 	neverBatched bool          // its commands share no pipeline with other calls
 	renews       bool          // its lock is held for long enough to be renewed
+	longClaim    bool          // on Redlock it briefly waits for the nodes outside the quorum
 	deadline     time.Duration // of its context, if that is the point of the call
 	maxWait      time.Duration
 	notOnRedlock bool
@@ -150,7 +151,7 @@ var calls = []*call{
 		run: func(ctx context.Context, u *user) error { return u.ReleaseTicket(ctx, u.token) },
 	},
 
-	{name: "Claim", commands: 2, waits: true, run: func(ctx context.Context, u *user) error {
+	{name: "Claim", longClaim: true, commands: 2, waits: true, run: func(ctx context.Context, u *user) error {
 		return errorOf(u.Claim(ctx, u.name, "", time.Minute))
 	}},
 	{name: "TryClaim", notOnRedlock: true, run: func(ctx context.Context, u *user) error {

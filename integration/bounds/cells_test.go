@@ -120,9 +120,12 @@ func (c cell) pairs() (pairs []pair) {
 }
 
 // sample returns a fixed subset of cells in which every two values still meet.
-// It prefers the cells that add the most pairs.
+// It prefers the cells that add the most pairs, and then the middle load, which
+// is cheap and yet uses the queues.
 func sample(cells []cell) (chosen []cell) {
 	order := rand.New(rand.NewPCG(1, 1)).Perm(len(cells))
+	rank := func(i int) int { return slices.Index([]int{loads[1], loads[0], loads[2]}, cells[i].load) }
+	slices.SortStableFunc(order, func(a, b int) int { return rank(a) - rank(b) })
 	covered := map[pair]bool{}
 	for least := len(cells[0].pairs()); least > 0; least-- {
 		for _, i := range order {

@@ -88,6 +88,9 @@ func (c cell) timeToServe(who role) time.Duration {
 	if c.fault == halfOpen {
 		d += time.Duration(own) * halfOpenDelay
 	}
+	if c.condition == (condition{quorum, oneFrozen}) && c.callOf(who).longClaim {
+		d += ttl / 20
+	}
 	return d
 }
 

@@ -32,6 +32,7 @@ func (m *Mutant) All() []Edit {
 // Values of Mutant.Package.
 const (
 	root        = "."
+	bounds      = "./integration/bounds"
 	clienttest  = "./internal/clienttest"
 	coordinator = "./internal/coordinator"
 	lease       = "./internal/lease"
@@ -54,6 +55,7 @@ const (
 // All lists every mutant.
 var All = slices.Concat(
 	acquireMutants,
+	boundsMutants,
 	breakMutants,
 	claimMutants,
 	durabilityMutants,

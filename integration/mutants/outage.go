@@ -52,9 +52,9 @@ var outageMutants = []Mutant{
 	},
 	{
 		Name: "shards share their queue",
-		File: "internal/transport/batch.go",
-		Old:  "node := b.Node(context.Background(), key)",
-		New:  `node := b.Node(context.Background(), "")`,
+		File: "internal/transport/cluster.go",
+		Old:  "b.Node(withoutIO, key)",
+		New:  "b.Node(withoutIO, \"\")",
 
 		Package: clienttest, Run: "TestOutageOfShardCostsLikePlainLoop",
 	},
@@ -84,7 +84,7 @@ var outageMutants = []Mutant{
 	},
 	{
 		Name: "handshake ends with its caller",
-		File: "internal/transport/client.go",
+		File: "internal/transport/route.go",
 		Old:  "return context.WithCancel(context.WithoutCancel(ctx))",
 		New:  "return context.WithCancel(ctx)",
 
@@ -133,18 +133,18 @@ var outageMutants = []Mutant{
 	{
 		Name: "release fails in a queue that moves",
 		File: "internal/transport/primary.go",
-		Old:  "s.replied = p.replied",
+		Old:  "s.replied = pl.replied",
 		New:  "",
 
 		Package: clienttest, Run: "TestReleaseWaitsItsTurnOnHealthyServer",
 	},
 	{
 		Name: "dead connections keep a full pool",
-		File: "internal/transport/client.go",
-		Old:  "if c.primary.isFull() {",
-		New:  "if false {",
+		File: "internal/transport/route.go",
+		Old:  "if !b.pool.isFull() {",
+		New:  "if true {",
 
-		Package: clienttest, Run: "TestAbandonedCommandsMakeRoomInFullPool",
+		Package: bounds, Run: "TestBounds/server-half-open/100/TryDo/per-call/default",
 	},
 	{
 		Name: "a hung probe holds up all retries",
@@ -164,7 +164,7 @@ var outageMutants = []Mutant{
 	},
 	{
 		Name: "every retry waits for the shared probe",
-		File: "internal/transport/run.go",
+		File: "internal/transport/route.go",
 		Old:  "c[uint(unanswered)%uint(len(c))]",
 		New:  "c[min(unanswered, len(c)-1)]",
 
@@ -173,8 +173,8 @@ var outageMutants = []Mutant{
 	{
 		Name: "handshakes of a prefilled pool are cut off",
 		File: "internal/transport/options.go",
-		Old:  "o.MinIdleConns == 0",
-		New:  "true",
+		Old:  "o.MinIdleConns > 0",
+		New:  "false",
 
 		Package: clienttest, Run: "TestFirstCallWaitsForHandshakeInFullPool",
 	},

@@ -46,9 +46,9 @@ var transportMutants = []Mutant{
 	},
 	{
 		Name: "retry does not probe the pool",
-		File: "internal/transport/client.go",
-		Old:  "if !c.probe(b, m, pool) {",
-		New:  "if false {",
+		File: "internal/transport/route.go",
+		Old:  "m.Route == Probed || ",
+		New:  "",
 
 		Package: clienttest, Run: "TestLeaseSurvivesHalfOpenClusterAndWrapperConnections",
 	},
@@ -166,9 +166,9 @@ var transportMutants = []Mutant{
 	},
 	{
 		Name: "handshake outlasts the timeout",
-		File: "internal/transport/client.go",
-		Old:  "c.idleConns(pool) > 0",
-		New:  "c.idleConns(pool) >= 0",
+		File: "internal/transport/route.go",
+		Old:  "b.pool.idleConns() > 0",
+		New:  "b.pool.idleConns() >= 0",
 
 		Package: transport, Run: "TestProcessInlineLimitCoversHandshake",
 	},
@@ -214,7 +214,7 @@ var transportMutants = []Mutant{
 	},
 	{
 		Name: "batched command in flight reported as unsent",
-		File: "internal/transport/queue.go",
+		File: "internal/transport/batch.go",
 		Old:  "if r.batch == nil {",
 		New:  "if true {",
 
@@ -224,7 +224,7 @@ var transportMutants = []Mutant{
 		Name: "batch sent after all callers have withdrawn",
 		Edits: []Edit{
 			{
-				File: "internal/transport/queue.go",
+				File: "internal/transport/batch.go",
 				Old:  "r.abandon(r.m)",
 				New:  "&Failure{Class: Unknown, err: r.reason()}",
 			},
@@ -268,7 +268,7 @@ var transportMutants = []Mutant{
 	},
 	{
 		Name: "caller blocked by a credentials provider",
-		File: "internal/transport/client.go",
+		File: "internal/transport/route.go",
 		Old:  ", c.blockingCredentials && b.ctx.Done() != nil",
 		New:  "",
 
@@ -276,17 +276,17 @@ var transportMutants = []Mutant{
 	},
 	{
 		Name: "caller blocked while the slot map loads",
-		File: "internal/transport/batch.go",
-		Old:  `key == "" || !b.keepsKeys.Load()`,
-		New:  `key == ""`,
+		File: "internal/transport/cluster.go",
+		Old:  "b.Node(withoutIO, key)",
+		New:  "b.Node(context.Background(), key)",
 
 		Package: transport, Run: "TestBatchDeadlineBeforeSlotMapLoads",
 	},
 	{
 		Name: "batches routed by keys that a hook rewrites",
 		File: "internal/transport/batch.go",
-		Old:  " && m.Key() == key {",
-		New:  " {",
+		Old:  "case m.Key() == key:",
+		New:  "case true:",
 
 		Package: transport, Run: "TestBatchDisabledByKeyHookInCluster",
 	},
@@ -301,7 +301,7 @@ var transportMutants = []Mutant{
 	{
 		Name: "batch bypasses a wrapper that rewrites keys",
 		File: "internal/transport/batch.go",
-		Old:  "c.IsPlain() || c.IsCluster()",
+		Old:  "c.IsPlain()",
 		New:  "true",
 
 		Package: clienttest, Run: "TestAcquireUsesProcessOfWrapperUnderLoad",

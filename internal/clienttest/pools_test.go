@@ -40,20 +40,12 @@ func TestNewWarnsWithoutPipelinePool(t *testing.T) {
 }
 
 // Real time, because go-redis shares its pool timers between synctest bubbles.
-func TestRenewWithMainPoolExhausted(t *testing.T) {
-	renewWithoutMainPool(t, time.Minute)
-}
-
 func TestRenewAfterPoolTimeout(t *testing.T) {
-	renewWithoutMainPool(t, 100*time.Millisecond)
-}
-
-func renewWithoutMainPool(t *testing.T, poolTimeout time.Duration) {
 	testenv.SkipIfShort(t, "waits for seconds of real time")
 	t.Parallel()
 	const ttl = 3 * time.Second
 	rdb := redistest.MiniClient(t, redistest.Mini(t), func(o *redis.Options) {
-		o.PoolSize, o.PoolTimeout = 1, poolTimeout
+		o.PoolSize, o.PoolTimeout = 1, 100*time.Millisecond
 	})
 	lk := testenv.Acquire(t, lock.New(rdb, lock.WithTTL(ttl)), "n")
 	conn := rdb.Conn()
