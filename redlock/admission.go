@@ -8,9 +8,9 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-// maxAdmitted limits the votes in progress. It is enough to fill each node's
-// pipelines on a slow link, and leaves room for rollbacks and renewals.
-const maxAdmitted = maxInFlight / 4
+// maxAdmitted limits the votes in progress to what a node's three pipelines can
+// carry at once. Fewer would waste a slow link, and more would wait on the nodes.
+const maxAdmitted = 3 * 256
 
 // admission queues the callers of an overloaded quorum. They must wait before
 // their vote, not on each node: the nodes' queues would drift apart, and the wait

@@ -69,8 +69,8 @@ var boundsMutants = []Mutant{
 	{
 		Name: "too few votes for a slow link",
 		File: "redlock/admission.go",
-		Old:  "maxInFlight / 4",
-		New:  "maxInFlight / 16",
+		Old:  "3 * 256",
+		New:  "256",
 
 		Package: clienttest, Run: "TestRedlockFillsPipelinesOnSlowLink",
 	},

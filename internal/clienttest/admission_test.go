@@ -105,7 +105,7 @@ func TestFirstBurstOnClusterSparesHealthyShard(t *testing.T) {
 
 // The nodes' pipelines carry 768 commands in a round trip.
 func TestRedlockFillsPipelinesOnSlowLink(t *testing.T) {
-	for _, n := range []int{700, 1024, 1025, 3000} {
+	for _, n := range []int{768, 769, 3000} {
 		synctest.Test(t, func(t *testing.T) {
 			l := redlock.New(newOverload(t).clients)
 			require.NoError(t, l.TryDo(t.Context(), "first", noWork))
