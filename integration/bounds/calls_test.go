@@ -40,6 +40,7 @@ type user struct {
 	*lock.Locker
 	other *lock.Locker // for preparations that must leave Locker unused
 	rdb   redis.UniversalClient
+	index int // among the callers
 	name  string
 	held  lock.Locks // what it holds, and expects to keep
 	token string     // of a claim, or a ticket
@@ -101,7 +102,26 @@ var list = &call{
 	},
 }
 
+// busyService has half of the callers release at once, while the rest arrive.
+var busyService = &call{
+	name: "Release-and-TryDo", commands: 2,
+	prepare: func(ctx context.Context, u *user) error {
+		if u.index%2 == 0 {
+			return acquire(ctx, u)
+		}
+		return nil
+	},
+	run: func(ctx context.Context, u *user) error {
+		if len(u.held) > 0 {
+			return u.drop()[0].Release(ctx)
+		}
+		time.Sleep(time.Duration(u.index%10) * time.Millisecond)
+		return tryDo.run(ctx, u)
+	},
+}
+
 var calls = []*call{
+	busyService,
 	tryDo,
 	{name: "Do", commands: 2, waits: true, run: do},
 	{name: "Acquire", renews: true, waits: true, run: acquire},

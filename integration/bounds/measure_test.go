@@ -87,7 +87,7 @@ func (w *world) prepare(other *lock.Locker) map[role][]*user {
 	}
 	var all sync.WaitGroup
 	for i := range w.load {
-		u := &user{Locker: shared, other: other, rdb: w.clients[0], name: fmt.Sprint(firstShard, i)}
+		u := &user{Locker: shared, other: other, rdb: w.clients[0], index: i, name: fmt.Sprint(firstShard, i)}
 		if w.caller == lockerPerCall {
 			u.Locker = w.locker(w.clients)
 		}

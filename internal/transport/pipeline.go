@@ -106,6 +106,14 @@ func (c *Client) sendOn(ctx context.Context, pool *pool, ms []*Message) result {
 	if b := c.newBudget(ctx, pool, 0); b.needsProbe(ms[0]) {
 		b.probe(ms[0])
 	}
+	if main := &c.primary.pools[mainPool]; ms[0].Route == Piped && main.isFull() && main.idleConns() == 0 {
+		select { // go-redis would pass further pipelines on to the exhausted pool
+		case c.primary.piped <- struct{}{}:
+			defer func() { <-c.primary.piped }()
+		case <-ctx.Done():
+			return result{err: ctx.Err()}
+		}
+	}
 	switch {
 	case pool.kind == pipelinePool:
 		return c.sendPipeline(ctx, ms, noLimit)

@@ -29,7 +29,8 @@ type primary struct {
 	settings
 	reloaded atomic.Bool // the slot map, within reloadInterval
 
-	pools [2]pool // by poolKind
+	pools [2]pool       // by poolKind
+	piped chan struct{} // limits Piped renewals to the size of the pipeline pool
 
 	mu       sync.Mutex // guards the fields below
 	timedOut time.Time  // when a time limit last passed without any reply
@@ -50,6 +51,7 @@ func primaryOf(rdb redis.UniversalClient) *primary {
 
 func newPrimary(rdb redis.UniversalClient) *primary {
 	p := &primary{rdb: rdb, settings: settingsOf(rdb)}
+	p.piped = make(chan struct{}, p.poolSizes[pipelinePool])
 	for kind := range p.pools {
 		pl := &p.pools[kind]
 		*pl = pool{primary: p, kind: poolKind(kind), queue: queue{pool: pl}}
