@@ -81,7 +81,7 @@ func (c cell) timeToServe(who role) time.Duration {
 	if c.fault == slow {
 		roundTrip = slowRoundTrip
 	}
-	if c.isSpared(who) {
+	if c.isSpared(who) && c.call != list { // which scans every shard
 		all = 0
 	}
 	d := 2 * time.Duration(own*setupRoundTrips+all/poolSize()) * roundTrip

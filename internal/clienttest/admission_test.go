@@ -116,3 +116,35 @@ func TestRedlockFillsPipelinesOnSlowLink(t *testing.T) {
 		})
 	}
 }
+
+func TestExtendDoesNotWaitForPipelineOnSlowLink(t *testing.T) {
+	for n, batched := range map[int]bool{64: false, 65: true} {
+		synctest.Test(t, func(t *testing.T) {
+			l := lock.New(newOverload(t).clients[0])
+			held := make([]*lock.Lock, n)
+			slowest(n, func(i int) { held[i] = testenv.Must(l.Acquire(t.Context(), fmt.Sprint("held", i))) })
+			var burst sync.WaitGroup
+			for i := range smallBurst {
+				burst.Go(func() { assert.NoError(t, l.TryDo(t.Context(), distinct(i), noWork)) })
+			}
+			time.Sleep(overloadRoundTrip / 2)
+			took := slowest(n, func(i int) { assert.NoError(t, held[i].Extend(t.Context(), time.Minute)) })
+			assert.Equal(t, batched, took > overloadRoundTrip)
+			burst.Wait()
+			slowest(n, func(i int) { assert.NoError(t, held[i].Release(t.Context())) })
+			testenv.Settle(t, l)
+		})
+	}
+}
+
+func TestTimeoutInQueueSparesSlowHandshake(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Proxy.On(redistest.Cmd("HELLO"), redistest.DelayReply(1500*time.Millisecond))
+		rdb := w.Proxy.Client(t, func(o *redis.Options) { o.PoolSize, o.ContextTimeoutEnabled = 1, w.Inline })
+		var first sync.WaitGroup
+		first.Go(func() { assert.NoError(t, lock.New(rdb).TryDo(t.Context(), "first", noWork)) })
+		synctest.Wait()
+		assert.ErrorContains(t, lock.New(rdb).TryDo(t.Context(), "queued", noWork), "not sent")
+		first.Wait()
+	})
+}

@@ -292,7 +292,9 @@ func (s *Store) Keys(ctx context.Context, pattern string) iter.Seq2[string, erro
 // ownsSlot reports whether a primary may own a slot. A cluster can go on listing a
 // dead primary after its replica has taken over.
 func (s *Store) ownsSlot(ctx context.Context, primary *transport.Client) bool {
-	for slot := range schema.Slots {
+	const stride = 6257 // odd, so it visits every slot, and large, so it soon meets each range
+	for i := range schema.Slots {
+		slot := i * stride % schema.Slots
 		if owner := s.client.Node(ctx, schema.InSlot(slot)); owner == nil || owner.Options().Addr == primary.Addr() {
 			return true
 		}

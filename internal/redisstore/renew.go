@@ -104,6 +104,10 @@ func (s *Store) renewGroup(
 	}
 }
 
+// maxRenewing is the number of single renewals beyond which they are batched. On
+// a slow link, the wait for a batch would use up the time limit of Extend.
+const maxRenewing = 64
+
 // isSingle reports whether rs is one call of Extend or one reservation for
 // handoffs. Thousands of these can come at once, so they queue and retry like a
 // release, and leave the pool to the watchdog.
@@ -124,6 +128,10 @@ func (s *Store) sendRenewals(
 		client = s.waitingClient(p.replicas)
 	}
 	ms[0].Priority = sched.Urgent
+	defer s.renewing.Add(-1)
+	if s.renewing.Add(1) <= maxRenewing {
+		return []error{primary.WithReplicas(p.replicas).Process(ctx, ms[0], 0)}
+	}
 	return []error{client.Process(ctx, ms[0], 0)}
 }
 

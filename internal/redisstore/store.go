@@ -37,8 +37,9 @@ type Store struct {
 	client      *transport.Batcher
 	scripts     *Scripts
 	hub         *pubsub.Hub
-	renewLoaded atomic.Bool // a server has run Scripts.Renew and knows its hash
-	wrapsNil    atomic.Bool // a hook wraps the nil reply to a SET, so only a script can report ErrHeld
+	renewLoaded atomic.Bool  // a server has run Scripts.Renew and knows its hash
+	wrapsNil    atomic.Bool  // a hook wraps the nil reply to a SET, so only a script can report ErrHeld
+	renewing    atomic.Int64 // see sendRenewals
 	kind        schema.Kind
 	permits     int      // zero for a plain lock
 	id          string   // distinguishes this Store's grant channels

@@ -114,6 +114,7 @@ func (c *Client) record(b budget, err error) {
 		p.timedOut = time.Time{}
 	case !b.overdue(p.pools[pipelinePool].replied): // others get replies, so an unsent command met no silence
 		f.unanswered = f.unanswered && (f.Class == Unknown || f.blocked)
+	case b.queued && !b.patient && f.Class != Unknown: // it may have waited behind slow handshakes
 	case b.overdue(b.start) && !sched.Expired(b.ctx):
 		p.timedOut = now
 	}

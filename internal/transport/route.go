@@ -60,9 +60,10 @@ func (b *budget) checkPool() { b.patient = b.patient && !b.pool.isFull() }
 
 // forWorker returns the context and the socket timeout for a worker. Normally it
 // may outlast its caller, so that a slow handshake or reply does not cost the
-// connection. But in a full pool, a dead connection has to make room.
+// connection. But an idle connection may be dead, and in a full pool it then has
+// to make room.
 func (b *budget) forWorker() (context.Context, context.CancelFunc, time.Duration) {
-	if !b.pool.isFull() {
+	if !b.pool.isFull() || b.pool.idleConns() == 0 {
 		ctx, cancel := b.client.workerContext(b.ctx)
 		return ctx, cancel, setupLimit
 	}
