@@ -41,7 +41,8 @@ var pinned = regexp.MustCompile(strings.Join([]string{
 	"server-exhausted/100/Fence.Set/used/default",
 	"server-half-open/100/TryDo/per-call/default",
 	"server-half-open/3000/Release/used/default",
-	"server-hung/100/Fence.Set/used/default",
+	"server-half-open/100/Release-beside-Do/used/default",
+	"server-hung/100/Fence.Set/(new|used)/default",
 }, "|"))
 
 // selectedCells returns the cells that the flags ask for.

@@ -20,6 +20,7 @@ type call struct {
 	run       step
 
 	commands     int           // that it sends to a healthy server, if more than one
+	background   int           // further commands, for which it does not wait
 	waits        bool          // it retries until its context ends
 	holder       bool          // it serves a holder, and gets no extra time to connect
 	reportsDoubt bool          // after a lost reply it returns an error by design
@@ -102,21 +103,17 @@ var list = &call{
 	},
 }
 
-// busyService has half of the callers release at once, while the rest arrive.
+// busyService releases a lock while another request arrives. The new commands
+// then enter the queue between the release and its retry.
 var busyService = &call{
-	name: "Release-and-TryDo", commands: 2,
-	prepare: func(ctx context.Context, u *user) error {
-		if u.index%2 == 0 {
-			return acquire(ctx, u)
-		}
-		return nil
-	},
+	name: "Release-beside-Do", holder: true, prepare: acquire, background: 2,
 	run: func(ctx context.Context, u *user) error {
-		if len(u.held) > 0 {
-			return u.drop()[0].Release(ctx)
-		}
-		time.Sleep(time.Duration(u.index%10) * time.Millisecond)
-		return tryDo.run(ctx, u)
+		time.AfterFunc(time.Duration(u.index%10)*time.Millisecond, func() {
+			ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+			defer cancel()
+			_ = u.Do(ctx, u.name+"+", noWork)
+		})
+		return u.drop()[0].Release(ctx)
 	},
 }
 

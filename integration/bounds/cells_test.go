@@ -43,7 +43,7 @@ var (
 	furtherConditions = []condition{
 		{server, paused}, {cluster, slow}, {cluster, halfOpen}, {quorum, slow}, {quorum, hung}, {quorum, halfOpen},
 	}
-	mainCalls = []string{"Do", "TryDo", "Release", "Release-and-TryDo", "Extend", "Inspect", "Fence.Set"}
+	mainCalls = []string{"Do", "TryDo", "Release", "Release-beside-Do", "Extend", "Inspect", "Fence.Set"}
 )
 
 // loads are numbers of concurrent calls, each on its own name.

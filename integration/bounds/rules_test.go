@@ -77,7 +77,9 @@ func (c cell) timeToFail(call *call) time.Duration {
 // timeToServe returns twice the time that plain commands need on the client's
 // pool ("Overload"). Dead connections may delay each command.
 func (c cell) timeToServe(who role) time.Duration {
-	roundTrip, own, all := fastRoundTrip, max(c.callOf(who).commands, 1), c.load*max(c.call.commands, 1)
+	own := max(c.callOf(who).commands, 1)
+	all := c.load * (max(c.call.commands, 1) + c.call.background)
+	roundTrip := fastRoundTrip
 	if c.fault == slow {
 		roundTrip = slowRoundTrip
 	}
