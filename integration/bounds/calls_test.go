@@ -103,12 +103,12 @@ var list = &call{
 	},
 }
 
-// busyService releases a lock while another request arrives. The new commands
-// then enter the queue between the release and its retry.
+// busyService releases a lock, and has another request arrive at the worst moment:
+// between an unanswered release and its retry.
 var busyService = &call{
 	name: "Release-beside-Do", holder: true, prepare: acquire, background: 2,
 	run: func(ctx context.Context, u *user) error {
-		time.AfterFunc(time.Duration(u.index%10)*time.Millisecond, func() {
+		time.AfterFunc(time.Second+time.Duration(u.index%5)*fastRoundTrip/2, func() {
 			ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 			defer cancel()
 			_ = u.Do(ctx, u.name+"+", noWork)
@@ -147,9 +147,10 @@ var calls = []*call{
 			return u.drop().Release(ctx)
 		},
 	},
-	{name: "Extend", renews: true, keepsLimit: true, holder: true, prepare: acquire, run: func(ctx context.Context, u *user) error {
-		return u.held[0].Extend(ctx, ttl)
-	}},
+	{
+		name: "Extend", renews: true, keepsLimit: true, holder: true, prepare: acquire,
+		run: func(ctx context.Context, u *user) error { return u.held[0].Extend(ctx, ttl) },
+	},
 	{
 		name: "Handover", renews: true, keepsLimit: true, holder: true, notOnRedlock: true, prepare: acquire,
 		run: func(ctx context.Context, u *user) error {
