@@ -3,6 +3,7 @@ package transport
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -45,12 +46,17 @@ func (b *Batcher) ProcessEach(ctx context.Context, ms []*Message) []error {
 	}
 	b = b.Primary(ms[0].Key())
 	defer b.active.Add(-1)
-	pool := b.queue.pool
-	if b.active.Add(1) > b.maxDirect || !b.canPipeline() || !pool.tryEnter() {
+	if b.active.Add(1) > b.maxDirect || !b.canPipeline() {
 		return nil
 	}
-	defer pool.leave()
-	budget := b.newBudget(ctx, pool, 0)
+	budget := b.newBudget(ctx, b.queue.pool, 0)
+	if err := b.admit(&budget, ms[0]); err != nil {
+		return slices.Repeat([]error{err}, len(ms))
+	}
+	defer budget.pool.leave()
+	if budget.needsProbe(ms[0]) && !budget.probe(ms[0]) {
+		return slices.Repeat([]error{budget.notSent()}, len(ms))
+	}
 	errs := b.processPipeline(budget, ms)
 	b.record(budget, errs[0])
 	return errs

@@ -96,6 +96,10 @@ func (p *pool) stats() redis.PoolStats {
 
 func (p *pool) idleConns() int { return int(p.stats().IdleConns) }
 
+// hasIdleConn reports whether a command would get an idle connection. A pipeline
+// may get one of the main pool.
+func (p *pool) hasIdleConn() bool { return p.idleConns() > 0 || p.primary.stats().IdleConns > 0 }
+
 // isFull reports whether a command can get only a connection that is set up.
 func (p *pool) isFull() bool {
 	size := p.primary.poolSizes[p.kind]

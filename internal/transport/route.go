@@ -63,7 +63,7 @@ func (b *budget) checkPool() { b.patient = b.patient && !b.pool.isFull() }
 // connection. But an idle connection may be dead, and in a full pool it then has
 // to make room.
 func (b *budget) forWorker() (context.Context, context.CancelFunc, time.Duration) {
-	if !b.pool.isFull() || b.pool.idleConns() == 0 {
+	if !b.pool.isFull() || !b.pool.hasIdleConn() {
 		ctx, cancel := b.client.workerContext(b.ctx)
 		return ctx, cancel, setupLimit
 	}
