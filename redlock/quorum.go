@@ -46,7 +46,7 @@ type node struct {
 	failed    atomic.Int32 // consecutive commands without a reply, sent or not
 	missed    atomic.Int64 // consecutive commands sent without a reply
 	sweeper   *sched.Sweeper
-	admission *admission // of the quorum
+	quorum    *quorum
 
 	noQueue  refusal.Cache[string] // lock keys for which it has refused an enqueue
 	noGrants refusal.Cache[string] // and for which subscribing to grants has failed
@@ -120,13 +120,28 @@ func (n *node) admit() bool {
 	switch busy := n.busy.Add(1); {
 	case busy <= maxUnresponsive:
 		return true
-	case int(busy) <= 2*n.admission.count(): // on a slow link, no reply to these is due yet
+	case int(busy) <= 2*n.quorum.admission.count(): // on a slow link, no reply to these is due yet
 		return true
-	case busy <= maxInFlight && time.Since(n.began)-time.Duration(n.lastReply.Load()) < unresponsiveAfter:
+	case busy <= maxInFlight && (n.justReplied() || !n.quorum.justReplied()): // a quorum may need it
 		return true
 	}
 	n.busy.Add(-1)
 	return false
+}
+
+func (n *node) justReplied() bool {
+	return time.Since(n.began)-time.Duration(n.lastReply.Load()) < unresponsiveAfter
+}
+
+// justReplied reports whether a majority of the nodes have.
+func (q *quorum) justReplied() bool {
+	replied := 0
+	for _, n := range q.nodes {
+		if n.justReplied() {
+			replied++
+		}
+	}
+	return replied >= q.need
 }
 
 func (n *node) finish(err error) {
@@ -201,7 +216,7 @@ func newQuorum(stores []driver.Store) *quorum {
 	}
 	for _, s := range stores {
 		q.nodes = append(q.nodes, &node{
-			Store: s, began: time.Now(), admission: &q.admission,
+			Store: s, began: time.Now(), quorum: q,
 			sweeper: sched.NewSweeper(observe.CleanupContext, sweeps, maxNodeTimeout),
 		})
 	}

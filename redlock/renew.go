@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/lock/lock/driver"
 )
@@ -170,6 +172,9 @@ func (b *batch) send(ctx context.Context, i int) {
 	}
 	ttl := b.rs[0].ttl
 	timeout := min(max(nodeTimeout(ttl), ttl/3), maxRenewal)
+	if end, ok := ctx.Deadline(); ok { // Extend retries by then, and needs the room
+		timeout = min(timeout, max(time.Until(end), maxNodeTimeout))
+	}
 	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
 	rs := make([]driver.RenewRequest, len(b.rs))
@@ -177,9 +182,19 @@ func (b *batch) send(ctx context.Context, i int) {
 		rs[k] = b.rs[k].renewal()
 		rs[k].Unanswered = n.unanswered() // the node's count, not the lease's
 	}
-	n.Renew(limited, rs, func(k int, _ driver.RenewReply, err error) { b.record(ctx, k, i, err) })
-	n.finish(limited.Err())
-	n.recordReply(limited.Err() == nil)
+	var unanswered atomic.Bool
+	n.Renew(limited, rs, func(k int, _ driver.RenewReply, err error) {
+		if len(rs) == 1 && driver.Unanswered(0, err) > 0 { // a single renewal may have a shorter limit
+			unanswered.Store(true)
+		}
+		b.record(ctx, k, i, err)
+	})
+	err := limited.Err()
+	if unanswered.Load() {
+		err = driver.ErrUnknown
+	}
+	n.finish(err)
+	n.recordReply(err == nil)
 }
 
 // record counts node i's reply for lease k.

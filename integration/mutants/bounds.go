@@ -75,11 +75,11 @@ var boundsMutants = []Mutant{
 		Package: clienttest, Run: "TestRedlockFillsPipelinesOnSlowLink",
 	},
 	{
-		Name: "admitted votes refused by a slow node",
+		Name: "commands refused by the nodes that a quorum needs",
 		File: "redlock/quorum.go",
-		Old:  "2*n.admission.count()",
-		New:  "0",
+		Old:  " || !n.quorum.justReplied()",
+		New:  "",
 
-		Package: clienttest, Run: "TestRedlockFillsPipelinesOnSlowLink",
+		Package: bounds, Run: "TestBounds/redlock-half-open/3000/Extend/used/default",
 	},
 }
