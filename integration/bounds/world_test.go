@@ -65,7 +65,7 @@ func newWorld(t *testing.T, c cell, addrs []string) *world {
 	t.Cleanup(func() { time.Sleep(2 * time.Minute) }) // lets timers and dials run out
 	w := &world{cell: c, t: t}
 	for _, addr := range addrs {
-		p := redistest.ProxyInBubble(t, addr)
+		p := redistest.ProxyInBubble(t, addr, ttl)
 		p.Latency(fastRoundTrip)
 		w.proxies = append(w.proxies, p)
 	}

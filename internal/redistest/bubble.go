@@ -4,17 +4,21 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"fmt"
 	"net"
 	"sync"
 	"testing"
+	"time"
 )
 
 // ProxyInBubble is [ProxyTo] for use inside a synctest bubble. The real server,
 // which runs scripts much faster than [Mini], then replies in no virtual time.
 //
-// The server keeps its own clock, so keys expire in real time. A pub/sub message
-// arrives only with the next reply on its connection.
-func ProxyInBubble(tb testing.TB, addr string) *Proxy {
+// The server keeps its own clock, so a key could expire while a busy machine works
+// through one virtual moment. Each argument that equals ttl in milliseconds is
+// therefore raised to an hour. A pub/sub message arrives only with the next reply
+// on its connection.
+func ProxyInBubble(tb testing.TB, addr string, ttl time.Duration) *Proxy {
 	tb.Helper()
 	return NewProxy(tb, func(context.Context) (net.Conn, error) {
 		conn, err := net.Dial("tcp", addr)
@@ -23,18 +27,25 @@ func ProxyInBubble(tb testing.TB, addr string) *Proxy {
 		}
 		_ = conn.(*net.TCPConn).SetLinger(0) // or thousands of tests would use up the ports
 		c := &bubbleConn{Conn: conn, socket: bufio.NewReader(conn), command: bufio.NewReader(nil)}
+		c.ttl, c.hour = millisArgument(ttl), millisArgument(time.Hour)
 		c.changed.L = &c.mu
 		return c, nil
 	})
+}
+
+func millisArgument(d time.Duration) []byte {
+	text := fmt.Sprint(d.Milliseconds())
+	return fmt.Appendf(nil, "$%d\r\n%s\r\n", len(text), text)
 }
 
 // bubbleConn reads its socket only while a reply is due, because virtual time
 // stands still while a goroutine waits for a socket.
 type bubbleConn struct {
 	net.Conn
-	socket  *bufio.Reader
-	command *bufio.Reader // used only by Write
-	replies bytes.Buffer  // used only by Read
+	ttl, hour []byte
+	socket    *bufio.Reader
+	command   *bufio.Reader // used only by Write
+	replies   bytes.Buffer  // used only by Read
 
 	mu      sync.Mutex // guards the fields below
 	changed sync.Cond
@@ -52,7 +63,7 @@ func (c *bubbleConn) Write(raw []byte) (int, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.unsent = append(c.unsent, raw...)
+	c.unsent = append(c.unsent, bytes.ReplaceAll(raw, c.ttl, c.hour)...)
 	c.due += replyFrames(args)
 	c.changed.Signal()
 	return len(raw), nil
