@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	maxUnresponsive = 512  // in-flight limit for an unresponsive node; more fail at once
-	maxInFlight     = 4096 // the same for a responsive node
+	maxUnresponsive = 512  // in-flight limit for an unresponsive node that no quorum needs: see admit
+	maxInFlight     = 4096 // the same for any other node; further commands fail at once
 	sweeps          = 8    // concurrent cleanups per node
 	maxSweeps       = 1024 // pending cleanups on a failing node; further keys just expire
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/errwrap"
 )
 
 // Renew counts the nodes that currently hold the token. If they form a quorum,
@@ -172,7 +173,7 @@ func (b *batch) send(ctx context.Context, i int) {
 	}
 	ttl := b.rs[0].ttl
 	timeout := min(max(nodeTimeout(ttl), ttl/3), maxRenewal)
-	if end, ok := ctx.Deadline(); ok { // Extend retries by then, and needs the room
+	if end, ok := ctx.Deadline(); ok && !b.rs[0].leaseEnded() { // Extend retries by then, and needs the room
 		timeout = min(timeout, max(time.Until(end), maxNodeTimeout))
 	}
 	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
@@ -187,7 +188,7 @@ func (b *batch) send(ctx context.Context, i int) {
 		if len(rs) == 1 && driver.Unanswered(0, err) > 0 { // a single renewal may have a shorter limit
 			unanswered.Store(true)
 		}
-		b.record(ctx, k, i, err)
+		b.record(ctx, k, i, errwrap.Background(err)) // the timeout is not that of ctx
 	})
 	err := limited.Err()
 	if unanswered.Load() {

@@ -5,7 +5,7 @@ var boundsMutants = []Mutant{
 	{
 		Name: "command waits for a setup in a full pool",
 		File: "internal/transport/route.go",
-		Old:  "b.patient && !b.pool.isFull()",
+		Old:  "b.patient && !b.pool.orFallback().isFull()",
 		New:  "b.patient || false",
 
 		Package: bounds, Run: "TestBounds/server-exhausted/100/Fence.Set/used/default",

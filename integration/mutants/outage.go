@@ -141,8 +141,8 @@ var outageMutants = []Mutant{
 	{
 		Name: "dead connections keep a full pool",
 		File: "internal/transport/route.go",
-		Old:  "if !b.pool.isFull() ||",
-		New:  "if true ||",
+		Old:  "!pool.isFull() ||",
+		New:  "true ||",
 
 		Package: bounds, Run: "TestBounds/server-half-open/100/TryDo/per-call/default",
 	},

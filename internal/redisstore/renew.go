@@ -108,9 +108,9 @@ func (s *Store) renewGroup(
 // a slow link, the wait for a batch would use up the time limit of Extend.
 const maxRenewing = 64
 
-// isSingle reports whether rs is one call of Extend or one reservation for
-// handoffs. Thousands of these can come at once, so they queue and retry like a
-// release, and leave the pool to the watchdog.
+// isSingle reports whether rs extends one lock or claim, or reserves its handoffs.
+// Thousands of these can come at once, so they queue and retry like a release, and
+// leave the pool to the watchdog.
 func isSingle(ctx context.Context, rs []driver.RenewRequest) bool {
 	return len(rs) == 1 && (needsProlong(&rs[0]) || observe.PurposeOf(ctx) != observe.PurposeOf(observe.RenewalContext))
 }

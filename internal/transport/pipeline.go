@@ -16,8 +16,8 @@ import (
 const maxParallel = 64
 
 // Pipeline sends ms together, by the Route of the first, and waits until ctx
-// ends. It returns for each message what Process would. Renewals use it: there
-// is no time limit, because a late reply still extends a lease.
+// ends. It returns for each message what Process would. The watchdog uses it:
+// there is no time limit, because a late reply still extends a lease.
 func (c *Client) Pipeline(ctx context.Context, ms []*Message) []error {
 	defer time.AfterFunc(sched.Timeout, c.reloadSlots).Stop() // the resend may need a new primary
 	sendCtx, cancel := context.WithCancel(ctx)
@@ -54,9 +54,6 @@ func (b *Batcher) ProcessEach(ctx context.Context, ms []*Message) []error {
 		return slices.Repeat([]error{err}, len(ms))
 	}
 	defer budget.pool.leave()
-	if budget.needsProbe(ms[0]) && !budget.probe(ms[0]) {
-		return slices.Repeat([]error{budget.notSent()}, len(ms))
-	}
 	errs := b.processPipeline(budget, ms)
 	b.record(budget, errs[0])
 	return errs
@@ -64,7 +61,7 @@ func (b *Batcher) ProcessEach(ctx context.Context, ms []*Message) []error {
 
 // processPipeline is Process for several commands.
 func (c *Client) processPipeline(b budget, ms []*Message) []error {
-	if b.ctx.Err() != nil {
+	if (b.needsProbe(ms[0]) && !b.probe(ms[0])) || b.ctx.Err() != nil {
 		return mapErrors(ms, func(*Message) error { return b.notSent() })
 	}
 	if c.canRunInline(b) {
@@ -112,7 +109,7 @@ func (c *Client) sendOn(ctx context.Context, pool *pool, ms []*Message) result {
 	if b := c.newBudget(ctx, pool, 0); b.needsProbe(ms[0]) {
 		b.probe(ms[0])
 	}
-	if main := &c.primary.pools[mainPool]; ms[0].Route == Piped && main.isFull() && main.idleConns() == 0 {
+	if ms[0].Route == Piped && c.primary.pools[mainPool].isExhausted() {
 		select { // go-redis would pass further pipelines on to the exhausted pool
 		case c.primary.piped <- struct{}{}:
 			defer func() { <-c.primary.piped }()

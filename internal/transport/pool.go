@@ -96,9 +96,23 @@ func (p *pool) stats() redis.PoolStats {
 
 func (p *pool) idleConns() int { return int(p.stats().IdleConns) }
 
-// hasIdleConn reports whether a command would get an idle connection. A pipeline
-// may get one of the main pool.
-func (p *pool) hasIdleConn() bool { return p.idleConns() > 0 || p.primary.stats().IdleConns > 0 }
+// isExhausted reports whether all the connections that the pool may have are busy.
+func (p *pool) isExhausted() bool {
+	size := p.primary.poolSizes[p.kind]
+	if size == 0 {
+		return false
+	}
+	stats := p.stats()
+	return int(stats.TotalConns) >= size && stats.IdleConns == 0
+}
+
+// orFallback returns the pool from which go-redis would now take a connection.
+func (p *pool) orFallback() *pool {
+	if p.kind == pipelinePool && p.isExhausted() {
+		return &p.primary.pools[mainPool]
+	}
+	return p
+}
 
 // isFull reports whether a command can get only a connection that is set up.
 func (p *pool) isFull() bool {

@@ -56,14 +56,14 @@ func (b *budget) isBlocked() bool {
 
 // checkPool takes away the extra time for a setup if the pool is full, because no
 // setup is then due.
-func (b *budget) checkPool() { b.patient = b.patient && !b.pool.isFull() }
+func (b *budget) checkPool() { b.patient = b.patient && !b.pool.orFallback().isFull() }
 
 // forWorker returns the context and the socket timeout for a worker. Normally it
 // may outlast its caller, so that a slow handshake or reply does not cost the
 // connection. But an idle connection may be dead, and in a full pool it then has
 // to make room.
 func (b *budget) forWorker() (context.Context, context.CancelFunc, time.Duration) {
-	if !b.pool.isFull() || !b.pool.hasIdleConn() {
+	if pool := b.pool.orFallback(); !pool.isFull() || pool.idleConns() == 0 {
 		ctx, cancel := b.client.workerContext(b.ctx)
 		return ctx, cancel, setupLimit
 	}
