@@ -144,7 +144,6 @@ type claimer struct {
 	end        time.Time // if set, commands end by then, or after a second if that is later
 	from       Origin
 	reply      driver.AcquireReply // to the last acquire with token
-	replied    time.Time           // when the last command with token succeeded
 	unanswered int                 // see driver.Unanswered
 	inDoubt    error               // of the last command with token whose outcome is unknown
 }
@@ -272,14 +271,13 @@ func (c *claimer) extendGrant(ctx context.Context, g *lease.Grant) (claim Claim,
 	if c.moves {
 		claim, err = c.send(ctx, schema.NoToken)
 	} else {
-		renew := c.store.Renew
-		if quorum, ok := c.store.(newClaimRenewer); ok {
-			renew = quorum.RenewNewClaim
+		if quorum, ok := c.store.(voteAwaiter); ok {
+			quorum.AwaitVote(ctx, c.token, time.Until(g.Deadline()))
 		}
-		claim, err = c.renew(ctx, renew, driver.FenceOff)
+		claim, err = c.renew(ctx, driver.FenceOff)
 	}
 	switch {
-	case err == nil && c.replied.Before(g.Deadline()): // later, another holder may have had a higher fence
+	case err == nil && time.Now().Before(g.Deadline()): // later, another holder may have had a higher fence
 		claim.Fence = Fence(g.Fence)
 	case err == nil, errors.Is(err, ErrHeld), errors.Is(err, ErrLost):
 		return Claim{}, fmt.Errorf("%w: the lock was lost before it could be extended to the claim's TTL", ErrUnknown)
@@ -376,7 +374,7 @@ func (c *claimer) send(ctx context.Context, from string) (Claim, error) {
 // no key to a renewal, because that checks the epoch and returns the fence.
 func (c *claimer) extend(ctx context.Context) (Claim, error) {
 	if !c.moves {
-		return c.renew(ctx, c.store.Renew, c.req.Terms.Fence)
+		return c.renew(ctx, c.req.Terms.Fence)
 	}
 	claim, err := c.send(ctx, schema.NoToken)
 	if !errors.Is(err, ErrHeld) && !driver.IsPermanent(err) {
@@ -386,7 +384,7 @@ func (c *claimer) extend(ctx context.Context) (Claim, error) {
 	// a claim that the acquire has refused to.
 	probe := *c
 	probe.ttl = minTTL
-	_, reason := probe.renew(ctx, c.store.Renew, driver.FenceOff)
+	_, reason := probe.renew(ctx, driver.FenceOff)
 	c.unanswered = probe.unanswered
 	if _, panicked := errwrap.Panicked(reason); panicked || errors.Is(reason, ErrLost) {
 		return Claim{}, reason
@@ -397,17 +395,13 @@ func (c *claimer) extend(ctx context.Context) (Claim, error) {
 	return Claim{}, err
 }
 
-// renewFunc is the type of driver.Store.Renew.
-type renewFunc func(context.Context, []driver.RenewRequest, func(int, driver.RenewReply, error))
-
-// newClaimRenewer is the store of package redlock. It may return some time
-// after it has reported the result.
-type newClaimRenewer interface {
-	RenewNewClaim(context.Context, []driver.RenewRequest, func(int, driver.RenewReply, error))
+// voteAwaiter is the store of package redlock.
+type voteAwaiter interface {
+	AwaitVote(ctx context.Context, token string, ttl time.Duration)
 }
 
 // renew sends one renewal, which with fencing reserves a new fence.
-func (c *claimer) renew(ctx context.Context, send renewFunc, fence driver.FenceMode) (claim Claim, err error) {
+func (c *claimer) renew(ctx context.Context, fence driver.FenceMode) (claim Claim, err error) {
 	r := driver.RenewRequest{
 		Key: c.req.Key, Token: c.token, TTL: c.ttl, Owner: c.req.Terms.Owner, Unanswered: c.unanswered,
 		Held: func() bool { return false }, // so the store neither restores nor deletes the key
@@ -418,7 +412,7 @@ func (c *claimer) renew(ctx context.Context, send renewFunc, fence driver.FenceM
 	step, cancel := c.stepContext(ctx)
 	defer cancel()
 	sent := lease.Now()
-	send(step, []driver.RenewRequest{r}, func(_ int, reply driver.RenewReply, e error) {
+	c.store.Renew(step, []driver.RenewRequest{r}, func(_ int, reply driver.RenewReply, e error) {
 		claim, err = c.result(sent.OrAt(reply.Sent), reply.Fence, hideStepTimeout(ctx, step, e))
 	})
 	return claim, err
@@ -437,8 +431,7 @@ func (c *claimer) result(sent lease.Instant, fence int64, err error) (Claim, err
 	if c.record(err) != nil {
 		return Claim{}, err
 	}
-	c.replied = time.Now()
-	if !sent.Usable(c.ttl, c.replied) {
+	if !sent.Usable(c.ttl, time.Now()) {
 		c.inDoubt = fmt.Errorf("%w: the reply came too late for the claim's TTL; use a longer TTL", ErrUnknown)
 		return Claim{}, c.inDoubt
 	}

@@ -3,44 +3,29 @@ package redlock
 import (
 	"context"
 	"time"
-
-	"github.com/lock/lock/driver"
 )
 
-// claimRoundTrips is how many round trips a node may need for a claim: those of
-// the vote and the renewal, with a new connection and scripts to load.
+// claimRoundTrips is how many round trips a node may need for a vote, with a new
+// connection and a script to load.
 const claimRoundTrips = 8
 
-// RenewNewClaim is Renew for the one renewal that gives a claim its full TTL.
-// After calling done with a success, it also waits for the nodes outside the
-// majority. Nothing renews a claim later, and the process may exit at once, so
-// those nodes would keep only the Locker's TTL.
-func (q *quorum) RenewNewClaim(
-	ctx context.Context, as []driver.RenewRequest, done func(int, driver.RenewReply, error),
-) {
-	r, won := renewalRequest(&as[0]), false
-	b := q.newBatch([]request{r}, func(_ int, partial, err error) {
-		won = err == nil
-		done(0, driver.RenewReply{Partial: partial}, err)
-	})
-	finished := make(chan int, 2*len(q.nodes))
-	b.run(ctx, func(ctx context.Context, i int) {
-		q.awaitAcquires(r.token, i)
-		if q.unresponsive().has(i) {
+// AwaitVote waits until each responsive node has replied to the vote for token,
+// or is overdue. It leaves the caller most of the lease's ttl, and half of the
+// time that ctx allows.
+//
+// The renewal that gives a claim its full TTL must follow the vote on each node.
+// Nothing renews a claim later, and the process may exit at once, so that renewal
+// has to go out to all nodes together. Waiting after it instead would let a crash
+// during the wait block the name for the claim's whole TTL.
+func (q *quorum) AwaitVote(ctx context.Context, token string, ttl time.Duration) {
+	finished := make(chan int, len(q.nodes))
+	for i := range q.nodes {
+		q.busy.Go(func() {
+			q.awaitAcquires(token, i)
 			finished <- i
-		}
-		b.send(ctx, i)
-		finished <- i
-	})
-	if won {
-		q.awaitNodes(ctx, r.ttl, finished)
+		})
 	}
-}
-
-// awaitNodes waits until each responsive node has finished or is overdue. It
-// leaves the caller nearly all of ttl, and half of the time that ctx allows.
-func (q *quorum) awaitNodes(ctx context.Context, ttl time.Duration, finished <-chan int) {
-	began, limit := time.Now(), min(ttl/20, maxNodeTimeout)
+	began, limit := time.Now(), min(ttl/4, maxNodeTimeout)
 	if end, ok := ctx.Deadline(); ok {
 		limit = min(limit, time.Until(end)/2)
 	}

@@ -119,7 +119,10 @@ func TestLongClaimReachesFarNodeBeforeItReturns(t *testing.T) {
 				settle(t, l)
 			}
 			claim := testenv.Must(l.Claim(t.Context(), "n", "", time.Hour))
-			w.silence(t) // the process exits
+			synctest.Wait()
+			// The process exits. Only what it has already written still arrives.
+			exit := w.proxies[2].On(redistest.Any(), redistest.Refuse())
+			defer exit.Off()
 			time.Sleep(time.Minute)
 			w.minis[0].FlushAll()
 			_, err := w.direct(t).ExtendClaim(t.Context(), "n", claim.Token, time.Hour)
@@ -135,8 +138,7 @@ func TestLongClaimWaitsBrieflyForFrozenNode(t *testing.T) {
 	}{
 		"near node":      {ms, time.Hour, time.Minute, 50 * ms},
 		"far node":       {20 * ms, time.Hour, time.Minute, 160 * ms},
-		"new Locker":     {0, time.Hour, time.Minute, 250 * ms}, // the vote's timeout
-		"short claim":    {0, 2 * time.Second, time.Minute, 100 * ms},
+		"new Locker":     {0, time.Hour, time.Minute, 247 * ms}, // a quarter of the lease
 		"short deadline": {0, time.Hour, 60 * ms, 30 * ms},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -162,13 +164,15 @@ func TestLongClaimWaitsBrieflyForFrozenNode(t *testing.T) {
 	}
 }
 
-// The majority extends the lease in time, and the far node replies after the
-// Locker's TTL.
-func TestLongClaimSurvivesWaitBeyondLockerTTL(t *testing.T) {
+// If the process crashed during the wait, nobody could release the claim.
+func TestLongClaimKeepsLockerTTLWhileItWaitsForNode(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
-		w.proxies[2].On(redistest.Arg("3600000"), redistest.DelayReply(40*time.Millisecond))
-		_, err := w.locker(t, lock.WithTTL(30*time.Millisecond)).TryClaim(t.Context(), "n", "", time.Hour)
-		require.NoError(t, err)
+		w.proxies[2].Silence()
+		defer w.proxies[2].Heal()
+		during := make(chan time.Duration, 1)
+		time.AfterFunc(100*time.Millisecond, func() { during <- w.minis[0].TTL("lock:n") })
+		testenv.Must(w.locker(t).TryClaim(t.Context(), "n", "", time.Hour))
+		require.InDelta(t, testenv.TTL, <-during, float64(time.Second))
 	})
 }
 

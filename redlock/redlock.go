@@ -92,7 +92,7 @@
 //
 // A claim that is longer than the Locker's TTL takes two round trips: a vote
 // with the Locker's TTL, and a renewal with the claim's TTL. Claim waits for
-// that renewal on every responsive node, so that the claim survives the loss of
+// the vote of every responsive node, so that the claim survives the loss of
 // a node even if the process exits at once. Such a claim is therefore as slow
 // as the farthest node. A node that has just stopped replying delays it by
 // eight round trips or 50 ms, whichever is longer, or by the node's timeout if

@@ -20,7 +20,10 @@ func (q *quorum) Renew(
 	var plain []request
 	var which []int // their indexes in as
 	for i, a := range as {
-		r := renewalRequest(&a)
+		r := request{
+			key: a.Key, token: a.Token, owner: a.Owner, ttl: a.TTL, limit: nodeTimeout(a.TTL),
+			held: a.Held, unanswered: a.Unanswered,
+		}
 		if a.Grants == 0 {
 			plain = append(plain, r)
 			which = append(which, i)
@@ -35,19 +38,11 @@ func (q *quorum) Renew(
 		})
 	}
 	if len(plain) > 0 {
-		b := q.newBatch(plain, func(k int, partial, err error) {
+		q.renewAll(ctx, plain, func(k int, partial, err error) {
 			done(which[k], driver.RenewReply{Partial: partial}, err)
 		})
-		b.run(ctx, b.send)
 	}
 	wg.Wait()
-}
-
-func renewalRequest(a *driver.RenewRequest) request {
-	return request{
-		key: a.Key, token: a.Token, owner: a.Owner, ttl: a.TTL, limit: nodeTimeout(a.TTL),
-		held: a.Held, unanswered: a.Unanswered,
-	}
 }
 
 // reserve renews a lease and reserves fences. The block that ends at the
@@ -106,9 +101,9 @@ type tally struct {
 	settled bool
 }
 
-// newBatch returns a batch that calls done with each outcome. partial holds
-// node failures despite overall success.
-func (q *quorum) newBatch(rs []request, done func(k int, partial, err error)) *batch {
+// renewAll renews leases and calls done with each outcome. partial holds node
+// failures despite overall success.
+func (q *quorum) renewAll(ctx context.Context, rs []request, done func(k int, partial, err error)) {
 	b := &batch{
 		q: q, rs: rs, done: done,
 		tallies: make([]tally, len(rs)), open: len(rs), settled: make(chan struct{}),
@@ -118,13 +113,9 @@ func (q *quorum) newBatch(rs []request, done func(k int, partial, err error)) *b
 		own := responses[k*len(q.nodes):][:len(q.nodes)]
 		b.tallies[k] = tally{count: count{need: q.need, pending: q.all, responses: own}}
 	}
-	return b
-}
-
-// run calls send for each node, and returns when all leases are settled.
-func (b *batch) run(ctx context.Context, send func(ctx context.Context, i int)) {
-	for i := range b.q.nodes {
-		b.q.busy.Go(func() { send(ctx, i) })
+	q.busy.Add(len(q.nodes))
+	for i := range q.nodes {
+		go b.send(ctx, i)
 	}
 	select {
 	case <-b.settled:
@@ -159,6 +150,7 @@ func (b *batch) settleLocked(ctx context.Context, k int) {
 // send renews the batch on node i. It outlives ctx, up to a timeout, because
 // late replies still show whether the node has the token.
 func (b *batch) send(ctx context.Context, i int) {
+	defer b.q.busy.Add(-1)
 	if r := &b.rs[0]; len(b.rs) == 1 && r.leaseEnded() {
 		// A claim is extended right after its vote, and is never restored. It would
 		// expire early on a slow node if this command overtook the vote.
