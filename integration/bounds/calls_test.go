@@ -25,7 +25,7 @@ type call struct {
 	holder       bool          // it serves a holder, and gets no extra time to connect
 	reportsDoubt bool          // after a lost reply it returns an error by design
 	everyNode    bool          // on Redlock it waits for all nodes, and not only for a quorum
-	keepsLimit   bool          // its time limit runs while it is queued
+	keepsLimit   bool          // its time limit runs while it is queued, so it avoids batches
 	neverBatched bool          // its commands share no pipeline with other calls
 	renews       bool          // its lock is held for long enough to be renewed
 	longClaim    bool          // on Redlock it briefly waits for the nodes outside the quorum

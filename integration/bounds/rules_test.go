@@ -15,7 +15,7 @@ import (
 
 const (
 	afterDeadline   = 20 * time.Millisecond
-	aboutTwoSeconds = 2300 * time.Millisecond
+	noReplyLimit    = 2300 * time.Millisecond // "about two seconds"
 	handshakeLimit  = 6 * time.Second
 	searchLimit     = 30 * time.Second
 	halfOpenDelay   = 1300 * time.Millisecond
@@ -39,7 +39,7 @@ func (c cell) reachable(who role) bool {
 // that offers no way to close their connections ("Half-open connections").
 func (c cell) keepsDeadConnections() bool {
 	return c.condition == condition{cluster, halfOpen} && c.client == defaultClient &&
-		(c.caller == lockerPerCall || c.caller == usedLocker && c.call.neverBatched)
+		(c.caller == lockerPerCall || c.call.keepsLimit || c.caller == usedLocker && c.call.neverBatched)
 }
 
 // bound returns how long a call may take.
@@ -66,12 +66,12 @@ func (c cell) bound(who role) time.Duration {
 func (c cell) timeToFail(call *call) time.Duration {
 	connects := c.caller == newLocker || c.caller == lockerPerCall && c.topology == quorum
 	if connects && !call.holder && (c.fault == hung || c.fault == oneFrozen) {
-		return aboutTwoSeconds + handshakeLimit
+		return noReplyLimit + handshakeLimit
 	}
 	if c.fault == paused && !call.holder {
-		return aboutTwoSeconds + time.Second // for a connection from the full pool
+		return noReplyLimit + time.Second // for a connection from the full pool
 	}
-	return aboutTwoSeconds
+	return noReplyLimit
 }
 
 // timeToServe returns twice the time that plain commands need on the client's
@@ -89,6 +89,7 @@ func (c cell) timeToServe(who role) time.Duration {
 	d := 2 * time.Duration(own*setupRoundTrips+all/poolSize()) * roundTrip
 	if c.fault == halfOpen {
 		d += time.Duration(own) * halfOpenDelay
+		d += time.Duration(min(all, loads[1])) * roundTrip // the first retries may share one new connection
 	}
 	if c.condition == (condition{quorum, oneFrozen}) && c.callOf(who).longClaim {
 		d += ttl / 20
@@ -109,7 +110,7 @@ func (c cell) allows(who role, err error) bool {
 	case call.maxWait > 0:
 		return !c.reachable(who) || c.timeToServe(who) > call.maxWait
 	case c.fault == slow && c.caller == lockerPerCall && (call.keepsLimit || c.topology == quorum && call.everyNode):
-		return c.timeToServe(who) > aboutTwoSeconds // the exception in "Overload"
+		return c.timeToServe(who) > noReplyLimit // the exception in "Overload"
 	case c.reachable(who):
 		return c.fault == halfOpen && (call.reportsDoubt || c.topology == quorum && !call.waits && !call.holder)
 	}

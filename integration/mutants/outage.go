@@ -133,7 +133,7 @@ var outageMutants = []Mutant{
 	{
 		Name: "release fails in a queue that moves",
 		File: "internal/transport/primary.go",
-		Old:  "s.replied = pl.replied",
+		Old:  "s.replied = p.replied",
 		New:  "",
 
 		Package: clienttest, Run: "TestReleaseWaitsItsTurnOnHealthyServer",

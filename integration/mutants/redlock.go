@@ -21,17 +21,15 @@ var redlockMutants = []Mutant{
 	{
 		Name: "Redlock renewal counts nodes where it restored the token",
 		File: "redlock/renew.go",
-		Old:  "n.Renew(limited, rs, func(k int, _ driver.RenewReply, err error) { b.record(ctx, k, i, err) })",
-		New: "n.Renew(limited, rs, func(k int, _ driver.RenewReply, err error) {\n" +
-			"\t\tif errors.Is(err, driver.ErrLost) {\n" +
+		Old:  "\t\tif len(rs) == 1 &&",
+		New: "\t\tif errors.Is(err, driver.ErrLost) {\n" +
 			"\t\t\tr := b.rs[k]\n" +
 			"\t\t\tr.wantHolder, r.fence, r.limit = true, driver.FenceOff, nodeTimeout(r.ttl)\n" +
 			"\t\t\tif _, e := acquire(n.Store, limited, r); e == nil {\n" +
 			"\t\t\t\terr = nil\n" +
 			"\t\t\t}\n" +
 			"\t\t}\n" +
-			"\t\tb.record(ctx, k, i, err)\n" +
-			"\t})",
+			"\t\tif len(rs) == 1 &&",
 
 		Package: redlock, Run: "TestRestoreDoesNotCountTowardQuorum",
 	},

@@ -85,16 +85,16 @@ type serverState struct {
 // state returns the state for a review that was due at the given time. If this
 // goroutine has had to wait for a processor, so have those that read replies.
 // That is not the server's silence, so the review's clock is set back.
-func (pl *pool) state(due time.Time) serverState {
-	p, delay := pl.primary, cpuDelay(due)
-	s := serverState{now: time.Now().Add(-delay), setup: p.dialLimit}
-	if s.setup < setupLimit && p.isBusy() {
+func (p *pool) state(due time.Time) serverState {
+	server, delay := p.primary, cpuDelay(due)
+	s := serverState{now: time.Now().Add(-delay), setup: server.dialLimit}
+	if s.setup < setupLimit && server.isBusy() {
 		s.setup = setupLimit
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	s.replied = pl.replied
-	if time.Since(p.timedOut) < setupLimit {
+	server.mu.Lock()
+	defer server.mu.Unlock()
+	s.replied = p.replied
+	if time.Since(server.timedOut) < setupLimit {
 		s.setup = 0 // a new connection to a silent server is not worth waiting for
 	}
 	return s
