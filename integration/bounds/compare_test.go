@@ -26,9 +26,15 @@ var (
 // scheduler are random, so one version differs from itself now and then.
 const comparisons = 4
 
+// perfect is a result in which every call succeeds at once.
+var perfect = result{Calls: map[role]*tally{callers: {}, neighbor: {}, bystander: {}}}
+
 // compare fails the test if a cell's result, and each that again returns, is
 // worse than v's.
 func (v version) compare(t *testing.T, c cell, is result, again func(*testing.T, cell) result) {
+	if !is.worseThan(perfect) {
+		return // so v need not be measured
+	}
 	was := v.cached(t, c)
 	for i := 1; i < comparisons && is.worseThan(was); i++ {
 		was, is = v.measure(t, c), again(t, c)
