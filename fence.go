@@ -23,12 +23,18 @@ import (
 // remembers the highest fence it has seen and rejects lower ones (see
 // Kleppmann, "How to do distributed locking", 2016).
 //
+// During a failover, two primaries can issue the same fence. So a resource
+// should also reject an equal fence in a holder's first request, as the SQL in
+// the [fencing guide] does.
+//
 // If Redis loses the counter (by a flush, eviction, restore or new server),
 // [WithFencing] restarts at 1, and resources reject every holder until
 // [Locker.RaiseFence] is called. Prefer [WithClockFencing], whose fences keep
 // increasing as long as the server's clock does.
 //
 // Zero means that the lock was acquired without fencing.
+//
+// [fencing guide]: https://github.com/lock/lock/blob/main/docs/fencing.md
 type Fence int64
 
 // RaiseFence makes the next fence of name higher than atLeast. It never lowers
@@ -80,8 +86,16 @@ func (l *Locker) raiseFence(ctx context.Context, name string, atLeast Fence) err
 
 // Set atomically writes value to a Redis key, unless a holder with a higher
 // fence has already written there. Like the command SET, it replaces any value
-// and TTL. A holder may write many times with one fence, also concurrently. The
-// [fencing guide] shows the same check in SQL.
+// and TTL. A holder may write many times with one fence, also concurrently.
+//
+// Set guarantees only that a write never replaces one with a higher fence:
+//
+//   - It accepts both holders if two primaries have issued the same fence.
+//   - It does not protect a read-modify-write, because an older holder can
+//     still write between the read and Set.
+//   - If the server of rdb loses writes, it also forgets their fences.
+//
+// The SQL in the [fencing guide] covers these cases.
 //
 // The highest fence seen is stored at a second key in the same cluster slot:
 // key+":fenced", followed by ":{key}" if key has no hash tag. If key has braces

@@ -14,30 +14,24 @@ import (
 
 // database is a database that the tests run on.
 type database struct {
-	name     string // as in the first line of its SQL blocks in docs/fencing.md
-	open     func(t *testing.T) *sql.DB
+	name     string
+	driver   string
+	source   func(t *testing.T) string
 	accounts func(*sql.DB) *Accounts
 }
 
 var databases = []database{
-	{"PostgreSQL", openPostgres, PostgreSQL},
-	{"MySQL, MariaDB", func(t *testing.T) *sql.DB { return openMariaDB(t, "") }, MySQL},
-	{"SQLite", openSQLite, SQLite},
-}
-
-// foundRows is MariaDB set to count matched rows, as the other databases do, instead of
-// changed rows.
-var foundRows = database{
-	"MariaDB with clientFoundRows",
-	func(t *testing.T) *sql.DB { return openMariaDB(t, "?clientFoundRows=true") },
-	MySQL,
+	{"PostgreSQL", "pgx", postgresSource, PostgreSQL},
+	{"MariaDB", "mysql", mariadbSource, MySQL},
+	{"MariaDB with clientFoundRows", "mysql", foundRowsSource, MySQL},
+	{"SQLite", "sqlite", sqliteSource, SQLite},
 }
 
 // onEach runs a test on each database, with one account, alice, whose balance is 100.
 func onEach(t *testing.T, test func(t *testing.T, accounts *Accounts)) {
-	for _, d := range append(databases, foundRows) {
+	for _, d := range databases {
 		t.Run(d.name, func(t *testing.T) {
-			db := d.open(t)
+			db := open(t, d.driver, d.source(t))
 			createTable(t, db)
 			test(t, d.accounts(db))
 		})
@@ -64,20 +58,24 @@ func createOldTable(t *testing.T, db *sql.DB) {
 	}
 }
 
-func openPostgres(t *testing.T) *sql.DB {
-	return open(t, "pgx", "host="+postgres.start(t)+" user=postgres dbname=postgres")
+func postgresSource(t *testing.T) string {
+	return "host=" + postgres.start(t) + " user=postgres dbname=postgres"
 }
 
-func openMariaDB(t *testing.T, options string) *sql.DB {
+func mariadbSource(t *testing.T) string {
 	server := "root@unix(" + filepath.Join(mariadb.start(t), "socket") + ")/"
 	_, err := open(t, "mysql", server).Exec(`CREATE DATABASE IF NOT EXISTS bank`)
 	require.NoError(t, err)
-	return open(t, "mysql", server+"bank"+options)
+	return server + "bank"
 }
 
-func openSQLite(t *testing.T) *sql.DB {
-	const pragmas = "?_pragma=busy_timeout(10000)&_pragma=journal_mode(WAL)"
-	return open(t, "sqlite", "file:"+filepath.Join(t.TempDir(), "db")+pragmas)
+// foundRowsSource makes MariaDB count matched rows, as the other databases do,
+// instead of changed rows.
+func foundRowsSource(t *testing.T) string { return mariadbSource(t) + "?clientFoundRows=true" }
+
+func sqliteSource(t *testing.T) string {
+	const pragmas = "?_pragma=busy_timeout(10000)&_pragma=journal_mode(WAL)&_pragma=synchronous(OFF)"
+	return "file:" + filepath.Join(t.TempDir(), "db") + pragmas
 }
 
 func open(t *testing.T, driver, source string) *sql.DB {

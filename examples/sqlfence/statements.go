@@ -12,55 +12,52 @@ const highestFence = `SELECT COALESCE(MAX(fence), 0) FROM account`
 // statements is the SQL that differs between databases. The comments list the parameters
 // in order.
 type statements struct {
-	update  string // balance, fence, id, fence
-	claim   string // fence, id, fence
-	upsert  string // id, balance, fence
-	balance string // id
-	fence   string // id
+	firstMark  string // fence, id, fence
+	laterMark  string // id, fence
+	firstWrite string // balance, fence, id, fence
+	laterWrite string // balance, id, fence
+	read       string // id, fence
+	create     string // id
+	fence      string // id
 }
 
 // PostgreSQL returns the accounts in a PostgreSQL database.
-func PostgreSQL(db *sql.DB) *Accounts {
-	return &Accounts{db: db, sql: statements{
-		update: `UPDATE account SET balance = $1, fence = $2 WHERE id = $3 AND fence <= $4`,
-		claim:  `UPDATE account SET fence = $1 WHERE id = $2 AND fence <= $3`,
-		upsert: `
-			INSERT INTO account (id, balance, fence) VALUES ($1, $2, $3)
-			ON CONFLICT (id) DO UPDATE SET balance = excluded.balance, fence = excluded.fence
-			WHERE account.fence <= excluded.fence`,
-		balance: `SELECT balance FROM account WHERE id = $1`,
-		fence:   `SELECT fence FROM account WHERE id = $1`,
-	}}
+func PostgreSQL(db *sql.DB) *Accounts { return &Accounts{db: db, sql: postgresStatements} }
+
+var postgresStatements = &statements{
+	firstMark:  `UPDATE account SET fence = $1 WHERE id = $2 AND fence < $3`,
+	laterMark:  `UPDATE account SET fence = fence WHERE id = $1 AND fence = $2`,
+	firstWrite: `UPDATE account SET balance = $1, fence = $2 WHERE id = $3 AND fence < $4`,
+	laterWrite: `UPDATE account SET balance = $1 WHERE id = $2 AND fence = $3`,
+	read:       `SELECT balance FROM account WHERE id = $1 AND fence = $2`,
+	create:     `INSERT INTO account (id, balance) VALUES ($1, 0) ON CONFLICT (id) DO NOTHING`,
+	fence:      `SELECT fence FROM account WHERE id = $1`,
 }
 
 // MySQL returns the accounts in a MySQL or MariaDB database.
-func MySQL(db *sql.DB) *Accounts {
-	return &Accounts{db: db, sql: statements{
-		update: `UPDATE account SET balance = ?, fence = ? WHERE id = ? AND fence <= ?`,
-		claim:  `UPDATE account SET fence = ? WHERE id = ? AND fence <= ?`,
-		// ON DUPLICATE KEY UPDATE has no WHERE, so each column has its own condition.
-		upsert: `
-			INSERT INTO account (id, balance, fence) VALUES (?, ?, ?)
-			ON DUPLICATE KEY UPDATE
-				balance = IF(fence <= VALUES(fence), VALUES(balance), balance),
-				fence = GREATEST(fence, VALUES(fence))`,
-		balance: `SELECT balance FROM account WHERE id = ?`,
-		// Without FOR UPDATE, a transaction that has already read would see its old
-		// snapshot.
-		fence: `SELECT fence FROM account WHERE id = ? FOR UPDATE`,
-	}}
+func MySQL(db *sql.DB) *Accounts { return &Accounts{db: db, sql: mysqlStatements} }
+
+var mysqlStatements = &statements{
+	firstMark:  `UPDATE account SET fence = ? WHERE id = ? AND fence < ?`,
+	laterMark:  `UPDATE account SET fence = fence WHERE id = ? AND fence = ?`,
+	firstWrite: `UPDATE account SET balance = ?, fence = ? WHERE id = ? AND fence < ?`,
+	laterWrite: `UPDATE account SET balance = ? WHERE id = ? AND fence = ?`,
+	read:       `SELECT balance FROM account WHERE id = ? AND fence = ?`,
+	create:     `INSERT INTO account (id, balance) VALUES (?, 0) ON DUPLICATE KEY UPDATE id = id`,
+	// Without FOR UPDATE, a transaction that has already read would see its old
+	// snapshot.
+	fence: `SELECT fence FROM account WHERE id = ? FOR UPDATE`,
 }
 
 // SQLite returns the accounts in an SQLite database.
-func SQLite(db *sql.DB) *Accounts {
-	return &Accounts{db: db, sql: statements{
-		update: `UPDATE account SET balance = ?, fence = ? WHERE id = ? AND fence <= ?`,
-		claim:  `UPDATE account SET fence = ? WHERE id = ? AND fence <= ?`,
-		upsert: `
-			INSERT INTO account (id, balance, fence) VALUES (?, ?, ?)
-			ON CONFLICT (id) DO UPDATE SET balance = excluded.balance, fence = excluded.fence
-			WHERE account.fence <= excluded.fence`,
-		balance: `SELECT balance FROM account WHERE id = ?`,
-		fence:   `SELECT fence FROM account WHERE id = ?`,
-	}}
+func SQLite(db *sql.DB) *Accounts { return &Accounts{db: db, sql: sqliteStatements} }
+
+var sqliteStatements = &statements{
+	firstMark:  `UPDATE account SET fence = ? WHERE id = ? AND fence < ?`,
+	laterMark:  `UPDATE account SET fence = fence WHERE id = ? AND fence = ?`,
+	firstWrite: `UPDATE account SET balance = ?, fence = ? WHERE id = ? AND fence < ?`,
+	laterWrite: `UPDATE account SET balance = ? WHERE id = ? AND fence = ?`,
+	read:       `SELECT balance FROM account WHERE id = ? AND fence = ?`,
+	create:     `INSERT INTO account (id, balance) VALUES (?, 0) ON CONFLICT (id) DO NOTHING`,
+	fence:      `SELECT fence FROM account WHERE id = ?`,
 }
