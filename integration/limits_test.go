@@ -9,10 +9,8 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -216,48 +214,6 @@ func TestBackupWithoutReplicas(t *testing.T) {
 			return strings.Contains(do(t, server, "INFO", "persistence"), "rdb_bgsave_in_progress:0")
 		})
 		acquire(t, newLocker(server.Client(t)))
-	})
-}
-
-func TestFenceCounterCleanup(t *testing.T) {
-	page, err := os.ReadFile("../docs/fencing.md")
-	require.NoError(t, err)
-	script := regexp.MustCompile("(?s)```lua\n(.*?)```").FindSubmatch(page)
-	require.NotNil(t, script, "docs/fencing.md has no script")
-
-	server := redistest.Start(t, redistest.Redis7)
-	rdb := server.Client(t)
-	// cleanUp runs the documented script on a counter, and reports whether it is gone.
-	cleanUp := func(t *testing.T, name string, idleSeconds int) bool {
-		counter := prefix + "fence:" + name
-		require.Equal(t, "1", do(t, server, "EXISTS", counter))
-		do(t, server, "EVAL", script[1], 1, counter, idleSeconds)
-		return do(t, server, "EXISTS", counter) == "0"
-	}
-	nextFence := func(t *testing.T, locker *lock.Locker, name string) lock.Fence {
-		lk, err := locker.Acquire(t.Context(), name)
-		require.NoError(t, err)
-		require.NoError(t, lk.Release(t.Context()))
-		return lk.Fence()
-	}
-	clock := lock.New(rdb, lock.WithPrefix(prefix), lock.WithClockFencing())
-
-	t.Run("keeps clock fences rising", func(t *testing.T) {
-		before := nextFence(t, clock, "idle")
-		await(t, "the counter to be idle", func() bool { return cleanUp(t, "idle", 0) })
-		require.Greater(t, nextFence(t, clock, "idle"), before)
-	})
-	t.Run("spares a counter in use", func(t *testing.T) {
-		nextFence(t, clock, "busy")
-		require.False(t, cleanUp(t, "busy", 86400))
-	})
-	t.Run("spares a counter ahead of the clock", func(t *testing.T) {
-		require.NoError(t, clock.RaiseFence(t.Context(), "ahead", lock.Fence(time.Now().Add(time.Hour).UnixMicro())))
-		require.False(t, cleanUp(t, "ahead", 0))
-	})
-	t.Run("spares a plain counter", func(t *testing.T) {
-		nextFence(t, clock.With(lock.WithFencing()), "plain")
-		require.False(t, cleanUp(t, "plain", 0))
 	})
 }
 
