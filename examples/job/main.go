@@ -1,40 +1,90 @@
-// Command job shows a daily job that three machines start independently and that must
-// succeed only once. The first attempt fails, so the second machine runs the job, and the
-// third finds it done.
+// Command job is a daily job that several machines start at midnight UTC. One
+// of them runs it, and all keep trying for an hour until it has succeeded. The
+// exit status is 0 if the job is done, whichever machine did it.
 //
-//	go run ./examples/job
+//	REDIS_URL=redis://localhost:6379 go run ./examples/job
 package main
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/lock/lock"
-	"github.com/lock/lock/examples/internal/demo"
+)
+
+const (
+	retryDelay = 30 * time.Second
+	timeLimit  = time.Hour      // for all waiting and all attempts together
+	keepMark   = 48 * time.Hour // longer than any machine can be late
 )
 
 func main() {
-	rdb := demo.Redis()
-	defer rdb.Close()
-	day := time.Now().Format(time.DateOnly)
-	tries := 0
-	for machine := range 3 {
-		locker := lock.New(rdb) // each machine has its own
-		err := locker.Once(context.Background(), "invoices:"+day, 48*time.Hour, func(context.Context) error {
-			if tries++; tries == 1 {
-				return errors.New("the printer is on fire")
-			}
-			return nil
+	options, err := redis.ParseURL(os.Getenv("REDIS_URL"))
+	if err != nil { // not logged, because it may quote the password
+		log.Fatal("set REDIS_URL to a URL such as redis://localhost:6379")
+	}
+	options.ContextTimeoutEnabled = true
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx, lock.New(redis.NewClient(options)), sendInvoices); err != nil {
+		log.Fatal(err)
+	}
+}
+
+// run returns nil once the day's job has succeeded on any machine.
+func run(ctx context.Context, locker *lock.Locker, job func(ctx context.Context, day string) error) error {
+	defer drain(locker)
+	ctx, cancel := context.WithTimeout(ctx, timeLimit)
+	defer cancel()
+
+	// Rounding gives the same day on a machine whose clock is slightly behind.
+	day := time.Now().UTC().Round(time.Hour).Format(time.DateOnly)
+	for { // Once makes only one attempt
+		err := locker.Once(ctx, "invoices:"+day, keepMark, func(ctx context.Context) error {
+			return job(ctx, day)
 		})
 		switch {
-		case errors.Is(err, lock.ErrDone):
-			fmt.Println("machine", machine, "skipped the job:", err)
-		case err != nil:
-			fmt.Println("machine", machine, "failed:", err)
-		default:
-			fmt.Println("machine", machine, "ran the job")
+		case err == nil, errors.Is(err, lock.ErrDone):
+			log.Print("done for ", day)
+			return nil
+		case errors.Is(err, lock.ErrNotMarked): // a retry could only repeat the job
+			log.Print("done, but another machine may repeat it: ", err)
+			return nil
 		}
+		log.Print("attempt failed: ", err)
+		select {
+		case <-time.After(retryDelay):
+		case <-ctx.Done():
+			return fmt.Errorf("gave up on %s: %w", day, err)
+		}
+	}
+}
+
+// drain lets background releases finish before the process exits.
+func drain(locker *lock.Locker) {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	if err := locker.Wait(ctx); err != nil {
+		log.Print("a lock may stay held until its TTL expires: ", err)
+	}
+}
+
+// sendInvoices stands in for real work. It must be idempotent, because an
+// earlier attempt may have sent some or all of the invoices.
+func sendInvoices(ctx context.Context, day string) error {
+	log.Print("sending the invoices of ", day)
+	select {
+	case <-time.After(time.Second):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
 	}
 }

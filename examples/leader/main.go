@@ -1,56 +1,86 @@
-// Command leader elects one of two processes. The leader updates a setting with fenced
-// writes, so a former leader that resumes after a pause cannot change it. The first
-// leader resigns after a while, and the other takes over immediately.
+// Command leader runs a control loop in one process at a time. The leader
+// updates a setting with fenced writes, so a former leader that resumes after a
+// pause cannot overwrite its successor's value. Start several processes, and
+// stop the leader with Ctrl-C: another one takes over immediately.
 //
-//	go run ./examples/leader
+//	REDIS_URL=redis://localhost:6379 go run ./examples/leader
 package main
 
 import (
 	"context"
-	"fmt"
-	"sync"
+	"log"
+	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/examples/internal/demo"
 	"github.com/lock/lock/leader"
 )
 
 func main() {
-	rdb := demo.Redis()
-	defer rdb.Close()
-	var both sync.WaitGroup
-	for _, name := range []string{"one", "another"} {
-		locker := lock.New(rdb, lock.WithClockFencing()) // each process has its own
-		both.Go(func() {
-			err := leader.Run(context.Background(), locker, "replicas", func(ctx context.Context) error {
-				return lead(ctx, rdb, name)
-			})
-			if err != nil {
-				fmt.Println(name, "stopped:", err)
-			}
-		})
+	options, err := redis.ParseURL(os.Getenv("REDIS_URL"))
+	if err != nil { // not logged, because it may quote the password
+		log.Fatal("set REDIS_URL to a URL such as redis://localhost:6379")
 	}
-	both.Wait()
-	fmt.Println("replicas:", rdb.Get(context.Background(), "replicas").Val())
+	options.ContextTimeoutEnabled = true
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx, redis.NewClient(options), plan); err != nil {
+		log.Fatal(err)
+	}
 }
 
-// lead does the leader's work. It resigns by returning nil.
-func lead(ctx context.Context, rdb *redis.Client, name string) error {
-	fmt.Println(name, "leads")
+type planFunc func(ctx context.Context) (replicas int, err error)
+
+// run takes part in the election until ctx ends. It fails only if waiting cannot
+// help, as with a wrong password.
+func run(ctx context.Context, rdb *redis.Client, plan planFunc) error {
+	locker := lock.New(rdb, lock.WithClockFencing(), lock.WithOwner(lock.ProcessOwner()))
+	defer drain(locker)
+	err := leader.Run(ctx, locker, "scaler", func(ctx context.Context) error {
+		return lead(ctx, rdb, plan)
+	})
+	if ctx.Err() != nil {
+		return nil // a shutdown
+	}
+	return err
+}
+
+// lead updates the setting once a second. After an error, leader.Run logs it and
+// rejoins the election. Returning nil would leave the election for good.
+func lead(ctx context.Context, rdb *redis.Client, plan planFunc) error {
+	log.Print("leading")
 	held, _ := lock.FromContext(ctx)
-	for wanted := range 3 {
-		if err := held.Fence().Set(ctx, rdb, "replicas", wanted); err != nil {
-			return err // lock.ErrStale: a later leader has written
+	for {
+		// Without a time limit, a leader that hangs would keep the lock forever.
+		step, cancel := context.WithTimeout(ctx, 30*time.Second)
+		replicas, err := plan(step)
+		cancel()
+		if err != nil {
+			return err
+		}
+		if err := held.Fence().Set(ctx, rdb, "scaler:replicas", replicas); err != nil {
+			return err // lock.ErrStale means that a later leader has written
 		}
 		select {
-		case <-time.After(50 * time.Millisecond):
+		case <-time.After(time.Second):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
-	fmt.Println(name, "resigns")
-	return nil
 }
+
+// drain lets background releases finish before the process exits.
+func drain(locker *lock.Locker) {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	if err := locker.Wait(ctx); err != nil {
+		log.Print("a lock may stay held until its TTL expires: ", err)
+	}
+}
+
+// plan stands in for real work, such as measuring the load.
+func plan(context.Context) (replicas int, err error) { return 3, nil }

@@ -1,71 +1,107 @@
-// Command web is an HTTP server that acquires a lock per request, so that two requests
-// for one account never run concurrently, even on different servers. It sends itself
-// three requests and prints the responses.
+// Command web is an HTTP server that acquires a lock per request, so that two
+// requests for one account do not run concurrently, even on different servers.
+// It tells a client to retry only if the request has changed nothing.
 //
-//	go run ./examples/web
+//	REDIS_URL=redis://localhost:6379 go run ./examples/web -listen localhost:8080
+//	curl -i -X POST localhost:8080/accounts/42
 package main
 
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
+	"log"
+	"net"
 	"net/http"
-	"net/http/httptest"
+	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/lock/lock"
-	"github.com/lock/lock/examples/internal/demo"
 )
 
-func main() {
-	rdb := demo.Redis()
-	defer rdb.Close()
-	server := httptest.NewServer(handler(lock.New(rdb)))
-	defer server.Close()
+// requestTimeout limits a transfer, and so the time that a shutdown takes.
+const requestTimeout = 15 * time.Second
 
-	first := make(chan string)
-	go func() { first <- post(server.URL + "/accounts/42") }()
-	time.Sleep(50 * time.Millisecond) // let the first request acquire the lock
-	fmt.Println("the same account, meanwhile:", post(server.URL+"/accounts/42"))
-	fmt.Println("another account, meanwhile: ", post(server.URL+"/accounts/7"))
-	fmt.Println("the first request:          ", <-first)
+func main() {
+	addr := flag.String("listen", "localhost:8080", "address to listen on")
+	flag.Parse()
+	options, err := redis.ParseURL(os.Getenv("REDIS_URL"))
+	if err != nil { // not logged, because it may quote the password
+		log.Fatal("set REDIS_URL to a URL such as redis://localhost:6379")
+	}
+	options.ContextTimeoutEnabled = true
+	listener, err := net.Listen("tcp", *addr)
+	if err != nil {
+		log.Fatal(err)
+	}
+	log.Print("listening on ", listener.Addr())
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := serve(ctx, listener, lock.New(redis.NewClient(options)), transfer); err != nil {
+		log.Fatal(err)
+	}
 }
 
-func handler(locker *lock.Locker) http.Handler {
+type transferFunc func(ctx context.Context, account string) error
+
+// serve handles requests until ctx ends, and then finishes those in progress.
+func serve(ctx context.Context, listener net.Listener, locker *lock.Locker, transfer transferFunc) (err error) {
+	server := &http.Server{Handler: handler(locker, transfer), ReadTimeout: 5 * time.Second}
+	failed := make(chan error, 1)
+	go func() { failed <- server.Serve(listener) }()
+	select {
+	case err = <-failed:
+	case <-ctx.Done():
+	}
+	shutdown, cancel := context.WithTimeout(context.Background(), requestTimeout+5*time.Second)
+	defer cancel()
+	err = errors.Join(err, server.Shutdown(shutdown))
+	return errors.Join(err, locker.Wait(shutdown)) // lets background releases finish
+}
+
+func handler(locker *lock.Locker, transfer transferFunc) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /accounts/{id}", func(w http.ResponseWriter, r *http.Request) {
-		// transfer's context ends if the client disconnects or the lock is lost.
-		err := locker.TryDo(r.Context(), "account:"+r.PathValue("id"), transfer)
+		// A client that disconnects must not stop a transfer halfway.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), requestTimeout)
+		defer cancel()
+
+		// The error cannot tell whether transfer ran, because transfer may return
+		// any error, even the ErrHeld of another lock.
+		account, ran := r.PathValue("id"), false
+		err := locker.TryDo(ctx, "account:"+account, func(ctx context.Context) error {
+			ran = true
+			return transfer(ctx, account)
+		})
 		switch {
 		case err == nil:
-			fmt.Fprint(w, "done")
-		case errors.Is(err, lock.ErrLost): // the work may be partly done, and another request may hold the lock
+			fmt.Fprintln(w, "done")
+		case ran: // it failed or lost the lock, perhaps after moving money
+			log.Printf("account %q needs checking: %v", account, err)
 			http.Error(w, "check the account before retrying", http.StatusInternalServerError)
 		case errors.Is(err, lock.ErrHeld):
 			w.Header().Set("Retry-After", "1")
 			http.Error(w, "another request is using this account", http.StatusConflict)
-		default: // nothing was done
-			http.Error(w, "try again later", http.StatusServiceUnavailable)
+		default:
+			log.Print(err)
+			http.Error(w, "nothing was done; try again later", http.StatusServiceUnavailable)
 		}
 	})
 	return mux
 }
 
-// transfer stands in for real work.
-func transfer(ctx context.Context) error {
+// transfer stands in for real work. It stops if the lock is lost.
+func transfer(ctx context.Context, account string) error {
+	log.Printf("transferring from %q", account)
 	select {
-	case <-time.After(200 * time.Millisecond):
+	case <-time.After(time.Second):
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-}
-
-func post(url string) string {
-	reply, err := http.Post(url, "", nil)
-	if err != nil {
-		return err.Error()
-	}
-	defer reply.Body.Close()
-	return reply.Status
 }

@@ -1,65 +1,95 @@
-// Command worker runs tasks one at a time, each under a lock. On shutdown, it finishes
-// the current task, releases the lock and exits. It shuts down after three tasks, or on
-// Ctrl-C.
+// Command worker delivers the pending messages of several outboxes. Start any
+// number of workers: one at a time serves an outbox, which keeps its messages
+// in order. On SIGTERM or Ctrl-C, a worker finishes its current batch and exits.
 //
-//	go run ./examples/worker
+//	REDIS_URL=redis://localhost:6379 go run ./examples/worker
 package main
 
 import (
 	"context"
 	"errors"
-	"fmt"
+	"log"
 	"os"
 	"os/signal"
 	"syscall"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/lock/lock"
-	"github.com/lock/lock/examples/internal/demo"
 )
 
+const (
+	pollInterval = time.Second
+	batchTimeout = 20 * time.Second // also limits the time that a shutdown takes
+)
+
+var outboxes = []string{"orders", "refunds", "receipts"}
+
 func main() {
-	rdb := demo.Redis()
-	defer rdb.Close()
-	locker := lock.New(rdb)
-
-	stopped, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	for n := 1; stopped.Err() == nil; n++ {
-		// A shutdown cancels the wait for the lock, but not the work under it.
-		lk, err := locker.Acquire(stopped, fmt.Sprintf("task:%d", n))
-		if errors.Is(err, context.Canceled) {
-			break
-		}
-		if err != nil {
-			fmt.Println("not done:", err)
-			time.Sleep(time.Second)
-			continue
-		}
-		if n == 3 {
-			fmt.Println("shutdown requested during a task")
-			stop()
-		}
-		if err := lk.Do(work); err != nil { // Do also releases the lock
-			fmt.Println("failed:", err)
-			continue
-		}
-		fmt.Println("task", n, "is done")
+	options, err := redis.ParseURL(os.Getenv("REDIS_URL"))
+	if err != nil { // not logged, because it may quote the password
+		log.Fatal("set REDIS_URL to a URL such as redis://localhost:6379")
 	}
+	options.ContextTimeoutEnabled = true
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	run(ctx, lock.New(redis.NewClient(options)), deliver)
+}
 
-	// Let background releases finish before the process exits.
+type deliverFunc func(ctx context.Context, outbox string) error
+
+// run serves the outboxes in turn until ctx ends. The messages of a failed batch
+// stay pending, so the next round retries them.
+func run(ctx context.Context, locker *lock.Locker, deliver deliverFunc) {
+	defer drain(locker)
+	for ctx.Err() == nil {
+		for _, outbox := range outboxes {
+			if err := serve(ctx, locker, outbox, deliver); err != nil {
+				log.Printf("%s: %v", outbox, err)
+			}
+		}
+		select {
+		case <-time.After(pollInterval):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// serve delivers one batch, unless another worker has the outbox or ctx has ended.
+func serve(ctx context.Context, locker *lock.Locker, outbox string, deliver deliverFunc) error {
+	lk, err := locker.TryAcquire(ctx, "outbox:"+outbox)
+	if err != nil {
+		if errors.Is(err, lock.ErrHeld) || ctx.Err() != nil {
+			return nil
+		}
+		return err
+	}
+	// The lock's context ends if the lock is lost, but not at shutdown.
+	return lk.Do(func(ctx context.Context) error { // Do also releases the lock
+		ctx, cancel := context.WithTimeout(ctx, batchTimeout)
+		defer cancel()
+		return deliver(ctx, outbox)
+	})
+}
+
+// drain lets background releases finish before the process exits.
+func drain(locker *lock.Locker) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	if err := locker.Wait(ctx); err != nil {
-		fmt.Println("some locks stay held until their TTL expires:", err)
+		log.Print("a lock may stay held until its TTL expires: ", err)
 	}
-	fmt.Println("shut down cleanly")
 }
 
-// work stands in for a real task. It stops if the lock is lost.
-func work(ctx context.Context) error {
+// deliver stands in for real work: it would read a batch of pending messages,
+// send them and mark them as sent. The read belongs here, under the lock, or two
+// workers could send the same batch one after the other. A batch that fails
+// before it is marked is sent again, so recipients must tolerate duplicates.
+func deliver(ctx context.Context, outbox string) error {
+	log.Print("delivering ", outbox)
 	select {
-	case <-time.After(100 * time.Millisecond):
+	case <-time.After(time.Second):
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)

@@ -1,0 +1,123 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/testenv"
+)
+
+func TestMain(m *testing.M) { testenv.Main(m) }
+
+func post(ctx context.Context, h http.Handler, account string) int {
+	reply := httptest.NewRecorder()
+	h.ServeHTTP(reply, httptest.NewRequestWithContext(ctx, "POST", "/accounts/"+account, nil))
+	return reply.Code
+}
+
+func TestReplicasExcludeEachOtherPerAccount(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		codes := make(chan int)
+		for _, account := range []string{"42", "42", "42", "7"} {
+			replica := handler(w.Direct(t), transfer)
+			go func() { codes <- post(t.Context(), replica, account) }()
+		}
+		require.Equal(t, []int{409, 409, 200, 200}, []int{<-codes, <-codes, <-codes, <-codes})
+	})
+}
+
+func TestNoRetryIsAdvisedAfterTransferRan(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		locker := w.Locker(t)
+		defer testenv.Release(t, testenv.Acquire(t, w.Direct(t), "ledger"))
+		for name, failing := range map[string]transferFunc{
+			"fails": func(context.Context, string) error { return errors.New("debited, but not credited") },
+			"finds another lock held": func(ctx context.Context, _ string) error {
+				_, err := locker.TryAcquire(ctx, "ledger")
+				assert.ErrorIs(t, err, lock.ErrHeld)
+				return err
+			},
+			"times out": func(ctx context.Context, _ string) error {
+				<-ctx.Done()
+				return ctx.Err()
+			},
+			"loses the lock": func(ctx context.Context, _ string) error {
+				w.Mini.Del("lock:account:42")
+				<-ctx.Done()
+				assert.ErrorIs(t, context.Cause(ctx), lock.ErrLost)
+				return nil
+			},
+		} {
+			assert.Equal(t, 500, post(t.Context(), handler(locker, failing), "42"), name)
+		}
+	})
+}
+
+func TestRetryIsAdvisedWhileRedisIsDown(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		runs := 0
+		h := handler(w.Locker(t), func(context.Context, string) error { runs++; return nil })
+		for i, outage := range []func(){w.Proxy.RefuseAll, w.Proxy.Silence} {
+			outage()
+			assert.Equal(t, 503, post(t.Context(), h, "42"))
+			assert.Equal(t, i, runs)
+			w.Proxy.Heal()
+			time.Sleep(5 * time.Second)
+			require.Equal(t, 200, post(t.Context(), h, "42"))
+		}
+	})
+}
+
+func TestDisconnectDoesNotStopTransfer(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		ctx := testenv.CancelAfter(t, 500*time.Millisecond, nil)
+		require.Equal(t, 200, post(ctx, handler(w.Locker(t), transfer), "42"))
+	})
+}
+
+// pipeListener is a net.Listener that works in virtual time.
+type pipeListener chan net.Conn
+
+func (l pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
+func (l pipeListener) Close() error   { close(l); return nil }
+
+func (l pipeListener) Accept() (net.Conn, error) {
+	if conn, ok := <-l; ok {
+		return conn, nil
+	}
+	return nil, net.ErrClosed
+}
+
+func (l pipeListener) dial(context.Context, string, string) (net.Conn, error) {
+	client, server := net.Pipe()
+	l <- server
+	return client, nil
+}
+
+func TestShutdownFinishesRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, listener, code := testenv.NewWorld(t, true), make(pipeListener), make(chan int, 1)
+		go func() {
+			defer close(code)
+			client := http.Client{Transport: &http.Transport{DialContext: listener.dial}}
+			if reply, err := client.Post("http://web/accounts/42", "", nil); assert.NoError(t, err) {
+				reply.Body.Close()
+				code <- reply.StatusCode
+			}
+		}()
+		ctx := testenv.CancelAfter(t, 500*time.Millisecond, nil)
+		require.NoError(t, serve(ctx, listener, w.Locker(t), transfer))
+		assert.False(t, w.Mini.Exists("lock:account:42"))
+		assert.Equal(t, 200, <-code)
+	})
+}
