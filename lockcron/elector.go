@@ -44,6 +44,10 @@ type Elector struct {
 // that holds the named lock is the leader. The Elector competes for that lock
 // in the background until ctx ends, and retries after errors.
 //
+// Each scheduler counts the interval of a job from its own start, so a change of
+// leader moves the next run. If deployments can be more frequent than runs, use
+// a cron expression, or the job may never become due.
+//
 // Canceling ctx lets another process lead at once, even if a job is still
 // running here. So do not pass a context that a signal cancels, and shut down
 // in this order, as the example does:

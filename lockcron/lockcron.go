@@ -40,19 +40,33 @@ import (
 	"github.com/lock/lock"
 )
 
-// Locker adapts l for [gocron.WithDistributedLocker]. The name of a job is also
-// the name of its lock.
+// Locker adapts l for [gocron.WithDistributedLocker].
+//
+// The name of a job is also the name of its lock, so give each job its own with
+// [gocron.WithName]. By default, gocron names a job after its function. Jobs
+// that differ only in their arguments then share a lock, and only one of them
+// runs when they are due together. The adapter logs a warning to slog.Default()
+// the first time that it sees two jobs with one name.
 //
 // Each process starts a job by its own clock. A short job could therefore
 // finish in one process before it is due in another, and run twice. To prevent
 // that, configure l with a [lock.WithMinHold] that is longer than the
 // difference between the clocks and shorter than the time between two runs.
-func Locker(l *lock.Locker) gocron.Locker { return locker{l} }
+//
+// A job must be due at the same moment in all processes, as a cron expression
+// in one time zone is. An interval job, such as [gocron.DurationJob] or "@every
+// 1h", counts from the start of its scheduler, so each process would run it once
+// per interval. Use a cron expression instead, or use [Campaign].
+func Locker(l *lock.Locker) gocron.Locker { return locker{l, new(jobNames)} }
 
-type locker struct{ *lock.Locker }
+type locker struct {
+	*lock.Locker
+	names *jobNames
+}
 
 // Lock returns an error if another process runs the job or locking fails.
 func (l locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
+	l.names.warnIfShared(ctx, job)
 	lk, err := l.TryAcquire(ctx, job)
 	if err != nil {
 		logSkip(ctx, err)

@@ -1,0 +1,42 @@
+package lockcron
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+)
+
+// jobNames detects jobs that share a name, and therefore a lock. gocron does not
+// tell a Locker which job is asking. But each job has its own context, which ends
+// when the job is removed or updated, so the Done channel identifies the job.
+type jobNames struct {
+	first sync.Map // from a name to the *namedJob that used it first
+}
+
+type namedJob struct {
+	removed <-chan struct{}
+	warning sync.Once
+}
+
+// warnIfShared warns, once per name, if a job other than that of ctx has the name.
+func (n *jobNames) warnIfShared(ctx context.Context, name string) {
+	if ctx.Done() == nil || ctx.Err() != nil {
+		return // not a scheduled job
+	}
+	entry, seen := n.first.LoadOrStore(name, &namedJob{removed: ctx.Done()})
+	if !seen {
+		context.AfterFunc(ctx, func() { n.first.Delete(name) })
+	}
+	first := entry.(*namedJob)
+	if first.removed == ctx.Done() {
+		return
+	}
+	select {
+	case <-first.removed: // its entry is about to be deleted
+	default:
+		first.warning.Do(func() {
+			slog.WarnContext(ctx, "lock: several jobs share a name, so one is skipped while another has the lock; "+
+				"give each its own gocron.WithName", "name", name)
+		})
+	}
+}

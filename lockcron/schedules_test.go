@@ -1,0 +1,90 @@
+package lockcron_test
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-co-op/gocron/v2"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/lockcron"
+	"github.com/lock/lock/locktest"
+)
+
+func TestLockerExampleRunsEachJobOncePerHour(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, logged := locktest.New(t), captureLog(t)
+		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Hour+time.Minute)
+		defer cancel()
+		runs := map[string]*atomic.Int32{"a": {}, "b": {}, "c": {}}
+		bill := func(customer string) { runs[customer].Add(1) }
+		var all sync.WaitGroup
+		for range 3 {
+			time.Sleep(17 * time.Minute)
+			all.Go(func() {
+				assert.NoError(t, billHourly(ctx, lock.NewWithStore(store), []string{"a", "b", "c"}, bill))
+			})
+		}
+		all.Wait()
+		for customer, n := range runs {
+			require.EqualValues(t, 4, n.Load(), customer)
+		}
+		require.Empty(t, logged.String())
+	})
+}
+
+func TestCampaignRunsIntervalJobOncePerInterval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := locktest.New(t)
+		var runs atomic.Int32
+		for range 3 {
+			defer start(t, store, time.Minute, func() { runs.Add(1) })()
+			time.Sleep(17 * time.Second)
+		}
+		time.Sleep(3 * time.Minute)
+		require.EqualValues(t, 4, runs.Load())
+	})
+}
+
+func TestLockerWarnsOnceOfSharedName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		logged := captureLog(t)
+		locker := lockcron.Locker(lock.NewWithStore(locktest.New(t), lock.WithMinHold(time.Second)))
+		s, err := gocron.NewScheduler(gocron.WithDistributedLocker(locker))
+		require.NoError(t, err)
+		defer func() { assert.NoError(t, s.Shutdown()) }()
+		warnings := func() int {
+			time.Sleep(4*time.Minute + time.Second)
+			synctest.Wait()
+			return strings.Count(logged.String(), "gocron.WithName")
+		}
+		everyMinute, bill := gocron.CronJob("* * * * *", false), func(string) {}
+
+		job, err := s.NewJob(everyMinute, gocron.NewTask(bill, "a"))
+		require.NoError(t, err)
+		s.Start()
+		require.Zero(t, warnings(), "one job")
+
+		_, err = s.Update(job.ID(), everyMinute, gocron.NewTask(bill, "b"))
+		require.NoError(t, err)
+		require.Zero(t, warnings(), "an updated job")
+
+		require.NoError(t, s.StopJobs())
+		s.Start()
+		require.Zero(t, warnings(), "a restarted scheduler")
+
+		for _, customer := range []string{"c", "d"} {
+			_, err = s.NewJob(everyMinute, gocron.NewTask(bill, customer))
+			require.NoError(t, err)
+		}
+		require.Equal(t, 1, warnings())
+		require.Contains(t, logged.String(), job.Name())
+	})
+}
