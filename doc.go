@@ -1,7 +1,7 @@
 // Package lock is a distributed lock on Redis: of all processes that share a
 // Redis, only one at a time runs a critical section.
 //
-//	locker := lock.New(rdb)
+//	locker := lock.New(rdb, lock.WithMaxWait(5*time.Second))
 //	err := locker.Do(ctx, "account:42", func(ctx context.Context) error {
 //		return transfer(ctx)
 //	})
@@ -14,7 +14,7 @@
 //   - [Locker.TryDo] gives up at once if the lock is held.
 //   - [Locker.Acquire] returns a [Lock] that outlives the call.
 //   - [Locker.DoAll] locks several names without risking a deadlock.
-//   - [Locker.Once] runs a job until it has succeeded once.
+//   - [Locker.Once] runs a job unless it has already succeeded.
 //   - [Locker.Claim] locks a name for a fixed time, and any process that knows
 //     the claim's token can release it.
 //

@@ -31,20 +31,22 @@ func newClient() (rdb *redis.Client, stop func()) {
 func Example() {
 	rdb, stop := newClient()
 	defer stop()
-	locker := lock.New(rdb)
+	locker := lock.New(rdb, lock.WithMaxWait(5*time.Second))
 
+	ran := false
 	err := locker.Do(context.Background(), "account:42", func(ctx context.Context) error {
 		// One process at a time runs this. ctx ends if the lock is lost.
+		ran = true
 		fmt.Println("moving money")
 		return nil
 	})
 	switch {
-	case errors.Is(err, lock.ErrLost):
-		fmt.Println("another process may have overlapped:", err)
-	case err != nil:
-		fmt.Println("not done:", err)
-	default:
+	case err == nil:
 		fmt.Println("done")
+	case ran: // it failed or lost the lock, perhaps after moving money
+		fmt.Println("check the account before retrying:", err)
+	default: // the lock is held, or Redis is down
+		fmt.Println("nothing was done, so a retry is safe:", err)
 	}
 	// Output:
 	// moving money
@@ -59,7 +61,7 @@ func ExampleNew_cluster() {
 		DialTimeout: time.Second, ReadTimeout: time.Second, DialerRetries: 1,
 	})
 	defer rdb.Close()
-	locker := lock.New(rdb)
+	locker := lock.New(rdb, lock.WithTTL(45*time.Second)) // three times as long as a failover
 	fmt.Println(locker.Key("account:42"))
 	// Output: lock:account:42
 }
@@ -74,7 +76,7 @@ func ExampleNew_sentinel() {
 		ReadTimeout:   time.Second, DialerRetries: 1, MaxRetries: -1,
 	})
 	defer rdb.Close()
-	locker := lock.New(rdb)
+	locker := lock.New(rdb, lock.WithTTL(90*time.Second)) // three times as long as a failover
 	fmt.Println(locker.Key("account:42"))
 	// Output: lock:account:42
 }
@@ -83,7 +85,7 @@ func ExampleDo() {
 	rdb, stop := newClient()
 	defer stop()
 	before := lock.Default()
-	lock.SetDefault(lock.New(rdb)) // once, in main
+	lock.SetDefault(lock.New(rdb, lock.WithMaxWait(5*time.Second))) // once, in main
 	defer lock.SetDefault(before)
 
 	err := lock.Do(context.Background(), "tenant:7", func(ctx context.Context) error {
@@ -129,14 +131,22 @@ func ExampleLocker_Acquire() {
 		fmt.Println("not acquired:", err)
 		return
 	}
-	defer held.Release(ctx) // works even if ctx has ended
+	// The deferred call also keeps held from being garbage-collected, which would
+	// stop its renewals. It works even if ctx has ended.
+	defer held.Release(ctx)
 
-	ctx, cancel = context.WithTimeout(ctx, 50*time.Millisecond)
-	defer cancel()
-	_, err = locker.Acquire(ctx, "upload")
-	fmt.Println(errors.Is(err, lock.ErrHeld), errors.Is(err, context.DeadlineExceeded))
-	// Output:
-	// true true
+	upload := func(ctx context.Context) error {
+		fmt.Println("uploading")
+		return ctx.Err()
+	}
+	if err := upload(held.Context()); err != nil { // this context ends if the lock is lost
+		fmt.Println("failed:", err)
+		return
+	}
+	if err := held.Release(ctx); errors.Is(err, lock.ErrLost) {
+		fmt.Println("another process may have overlapped:", err)
+	}
+	// Output: uploading
 }
 
 // A job is scheduled on every machine and should run on one. TryDo alone
@@ -148,12 +158,14 @@ func ExampleLocker_TryDo() {
 
 	run := func(machine string) {
 		locker := lock.New(rdb, lock.WithMinHold(30*time.Second))
+		ran := false
 		err := locker.TryDo(context.Background(), "nightly", func(ctx context.Context) error {
+			ran = true
 			fmt.Println("running on", machine)
 			return nil
 		})
 		switch {
-		case errors.Is(err, lock.ErrHeld):
+		case !ran && errors.Is(err, lock.ErrHeld):
 			fmt.Println("nothing to do on", machine)
 		case err != nil:
 			fmt.Println("alarm:", err) // Redis is down, or the job failed
@@ -171,7 +183,7 @@ func Example_fencing() {
 	rdb, stop := newClient()
 	defer stop()
 	ctx := context.Background()
-	locker := lock.New(rdb, lock.WithFencing())
+	locker := lock.New(rdb, lock.WithClockFencing())
 
 	old, err := locker.Acquire(ctx, "config")
 	if err != nil {
@@ -234,6 +246,8 @@ func ExampleLock_Context() {
 		fmt.Println(err)
 		return
 	}
+	defer held.Release(ctx) // waiting on Done alone would let held be garbage-collected
+
 	rdb.Del(ctx, "lock:stream") // as if the database were flushed
 
 	<-held.Context().Done() // within a third of the TTL
@@ -247,7 +261,7 @@ func ExampleLock_Context() {
 func ExampleLocker_Once() {
 	rdb, stop := newClient()
 	defer stop()
-	locker := lock.New(rdb)
+	locker := lock.New(rdb, lock.WithMaxWait(5*time.Second))
 
 	// A message that was delivered twice, maybe to two processes.
 	for range 2 {
@@ -255,8 +269,13 @@ func ExampleLocker_Once() {
 			fmt.Println("sending the invoice")
 			return nil
 		})
-		if errors.Is(err, lock.ErrDone) {
+		switch {
+		case errors.Is(err, lock.ErrDone):
 			fmt.Println("it was sent before")
+		case errors.Is(err, lock.ErrNotMarked):
+			fmt.Println("it was sent, but may be sent again:", err)
+		case err != nil: // Once does not retry
+			fmt.Println("have the message delivered again:", err)
 		}
 	}
 	// Output:
@@ -267,7 +286,7 @@ func ExampleLocker_Once() {
 func ExampleLocker_DoAll() {
 	rdb, stop := newClient()
 	defer stop()
-	locker := lock.New(rdb)
+	locker := lock.New(rdb, lock.WithMaxWait(5*time.Second))
 
 	// A concurrent transfer from 7 to 42 cannot deadlock with this one.
 	err := locker.DoAll(context.Background(), []string{"account:42", "account:7"}, func(ctx context.Context) error {
@@ -289,7 +308,14 @@ func ExampleLock_Handover() {
 	// A request takes the lock, and leaves the work to another process.
 	lk, err := locker.TryAcquire(ctx, "export:7")
 	if err != nil {
-		fmt.Println("an export is under way:", err)
+		fmt.Println("not started:", err) // ErrHeld means that an export is under way
+		return
+	}
+	defer lk.Release(ctx) // does nothing after a successful Handover
+
+	// Without this, the ticket would expire after the TTL.
+	if err := lk.Extend(ctx, 10*time.Minute); err != nil {
+		fmt.Println(err)
 		return
 	}
 	ticket, err := lk.Handover(ctx)
@@ -299,13 +325,13 @@ func ExampleLock_Handover() {
 	}
 
 	// The other process receives the ticket, for example from a job queue.
-	lk, err = locker.Resume(ctx, ticket)
+	resumed, err := locker.Resume(ctx, ticket)
 	if err != nil {
-		fmt.Println("too late:", err)
+		fmt.Println("not resumed:", err) // ErrLost means that the ticket has expired or was used
 		return
 	}
-	err = lk.Do(func(ctx context.Context) error {
-		fmt.Println("exporting under", lk.Name())
+	err = resumed.Do(func(ctx context.Context) error {
+		fmt.Println("exporting under", resumed.Name())
 		return nil
 	})
 	fmt.Println(err)

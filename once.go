@@ -15,6 +15,10 @@ import (
 // its own fn. If fn succeeds, Once records that in the lock's key, as a done
 // mark that lasts for the duration keep.
 //
+// Once calls fn at most once and does not retry it. A brief fault can fail all
+// waiting callers in turn, so if the job must happen, call Once again after a
+// pause.
+//
 // The result is one of:
 //
 //   - nil: fn succeeded and the done mark is stored.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
@@ -25,7 +26,7 @@ func ExampleNew() {
 		defer rdb.Close()
 		servers, nodes = append(servers, server), append(nodes, rdb)
 	}
-	locker := redlock.New(nodes)
+	locker := redlock.New(nodes, lock.WithMaxWait(5*time.Second))
 
 	job := func(ctx context.Context) error {
 		fmt.Println("settling accounts")
@@ -33,7 +34,7 @@ func ExampleNew() {
 	}
 	servers[0].Close() // one of three may be down
 	if err := locker.Do(context.Background(), "settlement", job); err != nil {
-		fmt.Println("not done:", err)
+		fmt.Println("failed:", err)
 	}
 
 	servers[1].Close() // but not two

@@ -3,6 +3,7 @@ package rwlock_test
 import (
 	"context"
 	"log"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -13,7 +14,7 @@ import (
 // Any number of exports may run at once, but none during a migration.
 func ExampleNew() {
 	rdb := redis.NewClient(&redis.Options{Addr: "localhost:6379"})
-	read, write := rwlock.New(rdb, lock.WithFencing())
+	read, write := rwlock.New(rdb, lock.WithClockFencing(), lock.WithMaxWait(time.Minute))
 	ctx := context.Background()
 
 	err := read.Do(ctx, "schema", func(context.Context) error {

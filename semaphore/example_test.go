@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
@@ -22,7 +23,7 @@ func ExampleNew() {
 	defer server.Close()
 	rdb := redis.NewClient(&redis.Options{Addr: server.Addr()})
 	defer rdb.Close()
-	two := semaphore.New(rdb, 2, lock.WithFencing())
+	two := semaphore.New(rdb, 2, lock.WithClockFencing(), lock.WithMaxWait(5*time.Second))
 
 	ctx := context.Background()
 	err := two.Do(ctx, "exchange rates", func(ctx context.Context) error {
@@ -76,7 +77,9 @@ func ExampleResize() {
 	}
 	another, err := after.TryAcquire(ctx, "exchange rates")
 	fmt.Println("after:", err)
-	_ = another.Release(ctx)
+	if err == nil {
+		_ = another.Release(ctx)
+	}
 	// Output:
 	// before: true
 	// after: <nil>

@@ -100,7 +100,7 @@ func members(typ ast.Expr) []*ast.Field {
 // addImported adds the names that a file uses from other packages, such as
 // errors.Is. The compiler has checked that they exist.
 func (s nameSet) addImported(file *ast.File) {
-	imported := map[string]bool{"redis": true} // its path ends in a version
+	imported := map[string]bool{"redis": true, "gocron": true} // their paths end in a version
 	for _, spec := range file.Imports {
 		imported[path.Base(strings.Trim(spec.Path.Value, `"`))] = true
 	}
