@@ -31,8 +31,8 @@ import (
 //
 // The mark keeps the name locked, so give each job its own name. [Locker.Break]
 // removes the mark. A job also runs again if its process crashes before the
-// mark is stored, or if Redis loses the mark. Use a fence or an idempotent job
-// where that matters.
+// mark is stored, or if Redis loses the mark. Make the job idempotent where
+// that matters. Fencing does not help, because the second run has a new fence.
 func (l *Locker) Once(ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error) error {
 	return l.once(ctx, name, keep, fn, false)
 }

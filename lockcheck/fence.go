@@ -29,7 +29,7 @@ func checkFences(pass *analysis.Pass) (any, error) {
 		}
 		if write := writeAfter(pass.TypesInfo, c); write != nil {
 			pass.ReportRangef(e, "a newer holder can write between this comparison and line %d: "+
-				"compare and write atomically, with Fence.Set or UPDATE ... WHERE fence <= ?",
+				"compare and write atomically, with Fence.Set or UPDATE ... WHERE fence < ?",
 				pass.Fset.Position(write.Pos()).Line)
 		}
 	}

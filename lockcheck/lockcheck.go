@@ -51,10 +51,13 @@
 // a newer holder can write between the two steps. This rule reports code that
 // compares a fence in Go and then writes.
 //
-//	if stored <= fence {
+//	if stored < fence {
 //		_, err = db.ExecContext(ctx, "UPDATE t SET v = ?, fence = ?", v, fence) // wrong
 //	}
-//	_, err = db.ExecContext(ctx, "UPDATE t SET v = ?, fence = ? WHERE fence <= ?", v, fence, fence) // right
+//	_, err = db.ExecContext(ctx, "UPDATE t SET v = ?, fence = ? WHERE fence < ?", v, fence, fence) // right
+//
+// Once that statement has affected the row, the same holder's later statements
+// use "WHERE fence = ?".
 //
 // # lockreentry
 //

@@ -22,7 +22,7 @@ func comparesFirst(ctx context.Context, db *sql.DB, lk *lock.Lock, stored int64)
 }
 
 func comparesAround(ctx context.Context, db *sql.DB, fence, stored lock.Fence) (err error) {
-	// want +1 `and line 27: compare and write atomically, with Fence.Set or UPDATE ... WHERE fence <= \?`
+	// want +1 `and line 27: compare and write atomically, with Fence.Set or UPDATE ... WHERE fence < \?`
 	if fence >= stored {
 		_, err = db.ExecContext(ctx, "UPDATE t SET fence = ?", int64(fence))
 	}
@@ -33,7 +33,7 @@ func comparesAfterwards(ctx context.Context, db *sql.DB, fence lock.Fence) error
 	if fence <= 0 { // only checks that it is set
 		return lock.ErrNoFence
 	}
-	if _, err := db.ExecContext(ctx, "UPDATE t SET fence = ? WHERE fence <= ?", fence, fence); err != nil {
+	if _, err := db.ExecContext(ctx, "UPDATE t SET fence = ? WHERE fence < ?", fence, fence); err != nil {
 		return err
 	}
 	var seen lock.Fence
