@@ -14,7 +14,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 )
@@ -279,32 +278,6 @@ func TestRetryDoesNotDependOnProbeOfAnotherKey(t *testing.T) {
 		assert.NoError(t, l.Do(ctx, "n", noWork))
 		waiter.Cancel()
 		frozen.Off()
-	})
-}
-
-// A retry that joins a round of probes in an outage must not miss the next round.
-func TestRetryIsSentOnceAnyProbeSucceeds(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		store := lock.NewStore(w.Client)
-		retry := func(name string) error {
-			r := driver.AcquireRequest{Key: driver.Key{Lock: name}, Token: "t", TTL: time.Second, Unanswered: 1}
-			_, err := store.Acquire(t.Context(), r)
-			return err
-		}
-		warm(t, w, 2)
-		outage := w.Proxy.On(redistest.Cmd("PTTL"), redistest.HoldRequest())
-		var others sync.WaitGroup
-		defer others.Wait()
-		others.Go(func() { assert.Error(t, retry("first")) })
-		time.Sleep(900 * time.Millisecond)
-
-		const untilRecovery = 300 * time.Millisecond
-		others.Go(func() {
-			time.Sleep(untilRecovery)
-			outage.Off()
-			assert.NoError(t, retry("third"))
-		})
-		require.Equal(t, untilRecovery, slowest(1, func(int) { assert.NoError(t, retry("second")) }))
 	})
 }
 

@@ -26,26 +26,6 @@ type round struct {
 	began time.Time
 	open  bool          // no other round may begin
 	over  chan struct{} // closed on the first reply, or if all probes fail fast
-	end   func()        // closes over; it may be called more than once
-}
-
-// begin starts the next round. If the last one got no reply, its callers are still
-// waiting, so the two share a channel.
-func (r *round) begin() {
-	r.began, r.open = time.Now(), true
-	if r.over == nil || isClosed(r.over) {
-		over := make(chan struct{})
-		r.over, r.end = over, sync.OnceFunc(func() { close(over) })
-	}
-}
-
-func isClosed(ch <-chan struct{}) bool {
-	select {
-	case <-ch:
-		return true
-	default:
-		return false
-	}
 }
 
 // Wait blocks until background probes have finished or are overdue, or ctx ends.
@@ -79,9 +59,9 @@ func (b *budget) startRound(pool *pool, m *Message) (over <-chan struct{}) {
 	defer pool.primary.mu.Unlock()
 	r := &pool.round
 	if !r.open && time.Since(r.began) >= sched.Timeout && b.ctx.Err() == nil {
-		r.begin()
+		*r = round{time.Now(), true, make(chan struct{})}
 		b.client.probes.Add(1)
-		go b.client.prober().runRound(b.ctx, m.Key(), pool, r.end)
+		go b.client.prober().runRound(b.ctx, m.Key(), pool, r.over)
 	}
 	return r.over
 }
@@ -99,7 +79,7 @@ func (c *Client) prober() *Client {
 // runRound sends one round of probes and waits for them. While go-redis retries a
 // dial, another round would only add to the connections that a recovering server
 // gets. But one that is open and silent may be dead, so it holds up no round.
-func (c *Client) runRound(ctx context.Context, key string, pool *pool, end func()) {
+func (c *Client) runRound(ctx context.Context, key string, pool *pool, over chan struct{}) {
 	ctx, cancel := c.workerContext(ctx)
 	defer cancel()
 	b, n, p := c.newBudget(ctx, pool, sched.Timeout), pool.idleConns()+1, c.primary
@@ -128,6 +108,7 @@ func (c *Client) runRound(ctx context.Context, key string, pool *pool, end func(
 			}
 		}()
 	}
+	end := sync.OnceFunc(func() { close(over) })
 	for n > 0 && time.Since(b.start) < searchLimit {
 		select {
 		case ok := <-replied:
