@@ -74,7 +74,8 @@ func (l *Locker) TryClaim(ctx context.Context, name, token string, ttl time.Dura
 // The returned Fence is the claim's own. On Redlock it is a new, higher fence,
 // and after a [Locker.RaiseFence] it is the raised value. Do not use the Fence
 // if the claim was made without fencing, for example by another library,
-// because it may then be the fence of an earlier holder.
+// because it may then be the fence of an earlier holder. In SQL, keep using the
+// fence that the database first accepted.
 //
 // Some rare cases:
 //
