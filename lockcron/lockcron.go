@@ -46,7 +46,8 @@ import (
 // [gocron.WithName]. By default, gocron names a job after its function. Jobs
 // that differ only in their arguments then share a lock, and only one of them
 // runs when they are due together. The adapter logs a warning to slog.Default()
-// the first time that it sees two jobs with one name.
+// the first time that it sees two jobs with one name. Ignore the warning if the
+// jobs are meant to exclude each other.
 //
 // Each process starts a job by its own clock. A short job could therefore
 // finish in one process before it is due in another, and run twice. To prevent

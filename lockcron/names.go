@@ -10,15 +10,15 @@ import (
 // tell a Locker which job is asking. But each job has its own context, which ends
 // when the job is removed or updated, so the Done channel identifies the job.
 type jobNames struct {
-	first sync.Map // from a name to the *namedJob that used it first
+	first   sync.Map // from a name to the *namedJob that used it first
+	warning sync.Once
 }
 
 type namedJob struct {
 	removed <-chan struct{}
-	warning sync.Once
 }
 
-// warnIfShared warns, once per name, if a job other than that of ctx has the name.
+// warnIfShared warns, only once, if a job other than that of ctx has the name.
 func (n *jobNames) warnIfShared(ctx context.Context, name string) {
 	if ctx.Done() == nil || ctx.Err() != nil {
 		return // not a scheduled job
@@ -34,9 +34,9 @@ func (n *jobNames) warnIfShared(ctx context.Context, name string) {
 	select {
 	case <-first.removed: // its entry is about to be deleted
 	default:
-		first.warning.Do(func() {
-			slog.WarnContext(ctx, "lock: several jobs share a name, so one is skipped while another has the lock; "+
-				"give each its own gocron.WithName", "name", name)
+		n.warning.Do(func() {
+			slog.WarnContext(ctx, "lock: several jobs share a name, and therefore a lock; "+
+				"unless they should exclude each other, give each its own gocron.WithName", "name", name)
 		})
 	}
 }
