@@ -139,12 +139,12 @@ func ExampleLocker_Acquire() {
 		fmt.Println("uploading")
 		return ctx.Err()
 	}
-	if err := upload(held.Context()); err != nil { // this context ends if the lock is lost
-		fmt.Println("failed:", err)
-		return
+	err = upload(held.Context()) // this context ends if the lock is lost
+	if errors.Is(held.Release(ctx), lock.ErrLost) {
+		fmt.Println("another process may have overlapped")
 	}
-	if err := held.Release(ctx); errors.Is(err, lock.ErrLost) {
-		fmt.Println("another process may have overlapped:", err)
+	if err != nil {
+		fmt.Println("failed:", err)
 	}
 	// Output: uploading
 }

@@ -384,7 +384,8 @@ func (lk *Lock) releaseLocked(ctx, budget context.Context, detached bool) (err e
 // error also matches ErrLost, so test for ErrLost first. Any other failure to
 // release is only logged, because fn's work was exclusive and the lease expires
 // by itself. If fn did not run, the error is that of [Locker.Acquire]: an
-// [*Error] whose Op is "acquire".
+// [*Error] whose Op is "acquire". But fn may return such an error from another
+// lock, so set a flag in fn to tell whether it ran.
 //
 // If the release passes the lease to another goroutine, or with [WithLinger],
 // Redis does not verify that the key still existed. A nil result then means
