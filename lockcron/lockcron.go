@@ -47,7 +47,8 @@ import (
 // that differ only in their arguments then share a lock, and only one of them
 // runs when they are due together. The adapter logs a warning to slog.Default()
 // the first time that it sees two jobs with one name. Ignore the warning if the
-// jobs are meant to exclude each other.
+// jobs are meant to exclude each other. The adapter does not warn about further
+// names.
 //
 // Each process starts a job by its own clock. A short job could therefore
 // finish in one process before it is due in another, and run twice. To prevent
