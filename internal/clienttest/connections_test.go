@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 )
@@ -281,6 +282,66 @@ func TestRetryDoesNotDependOnProbeOfAnotherKey(t *testing.T) {
 	})
 }
 
+// A retry that joins a round of probes in an outage must not miss the next round.
+func TestRetryIsSentOnceAnyProbeSucceeds(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		store := lock.NewStore(w.Client)
+		retry := func(name string) error {
+			r := driver.AcquireRequest{Key: driver.Key{Lock: name}, Token: "t", TTL: time.Second, Unanswered: 1}
+			_, err := store.Acquire(t.Context(), r)
+			return err
+		}
+		warm(t, w, 2)
+		outage := w.Proxy.On(redistest.Cmd("PTTL"), redistest.HoldRequest())
+		var others sync.WaitGroup
+		defer others.Wait()
+		others.Go(func() { assert.Error(t, retry("first")) })
+		time.Sleep(900 * time.Millisecond)
+
+		const untilRecovery = 300 * time.Millisecond
+		others.Go(func() {
+			time.Sleep(untilRecovery)
+			outage.Off()
+			assert.NoError(t, retry("third"))
+		})
+		require.Equal(t, untilRecovery, slowest(1, func(int) { assert.NoError(t, retry("second")) }))
+	})
+}
+
+// Behind a proxy, a reply for another key does not show that this key's server works.
+func TestLaterProbeDoesNotRestartTimeLimit(t *testing.T) {
+	for _, call := range []string{"TryDo", "Release"} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l, names := w.Locker(t, lock.WithTTL(time.Minute)), []string{"frozen1", "frozen2", "healthy"}
+			run := func(i int) error { return l.TryDo(t.Context(), names[i], func(context.Context) error { return nil }) }
+			if call == "Release" {
+				var held []*lock.Lock
+				for _, name := range names {
+					held = append(held, testenv.Acquire(t, l, name))
+				}
+				run = func(i int) error { return held[i].Release(t.Context()) }
+			}
+			warm(t, w, 5)
+			w.Proxy.On(redistest.Arg("lock:frozen1"), redistest.HoldRequest())
+			w.Proxy.On(redistest.Arg("lock:frozen2"), redistest.HoldRequest())
+			w.Proxy.On(redistest.Arg("lock:healthy"), redistest.HoldRequest()).Times(1)
+			var all sync.WaitGroup
+			for i, name := range names {
+				all.Go(func() {
+					start := time.Now()
+					if err := run(i); name != "healthy" {
+						assert.ErrorIs(t, err, lock.ErrUnknown)
+					}
+					assert.Less(t, time.Since(start), 2100*time.Millisecond, "%s of %s", call, name)
+				})
+				time.Sleep(900 * time.Millisecond)
+			}
+			all.Wait()
+			time.Sleep(2 * time.Minute) // the cleanups give up
+		})
+	}
+}
+
 func TestWaitIncludesProbes(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var probes atomic.Int64
@@ -337,5 +398,27 @@ func TestTryDoNotDelayedByLostReplyOfOtherLock(t *testing.T) {
 		t.Logf("worst %v, failed %d of 100", worst, failed)
 		require.Zero(t, failed)
 		require.Less(t, worst, 50*time.Millisecond)
+	})
+}
+
+// A connection that was opened ahead of its use breaks in the handshake, before the
+// command is written. Trying such connections in turn would cost a backoff each.
+func TestRetryProbesAfterBrokenHandshake(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		const idle = 60
+		rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = w.Inline })
+		w.Proxy.Silence()
+		slowest(idle, func(int) { // go-redis finishes these dials, and pools the connections
+			assert.Error(t, rdb.Ping(testenv.CancelAfter(t, time.Millisecond, nil)).Err())
+		})
+		w.Proxy.Heal()
+		time.Sleep(time.Second)
+		require.EqualValues(t, idle, rdb.PoolStats().IdleConns)
+		w.Proxy.Cut()
+
+		l, start := lock.New(rdb), time.Now()
+		testenv.Release(t, testenv.Acquire(t, l, "n"))
+		require.Less(t, time.Since(start), 100*time.Millisecond)
+		testenv.Settle(t, l)
 	})
 }

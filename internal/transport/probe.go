@@ -23,9 +23,23 @@ const evictAfter = sched.Timeout / 4
 // out until they time out, so the next command gets a working one. In an outage
 // the pool is empty, and a round is a single attempt to connect.
 type round struct {
-	began time.Time
-	open  bool          // no other round may begin
-	over  chan struct{} // closed on the first reply, or if all probes fail fast
+	began  time.Time
+	open   bool          // no other round may begin
+	over   chan struct{} // closed on the first reply, or if all probes fail fast
+	silent chan struct{} // closed instead if all probes fail after a silence
+
+	// found is closed on the first reply to this round or a later one. Rounds
+	// share it until then.
+	found chan struct{}
+}
+
+func isClosed(ch <-chan struct{}) bool {
+	select {
+	case <-ch:
+		return true
+	default:
+		return false
+	}
 }
 
 // Wait blocks until background probes have finished or are overdue, or ctx ends.
@@ -34,36 +48,56 @@ func (c *Client) Wait(ctx context.Context) error { return c.probes.Wait(ctx) }
 // probe waits for a round, and reports whether it was over within b. If so, the wait
 // does not count: with the remainder of its limit the command could time out,
 // which would close the connection that was just found.
+//
+// If the round meets only silence, a later one may still find a connection in time.
+// The command then gets only that remainder, because the silence may concern its key.
 func (b *budget) probe(m *Message) bool {
 	began := time.Now()
 	b.pool.probing.Add(1)
 	defer b.pool.probing.Add(-1)
-	over := b.startRound(b.pool, m)
+	r := b.startRound(b.pool, m)
 	if main := &b.pool.primary.pools[mainPool]; main != b.pool && main.idleConns() > 0 {
 		b.startRound(main, m) // while probes occupy their pool, pipelines use this one
 	}
+	timeout := time.After(min(b.limit, sched.Timeout) - began.Sub(b.start))
 	select {
-	case <-over:
+	case <-r.over:
 		b.start, b.probed = b.start.Add(time.Since(began)), true
 		return true
 	case <-b.ctx.Done():
-	case <-time.After(min(b.limit, sched.Timeout) - began.Sub(b.start)):
+		return false
+	case <-timeout:
+		return false
+	case <-r.silent:
 	}
-	return false
+	select {
+	case <-r.found:
+		b.probed, b.partlySpent = true, true
+		b.patient = false
+		return true
+	case <-b.ctx.Done():
+		return false
+	case <-timeout:
+		return false
+	}
 }
 
 // startRound starts a round for m's key, unless one is under way or began within
-// the last second. It returns that round's channel.
-func (b *budget) startRound(pool *pool, m *Message) (over <-chan struct{}) {
+// the last second. It returns that round.
+func (b *budget) startRound(pool *pool, m *Message) round {
 	pool.primary.mu.Lock()
 	defer pool.primary.mu.Unlock()
 	r := &pool.round
 	if !r.open && time.Since(r.began) >= sched.Timeout && b.ctx.Err() == nil {
-		*r = round{time.Now(), true, make(chan struct{})}
+		r.began, r.open = time.Now(), true
+		r.over, r.silent = make(chan struct{}), make(chan struct{})
+		if r.found == nil || isClosed(r.found) {
+			r.found = make(chan struct{})
+		}
 		b.client.probes.Add(1)
-		go b.client.prober().runRound(b.ctx, m.Key(), pool, r.over)
+		go b.client.prober().runRound(b.ctx, m.Key(), pool, *r)
 	}
-	return r.over
+	return *r
 }
 
 // prober returns the Client that sends probes. It bypasses a cluster client or a
@@ -79,7 +113,7 @@ func (c *Client) prober() *Client {
 // runRound sends one round of probes and waits for them. While go-redis retries a
 // dial, another round would only add to the connections that a recovering server
 // gets. But one that is open and silent may be dead, so it holds up no round.
-func (c *Client) runRound(ctx context.Context, key string, pool *pool, over chan struct{}) {
+func (c *Client) runRound(ctx context.Context, key string, pool *pool, r round) {
 	ctx, cancel := c.workerContext(ctx)
 	defer cancel()
 	b, n, p := c.newBudget(ctx, pool, sched.Timeout), pool.idleConns()+1, c.primary
@@ -108,7 +142,13 @@ func (c *Client) runRound(ctx context.Context, key string, pool *pool, over chan
 			}
 		}()
 	}
-	end := sync.OnceFunc(func() { close(over) })
+	signal := func(ch chan struct{}) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if !isClosed(ch) {
+			close(ch)
+		}
+	}
 	for n > 0 && time.Since(b.start) < searchLimit {
 		select {
 		case ok := <-replied:
@@ -116,7 +156,10 @@ func (c *Client) runRound(ctx context.Context, key string, pool *pool, over chan
 			failedFast := n == 0 && !b.overdue(b.start) // after silence, no command may follow
 			if ok || failedFast {
 				allowNext()
-				end()
+				signal(r.over)
+			}
+			if ok {
+				signal(r.found)
 			}
 		case <-time.After(2 * sched.Timeout):
 			forget()
@@ -124,6 +167,9 @@ func (c *Client) runRound(ctx context.Context, key string, pool *pool, over chan
 				allowNext()
 			}
 		}
+	}
+	if !isClosed(r.over) {
+		close(r.silent)
 	}
 }
 

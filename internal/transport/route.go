@@ -98,7 +98,7 @@ func (c *Client) canRunInline(b budget) bool {
 		left = deadline.Sub(b.start)
 	}
 	switch {
-	case b.queued, left < quick, b.start.Sub(time.Unix(0, c.answered.Load())).Abs() >= quick:
+	case b.queued, b.partlySpent, left < quick, b.start.Sub(time.Unix(0, c.answered.Load())).Abs() >= quick:
 		return false
 	case c.obeysDeadlines:
 		return true

@@ -39,6 +39,8 @@ type budget struct {
 	patient bool // the limit does not count the setup of a connection
 	queued  bool // nor the time in which other commands get replies
 	probed  bool // it has waited for a probe
+
+	partlySpent bool // on a probe, so only a worker can keep to the rest of the limit
 }
 
 func (c *Client) newBudget(ctx context.Context, pool *pool, limit time.Duration) budget {
