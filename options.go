@@ -333,12 +333,10 @@ func WithFencing() Option {
 // WithClockFencing is like [WithFencing], but each fence is at least the
 // server's time in microseconds. Fences therefore keep increasing even after
 // Redis loses its data, provided that the new server's clock is not behind the
-// old server's, and that the name was granted fewer than 50,000 times a second.
-// One rare exception is a [flush while a lock is busy], after which a fence can
-// briefly be lower than an earlier one, or equal to it. With this option, you
-// can [delete idle counters].
+// old server's. That is not guaranteed for a name that is granted more than
+// 50,000 times a second, or whose counter is lost within 20 ms of its creation.
+// With this option, you can [delete idle counters].
 //
-// [flush while a lock is busy]: https://github.com/lock/lock/blob/main/docs/fencing.md#a-flush-while-a-lock-is-busy
 // [delete idle counters]: https://github.com/lock/lock/blob/main/docs/fencing.md#deleting-idle-counters
 func WithClockFencing() Option {
 	return func(o *options) { o.fence = driver.FenceClock }

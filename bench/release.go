@@ -18,7 +18,7 @@ const previousRelease = "d1903a6"
 
 // previousOn returns a session of the previous release. It is nil unless the program
 // was built with release_previous.go.
-var previousOn func(*redis.Client) *session
+var previousOn func(rdb *redis.Client, clockFences bool) *session
 
 // linkPrevious builds this program with the previous release in it. A program cannot
 // import two versions of one module, so the release gets the module path "previous/lock".
@@ -63,13 +63,15 @@ type workload struct {
 	goroutines, lockers, names int     // goroutines share the Lockers and the names evenly
 	cycles                     float64 // per goroutine and round, as a multiple of the -ops flag
 	defaultClient              bool    // without ContextTimeoutEnabled
-	noise                      bool    // compare the previous release with itself
+	clockFences                bool
+	noise                      bool // compare the previous release with itself
 }
 
 var workloads = []workload{
 	{name: "Noise check: the release against itself", goroutines: 1, lockers: 1, names: 1, cycles: 1, noise: true},
 	{name: "A free lock", goroutines: 1, lockers: 1, names: 1, cycles: 1},
 	{name: "A free lock, default client", goroutines: 1, lockers: 1, names: 1, cycles: 1, defaultClient: true},
+	{name: "A free lock, clock fences", goroutines: 1, lockers: 1, names: 1, cycles: 1, clockFences: true},
 	{name: "64 goroutines, each on its own name", goroutines: 64, lockers: 1, names: 64, cycles: 0.1},
 	{name: "64 goroutines on one name", goroutines: 64, lockers: 1, names: 1, cycles: 0.3},
 	{name: "8 Lockers on one name, each with its own client", goroutines: 8, lockers: 8, names: 1, cycles: 0.05},
@@ -80,14 +82,20 @@ type releaseJob struct{ Rounds, Ops int }
 
 func (j *releaseJob) run(s *env) (results []string) {
 	for _, w := range workloads {
-		currentOn := func(rdb *redis.Client) *session { return oursOn(lock.New(rdb, lock.WithTTL(ttl))) }
+		currentOn := func(rdb *redis.Client, clockFences bool) *session {
+			l := lock.New(rdb, lock.WithTTL(ttl))
+			if clockFences {
+				l = l.With(lock.WithClockFencing())
+			}
+			return oursOn(l)
+		}
 		if w.noise {
 			currentOn = previousOn
 		}
 		var sessions [2][]*session
 		for range w.lockers {
-			sessions[0] = append(sessions[0], currentOn(s.client(!w.defaultClient)))
-			sessions[1] = append(sessions[1], previousOn(s.client(!w.defaultClient)))
+			sessions[0] = append(sessions[0], currentOn(s.client(!w.defaultClient), w.clockFences))
+			sessions[1] = append(sessions[1], previousOn(s.client(!w.defaultClient), w.clockFences))
 		}
 		round := func(i int) float64 {
 			start := time.Now()

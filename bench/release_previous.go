@@ -13,8 +13,11 @@ import (
 )
 
 func init() {
-	previousOn = func(rdb *redis.Client) *session {
+	previousOn = func(rdb *redis.Client, clockFences bool) *session {
 		l := lock.New(rdb, lock.WithTTL(ttl))
+		if clockFences {
+			l = l.With(lock.WithClockFencing())
+		}
 		return &session{
 			acquire: func(ctx context.Context, name string) (releaser, error) { return l.Acquire(ctx, name) },
 		}

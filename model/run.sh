@@ -60,6 +60,18 @@ permits|FREES_TWICE|-DN=2|error
 permits|NOT_LOWERED|-DN=2|error
 permits|KEEPS_PERMIT|-DRESIZES|error
 permits|COUNTS_ON|-DN=3 -DRESIZES|error
+clock|-||nothing
+clock|-|-DMIXED|nothing
+clock|-|-DEVEN|nothing
+clock|-|-DPERMITS=2 -DMIXED|nothing
+clock|-|-DPERMITS=3 -DEVEN|nothing
+clock|-|-DNODES=3 -DEND=24|nothing
+clock|-|-DNODES=3 -DEND=24 -DEVEN|nothing
+clock|NO_LEAD||error
+clock|ALWAYS_LEADS||error
+clock|LONG_BURST||error
+clock|LOST_YOUNG||error
+clock|RELEASED_RESTARTS||error
 claim|-||nothing
 rwlock|-||nothing
 order|-||nothing

@@ -20,8 +20,8 @@ import (
 	"github.com/lock/lock/semaphore"
 )
 
-// These tests follow the advice in docs/usage.md, docs/guarantees.md,
-// docs/fencing.md and docs/testing.md.
+// These tests follow the advice in docs/usage.md, docs/guarantees.md and
+// docs/testing.md.
 
 func succeed(context.Context) error { return nil }
 
@@ -141,50 +141,4 @@ func TestLostLockIsReportedAfterSuccessAndCanBeRetried(t *testing.T) {
 		return nil
 	}), lock.ErrLost)
 	require.NoError(t, l.Do(ctx, "n", succeed))
-}
-
-func TestClockFencesRiseAcrossFlushOnlyWithoutHandoffs(t *testing.T) {
-	for name, c := range map[string]struct {
-		opts  []lock.Option
-		rises bool
-	}{
-		"default":                 {nil, false},
-		"no handoffs":             {[]lock.Option{lock.WithMaxHandoffs(0)}, true},
-		"no handoffs, WithLinger": {[]lock.Option{lock.WithMaxHandoffs(0), lock.WithLinger(time.Millisecond)}, true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-				before := lastFenceOfBusyLock(t, w.Locker(t, lock.WithClockFencing()).With(c.opts...))
-				w.Mini.FlushAll()
-				next := testenv.Acquire(t, w.Direct(t, lock.WithClockFencing()).With(c.opts...), "n")
-				testenv.Release(t, next)
-				require.Equal(t, c.rises, next.Fence() > before, "fence %d follows %d", next.Fence(), before)
-			})
-		})
-	}
-}
-
-// lastFenceOfBusyLock lets many goroutines hold the lock "n" in turn, at a rate
-// that clock fencing supports, and returns the last one's fence.
-func lastFenceOfBusyLock(t *testing.T, l *lock.Locker) lock.Fence {
-	t.Helper()
-	held := testenv.Acquire(t, l, "n")
-	waiters := testenv.Waiters(t, l, "n", 100)
-	// A waiter with another TTL needs a new lease. After so many handoffs, the
-	// first new lease reserves more fences than its hold lasts in microseconds.
-	// The second skips those fences, which puts its own ahead of the clock.
-	for _, ttl := range []time.Duration{time.Minute, time.Hour} {
-		waiters = append(waiters, testenv.Wait(t, l.With(lock.WithTTL(ttl)), "n"))
-	}
-	holdAndRelease := func() {
-		time.Sleep(time.Second / 40_000)
-		require.NoError(t, held.Release(t.Context()))
-	}
-	for _, waiter := range waiters {
-		holdAndRelease()
-		held = waiter.Lock(t)
-	}
-	holdAndRelease()
-	synctest.Wait() // for a release in the background
-	return held.Fence()
 }

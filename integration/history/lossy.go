@@ -24,18 +24,12 @@ func (c *Conditions) excused(a, b *grant, at time.Duration) bool {
 	return c.mayBeLost(a, at) || c.mayBeLost(b, at)
 }
 
-// fenceLead is how far ahead of the clock a clock fence can be. A streak of handoffs
-// may leave three reservations of 1,024 fences unused.
-const fenceLead = 4 * time.Millisecond
-
 // fenceExcused reports whether a lossy fault explains that later has no higher
 // fence than earlier. With a steady clock, it explains that only for a grant that
-// came after the fault, of a lease from before it, or if the later lease began
-// before the clock had passed the earlier fence.
+// came after the fault, of a lease from before it.
 func (c *Conditions) fenceExcused(earlier, later *grant) bool {
 	if c.SteadyClock {
-		soon := later.requested()-earlier.At < fenceLead && c.mayBeLost(earlier, later.At)
-		return soon || c.mayBeLost(earlier, earlier.At) || c.mayBeLost(later, later.At)
+		return c.mayBeLost(earlier, earlier.At) || c.mayBeLost(later, later.At)
 	}
 	return c.excused(earlier, later, later.At)
 }

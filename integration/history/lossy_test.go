@@ -58,3 +58,11 @@ func TestCheckAfterLossyFault(t *testing.T) {
 		})
 	}
 }
+
+func TestCheckRequiresHigherClockFenceRightAfterFlush(t *testing.T) {
+	c := Conditions{Drift: drift, SteadyClock: true, Lossy: []Window{{100 * ms, 100*ms + 1}}}
+	for fence, fell := range map[int64]int{4: 1, 5: 1, 6: 0} {
+		events := slices.Concat(held(1, 1, 99*ms, 100*ms, 5), held(2, 1, 101*ms, 200*ms, fence))
+		require.Len(t, Check(events, c).Fell, fell, "fence %d", fence)
+	}
+}

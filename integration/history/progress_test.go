@@ -185,24 +185,6 @@ func TestFenceMustRiseAcrossDataLoss(t *testing.T) {
 	require.NotEmpty(t, violations(25))
 }
 
-func TestFenceMayFallJustAfterDataLoss(t *testing.T) {
-	fence := func(n int64) func(*Event) { return func(e *Event) { e.Fence = n } }
-	violations := func(granted int, lossy ...Window) []string {
-		events := slices.Concat(served(1, 19, 19, 20, fence(9)), served(2, granted, granted, 40, fence(8)))
-		return Check(events, Conditions{Drift: drift, SteadyClock: true, Lossy: lossy}).Violations
-	}
-	flush := Window{at(20), at(21)}
-	require.Empty(t, violations(22, flush), "the first fence may have been ahead of the clock")
-	require.NotEmpty(t, violations(23, flush))
-	require.NotEmpty(t, violations(22))
-
-	shared := func(e *Event) { e.Lease = 7 }
-	handoff := slices.Concat(
-		served(1, 19, 19, 20, fence(9)), served(2, 22, 22, 40, fence(7), shared), served(2, 30, 40, 50, fence(8), shared),
-	)
-	require.Empty(t, Check(handoff, Conditions{Drift: drift, SteadyClock: true, Lossy: []Window{flush}}).Violations)
-}
-
 func TestGaps(t *testing.T) {
 	w, windows := Window{10, 100}, []Window{{0, 20}, {15, 30}, {30, 40}, instant(50), {90, 200}}
 	require.Equal(t, []Window{{40, 50}, {50, 90}}, w.gaps(windows, 1))

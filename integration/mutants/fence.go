@@ -3,6 +3,46 @@ package mutants
 // fenceMutants cover fencing.
 var fenceMutants = []Mutant{
 	{
+		Name: "missing clock counter starts at the clock",
+		File: "lua/lib/counter.lua",
+		Old:  "stored and 0 or MAX_LEAD_US",
+		New:  "0",
+
+		Package: root, Run: "TestClockFencesOfBusyLockRiseThroughFlushes",
+	},
+	{
+		Name: "clock counter keeps its lead",
+		File: "lua/lib/counter.lua",
+		Old:  "stored and 0 or MAX_LEAD_US",
+		New:  "MAX_LEAD_US",
+
+		Package: root, Run: "TestClockFencesRiseThroughLossOnEveryKind",
+	},
+	{
+		Name: "clock counter gains a millisecond for each permit",
+		File: "semaphore/lua/storage/counter.lua",
+		Old:  "index > last_index and count - 1 or count",
+		New:  "count",
+
+		Package: root, Run: "TestClockFencesRiseAfterBurstOfPermits",
+	},
+	{
+		Name: "clock counter follows permits in the order of their release",
+		File: "semaphore/lua/lib/permits.lua",
+		Old:  "tonumber(digits) > permit.index",
+		New:  "digits",
+
+		Package: root, Run: "TestClockFencesRiseAfterBurstOfPermits",
+	},
+	{
+		Name: "clock fences limit a contended lease to 16 handoffs",
+		File: "internal/coordinator/head.go",
+		Old:  "min(c.expected, int(t.Handoffs))",
+		New:  "0",
+
+		Package: root, Run: "TestClockFencesKeepThroughputOfManyHandoffs",
+	},
+	{
 		Name: "retry that finds its own token assumes reserved fences",
 		File: "internal/coordinator/outcome.go",
 		Old:  "if reply.AlreadyOurs {",

@@ -55,7 +55,7 @@ var handoffMutants = []Mutant{
 	{
 		Name: "leases without handoffs reserve the fences of an earlier streak",
 		File: "internal/lease/handoff.go",
-		Old:  "return int(min(l.streak.size, 2*l.streak.handoffs))",
+		Old:  "return int(min(max(l.streak.size, l.Terms.Handoffs), 2*l.streak.handoffs))",
 		New:  "return int(l.streak.size)",
 
 		Package: coordinator, Run: "TestClockFencesOfLongStreakAreNotReservedAgain",

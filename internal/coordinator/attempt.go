@@ -119,7 +119,7 @@ func (a *attempt) nextRequest() driver.AcquireRequest {
 	req.Persistent = !p.Try && a.unanswered > 0
 	req.WantHolder = req.Resent || a.errs.own != nil || p.Once
 	if req.Fence != driver.FenceOff && p.Terms.Handoffs > 0 && a.expectsHandoff(p) {
-		req.Reserve = p.Terms.FirstReservation(a.contention.streakLimit)
+		req.Reserve = p.Terms.FirstReservation(a.contention.handoffs(&p.Terms))
 	}
 	return req
 }
@@ -143,11 +143,11 @@ func (a *attempt) apply(r *result) *lease.Lease {
 		return lease.New(a.schedule, &lease.Acquired{
 			Key: a.request.Key, Terms: a.request.Terms, Token: a.token.value, InDoubt: a.token.inDoubt,
 			Sent: r.sent, Fence: r.Fence, Reserved: int64(r.reserved), FromQueue: r.fromQueue,
-			StreakLimit: a.contention.streakLimit, Yields: a.contention.yields, Busy: a.contention.busy,
+			StreakLimit: a.contention.handoffs(&a.request.Terms), Yields: a.contention.yields, Busy: a.contention.busy,
 		})
 	}
 	a.last = *r
-	a.contention = contention{} // it is stale now
+	a.contention = a.contentionAfter(r)
 	a.holder.record(r)
 	a.errs.record(r)
 	a.updateLastHeld(r)
@@ -165,6 +165,16 @@ func (a *attempt) apply(r *result) *lease.Lease {
 		a.request.Hold.Observer.GracePeriod(r.grace)
 	}
 	return nil
+}
+
+// contentionAfter returns what is still valid after a failed try. A waiter keeps
+// its reservation on its way through the wait queue. One that keeps trying does
+// not, because each try may use up fences on a minority of Redlock's nodes.
+func (a *attempt) contentionAfter(r *result) contention {
+	if r.outcome == outcomeQueued || (r.held && !a.foundHeld) {
+		return contention{expected: a.contention.handoffs(&a.request.Terms)}
+	}
+	return contention{}
 }
 
 // advance steps the token, and starts the rollback that this calls for.

@@ -45,10 +45,16 @@ type headState struct {
 // the same lock.
 type contention struct {
 	streakLimit int           // handoffs allowed per lease, if above Terms.Handoffs
+	expected    int           // handoffs that the next lease may need fences for, if others wait
 	yields      int           // consecutive yields that no other process made use of
 	busy        time.Duration // time held since the last pause for pollers: see maxBusy
 
 	streakExpired bool // the last lease was handed off for as long as it may be
+}
+
+// handoffs returns how many handoffs earlier leases justify preparing for.
+func (c contention) handoffs(t *lease.Terms) int {
+	return max(c.streakLimit, min(c.expected, int(t.Handoffs)))
 }
 
 // waiterInfo describes a goroutine in the local queue.
@@ -133,9 +139,9 @@ func (c *Coordinator) passHeadAfterRelease(
 func pauseAfterRelease(l *lease.Lease, reply *driver.ReleaseReply, took time.Duration) (time.Duration, contention) {
 	switch {
 	case reply.Passed: // granted to a waiter in the wait queue
-		return 0, contention{}
+		return 0, contention{expected: l.StreakLimit()}
 	case reply.Ajar > 0: // a fairness window: the lock is left free for polling clients
-		return reply.Ajar, contention{}
+		return reply.Ajar, contention{expected: l.StreakLimit()}
 	case reply.Listeners == 0 && l.StreakExpired():
 		return fairnessWindow, contention{streakLimit: l.StreakLimit()}
 	case reply.Listeners == 0:
@@ -143,7 +149,7 @@ func pauseAfterRelease(l *lease.Lease, reply *driver.ReleaseReply, took time.Dur
 	default:
 		yields := l.Yields()
 		pause := min(max(4*took, minYield)<<yields, maxYield)
-		return pause, contention{yields: min(yields+1, maxYieldDoublings)}
+		return pause, contention{expected: l.StreakLimit(), yields: min(yields+1, maxYieldDoublings)}
 	}
 }
 

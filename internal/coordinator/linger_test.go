@@ -244,6 +244,8 @@ func TestLingerKeepsClockFencesBehindClock(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := lingerOn(t, w, lock.WithClockFencing(), lock.WithMaxHandoffs(1024), lock.WithLinger(1))
 		w.Proxy.Latency(100 * time.Microsecond)
+		leave(t, l, "n")
+		pass(time.Second) // a new counter starts ahead of the clock
 		for range 20 {
 			require.LessOrEqual(t, int64(leave(t, l, "n").Fence()), time.Now().UnixMicro())
 			pass(time.Microsecond)

@@ -33,7 +33,8 @@ const (
 	maxReservation          = 1024
 
 	// Clock fences that are reserved and never used put the counter ahead of the
-	// clock. A lease gets this many on trust, and more only as it uses them.
+	// clock. A lease gets this many on trust, and more only as it or the lease
+	// before it uses them. That keeps the lead within what lua/lib/counter.lua allows.
 	maxUnusedClockFences = 16
 )
 
@@ -68,7 +69,7 @@ func newStreak(t *Acquired) streak {
 func (l *Lease) StreakLimit() int {
 	l.mu.Lock()
 	defer l.unlock()
-	return int(min(l.streak.size, 2*l.streak.handoffs))
+	return int(min(max(l.streak.size, l.Terms.Handoffs), 2*l.streak.handoffs))
 }
 
 // StreakExpired reports whether a handoff streak has reached its time limit.

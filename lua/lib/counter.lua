@@ -8,15 +8,24 @@ local NO_FENCE = '0'
 
 -- Reserves count fences and returns the last. All are above floor, if that is
 -- given. If mode is "clock", none is below the server's time in microseconds.
+--
+-- Bursts and unused reservations put a counter ahead of the clock, but by less
+-- than MAX_LEAD_US. So a missing counter starts that far ahead, above any that
+-- was lost. An existing one lets the clock catch up, which restores the margin
+-- for the next loss. See "Clock fences" in docs/protocol.md.
 local function reserve_fences(lock, counter_key, count, mode, floor)
+  local MAX_LEAD_US = 20000
+
   floor = floor or NO_FENCE
+  local stored = (mode == 'clock' or floor ~= NO_FENCE) and redis.call('GET', counter_key)
   if mode == 'clock' then
-    local clock_floor = string.format('%.0f', require_time('clock fencing') - 1)
+    local first = require_time('clock fencing') + (stored and 0 or MAX_LEAD_US)
+    local clock_floor = string.format('%.0f', first - 1)
     if fence_less(floor, clock_floor) then
       floor = clock_floor
     end
   end
-  if floor ~= NO_FENCE and fence_less(redis.call('GET', counter_key) or NO_FENCE, floor) then
+  if floor ~= NO_FENCE and fence_less(stored or NO_FENCE, floor) then
     redis.call('SET', counter_key, floor)
   end
   return add_fences(lock, counter_key, count)

@@ -15,7 +15,7 @@
 --   resized until  how long a size set by Resize overrides the callers'; or 0
 --   next expiry    no permit expires before this time
 --   used           how many indexes have ever been assigned
---   free           those of them that are free now, three digits each
+--   free           those of them that are free now, three digits each; any order is valid
 --
 -- The parameter sem is the table that load_semaphore returns.
 
@@ -79,7 +79,20 @@ local function free_permit(sem, permit)
     return
   end
   if permit.index < sem.size then
-    sem.free = sem.free .. string.format(INDEX_FORMAT, permit.index)
+    -- A binary search keeps the lowest index last. A burst of grants then takes
+    -- rising indexes, whose fences are close together (see storage/counter.lua).
+    local low, high = 0, #sem.free / INDEX_DIGITS
+    while low < high do
+      local middle = math.ceil((low + high) / 2)
+      local digits = string.sub(sem.free, (middle - 1) * INDEX_DIGITS + 1, middle * INDEX_DIGITS)
+      if tonumber(digits) > permit.index then
+        low = middle
+      else
+        high = middle - 1
+      end
+    end
+    local at, digits = low * INDEX_DIGITS, string.format(INDEX_FORMAT, permit.index)
+    sem.free = string.sub(sem.free, 1, at) .. digits .. string.sub(sem.free, at + 1)
   end
   redis.call('HSET', sem.key, STATE_FIELD, encode_state(sem))
 end
