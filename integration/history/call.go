@@ -23,6 +23,7 @@ type call struct {
 	freed    time.Duration // when the hold had surely ended in Redis; At if there was none
 	returned time.Duration // when its release returned; 0 if it did not
 	expires  bool          // the hold ended by expiry, of which nobody is told
+	marked   bool          // the hold may have left a done mark, which empties the wait queue
 	settled  time.Duration // when the last fault that met the call ended; 0 if none did
 	doubts   []Window      // when the call may have held the name although it reported no hold
 }
@@ -88,6 +89,9 @@ func (p *progress) endHold(c *call, deadline time.Duration, released Event) {
 		c.freed = expiry + c.TTL
 	default:
 		c.freed = max(expiry, released.At+c.TTL)
+	}
+	if released.Keep > 0 {
+		c.freed, c.expires, c.marked = c.freed+released.Keep, true, true
 	}
 }
 

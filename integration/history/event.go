@@ -66,6 +66,8 @@ type Event struct {
 	Several   bool          `json:",omitempty"` // the call holds some names while it waits for others
 	LockerTTL time.Duration `json:",omitempty"` // of a claim's Locker; 0 means TTL
 	Patience  time.Duration `json:",omitempty"` // how long the call may wait, if known
+
+	Keep time.Duration `json:",omitempty"` // Released: the length of the done mark that Once tried to store
 }
 
 // Now reads the clock that all processes share.

@@ -30,8 +30,12 @@ func (p *progress) checkIdle(c *call, others []*call, faults []Fault) {
 			}
 		}
 		limit += extra + orphan
+		if c.Several {
+			limit *= time.Duration(p.MaxNames)
+		}
 		for _, other := range others { // the readers of one Locker run together
-			if c.Shared && orphan == 0 && c.follows(other) && other.Kind == Acquired && idle.contains(other.At) {
+			together := c.Shared && !c.Several && !other.Several && c.follows(other)
+			if together && orphan == 0 && other.Kind == Acquired && idle.contains(other.At) {
 				limit = min(limit, other.At-idle.From+p.prompt())
 			}
 		}
@@ -66,7 +70,7 @@ func (p *progress) obstacles(c *call, others []*call, faults []Fault) (all []Win
 		}
 		holds = append(holds, other.doubts...)
 		switch {
-		case other.Several:
+		case other.Several && (!c.Several || c.Shared): // two that wait for each other are deadlocked
 			holds = append(holds, Window{other.Called, other.freed})
 		case other.Kind == Acquired:
 			holds, all = append(holds, Window{other.At, other.freed}), append(all, instant(other.At))
@@ -79,11 +83,13 @@ func (p *progress) obstacles(c *call, others []*call, faults []Fault) (all []Win
 	for _, writer := range others {
 		// A reader also waits for the writers that may be ahead of it.
 		i, _ := slices.BinarySearch(queued, writer.Called-p.prompt())
-		if c.Shared && !writer.Shared && i < len(queued) && queued[i] <= writer.At {
+		if c.Shared && !writer.Shared && c.Several { // it joins this name's queue at an unknown time
+			all = append(all, writer.wait())
+		} else if c.Shared && !writer.Shared && i < len(queued) && queued[i] <= writer.At {
 			all = append(all, Window{min(queued[i], writer.Called), writer.At})
 		}
 	}
 	available := c.wait().gaps(holds, p.permits)
 	full := c.wait().gaps(available, 1)
-	return append(all, full...)
+	return slices.Concat(all, full, p.GracePeriods)
 }

@@ -8,13 +8,14 @@ import (
 
 // checkOvertaken looks at the times when c was first in its Locker and no fault
 // could have cost it its position. A later call of each Locker may then get one
-// turn, because its Locker may have queued before c.
+// turn, if its Locker may have queued before c.
 func (p *progress) checkOvertaken(c *call, others []*call) {
 	for _, queued := range p.undisturbedAsHead(c, others) {
 		turns, windows := map[int]int{}, map[int]int{} // that each worker has used
 		// A Locker does not yield after a claim, so it may use the same window again.
 		windowEnd := map[int]time.Duration{}
-		for _, g := range turnsDuring(Window{p.inQueueBy(c, queued, others), queued.To}, c, others) {
+		inQueue := p.inQueueBy(c, queued, others)
+		for _, g := range turnsDuring(Window{inQueue, queued.To}, c, others) {
 			free, expired := p.firstTry(g)
 			switch {
 			case g.Try || g.OwnToken || free && expired: // it did not have to queue
@@ -22,11 +23,11 @@ func (p *progress) checkOvertaken(c *call, others []*call) {
 			case free && windows[g.Worker] <= int((g.At-queued.From)/fairnessPeriod):
 				windows[g.Worker]++
 				windowEnd[g.Worker] = g.At + p.window
-			case turns[g.Worker] == 0:
+			case turns[g.Worker] == 0 && (p.Redlock || wasWaiting(g.Worker, inQueue, others)):
 				turns[g.Worker]++
 			default:
 				p.violated(Overtaken, c.Event, Window{queued.From, g.At},
-					"was overtaken twice by worker %d, which had to queue", g.Worker)
+					"was overtaken by worker %d, which had to queue behind it", g.Worker)
 				return
 			}
 			if !g.Claim {
@@ -36,16 +37,25 @@ func (p *progress) checkOvertaken(c *call, others []*call) {
 	}
 }
 
+// wasWaiting reports whether a worker had a call whose queue entry a later call
+// could inherit.
+func wasWaiting(worker int, at time.Duration, calls []*call) bool {
+	return slices.ContainsFunc(calls, func(c *call) bool { return c.Worker == worker && c.wait().contains(at) })
+}
+
 // undisturbedAsHead returns the times when c was first in its Locker, and no
 // fault was recent.
 func (p *progress) undisturbedAsHead(c *call, others []*call) []Window {
-	var breaks []Window
+	breaks := slices.Clone(p.GracePeriods)
 	for _, f := range p.faults.during(Window{c.Called - p.recovery(), c.At}, func(Fault) bool { return true }) {
 		breaks = append(breaks, Window{f.From, f.To + p.recovery()})
 	}
 	for _, other := range others {
 		if c.follows(other) {
 			breaks = append(breaks, Window{other.Called, other.freed})
+		}
+		if other.marked {
+			breaks = append(breaks, Window{other.ended, other.returned})
 		}
 	}
 	return c.wait().gaps(breaks, 1)
@@ -104,8 +114,12 @@ func (p *progress) firstTry(g *call) (free, expired bool) {
 		}
 	}
 	sent = max(sent, g.Called)
+	tried := Window{sent, sent + 4*p.RoundTrip + p.Late}
+	if g.Several { // it may have waited for another name first
+		tried = g.wait()
+	}
 	expiries := p.calls.during(Window{sent - checkInterval, g.At}, func(other *call) bool {
 		return other.expires && other.ended < g.At
 	})
-	return p.mayBeFree(g, Window{sent, sent + 4*p.RoundTrip + p.Late}), len(expiries) > 0
+	return p.mayBeFree(g, tried), len(expiries) > 0
 }

@@ -13,6 +13,15 @@ type Progress struct {
 	Linger    time.Duration // the longest WithLinger
 	Redlock   bool          // the order of waiters is best effort
 	NoPubSub  bool          // subscriptions are refused, so waiters poll
+
+	// GracePeriods holds the times in which Redis granted nothing, and queued nobody.
+	GracePeriods []Window
+
+	// CommonName is a name that every call asks for, if there is one. Its holders
+	// then explain all waiting, so the rule Idle also covers calls for several
+	// names, of which there are at most MaxNames in a call.
+	CommonName string
+	MaxNames   int
 }
 
 // Fault is a time in which a worker could not rely on Redis.
@@ -136,13 +145,15 @@ func checkProgress(events []Event, c *Conditions, r *Report) {
 			if c.Kind == GaveUp && c.settled == 0 {
 				p.checkHeld(c)
 			}
-			if !c.Try && !c.Several && c.wait().length() > p.prompt() {
+			if !c.Try && (!c.Several || name == p.CommonName) && c.wait().length() > p.prompt() {
 				others := p.calls.during(c.wait(), func(other *call) bool { return other != c })
 				faults := p.faults.during(c.wait(), func(Fault) bool { return true })
 				p.checkIdle(c, others, faults)
-				if p.NoPubSub {
+				switch {
+				case c.Several: // it may be in another name's queue
+				case p.NoPubSub:
 					p.checkStarved(c, others)
-				} else {
+				default:
 					p.checkOvertaken(c, others)
 				}
 			}

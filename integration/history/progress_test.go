@@ -40,9 +40,10 @@ func served(worker, called, granted, released int, edits ...func(*Event)) []Even
 	return []Event{e, end, returned}
 }
 
-func reader(e *Event) { e.Shared = true }
-func try(e *Event)    { e.Try = true }
-func failed(e *Event) { e.Kind = Failed }
+func reader(e *Event)  { e.Shared = true }
+func several(e *Event) { e.Several = true }
+func try(e *Event)     { e.Try = true }
+func failed(e *Event)  { e.Kind = Failed }
 func claimFor(ttl time.Duration) func(*Event) {
 	return func(e *Event) { e.Claim, e.TTL, e.LockerTTL = true, ttl, time.Second }
 }
@@ -76,7 +77,10 @@ func TestProgress(t *testing.T) {
 			series(1000-6*every, 1000, every, func(t int) []Event { return served(2, t, t+1, t+every, edits...) }),
 		)
 	}
+	grantedAt := func(t int) events { return events{served(2, 10, t, t+50)} }
 	writers := series(0, 3000, 200, func(t int) []Event { return refused(2, t, t+600) })
+	done := served(1, 0, 0, 500)
+	done[2].Keep = time.Second
 	longClaim := refused(2, 0, 9000, failed, claimFor(time.Hour))
 	for _, c := range []struct {
 		name    string
@@ -85,6 +89,7 @@ func TestProgress(t *testing.T) {
 		faults  []Fault
 		permits int
 		redlock bool
+		grace   []Window
 	}{
 		{name: "prompt after a release", history: events{served(1, 0, 0, 500), served(2, 10, 650, 700)}},
 		{name: "late after a release", want: Idle, history: events{served(1, 0, 0, 500), served(2, 10, 660, 700)}},
@@ -92,6 +97,12 @@ func TestProgress(t *testing.T) {
 			history: events{unreleased(1, 0, 0, claimFor(time.Second)), served(2, 10, 1700, 1800)}},
 		{name: "two checks after an expiry", want: Idle,
 			history: events{unreleased(1, 0, 0, claimFor(time.Second)), served(2, 10, 2300, 2400)}},
+		{name: "prompt after a grace period", grace: []Window{{at(0), at(500)}}, history: grantedAt(650)},
+		{name: "late after a grace period", want: Idle, grace: []Window{{at(0), at(500)}}, history: grantedAt(660)},
+		{name: "one check after a done mark", history: append(grantedAt(2300), done)},
+		{name: "late after a done mark", want: Idle, history: append(grantedAt(2310), done)},
+		{name: "prompt for each of two names", history: events{served(1, 0, 310, 400, several)}},
+		{name: "deadlock", want: Idle, history: events{refused(1, 0, 320, several), refused(2, 0, 320, several)}},
 		{name: "waiter cut off", faults: fault(1, 0, 9000), history: events{served(1, 0, 11_000, 11_100)}},
 		{name: "another worker cut off", want: Idle, faults: fault(2, 0, 9000),
 			history: events{served(1, 0, 9000, 9100)}},
@@ -123,6 +134,11 @@ func TestProgress(t *testing.T) {
 		{name: "lease after its release", want: Blocked,
 			history: events{served(1, 0, 0, 10), leased(9000, 8500, time.Second)}},
 
+		{name: "overtaken once", want: Overtaken,
+			history: events{served(3, 0, 0, 900), served(2, 500, 900, 1000), served(1, 10, 1000, 1100)}},
+		{name: "overtaken with an inherited entry", history: events{
+			served(3, 0, 0, 900), refused(2, 5, 600), served(2, 500, 900, 1000), served(1, 10, 1000, 1100),
+		}},
 		{name: "overtaken again and again", want: Overtaken, history: events{turns(), served(1, 10, 1000, 1100)}},
 		{name: "overtaken by calls that do not queue", history: events{turns(try), served(1, 10, 1000, 1100)}},
 		{name: "overtaken by one streak of handoffs",
@@ -160,7 +176,9 @@ func TestProgress(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := Check(slices.Concat(c.history...), Conditions{
-				Drift: drift, Permits: c.permits, Progress: &Progress{RoundTrip: ms, Faults: c.faults, Redlock: c.redlock},
+				Drift: drift, Permits: c.permits, Progress: &Progress{
+					RoundTrip: ms, Faults: c.faults, Redlock: c.redlock, GracePeriods: c.grace, CommonName: "n", MaxNames: 2,
+				},
 			})
 			require.Len(t, r.Violations, len(r.Delays), "only progress is at stake")
 			if c.want == "" {

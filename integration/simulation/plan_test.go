@@ -25,6 +25,9 @@ type plan struct {
 	handoffs  int
 	linger    time.Duration
 	ttls      []time.Duration // of each process's Locker
+	grace     time.Duration   // 0 for no grace period
+	firstUse  bool            // the run begins with a grace period
+	offset    time.Duration   // of the start, within the period of the fairness windows
 	faulty    bool
 	noPubSub  bool    // the servers refuse subscriptions
 	claims    float64 // the share of groups that take claims
@@ -42,6 +45,8 @@ type phase struct {
 // group is a number of goroutines in one process with the same habit.
 type group struct {
 	process, goroutines int
+	method              string // of a group that takes no claims; "" for Acquire
+	intoWindow          bool   // holds until the next fairness window
 	reads               bool
 	claims, ownToken    bool
 	abandons            bool          // leaves its claims to expire
@@ -105,7 +110,7 @@ func newPlan(seed uint64) *plan {
 	}
 	switch {
 	case p.kind == counting:
-		p.permits, p.fencing = 1+d.IntN(3), pick(d, "", "counter") // clock fences need a low rate
+		p.permits, p.fencing = 1+d.IntN(3), pick(d, "", "counter") // see also vary
 	case p.kind != readWrite && d.oneIn(4):
 		p.linger = d.between(100*time.Microsecond, 20*ms)
 	}
@@ -212,6 +217,8 @@ func (g group) String() string {
 		}
 	}
 	add(g.reads, "read")
+	add(g.method != "", g.method)
+	add(g.intoWindow, "release in fairness windows")
 	add(g.claims, "claim")
 	add(g.ownToken, "own token")
 	add(g.abandons, "never release")
@@ -224,6 +231,9 @@ func (g group) String() string {
 func (p *plan) String() string {
 	text := fmt.Sprintf("%s, %d permits, fencing %q, round trip %v, %d handoffs, linger %v, TTLs %v",
 		p.kind, max(1, p.permits), p.fencing, p.roundTrip, p.handoffs, p.linger, p.ttls)
+	if p.grace > 0 {
+		text += fmt.Sprint(", grace period ", p.grace)
+	}
 	if p.noPubSub {
 		text += ", pub/sub denied"
 	}

@@ -40,14 +40,14 @@ func TestMain(m *testing.M) {
 
 func TestSimulation(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
-		runSeed(t, seed, newPlan(seed))
+		runSeed(t, seed, newPlan(seed).vary(seed))
 	}
 }
 
 // The first quarter of the seeds runs again with pub/sub denied.
 func TestPubSubDenied(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+(*seeds+3)/4; seed++ {
-		p := newPlan(seed)
+		p := newPlan(seed).vary(seed)
 		p.denyPubSub(seed)
 		runSeed(t, seed, p)
 	}
@@ -73,10 +73,13 @@ func runSeed(t *testing.T, seed uint64, p *plan) {
 }
 
 func simulate(t *testing.T, seed uint64, p *plan) {
+	time.Sleep(p.offset)
 	w := newWorld(t, p, seed)
 	w.run(seed)
 	w.watchQuiet()
+	w.recordGracePeriod()
 	r := history.Check(w.events, w.conditions())
+	r.Violations = append(r.Violations, w.checkResults()...)
 	if n := len(r.Violations); n > 0 {
 		t.Errorf("-seed %d: %s (1 of %d violations)\n%v\n%s", seed, r.Violations[0], n, w.plan, w.timeline(r))
 	}
@@ -87,12 +90,13 @@ func (w *world) conditions() history.Conditions {
 		Drift: testenv.Drift, Permits: w.permits, SteadyClock: true,
 		Progress: &history.Progress{
 			RoundTrip: w.roundTrip, Linger: w.linger, Redlock: w.kind == quorum, NoPubSub: w.noPubSub,
+			GracePeriods: w.gracePeriods, CommonName: name, MaxNames: len(allNames),
 		},
 	}
 	for _, f := range w.faults {
 		met := history.Fault{Window: f.Window, Worker: f.process, Minority: f.node != 0}
 		c.Progress.Faults = append(c.Progress.Faults, met)
-		if f.kind == flush {
+		if f.kind == flush && w.grace == 0 {
 			c.Lossy = append(c.Lossy, history.Window{From: f.From, To: f.To + time.Nanosecond})
 		}
 	}

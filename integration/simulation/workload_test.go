@@ -92,10 +92,7 @@ type caller struct {
 func (c *caller) callOnce(ctx context.Context) {
 	c.spent.Add(callCost)
 	pr := c.processes[c.process-1]
-	locker := pr.write
-	if c.reads {
-		locker = pr.read
-	}
+	locker := pr.locker(c.reads)
 	e := history.Event{
 		Worker: pr.id, Name: name, Called: c.now(), TTL: cmp.Or(c.ttl, pr.ttl),
 		Shared: c.reads, Claim: c.claims, OwnToken: c.ownToken, Try: c.Float64() < c.tries,
@@ -108,40 +105,88 @@ func (c *caller) callOnce(ctx context.Context) {
 	waiting, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	hold := shortestHold + c.upTo(min(c.hold, 20*e.TTL))
-	var err error
-	if c.claims {
-		e.LockerTTL = pr.ttl
-		err = c.claim(ctx, waiting, locker, e, hold)
-	} else {
-		err = c.acquire(ctx, waiting, locker.With(lock.WithTTL(e.TTL)), e, hold)
+	if c.kind == counting && c.fencing == "clock" { // a handover makes two grants
+		hold += time.Duration(2*c.permits) * ms
 	}
-	if err != nil {
-		e.Kind, e.At, e.Outcome = history.Failed, c.now(), err.Error()
-		if errors.Is(err, lock.ErrHeld) {
-			e.Kind, e.Outcome = history.GaveUp, ""
-		}
-		c.record(e)
+	call := c.acquire
+	switch {
+	case c.claims:
+		call, e.LockerTTL = c.claim, pr.ttl
+	case c.method == once:
+		call = c.once
+	case c.method == doAll:
+		call, e.Several, e.Try = c.doAll, true, false
+	}
+	if !c.claims {
+		locker = locker.With(lock.WithTTL(e.TTL))
+	}
+	if err := call(ctx, waiting, locker, e, hold); err != nil {
+		c.failed(e, err)
 		sleep(ctx, c.upTo(c.pace))
 	}
 }
 
-// acquired records a grant, and returns a function that records its later events.
-func (c *caller) acquired(e history.Event, fence lock.Fence, deadline time.Time) func(history.Kind, time.Time, error) {
+// failed records a call that was not granted.
+func (c *caller) failed(e history.Event, err error) {
+	e.Kind, e.At, e.Outcome = history.Failed, c.now(), err.Error()
+	if errors.Is(err, lock.ErrHeld) {
+		e.Kind, e.Outcome = history.GaveUp, ""
+	}
+	c.record(e)
+	c.recordResult(result{call: history.Window{From: e.Called, To: e.At}, err: err})
+}
+
+// acquired records a grant, and returns its event.
+func (c *caller) acquired(e history.Event, fence lock.Fence, deadline time.Time) history.Event {
 	e.Kind, e.Grant, e.At = history.Acquired, int(c.id(&e)), c.now()
 	e.Fence, e.Deadline = int64(fence), deadline.Sub(c.start)
 	if c.kind == counting { // without a fence, the permit is unknown
 		e.Name += fmt.Sprint(history.PermitSeparator, cmp.Or(e.Fence, -int64(e.Grant))%1000)
 	}
 	c.record(e)
-	return func(kind history.Kind, deadline time.Time, err error) {
-		later := history.Event{
-			Kind: kind, Worker: e.Worker, Grant: e.Grant, Name: e.Name, At: c.now(), Deadline: deadline.Sub(c.start),
-		}
-		if err != nil {
-			later.Outcome = err.Error()
-		}
-		c.record(later)
+	return e
+}
+
+// locked is acquired for a Lock.
+func (c *caller) locked(e history.Event, lk *lock.Lock) history.Event {
+	e.Name, e.Lease = lk.Name(), c.id(testenv.Lease(lk))
+	return c.acquired(e, lk.Fence(), lk.Deadline())
+}
+
+// later returns a later event of the grant g.
+func (c *caller) later(g history.Event, kind history.Kind, deadline time.Time, err error) history.Event {
+	e := history.Event{
+		Kind: kind, Worker: g.Worker, Grant: g.Grant, Name: g.Name, At: c.now(), Deadline: deadline.Sub(c.start),
 	}
+	if err != nil {
+		e.Outcome = err.Error()
+	}
+	return e
+}
+
+// work returns when the hold is over, or when the lock's context held has ended.
+func (c *caller) work(ctx, held context.Context, hold time.Duration) {
+	if c.intoWindow {
+		hold = time.Until(testenv.NextFairnessWindow(time.Now().Add(100*ms))) + c.upTo(30*ms)
+	}
+	select {
+	case <-held.Done():
+	case <-time.After(hold):
+	case <-ctx.Done():
+	}
+}
+
+// stopped records that the holder of g no longer relies on lk.
+func (c *caller) stopped(g history.Event, lk *lock.Lock) {
+	if errors.Is(context.Cause(lk.Context()), lock.ErrLost) {
+		c.record(c.later(g, history.Lost, lk.Deadline(), nil))
+	}
+	c.record(c.later(g, history.Release, lk.Deadline(), nil))
+}
+
+func (c *caller) release(g history.Event, lk *lock.Lock) {
+	c.stopped(g, lk)
+	c.record(c.later(g, history.Released, lk.Deadline(), lk.Release(context.Background())))
 }
 
 func (c *caller) acquire(ctx, waiting context.Context, l *lock.Locker, e history.Event, hold time.Duration) error {
@@ -153,16 +198,12 @@ func (c *caller) acquire(ctx, waiting context.Context, l *lock.Locker, e history
 	if err != nil {
 		return err
 	}
-	e.Lease = c.id(testenv.Lease(lk))
-	record := c.acquired(e, lk.Fence(), lk.Deadline())
-	select {
-	case <-lk.Context().Done():
-		record(history.Lost, lk.Deadline(), nil)
-	case <-time.After(hold):
-	case <-ctx.Done():
+	g := c.locked(e, lk)
+	if c.work(ctx, lk.Context(), hold); c.method == handover && lk.Context().Err() == nil {
+		c.handOver(ctx, g, lk, hold)
+	} else {
+		c.release(g, lk)
 	}
-	record(history.Release, lk.Deadline(), nil)
-	record(history.Released, lk.Deadline(), lk.Release(context.Background()))
 	return nil
 }
 
@@ -181,10 +222,10 @@ func (c *caller) claim(ctx, waiting context.Context, l *lock.Locker, e history.E
 	if err != nil {
 		return err
 	}
-	if record := c.acquired(e, claim.Fence, claim.Deadline); !c.abandons {
+	if g := c.acquired(e, claim.Fence, claim.Deadline); !c.abandons {
 		sleep(ctx, min(hold, e.TTL/2))
-		record(history.Release, claim.Deadline, nil)
-		record(history.Released, claim.Deadline, l.ReleaseClaim(context.Background(), name, claim.Token))
+		c.record(c.later(g, history.Release, claim.Deadline, nil))
+		c.record(c.later(g, history.Released, claim.Deadline, l.ReleaseClaim(context.Background(), name, claim.Token)))
 	}
 	return nil
 }

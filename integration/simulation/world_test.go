@@ -24,7 +24,7 @@ import (
 	"github.com/lock/lock/semaphore"
 )
 
-// name is the one name that all calls contend for.
+// name is the name that all calls contend for.
 const name = "n"
 
 // world is one run of a plan, inside a synctest bubble.
@@ -39,6 +39,9 @@ type world struct {
 	events []history.Event
 	faults []injected
 	ids    map[any]int64
+
+	gracePeriods []history.Window
+	results      []result
 }
 
 // process stands for one process of an application.
@@ -48,6 +51,13 @@ type process struct {
 	read, write *lock.Locker       // the same, except on a read-write lock
 	links       []*redistest.Proxy // by node
 	lastCommand atomic.Pointer[history.Event]
+}
+
+func (pr *process) locker(reads bool) *lock.Locker {
+	if reads {
+		return pr.read
+	}
+	return pr.write
 }
 
 // injected is a fault that has begun.
@@ -61,6 +71,9 @@ func newWorld(t *testing.T, p *plan, seed uint64) *world {
 	w := &world{plan: p, start: time.Now().Add(-time.Minute), ids: map[any]int64{}}
 	for len(w.nodes) == 0 || p.kind == quorum && len(w.nodes) < 3 {
 		w.nodes = append(w.nodes, redistest.Mini(t))
+	}
+	if p.grace > 0 {
+		w.prepareEpoch(t)
 	}
 	for i, ttl := range p.ttls {
 		pr := &process{id: i + 1, ttl: ttl}
@@ -94,7 +107,7 @@ func newWorld(t *testing.T, p *plan, seed uint64) *world {
 func (p *plan) lockers(clients []redis.UniversalClient, ttl time.Duration) (read, write *lock.Locker) {
 	opts := []lock.Option{
 		lock.WithTTL(ttl), lock.WithMaxHandoffs(p.handoffs), lock.WithLinger(p.linger),
-		lock.WithLogger(slog.New(slog.DiscardHandler)),
+		lock.WithGracePeriod(p.grace), lock.WithLogger(slog.New(slog.DiscardHandler)),
 	}
 	switch p.fencing {
 	case "counter":
@@ -136,6 +149,9 @@ func (w *world) id(pointer any) int64 {
 
 // inject begins a fault, and ends it in the background.
 func (w *world) inject(f fault, running *sync.WaitGroup) {
+	if f.kind == flush && w.kind == counting && w.fencing == "clock" {
+		w.awaitOldCounters()
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, other := range w.faults {
@@ -145,6 +161,7 @@ func (w *world) inject(f fault, running *sync.WaitGroup) {
 	}
 	w.faults = append(w.faults, injected{f, history.Window{From: w.now(), To: w.now() + f.lasts}})
 	if f.kind == flush {
+		w.recordGracePeriod()
 		for _, node := range w.nodes {
 			node.FlushAll()
 		}
@@ -171,6 +188,10 @@ func (w *world) inject(f fault, running *sync.WaitGroup) {
 }
 
 func (w *world) key() string { return w.processes[0].write.Key(name) }
+
+func (w *world) isLockKey(key string) bool {
+	return slices.ContainsFunc(allNames, func(name string) bool { return key == w.processes[0].write.Key(name) })
+}
 
 // recordLease records the longest lease that a majority of the nodes have.
 func (w *world) recordLease() {
@@ -223,9 +244,10 @@ func (w *world) watchQuiet() {
 		for _, node := range w.nodes {
 			for _, key := range node.Keys() {
 				switch {
+				case key == epochKey:
 				case strings.Contains(key, "queue:"):
 					active(0, history.WaitQueue)
-				case !strings.Contains(key, "fence:") && key != w.key():
+				case !strings.Contains(key, "fence:") && !w.isLockKey(key):
 					active(0, "the key "+key)
 				}
 			}

@@ -1,0 +1,58 @@
+package simulation
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock/integration/history"
+	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/testenv"
+)
+
+var epochKey = schema.EpochKey("")
+
+// prepareEpoch gives the server a replication ID and, unless this is its first
+// use, an epoch whose grace period is long over.
+func (w *world) prepareEpoch(t *testing.T) {
+	id := testenv.Replicate(t, w.nodes[0]).ID.Load()
+	if !w.firstUse {
+		require.NoError(t, w.nodes[0].Set(epochKey, fmt.Sprintf("%040x %d", id, w.start.Add(-day).UnixMilli())))
+	}
+}
+
+// recordGracePeriod records the period of the current epoch. It is called before
+// each flush and after the run, so a flush explains only one period.
+func (w *world) recordGracePeriod() {
+	var id string
+	var began int64
+	epoch, _ := w.nodes[0].Get(epochKey) // empty if no command has noticed the last flush
+	if _, err := fmt.Sscan(epoch, &id, &began); err != nil {
+		return
+	}
+	if from := time.UnixMilli(began).Sub(w.start); from > 0 {
+		w.gracePeriods = append(w.gracePeriods, history.Window{From: from, To: from + w.grace})
+	}
+}
+
+// awaitOldCounters returns when no fence counter was created in the last 20 ms.
+// Until then, a semaphore's clock fences survive no burst of grants.
+func (w *world) awaitOldCounters() {
+	state := func() (counters, faults int) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		other := func(key string) bool { return !strings.Contains(key, "fence:") }
+		return len(slices.DeleteFunc(w.nodes[0].Keys(), other)), len(w.faults)
+	}
+	for {
+		counters, faults := state()
+		time.Sleep(20 * ms)
+		if c, f := state(); c == counters && f == faults {
+			return
+		}
+	}
+}

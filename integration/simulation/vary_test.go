@@ -1,0 +1,82 @@
+package simulation
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"time"
+)
+
+// The methods that a group can use instead of Acquire.
+const (
+	once     = "Once"
+	handover = "Handover"
+	doAll    = "DoAll"
+)
+
+// vary adds options and methods to a plan, and returns it. It has dice of its
+// own, so that the plans of TestSeedsThatFoundFaults stay the same.
+func (p *plan) vary(seed uint64) *plan {
+	d := dice{rand.New(rand.NewPCG(seed, math.MaxUint64))}
+	p.offset = d.upTo(2 * time.Second) // most runs end before a whole period has passed
+	if p.pace != hot && d.oneIn(12) {
+		p.releaseInWindows()
+		return p
+	}
+	switch {
+	case p.kind == counting && p.pace != hot && d.oneIn(2):
+		p.fencing = "clock"
+		p.addFlushes(d)
+	case p.kind == plainLock && d.oneIn(2):
+		p.grace, p.firstUse = slices.Max(p.ttls), d.oneIn(4)
+		p.addFlushes(d)
+	}
+	methods := pick(d, []string{""}, []string{""}, []string{once}, []string{handover}, []string{doAll},
+		[]string{once, handover, doAll})
+	for _, ph := range p.phases {
+		for i := range ph.groups {
+			g := &ph.groups[i]
+			if method := pick(d, methods...); p.supports(g, method) && !d.oneIn(3) {
+				g.method = method
+			}
+			if p.grace > 0 {
+				g.ttl = min(g.ttl, p.grace)
+			}
+		}
+	}
+	return p
+}
+
+func (p *plan) supports(g *group, method string) bool {
+	switch {
+	case g.claims:
+		return false
+	case method == once:
+		return !g.reads && p.permits <= 1
+	default:
+		return method != handover || p.kind != quorum
+	}
+}
+
+// addFlushes adds a flush to each phase, unless fences could not survive that.
+func (p *plan) addFlushes(d dice) {
+	for i := range p.phases {
+		if p.faulty && p.fencing != "counter" {
+			p.phases[i].faults = append(p.phases[i].faults, fault{kind: flush, after: d.Float64()})
+		}
+	}
+}
+
+// releaseInWindows replaces the workload with one in which every release meets a
+// fairness window. Its waiters arrive far apart, so their order is known, and no
+// new call makes up for a missing wake-up.
+func (p *plan) releaseInWindows() {
+	ph := phase{lasts: 10 * time.Second}
+	p.ttls = slices.Repeat([]time.Duration{10 * time.Second}, 4)
+	for i := range p.ttls {
+		ph.groups = append(ph.groups, group{
+			process: i + 1, goroutines: 1, intoWindow: true, patience: 30 * time.Second, pause: 2 * time.Second,
+		})
+	}
+	p.phases = []phase{ph}
+}
