@@ -82,6 +82,7 @@ end
 --@include lib/replica.lua
 --@include lib/time.lua
 --@include lib/waiter.lua
+--@include storage/queue.lua
 
 if already_held then
 --@include lib/reacquire.lua
@@ -134,6 +135,13 @@ if not value then
   elseif outcome == NOBODY_AHEAD then
     local fence = fence_mode ~= '' and reserve_fences(lock, counter_key, fence_count, fence_mode)
     write_lock(lock, token .. owner_suffix, ttl_ms)
+    -- Several permits can become free in one fairness window, whose releases
+    -- all wake the same waiter. So each waiter wakes the next.
+    local head = waiters > 0 and has_room(lock) and pop_waiter(lock, queue_key)
+    if head then
+      restore_head(queue_key, head)
+      wake_waiter(head, TRY_MESSAGE)
+    end
     return fence or NO_FENCE
   end
   value = granted_token -- nil if the grant failed

@@ -3,6 +3,14 @@ package mutants
 // semaphoreMutants cover permits and Resize.
 var semaphoreMutants = []Mutant{
 	{
+		Name: "permits released in a fairness window reach only the first waiter",
+		File: "semaphore/lua/storage/queue.lua",
+		Old:  "return count_permits(sem) < sem.size",
+		New:  "return not sem",
+
+		Package: semaphore, Run: "TestPermitsReleasedInFairnessWindowReachAllWaiters",
+	},
+	{
 		Name: "grant to a token that holds a permit",
 		File: "semaphore/lua/storage/queue.lua",
 		Old:  "entry and find_permit(sem, entry)",

@@ -13,3 +13,8 @@ local function pop_waiter(sem, queue_key)
   end
   return entry
 end
+
+-- Reports whether a permit is free.
+local function has_room(sem)
+  return count_permits(sem) < sem.size
+end
