@@ -12,7 +12,10 @@ import (
 // allNames are the names that DoAll uses. One sorts before name, and one after.
 var allNames = []string{"m", name, "o"}
 
-var errJob = errors.New("the job failed")
+var (
+	errJob      = errors.New("the job failed")
+	errHandover = errors.New("the handover failed")
+)
 
 // limitWait returns a context that ends with waiting, unless granted is called first.
 func limitWait(waiting context.Context) (ctx context.Context, granted func() bool) {
@@ -88,11 +91,12 @@ func (c *caller) doAll(ctx, waiting context.Context, l *lock.Locker, e history.E
 
 // handOver passes lk to any process. The grant g lasts while the ticket is on
 // its way, because nobody else may get the name in that time.
-func (c *caller) handOver(ctx context.Context, g history.Event, lk *lock.Lock, hold time.Duration) {
+func (c *caller) handOver(ctx context.Context, g history.Event, lk *lock.Lock, ttl, hold time.Duration) {
 	stop := c.later(g, history.Release, lk.Deadline(), nil)
 	ticket, err := lk.Handover(context.Background())
 	if err != nil {
 		c.record(stop)
+		c.recordResult(result{call: history.Window{From: stop.At, To: c.now()}, err: errors.Join(errHandover, err)})
 		c.record(c.later(g, history.Released, lk.Deadline(), lk.Release(context.Background())))
 		return
 	}
@@ -100,11 +104,11 @@ func (c *caller) handOver(ctx context.Context, g history.Event, lk *lock.Lock, h
 	c.record(c.later(g, history.Release, lk.Deadline(), nil))
 
 	to := pick(c.dice, c.processes...)
-	e := history.Event{Worker: to.id, Name: name, Called: c.now(), TTL: g.TTL, Shared: g.Shared, Try: true}
+	e := history.Event{Worker: to.id, Name: name, Called: c.now(), TTL: ttl, Shared: g.Shared, Try: true}
 	resumed, err := to.locker(c.reads).With(lock.WithTTL(e.TTL)).Resume(context.Background(), ticket)
 	c.record(c.later(g, history.Released, lk.Deadline(), err))
 	if err != nil {
-		c.failed(e, err)
+		c.failed(e, errors.Join(errHandover, err))
 		return
 	}
 	g = c.locked(e, resumed)

@@ -46,8 +46,8 @@ func (w *world) contradiction(r result) string {
 		return "no job had succeeded"
 	case errors.Is(r.err, lock.ErrGracePeriod) && !slices.ContainsFunc(w.gracePeriods, inPeriod):
 		return "no grace period had begun"
-	case calm && (errors.Is(r.err, lock.ErrLost) || errors.Is(r.err, lock.ErrNotMarked)):
-		return "a ticket or a done mark failed without a fault"
+	case calm && (errors.Is(r.err, errHandover) || errors.Is(r.err, lock.ErrNotMarked)):
+		return "a handover or a done mark failed without a fault"
 	case errors.Is(r.err, errors.ErrUnsupported):
 		return "the plan is invalid"
 	}

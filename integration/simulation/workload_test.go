@@ -198,9 +198,13 @@ func (c *caller) acquire(ctx, waiting context.Context, l *lock.Locker, e history
 	if err != nil {
 		return err
 	}
+	ttl := e.TTL
+	if c.method == handover { // a ticket is valid for a whole TTL, so its key also gets the drift allowance
+		e.TTL = (ttl+testenv.Drift(0))*100/99 + ms
+	}
 	g := c.locked(e, lk)
 	if c.work(ctx, lk.Context(), hold); c.method == handover && lk.Context().Err() == nil {
-		c.handOver(ctx, g, lk, hold)
+		c.handOver(ctx, g, lk, ttl, hold)
 	} else {
 		c.release(g, lk)
 	}
