@@ -61,7 +61,7 @@ type grant struct {
 	released    time.Duration // when it was released
 	returned    time.Duration // when that call returned
 	confirmed   time.Duration // the latest deadline that a confirmed command supports
-	leaseCalled time.Duration // Called of the first grant of its lease; 0 if the lease is unknown
+	leaseCalled time.Duration // when its lease was requested; 0 if the lease is unknown
 	cause       string        // what ended it
 }
 
@@ -175,7 +175,11 @@ func grants(events []Event, c *Conditions, r *Report) map[string][]*grant {
 			g := &grant{Event: e, last: e.Deadline}
 			byID[id{e.Worker, e.Grant}] = g
 			if e.Lease != 0 && e.Sent == 0 {
-				g.leaseCalled = cmp.Or(leases[e.Lease], e.Called)
+				called := e.Called
+				if c.SteadyClock { // the call may be much older than the command that its deadline counts from
+					called = e.Deadline - e.TTL + c.Drift(e.TTL)
+				}
+				g.leaseCalled = cmp.Or(leases[e.Lease], called)
 				leases[e.Lease] = g.leaseCalled
 			}
 			byName[e.Name] = append(byName[e.Name], g)

@@ -66,3 +66,15 @@ func TestCheckRequiresHigherClockFenceRightAfterFlush(t *testing.T) {
 		require.Len(t, Check(events, c).Fell, fell, "fence %d", fence)
 	}
 }
+
+func TestCheckRequiresHigherClockFenceOfCallThatWaitedThroughFlush(t *testing.T) {
+	c := Conditions{Drift: drift, SteadyClock: true, Lossy: []Window{{at(20), at(21)}}}
+	for sent, fell := range map[int]int{19: 0, 22: 1} {
+		events := slices.Concat(
+			served(1, 0, 0, 10, func(e *Event) { e.Fence = 9 }),
+			served(2, 5, sent, 40, func(e *Event) { e.Fence, e.Lease = 8, 1 }),
+		)
+		events[3].At = at(30)
+		require.Len(t, Check(events, c).Fell, fell, "sent at %d ms", sent)
+	}
+}

@@ -4,6 +4,30 @@ package mutants
 // the simulation that catches it on every run, and the rule that must report it.
 var progressMutants = []Mutant{
 	{
+		Name: "a release in a fairness window wakes nobody",
+		File: "lua/lib/release.lua",
+		Old:  "wake_waiter(head, TRY_MESSAGE .. ' ' .. window_ms)",
+		New:  "",
+
+		Package: simulation, Run: "TestSimulation/119", Says: ": idle: ",
+	},
+	{
+		Name: "a release in a fairness window drops the first entry",
+		File: "lua/lib/release.lua",
+		Old:  "restore_head(queue_key, head)",
+		New:  "",
+
+		Package: simulation, Run: "TestSimulation/63", Says: ": overtaken: ",
+	},
+	{
+		Name: "a grace period refuses nobody after a flush",
+		File: "lua/lib/grace.lua",
+		Old:  "return {'grace', grace_ms - age_ms}",
+		New:  "return nil",
+
+		Package: simulation, Run: "TestSimulation/18", Says: ": two holders ",
+	},
+	{
 		Name: "a waiter learns of its grant only at its next check",
 		File: "lua/lib/grant.lua",
 		Old:  "type(redis.pcall(command, waiter.channel, message)) == 'table'",
