@@ -33,7 +33,7 @@ var progressMutants = []Mutant{
 		Old:  "type(redis.pcall(command, waiter.channel, message)) == 'table'",
 		New:  "not message",
 
-		Package: simulation, Run: "TestSimulation/3", Says: ": idle: ",
+		Package: simulation, Run: "TestSimulation/19", Says: ": idle: ",
 	},
 	{
 		Name: "a silent claim is granted its whole TTL",
@@ -73,6 +73,6 @@ var progressMutants = []Mutant{
 		Old:  "return sched.MaxDelay",
 		New:  "return 0 * sched.MaxDelay",
 
-		Package: simulation, Run: "TestPubSubDenied/3", Says: ": starved: ",
+		Package: simulation, Run: "TestPubSubDenied/7", Says: ": starved: ",
 	},
 }
