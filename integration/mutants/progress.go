@@ -4,12 +4,36 @@ package mutants
 // the simulation that catches it on every run, and the rule that must report it.
 var progressMutants = []Mutant{
 	{
+		Name: "a release in a fairness window wakes nobody",
+		File: "lua/lib/release.lua",
+		Old:  "wake_waiter(head, TRY_MESSAGE .. ' ' .. window_ms)",
+		New:  "",
+
+		Package: simulation, Run: "TestSimulation/119", Says: ": idle: ",
+	},
+	{
+		Name: "a release in a fairness window drops the first entry",
+		File: "lua/lib/release.lua",
+		Old:  "restore_head(queue_key, head)",
+		New:  "",
+
+		Package: simulation, Run: "TestSimulation/63", Says: ": overtaken: ",
+	},
+	{
+		Name: "a grace period refuses nobody after a flush",
+		File: "lua/lib/grace.lua",
+		Old:  "return {'grace', grace_ms - age_ms}",
+		New:  "return nil",
+
+		Package: simulation, Run: "TestSimulation/18", Says: ": two holders ",
+	},
+	{
 		Name: "a waiter learns of its grant only at its next check",
 		File: "lua/lib/grant.lua",
 		Old:  "type(redis.pcall(command, waiter.channel, message)) == 'table'",
 		New:  "not message",
 
-		Package: simulation, Run: "TestSimulation/3", Says: ": idle: ",
+		Package: simulation, Run: "TestSimulation/19", Says: ": idle: ",
 	},
 	{
 		Name: "a silent claim is granted its whole TTL",
@@ -49,6 +73,6 @@ var progressMutants = []Mutant{
 		Old:  "return sched.MaxDelay",
 		New:  "return 0 * sched.MaxDelay",
 
-		Package: simulation, Run: "TestPubSubDenied/3", Says: ": starved: ",
+		Package: simulation, Run: "TestPubSubDenied/7", Says: ": starved: ",
 	},
 }
