@@ -15,9 +15,9 @@ import (
 )
 
 // Sentinel errors, for errors.Is. They are returned wrapped in an [*Error]. Any
-// other error comes from your function, an invalid argument or the Redis
-// client. If an acquisition returns an error, the caller does not hold the
-// lock.
+// other error comes from your function, an invalid argument, the Redis client
+// or a time limit: see [Error.Timeout]. If an acquisition returns an error, the
+// caller does not hold the lock.
 //
 // If your context ends with a custom cause, errors.Is finds that cause too. The
 // exception is a cause that matches one of these sentinels, such as the loss of
@@ -140,6 +140,18 @@ func (e *Error) Error() string {
 // Unwrap returns Err.
 func (e *Error) Unwrap() error { return e.Err }
 
+// Timeout reports whether the cause is a timeout, for os.IsTimeout. That may be
+// the deadline of your context, a timeout of the client, or the library's own
+// limit on the wait for Redis. Like a socket's timeout, the library's matches
+// os.ErrDeadlineExceeded and, with errors.As, a net.Error.
+//
+// A command that timed out may have taken effect only if the error also matches
+// [ErrUnknown].
+func (e *Error) Timeout() bool {
+	var cause interface{ Timeout() bool }
+	return errors.As(e.Err, &cause) && cause.Timeout()
+}
+
 // repanic re-raises a client hook's panic that err carries. The transport
 // recovers such a panic and treats the command as unanswered, so that state can
 // be cleaned up first. A panic inside ErrLost is not re-raised: it came from a
@@ -204,8 +216,8 @@ func hideStepTimeout(ctx, step context.Context, err error) error {
 		!errors.Is(err, context.DeadlineExceeded):
 		return err
 	case errors.Is(err, ErrUnknown):
-		return fmt.Errorf("%w: no reply within %v", ErrUnknown, sched.Timeout)
+		return fmt.Errorf("%w: %w", ErrUnknown, errwrap.Timeoutf("no reply within %v", sched.Timeout))
 	default:
-		return fmt.Errorf("nothing was sent within %v", sched.Timeout)
+		return errwrap.Timeoutf("nothing was sent within %v", sched.Timeout)
 	}
 }

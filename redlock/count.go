@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/errwrap"
 )
 
 // count groups the nodes of a vote by their responses.
@@ -148,7 +149,7 @@ func (c *count) undecided(ctx context.Context) error {
 var errOwnToken = fmt.Errorf(
 	"%w: an earlier vote of this process is still being rolled back", driver.ErrUnknown)
 
-var errTooSlow = errors.New("nodes are too slow")
+var errTooSlow = errwrap.Timeoutf("nodes are too slow")
 
 // acquireError returns the error for a failed acquire vote.
 func (c *count) acquireError(ctx context.Context) error {

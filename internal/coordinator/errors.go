@@ -81,9 +81,9 @@ func (h errorHistory) explain(caller, waiting context.Context) error {
 	case caller.Err() != nil:
 		err = errwrap.WithContext(caller, err)
 	case interrupted && errors.Is(err, driver.ErrUnknown):
-		err = fmt.Errorf("%w: no reply within the WithMaxWait limit", driver.ErrUnknown)
+		err = fmt.Errorf("%w: %w", driver.ErrUnknown, errwrap.Timeoutf("no reply within the WithMaxWait limit"))
 	case interrupted:
-		err = errors.New("no attempt completed within the WithMaxWait limit")
+		err = errwrap.Timeoutf("no attempt completed within the WithMaxWait limit")
 	}
 	if interrupted && h.earlier != nil && !errors.Is(h.earlier, driver.ErrHeld) {
 		err = fmt.Errorf("%w; earlier error: %w", err, h.earlier)

@@ -68,7 +68,7 @@ func (b budget) notSentReason() error {
 	if sched.Expired(b.ctx) {
 		return fmt.Errorf("not sent to Redis in time: %w", b.reason())
 	}
-	return fmt.Errorf("not sent to Redis within %v", max(b.limit, time.Since(b.start).Truncate(sched.Timeout)))
+	return errwrap.Timeoutf("not sent to Redis within %v", max(b.limit, time.Since(b.start).Truncate(sched.Timeout)))
 }
 
 // reason returns the error of the caller's context, or else a timeout error.
@@ -76,7 +76,7 @@ func (b budget) reason() error {
 	if sched.Expired(b.ctx) {
 		return cmp.Or(errwrap.Context(b.ctx), context.DeadlineExceeded)
 	}
-	return fmt.Errorf("no reply within %v", b.limit)
+	return errwrap.Timeoutf("no reply within %v", b.limit)
 }
 
 // commandError converts the result of sending m under sendCtx to nil, ErrNil
