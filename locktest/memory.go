@@ -23,21 +23,23 @@ import (
 //
 // [Memory.Lose] and [Memory.Take] simulate a lost lock and another holder. Both
 // accept a lock's name. If the Locker uses lock.WithPrefix or lock.WithKey,
-// pass the result of lock.Locker.Key instead. [Memory.Silence] and
-// [Memory.Fail] simulate an outage.
+// pass the result of lock.Locker.Key instead: see [New] for what happens if you
+// forget. [Memory.Silence] and [Memory.Fail] simulate an outage.
 //
 // Unlike on Redis, waiting Lockers get the lock in arbitrary order, although
 // Inspect lists them in order of arrival.
 type Memory struct {
 	listeners sched.Counter
 
-	mu       sync.Mutex // guards all below
-	leases   map[string]*lease
-	fences   map[string]int64
-	wakes    map[string]map[*func(string)]bool
-	waiters  map[string][]waiter // in order of arrival
-	healed   chan struct{}       // closed by Heal; nil unless silenced
-	failures []error             // returned by the next calls
+	mu        sync.Mutex // guards all below
+	leases    map[string]*lease
+	fences    map[string]int64
+	wakes     map[string]map[*func(string)]bool
+	waiters   map[string][]waiter // in order of arrival
+	healed    chan struct{}       // closed by Heal; nil unless silenced
+	failures  []error             // returned by the next calls
+	requested map[string]bool     // the keys that Lockers have tried to acquire
+	targets   map[target]bool     // the calls of Take and Lose
 }
 
 // lease is the value of a key.
@@ -45,8 +47,10 @@ type lease struct {
 	token, owner, reason string
 	since, ends          time.Time
 	done, broken         bool
-	minHold              bool // with done: the key is only blocked
-	claim                bool // it may be left to expire
+	minHold              bool        // with done: the key is only blocked
+	claim                bool        // it may be left to expire
+	released             bool        // its holder has tried to release it
+	active               func() bool // RenewRequest.Held, of a renewal that met a fault
 }
 
 // foreignToken is the token of a holder that does not use a Locker. No claim can
@@ -64,20 +68,28 @@ var (
 // New returns an empty Memory. The test fails if a Locker still holds a lock,
 // other than a claim, when the test ends. If you use lock.WithLinger, call
 // lock.Locker.Wait before the test ends, because a lingering lease counts as
-// held.
+// held. A lock that was released or lost during a simulated outage does not
+// count, and the outage ends with the test.
+//
+// The test also fails if Take was given the name of a lock that Lockers use only
+// with a prefix. Any other call of Take or Lose that matched no lock is logged.
 func New(tb testing.TB) *Memory {
 	tb.Helper()
 	m := &Memory{
-		leases:  map[string]*lease{},
-		fences:  map[string]int64{},
-		wakes:   map[string]map[*func(string)]bool{},
-		waiters: map[string][]waiter{},
+		leases:    map[string]*lease{},
+		fences:    map[string]int64{},
+		wakes:     map[string]map[*func(string)]bool{},
+		waiters:   map[string][]waiter{},
+		requested: map[string]bool{},
+		targets:   map[target]bool{},
 	}
 	tb.Cleanup(func() {
 		tb.Helper()
 		if names := m.held(false); len(names) > 0 {
-			tb.Errorf("locks are still held: %q", names)
+			tb.Errorf("locks are still held: %q; release them, and call Locker.Wait before the test ends", names)
 		}
+		m.reportUnmatched(tb)
+		m.Heal() // synctest panics if a background command is still blocked
 	})
 	return m
 }
@@ -88,11 +100,12 @@ func New(tb testing.TB) *Memory {
 // instead of its name, without any leading "lock:".
 func (m *Memory) Held() (names []string) { return m.held(true) }
 
-func (m *Memory) held(withClaims bool) (names []string) {
+// held lists the held locks: all, or only those that a test must not leave behind.
+func (m *Memory) held(all bool) (names []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for key := range m.leases {
-		if l := m.liveLocked(key); l != nil && !l.done && l.token != foreignToken && (withClaims || !l.claim) {
+		if l := m.liveLocked(key); l != nil && !l.done && l.token != foreignToken && (all || l.leaked()) {
 			names = append(names, strings.TrimPrefix(key, "lock:"))
 		}
 	}
@@ -100,11 +113,29 @@ func (m *Memory) held(withClaims bool) (names []string) {
 	return names
 }
 
+// leaked reports whether the lease's holder has yet to release it.
+func (l *lease) leaked() bool { return !l.claim && !l.released && (l.active == nil || l.active()) }
+
+// noteIfFaulty calls note with the token's lease if a fault is being simulated,
+// which may keep a holder that has finished from deleting its key.
+func (m *Memory) noteIfFaulty(key, token string, note func(*lease)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if l := m.leases[key]; l != nil && l.token == token && (m.healed != nil || len(m.failures) > 0) {
+		note(l)
+	}
+}
+
 // Lose deletes a lock without notifying its holder, as a flush or a failover
-// does. The holder finds out at its next renewal.
+// does. The holder finds out at its next renewal. If Lockers have used the name
+// only with lock.WithPrefix, Lose deletes the lock under each prefix.
 func (m *Memory) Lose(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.targets[target{"Lose", name}] = true
+	for _, key := range m.prefixedLocked(name) {
+		delete(m.leases, key)
+	}
 	for _, key := range keysOf(name) {
 		delete(m.leases, key)
 	}
@@ -116,6 +147,7 @@ func (m *Memory) Lose(name string) {
 func (m *Memory) Take(name string, d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.targets[target{"Take", name}] = true
 	for _, key := range keysOf(name) {
 		m.leases[key] = &lease{token: foreignToken, since: time.Now(), ends: time.Now().Add(d)}
 	}
@@ -152,9 +184,6 @@ func (m *Memory) Fail(n int, err error) {
 	defer m.mu.Unlock()
 	m.failures = slices.Repeat([]error{err}, n)
 }
-
-// keysOf returns the candidate keys for a string that is a name or a key.
-func keysOf(name string) [2]string { return [2]string{name, schema.LockKey("", name)} }
 
 // injectFault applies Silence and Fail to one command.
 func (m *Memory) injectFault(ctx context.Context, limit time.Duration) error {
@@ -224,6 +253,7 @@ func (m *Memory) Acquire(ctx context.Context, r driver.AcquireRequest) (reply dr
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.requested[r.Key.Lock] = true
 	now, l := time.Now(), m.liveLocked(r.Key.Lock)
 	switch {
 	case l != nil && l.token == r.Token && !l.done && !l.broken:
@@ -259,6 +289,9 @@ func (l *lease) raise(ends time.Time) {
 
 // Renew implements driver.Store.
 func (m *Memory) Renew(ctx context.Context, rs []driver.RenewRequest, done func(int, driver.RenewReply, error)) {
+	for _, r := range rs {
+		m.noteIfFaulty(r.Key.Lock, r.Token, func(l *lease) { l.active = r.Held })
+	}
 	err := m.injectFault(ctx, time.Minute)
 	for i, r := range rs {
 		reply, err := driver.RenewReply{}, err
@@ -297,6 +330,7 @@ func (m *Memory) Release(ctx context.Context, r driver.ReleaseRequest) (reply dr
 	if r.Place != "" && m.dequeue(r.Key.Lock, r.Token) {
 		return reply, nil
 	}
+	m.noteIfFaulty(r.Key.Lock, r.Token, func(l *lease) { l.released = true })
 	if err := m.injectFault(ctx, r.Limit); err != nil {
 		return reply, err
 	}

@@ -3,6 +3,7 @@ package locktest_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -99,11 +100,18 @@ type recordingTB struct {
 	testing.TB
 	cleanup func()
 	failed  bool
+	output  string
 }
 
-func (tb *recordingTB) Cleanup(f func())      { tb.cleanup = f }
-func (tb *recordingTB) Errorf(string, ...any) { tb.failed = true }
-func (tb *recordingTB) Helper()               {}
+func (tb *recordingTB) Cleanup(f func()) { tb.cleanup = f }
+func (tb *recordingTB) Helper()          {}
+
+func (tb *recordingTB) Logf(format string, args ...any) { tb.output += fmt.Sprintf(format, args...) }
+
+func (tb *recordingTB) Errorf(format string, args ...any) {
+	tb.failed = true
+	tb.Logf(format, args...)
+}
 
 func BenchmarkDo(b *testing.B) {
 	l := lock.NewWithStore(locktest.New(b))

@@ -1,0 +1,98 @@
+package locktest_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/locktest"
+)
+
+// None of these tests calls Locker.Wait.
+func TestMemoryLetsTestEndDuringOutage(t *testing.T) {
+	for fault, begin := range map[string]func(*locktest.Memory){
+		"Silence": (*locktest.Memory).Silence,
+		"Fail":    func(m *locktest.Memory) { m.Fail(1000, errors.New("refused")) },
+	} {
+		for _, step := range []string{"acquire", "renewal", "release", "release, then Heal"} {
+			t.Run(fault+"/"+step, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					m := locktest.New(t)
+					if step == "acquire" {
+						begin(m)
+					}
+					l := lock.NewWithStore(m, lock.WithMaxWait(3*time.Second))
+					err := l.Do(t.Context(), "n", func(ctx context.Context) error {
+						begin(m)
+						if step == "renewal" {
+							<-ctx.Done()
+						}
+						return nil
+					})
+					require.Equal(t, step == "acquire" || step == "renewal", err != nil, err)
+					if step == "release, then Heal" {
+						m.Heal()
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestNewReportsLeakDuringOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tb := &recordingTB{TB: t}
+		m := locktest.New(tb)
+		lk, err := lock.NewWithStore(m).Acquire(t.Context(), "n")
+		require.NoError(t, err)
+		m.Silence()
+		time.Sleep(5 * time.Second) // a renewal is blocked
+		tb.cleanup()
+		require.True(t, tb.failed)
+		require.Contains(t, tb.output, "call Locker.Wait")
+		require.NoError(t, lk.Release(t.Context()))
+	})
+}
+
+func TestTakeReportsNameInPlaceOfKey(t *testing.T) {
+	for _, c := range []struct {
+		opt    lock.Option
+		fails  bool
+		output string
+	}{
+		{lock.WithPrefix("app:"), true, `the lock's key is "app:lock:n"; pass the result of Locker.Key`},
+		{lock.WithKey(func(name string) string { return "mutex/" + name }), false, `Take("n") matched no lock`},
+	} {
+		tb := &recordingTB{TB: t}
+		m := locktest.New(tb)
+		m.Take("n", time.Hour)
+		require.NoError(t, lock.NewWithStore(m, c.opt).TryDo(t.Context(), "n", context.Cause))
+		tb.cleanup()
+		require.Equal(t, c.fails, tb.failed)
+		require.Contains(t, tb.output, c.output)
+	}
+}
+
+func TestLoseFindsNameUnderPrefix(t *testing.T) {
+	m := locktest.New(t)
+	l := lock.NewWithStore(m, lock.WithPrefix("app:"))
+	lose := func(context.Context) error { m.Lose("n"); return nil }
+	require.ErrorIs(t, l.Do(t.Context(), "n", lose), lock.ErrLost)
+	require.NoError(t, l.Do(t.Context(), "clock:n", lose))
+}
+
+func TestTakeAndLoseSpareOtherPrefixes(t *testing.T) {
+	m := locktest.New(t)
+	m.Take("n", time.Hour)
+	prefixed := lock.NewWithStore(m, lock.WithPrefix("app:"))
+	require.NoError(t, prefixed.TryDo(t.Context(), "n", func(context.Context) error {
+		require.ErrorIs(t, lock.NewWithStore(m).TryDo(t.Context(), "n", context.Cause), lock.ErrHeld)
+		m.Lose("n")
+		return nil
+	}))
+}
