@@ -1,6 +1,7 @@
 package semaphore_test
 
 import (
+	"log/slog"
 	"testing"
 	"time"
 
@@ -118,4 +119,27 @@ func TestResizeRejectsEmptyKey(t *testing.T) {
 		require.EqualError(t, semaphore.Resize(t.Context(), w.Client, "", 2), "semaphore: resize: empty key")
 		require.Empty(t, w.Mini.Keys())
 	})
+}
+
+func TestResizeRejectsNameInUse(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		defer testenv.Release(t, testenv.Acquire(t, process(t, w, 1), "x"))
+		require.ErrorContains(t, semaphore.Resize(t.Context(), w.Client, "x", 8), "Locker.Key")
+		require.False(t, w.Mini.Exists("x"))
+
+		custom := process(t, w, 1, lock.WithKey(func(name string) string { return name }))
+		defer testenv.Release(t, testenv.Acquire(t, custom, "x"))
+		require.NoError(t, semaphore.Resize(t.Context(), w.Client, "x", 8), "now it is a key too")
+	})
+}
+
+func TestResizeWarnsOfPossibleName(t *testing.T) {
+	var logs testenv.LogBuffer
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&logs, nil)))
+	rdb := redistest.MiniClient(t, redistest.Mini(t))
+	require.NoError(t, semaphore.Resize(t.Context(), rdb, "app:semaphore:lock:x", 8))
+	require.NotContains(t, logs.String(), "Locker.Key")
+	require.NoError(t, semaphore.Resize(t.Context(), rdb, "x", 8))
+	require.Contains(t, logs.String(), "Locker.Key")
 }
