@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/lock/lock/internal/coordinator"
@@ -43,7 +44,10 @@ func releaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	began := time.Now()
 	parent, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	deadline, hasDeadline := ctx.Deadline()
+	var forwarding sync.WaitGroup
+	forwarding.Add(1)
 	stop := context.AfterFunc(ctx, func() {
+		defer forwarding.Done()
 		if hasDeadline && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			return // budget has the same deadline and reports the right error
 		}
@@ -57,9 +61,12 @@ func releaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
 		budget, end = context.WithDeadline(parent, deadline)
 	}
 	return budget, func() {
-		stop()
+		started := !stop()
 		end()
 		cancel(nil)
+		if started {
+			forwarding.Wait() // it must not read ctx after the release has returned
+		}
 	}
 }
 

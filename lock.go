@@ -118,6 +118,10 @@ func (l *Locker) With(opts ...Option) *Locker {
 // lock is then renewed until it is released, even if ctx ends. Prefer
 // [Locker.Do] unless the lock has to outlive a function.
 //
+// The Lock keeps ctx, because [Lock.Context] and [Lock.Do] provide its values.
+// If you use either after a request has ended, do not pass a context that your
+// framework reuses for the next request, such as a *gin.Context.
+//
 // The error is an [*Error]. It matches:
 //
 //   - [ErrHeld] if the lock was still held when the wait ended;
@@ -285,6 +289,9 @@ func (lk *Lock) Fence() Fence { return Fence(lk.grant.Fence) }
 // [Locker.Do], it also ends when the context passed to Do ends. After Acquire,
 // it does not end with the context passed to Acquire, so work that should stop
 // with either context has to watch both.
+//
+// The values are not copied: each lookup reads the acquiring context, even after
+// Acquire has returned.
 //
 // A context that you derive from it keeps the Lock from being garbage-collected
 // until the derived context ends.

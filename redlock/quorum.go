@@ -12,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/borrow"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/refusal"
 	"github.com/lock/lock/internal/sched"
@@ -193,7 +194,8 @@ type quorum struct {
 	busy  sched.Counter // node calls in flight
 	ids   identities
 
-	admission admission
+	admission   admission
+	contextKeys borrow.Keys // that the nodes' hooks look up
 
 	firstFailure func() time.Time // returns when it was first called: see connecting
 

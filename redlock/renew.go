@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/borrow"
 	"github.com/lock/lock/internal/errwrap"
 )
 
@@ -113,9 +114,11 @@ func (q *quorum) renewAll(ctx context.Context, rs []request, done func(k int, pa
 		own := responses[k*len(q.nodes):][:len(q.nodes)]
 		b.tallies[k] = tally{count: count{need: q.need, pending: q.all, responses: own}}
 	}
+	borrowed := borrow.New(ctx, &q.contextKeys)
+	defer borrowed.Detach()
 	q.busy.Add(len(q.nodes))
 	for i := range q.nodes {
-		go b.send(ctx, i)
+		go b.send(borrowed, i)
 	}
 	select {
 	case <-b.settled:

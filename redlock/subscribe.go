@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/borrow"
 	"github.com/lock/lock/internal/errwrap"
 )
 
@@ -39,7 +40,9 @@ type subscription struct {
 // every attempt has ended, and the rest continue in the background. It fails
 // only if no node succeeds or ctx ends.
 func (q *quorum) Listen(ctx context.Context, key driver.Key, wake func(from string)) (stop func(), err error) {
-	inner, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxNodeTimeout)
+	borrowed := borrow.New(context.WithoutCancel(ctx), &q.contextKeys)
+	defer borrowed.Detach()
+	inner, cancel := context.WithTimeout(borrowed, maxNodeTimeout)
 	e := &subscription{q: q, wake: wake, cancel: cancel, changed: make(chan struct{}, len(q.nodes))}
 	q.busy.Add(len(q.nodes))
 	for i := range q.nodes {

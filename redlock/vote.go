@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/borrow"
 )
 
 // vote runs one operation on several nodes and counts the replies.
 type vote struct {
 	q         *quorum
 	changed   chan struct{}   // signalled when the stage changes
-	ctx       context.Context // values only
+	ctx       *borrow.Context // values only
 	op        *op
 	req       request
 	began     time.Time
@@ -34,7 +35,7 @@ func (q *quorum) prepare(ctx context.Context, o *op, r request, nodes set) *vote
 	return &vote{
 		q:       q,
 		changed: make(chan struct{}, 1),
-		ctx:     context.WithoutCancel(ctx),
+		ctx:     borrow.New(context.WithoutCancel(ctx), &q.contextKeys),
 		op:      o,
 		req:     r,
 		began:   time.Now(),
@@ -221,8 +222,9 @@ func (v *vote) state() (now stage, maxWait time.Duration) {
 	return now, v.maxWaitLocked(now)
 }
 
-// detach stops counting replies.
+// detach stops counting replies, and reading the caller's context.
 func (v *vote) detach() {
+	defer v.ctx.Detach()
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.detached = true

@@ -141,6 +141,7 @@ func (b *Batcher) processBatched(budget *budget, m *Message) error {
 		return err
 	}
 	spent, err := b.abandon(r)
+	r.detach()
 	b.record(spent, err)
 	return err
 }
@@ -159,6 +160,27 @@ func (b *Batcher) abandon(r *request) (budget, error) {
 		b.endLocked(r.batch)
 	}
 	return r.budget, err
+}
+
+// detach stops the batch of an abandoned request from reading the caller's context.
+func (r *request) detach() {
+	r.detachMu.Lock()
+	defer r.detachMu.Unlock()
+	r.detached = true
+	if r.borrowed != nil {
+		r.borrowed.Detach()
+	}
+}
+
+// batchError is pipelinedError for a request whose caller may have left.
+func (r *request) batchError(sendCtx context.Context, pipe result, alone bool) error {
+	r.detachMu.Lock()
+	defer r.detachMu.Unlock()
+	b := r.budget
+	if r.detached {
+		b.ctx = context.Background()
+	}
+	return b.pipelinedError(sendCtx, r.m, pipe, alone)
 }
 
 // dispatchLocked starts the next batch unless earlier batches hold it back.
@@ -195,7 +217,7 @@ func (b *Batcher) flush() {
 	defer func() { // runs even if a hook calls runtime.Goexit
 		sample := max(slices.IndexFunc(ms, (*Message).maybeSent), 0)
 		for i, r := range bt.requests {
-			err := r.pipelinedError(ctx, r.m, res, len(ms) == 1)
+			err := r.batchError(ctx, res, len(ms) == 1)
 			if i == sample {
 				b.record(whole, err)
 			}
@@ -234,7 +256,9 @@ func (b *Batcher) nextBatch() (budget, *batch) {
 	b.dispatchLocked()
 	ctx := observe.BatchContext // keeps other callers' commands out of one caller's trace
 	if len(bt.requests) == 1 {
-		ctx = context.WithoutCancel(bt.requests[0].ctx)
+		r := bt.requests[0]
+		r.borrowed = b.borrow(context.WithoutCancel(r.ctx))
+		ctx = r.borrowed
 	}
 	ctx, bt.cancel = context.WithCancel(ctx)
 	whole := b.newBudget(ctx, q.pool, limit)

@@ -97,10 +97,13 @@ func (c *Client) processAdmitted(b *budget, m *Message) (err error) {
 	b.checkPool()
 	ctx, cancel, limit := b.forWorker()
 	defer cancel()
-	if res, ok := b.await(m, startWorker(func() result { return c.send(ctx, m, limit) })); ok {
+	borrowed := c.borrow(ctx)
+	if res, ok := b.await(m, startWorker(func() result { return c.send(borrowed, m, limit) })); ok {
 		return b.commandError(ctx, m, res, true)
 	}
-	return b.abandon(m)
+	err = b.abandon(m) // first, so that a hook that misses a value can no longer send m
+	borrowed.Detach()
+	return err
 }
 
 // send passes m to go-redis in the current goroutine.

@@ -94,10 +94,12 @@ func (c *Client) Primaries(ctx context.Context) ([]*Client, error) {
 		all = append(all, New(primary))
 		return nil
 	}
-	reload := func() result { return result{err: cluster.ForEachMaster(context.WithoutCancel(ctx), add)} }
+	borrowed := c.borrow(context.WithoutCancel(ctx))
+	reload := func() result { return result{err: cluster.ForEachMaster(borrowed, add)} }
 	b, m := c.newBudget(ctx, c.pool(), noLimit), &Message{marker: WriteMarker{used: true}}
 	res, ok := b.await(m, startWorker(reload)) // it may wait for a silent node
 	if !ok {
+		borrowed.Detach()
 		return nil, b.notSent()
 	}
 	return all, b.commandError(ctx, m, res, true)

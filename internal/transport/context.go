@@ -5,8 +5,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lock/lock/internal/borrow"
 	"github.com/lock/lock/internal/sched"
 )
+
+// borrow returns ctx for a goroutine that the caller may leave behind.
+func (c *Client) borrow(ctx context.Context) *borrow.Context {
+	return borrow.New(ctx, &c.primary.contextKeys)
+}
 
 // inlineContext returns the context for an inline command. It has the caller's
 // values and ends when the limit or the caller's deadline expires.

@@ -39,6 +39,9 @@
 // can abandon it. While commands succeed in quick succession, they save that cost
 // and run inline, under a context deadline or on a WithTimeout clone.
 //
+// A worker stops reading its caller's context when it is abandoned: see package
+// borrow.
+//
 // # Partial failures
 //
 // A failure should cost at most a small multiple of what a plain retry loop does:

@@ -29,7 +29,7 @@ func (c *Client) Pipeline(ctx context.Context, ms []*Message) []error {
 		pool = c.pool()
 	}
 	b := c.newBudget(ctx, pool, noLimit)
-	errs := b.awaitPipeline(sendCtx, ms, startWorker(func() result { return c.sendOn(sendCtx, pool, ms) }))
+	errs := b.awaitPipeline(sendCtx, ms, func(ctx context.Context) result { return c.sendOn(ctx, pool, ms) })
 	c.record(b, errs[0])
 	return errs
 }
@@ -76,15 +76,17 @@ func (c *Client) processPipeline(b budget, ms []*Message) []error {
 		ctx, cancel = context.WithDeadline(ctx, deadline)
 		defer cancel()
 	}
-	return b.awaitPipeline(ctx, ms, startWorker(func() result { return c.sendPipeline(ctx, ms, limit) }))
+	return b.awaitPipeline(ctx, ms, func(ctx context.Context) result { return c.sendPipeline(ctx, ms, limit) })
 }
 
-// awaitPipeline waits for the worker that sends ms under ctx, and abandons it
+// awaitPipeline starts a worker that sends ms under ctx, and abandons it
 // when b runs out.
-func (b budget) awaitPipeline(ctx context.Context, ms []*Message, done <-chan result) []error {
-	if res, ok := b.await(ms[0], done); ok {
+func (b budget) awaitPipeline(ctx context.Context, ms []*Message, send func(context.Context) result) []error {
+	borrowed := b.client.borrow(ctx)
+	if res, ok := b.await(ms[0], startWorker(func() result { return send(borrowed) })); ok {
 		return b.pipelineErrors(ctx, ms, res)
 	}
+	defer borrowed.Detach()
 	return mapErrors(ms, b.abandon)
 }
 

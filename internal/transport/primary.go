@@ -10,6 +10,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/lock/lock/internal/borrow"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/weakmap"
 )
@@ -27,7 +28,8 @@ const (
 type primary struct {
 	rdb redis.UniversalClient // the client whose pools connect to the server
 	settings
-	reloaded atomic.Bool // the slot map, within reloadInterval
+	reloaded    atomic.Bool // the slot map, within reloadInterval
+	contextKeys borrow.Keys // that the client's hooks look up
 
 	pools [2]pool       // by poolKind
 	piped chan struct{} // limits Piped renewals to the size of the pipeline pool

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lock/lock/internal/borrow"
 	"github.com/lock/lock/internal/sched"
 )
 
@@ -30,6 +31,10 @@ type request struct {
 	batch    *batch     // set when a Batcher dequeues it
 	told     bool       // it was sent errOverdue
 	done     chan error // receives the result, errOverdue, or both
+
+	borrowed *borrow.Context // set if it is alone in its batch
+	detachMu sync.Mutex      // guards detached; held while the batch reads ctx
+	detached bool
 }
 
 var errOverdue = errors.New("the time limit has passed")
