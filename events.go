@@ -6,12 +6,20 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lock/lock/internal/capture"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/sched"
 )
 
 // Event is something that has happened to a lock. See WithObserver.
+//
+// An observer usually receives an event after the call has returned. If your
+// framework reuses contexts, as Gin does with *gin.Context, the Context field
+// may then belong to another request. So if your observer reads that field, give
+// the Locker a context that is not reused, such as that of the http.Request.
+// Packages lockotel and lockprom are safe with any context: they copy what they
+// need during the call, and Context is then a child of the caller's context.
 type Event struct {
 	Kind    EventKind
 	ID      uint64          // shared by all events of one acquisition; unique in the process
@@ -216,6 +224,9 @@ func (em *emitter) LostAfterRelease(err error) {
 
 // emit fills in the common fields and queues e for the observer.
 func (em *emitter) emit(ctx context.Context, e Event) {
+	if e.Kind == Waiting || e.Kind == Granted || e.Kind == Refused { // the acquiring call has not returned yet
+		ctx = capture.Apply(ctx, em.event.Name)
+	}
 	e.ID, e.Name, e.Context, e.TTL, e.At = em.event.ID, em.event.Name, ctx, em.event.TTL, time.Now()
 	em.dispatcher.Emit(e, em.pending)
 }
