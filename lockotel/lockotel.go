@@ -16,6 +16,7 @@
 package lockotel
 
 import (
+	"context"
 	"sync"
 
 	"go.opentelemetry.io/otel"
@@ -106,6 +107,7 @@ func New(opts ...Option) (*Telemetry, error) {
 // has only one observer, so if you need several, pass a function that calls
 // each of them.
 func (t *Telemetry) Observe(e lock.Event) {
-	t.recordMetrics(e)
-	t.recordSpans(e)
+	parent := t.parentOf(e)
+	t.recordMetrics(trace.ContextWithSpanContext(context.Background(), parent), e) // for exemplars
+	t.recordSpans(e, parent)
 }

@@ -106,13 +106,13 @@ func (t *Telemetry) initGroup(group string) {
 	t.waiting.Add(ctx, 0, attrs)
 }
 
-func (t *Telemetry) recordMetrics(e lock.Event) {
+func (t *Telemetry) recordMetrics(ctx context.Context, e lock.Event) {
 	group, first := t.tracker.group(e.Name)
 	if first {
 		t.initGroup(group)
 	}
 	t.tracker.track(e, group)
-	ctx, attrs := e.Context, t.attributes(group)
+	attrs := t.attributes(group)
 	if e.Waited {
 		t.waiting.Add(ctx, -1, attrs)
 	}

@@ -1,14 +1,16 @@
 package lockprom
 
 // This file is the same in lockprom and lockotel, so that neither module
-// depends on the other or on the library's internals. A test compares the two.
+// depends on the other. A test compares the two.
 
 import (
+	"context"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/capture"
 )
 
 const (
@@ -30,6 +32,35 @@ var (
 // electionKey is the context key that marks the named lock as a leader election.
 // The type is unnamed so that modules can share it without an import.
 type electionKey = struct{ LockElection string }
+
+// caller is what a tracker needs of a caller's context.
+type caller struct {
+	done     <-chan struct{}
+	election bool
+}
+
+type callerKey struct{}
+
+func init() {
+	capture.Register(func(ctx context.Context, name string) context.Context {
+		return context.WithValue(ctx, callerKey{}, readCaller(ctx, name))
+	})
+}
+
+func readCaller(ctx context.Context, name string) caller {
+	return caller{ctx.Done(), ctx.Value(electionKey{name}) != nil}
+}
+
+// callerOf returns what was captured during the call for a Waiting or Granted event.
+func callerOf(e lock.Event) caller {
+	if e.Context == nil {
+		return caller{}
+	}
+	if c, ok := e.Context.Value(callerKey{}).(caller); ok {
+		return c
+	}
+	return readCaller(e.Context, e.Name) // the application has set the event's context
+}
 
 // tracker assigns locks to groups, and tracks the current waits and holds. It is
 // safe for concurrent use once configured.
@@ -114,11 +145,7 @@ func (t *tracker) track(e lock.Event, group string) {
 	}
 	switch e.Kind {
 	case lock.Waiting:
-		w := wait{group: group, since: e.At}
-		if e.Context != nil {
-			w.done = e.Context.Done()
-		}
-		t.waits[e.ID] = w
+		t.waits[e.ID] = wait{group, e.At, callerOf(e).done}
 	case lock.Granted:
 		t.holds[e.ID] = hold{group, e.At, renewBy, e.From, longLived}
 	case lock.Renewed, lock.NotRenewed:
@@ -132,8 +159,7 @@ func (t *tracker) track(e lock.Event, group string) {
 }
 
 func (t *tracker) isLongLived(e lock.Event) bool {
-	return e.Context != nil && e.Context.Value(electionKey{e.Name}) != nil ||
-		t.longLived != nil && t.longLived(e.Name)
+	return callerOf(e).election || t.longLived != nil && t.longLived(e.Name)
 }
 
 // slack returns the fraction of the TTL that was left at a renewal, and whether
