@@ -38,9 +38,11 @@ func (b *budget) probe(m *Message) bool {
 	began := time.Now()
 	b.pool.probing.Add(1)
 	defer b.pool.probing.Add(-1)
-	over := b.startRound(b.pool, m)
+	ctx := b.client.borrow(b.ctx)
+	defer ctx.Detach()
+	over := b.startRound(ctx, b.pool, m)
 	if main := &b.pool.primary.pools[mainPool]; main != b.pool && main.idleConns() > 0 {
-		b.startRound(main, m) // while probes occupy their pool, pipelines use this one
+		b.startRound(ctx, main, m) // while probes occupy their pool, pipelines use this one
 	}
 	select {
 	case <-over:
@@ -54,14 +56,14 @@ func (b *budget) probe(m *Message) bool {
 
 // startRound starts a round for m's key, unless one is under way or began within
 // the last second. It returns that round's channel.
-func (b *budget) startRound(pool *pool, m *Message) (over <-chan struct{}) {
+func (b *budget) startRound(ctx context.Context, pool *pool, m *Message) (over <-chan struct{}) {
 	pool.primary.mu.Lock()
 	defer pool.primary.mu.Unlock()
 	r := &pool.round
 	if !r.open && time.Since(r.began) >= sched.Timeout && b.ctx.Err() == nil {
 		*r = round{time.Now(), true, make(chan struct{})}
 		b.client.probes.Add(1)
-		go b.client.prober().runRound(b.ctx, m.Key(), pool, r.over)
+		go b.client.prober().runRound(ctx, m.Key(), pool, r.over)
 	}
 	return r.over
 }
