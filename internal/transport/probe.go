@@ -55,9 +55,11 @@ func (b *budget) probe(m *Message) bool {
 	began := time.Now()
 	b.pool.probing.Add(1)
 	defer b.pool.probing.Add(-1)
-	r := b.startRound(b.pool, m)
+	ctx := b.client.borrow(b.ctx)
+	defer ctx.Detach()
+	r := b.startRound(ctx, b.pool, m)
 	if main := &b.pool.primary.pools[mainPool]; main != b.pool && main.idleConns() > 0 {
-		b.startRound(main, m) // while probes occupy their pool, pipelines use this one
+		b.startRound(ctx, main, m) // while probes occupy their pool, pipelines use this one
 	}
 	timeout := time.After(min(b.limit, sched.Timeout) - began.Sub(b.start))
 	select {
@@ -84,7 +86,7 @@ func (b *budget) probe(m *Message) bool {
 
 // startRound starts a round for m's key, unless one is under way or began within
 // the last second. It returns that round.
-func (b *budget) startRound(pool *pool, m *Message) round {
+func (b *budget) startRound(ctx context.Context, pool *pool, m *Message) round {
 	pool.primary.mu.Lock()
 	defer pool.primary.mu.Unlock()
 	r := &pool.round
@@ -95,7 +97,7 @@ func (b *budget) startRound(pool *pool, m *Message) round {
 			r.found = make(chan struct{})
 		}
 		b.client.probes.Add(1)
-		go b.client.prober().runRound(b.ctx, m.Key(), pool, *r)
+		go b.client.prober().runRound(ctx, m.Key(), pool, *r)
 	}
 	return *r
 }
