@@ -151,7 +151,8 @@ type claimer struct {
 
 // newClaimer validates a call, except for the token.
 func (l *Locker) newClaimer(ctx context.Context, name, token string, ttl time.Duration) (*claimer, error) {
-	req, err := l.newRequest(ctx, name)
+	var req coordinator.Request
+	err := l.initRequest(ctx, &req, name)
 	if err = cmp.Or(err, checkTTL(ttl)); err != nil {
 		return nil, err
 	}
@@ -344,7 +345,7 @@ func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
 
 // acquireDetached returns a grant that is neither renewed nor released.
 func (c *claimer) acquireDetached(ctx context.Context, req coordinator.Request) (*lease.Grant, error) {
-	g, err := c.coordinator.Acquire(ctx, req)
+	g, err := c.coordinator.Acquire(ctx, &req)
 	if err != nil {
 		return nil, err
 	}

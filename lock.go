@@ -168,12 +168,12 @@ func (l *Locker) TryAcquire(ctx context.Context, name string) (*Lock, error) {
 func (l *Locker) acquire(
 	ctx context.Context, name string, try bool, parent context.Context,
 ) (*Lock, error) {
-	req, err := l.newRequest(ctx, name)
-	if err != nil {
+	var req coordinator.Request
+	if err := l.initRequest(ctx, &req, name); err != nil {
 		return nil, &Error{Op: "acquire", Name: name, Err: err}
 	}
 	req.Try = try
-	g, err := l.awaitGrant(ctx, req)
+	g, err := l.awaitGrant(ctx, &req)
 	if err != nil {
 		return nil, err
 	}
@@ -182,26 +182,26 @@ func (l *Locker) acquire(
 	return lk, nil
 }
 
-// newRequest builds the request for name. It fails if the acquisition cannot
+// initRequest makes req the request for name. It fails if the acquisition cannot
 // succeed whatever the state of Redis.
-func (l *Locker) newRequest(ctx context.Context, name string) (req coordinator.Request, err error) {
+func (l *Locker) initRequest(ctx context.Context, req *coordinator.Request, name string) error {
 	key, err := l.checkedKey(name)
 	if err != nil {
-		return req, err
+		return err
 	}
 	reentrant := l.isHeldBy(ctx, key.Lock) // first: ends ctx if an outer lock has expired
 	switch {
 	case ctx.Err() != nil:
-		return req, errwrap.Context(ctx)
+		return errwrap.Context(ctx)
 	case reentrant:
-		return req, ErrReentrant
+		return ErrReentrant
 	}
 	if err := l.core.checkSharing(&l.opts); err != nil {
-		return req, err
+		return err
 	}
 	key.Durability = l.opts.durability
 	if err := l.core.checkDurability(&key); err != nil {
-		return req, err
+		return err
 	}
 	if l.opts.fence == driver.FenceOff {
 		key.Fence = ""
@@ -209,7 +209,7 @@ func (l *Locker) newRequest(ctx context.Context, name string) (req coordinator.R
 		key.Fence = schema.FenceKey(l.prefix(), name)
 	}
 	o := &l.opts
-	req = coordinator.Request{
+	*req = coordinator.Request{
 		Key: key, Once: o.once, Exclusive: o.exclusive, From: o.resumeToken, MaxWait: o.maxWait,
 		Hold: lease.HoldOptions{Max: o.maxHold, Min: o.minHold, Linger: o.linger, Logger: o.logger},
 		Terms: lease.Terms{
@@ -223,12 +223,12 @@ func (l *Locker) newRequest(ctx context.Context, name string) (req coordinator.R
 	if req.MaxWait > 0 {
 		req.Caller = ctx
 	}
-	return req, nil
+	return nil
 }
 
 // awaitGrant passes req to the coordinator and emits the observer's events. It
 // waits unless req.Try is set.
-func (l *Locker) awaitGrant(ctx context.Context, req coordinator.Request) (*lease.Grant, error) {
+func (l *Locker) awaitGrant(ctx context.Context, req *coordinator.Request) (*lease.Grant, error) {
 	events := l.newEmitter(req.Terms.Name)
 	if events != nil {
 		req.OnWait = func() { events.waiting(ctx) }

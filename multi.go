@@ -74,7 +74,8 @@ func (l *Locker) acquireAll(
 	}
 	reqs := make([]coordinator.Request, len(names))
 	for i, name := range names {
-		req, err := l.newRequest(ctx, name)
+		var req coordinator.Request
+		err := l.initRequest(ctx, &req, name)
 		if err != nil {
 			return nil, &Error{Op: "acquire", Name: name, Err: err}
 		}
@@ -100,7 +101,8 @@ func (l *Locker) acquireAll(
 	givingUp := false
 	wait := func(i int) (*lease.Grant, error) {
 		reqs[i].Try = false
-		g, err := l.awaitGrant(ctx, reqs[i])
+		req := reqs[i] // a copy, because it gets the observer of this wait
+		g, err := l.awaitGrant(ctx, &req)
 		givingUp = err != nil
 		return g, err
 	}

@@ -34,41 +34,30 @@ type attempt struct {
 	failingSince time.Time // zero if the last try found the lock held
 }
 
-// forWaiting returns a heap copy of a with an inbox. A free lock needs neither.
-func (a *attempt) forWaiting() *attempt {
-	waiting := *a
-	if waiting.sub.woken == nil {
-		waiting.sub.inbox = newInbox()
-	}
-	return &waiting
+// init prepares a zero attempt. A literal would take twice the stack.
+func (a *attempt) init(c *Coordinator, p *Request, others contention) {
+	a.Coordinator = c
+	a.request = *p
+	a.contention = others
 }
 
-// tryFirst makes the first try. If that fails or the store panics, it sets
-// *unfinished to the attempt, which the caller must retry, pass on or close.
-//
-// If the process waited a moment ago, the lock is probably contended and the
-// grant subscription may still exist. The first try then joins the wait queue.
-func (c *Coordinator) tryFirst(
-	ctx context.Context, p *Request, others contention, unfinished **attempt,
-) (l *lease.Lease) {
-	a := attempt{Coordinator: c, contention: others}
-	a.request = *p // in the literal, it would double the size of this frame
-	if c.queuer != nil && !p.Try && time.Now().UnixNano()-c.lastQueued.Load() <= int64(time.Second) {
-		a.sub.inbox = newInbox()
-		_ = a.subscribeGrants(context.Background(), true) // otherwise it is a plain try
-	}
-	defer func() {
-		if l == nil {
-			*unfinished = a.forWaiting()
-		} else {
-			a.sub.end()
-		}
-	}()
-	return a.try(ctx)
+// A command is one call of the store's Acquire.
+type command struct {
+	req   driver.AcquireRequest
+	sent  lease.Instant
+	reply driver.AcquireReply
+	err   error
+}
+
+// send calls the store. If that panics or calls runtime.Goexit, the outcome is
+// unknown, and err says so. Callers therefore read the result in a deferred call.
+func (cmd *command) send(ctx context.Context, store driver.Store) {
+	cmd.sent, cmd.err = lease.Now(), errAbandoned
+	cmd.reply, cmd.err = store.Acquire(ctx, cmd.req)
 }
 
 // try accepts an offer or sends one acquire command. It returns nil on failure.
-func (a *attempt) try(ctx context.Context) *lease.Lease {
+func (a *attempt) try(ctx context.Context) (l *lease.Lease) {
 	if a.errs.own == nil {
 		var cancel context.CancelFunc
 		ctx, cancel = a.request.firstTryContext(ctx)
@@ -79,15 +68,10 @@ func (a *attempt) try(ctx context.Context) *lease.Lease {
 		r.Fence = t.offer.Fence
 		return a.apply(&r)
 	}
-	req, sent, returned := a.nextRequest(), lease.Now(), false
-	defer func() {
-		if !returned { // panic or Goexit in the store: the outcome is unknown
-			a.handleReply(ctx, &req, sent, &driver.AcquireReply{}, errAbandoned)
-		}
-	}()
-	reply, err := a.store.Acquire(ctx, req)
-	returned = true
-	return a.handleReply(ctx, &req, sent, &reply, err)
+	cmd := command{req: a.nextRequest()}
+	defer func() { l = a.handleReply(ctx, &cmd) }()
+	cmd.send(ctx, a.store)
+	return nil // the deferred call sets the result
 }
 
 // mustConfirm reports whether an offer needs a command before the caller may run.
@@ -124,13 +108,11 @@ func (a *attempt) nextRequest() driver.AcquireRequest {
 	return req
 }
 
-// handleReply decodes and applies the store's reply to req.
-func (a *attempt) handleReply(
-	ctx context.Context, req *driver.AcquireRequest, sent lease.Instant, reply *driver.AcquireReply, err error,
-) *lease.Lease {
-	a.panics.Record(a.request.Hold.Logger, req.Key.Lock, reply.Partial)
-	a.unanswered = driver.Unanswered(a.unanswered, err)
-	r := decode(ctx, &a.request, req, sent, reply, err)
+// handleReply decodes and applies the result of cmd.
+func (a *attempt) handleReply(ctx context.Context, cmd *command) *lease.Lease {
+	a.panics.Record(a.request.Hold.Logger, cmd.req.Key.Lock, cmd.reply.Partial)
+	a.unanswered = driver.Unanswered(a.unanswered, cmd.err)
+	r := decode(ctx, &a.request, &cmd.req, cmd.sent, &cmd.reply, cmd.err)
 	return a.apply(&r)
 }
 
@@ -179,8 +161,7 @@ func (a *attempt) contentionAfter(r *result) contention {
 
 // advance steps the token, and starts the rollback that this calls for.
 func (a *attempt) advance(r *result) {
-	var old token
-	a.token, old = a.token.step(r)
+	old := a.token.step(r)
 	a.rollBack(&old)
 }
 

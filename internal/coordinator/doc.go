@@ -7,11 +7,13 @@
 // There are two queues. The local queue (queue.go) orders the goroutines that
 // want a key. Normally only its head talks to Redis, and it remains the head
 // while it holds the lock. A caller that bypasses it, as TryAcquire may, is
-// barging. The wait queue, in Redis, orders the heads of different processes.
+// barging (bypass.go). The wait queue, in Redis, orders the heads of different
+// processes.
 //
-// [Coordinator.Acquire] enters the local queue. The head runs an attempt
-// (attempt.go, wait.go): a series of tries under a random token. A waiter is
-// granted the lock in one of three ways:
+// [Coordinator.Acquire] joins the local queue (local.go). The head sends one
+// command (first.go), and if the lock was free, it starts the lease. After a
+// refusal it goes on with an attempt (attempt.go, wait.go): a series of tries
+// under a random token. A waiter is granted the lock in one of three ways:
 //
 //   - By handoff. A local holder passes its lease to the next goroutine without
 //     a round trip (handoff.go). Consecutive handoffs are limited, so that

@@ -61,8 +61,8 @@ func (c *Coordinator) reserve(l *lease.Lease, req driver.RenewRequest) {
 func (q *acquisition) discard(g *lease.Grant) {
 	g.Begin(lease.HoldOptions{Logger: q.req.Hold.Logger})
 	r := q.NewReleaser(g)
-	start := r.begin()
-	r.started = &start
+	r.started = new(releaseStart)
+	r.begin(r.started)
 	q.schedule.Busy.Go(func() {
 		ctx, cancel := context.WithTimeout(observe.CleanupContext, sched.Timeout)
 		defer cancel()

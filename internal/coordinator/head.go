@@ -102,9 +102,9 @@ const (
 	maxYield          = 100 * time.Millisecond
 	maxYieldDoublings = 6
 
-	// fairnessWindow is how long the lock stays free for polling clients after
+	// streakYield is how long the lock stays free for polling clients after
 	// a handoff streak has reached its time limit.
-	fairnessWindow = 20 * time.Millisecond
+	streakYield = 20 * time.Millisecond
 )
 
 // passHeadAfterRelease makes the next waiter the queue head, given the reply
@@ -143,7 +143,7 @@ func pauseAfterRelease(l *lease.Lease, reply *driver.ReleaseReply, took time.Dur
 	case reply.Ajar > 0: // a fairness window: the lock is left free for polling clients
 		return reply.Ajar, contention{expected: l.StreakLimit()}
 	case reply.Listeners == 0 && l.StreakExpired():
-		return fairnessWindow, contention{streakLimit: l.StreakLimit()}
+		return streakYield, contention{streakLimit: l.StreakLimit()}
 	case reply.Listeners == 0:
 		return 0, contention{streakLimit: l.StreakLimit()}
 	default:
@@ -159,7 +159,7 @@ func (c *Coordinator) yield(key string, pause time.Duration, others contention) 
 	head := headState{notBefore: time.Now().Add(pause), contention: others}
 	c.lingering.yield(key, head.notBefore)
 	if others.busy > 0 { // remember it across a gap that is too short for pollers
-		pause = max(pause, fairnessWindow)
+		pause = max(pause, streakYield)
 	}
 	if forget := c.queue.passOrKeep(key, head); forget != nil {
 		time.AfterFunc(pause, forget)

@@ -212,7 +212,8 @@ func (in *lingering) release() {
 	c, g, name := in.coordinator, in.idle, in.idle.Lease.Terms.Name
 	defer c.schedule.Busy.Add(-1)
 	r := c.NewReleaser(g)
-	start := r.begin()
+	var start releaseStart
+	r.begin(&start)
 	r.started = &start
 	err := func() error {
 		defer in.finish() // before the log handler, which might acquire the lock

@@ -117,10 +117,19 @@ func (c *Coordinator) tryFirstSeparately(
 	}
 	Concurrently(len(rest), func(i int) {
 		var l *lease.Lease
-		var unfinished *attempt
-		defer func() { onReply(rest[i], l, unfinished) }() // also if the store panics
-		l = c.tryFirst(ctx, reqs[rest[i]], contention{}, &unfinished)
+		var head headState
+		defer func() { onReply(rest[i], l, head.attempt) }() // also if the store panics
+		l = c.tryFirst(ctx, reqs[rest[i]], &head)
 	})
+}
+
+// resume continues the try that AcquireFree left pending.
+func (q *acquisition) resume(p *pendingAcquire) (*lease.Grant, error) {
+	p.consumed = true
+	defer p.cancel()
+	q.waiting, q.head = p.waiting, p.headState
+	g, err := q.acquireAsHead()
+	return g, q.heldOr(err)
 }
 
 // Abandon ends the try that AcquireFree left pending for req, if any.
@@ -147,7 +156,7 @@ func (c *Coordinator) BeginReleases(ctx context.Context, all []*Releaser) {
 	starts := make([]releaseStart, len(all))
 	reqs, sent := make([]driver.ReleaseRequest, 0, len(all)), make([]*releaseStart, 0, len(all))
 	for i, rel := range all {
-		starts[i] = rel.begin()
+		rel.begin(&starts[i])
 		rel.started = &starts[i]
 		if starts[i].wasHeld && starts[i].reason == lease.ErrReleased {
 			reqs = append(reqs, rel.coordinator.keepRequest(rel.grant))
@@ -178,8 +187,7 @@ func (c *Coordinator) tryFirstBatch(
 	defer cancel()
 	reqs, replied := make([]driver.AcquireRequest, len(heads)), make([]bool, len(heads))
 	for i, p := range heads {
-		a := attempt{Coordinator: c, request: *p}
-		reqs[i] = a.nextRequest()
+		c.prepareFirst(&reqs[i], p, contention{})
 	}
 	sent := lease.Now()
 	onReply := func(i int, reply driver.AcquireReply, err error) {
@@ -188,12 +196,8 @@ func (c *Coordinator) tryFirstBatch(
 		if errors.Is(err, errors.ErrUnsupported) && !reply.PlaceLost {
 			return
 		}
-		a := attempt{Coordinator: c, request: *heads[i], token: token{value: reqs[i].Token}}
-		if l := a.handleReply(ctx, &reqs[i], sent, &reply, err); l != nil {
-			done(i, l, nil)
-		} else {
-			done(i, nil, a.forWaiting())
-		}
+		l, unfinished := c.handleFirst(ctx, &command{reqs[i], sent, reply, err}, heads[i], contention{})
+		done(i, l, unfinished)
 	}
 	defer func() {
 		for i := range replied {

@@ -19,7 +19,7 @@ type localQueue[K, T any] struct {
 	byKey map[string]*keyQueue[K, T]
 	spare *keyQueue[K, T] // kept for reuse, since most keys are used briefly
 
-	tickets uint64 // the last ticket issued
+	lastPosition uint64
 }
 
 // keyQueue holds the head's state and the list of waiters for one key.
@@ -33,11 +33,11 @@ type keyQueue[K, T any] struct {
 
 // localWaiter is a goroutine queued behind the head.
 type localWaiter[K, T any] struct {
-	queue   *localQueue[K, T]
-	owner   *keyQueue[K, T]
-	info    K
-	ticket  uint64        // rises from the front of the list to the back
-	element *list.Element // nil once the waiter is removed
+	queue    *localQueue[K, T]
+	owner    *keyQueue[K, T]
+	info     K
+	position uint64        // rises from the front of the list to the back
+	element  *list.Element // nil once the waiter is removed
 
 	lastHeld  LastHeld // the key's, when the waiter was removed
 	result    T
@@ -47,24 +47,24 @@ type localWaiter[K, T any] struct {
 // enter makes the caller the head and returns a nil waiter, or queues the
 // caller if there is a head already. It also returns the key's state.
 //
-// A dismissed waiter passes its ticket to return to its position. Ticket zero is
+// A dismissed waiter passes its old position to return there. Position zero is
 // the back of the queue.
-func (q *localQueue[K, T]) enter(key string, info K, ticket uint64) (*localWaiter[K, T], T) {
+func (q *localQueue[K, T]) enter(key string, info K, position uint64) (*localWaiter[K, T], T) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	kq, free := q.takeHeadLocked(key)
 	if free {
 		return nil, kq.state
 	}
-	w := &localWaiter[K, T]{queue: q, owner: kq, info: info, ticket: ticket, delivered: make(chan struct{})}
-	for e := kq.waiters.Front(); ticket != 0 && e != nil; e = e.Next() {
-		if waiterAt[K, T](e).ticket > ticket {
+	w := &localWaiter[K, T]{queue: q, owner: kq, info: info, position: position, delivered: make(chan struct{})}
+	for e := kq.waiters.Front(); position != 0 && e != nil; e = e.Next() {
+		if waiterAt[K, T](e).position > position {
 			w.element = kq.waiters.InsertBefore(w, e)
 			return w, kq.state
 		}
 	}
-	q.tickets++
-	w.ticket = cmp.Or(ticket, q.tickets)
+	q.lastPosition++
+	w.position = cmp.Or(position, q.lastPosition)
 	w.element = kq.waiters.PushBack(w)
 	return w, kq.state
 }

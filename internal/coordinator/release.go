@@ -47,7 +47,7 @@ func (r *Releaser) Release(ctx context.Context) (result error, final bool) {
 	r.started = nil
 	if start == nil {
 		start = new(releaseStart)
-		*start = r.begin()
+		r.begin(start)
 	}
 	if start.kept {
 		return nil, true
@@ -72,9 +72,7 @@ func (r *Releaser) Release(ctx context.Context) (result error, final bool) {
 	}
 	if reason != lease.ErrReleased {
 		if errors.Is(reason, driver.ErrBroken) {
-			// Delete now: the next holder is waiting for it, and the program
-			// may exit after Release.
-			reply, _, _ = c.delete(ctx, g, c.releaseRequest(l), nil)
+			reply = c.deleteBroken(ctx, g)
 		}
 		// Renewals whose replies were lost may have kept the key alive.
 		r.continueInBackground()
@@ -88,7 +86,7 @@ func (r *Releaser) Release(ctx context.Context) (result error, final bool) {
 	result = retrySince(ctx, start.at, func(unanswered int) (err error) {
 		req := c.keepRequest(g)
 		req.Unanswered = unanswered
-		reply, err, final = c.delete(ctx, g, req, start)
+		reply, err, final = c.delete(ctx, g, &req, start)
 		return err
 	})
 	if final {
@@ -97,15 +95,22 @@ func (r *Releaser) Release(ctx context.Context) (result error, final bool) {
 	return result, final
 }
 
-// begin hands the lease off, lets it linger or ends it.
-func (r *Releaser) begin() releaseStart {
-	start := releaseStart{at: time.Now()}
+// deleteBroken deletes a broken lock's key at once: the next holder is waiting for
+// that, and the program may exit after Release.
+func (c *Coordinator) deleteBroken(ctx context.Context, g *lease.Grant) driver.ReleaseReply {
+	req := c.releaseRequest(g.Lease)
+	reply, _, _ := c.delete(ctx, g, &req, nil)
+	return reply
+}
+
+// begin hands the lease off, lets it linger or ends it, and records that in start.
+func (r *Releaser) begin(start *releaseStart) {
+	start.at = time.Now()
 	keep, minHold := r.grant.Keep()
 	start.kept = keep == 0 && !minHold && (r.coordinator.handOff(r.grant) || r.coordinator.linger(r.grant))
 	if !start.kept {
 		start.wasHeld, start.reason = r.grant.End()
 	}
-	return start
 }
 
 // Settled reports whether BeginReleases left Release nothing to send.
@@ -154,7 +159,7 @@ func (c *Coordinator) keepRequest(g *lease.Grant) driver.ReleaseRequest {
 // delete runs one delete for an ended grant. It returns the reply, the result
 // for the holder, and whether that result is definite. start may be nil.
 func (c *Coordinator) delete(
-	ctx context.Context, g *lease.Grant, req driver.ReleaseRequest, start *releaseStart,
+	ctx context.Context, g *lease.Grant, req *driver.ReleaseRequest, start *releaseStart,
 ) (reply driver.ReleaseReply, result error, final bool) {
 	reply.Listeners = -1
 	gone := false
@@ -164,7 +169,7 @@ func (c *Coordinator) delete(
 			start.hasReply = false
 			got, err = start.reply, start.err
 		} else {
-			got, err = c.store.Release(ctx, req)
+			got, err = c.store.Release(ctx, *req)
 		}
 		c.panics.Record(g.Logger, g.Lease.Terms.Name, got.Partial)
 		if err == nil {
@@ -208,7 +213,7 @@ func (c *Coordinator) deleteInBackground(g *lease.Grant) {
 		req := c.keepRequest(g)
 		req.From, req.Unanswered = "", unanswered
 		knownLoss := g.Check() != lease.ErrReleased
-		_, result, final := c.delete(ctx, g, req, nil)
+		_, result, final := c.delete(ctx, g, &req, nil)
 		last = result
 		if final { // result may be an earlier loss
 			last = nil

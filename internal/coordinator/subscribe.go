@@ -44,7 +44,7 @@ type inbox struct {
 
 func newInbox() inbox { return inbox{make(chan struct{}, 1), make(chan driver.Grant, 4)} }
 
-// wake interrupts the current or next sleep. It never blocks.
+// wake interrupts the current or next awaitGrantOrRetry. It never blocks.
 func (in inbox) wake() {
 	select {
 	case in.woken <- struct{}{}:

@@ -41,36 +41,38 @@ type token struct {
 	maxGap    time.Duration // longest time from a check, or firstSent, to the next reply
 }
 
-// step is the token's transition function. It returns the token to continue
-// with, which is unsent if t must not be used again, and the token to roll
-// back, if any. It does no I/O and reads no clock.
-func (t token) step(r *result) (next, rollBack token) {
+// step is the token's transition function. It resets t to unsent if the token
+// must not be used again, and returns the token to roll back, if any.
+// It does no I/O and reads no clock.
+func (t *token) step(r *result) (rollBack token) {
 	if t.state == stateUnsent {
 		t.firstSent = r.sent.Time
 	}
 	switch r.outcome {
 	case outcomeSpent:
-		return token{}, token{}
+		*t = token{}
 	case outcomeEntryLost:
-		if t.inDoubt.Sends == 0 {
-			return token{}, token{}
+		if t.inDoubt.Sends > 0 {
+			t.checked = lease.Instant{} // only an in-doubt send can still queue it or take the lock
+			rollBack = *t
 		}
-		t.checked = lease.Instant{} // only an in-doubt send can still queue it or take the lock
-		return token{}, t
+		*t = token{}
 	case outcomeAbandoned:
-		return token{}, t.afterFailure(r)
+		t.recordFailure(r)
+		rollBack = *t
+		*t = token{}
 	case outcomeOffered:
 		t.state, t.offer = stateOffered, r.offer
 	case outcomeLate, outcomeGranted:
-		t = t.afterGrant(r)
+		t.recordGrant(r)
 	case outcomeRefused, outcomeInDoubt, outcomeHeld, outcomeQueued:
-		t = t.afterFailure(r)
+		t.recordFailure(r)
 	}
-	return t, token{}
+	return rollBack
 }
 
-// afterFailure returns t after a try that did not find it in the key.
-func (t token) afterFailure(r *result) token {
+// recordFailure updates t after a try that did not find it in the key.
+func (t *token) recordFailure(r *result) {
 	if t.entry == "" {
 		t.entry, t.reserved = r.Place, r.reserved
 	}
@@ -89,15 +91,14 @@ func (t token) afterFailure(r *result) token {
 		t.maxGap = max(t.maxGap, r.received.Sub(cmp.Or(t.checked.Time, t.firstSent)))
 		t.checked = r.sent
 	}
-	return t
 }
 
-// afterGrant returns t after a try that found it in the key. A late grant counts
+// recordGrant updates t after a try that found it in the key. A late grant counts
 // as in doubt, so that it is either retried or rolled back.
-func (t token) afterGrant(r *result) token {
+func (t *token) recordGrant(r *result) {
 	switch {
 	case r.Token != "": // the store took the lock with a token of its own
-		t = token{value: r.Token, firstSent: r.sent.Time}
+		*t = token{value: r.Token, firstSent: r.sent.Time}
 	case r.AlreadyOurs && t.inDoubt.Sends > 0 && t.entry == "":
 		// An in-doubt send took the lock. With an entry, a release may have granted it.
 		t.inDoubt.Sends--
@@ -106,7 +107,6 @@ func (t token) afterGrant(r *result) token {
 	if r.outcome == outcomeLate {
 		t.inDoubt.Add(r.received)
 	}
-	return t
 }
 
 // trustsOffer reports whether the offer is a lease of ttl that counts from

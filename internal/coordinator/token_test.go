@@ -59,7 +59,7 @@ func TestStepTable(t *testing.T) {
 	for o, row := range table {
 		for from, want := range row {
 			cell, before := fmt.Sprintf("outcome %d in state %d", o, from), tokenIn(tokenState(from))
-			next, old := before.step(resultOf(outcome(o)))
+			next, old := stepped(before, resultOf(outcome(o)))
 			require.Equal(t, want == rolledBack, old.entry != "" || old.inDoubt.Sends > 0, cell)
 			if want == replaced || want == rolledBack {
 				require.Zero(t, next, cell)
@@ -79,26 +79,26 @@ func TestStepTable(t *testing.T) {
 func TestStepWithSendInDoubt(t *testing.T) {
 	enqueue := resultOf(outcomeInDoubt)
 	enqueue.Place = "entry"
-	inDoubt, _ := tokenIn(stateUnsent).step(enqueue)
+	inDoubt, _ := stepped(tokenIn(stateUnsent), enqueue)
 	require.Equal(t, stateQueued, inDoubt.state, "the next try must not enqueue it again")
 
 	for o, wantSends := range map[outcome]int{outcomeEntryLost: 1, outcomeAbandoned: 1, outcomeSpent: 0} {
-		next, old := inDoubt.step(resultOf(o))
+		next, old := stepped(inDoubt, resultOf(o))
 		require.Zero(t, next)
 		require.Equal(t, wantSends, old.inDoubt.Sends, "outcome %d", o)
 	}
 
 	free, own, other := resultOf(outcomeGranted), resultOf(outcomeGranted), resultOf(outcomeGranted)
 	own.AlreadyOurs, other.Token = true, "the store's"
-	next, _ := inDoubt.step(free)
+	next, _ := stepped(inDoubt, free)
 	require.Equal(t, 1, next.inDoubt.Sends, "it may still arrive")
-	next, _ = inDoubt.step(own)
+	next, _ = stepped(inDoubt, own)
 	require.Equal(t, 1, next.inDoubt.Sends, "a release may have granted the lock instead")
 	unqueued := inDoubt
 	unqueued.entry = ""
-	next, _ = unqueued.step(own)
+	next, _ = stepped(unqueued, own)
 	require.Zero(t, next.inDoubt.Sends, "it took the lock")
-	next, _ = inDoubt.step(other)
+	next, _ = stepped(inDoubt, other)
 	require.Equal(t, "the store's", next.value)
 	require.Zero(t, next.inDoubt.Sends)
 	require.Empty(t, next.entry)
@@ -123,9 +123,9 @@ func TestTrustsOffer(t *testing.T) {
 		for _, sent := range c.checks {
 			r := resultOf(outcomeQueued)
 			r.sent, r.received = at(sent), at(sent).Time
-			tok, _ = tok.step(r)
+			tok, _ = stepped(tok, r)
 		}
-		tok, _ = tok.step(&result{outcome: outcomeOffered, offer: driver.Grant{Lasts: c.lasts}})
+		tok, _ = stepped(tok, &result{outcome: outcomeOffered, offer: driver.Grant{Lasts: c.lasts}})
 		require.Equal(t, c.want, tok.trustsOffer(ttl, at(c.now).Time), name)
 	}
 }
@@ -163,4 +163,10 @@ func TestDecodeOutcome(t *testing.T) {
 	r := decode(ended, &Request{}, &driver.AcquireRequest{TTL: time.Hour}, lease.Now(), &reply{}, nil)
 	require.Equal(t, outcomeLate, r.outcome)
 	require.ErrorIs(t, r.err, context.Canceled)
+}
+
+// stepped returns a copy of t after a step, and the token to roll back.
+func stepped(t token, r *result) (next, rollBack token) {
+	rollBack = t.step(r)
+	return t, rollBack
 }

@@ -32,6 +32,42 @@ type holderInfo struct {
 // record adds a failed try.
 func (h *holderInfo) record(r *result) { h.changed, h.id = r.Holder != h.id, r.Holder }
 
+// inheritWait reports whether a new queue head has to wait before its first try,
+// because the previous head left it an attempt or a yield. It sets that wait up.
+func (q *acquisition) inheritWait() bool {
+	head := &q.head
+	if d, ok := q.waiting.Deadline(); ok && !head.notBefore.Before(d) {
+		head.notBefore = time.Time{} // the yield would outlast the wait, so try now
+	}
+	head.yieldToPollers(q.waiting)
+	if head.attempt == nil && !head.notBefore.IsZero() && !q.req.Try {
+		head.attempt = &attempt{Coordinator: q.Coordinator, request: q.req, nextTry: head.notBefore}
+		head.attempt.sub.inbox = newInbox()
+	}
+	if head.attempt == nil {
+		return false
+	}
+	head.attempt.adopt(&q.req, head.contention)
+	return true
+}
+
+// waitAsHead continues the head's attempt. It returns nil if the caller gives up.
+func (q *acquisition) waitAsHead() *lease.Lease {
+	q.notifyWait()
+	l := q.head.attempt.retry(q.waiting)
+	if l != nil {
+		q.head.attempt.sub.end()
+	}
+	return l
+}
+
+// notifyWait calls OnWait, unless the caller does not wait.
+func (q *acquisition) notifyWait() {
+	if q.req.OnWait != nil && !q.req.Try {
+		q.req.OnWait()
+	}
+}
+
 // retry tries until the lock is granted, and returns nil if ctx ends or an
 // error is final. The caller has made a try, or has an adopted or delayed
 // attempt. With Request.Try, at most one more is made: see worthSecondTry.
@@ -52,7 +88,7 @@ func (a *attempt) retry(ctx context.Context) *lease.Lease {
 			a.reportFailure()
 			a.nextTry = time.Now().Add(a.prepareRetry(ctx))
 		}
-		if !a.sleep(ctx) && (a.errs.own != nil || !a.request.mayTry()) {
+		if !a.awaitGrantOrRetry(ctx) && (a.errs.own != nil || !a.request.mayTry()) {
 			return nil
 		}
 		if l := a.try(ctx); l != nil {
@@ -139,9 +175,9 @@ func (a *attempt) delayAfterFailure(ctx context.Context) time.Duration {
 	return delay
 }
 
-// sleep waits for nextTry, a grant message or a wake-up. It returns false if
+// awaitGrantOrRetry waits for a grant message, a wake-up or nextTry. It returns false if
 // ctx has ended, leaving nextTry for the goroutine that adopts the attempt.
-func (a *attempt) sleep(ctx context.Context) bool {
+func (a *attempt) awaitGrantOrRetry(ctx context.Context) bool {
 	d := time.Until(a.nextTry)
 	if d <= 0 {
 		return ctx.Err() == nil
@@ -154,7 +190,7 @@ func (a *attempt) sleep(ctx context.Context) bool {
 	select {
 	case g := <-a.sub.grants:
 		if g.Token != a.token.value { // for another waiter, or for an earlier token
-			return a.sleep(ctx)
+			return a.awaitGrantOrRetry(ctx)
 		}
 		a.advance(&result{outcome: outcomeOffered, offer: g})
 		a.nextTry = time.Time{}

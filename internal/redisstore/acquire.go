@@ -26,50 +26,40 @@ type setMessage struct {
 // Scripts.Enter. Any other is a plain SET NX, or Scripts.Acquire if it needs
 // more than a yes or no.
 func (s *Store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.AcquireReply, error) {
-	res := s.acquire(ctx, &r)
+	res := new(acquireResult)
+	switch {
+	case r.Wait && !s.noQueue.Has(r.Key.Lock):
+		s.acquireOrEnqueue(ctx, &r, res)
+	case r.Place != "":
+		res.abandonEntry(r.Place, s.noQueue.Get(r.Key.Lock))
+	case s.needsScript(&r):
+		s.acquireByScript(ctx, &r, res)
+	default:
+		s.acquireBySet(ctx, &r, res)
+	}
 	if replicasOf(&r.Key) > 0 {
-		results := []acquireResult{res}
-		s.requireReplicas(ctx, []driver.AcquireRequest{r}, results)
-		res = results[0]
+		s.requireReplicasFor(ctx, &r, res)
 	}
 	return res.reply, res.err
 }
 
-// acquireResult is the result of an acquire on the primary.
+// acquireResult is the result of an acquire on the primary. It is passed by
+// pointer, because each copy adds to the stack of every waiting caller.
 type acquireResult struct {
 	reply   driver.AcquireReply
 	err     error
 	message *transport.Message // the command, if one was sent
 }
 
-func (s *Store) acquire(ctx context.Context, r *driver.AcquireRequest) (res acquireResult) {
-	switch {
-	case r.Wait && !s.noQueue.Has(r.Key.Lock):
-		var refused bool
-		if res, refused = s.acquireOrEnqueue(ctx, r); refused {
-			s.bypassQueue(r.Key.Lock, res.err)
-			// The script may have failed after its RPUSH.
-			res.reply, res.err = abandonEntry(res.reply.Place, res.err)
-		}
-	case r.Place != "":
-		res.reply, res.err = abandonEntry(r.Place, s.noQueue.Get(r.Key.Lock))
-	case s.needsScript(r):
-		res = s.acquireByScript(ctx, r)
-	default:
-		res = s.acquireBySet(ctx, r)
-	}
-	return res
-}
-
-func (s *Store) acquireBySet(ctx context.Context, r *driver.AcquireRequest) (res acquireResult) {
+func (s *Store) acquireBySet(ctx context.Context, r *driver.AcquireRequest, res *acquireResult) {
 	client := s.acquireClient(&r.Key)
 	for resender := (transport.Resender{}); ; {
 		m := new(setMessage)
 		s.buildSet(ctx, m, r)
 		if err := client.Process(ctx, &m.Message, r.Limit); !resender.Again(client.Client, err, r.Limit) {
 			res.message = &m.Message
-			res.reply, res.err = s.readSet(m, err)
-			return res
+			res.reply.Sent, res.err = s.readSet(m, err)
+			return
 		}
 	}
 }
@@ -79,11 +69,11 @@ func (s *Store) acquireBySet(ctx context.Context, r *driver.AcquireRequest) (res
 // granted, so its token must not be used in any other way: the grant would
 // shorten a semaphore permit that the token holds, and a late message could
 // pass for the grant of a second entry.
-func abandonEntry(entry string, cause error) (driver.AcquireReply, error) {
+func (res *acquireResult) abandonEntry(entry string, cause error) {
 	// Not wrapped: a permanent cause would end the wait, which can go on
 	// unqueued.
-	err := fmt.Errorf("wait queue unavailable: %v", cause)
-	return driver.AcquireReply{Place: entry, PlaceLost: true}, err
+	res.err = fmt.Errorf("wait queue unavailable: %v", cause)
+	res.reply = driver.AcquireReply{Place: entry, PlaceLost: true}
 }
 
 func (s *Store) needsScript(r *driver.AcquireRequest) bool {
@@ -114,29 +104,28 @@ func AcquirePriority(r *driver.AcquireRequest) sched.Priority {
 }
 
 // readSet decodes the result of a SET NX. err is the transport's error.
-func (s *Store) readSet(m *setMessage, err error) (driver.AcquireReply, error) {
+func (s *Store) readSet(m *setMessage, err error) (sent time.Time, _ error) {
 	switch {
 	case err == transport.ErrNil:
-		return driver.AcquireReply{}, driver.ErrHeld
+		return time.Time{}, driver.ErrHeld
 	case err != nil:
 		if transport.ClassOf(err) == transport.Unknown && errors.Is(err, redis.Nil) {
 			s.wrapsNil.Store(true)
 		}
-		return driver.AcquireReply{}, s.outcome(err)
+		return time.Time{}, s.outcome(err)
 	case m.cmd.Val() != "OK":
-		return driver.AcquireReply{}, Unexpected(m.cmd.Val())
+		return time.Time{}, Unexpected(m.cmd.Val())
 	}
-	return driver.AcquireReply{Sent: m.Sent()}, nil
+	return m.Sent(), nil
 }
 
-func (s *Store) acquireByScript(ctx context.Context, r *driver.AcquireRequest) (res acquireResult) {
+func (s *Store) acquireByScript(ctx context.Context, r *driver.AcquireRequest, res *acquireResult) {
 	fill := func(m *transport.Message, args []any) []any {
 		res.message = m
 		return s.appendAcquireArgs(m, args, r)
 	}
 	reply, sent, err := s.acquireClient(&r.Key).Run(ctx, s.scripts.Acquire, r.Unanswered, r.Limit, fill)
 	res.reply, res.err = s.readAcquireResult(reply, sent, err, r)
-	return res
 }
 
 // appendAcquireArgs appends the keys and arguments of Scripts.Acquire.

@@ -83,7 +83,8 @@ func (s *Store) readPipelined(
 	script, ok := m.Cmder.(*redis.Cmd)
 	switch {
 	case !ok:
-		return s.readSet(m, err)
+		sent, err := s.readSet(m, err)
+		return driver.AcquireReply{Sent: sent}, err
 	case err != nil: // a worker may still be writing to the command
 		return s.readAcquireResult(nil, time.Time{}, err, r)
 	default:

@@ -18,11 +18,8 @@ import (
 )
 
 // acquireOrEnqueue runs Scripts.Enter, which acquires the key or else adds or
-// checks the caller's queue entry. refused means that the server rejected the
-// script but may accept one that does not use the queue.
-func (s *Store) acquireOrEnqueue(
-	ctx context.Context, r *driver.AcquireRequest,
-) (res acquireResult, refused bool) {
+// checks the caller's queue entry.
+func (s *Store) acquireOrEnqueue(ctx context.Context, r *driver.AcquireRequest, res *acquireResult) {
 	_, mode := fenceInputs(&r.Key, r.Fence)
 	fences := 0
 	if r.Fence != driver.FenceOff {
@@ -44,16 +41,20 @@ func (s *Store) acquireOrEnqueue(
 	}
 	reply, sent, err := s.acquireClient(&r.Key).Run(ctx, s.scripts.Enter, r.Unanswered, r.Limit, fill)
 	if addCounter(&r.Key, reply) {
-		return s.acquireOrEnqueue(ctx, r)
+		s.acquireOrEnqueue(ctx, r, res)
+		return
 	}
 	res.err = s.acquireOutcome(err, &r.Key)
-	if res.err != nil {
+	switch {
+	case res.err == nil:
+		res.reply, res.err = s.readEntered(reply, r, entry)
+		res.reply.Sent = sent
+	case transport.AllowsFallback(err): // the server may accept a script that does not use the queue
+		s.bypassQueue(r.Key.Lock, res.err)
+		res.abandonEntry(entry, res.err) // the script may have failed after its RPUSH
+	default:
 		res.reply.Place = entry
-		return res, transport.AllowsFallback(err)
 	}
-	res.reply, res.err = s.readEntered(reply, r, entry)
-	res.reply.Sent = sent
-	return res, false
 }
 
 // readEntered decodes the reply of Scripts.Enter for the given queue entry.

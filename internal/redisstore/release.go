@@ -17,13 +17,13 @@ import (
 func (s *Store) Release(ctx context.Context, r driver.ReleaseRequest) (driver.ReleaseReply, error) {
 	mayRestore := r.Restore && hasGrace(&r.Key)
 	r.Restore = false // checking the epoch is too costly for every release
-	reply, err := s.release(ctx, r)
+	reply, err := s.release(ctx, &r)
 	if !mayRestore || !errors.Is(err, driver.ErrLost) {
 		return reply, err
 	}
 	err = ResendOnce(ctx, func(unanswered int) (err error) {
 		r.Restore, r.Unanswered = true, unanswered
-		reply, err = s.release(ctx, r)
+		reply, err = s.release(ctx, &r)
 		return err
 	})
 	if err != nil { // any other error would hide that the key was gone
@@ -34,15 +34,15 @@ func (s *Store) Release(ctx context.Context, r driver.ReleaseRequest) (driver.Re
 
 // release runs the script that uses the wait queue. If the server refuses it,
 // release retries without. If that works, the queue is bypassed for a while.
-func (s *Store) release(ctx context.Context, r driver.ReleaseRequest) (driver.ReleaseReply, error) {
+func (s *Store) release(ctx context.Context, r *driver.ReleaseRequest) (driver.ReleaseReply, error) {
 	useQueue := r.Key.Queue != "" && (r.Place != "" || s.canGrant(r.Key.Lock))
-	raw, rawErr := s.runRelease(ctx, &r, useQueue)
+	raw, rawErr := s.runRelease(ctx, r, useQueue)
 	reply, err := s.readReleased(r.Key.Lock, raw, rawErr)
 	if !useQueue || !transport.AllowsFallback(rawErr) {
 		return reply, err
 	}
 	cause := err
-	raw, rawErr = s.runRelease(ctx, &r, false)
+	raw, rawErr = s.runRelease(ctx, r, false)
 	reply, err = s.readReleased(r.Key.Lock, raw, rawErr)
 	if err == nil || errors.Is(err, driver.ErrLost) {
 		s.bypassQueue(r.Key.Lock, cause)

@@ -57,6 +57,13 @@ func replicationError(m *transport.Message) error {
 	return fmt.Errorf("%w: %v", driver.ErrNotReplicated, err)
 }
 
+// requireReplicasFor is requireReplicas for one request.
+func (s *Store) requireReplicasFor(ctx context.Context, r *driver.AcquireRequest, res *acquireResult) {
+	results := []acquireResult{*res}
+	s.requireReplicas(ctx, []driver.AcquireRequest{*r}, results)
+	*res = results[0]
+}
+
 // requireReplicas rolls back each acquire that too few replicas have, and
 // replaces its result. All requests must ask for replicas.
 func (s *Store) requireReplicas(

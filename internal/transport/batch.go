@@ -142,7 +142,7 @@ func (b *Batcher) processBatched(budget *budget, m *Message) error {
 	}
 	spent, err := b.abandon(r)
 	r.detach()
-	b.record(spent, err)
+	b.record(&spent, err)
 	return err
 }
 
@@ -219,7 +219,7 @@ func (b *Batcher) flush() {
 		for i, r := range bt.requests {
 			err := r.batchError(ctx, res, len(ms) == 1)
 			if i == sample {
-				b.record(whole, err)
+				b.record(&whole, err)
 			}
 			r.done <- err
 		}

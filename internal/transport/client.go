@@ -75,7 +75,7 @@ func (c *Client) admit(b *budget, m *Message) (err error) {
 		err = b.pool.enter(b, m)
 	}
 	if err != nil {
-		c.record(*b, err)
+		c.record(b, err)
 	}
 	return err
 }
@@ -83,17 +83,22 @@ func (c *Client) admit(b *budget, m *Message) (err error) {
 // processAdmitted sends m, waits for the reply, and leaves the pool.
 func (c *Client) processAdmitted(b *budget, m *Message) (err error) {
 	defer b.pool.leave()
-	defer func() { c.record(*b, err) }()
+	defer func() { c.record(b, err) }()
 	switch {
 	case b.needsProbe(m) && !b.probe(m), b.ctx.Err() != nil:
 		return b.notSent()
 	case b.pool.kind == pipelinePool:
-		return c.processPipeline(*b, []*Message{m})[0]
-	case c.canRunInline(*b):
-		ctx, cancel := c.inlineContext(*b, m)
+		return c.processPipeline(b, []*Message{m})[0]
+	case c.canRunInline(b):
+		ctx, cancel := c.inlineContext(b, m)
 		defer cancel()
 		return b.commandError(ctx, m, c.send(ctx, m, b.limit), true)
 	}
+	return c.processOnWorker(b, m)
+}
+
+// processOnWorker sends m from another goroutine, which the caller can abandon.
+func (c *Client) processOnWorker(b *budget, m *Message) error {
 	b.checkPool()
 	ctx, cancel, limit := b.forWorker()
 	defer cancel()
@@ -101,7 +106,7 @@ func (c *Client) processAdmitted(b *budget, m *Message) (err error) {
 	if res, ok := b.await(m, startWorker(func() result { return c.send(borrowed, m, limit) })); ok {
 		return b.commandError(ctx, m, res, true)
 	}
-	err = b.abandon(m) // first, so that a hook that misses a value can no longer send m
+	err := b.abandon(m) // first, so that a hook that misses a value can no longer send m
 	borrowed.Detach()
 	return err
 }

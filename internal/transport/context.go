@@ -20,12 +20,12 @@ func (c *Client) borrow(ctx context.Context) *borrow.Context {
 // Cancellation cannot interrupt a read, so in the common case it is not
 // forwarded. That lets commands share one timer instead of allocating their
 // own.
-func (c *Client) inlineContext(b budget, m *Message) (context.Context, context.CancelFunc) {
+func (c *Client) inlineContext(b *budget, m *Message) (context.Context, context.CancelFunc) {
 	ctx, limit := b.ctx, b.limit
 	if d, ok := ctx.Deadline(); limit != sched.Timeout || (ok && time.Until(d) < sched.Timeout) {
 		return context.WithTimeout(ctx, limit)
 	}
-	shared := c.deadline.get()
+	shared := c.deadline.get(b.start)
 	if shared == nil {
 		return context.WithTimeout(context.WithoutCancel(ctx), limit)
 	}
@@ -66,14 +66,13 @@ type sharedDeadline struct {
 }
 
 // get returns the current shared context, or nil if sharing has not started.
-func (s *sharedDeadline) get() context.Context {
+func (s *sharedDeadline) get(now time.Time) context.Context {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.calls < shareAfter {
 		s.calls++
 		return nil
 	}
-	now := time.Now()
 	if s.ctx == nil || !now.Before(s.until) {
 		// The previous context is still in use and expires by itself.
 		s.ctx, s.cancel = context.WithDeadline(context.Background(), now.Add(sched.Timeout))

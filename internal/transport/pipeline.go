@@ -30,7 +30,7 @@ func (c *Client) Pipeline(ctx context.Context, ms []*Message) []error {
 	}
 	b := c.newBudget(ctx, pool, noLimit)
 	errs := b.awaitPipeline(sendCtx, ms, func(ctx context.Context) result { return c.sendOn(ctx, pool, ms) })
-	c.record(b, errs[0])
+	c.record(&b, errs[0])
 	return errs
 }
 
@@ -54,13 +54,13 @@ func (b *Batcher) ProcessEach(ctx context.Context, ms []*Message) []error {
 		return slices.Repeat([]error{err}, len(ms))
 	}
 	defer budget.pool.leave()
-	errs := b.processPipeline(budget, ms)
-	b.record(budget, errs[0])
+	errs := b.processPipeline(&budget, ms)
+	b.record(&budget, errs[0])
 	return errs
 }
 
 // processPipeline is Process for several commands.
-func (c *Client) processPipeline(b budget, ms []*Message) []error {
+func (c *Client) processPipeline(b *budget, ms []*Message) []error {
 	if (b.needsProbe(ms[0]) && !b.probe(ms[0])) || b.ctx.Err() != nil {
 		return mapErrors(ms, func(*Message) error { return b.notSent() })
 	}

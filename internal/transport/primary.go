@@ -105,7 +105,7 @@ func (p *pool) state(due time.Time) serverState {
 // record notes the outcome of a command. Without a reply, or after one from a former
 // primary, it reloads a cluster's slot map. go-redis itself does that only on a
 // redirect or once a minute, and a client with ReadOnly gets no redirect for a script.
-func (c *Client) record(b budget, err error) {
+func (c *Client) record(b *budget, err error) {
 	f, p, now := failureOf(err), c.primary, time.Now()
 	p.mu.Lock()
 	switch {

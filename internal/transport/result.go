@@ -62,11 +62,11 @@ func (b budget) abandon(m *Message) error {
 }
 
 // notSent returns the failure of a command that was not written in time.
-func (b budget) notSent() error {
+func (b *budget) notSent() error {
 	return &Failure{Class: Retryable, err: b.notSentReason(), unanswered: b.overdue(b.start), blocked: b.isBlocked()}
 }
 
-func (b budget) notSentReason() error {
+func (b *budget) notSentReason() error {
 	if sched.Expired(b.ctx) {
 		return fmt.Errorf("not sent to Redis in time: %w", b.reason())
 	}
@@ -74,7 +74,7 @@ func (b budget) notSentReason() error {
 }
 
 // reason returns the error of the caller's context, or else a timeout error.
-func (b budget) reason() error {
+func (b *budget) reason() error {
 	if sched.Expired(b.ctx) {
 		return cmp.Or(errwrap.Context(b.ctx), context.DeadlineExceeded)
 	}
@@ -84,7 +84,7 @@ func (b budget) reason() error {
 // commandError converts the result of sending m under sendCtx to nil, ErrNil
 // or a *Failure. alone means that m did not share its write with other
 // commands.
-func (b budget) commandError(sendCtx context.Context, m *Message, res result, alone bool) error {
+func (b *budget) commandError(sendCtx context.Context, m *Message, res result, alone bool) error {
 	err := res.err
 	switch {
 	case err == nil:

@@ -92,7 +92,7 @@ func (c *Client) pool() *pool {
 
 // canRunInline reports whether a command stays within b without a worker, and is
 // unlikely to be cut off, which would close its connection.
-func (c *Client) canRunInline(b budget) bool {
+func (c *Client) canRunInline(b *budget) bool {
 	left := noLimit
 	if deadline, ok := b.ctx.Deadline(); ok {
 		left = deadline.Sub(b.start)

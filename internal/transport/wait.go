@@ -50,7 +50,7 @@ func (c *Client) newBudget(ctx context.Context, pool *pool, limit time.Duration)
 }
 
 // overdue reports whether about a whole time limit has passed since t.
-func (b budget) overdue(t time.Time) bool { return time.Since(t) >= min(b.limit, sched.Timeout)*9/10 }
+func (b *budget) overdue(t time.Time) bool { return time.Since(t) >= min(b.limit, sched.Timeout)*9/10 }
 
 // A wait is a command's position on the timeline of the package comment.
 type wait struct {

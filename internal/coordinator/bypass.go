@@ -1,0 +1,68 @@
+package coordinator
+
+import (
+	"errors"
+
+	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/errwrap"
+	"github.com/lock/lock/internal/lease"
+)
+
+// bypassLocalQueue serves a caller that need not queue, because a lease lingers or
+// Redis can tell at once. It returns neither a grant nor an error for other callers.
+func (q *acquisition) bypassLocalQueue() (*lease.Grant, error) {
+	q.noteArrival(&q.req)
+	if g, err := q.takeLingering(q.caller, q.waiting, &q.req); g != nil || err != nil {
+		return g, err
+	}
+	if !q.req.Try && (q.req.Terms.Permits > 1 || q.req.Once) && q.shouldBarge() {
+		return q.bargeBeforeWait()
+	}
+	return nil, nil
+}
+
+// bargeBeforeWait barges for a caller that may wait. It returns neither a grant
+// nor an error if the caller should go on to do so.
+func (q *acquisition) bargeBeforeWait() (*lease.Grant, error) {
+	g, final, err := q.barge()
+	if err != nil && (final || q.waiting.Err() != nil) {
+		return nil, errwrap.WithContext(q.caller, err) // it may have ended since barge checked
+	}
+	return g, nil
+}
+
+// shouldBarge reports whether to ask Redis before queueing behind other
+// goroutines. Once does so if the queue head is waiting out a done mark. A
+// semaphore does so unless the head has found it full, since each turn in the
+// queue takes a round trip.
+func (q *acquisition) shouldBarge() bool {
+	head, ok := q.queue.state(q.req.Key.Lock)
+	if q.req.Once {
+		return errors.Is(head.lastErr, driver.ErrDone)
+	}
+	return ok && head.lastErr == nil && head.notBefore.IsZero()
+}
+
+// barge tries the store without waiting while another goroutine is the queue
+// head. To the local queue the caller looks like another process. final means
+// that waiting would not help.
+func (q *acquisition) barge() (g *lease.Grant, final bool, err error) {
+	request := q.req
+	request.Try = true
+	var own headState
+	var l *lease.Lease
+	defer func() {
+		if l == nil && own.attempt != nil { // also if the store panicked
+			own.attempt.close()
+		}
+	}()
+	if l = q.tryFirst(q.waiting, &request, &own); l == nil {
+		a := own.attempt
+		a.barging = true
+		if l = a.retry(q.waiting); l == nil {
+			return nil, a.last.final, a.errs.explain(q.caller, q.waiting)
+		}
+	}
+	l.Barged = true
+	return q.begin(l), false, nil
+}

@@ -1,0 +1,89 @@
+package coordinator
+
+import (
+	"context"
+	"time"
+
+	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/lease"
+)
+
+// tryFirst sends a caller's first acquire command. If that fails or the store
+// panics, it leaves an attempt in head, which the caller must retry, pass on or close.
+//
+// An attempt is large, so none is on the stack while the command is in flight.
+func (c *Coordinator) tryFirst(ctx context.Context, p *Request, head *headState) (l *lease.Lease) {
+	if !p.Try && c.queuedRecently() {
+		return c.tryFirstSubscribed(ctx, p, head)
+	}
+	ctx, cancel := p.firstTryContext(ctx)
+	defer cancel()
+	var cmd command
+	c.prepareFirst(&cmd.req, p, head.contention)
+	defer func() { l, head.attempt = c.handleFirst(ctx, &cmd, p, head.contention) }()
+	cmd.send(ctx, c.store)
+	return nil // the deferred call sets the result
+}
+
+// prepareFirst makes req the first request for p, under a new token. Inlining
+// would put its attempt in the frame of tryFirst.
+//
+//go:noinline
+func (c *Coordinator) prepareFirst(req *driver.AcquireRequest, p *Request, others contention) {
+	var a attempt
+	a.init(c, p, others)
+	*req = a.nextRequest()
+}
+
+// handleFirst returns the lease that cmd has acquired, or else the attempt to go on with.
+func (c *Coordinator) handleFirst(
+	ctx context.Context, cmd *command, p *Request, others contention,
+) (*lease.Lease, *attempt) {
+	var a attempt
+	a.init(c, p, others)
+	a.token.value = cmd.req.Token
+	if l := a.handleReply(ctx, cmd); l != nil {
+		return l, nil
+	}
+	unfinished := a // only a refused caller pays for a heap copy and an inbox
+	unfinished.sub.inbox = newInbox()
+	return nil, &unfinished
+}
+
+// queuedRecently reports whether the process was in a wait queue a moment ago.
+func (c *Coordinator) queuedRecently() bool {
+	last := c.lastQueued.Load()
+	return c.queuer != nil && last != 0 && time.Now().UnixNano()-last <= int64(time.Second)
+}
+
+// tryFirstSubscribed is tryFirst for a lock that is probably contended. If the grant
+// subscription of an earlier wait still exists, the first try joins the wait queue.
+func (c *Coordinator) tryFirstSubscribed(ctx context.Context, p *Request, head *headState) *lease.Lease {
+	a := new(attempt)
+	a.init(c, p, head.contention)
+	a.sub.inbox = newInbox()
+	_ = a.subscribeGrants(context.Background(), true) // otherwise it is a plain try
+	head.attempt = a
+	l := a.try(ctx)
+	if l != nil {
+		a.sub.end()
+	}
+	return l
+}
+
+// tryWithFreeTTL makes the first try with Request.FreeTTL. If that fails, it
+// leaves an attempt in q.head that goes on with the usual TTL. That needs a new
+// token, because a delayed command could still give the old one FreeTTL.
+func (q *acquisition) tryWithFreeTTL() *lease.Lease {
+	l := q.tryFirst(q.waiting, q.req.withFreeTTL(), &q.head)
+	a := q.head.attempt
+	if l == nil && a.last.unknown {
+		l = a.retry(q.waiting)
+	}
+	if l == nil {
+		a.errs.rolledBack = a.errs.inDoubt
+		a.replaceToken()
+		a.request = q.req
+	}
+	return l
+}

@@ -1,0 +1,103 @@
+package coordinator
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/lock/lock/internal/lease"
+	"github.com/lock/lock/internal/schema"
+)
+
+// joinLocalQueue makes the caller the queue head, at once if no other goroutine
+// wants the lock. If isHead is false, the call has ended before that: with an
+// error, or with a grant that needed no head, as in a handoff.
+func (q *acquisition) joinLocalQueue() (g *lease.Grant, isHead bool, err error) {
+	if q.req.Try {
+		if q.req.FreeTTL > 0 {
+			q.req = *q.req.withFreeTTL()
+		}
+		return q.joinIfEmpty()
+	}
+	key, info := q.req.Key.Lock, waiterInfo{terms: q.req.Terms, stopAt: q.req.StopAt}
+	if info.stopAt != "" {
+		q.stoppable.Add(1)
+		defer q.stoppable.Add(-1)
+	}
+	if q.req.Once {
+		info.onceSince = time.Now()
+	}
+	if q.kind == schema.WriteSide {
+		q.req.arrived = time.Now()
+	}
+	for position := uint64(0); ; {
+		w, head := q.queue.enter(key, info, position)
+		q.ExpireLingering(key) // a lease may have just begun to linger
+		delivered := true
+		if w != nil {
+			q.queued = cmp.Or(q.queued, time.Now())
+			q.notifyWait()
+			if head.kind == headHolding {
+				q.reserveIfNeeded(head.held) // this waiter may need a handoff
+			}
+			head, delivered = w.wait(q.waiting)
+			q.lastHeld = w.lastHeld
+		}
+		switch ended := q.waiting.Err() != nil; {
+		case !delivered, head.kind == headDismisses:
+			return q.giveUp(&head)
+		case head.kind == headPassed && !ended:
+			q.head = head
+			return nil, true, nil
+		case head.kind == headPassed:
+			q.passHead(key, head)
+			return q.giveUp(&head)
+		case head.kind == headAdmitsReader, head.kind == headAdmitsBatch:
+			if g, err := q.join(&head); g != nil || err != nil {
+				return g, false, err
+			}
+			if q.kind != schema.ReadSide { // readers are admitted all at once, so their order does not matter
+				position = w.position
+			}
+		case !ended && head.grant.Usable(): // from here on, the kind is headHandedOff
+			head.grant.Begin(q.req.Hold)
+			return head.grant, false, nil
+		case ended:
+			q.discard(head.grant)
+			return q.giveUp(&head)
+		default: // too little of the lease is left
+			q.discard(head.grant)
+		}
+	}
+}
+
+// joinIfEmpty is joinLocalQueue for a caller that does not wait. If there is a head,
+// the caller barges. It sends nothing if that head is known to hold the lock,
+// unless it has a handover ticket (From), which only Redis can refuse.
+func (q *acquisition) joinIfEmpty() (g *lease.Grant, isHead bool, err error) {
+	head, free := q.queue.tryEnter(q.req.Key.Lock)
+	switch {
+	case free:
+		return nil, true, nil
+	case q.req.From == "" && head.kind == headHolding && head.held.Held():
+		return nil, false, head.held.HeldError()
+	default:
+		g, _, err = q.barge()
+		return g, false, err
+	}
+}
+
+// giveUp ends a wait in the local queue with what the queue head has learned.
+// If that is nothing, the lock may be free, and WithMaxWait allows one try.
+func (q *acquisition) giveUp(head *headState) (g *lease.Grant, isHead bool, err error) {
+	err = head.lastErr
+	switch {
+	case head.held != nil && head.held.Held():
+		err = head.held.HeldError()
+	case err == nil && q.req.mayTry():
+		q.req.Try = true
+		return q.joinIfEmpty()
+	case head.held != nil: // its release is under way
+		q.lastHeld = HeldAt(head.held.ReleasedAt(), 0)
+	}
+	return nil, false, errorHistory{own: err}.explain(q.caller, q.waiting)
+}
