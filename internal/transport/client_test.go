@@ -79,7 +79,7 @@ func TestProcessInlineOrOnWorker(t *testing.T) { synctest.Test(t, processInlineO
 func processInlineOrOnWorker(t *testing.T) {
 	cancellable, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	near, cancel := context.WithTimeout(t.Context(), 2*sched.Timeout-time.Millisecond)
+	near, cancel := context.WithTimeout(t.Context(), 250*time.Millisecond)
 	defer cancel()
 	for _, c := range []struct {
 		inline, wrapped bool
@@ -88,7 +88,7 @@ func processInlineOrOnWorker(t *testing.T) {
 	}{
 		{true, false, cancellable, true}, {false, false, cancellable, true}, {false, false, context.Background(), true},
 		{true, true, cancellable, true}, {false, true, cancellable, false}, {false, true, context.Background(), false},
-		{true, false, near, true}, {false, false, near, false},
+		{true, false, near, true}, {false, false, near, true}, {false, true, near, false},
 	} {
 		m := redistest.Mini(t)
 		rdb := redistest.MiniClient(t, m, func(o *redis.Options) { o.ContextTimeoutEnabled = c.inline })

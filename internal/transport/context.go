@@ -22,7 +22,10 @@ func (c *Client) borrow(ctx context.Context) *borrow.Context {
 // own.
 func (c *Client) inlineContext(b *budget, m *Message) (context.Context, context.CancelFunc) {
 	ctx, limit := b.ctx, b.limit
-	if d, ok := ctx.Deadline(); limit != sched.Timeout || (ok && time.Until(d) < sched.Timeout) {
+	switch {
+	case b.untilDeadline() <= limit:
+		return ctx, func() {}
+	case limit != sched.Timeout:
 		return context.WithTimeout(ctx, limit)
 	}
 	shared := c.deadline.get(b.start)
