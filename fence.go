@@ -1,20 +1,20 @@
 package lock
 
+// Each fenced name has a counter in Redis, which has no TTL. The script that grants
+// the lock also advances the counter with INCRBY (lua/storage/counter.lua), so fences
+// are in the order of the grants. A lease may take several, for its handoffs. With
+// WithClockFencing, the counter is first raised to the server's clock
+// (lua/lib/counter.lua).
+
 import (
 	"context"
 	"errors"
 	"fmt"
 	"math"
-	"strconv"
-
-	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/coordinator"
 	"github.com/lock/lock/internal/errwrap"
-	"github.com/lock/lock/internal/redisstore"
-	"github.com/lock/lock/internal/schema"
-	"github.com/lock/lock/internal/transport"
 )
 
 // Fence is a fencing token: a number that increases with every grant of a name,
@@ -82,52 +82,4 @@ func (l *Locker) raiseFence(ctx context.Context, name string, atLeast Fence) err
 			Unanswered: unanswered,
 		})
 	})
-}
-
-// Set atomically writes value to a Redis key, unless a holder with a higher
-// fence has already written there. Like the command SET, it replaces any value
-// and TTL. A holder may write many times with one fence, also concurrently.
-//
-// Set guarantees only that a write never replaces one with a higher fence:
-//
-//   - It accepts both holders if two primaries have issued the same fence.
-//   - It does not protect a read-modify-write, because an older holder can
-//     still write between the read and Set.
-//   - If the server of rdb loses writes, it also forgets their fences.
-//
-// The SQL in the [fencing guide] covers these cases.
-//
-// The highest fence seen is stored at a second key in the same cluster slot:
-// key+":fenced", followed by ":{key}" if key has no hash tag. If key has braces
-// that form no tag, the second key starts with "fenced:" or has a numeric tag.
-// It has no TTL, and deleting it lets stale holders write again.
-//
-// The error is an [*Error]. It matches [ErrStale] if the write was refused,
-// [ErrNoFence] if f is zero, and [ErrUnknown] if no reply came. After
-// ErrUnknown it is safe to retry. The unanswered write may still happen later,
-// but never after a write with a higher fence. Set panics on the clients that
-// [New] refuses.
-//
-// [fencing guide]: https://github.com/lock/lock/blob/main/docs/fencing.md
-func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, value any) error {
-	if f <= 0 {
-		return &Error{Op: "write", Name: key, Err: ErrNoFence}
-	}
-	if err := checkLength("key", key, maxKey); err != nil {
-		return &Error{Op: "write", Name: key, Err: err}
-	}
-	client := transport.NewBatcher(transport.New(rdb))
-	reply, _, err := client.Run(ctx, setScript, 0, 0, func(m *transport.Message, args []any) []any {
-		return append(args, 2, key, schema.FenceMarkKey(key),
-			m.Marker(strconv.FormatInt(int64(f), 10)), value)
-	})
-	err = redisstore.Outcome(client, err)
-	switch {
-	case err != nil || reply == int64(1):
-	case reply == int64(0):
-		err = ErrStale
-	default:
-		err = redisstore.Unexpected(reply)
-	}
-	return opError("write", key, err)
 }

@@ -1,118 +1,27 @@
 package lock
 
+// A lock is a Redis key that holds a token: a random UUID, which is new for each
+// lease (see schema.NewToken). It is acquired with
+//
+//	SET lock:NAME TOKEN NX PX TTL
+//
+// The scripts that renew and release it first compare the key with the token, so a
+// former holder cannot touch a later one's lock. scripts.go lists them, watchdog.go
+// sends the renewals, and fence.go describes the optional counter.
+
 import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/coordinator"
 	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
-	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
 )
-
-// A Locker acquires locks. Create one with [New] for each Redis and share it;
-// it is safe for concurrent use. An idle Locker runs nothing, so there is
-// nothing to close.
-type Locker struct {
-	core *core
-	opts options
-}
-
-// core is the state shared by a Locker and the variants that With returns.
-type core struct {
-	store       driver.Store
-	watchdog    *watchdog
-	coordinator *coordinator.Coordinator
-	events      sched.Counter // not yet delivered to an observer
-	hasQueue    bool          // the store has wait queues
-	moves       bool          // it can transfer a key between tokens
-	kind        schema.Kind
-	permits     int // see lease.Terms
-}
-
-// New returns a Locker on one Redis: a single server, a Sentinel-managed
-// primary, or a Cluster. It does no I/O.
-//
-// Locks are exclusive with any client options, as long as the client talks to
-// the primary. Set ContextTimeoutEnabled if you can, because commands are
-// cheaper with it. With Cluster or Sentinel, holders survive the loss of a
-// machine only if the client has short timeouts, as in the examples. New logs a
-// warning if PipelinePoolSize is negative, because renewals need the pipeline
-// pool when the main pool is exhausted.
-//
-// rdb must be a *redis.Client, a *redis.ClusterClient or a struct that embeds
-// one. New panics on any other go-redis client, because one that switches
-// servers, as redis.Ring and redis.MultiDBClient do, can give a lock two
-// holders. It also panics if rdb is nil or an option is invalid.
-//
-// If the struct adds a prefix to keys in its own SetNX, Eval or EvalSha
-// methods, the Locker bypasses those methods, and so locks a different key than
-// code that calls them. Pass the embedded client instead, and add the prefix
-// with [WithKey].
-func New(rdb redis.UniversalClient, opts ...Option) *Locker {
-	return NewWithStore(NewStore(rdb), opts...)
-}
-
-// NewWithStore returns a Locker on s. Lockers on equal Stores are assumed to
-// share their keys. It panics if s is nil or not comparable, or if an option is
-// invalid.
-func NewWithStore(s Store, opts ...Option) *Locker {
-	if v := reflect.ValueOf(s); s == nil || (v.Kind() == reflect.Pointer && v.IsNil()) {
-		panic("lock: nil Store")
-	}
-	if !reflect.ValueOf(s).Comparable() {
-		panic("lock: a Store must be comparable; use a pointer")
-	}
-	w := newWatchdog(s)
-	c := &core{
-		store:       s,
-		watchdog:    w,
-		coordinator: coordinator.New(s, &w.Schedule, &w.panics),
-	}
-	w.onLost = c.coordinator.LeaseLost
-	_, c.hasQueue = s.(driver.Queuer)
-	_, c.moves = s.(driver.Mover)
-	c.kind, c.permits = schema.KindOf(s)
-	l := &Locker{core: c, opts: options{wantTTL: defaultTTL, handoffs: defaultHandoffs}}
-	l = l.With(opts...)
-	if p, ok := s.(interface{ PipelinePoolDisabled() bool }); ok && p.PipelinePoolDisabled() {
-		observe.Warn(l.opts.logger, "lock: locks are lost if the client's pool stays exhausted; "+
-			"leave PipelinePoolSize at its default, or use a dedicated client")
-	}
-	return l
-}
-
-// With returns a variant of l: a Locker with the options of l, changed by opts.
-// A variant is cheap, because it shares the renewal timers of l. It also shares
-// the in-memory queues of waiting goroutines, unless the two differ in
-// [WithGracePeriod] or [WithReplicas]. The variant and l exclude each other
-// like any two Lockers on one Redis. With panics if an option is invalid.
-func (l *Locker) With(opts ...Option) *Locker {
-	v := &Locker{core: l.core, opts: l.opts}
-	for _, opt := range opts {
-		if opt == nil {
-			panic("lock: nil Option")
-		}
-		opt(&v.opts)
-	}
-	if err := v.opts.check(); err != nil {
-		panic("lock: " + err.Error())
-	}
-	if v.core.kind != schema.Plain {
-		v.opts.handoffs = 0 // each holder needs its own permit
-	}
-	v.opts.durability = v.opts.newDurability()
-	v.opts.ttl = leaseTTL(v.opts.wantTTL.Truncate(time.Millisecond), v.opts.durability)
-	return v
-}
 
 // Acquire waits until it holds the lock, ctx ends or [WithMaxWait] elapses. The
 // lock is then renewed until it is released, even if ctx ends. Prefer
@@ -154,14 +63,13 @@ func (l *Locker) TryAcquire(ctx context.Context, name string) (*Lock, error) {
 // acquire implements Acquire or, if try is set, TryAcquire. The lock's context
 // ends with parent. The steps are:
 //
-//  1. newRequest validates the call and derives the Redis keys.
-//  2. awaitGrant calls coordinator.Coordinator.Acquire, which queues the caller
-//     locally. The caller either receives the previous holder's lease by
-//     handoff or, as queue head, contends in Redis.
-//  3. redisstore.Store.Acquire makes each attempt. It sends SET NX PX, or
-//     lua/acquire.lua if it needs more than yes or no, such as a fence. A
-//     waiter joins the Redis queue with lua/enter.lua, and the holder's
-//     lua/pass.lua later grants it the lock.
+//  1. initRequest validates the call and derives the Redis keys.
+//  2. coordinator.Coordinator.Acquire joins the local queue. If another goroutine
+//     wants the lock, the caller waits there, and may get the lease by handoff.
+//  3. redisstore.Store.Acquire sends SET NX PX, or lua/acquire.lua if it needs
+//     more than yes or no, such as a fence. Only after a refusal does the caller
+//     join the queue in Redis with lua/enter.lua, and the holder's lua/pass.lua
+//     later grants it the lock.
 //  4. Package lease computes the deadline and schedules the renewals, which
 //     watchdog.go sends.
 //  5. newLock and attach tie the caller's Lock and its context to the grant.
@@ -173,7 +81,7 @@ func (l *Locker) acquire(
 		return nil, &Error{Op: "acquire", Name: name, Err: err}
 	}
 	req.Try = try
-	g, err := l.awaitGrant(ctx, &req)
+	g, err := l.requestGrant(ctx, &req)
 	if err != nil {
 		return nil, err
 	}
@@ -226,9 +134,9 @@ func (l *Locker) initRequest(ctx context.Context, req *coordinator.Request, name
 	return nil
 }
 
-// awaitGrant passes req to the coordinator and emits the observer's events. It
+// requestGrant passes req to the coordinator and emits the observer's events. It
 // waits unless req.Try is set.
-func (l *Locker) awaitGrant(ctx context.Context, req *coordinator.Request) (*lease.Grant, error) {
+func (l *Locker) requestGrant(ctx context.Context, req *coordinator.Request) (*lease.Grant, error) {
 	events := l.newEmitter(req.Terms.Name)
 	if events != nil {
 		req.OnWait = func() { events.waiting(ctx) }
@@ -461,30 +369,4 @@ func (lk *Lock) doResult(overran bool, releaseErr, err error) error {
 		return err
 	}
 	return withLoss(lk.wrapLoss(releaseErr), err)
-}
-
-// Wait blocks until l and its variants are idle: they have no held locks,
-// waiting callers, background deletes, subscriptions or undelivered events. It
-// returns ctx's error if ctx ends first. Call Wait before the process exits, so
-// that background deletes can finish, and at the end of a test.
-//
-// Wait releases at once any lease that [WithLinger] is keeping, and no lease
-// lingers while Wait is running.
-func (l *Locker) Wait(ctx context.Context) error {
-	resume := l.core.coordinator.PauseLingering()
-	defer resume()
-	busy := &l.core.watchdog.Busy
-	for {
-		for _, wait := range []func(context.Context) error{
-			busy.Wait, l.core.coordinator.WaitForCleanup, l.core.store.Wait,
-		} {
-			if err := wait(ctx); err != nil {
-				return err
-			}
-		}
-		// New work may have started during the waits above.
-		if busy.Count() == 0 && l.core.coordinator.PendingCleanups() == 0 {
-			return l.core.events.Wait(ctx)
-		}
-	}
 }

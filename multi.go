@@ -102,7 +102,7 @@ func (l *Locker) acquireAll(
 	wait := func(i int) (*lease.Grant, error) {
 		reqs[i].Try = false
 		req := reqs[i] // a copy, because it gets the observer of this wait
-		g, err := l.awaitGrant(ctx, &req)
+		g, err := l.requestGrant(ctx, &req)
 		givingUp = err != nil
 		return g, err
 	}

@@ -25,6 +25,24 @@ func NewStore(rdb redis.UniversalClient) Store {
 // and replies. They share the functions in lua/lib, and reach the lock key
 // through those in lua/storage.
 //
+// A free lock is acquired with SET NX PX, and needs two scripts:
+//
+//	renew.lua      if the key has the token, PEXPIRE it
+//	pass.lua       if the key has the token, DEL it or grant it to the next waiter
+//
+// The others are for waiting, options and administration:
+//
+//	acquire.lua    acquires when SET is not enough, as with a fence or a retry
+//	enter.lua      acquires, or joins the wait queue
+//	prolong.lua    renews, and reserves fences for handoffs
+//	release.lua    releases without using the wait queue
+//	pass_each.lua  releases several locks
+//	hold.lua       releases but keeps the key, for Once and WithMinHold
+//	inspect.lua    reads a lock's state
+//	break.lua      ends a lease without its holder
+//	raise.lua      raises a fence counter
+//	set.lua        writes a value unless its fence is stale
+//
 //go:embed lua
 var luaFiles embed.FS
 

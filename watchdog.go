@@ -3,14 +3,10 @@ package lock
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/coordinator"
-	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/sched"
@@ -22,7 +18,8 @@ import (
 //  1. About every third of the TTL, the Renewals timer calls renewAll with the
 //     leases that are due or nearly due.
 //  2. renew sends each batch through redisstore.Store.Renew, which runs
-//     lua/renew.lua in pipelines. Batches do not wait for each other.
+//     lua/renew.lua in pipelines: if the key still has the token, PEXPIRE resets
+//     its TTL. Batches do not wait for each other.
 //  3. lease.Lease.Renewed applies each reply. Success moves the deadline, which
 //     counts from before the command was written. So a late reply is safe to
 //     use while the lease is still valid.
@@ -35,6 +32,9 @@ import (
 // different connection. The first two use the client's main pool where go-redis
 // allows that, the third its pipeline pool, and the fourth probes for a working
 // connection: see transport.RenewalRoutes.
+//
+// Cancelling the caller's context does not stop the renewals. Its work may still be
+// running, and if the key expired meanwhile, a second holder could start beside it.
 type watchdog struct {
 	lease.Schedule
 	store  driver.Store
@@ -125,66 +125,4 @@ func (w *watchdog) expire(leases []*lease.Lease) {
 		}
 		observe.Warn(loss.Logger, loss.Message, "name", loss.Name, "error", loss.Err)
 	}
-}
-
-// Extend moves [Lock.Deadline] to at least ttl from now. Most callers never
-// need it, because a lock is renewed automatically. Call it before a planned
-// pause in which renewals cannot run, or to give the recipient of a
-// [Lock.Handover] more time.
-//
-// Extend never shortens the lease, and later renewals use the Locker's TTL
-// again. The key's TTL becomes ttl plus the allowance for clock drift, rounded
-// up to whole milliseconds. ttl must be between 10 ms and ten years.
-//
-// With [WithGracePeriod], ttl must not exceed the period. The key's TTL is
-// capped at the period, so the deadline may fall short by that allowance.
-//
-// Extend retries until ctx ends, for about a second at most, or two if Redis
-// does not reply. The error is an [*Error]. It matches [ErrLost] or
-// [ErrReleased] if the lock is no longer held. It matches [ErrUnknown] if no
-// reply came, and the previous deadline then stands. An invalid ttl changes
-// nothing.
-func (lk *Lock) Extend(ctx context.Context, ttl time.Duration) error {
-	return opError("extend", lk.Name(), lk.extend(ctx, ttl))
-}
-
-func (lk *Lock) extend(ctx context.Context, ttl time.Duration) error {
-	if err := lk.grant.Check(); err != nil {
-		return err
-	}
-	if err := checkTTL(ttl); err != nil {
-		return err
-	}
-	if ctx.Err() != nil {
-		return errwrap.Context(ctx)
-	}
-	l := lk.grant.Lease
-	if limit := leaseTTL(ttl, l.Key.Durability); limit < ttl {
-		return fmt.Errorf("a TTL of %v is longer than the grace period of %v", ttl, limit)
-	}
-	r := l.RenewRequest(leaseTTL(lease.WithDrift(ttl), l.Key.Durability))
-	err := coordinator.Retry(ctx, func(unanswered int) error {
-		r.Unanswered = unanswered
-		if err := lk.grant.Extend(r.TTL); err != nil {
-			return err
-		}
-		step, cancel := context.WithTimeout(ctx, sched.Timeout)
-		defer cancel()
-		sent := lease.Now()
-		var reply driver.RenewReply
-		var err error
-		lk.core.store.Renew(step, []driver.RenewRequest{r}, func(_ int, a driver.RenewReply, e error) {
-			reply, err = a, e
-		})
-		l.ReportRestored(&reply)
-		if err == nil {
-			return l.Confirm(sent.OrAt(reply.Sent), r.TTL)
-		}
-		return hideStepTimeout(ctx, step, err)
-	})
-	if errors.Is(err, ErrLost) {
-		l.MarkLost(err)
-		return lk.grant.Check()
-	}
-	return err
 }

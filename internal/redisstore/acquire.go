@@ -204,8 +204,8 @@ const hashLength = 16
 
 // readHeld decodes the {ms, holder} reply for a key that was not acquired.
 func readHeld(list []any) (driver.AcquireReply, error) {
-	remaining, ok := list[0].(int64)
-	holder, ok2 := list[1].(string)
+	remaining, ok := list[heldRemaining].(int64)
+	holder, ok2 := list[heldHolder].(string)
 	if !ok || !ok2 {
 		return driver.AcquireReply{}, Unexpected(list)
 	}

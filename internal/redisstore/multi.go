@@ -154,7 +154,7 @@ func (s *Store) releaseGroup(
 		}
 		// Behind a proxy the keys may be on several servers: see AcquireEach.
 		// Other refusals concern single keys, and Release finds out which.
-		scattered := raw == int64(0) || transport.HasCode(err, "CROSSSLOT")
+		scattered := raw == ReplyRefused || transport.HasCode(err, "CROSSSLOT")
 		if scattered {
 			s.noGroups.Add(struct{}{}, errSendSeparately, refusal.Long)
 		}

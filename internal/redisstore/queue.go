@@ -61,9 +61,9 @@ func (s *Store) acquireOrEnqueue(ctx context.Context, r *driver.AcquireRequest, 
 func (s *Store) readEntered(
 	reply any, r *driver.AcquireRequest, entry string,
 ) (got driver.AcquireReply, err error) {
-	if list, ok := reply.([]any); ok && len(list) == 5 {
-		got, err = readHeld(list[:2])
-		position, _ := list[2].(int64)
+	if list, ok := reply.([]any); ok && len(list) == heldFields {
+		got, err = readHeld(list)
+		position, _ := list[heldPosition].(int64)
 		switch {
 		case position > 0:
 			got.Place, got.Ahead = entry, int(position-1)
@@ -72,19 +72,19 @@ func (s *Store) readEntered(
 		default:
 			s.noQueue.Add(r.Key.Lock, errQueueFull, refusal.Long)
 		}
-		got.Kept = list[3] == holderMark
-		if list[3] != holderQueueAware && !got.Kept {
+		got.Kept = list[heldKind] == holderMark
+		if list[heldKind] != holderQueueAware && !got.Kept {
 			got.Deaf = true
 			cause := errOtherLibrary
-			if list[3] == holderQueueUnaware {
+			if list[heldKind] == holderQueueUnaware {
 				cause = errOlderVersion
 			}
 			s.unaware.Add(r.Key.Lock, cause, refusal.Long)
 		}
-		switch list[4] {
-		case int64(1): // the primary does not count our subscription
+		switch list[heldSubscription] {
+		case subscriptionMissing:
 			s.hub.Reconnect(schema.GrantChannel(r.Key.Lock, s.id))
-		case int64(2): // scripts cannot publish to it
+		case subscriptionNeedsClassic:
 			s.hub.UseClassic(schema.GrantChannel(r.Key.Lock, s.id))
 		}
 		return got, err
@@ -122,13 +122,6 @@ var (
 	errOlderVersion = errors.New("locked by a version that has no queue")
 )
 
-// Kinds of holder: see lua/lib/holder.lua.
-const (
-	holderQueueAware int64 = iota + 1
-	holderQueueUnaware
-	holderMark
-)
-
 // unawareClients returns what is known of the queue-unaware clients of key.
 func (s *Store) unawareClients(key *driver.Key) any {
 	switch seen := s.unaware.Get(key.Lock); {
@@ -140,10 +133,6 @@ func (s *Store) unawareClients(key *driver.Key) any {
 		return unawareNone
 	}
 }
-
-// needCounter is the reply of a script that has to grant the lock to a fenced
-// waiter and was not given the fence counter.
-const needCounter = "need counter"
 
 // addCounter adds the fence counter to key if reply asks for it, and reports
 // whether the command has to be repeated.

@@ -101,17 +101,18 @@ func (s *Store) runRelease(
 
 // readReleased reads the reply or error of a release script: see lua/pass.lua.
 func (s *Store) readReleased(key string, reply any, err error) (driver.ReleaseReply, error) {
-	if isWrongType(err) || reply == int64(0) {
+	if isWrongType(err) || reply == ReplyRefused {
 		return driver.ReleaseReply{}, driver.ErrLost
 	}
 	if err = s.outcome(err); err != nil {
 		return driver.ReleaseReply{}, err
 	}
-	if n, ok := reply.(int64); ok && n < 0 {
-		return driver.ReleaseReply{Passed: n == -1, Ajar: time.Duration(-1-n) * time.Millisecond}, nil
+	if n, ok := reply.(int64); ok && n <= replyPassed {
+		window := time.Duration(replyPassed-n) * time.Millisecond
+		return driver.ReleaseReply{Passed: n == replyPassed, Ajar: window}, nil
 	}
-	if n, ok := reply.(int64); ok && n > 0 {
-		return driver.ReleaseReply{Listeners: int(n) - 1}, nil
+	if n, ok := reply.(int64); ok && n >= ReplyOK {
+		return driver.ReleaseReply{Listeners: int(n - ReplyOK)}, nil
 	}
 	list, ok := reply.([]any)
 	if !ok || len(list) > 1 {

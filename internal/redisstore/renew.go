@@ -202,14 +202,14 @@ func (s *Store) readRenewed(cmd *redis.Cmd, err error, prolonged bool) (driver.R
 		return driver.RenewReply{}, err // a worker may still be writing to cmd
 	}
 	reply := cmd.Val()
-	if reply == int64(0) {
+	if reply == ReplyRefused {
 		return driver.RenewReply{}, driver.ErrLost
 	}
 	list, _ := reply.([]any)
 	if len(list) == 2 && list[0] == "broken" {
 		return driver.RenewReply{}, brokenError(fmt.Sprint(list[1]))
 	}
-	if reply == int64(1) && !prolonged {
+	if reply == ReplyOK && !prolonged {
 		return driver.RenewReply{}, nil
 	}
 	if len(list) == 2 && prolonged {

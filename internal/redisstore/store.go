@@ -194,7 +194,7 @@ func (s *Store) RaiseFence(ctx context.Context, r driver.RaiseRequest) error {
 		func(m *transport.Message, args []any) []any {
 			return append(args, 1, r.Key.Fence, m.Marker(strconv.FormatInt(r.AtLeast, 10)))
 		})
-	if err = s.outcome(err); err == nil && reply != int64(1) {
+	if err = s.outcome(err); err == nil && reply != ReplyOK {
 		err = Unexpected(reply)
 	}
 	return err

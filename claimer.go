@@ -1,0 +1,359 @@
+package lock
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/coordinator"
+	"github.com/lock/lock/internal/errwrap"
+	"github.com/lock/lock/internal/lease"
+	"github.com/lock/lock/internal/redisstore"
+	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/schema"
+)
+
+// claimer is the state of one call on a claim.
+//
+// A caller's token may be used again, so a delete that arrives late could end a
+// later claim. The wait queue and the rollbacks rely on such deletes, and so never
+// see that token. The caller waits under a random one, and then transfers the key
+// as Resume does. model/claim.pml shows what fails without each rule.
+type claimer struct {
+	*core
+	req        coordinator.Request // for the wait under a random token
+	token      string
+	ttl        time.Duration
+	end        time.Time // if set, commands end by then, or after a second if that is later
+	from       Origin
+	reply      driver.AcquireReply // to the last acquire with token
+	unanswered int                 // see driver.Unanswered
+	inDoubt    error               // of the last command with token whose outcome is unknown
+}
+
+// newClaimer validates a call, except for the token.
+func (l *Locker) newClaimer(ctx context.Context, name, token string, ttl time.Duration) (*claimer, error) {
+	var req coordinator.Request
+	err := l.initRequest(ctx, &req, name)
+	if err = cmp.Or(err, checkTTL(ttl)); err != nil {
+		return nil, err
+	}
+	ttl = ttl.Truncate(time.Millisecond)
+	switch limit := leaseTTL(ttl, req.Key.Durability); {
+	case limit < ttl:
+		return nil, fmt.Errorf("a TTL of %v is longer than the grace period of %v", ttl, limit)
+	case l.opts.minHold > 0:
+		return nil, fmt.Errorf("%w: WithMinHold does not apply to claims", errors.ErrUnsupported)
+	case l.opts.grace > 0 && !l.core.moves: // see extend
+		return nil, fmt.Errorf("%w: with WithGracePeriod, claims need a Store that implements driver.Mover",
+			errors.ErrUnsupported)
+	}
+	req.Terms.Handoffs = 0
+	return &claimer{core: l.core, req: req, token: token, ttl: ttl, from: Free}, nil
+}
+
+// checkOwnToken returns an error unless the store can claim with a caller's token.
+func (c *claimer) checkOwnToken() error {
+	switch {
+	case !c.moves:
+		return fmt.Errorf("%w: this Store cannot claim with a caller's token; pass an empty token",
+			errors.ErrUnsupported)
+	case c.kind == schema.Semaphore && len(c.token) != schema.UUIDLen:
+		return fmt.Errorf("%w: a token for a semaphore must be empty or have exactly %d bytes",
+			errors.ErrUnsupported, schema.UUIDLen)
+	}
+	return nil
+}
+
+// claim implements Claim or, if try is set, TryClaim.
+func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duration, try bool) (Claim, error) {
+	l.core.watchdog.Busy.Add(1)
+	defer l.core.watchdog.Busy.Add(-1)
+	c, err := l.newClaimer(ctx, name, token, ttl)
+	if err == nil && token != "" {
+		err = cmp.Or(schema.CheckToken(token), c.checkOwnToken())
+	}
+	if err != nil {
+		return Claim{}, opError("acquire", name, err)
+	}
+	c.req.Try = try
+	if c.req.MaxWait > 0 {
+		c.end = time.Now().Add(c.req.MaxWait)
+	}
+	events := l.newEmitter(name)
+	if events != nil {
+		events.event.TTL = c.ttl
+		c.req.OnWait, c.req.Hold.Observer = func() { events.waiting(ctx) }, events
+	}
+	acquire := c.withOwnToken
+	if token == "" {
+		acquire = c.withRandomToken
+	}
+	claim, err := acquire(ctx)
+	if err != nil {
+		err = c.explain(ctx, err)
+		if events != nil {
+			events.refused(ctx, err)
+		}
+		repanic(err)
+		return Claim{}, acquireError(name, err)
+	}
+	if events != nil {
+		events.granted(ctx, claim.Fence, c.from)
+		events.Ended(ctx, nil)
+	}
+	return claim, nil
+}
+
+// withRandomToken acquires an ordinary lock and stops renewing it.
+//
+// A waiter may be granted the lock and never learn of it. So a claim that is longer
+// than the Locker's TTL waits under the latter, and is then extended.
+func (c *claimer) withRandomToken(ctx context.Context) (Claim, error) {
+	c.req.Claim = true
+	if c.ttl <= c.req.Terms.TTL {
+		c.req.Terms.TTL = c.ttl
+		return c.claimOf(c.acquireDetached(ctx, c.req))
+	}
+	// A free lock takes one command. A quorum always takes two, because its nodes
+	// would otherwise need cleanups for as long as the claim lasts.
+	if c.moves {
+		c.req.FreeTTL = c.ttl
+	}
+	for backoff := (sched.Backoff{}); ; sched.Sleep(ctx, backoff.Next(0)) {
+		g, err := c.acquireDetached(ctx, c.withTimeLeft(c.req))
+		if err == nil || errors.Is(err, ErrHeld) {
+			c.inDoubt = nil // earlier tokens are being rolled back
+		}
+		if err != nil || g.Lease.Terms.TTL == c.ttl {
+			return c.claimOf(g, err)
+		}
+		claim, err := c.extendGrant(ctx, g)
+		if c.req.Try || c.final(ctx, err) {
+			return claim, err
+		}
+	}
+}
+
+// claimOf converts the results of acquireDetached.
+func (c *claimer) claimOf(g *lease.Grant, err error) (Claim, error) {
+	if err != nil {
+		return Claim{}, err
+	}
+	return Claim{c.req.Terms.Name, g.Lease.Token, g.Deadline(), Fence(g.Fence)}, nil
+}
+
+// extendGrant gives a detached grant the claim's TTL, or else rolls it back. It
+// cannot take a free key, so a command that arrives after the rollback is harmless.
+func (c *claimer) extendGrant(ctx context.Context, g *lease.Grant) (claim Claim, err error) {
+	c.token, err = g.Lease.Token, ErrUnknown
+	defer func() {
+		if err != nil { // also after a panic or Goexit in the store
+			c.coordinator.RollBackDetached(g.Lease, c.ttl, c.req.Hold.Observer)
+		}
+	}()
+	if c.moves {
+		claim, err = c.send(ctx, schema.NoToken)
+	} else {
+		if quorum, ok := c.store.(voteAwaiter); ok {
+			quorum.AwaitVote(ctx, c.token, time.Until(g.Deadline()))
+		}
+		claim, err = c.renew(ctx, driver.FenceOff)
+	}
+	switch {
+	case err == nil && time.Now().Before(g.Deadline()): // later, another holder may have had a higher fence
+		claim.Fence = Fence(g.Fence)
+	case err == nil, errors.Is(err, ErrHeld), errors.Is(err, ErrLost):
+		return Claim{}, fmt.Errorf("%w: the lock was lost before it could be extended to the claim's TTL", ErrUnknown)
+	}
+	return claim, err
+}
+
+// final reports whether a call that may wait has to return err.
+func (c *claimer) final(ctx context.Context, err error) bool {
+	_, panicked := errwrap.Panicked(err)
+	late := c.req.MaxWait > 0 && !time.Now().Before(c.end)
+	return err == nil || panicked || driver.IsPermanent(err) || late || ctx.Err() != nil
+}
+
+// withTimeLeft returns req with what remains of WithMaxWait.
+func (c *claimer) withTimeLeft(req coordinator.Request) coordinator.Request {
+	if req.MaxWait > 0 {
+		req.MaxWait = max(time.Until(c.end), 1)
+	}
+	return req
+}
+
+// withOwnToken tries to claim directly, and otherwise waits and transfers the key.
+func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
+	wait := c.req
+	wait.Terms.Fence = driver.FenceOff // the transfer takes the fence
+	first, cancel := c.stepContext(ctx)
+	defer cancel()
+	c.coordinator.ReleaseLingering(first, wait.Key.Lock)
+	for backoff := (sched.Backoff{}); ; sched.Sleep(ctx, backoff.Next(0)) {
+		sent := time.Now()
+		claim, err := c.send(ctx, "")
+		if c.req.Try && redisstore.MayResend(err) && !c.final(ctx, err) {
+			claim, err = c.send(ctx, "")
+		}
+		if c.req.Try || c.final(ctx, err) {
+			return claim, err
+		}
+		wait.LastHeld = coordinator.LastHeld{}
+		if errors.Is(err, ErrHeld) {
+			wait.LastHeld = coordinator.HeldAt(time.Now(), time.Since(sent))
+		}
+		// The token may get the key during the wait, from a command in doubt or from
+		// another call. If it is the holder now and was refused, it has been broken.
+		if wait.StopAt = schema.TokenHash(c.token); wait.StopAt == c.reply.Holder && errors.Is(err, ErrHeld) {
+			wait.StopAt = ""
+		}
+		g, err := c.acquireDetached(ctx, c.withTimeLeft(wait))
+		if errors.Is(err, coordinator.ErrStopped) {
+			continue
+		}
+		if err != nil {
+			return Claim{}, err
+		}
+		if claim, err = c.send(ctx, g.Lease.Token); err != nil || c.reply.AlreadyOurs {
+			c.coordinator.RollBackDetached(g.Lease, wait.Terms.TTL, wait.Hold.Observer) // it was not transferred
+		}
+		if c.final(ctx, err) {
+			return claim, err
+		}
+	}
+}
+
+// acquireDetached returns a grant that is neither renewed nor released.
+func (c *claimer) acquireDetached(ctx context.Context, req coordinator.Request) (*lease.Grant, error) {
+	g, err := c.coordinator.Acquire(ctx, &req)
+	if err != nil {
+		return nil, err
+	}
+	c.from = originOf(g)
+	releaser := c.coordinator.NewReleaser(g)
+	return g, releaser.Detach()
+}
+
+// send makes one attempt with the caller's token. It takes a free key or, if from
+// is set, only one that from holds. If the token has the key, its TTL is raised.
+func (c *claimer) send(ctx context.Context, from string) (Claim, error) {
+	step, cancel := c.stepContext(ctx)
+	defer cancel()
+	terms, sent := &c.req.Terms, lease.Now()
+	reply, err := c.store.Acquire(step, driver.AcquireRequest{
+		Key: c.req.Key, Token: c.token, From: from, TTL: c.ttl, Fence: terms.Fence, Owner: terms.Owner,
+		Exclusive: c.req.Exclusive, Unanswered: c.unanswered,
+		Resent: true, WantHolder: true, Claim: true, Reusable: true,
+	})
+	c.reply = reply
+	if grace, ok := errors.AsType[*GracePeriodError](err); ok && c.req.Hold.Observer != nil {
+		c.req.Hold.Observer.GracePeriod(grace)
+	}
+	return c.result(sent.OrAt(reply.Sent), reply.Fence, schema.WithHolder(hideStepTimeout(ctx, step, err), &reply))
+}
+
+// extend makes one attempt to extend the claim. It prefers an acquire that can take
+// no key to a renewal, because that checks the epoch and returns the fence.
+func (c *claimer) extend(ctx context.Context) (Claim, error) {
+	if !c.moves {
+		return c.renew(ctx, c.req.Terms.Fence)
+	}
+	claim, err := c.send(ctx, schema.NoToken)
+	if !errors.Is(err, ErrHeld) && !driver.IsPermanent(err) {
+		return claim, err
+	}
+	// A renewal tells a broken lock, or a key of another type. It must not extend
+	// a claim that the acquire has refused to.
+	probe := *c
+	probe.ttl = minTTL
+	_, reason := probe.renew(ctx, driver.FenceOff)
+	c.unanswered = probe.unanswered
+	if _, panicked := errwrap.Panicked(reason); panicked || errors.Is(reason, ErrLost) {
+		return Claim{}, reason
+	}
+	if errors.Is(err, ErrHeld) {
+		err = ErrLost
+	}
+	return Claim{}, err
+}
+
+// voteAwaiter is the store of package redlock.
+type voteAwaiter interface {
+	AwaitVote(ctx context.Context, token string, ttl time.Duration)
+}
+
+// renew sends one renewal, which with fencing reserves a new fence.
+func (c *claimer) renew(ctx context.Context, fence driver.FenceMode) (claim Claim, err error) {
+	r := driver.RenewRequest{
+		Key: c.req.Key, Token: c.token, TTL: c.ttl, Owner: c.req.Terms.Owner, Unanswered: c.unanswered,
+		Held: func() bool { return false }, // so the store neither restores nor deletes the key
+	}
+	if fence != driver.FenceOff {
+		r.Fence, r.Grants = fence, 1
+	}
+	step, cancel := c.stepContext(ctx)
+	defer cancel()
+	sent := lease.Now()
+	c.store.Renew(step, []driver.RenewRequest{r}, func(_ int, reply driver.RenewReply, e error) {
+		claim, err = c.result(sent.OrAt(reply.Sent), reply.Fence, hideStepTimeout(ctx, step, e))
+	})
+	return claim, err
+}
+
+// stepContext returns the context for one command, including its connection.
+func (c *claimer) stepContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	if c.end.IsZero() {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, max(time.Until(c.end), sched.Timeout))
+}
+
+// result returns the outcome of a command that was sent to start the TTL.
+func (c *claimer) result(sent lease.Instant, fence int64, err error) (Claim, error) {
+	if c.record(err) != nil {
+		return Claim{}, err
+	}
+	if !sent.Usable(c.ttl, time.Now()) {
+		c.inDoubt = fmt.Errorf("%w: the reply came too late for the claim's TTL; use a longer TTL", ErrUnknown)
+		return Claim{}, c.inDoubt
+	}
+	return Claim{c.req.Terms.Name, c.token, sent.Time.Add(c.ttl - lease.Drift(c.ttl)), Fence(fence)}, nil
+}
+
+// release deletes the key, and reports any delete that may still arrive.
+func (c *claimer) release(ctx context.Context) error {
+	// A store that cannot transfer keys never claims with a UUID twice.
+	info, _ := schema.ParseValue(c.token)
+	r := driver.ReleaseRequest{Key: c.req.Key, Token: c.token, TTL: c.ttl, Reusable: c.moves || info.Foreign}
+	err := coordinator.Retry(ctx, func(unanswered int) error {
+		r.Unanswered = unanswered
+		_, err := c.store.Release(ctx, r)
+		return c.record(err)
+	})
+	if c.inDoubt != nil && (err == nil || errors.Is(err, ErrLost)) {
+		return fmt.Errorf("the token no longer holds the lock, but a delete may still arrive: %w", c.inDoubt)
+	}
+	return err
+}
+
+// record notes the error of a command with the caller's token, and returns it.
+func (c *claimer) record(err error) error {
+	c.unanswered = driver.Unanswered(c.unanswered, err)
+	if errors.Is(err, ErrUnknown) {
+		c.inDoubt = err
+	}
+	return err
+}
+
+// explain adds to err that ctx has ended, or that the token may hold the key.
+func (c *claimer) explain(ctx context.Context, err error) error {
+	if c.inDoubt != nil && !errors.Is(err, ErrUnknown) {
+		err = fmt.Errorf("%w; earlier error: %w", err, c.inDoubt)
+	}
+	return errwrap.WithContext(ctx, err)
+}
