@@ -107,6 +107,38 @@ func processInlineOrOnWorker(t *testing.T) {
 	}
 }
 
+// A default client runs a command inline if the deadline leaves 100 ms and eight
+// round trips. Either way, the deadline holds when the server hangs.
+func TestProcessWithShortDeadline(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct {
+		roundTrip, deadline time.Duration
+		inline              bool
+	}{{ms, 99 * ms, false}, {ms, 100 * ms, true}, {50 * ms, 399 * ms, false}, {50 * ms, 400 * ms, true}} {
+		synctest.Test(t, func(t *testing.T) {
+			p := redistest.ProxyMini(t, redistest.Mini(t))
+			rdb, hook := p.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = false }), &goroutineHook{}
+			require.NoError(t, rdb.Ping(t.Context()).Err())
+			rdb.AddHook(hook)
+			sender := transport.New(rdb)
+			p.Latency(c.roundTrip)
+			require.ErrorIs(t, get(t.Context(), sender), transport.ErrNil)
+			p.Silence()
+
+			ctx, cancel := context.WithTimeout(t.Context(), c.deadline)
+			defer cancel()
+			start := time.Now()
+			err := get(ctx, sender)
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+			require.Equal(t, transport.Unknown, transport.ClassOf(err))
+			require.WithinRange(t, time.Now(), start.Add(c.deadline), start.Add(c.deadline+20*ms))
+			synctest.Wait()
+			require.Equal(t, c.inline, bytes.Equal(hook.last, goroutine()), "%+v", c)
+			p.Cut()
+		})
+	}
+}
+
 func TestProcessTimesOut(t *testing.T) {
 	for _, inline := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
