@@ -21,8 +21,8 @@ var acquireMutants = []Mutant{
 	{
 		Name: "Goexit in a hook not treated as in doubt",
 		File: "internal/coordinator/attempt.go",
-		Old:  "if !returned {",
-		New:  "if false && !returned {",
+		Old:  "lease.Now(), errAbandoned",
+		New:  "lease.Now(), context.Canceled",
 
 		Package: clienttest, Run: "TestHookGoexitLeavesNoKeys",
 	},

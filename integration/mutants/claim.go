@@ -12,7 +12,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "ReleaseClaim hides a delete in doubt",
-		File: "claim.go",
+		File: "claimer.go",
 		Old:  "c.inDoubt != nil && (err == nil || errors.Is(err, ErrLost))",
 		New:  "false",
 
@@ -20,7 +20,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "refused claim hides a command in doubt",
-		File: "claim.go",
+		File: "claimer.go",
 		Old:  "c.inDoubt != nil && !errors.Is(err, ErrUnknown)",
 		New:  "false",
 
@@ -28,7 +28,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "ExtendClaim takes a free key",
-		File: "claim.go",
+		File: "claimer.go",
 		Old:  ":= c.send(ctx, schema.NoToken)",
 		New:  ":= c.send(ctx, \"\")",
 
@@ -36,7 +36,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "ExtendClaim ignores the grace period",
-		File: "claim.go",
+		File: "claimer.go",
 		Old:  "if !c.moves {\n\t\treturn c.renew",
 		New:  "if true {\n\t\treturn c.renew",
 
@@ -44,7 +44,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "late claim accepted",
-		File: "claim.go",
+		File: "claimer.go",
 		Old:  "!sent.Usable(c.ttl, time.Now())",
 		New:  "false",
 
@@ -84,7 +84,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "claim waits under its own TTL",
-		File: "claim.go",
+		File: "claimer.go",
 		Old:  "if c.ttl <= c.req.Terms.TTL {",
 		New:  "if true {",
 
@@ -92,7 +92,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "claim keeps the TTL that it waited under",
-		File: "claim.go",
+		File: "claimer.go",
 		Old:  "claim, err := c.extendGrant(ctx, g)",
 		New:  "claim, err := c.claimOf(g, nil)",
 
@@ -108,7 +108,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "untransferred key kept",
-		File: "claim.go",
+		File: "claimer.go",
 		Old:  "err != nil || c.reply.AlreadyOurs",
 		New:  "c.reply.AlreadyOurs",
 
@@ -116,7 +116,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "spare permit kept",
-		File: "claim.go",
+		File: "claimer.go",
 		Old:  "err != nil || c.reply.AlreadyOurs",
 		New:  "err != nil",
 
@@ -140,7 +140,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "Redlock cleans up after ExtendClaim",
-		File: "claim.go",
+		File: "claimer.go",
 		Old:  "func() bool { return false }",
 		New:  "func() bool { return true }",
 
@@ -148,7 +148,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "claim extended after its grant has expired",
-		File: "claim.go",
+		File: "claimer.go",
 		Old:  "time.Now().Before(g.Deadline())",
 		New:  "ctx.Err() == nil",
 
@@ -156,15 +156,15 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "long claim overtakes local waiters",
-		File: "internal/coordinator/acquire.go",
-		Old:  "(req.Terms.Permits > 1 || req.Once) && q.shouldBarge()",
-		New:  "req.FreeTTL > 0",
+		File: "internal/coordinator/bypass.go",
+		Old:  "(q.req.Terms.Permits > 1 || q.req.Once) && q.shouldBarge()",
+		New:  "q.req.FreeTTL > 0",
 
 		Package: coordinator, Run: "TestLongClaimWaitsBehindLocalWaiter",
 	},
 	{
 		Name: "long claim forgets its first reply",
-		File: "internal/coordinator/acquire.go",
+		File: "internal/coordinator/first.go",
 		Old:  "a.request = q.req",
 		New: "a.request, a.errs, a.last = q.req, errorHistory{}, result{}\n" +
 			"q.queue.setLastHeld(q.req.Key.Lock, LastHeld{})",
@@ -181,7 +181,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "long claim of a free name is extended",
-		File: "claim.go",
+		File: "claimer.go",
 		Old:  "c.req.FreeTTL = c.ttl",
 		New:  "c.req.FreeTTL = 0",
 

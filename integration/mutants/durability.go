@@ -20,7 +20,7 @@ var durabilityMutants = []Mutant{
 	},
 	{
 		Name: "Extend outlasts the grace period",
-		File: "watchdog.go",
+		File: "extend.go",
 		Old:  "leaseTTL(lease.WithDrift(ttl), l.Key.Durability)",
 		New:  "lease.WithDrift(ttl)",
 

@@ -76,7 +76,7 @@ var fenceMutants = []Mutant{
 					"\t\traised := redis.NewIntCmd(ctx, \"incrby\", r.Key.Fence, r.Reserve+1)\n" +
 					"\t\tm := &transport.Message{Cmder: raised}\n" +
 					"\t\tif err := s.outcome(s.client.Process(ctx, m, r.Limit)); err != nil {\n" +
-					"\t\t\treturn acquireResult{err: err}\n" +
+					"\t\t\tres.err = err\n\t\t\treturn\n" +
 					"\t\t}\n" +
 					"\t\tgot.Fence = raised.Val()\n" +
 					"\t}\n" +
@@ -101,7 +101,7 @@ var fenceMutants = []Mutant{
 					"\tif r.Fence != driver.FenceOff {\n" +
 					"\t\tm := &transport.Message{Cmder: raised}\n" +
 					"\t\tif err := s.outcome(s.client.Process(ctx, m, r.Limit)); err != nil {\n" +
-					"\t\t\treturn acquireResult{err: err}\n" +
+					"\t\t\tres.err = err\n\t\t\treturn\n" +
 					"\t\t}\n" +
 					"\t\tr.Fence = driver.FenceOff\n" +
 					"\t}\n" +

@@ -4,7 +4,7 @@ package mutants
 var handoffMutants = []Mutant{
 	{
 		Name: "yield outlasts the deadline",
-		File: "internal/coordinator/acquire.go",
+		File: "internal/coordinator/wait.go",
 		Old:  "ok && !head.notBefore.Before(d) {",
 		New:  "ok && head.notBefore.Equal(d) {",
 

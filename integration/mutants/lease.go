@@ -44,7 +44,7 @@ var leaseMutants = []Mutant{
 	},
 	{
 		Name: "deadline counted from the Extend reply",
-		File: "watchdog.go",
+		File: "extend.go",
 		Old:  "return l.Confirm(sent.OrAt(reply.Sent), r.TTL)",
 		New:  "_, sent = reply, lease.Now()\n\t\t\treturn l.Confirm(sent, r.TTL)",
 

@@ -13,7 +13,7 @@ var multiMutants = []Mutant{
 	{
 		Name: "group release through a sharding proxy reported as lost",
 		File: "internal/redisstore/multi.go",
-		Old:  "scattered := raw == int64(0) ||",
+		Old:  "scattered := raw == ReplyRefused ||",
 		New:  "scattered :=",
 
 		Package: clienttest, Run: "TestDoAllThroughShardingProxy",

@@ -37,7 +37,7 @@ var progressMutants = []Mutant{
 	},
 	{
 		Name: "a silent claim is granted its whole TTL",
-		File: "claim.go",
+		File: "claimer.go",
 		Old:  "if c.ttl <= c.req.Terms.TTL {",
 		New:  "if c.ttl <= c.req.Terms.TTL || c.moves && !c.req.Try {",
 

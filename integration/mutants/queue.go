@@ -45,17 +45,17 @@ var queueMutants = []Mutant{
 	},
 	{
 		Name: "queued token used outside the queue",
-		File: "internal/redisstore/acquire.go",
-		Old:  "res.reply, res.err = abandonEntry(res.reply.Place, res.err)",
-		New:  "r.Resent, r.WantHolder = true, true\n\t\treturn s.acquireByScript(ctx, r)",
+		File: "internal/redisstore/queue.go",
+		Old:  "res.abandonEntry(entry, res.err)",
+		New:  "r.Resent, r.WantHolder = true, true\n\t\ts.acquireByScript(ctx, r, res)",
 
 		Package: coordinator, Run: "TestSemaphoreKeepsPermitTakenDuringMigration",
 	},
 	{
 		Name: "grant to an unreachable queue entry not rolled back",
 		File: "internal/coordinator/token.go",
-		Old:  "return token{}, t.afterFailure(r)",
-		New:  "return token{}, token{}",
+		Old:  "t.recordFailure(r)\n\t\trollBack = *t",
+		New:  "",
 
 		Package: coordinator, Run: "TestAcquireIgnoresGrantFromBeforeMigration",
 	},
@@ -77,7 +77,7 @@ var queueMutants = []Mutant{
 	},
 	{
 		Name: "queued waiter forgets a refusal",
-		File: "internal/redisstore/acquire.go",
+		File: "internal/redisstore/queue.go",
 		Old:  "\t\ts.bypassQueue(r.Key.Lock, res.err)\n",
 		New:  "",
 

@@ -122,8 +122,8 @@ var redlockMutants = []Mutant{
 	{
 		Name: "Redlock reuses a rolled-back token in the next attempt",
 		File: "internal/coordinator/token.go",
-		Old:  "case outcomeSpent:\n\t\treturn token{},",
-		New:  "case outcomeSpent:\n\t\treturn token{value: t.value},",
+		Old:  "case outcomeSpent:\n\t\t*t = token{}",
+		New:  "case outcomeSpent:\n\t\t*t = token{value: t.value}",
 
 		Package: redlock, Run: "TestAcquireNeverReusesRolledBackToken",
 	},

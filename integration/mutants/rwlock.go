@@ -190,7 +190,7 @@ var rwlockMutants = []Mutant{
 	{
 		Name: "readers join a head that did not wait",
 		File: "internal/coordinator/acquire.go",
-		Old:  " && head.attempt.foundHeld",
+		Old:  " && q.head.attempt.foundHeld",
 		New:  "",
 
 		Package: rwlock, Run: "TestReaderBehindFirstTryDoesNotPassWriter",

@@ -100,7 +100,7 @@ var transportMutants = []Mutant{
 	{
 		Name: "hook context never expires",
 		File: "internal/transport/context.go",
-		Old:  "shared := c.deadline.get()",
+		Old:  "shared := c.deadline.get(b.start)",
 		New:  "shared := context.WithoutCancel(ctx)",
 
 		Package: clienttest, Run: "TestHookContextFollowsContextContract",
