@@ -254,7 +254,8 @@ func TestClassifyRepliesOfClusterThatIsDown(t *testing.T) {
 
 func TestHasCodeMatchesOnlyRefusals(t *testing.T) {
 	failed := func(err error) error {
-		return new(Client).newBudget(t.Context(), nil, 0).commandError(t.Context(), new(Message), result{err: err}, true)
+		b := new(Client).newBudget(t.Context(), nil, 0)
+		return b.commandError(t.Context(), new(Message), result{err: err}, true)
 	}
 	const wrongType = "WRONGTYPE Operation against a key holding the wrong kind of value"
 	require.True(t, HasCode(failed(reply("NOSCRIPT No matching script.")), "NOSCRIPT"))
