@@ -280,8 +280,7 @@ func TestClassifyIgnoresContextCause(t *testing.T) {
 	} {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(cause)
-		c := New(redistest.MiniClient(t, redistest.Mini(t)))
-		e, m := c.newBudget(ctx, c.pool(), 0), new(Message)
+		e, m := new(Client).newBudget(ctx, nil, 0), new(Message)
 		m.Marker("k")
 		err := e.commandError(ctx, m, result{err: cause}, true)
 		require.Equal(t, Retryable, ClassOf(err), "%v", cause)

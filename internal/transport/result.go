@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -118,9 +116,7 @@ func (b budget) commandError(sendCtx context.Context, m *Message, res result, al
 	if !sched.Expired(b.ctx) && isContextError(err) {
 		err = errwrap.Background(err) // go-redis may return the error of another caller's dial
 	}
-	// A connection that broke before the write matters only if others may be broken too.
-	broken := class == Unknown || (isBrokenConnection(err) && b.pool.idleConns() > 0)
-	unanswered := reply == "" && (overdue || (broken && !interrupted))
+	unanswered := reply == "" && (overdue || (class == Unknown && !interrupted))
 	return &Failure{Class: class, panicked: res.panicked, err: err, reply: reply, sent: sent, unanswered: unanswered}
 }
 
@@ -134,14 +130,6 @@ func (b budget) pipelinedError(sendCtx context.Context, m *Message, pipe result,
 		res = pipe
 	}
 	return b.commandError(sendCtx, m, res, alone)
-}
-
-// isBrokenConnection reports whether err comes from a connection that was open.
-func isBrokenConnection(err error) bool {
-	if op, ok := errors.AsType[*net.OpError](err); ok {
-		return op.Op != "dial"
-	}
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrClosedPipe)
 }
 
 func isContextError(err error) bool {
