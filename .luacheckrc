@@ -1,4 +1,4 @@
--- Run from the repository root: luacheck lua semaphore/lua rwlock/lua
+-- The rules for single files. "bash .ci/lint lua" also checks the expanded scripts.
 
 std = 'lua51'
 read_globals = {redis = {fields = {'call', 'pcall', 'sha1hex'}}}

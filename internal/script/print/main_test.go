@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha1"
 	"fmt"
+	"os"
 	"path"
 	"sync"
 	"testing"
@@ -67,6 +68,18 @@ func TestUnknownNameListsTheScripts(t *testing.T) {
 			require.ErrorContains(t, err, "\n  "+known+"\n")
 		}
 	}
+}
+
+func TestEveryScriptIsWrittenToEmptyDirectory(t *testing.T) {
+	dir := t.TempDir()
+	require.ErrorContains(t, run(root, "pass", dir), "takes no name")
+	require.NoError(t, run(root, "", dir))
+	scripts := testenv.Must(loadAll(root))
+	require.Contains(t, scripts, "rwlock/pass")
+	for name, text := range scripts {
+		require.Equal(t, text, string(testenv.Must(os.ReadFile(path.Join(dir, name+".lua")))), name)
+	}
+	require.ErrorContains(t, run(root, "", dir), "is not empty")
 }
 
 func TestWrongDirectoryIsReported(t *testing.T) {
