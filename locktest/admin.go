@@ -148,7 +148,7 @@ var adminTests = []test{
 	}},
 	{"List yields each matching lock once", func(t *testing.T, b *harness) {
 		if b.Unlisted {
-			return
+			t.Skip("Backend.Unlisted is set")
 		}
 		// A scan of a cluster can take long, and renewals are not the subject here.
 		n, l := b.name(), b.locker(t, lock.WithOwner("one"), lock.WithTTL(time.Minute))

@@ -119,6 +119,7 @@ func (b *harness) tokens(t *testing.T) []string {
 	l, n := b.locker(t), b.name()
 	_, err := l.Claim(testContext(t), n, own, time.Hour)
 	if errors.Is(err, errors.ErrUnsupported) {
+		t.Log("testing only random tokens:", err)
 		return []string{""}
 	}
 	require.NoError(t, err)

@@ -146,7 +146,7 @@ var featureTests = []test{
 			release(t, lk)
 			_, err = other.Resume(testContext(t), "token:"+n)
 			require.ErrorIs(t, err, errors.ErrUnsupported)
-			return
+			t.Skip("the Store does not support Handover")
 		}
 		require.NoError(t, err)
 		require.ErrorIs(t, context.Cause(lk.Context()), lock.ErrReleased)
@@ -193,7 +193,7 @@ var featureTests = []test{
 		if err := same.TryDo(testContext(t), n, func(context.Context) error { return nil }); err != nil {
 			require.ErrorIs(t, err, errors.ErrUnsupported)
 			require.ErrorContains(t, err, "WithKey")
-			return
+			t.Skip("the Store does not support WithKey")
 		}
 		requireFree(t, plain, n)
 		lk := acquire(t, plain, n)

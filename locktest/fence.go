@@ -58,7 +58,7 @@ var fenceTests = []test{
 	}},
 	{"fences are exact beyond 2^53", func(t *testing.T, b *harness) {
 		if b.SetFence == nil {
-			return
+			t.Skip("Backend.SetFence is nil")
 		}
 		for _, mode := range []lock.Option{lock.WithFencing(), lock.WithClockFencing()} {
 			l, n := b.locker(t, mode), b.name()

@@ -91,7 +91,14 @@ func RunInBubbles(t *testing.T, open func(t *testing.T) Backend) {
 	t.Helper()
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { test.run(t, &harness{Backend: open(t)}) })
+			var skipped bool
+			synctest.Test(t, func(t *testing.T) {
+				defer func() { skipped = t.Skipped() }()
+				test.run(t, &harness{Backend: open(t)})
+			})
+			if skipped { // synctest.Test would report it as a pass
+				t.SkipNow()
+			}
 		})
 	}
 }

@@ -49,7 +49,7 @@ var queueTests = []test{
 	}},
 	{"processes are served in order of arrival", func(t *testing.T, b *harness) {
 		if b.Waiting == nil {
-			return // no wait queue, so the order is arbitrary
+			t.Skip("Backend.Waiting is nil: without a wait queue, the order is arbitrary")
 		}
 		info, err := b.locker(t).Inspect(testContext(t), b.name())
 		attempts := 1
@@ -58,13 +58,14 @@ var queueTests = []test{
 			// A random order would pass three attempts once in forty runs.
 			attempts = 3
 		}
-		var order []int
-		for range attempts {
-			if order = serveFive(t, b); slices.IsSorted(order) {
+		for i := range attempts {
+			order := serveFive(t, b)
+			if slices.IsSorted(order) {
 				return
 			}
+			t.Logf("attempt %d of %d: the processes were served in the order %v", i+1, attempts, order)
 		}
-		t.Errorf("the processes were served in the order %v", order)
+		t.Error("the processes were not served in order of arrival")
 	}},
 	{"the queue advances after a lost lease", func(t *testing.T, b *harness) {
 		l, n := b.locker(t, lock.WithFencing()), b.name()

@@ -25,7 +25,7 @@ const busyAddr = "LOCK_TEST_BUSY_ADDR"
 func TestBusyProcess(t *testing.T) {
 	addr := os.Getenv(busyAddr)
 	if addr == "" {
-		return // not the child
+		t.Skip("runs only as a child of another test")
 	}
 	runtime.GOMAXPROCS(1)
 	const lasts = 3 * time.Second
@@ -87,7 +87,7 @@ const shortAddr = "LOCK_TEST_SHORT_OF_CPU_ADDR"
 func TestShortOfCPUProcess(t *testing.T) {
 	addr := os.Getenv(shortAddr)
 	if addr == "" {
-		return // not the child
+		t.Skip("runs only as a child of another test")
 	}
 	runtime.GOMAXPROCS(1)
 	var over atomic.Bool

@@ -34,7 +34,7 @@ const (
 func TestHolderProcess(t *testing.T) {
 	addr := os.Getenv(holderAddr)
 	if addr == "" {
-		return // not the child
+		t.Skip("runs only as a child of another test")
 	}
 	TTL, err := time.ParseDuration(os.Getenv(holderTTL))
 	require.NoError(t, err)

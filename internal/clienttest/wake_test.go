@@ -249,7 +249,7 @@ const (
 func TestContenderProcess(t *testing.T) {
 	addr := os.Getenv(contenderAddr)
 	if addr == "" {
-		return // not the child
+		t.Skip("runs only as a child of another test")
 	}
 	rdb := redis.NewClient(&redis.Options{Addr: addr, ContextTimeoutEnabled: true})
 	defer rdb.Close()
