@@ -9,13 +9,16 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -65,17 +68,60 @@ func requireNoVerdict(t *testing.T, err error, call string) {
 	}
 }
 
-// A mistake is a client that cannot reach a primary, and a part of the error that
-// names the cause.
+// A mistake is the options of a client that cannot reach a primary, and a pattern
+// for the part of the error that names the cause.
 type mistake struct {
-	name   string
-	client redis.UniversalClient
-	cause  string
+	name, addr string
+	options    redis.UniversalOptions
+	cause      string
 }
+
+func (m mistake) client(t *testing.T) redis.UniversalClient {
+	o := m.options
+	o.Addrs, o.DialerRetries, o.DialTimeout = []string{m.addr}, 1, time.Second/2
+	rdb := redis.NewUniversalClient(&o)
+	t.Cleanup(func() { _ = rdb.Close() })
+	return rdb
+}
+
+// clientInBubble returns a client whose server replies in no virtual time, so that
+// a busy machine cannot turn the mistake into a timeout.
+func (m mistake) clientInBubble(t *testing.T) redis.UniversalClient {
+	t.Cleanup(func() { time.Sleep(time.Minute) }) // background work must end before the bubble
+	if m.options.Dialer = tlsDialers[m.name]; m.options.Dialer == nil {
+		m.options.Dialer = redistest.ProxyInBubble(t, m.addr, time.Hour).Dial
+	}
+	// A bubble needs these for the same reasons as in redistest.MiniClient.
+	m.options.PoolSize = 1000
+	m.options.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
+	return m.client(t)
+}
+
+// tlsDialers replace the proxy, which cannot carry TLS, for the mistakes of these names.
+var tlsDialers = map[string]func(ctx context.Context, network, addr string) (net.Conn, error){
+	"certificate": func(_ context.Context, network, addr string) (net.Conn, error) {
+		return new(tls.Dialer).Dial(network, addr)
+	},
+	"no TLS": func(_ context.Context, network, addr string) (net.Conn, error) {
+		conn, err := net.Dial(network, addr)
+		return withoutDeadlines{conn}, err
+	},
+	"needless TLS": func(ctx context.Context, _, _ string) (net.Conn, error) {
+		<-ctx.Done() // Redis does not reply to the handshake
+		return nil, ctx.Err()
+	},
+}
+
+// withoutDeadlines ignores a socket's deadlines, which run in real time even in a bubble.
+type withoutDeadlines struct{ net.Conn }
+
+func (withoutDeadlines) SetDeadline(time.Time) error      { return nil }
+func (withoutDeadlines) SetReadDeadline(time.Time) error  { return nil }
+func (withoutDeadlines) SetWriteDeadline(time.Time) error { return nil }
 
 func mistakes(t *testing.T) []mistake {
 	sentinel, cluster := redistest.StartSentinel(t), redistest.SharedCluster(t)
-	primary, sentinelAddrs := sentinel.Primary(t).Addr(), sentinel.Addrs()
+	primary, sentinelAddr := sentinel.Primary(t).Addr(), sentinel.Addrs()[0]
 	guarded := redistest.Start(t, redistest.Redis7)
 	require.NoError(t, guarded.Client(t).ConfigSet(t.Context(), "requirepass", "secret").Err())
 	gone := redistest.Start(t, redistest.Redis7)
@@ -85,89 +131,87 @@ func mistakes(t *testing.T) []mistake {
 	secure.StartTLS()
 	t.Cleanup(secure.Close)
 
-	single := func(o redis.Options) redis.UniversalClient {
-		o.DialerRetries, o.DialTimeout = 1, time.Second/2
-		return redis.NewClient(&o)
-	}
-	failover := func(name string, addrs ...string) *redis.FailoverOptions {
-		return &redis.FailoverOptions{MasterName: name, SentinelAddrs: addrs, DialerRetries: 1}
-	}
-	onConnect := func(err error) redis.UniversalClient {
-		return single(redis.Options{Addr: primary, OnConnect: func(context.Context, *redis.Conn) error { return err }})
+	type options = redis.UniversalOptions
+	onConnect := func(err error) options {
+		return options{OnConnect: func(context.Context, *redis.Conn) error { return err }}
 	}
 	const wrongType = "WRONGTYPE Operation against a key holding the wrong kind of value"
 	return []mistake{
-		{"address", single(redis.Options{Addr: gone.Addr()}), "connection refused"},
-		{"address without a port", single(redis.Options{Addr: "127.0.0.1"}), "missing port"},
-		{"master name", redis.NewFailoverClient(failover("typo", sentinelAddrs...)), "MasterName"},
-		{"master name, cluster client", redis.NewFailoverClusterClient(failover("typo", sentinelAddrs...)), "MasterName"},
-		{"database", single(redis.Options{Addr: primary, DB: 99}), "DB index is out of range"},
-		{"database on a cluster", single(redis.Options{Addr: cluster.Addrs()[0], DB: 1}), "not allowed in cluster"},
-		{"no password", single(redis.Options{Addr: guarded.Addr()}), "NOAUTH|unauthenticated"},
-		{"password", single(redis.Options{Addr: guarded.Addr(), Password: "typo"}), "WRONGPASS"},
-		{"user", single(redis.Options{Addr: guarded.Addr(), Username: "typo", Password: "secret"}), "WRONGPASS"},
-		{"certificate", single(redis.Options{Addr: secure.Listener.Addr().String(), TLSConfig: new(tls.Config)}), "tls:"},
-		{"no TLS", single(redis.Options{Addr: secure.Listener.Addr().String()}), "TLS"},
-		{"needless TLS", single(redis.Options{Addr: primary, TLSConfig: new(tls.Config)}), "uses TLS"},
-		{"plain client on a Sentinel", single(redis.Options{Addr: sentinelAddrs[0]}), "unknown command"},
-		{"Sentinel client on a server", redis.NewFailoverClient(failover("main", primary)), "unknown command 'sentinel'"},
-		{"cluster client on a server", redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{primary}}), "cluster"},
-		{"OnConnect reads a missing key", onConnect(redis.Nil), "nil"},
-		{"OnConnect reads a key of another type", onConnect(testenv.Reply(wrongType)), "WRONGTYPE"},
-		{"credentials from a missing key", single(redis.Options{
-			Addr: primary,
+		{"address", gone.Addr(), options{}, "connection refused"},
+		{"address without a port", "127.0.0.1", options{}, "missing port"},
+		{"master name", sentinelAddr, options{MasterName: "typo"}, "MasterName"},
+		{"master name, cluster client", sentinelAddr, options{MasterName: "typo", IsClusterMode: true}, "MasterName"},
+		{"database", primary, options{DB: 99}, "DB index is out of range"},
+		{"database on a cluster", cluster.Addrs()[0], options{DB: 1}, "not allowed in cluster"},
+		{"no password", guarded.Addr(), options{}, "NOAUTH|unauthenticated"},
+		{"password", guarded.Addr(), options{Password: "typo"}, "WRONGPASS"},
+		{"user", guarded.Addr(), options{Username: "typo", Password: "secret"}, "WRONGPASS"},
+		{"certificate", secure.Listener.Addr().String(), options{TLSConfig: new(tls.Config)}, "tls:"},
+		{"no TLS", secure.Listener.Addr().String(), options{}, "TLS"},
+		{"needless TLS", primary, options{TLSConfig: new(tls.Config)}, "uses TLS"},
+		{"plain client on a Sentinel", sentinelAddr, options{}, "unknown command"},
+		{"Sentinel client on a server", primary, options{MasterName: "main"}, "unknown command 'sentinel'"},
+		{"cluster client on a server", primary, options{IsClusterMode: true}, "cluster"},
+		{"OnConnect reads a missing key", primary, onConnect(redis.Nil), "nil"},
+		{"OnConnect reads a key of another type", primary, onConnect(testenv.Reply(wrongType)), "WRONGTYPE"},
+		{"credentials from a missing key", primary, options{
 			CredentialsProviderContext: func(context.Context) (string, string, error) {
 				return "", "", fmt.Errorf("reading the password: %w", redis.Nil)
 			},
-		}), "reading the password"},
+		}, "reading the password"},
 	}
 }
 
-// timedOut matches the error of a call that timed out before it met a mistake, as it
-// may on a busy machine.
-const timedOut = "not sent|nothing was sent|deadline exceeded|no reply within|i/o timeout"
+// requireEveryCallFails makes all calls at once. Each error must match the pattern.
+func requireEveryCallFails(t *testing.T, rdb redis.UniversalClient, pattern string) {
+	var all sync.WaitGroup
+	for name, call := range everyCall(rdb) {
+		all.Go(func() {
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			defer cancel()
+			if err := call(ctx); assert.Error(t, err, name) {
+				requireNoVerdict(t, err, name)
+				assert.Regexp(t, pattern, err.Error(), name)
+			}
+		})
+	}
+	all.Wait()
+}
 
 func TestMistakeInClientOptionsGivesNoVerdict(t *testing.T) {
 	t.Parallel()
 	for _, m := range mistakes(t) {
-		t.Run(m.name, func(t *testing.T) {
+		t.Run(m.name+"/names the cause", func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { requireEveryCallFails(t, m.clientInBubble(t), m.cause) })
+		})
+		t.Run(m.name+"/fails with the default dialer", func(t *testing.T) {
 			t.Parallel()
-			defer m.client.Close()
-			var all sync.WaitGroup
-			for name, call := range everyCall(m.client) {
-				all.Go(func() {
-					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-					defer cancel()
-					err := call(ctx)
-					requireNoVerdict(t, err, name)
-					assert.Regexp(t, m.cause+"|"+timedOut, fmt.Sprint(err), name)
-				})
-			}
-			all.Wait()
-			assert.EventuallyWithT(t, func(c *assert.CollectT) {
-				assert.Regexp(c, m.cause, lock.New(m.client).TryDo(t.Context(), "n", noWork))
-			}, time.Minute, time.Millisecond)
+			requireEveryCallFails(t, m.client(t), "")
 		})
 	}
 }
 
 func TestMistakeOnMostRedlockNodesGivesNoVerdict(t *testing.T) {
 	t.Parallel()
-	sentinel := redistest.StartSentinel(t)
-	nodes := []redis.UniversalClient{redistest.Start(t, redistest.Redis7).Client(t)}
-	for _, name := range []string{"typo", "another typo"} {
-		nodes = append(nodes, sentinel.Client(t, func(o *redis.FailoverOptions) { o.MasterName = name }))
-	}
-	l := redlock.New(nodes, lock.WithTTL(20*time.Second))
-	for call, err := range map[string]error{
-		"TryDo":        l.TryDo(t.Context(), "a", noWork),
-		"TryOnce":      l.TryOnce(t.Context(), "b", time.Hour, noWork),
-		"ExtendClaim":  errorOf(l.ExtendClaim(t.Context(), "c", someToken, 20*time.Second)),
-		"ReleaseClaim": l.ReleaseClaim(t.Context(), "c", someToken),
-	} {
-		requireNoVerdict(t, err, call)
-		assert.Regexp(t, "no quorum|"+timedOut, fmt.Sprint(err), call)
-	}
+	sentinelAddr := redistest.StartSentinel(t).Addrs()[0]
+	synctest.Test(t, func(t *testing.T) {
+		nodes := []redis.UniversalClient{redistest.MiniClient(t, redistest.Mini(t))}
+		for _, name := range []string{"typo", "another typo"} {
+			m := mistake{addr: sentinelAddr, options: redis.UniversalOptions{MasterName: name}}
+			nodes = append(nodes, m.clientInBubble(t))
+		}
+		l := redlock.New(nodes, lock.WithTTL(20*time.Second))
+		for call, err := range map[string]error{
+			"TryDo":        l.TryDo(t.Context(), "a", noWork),
+			"TryOnce":      l.TryOnce(t.Context(), "b", time.Hour, noWork),
+			"ExtendClaim":  errorOf(l.ExtendClaim(t.Context(), "c", someToken, 20*time.Second)),
+			"ReleaseClaim": l.ReleaseClaim(t.Context(), "c", someToken),
+		} {
+			requireNoVerdict(t, err, call)
+			assert.ErrorIs(t, err, redlock.ErrNoQuorum, call)
+			assert.ErrorContains(t, err, "MasterName", call)
+		}
+	})
 }
 
 // A replica may lag, and another node of a cluster knows nothing of the key.

@@ -17,7 +17,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 )
 
@@ -360,19 +359,25 @@ func (h panicHook) ProcessPipelineHook(n redis.ProcessPipelineHook) redis.Proces
 	return func(ctx context.Context, cs []redis.Cmder) error { time.Sleep(5 * time.Millisecond); panic("hook") }
 }
 
-func TestHookPanicRecoverableOnRealServer(t *testing.T) {
-	s := redistest.Start(t, redistest.Redis7)
-	rdb := s.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
-	rdb.AddHook(panicHook{})
-	l := lock.New(rdb)
-	var wg sync.WaitGroup
-	for i := range 50 {
-		wg.Go(func() {
-			defer func() { _ = recover() }()
-			_ = l.TryDo(t.Context(), fmt.Sprint("n", i), func(context.Context) error { return nil })
-		})
-	}
-	wg.Wait()
+func TestHookPanicReachesEveryConcurrentCaller(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Hooked(t, panicHook{})
+		const callers = 50
+		var recovered atomic.Int64
+		var wg sync.WaitGroup
+		for i := range callers {
+			wg.Go(func() {
+				defer func() {
+					if recover() == "hook" {
+						recovered.Add(1)
+					}
+				}()
+				t.Log("no panic:", l.TryDo(t.Context(), fmt.Sprint("n", i), noWork))
+			})
+		}
+		wg.Wait()
+		require.EqualValues(t, callers, recovered.Load())
+	})
 }
 
 func TestHookPanicInBackgroundIsLogged(t *testing.T) {
