@@ -74,6 +74,7 @@ func (p *packages) check(dir string, changed map[string]string) error {
 func checkLua(t *testing.T, path, text string) {
 	t.Helper()
 	if _, err := exec.LookPath("luacheck"); err != nil {
+		require.NotEqual(t, "true", os.Getenv("CI"), "CI needs luacheck")
 		t.Skip("luacheck is not installed")
 	}
 	// Codes 0xx are syntax errors and 1xx concern globals. KEYS is defined in

@@ -1,6 +1,10 @@
 // Package mutants lists faulty variants of the library for mutation testing.
 // Each breaks one rule with a minimal edit to the Go or Lua source, and names a
 // test that must fail as a result.
+//
+// To try only the mutants that edit certain files or directories:
+//
+//	go -C integration test -count=1 -timeout 0 ./mutants -files lock.go,internal/lease
 package mutants
 
 import "slices"
@@ -15,6 +19,10 @@ type Mutant struct {
 	Package string // the test's package, relative to the module root
 	Run     string // the test's name, or a subtest's slash-separated path
 	Says    string // if set, the test's output must contain this
+
+	// Racing gives the test a second run. Set it only if random delays or the
+	// order of concurrent callers decide whether the fault shows.
+	Racing bool
 }
 
 // Edit replaces Old, which must occur exactly once in File, with New. File is

@@ -3,8 +3,6 @@ package mutants
 import (
 	"context"
 	"encoding/json"
-	"flag"
-	"fmt"
 	"maps"
 	"os"
 	"os/exec"
@@ -31,14 +29,14 @@ func library(t *testing.T) string {
 }
 
 // goTest runs go test on a package, in its module, and kills its process group on
-// timeout. Building dominates, so the library's packages are compiled without
-// optimization or debug information.
+// timeout. Building dominates, so the packages of both modules are compiled
+// without optimization or debug information.
 func goTest(t *testing.T, pkg string, args ...string) (output string, passed bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute) // includes the build
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "go", "test", "-vet=off", "-count=1", "-timeout=60s",
-		"-gcflags=./...=-N -l -dwarf=false", "-ldflags=-s -w")
+		"-gcflags=github.com/lock/lock/...=-N -l -dwarf=false", "-ldflags=-s -w")
 	cmd.Dir = library(t)
 	if rest, ok := strings.CutPrefix(pkg, "./integration/"); ok {
 		cmd.Dir, pkg = filepath.Join(cmd.Dir, "integration"), "./"+rest
@@ -117,7 +115,7 @@ func brief(output string) string {
 // TestEveryEditFits checks that each mutant is valid Go or Lua.
 func TestEveryEditFits(t *testing.T) {
 	packages := list(t)
-	for _, m := range All {
+	for _, m := range selected(t) {
 		t.Run(m.Name, func(t *testing.T) {
 			files := m.files(t)
 			for path, text := range files {
@@ -131,36 +129,51 @@ func TestEveryEditFits(t *testing.T) {
 	}
 }
 
-// part lets CI run a subset of the mutants.
-var part = flag.String("part", "0/1", "the part of the mutants to try: the first is 0/N")
+// catch calls run, and calls it once more if a racing mutant survives.
+func (m *Mutant) catch(t *testing.T, run func() (output string, passed bool)) (output string, passed bool) {
+	t.Helper()
+	if output, passed = run(); passed && m.Racing {
+		t.Log("survived the first run")
+		return run()
+	}
+	return output, passed
+}
 
-// maxRuns is how many runs a test gets to catch its mutant. Some faults show only
-// when callers race, and the library's random delays prevent that race in a few runs.
-const maxRuns = 4
+func TestOnlyRacingSurvivorGetsSecondRun(t *testing.T) {
+	for _, c := range []struct {
+		racing bool
+		passes []bool // the result of each expected run
+	}{
+		{false, []bool{false}},
+		{false, []bool{true}},
+		{true, []bool{false}},
+		{true, []bool{true, false}},
+		{true, []bool{true, true}},
+	} {
+		m, runs := Mutant{Racing: c.racing}, 0
+		_, passed := m.catch(t, func() (string, bool) {
+			require.Less(t, runs, len(c.passes), "%+v", c)
+			runs++
+			return "", c.passes[runs-1]
+		})
+		require.Len(t, c.passes, runs, "%+v", c)
+		require.Equal(t, c.passes[runs-1], passed, "%+v", c)
+	}
+}
 
 func TestEveryMutantIsCaught(t *testing.T) {
-	var this, parts int
-	_, err := fmt.Sscanf(*part, "%d/%d", &this, &parts)
-	require.NoError(t, err, "-part")
-	for i, m := range All {
-		if i%parts != this {
-			continue
-		}
+	for _, m := range selected(t) {
 		t.Run(m.Name, func(t *testing.T) {
 			t.Parallel()
 			start := time.Now()
 			files := pruneTests(t, m.Package, m.testFunc())
 			maps.Copy(files, m.files(t))
 			args := []string{"-failfast", "-overlay", overlay(t, files), "-run", m.pattern()}
-			output, passed := goTest(t, m.Package, args...)
-			for run := 1; passed && run < maxRuns; run++ {
-				t.Logf("survived run %d", run)
-				output, passed = goTest(t, m.Package, args...)
-			}
+			output, passed := m.catch(t, func() (string, bool) { return goTest(t, m.Package, args...) })
 			require.NotContains(t, output, "[build failed]", brief(output))
 			require.NotContains(t, output, "[setup failed]", brief(output))
 			require.NotContains(t, output, "no tests to run")
-			require.False(t, passed, "%s does not notice in %d runs", m.Run, maxRuns)
+			require.False(t, passed, "%s does not notice", m.Run)
 			require.NotContains(t, output, "test timed out", brief(output))
 			require.Contains(t, output, m.Says, brief(output))
 			failed := failedTest.FindStringSubmatch(output)
@@ -175,7 +188,7 @@ func TestEveryMutantIsCaught(t *testing.T) {
 // A failure on a mutant counts only if the test passes on the original source.
 func TestMutantTestsPassOnOriginal(t *testing.T) {
 	patterns, keep := map[string]map[string]string{}, map[string][]string{}
-	for _, m := range All {
+	for _, m := range selected(t) {
 		if patterns[m.Package] == nil {
 			patterns[m.Package] = map[string]string{}
 		}
@@ -190,7 +203,7 @@ func TestMutantTestsPassOnOriginal(t *testing.T) {
 		}
 		for _, name := range tests {
 			if !strings.Contains(output, "--- PASS: "+name+" (") {
-				t.Errorf("%s has no test %s", pkg, name)
+				t.Errorf("%s skips or has no test %s", pkg, name)
 			}
 		}
 	}

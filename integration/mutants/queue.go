@@ -137,7 +137,7 @@ var queueMutants = []Mutant{
 		Old:  "\t\t\ta.subscribeExtra(ctx)\n",
 		New:  "",
 
-		Package: coordinator, Run: "TestQueueSharesLockWithQueueUnawareProcesses",
+		Package: coordinator, Run: "TestQueueSharesLockWithQueueUnawareProcesses", Racing: true,
 	},
 	{
 		Name: "no fairness window for queue-unaware subscribers",
@@ -145,7 +145,7 @@ var queueMutants = []Mutant{
 		Old:  "if unaware == 'listen' and poll_ms == 0 then",
 		New:  "if false then",
 
-		Package: coordinator, Run: "TestQueueSharesLockWithQueueUnawareProcesses",
+		Package: coordinator, Run: "TestQueueSharesLockWithQueueUnawareProcesses", Racing: true,
 	},
 	{
 		Name: "granted token enqueued again",

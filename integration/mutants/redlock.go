@@ -245,7 +245,7 @@ var redlockMutants = []Mutant{
 		Old:  "Deaf: deaf,",
 		New:  "Deaf: deaf && false,",
 
-		Package: redlock, Run: "TestQueueOnOtherNodeIsNotStarved",
+		Package: redlock, Run: "TestQueueOnOtherNodeIsNotStarved", Racing: true,
 	},
 	{
 		Name: "Redlock queue head gives up while a release is in flight",
@@ -295,7 +295,7 @@ var redlockMutants = []Mutant{
 		Old:  "\t\t\trank[i] = -1\n",
 		New:  "\t\t\trank[i] = v.responses[i].reply.waiting\n",
 
-		Package: redlock, Run: "TestContendedRunsAtSpeedOfQuorum/far_node_first",
+		Package: redlock, Run: "TestContendedRunsAtSpeedOfQuorum/far_node_first", Racing: true,
 	},
 	{
 		Name: "Redlock queue stays on a node that has become slow",
@@ -303,7 +303,7 @@ var redlockMutants = []Mutant{
 		Old:  "\t\t\tnodes.add(i)\n\t\t}\n\t}\n\treturn nodes\n}",
 		New:  "\t\t\tnodes.add(i)\n\t\t}\n\t}\n\treturn 0\n}",
 
-		Package: redlock, Run: "TestContendedRunsAtSpeedOfQuorum/first_node_becomes_less_far",
+		Package: redlock, Run: "TestContendedRunsAtSpeedOfQuorum/first_node_becomes_less_far", Racing: true,
 	},
 	{
 		Name: "Redlock queue begins on the first node of the list",
