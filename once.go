@@ -15,6 +15,10 @@ import (
 // its own fn. If fn succeeds, Once records that in the lock's key, as a done
 // mark that lasts for the duration keep.
 //
+// Once calls fn at most once and does not retry it. A brief fault can fail all
+// waiting callers in turn, so if the job must happen, call Once again after a
+// pause.
+//
 // The result is one of:
 //
 //   - nil: fn succeeded and the done mark is stored.
@@ -27,8 +31,8 @@ import (
 //
 // The mark keeps the name locked, so give each job its own name. [Locker.Break]
 // removes the mark. A job also runs again if its process crashes before the
-// mark is stored, or if Redis loses the mark. Use a fence or an idempotent job
-// where that matters.
+// mark is stored, or if Redis loses the mark. Make the job idempotent where
+// that matters. Fencing does not help, because the second run has a new fence.
 func (l *Locker) Once(ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error) error {
 	return l.once(ctx, name, keep, fn, false)
 }
