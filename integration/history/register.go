@@ -27,7 +27,7 @@ type operation struct {
 }
 
 // register is a fenced register. It refuses fences below the highest that it has seen,
-// including those of claims.
+// including those of claims. It also refuses a claim with an equal fence.
 type register struct {
 	fence, value int64
 }
@@ -45,7 +45,7 @@ func model(first register) porcupine.Model {
 		Init: func() any { return first },
 		Step: func(state, input, output any) (bool, any) {
 			r, op, a := state.(register), input.(operation), output.(reply)
-			fresh := op.fence >= r.fence
+			fresh := op.fence > r.fence || op.write && op.fence == r.fence
 			next := r
 			if fresh {
 				next.fence = op.fence

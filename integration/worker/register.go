@@ -15,7 +15,8 @@ import (
 )
 
 // register is a protected resource. It stores a number per name, and refuses fences below
-// the highest that it has seen. claim and write return a history outcome.
+// the highest that it has seen. claim also refuses an equal fence, and must succeed before
+// a write. Both return a history outcome.
 type register interface {
 	claim(ctx context.Context, name string, f lock.Fence) (value int64, outcome string)
 	write(ctx context.Context, name string, f lock.Fence, value int64) (outcome string)
@@ -54,7 +55,7 @@ type inRedis struct{ rdb *redis.Client }
 // lower fences are refused.
 var claimScript = redis.NewScript(`
 local seen = tonumber(redis.call('GET', KEYS[2]) or '0')
-if tonumber(ARGV[1]) < seen then
+if tonumber(ARGV[1]) <= seen then
   return 'stale'
 end
 redis.call('SET', KEYS[2], ARGV[1])
@@ -97,7 +98,7 @@ type inSQL struct{ db *sql.DB }
 
 func (r inSQL) claim(ctx context.Context, name string, f lock.Fence) (value int64, outcome string) {
 	const query = `INSERT INTO register VALUES (?, 0, ?)
-		ON CONFLICT (name) DO UPDATE SET fence = excluded.fence WHERE register.fence <= excluded.fence
+		ON CONFLICT (name) DO UPDATE SET fence = excluded.fence WHERE register.fence < excluded.fence
 		RETURNING value`
 	err := r.db.QueryRowContext(ctx, query, name, int64(f)).Scan(&value)
 	switch {
@@ -111,8 +112,8 @@ func (r inSQL) claim(ctx context.Context, name string, f lock.Fence) (value int6
 }
 
 func (r inSQL) write(ctx context.Context, name string, f lock.Fence, value int64) string {
-	const query = `UPDATE register SET value = ?, fence = ? WHERE name = ? AND fence <= ?`
-	result, err := r.db.ExecContext(ctx, query, value, int64(f), name, int64(f))
+	const query = `UPDATE register SET value = ? WHERE name = ? AND fence = ?`
+	result, err := r.db.ExecContext(ctx, query, value, name, int64(f))
 	if err != nil {
 		return history.Unknown
 	}
