@@ -30,7 +30,7 @@ import (
 // If Redis loses the counter (by a flush, eviction, restore or new server),
 // [WithFencing] restarts at 1, and resources reject every holder until
 // [Locker.RaiseFence] is called. Prefer [WithClockFencing], whose fences keep
-// increasing as long as the server's clock does.
+// increasing as long as the server's clock does, within that option's limits.
 //
 // Zero means that the lock was acquired without fencing.
 //
