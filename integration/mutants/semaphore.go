@@ -11,6 +11,14 @@ var semaphoreMutants = []Mutant{
 		Package: semaphore, Run: "TestPermitsReleasedInFairnessWindowReachAllWaiters",
 	},
 	{
+		Name: "a sweep of all permits forgets their indexes",
+		File: "semaphore/lua/lib/permits.lua",
+		Old:  "if unsaved then",
+		New:  "if unsaved and first then",
+
+		Package: semaphore, Run: "TestSweepOfAllPermitsKeepsTheirIndexes",
+	},
+	{
 		Name: "grant to a token that holds a permit",
 		File: "semaphore/lua/storage/queue.lua",
 		Old:  "entry and find_permit(sem, entry)",

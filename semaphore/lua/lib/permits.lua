@@ -69,14 +69,15 @@ local function save_permit(sem, permit)
   redis.call('HSET', sem.key, STATE_FIELD, encode_state(sem), permit.token, field .. permit.suffix)
 end
 
--- Frees a permit. The hash is deleted with its last permit, unless it has to
--- remember a Resize.
-local function free_permit(sem, permit)
+-- Deletes a permit. The hash is deleted with its last permit, unless it has to
+-- remember a Resize. Returns true if the hash remains, in which case the caller
+-- must write the shared state.
+local function remove_permit(sem, permit)
   redis.call('HDEL', sem.key, permit.token)
   if sem.resized_until == NOT_RESIZED and redis.call('HLEN', sem.key) == 1 then
     redis.call('DEL', sem.key)
     sem.next_expiry, sem.used, sem.free = 0, 0, ''
-    return
+    return false
   end
   if permit.index < sem.size then
     -- A binary search keeps the lowest index last. A burst of grants then takes
@@ -94,17 +95,23 @@ local function free_permit(sem, permit)
     local at, digits = low * INDEX_DIGITS, string.format(INDEX_FORMAT, permit.index)
     sem.free = string.sub(sem.free, 1, at) .. digits .. string.sub(sem.free, at + 1)
   end
-  redis.call('HSET', sem.key, STATE_FIELD, encode_state(sem))
+  return true
+end
+
+local function free_permit(sem, permit)
+  if remove_permit(sem, permit) then
+    redis.call('HSET', sem.key, STATE_FIELD, encode_state(sem))
+  end
 end
 
 -- Reads all permits and frees the expired ones. Returns the permit that expires
 -- next, or nil, and a table of the same by status: held, kept and broken.
 local function sweep(sem)
-  local first, first_by_status = nil, {}
+  local first, first_by_status, unsaved = nil, {}, false
   for _, token in ipairs(redis.call('HKEYS', sem.key)) do
     local permit = find_permit(sem, token)
     if permit and permit.expires <= sem.now then
-      free_permit(sem, permit)
+      unsaved = remove_permit(sem, permit)
     elseif permit then
       if not first or permit.expires < first.expires then
         first = permit
@@ -118,6 +125,9 @@ local function sweep(sem)
         first_by_status[status] = permit
       end
     end
+  end
+  if unsaved then
+    redis.call('HSET', sem.key, STATE_FIELD, encode_state(sem))
   end
   if first then
     sem.next_expiry = first.expires
