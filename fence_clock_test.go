@@ -195,3 +195,37 @@ func TestClockFencesKeepThroughputOfManyHandoffs(t *testing.T) {
 	t.Logf("grants per second: %d with WithFencing, %d with WithClockFencing", counter, clock)
 	require.Greater(t, clock, counter*9/10)
 }
+
+// When the load stops, each queued Locker gets one last lease, and leaves its
+// reservation unused. On a fast link those leases take almost no time.
+func TestClockFencesStayNearClockWhenManyBusyLockersStop(t *testing.T) {
+	const lockers, turn = 40, 21 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		w := testenv.NewWorld(t, true)
+		w.Proxy.Latency(100 * time.Microsecond)
+		direct := w.Direct(t, lock.WithClockFencing())
+		acquiredFence(t, direct)
+		time.Sleep(maxLead)
+		stop := testenv.SkipFairnessWindow().Add(2 * lockers * turn)
+		var last atomic.Int64
+		var callers sync.WaitGroup
+		for range lockers {
+			l := lock.New(w.Proxy.Client(t), lock.WithClockFencing(), lock.WithMaxHandoffs(1024))
+			defer testenv.Settle(t, l)
+			for range 3 {
+				callers.Go(func() {
+					for time.Now().Before(stop) {
+						lk := testenv.Must(l.Acquire(t.Context(), "n"))
+						last.Store(int64(lk.Fence()))
+						time.Sleep(time.Second / 25_000)
+						assert.NoError(t, lk.Release(t.Context()))
+					}
+				})
+			}
+		}
+		callers.Wait()
+		assert.Less(t, lock.Fence(last.Load()), fenceAhead(time.Millisecond))
+		w.Mini.FlushAll()
+		require.Greater(t, acquiredFence(t, direct), lock.Fence(last.Load()))
+	})
+}

@@ -43,6 +43,14 @@ var fenceMutants = []Mutant{
 		Package: root, Run: "TestClockFencesKeepThroughputOfManyHandoffs",
 	},
 	{
+		Name: "queued Lockers reserve clock fences faster than the clock supplies them",
+		File: "internal/coordinator/head.go",
+		Old:  "min(l.StreakLimit(), int(roundTrip.Microseconds()/10))",
+		New:  "l.StreakLimit()",
+
+		Package: root, Run: "TestClockFencesStayNearClockWhenManyBusyLockersStop",
+	},
+	{
 		Name: "retry that finds its own token assumes reserved fences",
 		File: "internal/coordinator/outcome.go",
 		Old:  "if reply.AlreadyOurs {",

@@ -172,7 +172,7 @@ func (a *attempt) apply(r *result) *lease.Lease {
 // not, because each try may use up fences on a minority of Redlock's nodes.
 func (a *attempt) contentionAfter(r *result) contention {
 	if r.outcome == outcomeQueued || (r.held && !a.foundHeld) {
-		return contention{expected: a.contention.handoffs(&a.request.Terms)}
+		return contention{expected: a.contention.expected}
 	}
 	return contention{}
 }

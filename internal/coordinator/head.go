@@ -139,9 +139,9 @@ func (c *Coordinator) passHeadAfterRelease(
 func pauseAfterRelease(l *lease.Lease, reply *driver.ReleaseReply, took time.Duration) (time.Duration, contention) {
 	switch {
 	case reply.Passed: // granted to a waiter in the wait queue
-		return 0, contention{expected: l.StreakLimit()}
+		return 0, contention{expected: expectedHandoffs(l, took)}
 	case reply.Ajar > 0: // a fairness window: the lock is left free for polling clients
-		return reply.Ajar, contention{expected: l.StreakLimit()}
+		return reply.Ajar, contention{expected: expectedHandoffs(l, took)}
 	case reply.Listeners == 0 && l.StreakExpired():
 		return fairnessWindow, contention{streakLimit: l.StreakLimit()}
 	case reply.Listeners == 0:
@@ -149,8 +149,17 @@ func pauseAfterRelease(l *lease.Lease, reply *driver.ReleaseReply, took time.Dur
 	default:
 		yields := l.Yields()
 		pause := min(max(4*took, minYield)<<yields, maxYield)
-		return pause, contention{expected: l.StreakLimit(), yields: min(yields+1, maxYieldDoublings)}
+		return pause, contention{expected: expectedHandoffs(l, took), yields: min(yields+1, maxYieldDoublings)}
 	}
+}
+
+// expectedHandoffs returns how many handoffs the lease after l prepares for, if
+// other processes wait. Every queued Locker may leave its clock fences unused,
+// and the clock must make up for them in the round trip that a lease lasts at
+// least. So a lease gets a tenth of what the clock supplies in that time. A fast
+// link needs no more, because a further reservation arrives soon.
+func expectedHandoffs(l *lease.Lease, roundTrip time.Duration) int {
+	return min(l.StreakLimit(), int(roundTrip.Microseconds()/10))
 }
 
 // yield makes the next waiter, or the next caller to arrive, the queue head,
