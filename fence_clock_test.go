@@ -229,3 +229,19 @@ func TestClockFencesStayNearClockWhenManyBusyLockersStop(t *testing.T) {
 		require.Greater(t, acquiredFence(t, direct), lock.Fence(last.Load()))
 	})
 }
+
+// The same permit again and again is a semaphore's worst case: each grant uses
+// up a millisecond of fences.
+func TestClockFencesRiseAfterTwentyGrantsOfOnePermit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, flush := clockFenced(t, "semaphore")
+		last := acquiredFence(t, l)
+		time.Sleep(time.Second + time.Microsecond)
+		for range 20 {
+			last = acquiredFence(t, l)
+		}
+		require.Equal(t, fenceAhead(maxLead)-1, last, "no margin is left")
+		flush()
+		require.Greater(t, acquiredFence(t, l), last)
+	})
+}
