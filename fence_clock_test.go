@@ -195,3 +195,53 @@ func TestClockFencesKeepThroughputOfManyHandoffs(t *testing.T) {
 	t.Logf("grants per second: %d with WithFencing, %d with WithClockFencing", counter, clock)
 	require.Greater(t, clock, counter*9/10)
 }
+
+// When the load stops, each queued Locker gets one last lease, and leaves its
+// reservation unused. On a fast link those leases take almost no time.
+func TestClockFencesStayNearClockWhenManyBusyLockersStop(t *testing.T) {
+	const lockers, turn = 40, 21 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		w := testenv.NewWorld(t, true)
+		w.Proxy.Latency(100 * time.Microsecond)
+		direct := w.Direct(t, lock.WithClockFencing())
+		acquiredFence(t, direct)
+		time.Sleep(maxLead)
+		stop := testenv.SkipFairnessWindow().Add(2 * lockers * turn)
+		var last atomic.Int64
+		var callers sync.WaitGroup
+		for range lockers {
+			l := lock.New(w.Proxy.Client(t), lock.WithClockFencing(), lock.WithMaxHandoffs(1024))
+			defer testenv.Settle(t, l)
+			for range 3 {
+				callers.Go(func() {
+					for time.Now().Before(stop) {
+						lk := testenv.Must(l.Acquire(t.Context(), "n"))
+						last.Store(int64(lk.Fence()))
+						time.Sleep(time.Second / 25_000)
+						assert.NoError(t, lk.Release(t.Context()))
+					}
+				})
+			}
+		}
+		callers.Wait()
+		assert.Less(t, lock.Fence(last.Load()), fenceAhead(time.Millisecond))
+		w.Mini.FlushAll()
+		require.Greater(t, acquiredFence(t, direct), lock.Fence(last.Load()))
+	})
+}
+
+// The same permit again and again is a semaphore's worst case: each grant uses
+// up a millisecond of fences.
+func TestClockFencesRiseAfterTwentyGrantsOfOnePermit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, flush := clockFenced(t, "semaphore")
+		last := acquiredFence(t, l)
+		time.Sleep(time.Second + time.Microsecond)
+		for range 20 {
+			last = acquiredFence(t, l)
+		}
+		require.Equal(t, fenceAhead(maxLead)-1, last, "no margin is left")
+		flush()
+		require.Greater(t, acquiredFence(t, l), last)
+	})
+}
