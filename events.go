@@ -18,8 +18,8 @@ import (
 // framework reuses contexts, as Gin does with *gin.Context, the Context field
 // may then belong to another request. So if your observer reads that field, give
 // the Locker a context that is not reused, such as that of the http.Request.
-// Packages lockotel and lockprom are safe with any context: they copy what they
-// need during the call, and Context is then a child of the caller's context.
+// Packages lockotel and lockprom use a copy that is made during the call, as long
+// as your observer calls them directly and leaves ID and Context unchanged.
 type Event struct {
 	Kind    EventKind
 	ID      uint64          // shared by all events of one acquisition; unique in the process
@@ -101,11 +101,12 @@ const (
 type emitter struct {
 	dispatcher *observe.Dispatcher[Event]
 	pending    *sched.Counter
-	event      Event        // the fields common to all events; At is the request time
-	waitTime   atomic.Int64 // nanoseconds from request to grant
-	waited     atomic.Bool  // Waiting was emitted
-	fellBack   atomic.Bool  // FellBack was emitted
-	sawGrace   atomic.Bool  // GracePeriod was emitted
+	event      Event          // the fields common to all events; At is the request time
+	holder     capture.Caller // copied at the grant
+	waitTime   atomic.Int64   // nanoseconds from request to grant
+	waited     atomic.Bool    // Waiting was emitted
+	fellBack   atomic.Bool    // FellBack was emitted
+	sawGrace   atomic.Bool    // GracePeriod was emitted
 	ended      atomic.Bool
 	lostLate   atomic.Bool // LostAfterRelease was emitted
 }
@@ -224,11 +225,40 @@ func (em *emitter) LostAfterRelease(err error) {
 
 // emit fills in the common fields and queues e for the observer.
 func (em *emitter) emit(ctx context.Context, e Event) {
-	if e.Kind == Waiting || e.Kind == Granted || e.Kind == Refused { // the acquiring call has not returned yet
-		ctx = capture.Apply(ctx, em.event.Name)
+	var caller capture.Caller
+	switch {
+	case ctx == context.Background(): // background work, or nothing to copy
+	case e.Kind == Released || e.Kind == Lost: // the acquiring call may have returned
+		caller = em.holder
+	default:
+		caller = capture.Read(ctx, em.event.Name, e.Kind == Waiting)
+	}
+	if e.Kind == Granted {
+		em.holder = caller
+	}
+	if caller != (capture.Caller{}) {
+		ctx = &queuedContext{ctx, caller}
 	}
 	e.ID, e.Name, e.Context, e.TTL, e.At = em.event.ID, em.event.Name, ctx, em.event.TTL, time.Now()
 	em.dispatcher.Emit(e, em.pending)
+}
+
+// queuedContext carries a capture.Caller through the observer's queue.
+type queuedContext struct {
+	context.Context
+	caller capture.Caller
+}
+
+// deliverTo returns a function that passes a queued event to observer, with the
+// caller's own context.
+func deliverTo(observer func(Event)) func(Event) {
+	return func(e Event) {
+		var caller capture.Caller
+		if queued, ok := e.Context.(*queuedContext); ok {
+			e.Context, caller = queued.Context, queued.caller
+		}
+		capture.Provide(e.Context, e.ID, caller, func() { observer(e) })
+	}
 }
 
 // Purpose tells a client hook, such as lockotel's, why the library sent a

@@ -16,6 +16,7 @@
 package lockotel
 
 import (
+	"cmp"
 	"context"
 	"sync"
 
@@ -106,8 +107,11 @@ func New(opts ...Option) (*Telemetry, error) {
 // Observe records an event. Pass this method to [lock.WithObserver]. A Locker
 // has only one observer, so if you need several, pass a function that calls
 // each of them.
+//
+// Meters receive the event's context. The SDK reads only its span, which is a
+// copy. If your own meter or exemplar filter reads other values, see [lock.Event].
 func (t *Telemetry) Observe(e lock.Event) {
-	parent := t.parentOf(e)
-	t.recordMetrics(trace.ContextWithSpanContext(context.Background(), parent), e) // for exemplars
+	parent := parentOf(e)
+	t.recordMetrics(trace.ContextWithSpanContext(cmp.Or(e.Context, context.Background()), parent), e)
 	t.recordSpans(e, parent)
 }

@@ -13,28 +13,25 @@ import (
 )
 
 func init() {
-	// This sets a span even if ctx has none, so that no lookup continues into ctx.
-	capture.Register(func(ctx context.Context, _ string) context.Context {
-		return trace.ContextWithSpan(ctx, trace.SpanFromContext(ctx))
-	})
+	capture.ReadSpan = func(ctx context.Context) any {
+		if span := trace.SpanContextFromContext(ctx); span.IsValid() {
+			return new(span) // a pointer keeps capture.Caller comparable
+		}
+		return nil
+	}
 }
 
-// holderSpans are saved at the grant, because the caller's span is captured only
-// for the events of the acquiring call.
-type holderSpans struct{ parent, wait trace.SpanContext }
-
 // parentOf returns the span of the event's caller, if it has one.
-func (t *Telemetry) parentOf(e lock.Event) trace.SpanContext {
-	switch e.Kind {
-	case lock.Waiting, lock.Granted, lock.Refused:
-		return trace.SpanContextFromContext(e.Context)
-	case lock.Released, lock.Lost:
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		return t.traced[e.ID].parent
+func parentOf(e lock.Event) trace.SpanContext {
+	if span, ok := callerOf(e).Span.(*trace.SpanContext); ok {
+		return *span
 	}
 	return trace.SpanContext{}
 }
+
+// holderSpans are saved at the grant, because a Lost event does not carry the
+// caller's context.
+type holderSpans struct{ parent, wait trace.SpanContext }
 
 func (t *Telemetry) recordSpans(e lock.Event, parent trace.SpanContext) {
 	switch e.Kind {
@@ -54,7 +51,9 @@ func (t *Telemetry) recordSpans(e lock.Event, parent trace.SpanContext) {
 		delete(t.traced, e.ID)
 		t.mu.Unlock()
 		if ok {
-			t.span(e, "lock hold", parent, trace.WithLinks(trace.Link{SpanContext: holder.wait}))
+			t.span(e, "lock hold", holder.parent, trace.WithLinks(trace.Link{SpanContext: holder.wait}))
+		} else {
+			t.span(e, "lock hold", parent)
 		}
 	}
 }

@@ -4,7 +4,6 @@ package lockotel
 // depends on the other. A test compares the two.
 
 import (
-	"context"
 	"strings"
 	"sync"
 	"time"
@@ -29,37 +28,9 @@ var (
 	slackBuckets = []float64{.05, .1, .2, .3, .4, .5, .6, .7, .8, .9, 1}
 )
 
-// electionKey is the context key that marks the named lock as a leader election.
-// The type is unnamed so that modules can share it without an import.
-type electionKey = struct{ LockElection string }
-
-// caller is what a tracker needs of a caller's context.
-type caller struct {
-	done     <-chan struct{}
-	election bool
-}
-
-type callerKey struct{}
-
-func init() {
-	capture.Register(func(ctx context.Context, name string) context.Context {
-		return context.WithValue(ctx, callerKey{}, readCaller(ctx, name))
-	})
-}
-
-func readCaller(ctx context.Context, name string) caller {
-	return caller{ctx.Done(), ctx.Value(electionKey{name}) != nil}
-}
-
-// callerOf returns what was captured during the call for a Waiting or Granted event.
-func callerOf(e lock.Event) caller {
-	if e.Context == nil {
-		return caller{}
-	}
-	if c, ok := e.Context.Value(callerKey{}).(caller); ok {
-		return c
-	}
-	return readCaller(e.Context, e.Name) // the application has set the event's context
+// callerOf returns what the Locker copied from e.Context during the call.
+func callerOf(e lock.Event) capture.Caller {
+	return capture.Lookup(e.Context, e.ID, e.Name, e.Kind == lock.Waiting)
 }
 
 // tracker assigns locks to groups, and tracks the current waits and holds. It is
@@ -145,7 +116,7 @@ func (t *tracker) track(e lock.Event, group string) {
 	}
 	switch e.Kind {
 	case lock.Waiting:
-		t.waits[e.ID] = wait{group, e.At, callerOf(e).done}
+		t.waits[e.ID] = wait{group, e.At, callerOf(e).Done}
 	case lock.Granted:
 		t.holds[e.ID] = hold{group, e.At, renewBy, e.From, longLived}
 	case lock.Renewed, lock.NotRenewed:
@@ -159,7 +130,7 @@ func (t *tracker) track(e lock.Event, group string) {
 }
 
 func (t *tracker) isLongLived(e lock.Event) bool {
-	return callerOf(e).election || t.longLived != nil && t.longLived(e.Name)
+	return callerOf(e).Election || t.longLived != nil && t.longLived(e.Name)
 }
 
 // slack returns the fraction of the TTL that was left at a renewal, and whether

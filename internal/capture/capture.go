@@ -1,27 +1,79 @@
-// Package capture lets lockotel and lockprom read a caller's context during the
-// call. Events reach them later, when a framework may have reused the context.
+// Package capture copies what lockotel and lockprom need from a caller's context
+// during the call. Events reach them later, when a framework may have reused it.
 //
-// The registry is global, because a Locker sees an exporter only as a function,
-// which the application may have wrapped. The exporters are separate modules,
-// so [Register] must stay compatible with their released versions.
+// A Locker sees an exporter only as a function, which the application may have
+// wrapped, and observers rely on an event having the caller's own context. So the
+// copy is not part of the event. It is in a table while the observer runs.
+//
+// The exporters are separate modules, so [Caller], [Lookup] and [ReadSpan] must
+// stay compatible with their released versions.
 package capture
 
-import "context"
+import (
+	"context"
+	"reflect"
+	"sync"
+)
 
-// A Func copies what an exporter needs from the context of a call that acquires
-// the named lock. It returns ctx with the copy added as a value, so that looking
-// it up never reaches ctx. It must not block.
-type Func func(ctx context.Context, name string) context.Context
+// Caller is what the exporters need from a caller's context.
+type Caller struct {
+	Done     <-chan struct{} // set only for a Waiting event
+	Election bool            // the lock is a leader election
+	Span     any             // from ReadSpan; this module does not import its type
+}
 
-var funcs []Func
+// ReadSpan returns the span context in ctx, or nil. lockotel replaces it during
+// initialization. The result must not reference ctx.
+var ReadSpan = func(context.Context) any { return nil }
 
-// Register adds f. Call it only while a package is being initialized.
-func Register(f Func) { funcs = append(funcs, f) }
+// electionKey is the context key that marks the named lock as a leader election.
+// The type is unnamed so that modules can share it without an import.
+type electionKey = struct{ LockElection string }
 
-// Apply passes ctx through all registered functions.
-func Apply(ctx context.Context, name string) context.Context {
-	for _, f := range funcs {
-		ctx = f(ctx, name)
+// Read copies from the context of a call that acquires the named lock.
+func Read(ctx context.Context, name string, waiting bool) Caller {
+	c := Caller{Election: ctx.Value(electionKey{name}) != nil, Span: ReadSpan(ctx)}
+	if waiting {
+		c.Done = ctx.Done()
 	}
-	return ctx
+	return c
+}
+
+type entry struct {
+	ctx    context.Context
+	caller Caller
+}
+
+var (
+	mu        sync.Mutex           // guards observing
+	observing = map[uint64]entry{} // by Event.ID; the events of one ID are observed in turn
+)
+
+// Provide calls observe. Until that returns, [Lookup] finds c for the event with
+// the given ID and context.
+func Provide(ctx context.Context, id uint64, c Caller, observe func()) {
+	mu.Lock()
+	observing[id] = entry{ctx, c}
+	mu.Unlock()
+	defer func() {
+		mu.Lock()
+		defer mu.Unlock()
+		delete(observing, id)
+	}()
+	observe()
+}
+
+// Lookup returns the Caller of an event. It has to read ctx if the application
+// has built the event, replaced its context or kept it for later.
+func Lookup(ctx context.Context, id uint64, name string, waiting bool) Caller {
+	if ctx == nil {
+		return Caller{}
+	}
+	mu.Lock()
+	e, ok := observing[id]
+	mu.Unlock()
+	if ok && reflect.ValueOf(ctx).Comparable() && ctx == e.ctx {
+		return e.caller
+	}
+	return Read(ctx, name, waiting)
 }
