@@ -35,9 +35,8 @@ const resizeLasts = 24 * time.Hour
 // form.
 //
 // A name that is passed as key by mistake looks like a key from lock.WithKey.
-// If nobody holds a permit at such a key, Resize fails if a semaphore of that
-// name is in use without a prefix. Otherwise it resizes the key, and logs a
-// warning to the default logger.
+// So if key does not contain "lock:" and nobody holds a permit there, Resize
+// succeeds but logs a warning to the default logger.
 func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) error {
 	if err := checkPermits(n); err != nil {
 		return fmt.Errorf("semaphore: resize: %w", err)
@@ -51,12 +50,7 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 	return nil
 }
 
-const (
-	// keyInfix is in the key of every semaphore that does not use lock.WithKey.
-	keyInfix = "semaphore:lock:"
-
-	passKey = "pass the result of the semaphore's Locker.Key"
-)
+const passKey = "pass the result of the semaphore's Locker.Key"
 
 var errNoSemaphore = errors.New("the key belongs to a plain lock, not a semaphore; " + passKey)
 
@@ -66,44 +60,25 @@ func resize(ctx context.Context, client *transport.Batcher, lua *script.Script, 
 		return err
 	}
 	until := strconv.FormatInt(now.Add(resizeLasts).UnixMilli(), 10)
-	mayCreate := !strings.Contains(key, "lock:") || strings.Contains(key, keyInfix)
-	if !strings.Contains(key, "lock:") {
-		if err := checkCustomKey(ctx, client, key); err != nil {
-			return err
-		}
-	}
+	mayCreate := !strings.Contains(key, "lock:") || strings.Contains(key, "semaphore:lock:")
 	reply, _, err := client.Run(ctx, lua, 0, 0, func(m *transport.Message, args []any) []any {
 		return append(args, 1, key, m.Marker(until), mayCreate, n)
 	})
 	if reply == int64(0) {
 		return errNoSemaphore
 	}
+	if err == nil && !strings.Contains(key, "lock:") && isIdle(ctx, client, key) {
+		observe.Warn(nil, "semaphore: resized a key that is not in use; if it is a name, "+passKey, "key", key)
+	}
 	return redisstore.Outcome(client, err)
 }
 
-// checkCustomKey looks for signs that key is a semaphore's name.
-func checkCustomKey(ctx context.Context, client *transport.Batcher, key string) error {
-	// A failed lookup must not fail the call. The client may be denied the second
-	// key, and the script has its own ways to recover from a refusal.
-	if held, err := hasHolders(ctx, client, key); held || err != nil {
-		return nil
-	}
-	if held, _ := hasHolders(ctx, client, keyInfix+key); held {
-		return fmt.Errorf("this is the name of the semaphore at %q, not a key; %s", keyInfix+key, passKey)
-	}
-	observe.Warn(nil, "semaphore: resizing a key that is not in use; if it is a name, "+passKey, "key", key)
-	return nil
-}
-
-// hasHolders reports whether the hash at key has a field besides the shared state.
-func hasHolders(ctx context.Context, client *transport.Batcher, key string) (bool, error) {
+// isIdle reports whether the hash at key is known to hold only the shared state.
+func isIdle(ctx context.Context, client *transport.Batcher, key string) bool {
 	m := new(transport.Message)
 	cmd := redis.NewIntCmd(ctx, "eval", "return redis.call('HLEN', KEYS[1])", 1, key, m.Marker(""))
 	m.Cmder = cmd
-	if err := client.Process(ctx, m, 0); err != nil {
-		return false, err
-	}
-	return cmd.Val() > 1, nil
+	return client.Process(ctx, m, 0) == nil && cmd.Val() <= 1
 }
 
 // serverTime returns the time of key's primary. A cluster client would send a

@@ -121,15 +121,13 @@ func TestResizeRejectsEmptyKey(t *testing.T) {
 	})
 }
 
-func TestResizeRejectsNameInUse(t *testing.T) {
+func TestResizeAcceptsKeyThatIsAlsoAName(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		defer testenv.Release(t, testenv.Acquire(t, process(t, w, 1), "x"))
-		require.ErrorContains(t, semaphore.Resize(t.Context(), w.Client, "x", 8), "Locker.Key")
-		require.False(t, w.Mini.Exists("x"))
-
 		custom := process(t, w, 1, lock.WithKey(func(name string) string { return name }))
+		require.NoError(t, semaphore.Resize(t.Context(), w.Client, custom.Key("x"), 2))
 		defer testenv.Release(t, testenv.Acquire(t, custom, "x"))
-		require.NoError(t, semaphore.Resize(t.Context(), w.Client, "x", 8), "now it is a key too")
+		defer testenv.Release(t, testenv.Acquire(t, custom, "x"))
 	})
 }
 
@@ -139,6 +137,9 @@ func TestResizeWarnsOfPossibleName(t *testing.T) {
 	slog.SetDefault(slog.New(slog.NewTextHandler(&logs, nil)))
 	rdb := redistest.MiniClient(t, redistest.Mini(t))
 	require.NoError(t, semaphore.Resize(t.Context(), rdb, "app:semaphore:lock:x", 8))
+	custom := semaphore.New(rdb, 1, lock.WithKey(func(name string) string { return name }))
+	defer testenv.Release(t, testenv.Acquire(t, custom, "busy"))
+	require.NoError(t, semaphore.Resize(t.Context(), rdb, "busy", 8))
 	require.NotContains(t, logs.String(), "Locker.Key")
 	require.NoError(t, semaphore.Resize(t.Context(), rdb, "x", 8))
 	require.Contains(t, logs.String(), "Locker.Key")
