@@ -23,8 +23,8 @@ import (
 //
 // [Memory.Lose] and [Memory.Take] simulate a lost lock and another holder. Both
 // accept a lock's name. If the Locker uses lock.WithPrefix or lock.WithKey,
-// pass the result of lock.Locker.Key instead: see [New] for what happens if you
-// forget. [Memory.Silence] and [Memory.Fail] simulate an outage.
+// pass the result of lock.Locker.Key instead. A call that matched no lock is
+// logged when the test ends. [Memory.Silence] and [Memory.Fail] simulate an outage.
 //
 // Unlike on Redis, waiting Lockers get the lock in arbitrary order, although
 // Inspect lists them in order of arrival.
@@ -70,9 +70,6 @@ var (
 // lock.Locker.Wait before the test ends, because a lingering lease counts as
 // held. A lock that was released or lost during a simulated outage does not
 // count, and the outage ends with the test.
-//
-// The test also fails if Take was given the name of a lock that Lockers use only
-// with a prefix. Any other call of Take or Lose that matched no lock is logged.
 func New(tb testing.TB) *Memory {
 	tb.Helper()
 	m := &Memory{
@@ -127,15 +124,11 @@ func (m *Memory) noteIfFaulty(key, token string, note func(*lease)) {
 }
 
 // Lose deletes a lock without notifying its holder, as a flush or a failover
-// does. The holder finds out at its next renewal. If Lockers have used the name
-// only with lock.WithPrefix, Lose deletes the lock under each prefix.
+// does. The holder finds out at its next renewal.
 func (m *Memory) Lose(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.targets[target{"Lose", name}] = true
-	for _, key := range m.prefixedLocked(name) {
-		delete(m.leases, key)
-	}
 	for _, key := range keysOf(name) {
 		delete(m.leases, key)
 	}

@@ -59,31 +59,22 @@ func TestNewReportsLeakDuringOutage(t *testing.T) {
 	})
 }
 
-func TestTakeReportsNameInPlaceOfKey(t *testing.T) {
-	for _, c := range []struct {
-		opt    lock.Option
-		fails  bool
-		output string
-	}{
-		{lock.WithPrefix("app:"), true, `the lock's key is "app:lock:n"; pass the result of Locker.Key`},
-		{lock.WithKey(func(name string) string { return "mutex/" + name }), false, `Take("n") matched no lock`},
+func TestTakeAndLoseLogNameInPlaceOfKey(t *testing.T) {
+	for _, opt := range []lock.Option{
+		lock.WithPrefix("app:"), lock.WithKey(func(name string) string { return "mutex/" + name }),
 	} {
 		tb := &recordingTB{TB: t}
 		m := locktest.New(tb)
+		l := lock.NewWithStore(m, opt)
 		m.Take("n", time.Hour)
-		require.NoError(t, lock.NewWithStore(m, c.opt).TryDo(t.Context(), "n", context.Cause))
+		require.NoError(t, l.TryDo(t.Context(), "n", context.Cause))
+		m.Lose("n")
+		m.Lose(l.Key("n"))
 		tb.cleanup()
-		require.Equal(t, c.fails, tb.failed)
-		require.Contains(t, tb.output, c.output)
+		require.Contains(t, tb.output, `Take("n") matched no lock`)
+		require.Contains(t, tb.output, `Lose("n") matched no lock`)
+		require.NotContains(t, tb.output, l.Key("n"))
 	}
-}
-
-func TestLoseFindsNameUnderPrefix(t *testing.T) {
-	m := locktest.New(t)
-	l := lock.NewWithStore(m, lock.WithPrefix("app:"))
-	lose := func(context.Context) error { m.Lose("n"); return nil }
-	require.ErrorIs(t, l.Do(t.Context(), "n", lose), lock.ErrLost)
-	require.NoError(t, l.Do(t.Context(), "clock:n", lose))
 }
 
 func TestTakeAndLoseSpareOtherPrefixes(t *testing.T) {
@@ -91,7 +82,6 @@ func TestTakeAndLoseSpareOtherPrefixes(t *testing.T) {
 	m.Take("n", time.Hour)
 	prefixed := lock.NewWithStore(m, lock.WithPrefix("app:"))
 	require.NoError(t, prefixed.TryDo(t.Context(), "n", func(context.Context) error {
-		require.ErrorIs(t, lock.NewWithStore(m).TryDo(t.Context(), "n", context.Cause), lock.ErrHeld)
 		m.Lose("n")
 		return nil
 	}))
