@@ -4,6 +4,10 @@
 // Hooks and credentials providers still expect the caller's values, and a
 // context cannot list those. So [Keys] remembers which keys they have looked up,
 // and a departing caller leaves a copy of its values for these keys.
+//
+// If a key is looked up for the first time after the caller has left, there is no
+// copy, and the lookup does read the caller's context. Answering nil would give
+// wrong credentials or a panic even to programs that never reuse a context.
 package borrow
 
 import (
@@ -14,7 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lock/lock/internal/observe"
+	"github.com/redis/go-redis/v9"
 )
 
 // maxKeys bounds a Keys, in case a hook makes a new key for each command.
@@ -53,8 +57,10 @@ type Context struct {
 	deadline    time.Time
 	hasDeadline bool
 
-	mu     sync.Mutex      // guards values, and makes Detach wait for a lookup
-	values context.Context // the embedded context, or after Detach the copy
+	mu       sync.Mutex // guards the fields below, and makes Detach wait for a lookup
+	detached bool
+	copied   []any       // the keys that Detach has looked up
+	values   map[any]any // their values, except nil
 }
 
 // New returns a Context that behaves like ctx until [Context.Detach].
@@ -63,7 +69,7 @@ type Context struct {
 // come from a function such as context.WithCancel or context.WithoutCancel,
 // whose result answers both without its parent.
 func New(ctx context.Context, keys *Keys) *Context {
-	c := &Context{Context: ctx, keys: keys, values: ctx}
+	c := &Context{Context: ctx, keys: keys}
 	c.deadline, c.hasDeadline = ctx.Deadline()
 	return c
 }
@@ -71,31 +77,39 @@ func New(ctx context.Context, keys *Keys) *Context {
 // Deadline implements context.Context.
 func (c *Context) Deadline() (time.Time, bool) { return c.deadline, c.hasDeadline }
 
-// Value implements context.Context. After Detach, it returns nil for a key that
-// no command had looked up by then.
+// Value implements context.Context.
 func (c *Context) Value(key any) any {
 	c.keys.add(key)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.values.Value(key)
+	if c.detached && (slices.Contains(c.copied, key) || isClientKey(key)) {
+		return c.values[key]
+	}
+	return c.Context.Value(key)
+}
+
+// isClientKey reports whether key belongs to go-redis, which looks up such keys
+// after a reply. It needs no value for them, so they do not justify a late read.
+func isClientKey(key any) bool {
+	t := reflect.TypeOf(key)
+	return t != nil && t.Comparable() && t.PkgPath() == reflect.TypeFor[redis.Client]().PkgPath()
 }
 
 // String keeps fmt from reading c's fields, and through them the caller's context.
 func (c *Context) String() string { return "borrow.Context" }
 
-// Detach replaces the caller's values with a copy. Call it before returning to
+// Detach copies the values of all known keys. Call it once, before returning to
 // the caller, if another goroutine may still be using c.
 func (c *Context) Detach() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if observe.PurposeOf(c.values) != "" {
-		return // the library's own contexts are never reused
-	}
-	copied := context.Background()
-	for _, key := range c.keys.all() {
-		if value := c.values.Value(key); value != nil {
-			copied = context.WithValue(copied, key, value)
+	c.detached, c.copied = true, c.keys.all()
+	for _, key := range c.copied {
+		if value := c.Context.Value(key); value != nil {
+			if c.values == nil {
+				c.values = map[any]any{}
+			}
+			c.values[key] = value
 		}
 	}
-	c.values = copied
 }

@@ -24,10 +24,14 @@ func detached(t *testing.T, keys *Keys, value string) (c *Context) {
 
 func TestDetachCopiesValuesOfKnownKeys(t *testing.T) {
 	var keys Keys
-	require.Nil(t, detached(t, &keys, "a").Value(key(0)))
+	first := New(context.WithValue(t.Context(), key(0), "a"), &keys)
+	first.Detach()
+	require.Equal(t, "a", first.Value(key(0)), "an unknown key is read from the caller's context")
+	require.Nil(t, first.Value(key(1)))
 	b, c := detached(t, &keys, "b"), detached(t, &keys, "c")
 	require.Equal(t, "b", b.Value(key(0)))
 	require.Equal(t, "c", c.Value(key(0)))
+	require.Nil(t, c.Value(key(1)))
 }
 
 func TestKeysForgetOldestAtLimit(t *testing.T) {
@@ -37,7 +41,8 @@ func TestKeysForgetOldestAtLimit(t *testing.T) {
 	}
 	require.Equal(t, "a", detached(t, &keys, "a").Value(key(0)))
 	keys.add(key(maxKeys))
-	require.Nil(t, detached(t, &keys, "a").Value(key(0)))
+	require.Len(t, keys.all(), maxKeys)
+	require.NotContains(t, keys.all(), key(0))
 }
 
 func TestValueAcceptsAnyKey(t *testing.T) {

@@ -101,7 +101,7 @@ func (c *Client) processAdmitted(b *budget, m *Message) (err error) {
 	if res, ok := b.await(m, startWorker(func() result { return c.send(borrowed, m, limit) })); ok {
 		return b.commandError(ctx, m, res, true)
 	}
-	err = b.abandon(m) // first, so that a hook that misses a value can no longer send m
+	err = b.abandon(m)
 	borrowed.Detach()
 	return err
 }
