@@ -14,6 +14,7 @@ import (
 	"context"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,7 +40,7 @@ func (k *Keys) all() []any {
 }
 
 func (k *Keys) add(key any) {
-	if slices.Contains(k.all(), key) || key == nil || !reflect.ValueOf(key).Comparable() {
+	if slices.Contains(k.all(), key) || key == nil || isClientKey(key) || !reflect.ValueOf(key).Comparable() {
 		return
 	}
 	k.mu.Lock()
@@ -88,11 +89,11 @@ func (c *Context) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// isClientKey reports whether key belongs to go-redis, which looks up such keys
-// after a reply. It needs no value for them, so they do not justify a late read.
+// isClientKey reports whether key belongs to go-redis, which needs no value from
+// a departed caller. It has a key for each pool, which would crowd out the hooks'.
 func isClientKey(key any) bool {
 	t := reflect.TypeOf(key)
-	return t != nil && t.Comparable() && t.PkgPath() == reflect.TypeFor[redis.Client]().PkgPath()
+	return t != nil && t.Comparable() && strings.HasPrefix(t.PkgPath(), reflect.TypeFor[redis.Client]().PkgPath())
 }
 
 // String keeps fmt from reading c's fields, and through them the caller's context.
