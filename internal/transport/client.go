@@ -106,7 +106,7 @@ func (c *Client) processOnWorker(b *budget, m *Message) error {
 	if res, ok := b.await(m, startWorker(func() result { return c.send(borrowed, m, limit) })); ok {
 		return b.commandError(ctx, m, res, true)
 	}
-	err := b.abandon(m) // first, so that a hook that misses a value can no longer send m
+	err := b.abandon(m)
 	borrowed.Detach()
 	return err
 }
