@@ -121,6 +121,33 @@ func TestDocumentedACLOnCluster(t *testing.T) {
 	locktest.Run(t, func(*testing.T) locktest.Backend { return locktest.OnRedis(admin, client) })
 }
 
+// These options make go-redis send further commands on each new connection.
+func TestDocumentedACLWithClientOptions(t *testing.T) {
+	t.Parallel()
+	rules := func(rows ...string) []string {
+		return documentedACL(t, []string{""}, []string{""}, append(rows, "Locks", "Wait queue", "Client name")...)
+	}
+	t.Run("cluster", func(t *testing.T) {
+		cluster := redistest.StartCluster(t, redistest.Redis7, 1)
+		name, password := restrictedUser(t, cluster.Servers[0], rules("Cluster", "Notifications"))
+		rdb := cluster.Client(t, func(o *redis.ClusterOptions) {
+			o.Username, o.Password, o.ClientName, o.RouteByLatency = name, password, "billing", true
+		})
+		testenv.Release(t, testenv.Acquire(t, lock.New(rdb), "n"))
+	})
+	for _, kind := range redistest.Kinds() {
+		t.Run(string(kind), func(t *testing.T) {
+			server := redistest.Start(t, kind)
+			acl := append([]string{"resetchannels"}, rules("Database other than 0", notifications(kind))...)
+			user := testenv.User(t, server, "app", acl...).Options()
+			rdb := server.Client(t, func(o *redis.Options) {
+				o.Username, o.Password, o.ClientName, o.DB = user.Username, user.Password, "billing", 1
+			})
+			testenv.Release(t, testenv.Acquire(t, lock.New(rdb), "n"))
+		})
+	}
+}
+
 func TestDocumentedACLOnSemaphore(t *testing.T) {
 	t.Parallel()
 	const namespace = "semaphore:"
