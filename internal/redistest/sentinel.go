@@ -16,7 +16,7 @@ import (
 // SentinelName is the master name that [StartSentinel] configures.
 const SentinelName = "main"
 
-// Sentinel is a primary with one replica, and the sentinels that monitor them.
+// Sentinel is a primary with its replicas, and the sentinels that monitor them.
 type Sentinel struct {
 	// Sentinel is the one that the methods query.
 	Sentinel *Server
@@ -50,20 +50,28 @@ func StartSentinels(tb testing.TB, n int) *Sentinel {
 	if err := poll(ctx, func() error { return primary.checkReplication(ctx, "state=online") }); err != nil {
 		tb.Fatal("redistest: primary:", err)
 	}
-	s := &Sentinel{data: []*Server{primary, replica}}
+	return Monitor(tb, n, primary, replica)
+}
+
+// Monitor runs n sentinels of the primary's kind until the test ends. The
+// replicas must be online.
+func Monitor(tb testing.TB, n int, primary *Server, replicas ...*Server) *Sentinel {
+	tb.Helper()
+	s := &Sentinel{data: append([]*Server{primary}, replicas...)}
 	for range n {
-		s.All = append(s.All, startSentinel(tb, host, port, n/2+1))
+		s.All = append(s.All, startSentinel(tb, primary, n/2+1))
 	}
 	s.Sentinel = s.All[0]
 	for _, sentinel := range s.All {
-		await(tb, func(ctx context.Context) error { return sentinel.checkDiscovered(ctx, "REPLICAS", 1) })
+		await(tb, func(ctx context.Context) error { return sentinel.checkDiscovered(ctx, "REPLICAS", len(replicas)) })
 		await(tb, func(ctx context.Context) error { return sentinel.checkDiscovered(ctx, "SENTINELS", n-1) })
 	}
 	return s
 }
 
-func startSentinel(tb testing.TB, host, port string, quorum int) *Server {
+func startSentinel(tb testing.TB, primary *Server, quorum int) *Server {
 	tb.Helper()
+	host, port, _ := net.SplitHostPort(primary.addr)
 	dir := tb.TempDir()
 	conf := filepath.Join(dir, confFile) // the sentinel rewrites it
 	text := fmt.Sprintf(`sentinel monitor %[1]s %[2]s %[3]s %[4]d
@@ -73,7 +81,7 @@ sentinel failover-timeout %[1]s 5000
 	if err := os.WriteFile(conf, []byte(text), 0o600); err != nil {
 		tb.Fatal("redistest:", err)
 	}
-	return startIn(tb, Redis7, dir, []string{"--sentinel"})
+	return startIn(tb, primary.Kind, dir, []string{"--sentinel"})
 }
 
 // checkReplication returns nil if INFO replication contains text.
@@ -128,7 +136,7 @@ func (s *Sentinel) Primary(tb testing.TB) *Server {
 	return primary
 }
 
-// Replica returns the other server.
+// Replica returns a server other than the primary.
 func (s *Sentinel) Replica(tb testing.TB) *Server {
 	tb.Helper()
 	if s.Primary(tb) == s.data[0] {

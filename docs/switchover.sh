@@ -1,0 +1,265 @@
+#!/usr/bin/env bash
+# Replaces a Redis or Valkey primary with a replica, without losing a write.
+# See "Planned switchover" in operations.md.
+set -uo pipefail
+
+usage() {
+  cat >&2 <<'USAGE'
+usage: switchover.sh standalone PRIMARY REPLICA
+       switchover.sh sentinel SENTINEL NAME
+
+PRIMARY, REPLICA and SENTINEL have the form HOST:PORT.
+
+environment:
+  REDIS_CLI      the client and its options, such as "valkey-cli --tls --user admin" (default: redis-cli)
+  REDISCLI_AUTH  the password of the servers
+  SENTINEL_CLI   the client and its options for the Sentinels (default: REDIS_CLI)
+  SENTINEL_AUTH  the password of the Sentinels
+
+exit status: 0 switched, 1 not switched, 2 an operator must finish the switchover, 64 wrong usage
+USAGE
+  exit 64
+}
+
+say() { echo "switchover: $*" >&2; }
+give_up() { say "not switched: $*"; exit 1; }
+unfinished() { say "UNFINISHED: $*"; exit 2; }
+
+# Once it has changed something, the script must reach its end, even if its
+# terminal closes. Every wait has a time limit.
+ignore_signals() { trap '' HUP INT TERM PIPE; }
+
+# server ADDRESS COMMAND... prints the reply. It fails after an error reply, or
+# after two seconds without a reply.
+server() {
+  # shellcheck disable=SC2086 # REDIS_CLI includes options
+  timeout 2 ${REDIS_CLI:-redis-cli} -e --raw -h "${1%:*}" -p "${1##*:}" "${@:2}" | tr -d '\r'
+}
+
+# sentinel ADDRESS SUBCOMMAND... is server for the command SENTINEL.
+sentinel() (
+  unset REDISCLI_AUTH
+  [[ -z ${SENTINEL_AUTH:-} ]] || export REDISCLI_AUTH=$SENTINEL_AUTH
+  REDIS_CLI=${SENTINEL_CLI:-${REDIS_CLI:-}} server "$1" SENTINEL "${@:2}"
+)
+
+# ok COMMAND... succeeds if the reply is OK.
+ok() { [[ $("$@") == OK* ]]; }
+
+# is_refusal OUTPUT succeeds if a failover has certainly not begun.
+is_refusal() { grep -qE '^(ERR|NOPERM|NOGOODSLAVE) ' <<<"$1"; }
+
+# field NAME reads a reply of INFO. value NAME and addresses read a reply in
+# which names and values alternate.
+field() { sed -n "s/^$1://p"; }
+value() { awk -v want="$1" 'NR % 2 { name = $0; next } name == want'; }
+addresses() { awk 'NR % 2 { name = $0; next } name == "ip" { ip = $0 } name == "port" { print ip ":" $0 }'; }
+
+now_ms() { date +%s%3N; }
+
+# within SECONDS COMMAND... repeats the command until it succeeds.
+within() {
+  local end=$(($(now_ms) + $1 * 1000))
+  until "${@:2}"; do
+    (($(now_ms) < end)) || return 1
+    sleep 0.05
+  done
+}
+
+# find_replicas sets $replicas to those that are attached to $primary.
+find_replicas() {
+  local info
+  info=$(server "$primary" INFO replication) || give_up "cannot query $primary"
+  [[ $(field role <<<"$info") == master ]] || give_up "$primary is not a primary"
+  replicas=$(sed -n 's/^slave[0-9]*:ip=\([^,]*\),port=\([0-9]*\),.*/\1:\2/p' <<<"$info")
+  [[ $replicas ]] || give_up "$primary has no replicas"
+}
+
+# require_sync waits until every replica has all of the primary's writes so far.
+require_sync() {
+  local info id offset replica
+  info=$(server "$primary" INFO replication) || give_up "cannot query $primary"
+  id=$(field master_replid <<<"$info") offset=$(field master_repl_offset <<<"$info")
+  for replica in $replicas; do
+    within 1 has_reached "$replica" "$id" "$offset" || give_up "the replica $replica is unreachable or behind"
+  done
+}
+
+# has_reached REPLICA REPLICATION_ID OFFSET
+has_reached() {
+  local info
+  info=$(server "$1" INFO replication) &&
+    [[ $info == *master_link_status:up* && $info == *master_replid:$2* ]] &&
+    (($(field master_repl_offset <<<"$info") >= $3))
+}
+
+# A primary that has never been a replica may lack the password to become one.
+require_masterauth() {
+  local replica
+  [[ $(server "$primary" CONFIG GET masterauth | value masterauth) ]] && return
+  for replica in $replicas; do
+    [[ -z $(server "$replica" CONFIG GET masterauth | value masterauth) ]] ||
+      give_up "$replica has the setting masterauth, but $primary does not"
+  done
+}
+
+# follow ADDRESS makes a server a replica of $new_primary.
+follow() { ok server "$1" REPLICAOF "${new_primary%:*}" "${new_primary##*:}"; }
+
+# move_replicas attaches the other replicas to $new_primary. WAIT does not count
+# them while they replicate through the old primary.
+move_replicas() {
+  local replica
+  for replica in $replicas; do
+    [[ $replica == "$new_primary" ]] || follow "$replica" ||
+      say "warning: run REPLICAOF ${new_primary%:*} ${new_primary##*:} on $replica"
+  done
+}
+
+# A stalled replica may still act on its promotion when it resumes. No client
+# is sent to it, but it stops replicating.
+give_up_on_replica() {
+  give_up "the replica did not take over; once it replies, run REPLICAOF ${primary%:*} ${primary##*:} on it"
+}
+
+switch_standalone() {
+  local reply
+  primary=$1 new_primary=$2
+  find_replicas
+  grep -qxF "$new_primary" <<<"$replicas" || give_up "$new_primary is not among the replicas: ${replicas//$'\n'/ }"
+  require_sync
+  require_masterauth
+
+  ignore_signals
+  reply=$(server "$primary" FAILOVER TO "${new_primary%:*}" "${new_primary##*:}" TIMEOUT 2000 2>&1)
+  if is_refusal "$reply"; then give_up "$reply"; fi
+  # TIMEOUT limits only the wait for the replica to catch up. If the replica
+  # stalls after that, the primary blocks writes until it is told to abort.
+  if ! within 3 failover_has_ended; then
+    server "$primary" FAILOVER ABORT >/dev/null
+  fi
+  failover_has_ended || unfinished "$primary does not report the result; see ROLE on it and on $new_primary"
+  if [[ $role == master ]]; then
+    [[ $reply == *OK ]] || unfinished "$primary may yet start the failover"
+    give_up_on_replica
+  fi
+  move_replicas
+}
+
+# failover_has_ended also sets $role to that of $primary.
+failover_has_ended() {
+  local info
+  info=$(server "$primary" INFO replication) || return
+  role=$(field role <<<"$info")
+  [[ $info == *master_failover_state:no-failover* ]]
+}
+
+switch_with_sentinel() {
+  local reply
+  leader=$1 name=$2
+  find_monitored_servers
+  require_sync
+  require_masterauth
+
+  ignore_signals
+  undo=()
+  trap restore_settings EXIT
+  change_settings
+  paused_at=$(now_ms)
+  trap 'unpause; restore_settings' EXIT
+  ok server "$primary" CLIENT PAUSE 60000 WRITE || give_up "cannot pause $primary"
+  require_sync
+
+  # From here on there may be two primaries, so the old one stays paused until
+  # it is a replica or Sentinel has given up.
+  trap restore_settings EXIT
+  reply=$(sentinel "$leader" FAILOVER "$name" 2>&1)
+  if is_refusal "$reply"; then unpause; give_up "$reply"; fi
+  within 10 sentinel_has_decided || unfinished "$leader does not report the result, and $primary is still paused"
+  if [[ $new_primary == "$primary" ]]; then
+    [[ $reply == *OK ]] || unfinished "$leader may yet start the failover, and $primary is still paused"
+    unpause
+    give_up_on_replica
+  fi
+  follow "$primary" || unfinished "$new_primary is the primary, but $primary is not its replica and is still paused"
+  unpause
+  move_replicas
+  restore_settings
+  # Sentinel saves the role only of the servers that it reconfigures itself.
+  ok server "$primary" CONFIG REWRITE || say "warning: add replicaof to the configuration file of $primary"
+}
+
+# find_monitored_servers sets $primary, $replicas and $sentinels.
+find_monitored_servers() {
+  local state attached
+  state=$(sentinel "$leader" MASTER "$name") || give_up "cannot query $leader about $name"
+  [[ $(value flags <<<"$state") == master ]] || give_up "$name has the flags $(value flags <<<"$state")"
+  primary=$(addresses <<<"$state")
+  find_replicas
+  attached=$replicas
+  # Sentinel may promote any replica that it knows, even one that is detached.
+  replicas=$(sentinel "$leader" REPLICAS "$name" | addresses) || give_up "cannot query $leader"
+  (($(wc -w <<<"$replicas") >= $(wc -w <<<"$attached"))) || give_up "$leader has not found all replicas yet"
+  sentinels="$leader $(sentinel "$leader" SENTINELS "$name" | addresses)" || give_up "cannot query $leader"
+}
+
+change_settings() {
+  local each period
+  # The Sentinels must not take the pause for an outage.
+  for each in $sentinels; do set_on_sentinel "$each" down-after-milliseconds 60000; done
+  # Sentinel must give up on a stalled replica before the leases run out.
+  set_on_sentinel "$leader" failover-timeout 3000
+  # A paused primary still pings its replicas. A ping after the promotion would
+  # put them ahead of the new primary, and force a full resynchronization.
+  period=$(server "$primary" CONFIG GET repl-ping-replica-period | value repl-ping-replica-period) ||
+    give_up "cannot read the settings of $primary"
+  change "$period" 1000000000 server "$primary" CONFIG SET repl-ping-replica-period
+}
+
+# set_on_sentinel ADDRESS SETTING VALUE
+set_on_sentinel() {
+  local old
+  old=$(sentinel "$1" MASTER "$name" | value "$2") || give_up "cannot query the Sentinel $1"
+  change "$old" "$3" sentinel "$1" SET "$name" "$2"
+}
+
+# change OLD NEW COMMAND... runs the command with NEW as its last argument.
+# restore_settings runs it with OLD.
+change() {
+  say "${*:3} $2 (was $1)"
+  undo+=("${*:3} $1")
+  ok "${@:3}" "$2" || give_up "cannot change that setting"
+}
+
+restore_settings() {
+  local command words
+  for command in "${undo[@]}"; do
+    read -ra words <<<"$command"
+    ok "${words[@]}" || say "warning: restore this setting yourself: $command"
+  done
+  undo=()
+}
+
+unpause() {
+  ok server "$primary" CLIENT UNPAUSE || say "warning: run CLIENT UNPAUSE on $primary"
+  say "writes were paused for $(($(now_ms) - paused_at)) ms"
+}
+
+# sentinel_has_decided sets $new_primary, which is $primary if Sentinel gave up.
+# It reads the flags first, because the failover may end between the two reads.
+sentinel_has_decided() {
+  local flags
+  flags=$(sentinel "$leader" MASTER "$name" | value flags) &&
+    new_primary=$(sentinel "$leader" GET-MASTER-ADDR-BY-NAME "$name" | paste -sd :) &&
+    [[ $new_primary != "$primary" || $flags != *failover_in_progress* ]]
+}
+
+[[ $# == 3 && $2 == *:* ]] || usage
+[[ $(now_ms) != *N && $(type -P timeout) ]] || give_up "this script needs GNU date and timeout"
+case $1 in
+standalone) switch_standalone "$2" "$3" ;;
+sentinel) switch_with_sentinel "$2" "$3" ;;
+*) usage ;;
+esac
+say "the primary is now $new_primary"
+exit 0 # even if the terminal has closed
