@@ -1,4 +1,7 @@
 # Prometheus alerting rules. The runbooks are in docs/operations.md.
+#
+# Each histogram is read in its classic form, or else in its native form. The
+# rules avoid histogram_count, which not every rule evaluator can parse.
 groups:
   - name: lock
     rules:
@@ -18,20 +21,26 @@ groups:
           runbook: docs/operations.md#locklost
       - alert: LockRenewalsLate
         # Per instance, so that a large fleet does not hide one starved process.
+        # The threshold is a classic bucket's bound, so that both forms agree.
         expr: |
-          min by (job) (histogram_quantile(0.01,
-            sum by (job, instance, le) (rate(lock_renewal_slack_ratio_bucket[5m])))) < 0.33
+          min by (job) (
+            histogram_quantile(0.01, sum by (job, instance, le) (rate(lock_renewal_slack_ratio_bucket[5m])))
+            or histogram_quantile(0.01, sum by (job, instance) (rate(lock_renewal_slack_ratio[5m])))
+          ) < 0.4
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} renews its locks late"
-          description: The slowest renewals leave under a third of the TTL. Check Redis latency and CPU throttling.
+          description: The slowest renewals leave under 40% of the TTL. Check Redis latency and CPU throttling.
           runbook: docs/operations.md#lockrenewalslate
       - alert: LockWaitsLong
         # The second term ignores groups in which only standby leaders waited.
         expr: |
-          histogram_quantile(0.99, sum by (job, group, le) (rate(lock_wait_seconds_bucket[10m]))) > 30
+          (
+            histogram_quantile(0.99, sum by (job, group, le) (rate(lock_wait_seconds_bucket[10m])))
+            or histogram_quantile(0.99, sum by (job, group) (rate(lock_wait_seconds[10m])))
+          ) > 30
           unless max by (job, group) (max_over_time(lock_oldest_wait_seconds[10m])) == 0
         for: 10m
         labels:
@@ -58,7 +67,7 @@ groups:
           sum by (job) (
             sum by (job, instance, group) (rate(lock_refusals_total{reason=~"unknown|error"}[5m])) > 0
             unless sum by (job, instance, group) (rate(lock_refusals_total{reason=~"unknown|error"}[5m]))
-              < 0.01 * sum by (job, instance, group) (rate(lock_wait_seconds_count[5m]))
+              < 0.01 * sum by (job, instance, group) (rate(lock_wait_seconds_count[5m]) or rate(lock_grants_total[5m]))
           )
         for: 5m
         labels:

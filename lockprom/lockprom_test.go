@@ -3,11 +3,6 @@ package lockprom_test
 import (
 	"context"
 	"encoding/json"
-	"fmt"
-	"net"
-	"net/http"
-	"net/http/httptest"
-	"net/url"
 	"os"
 	"os/exec"
 	"regexp"
@@ -19,7 +14,6 @@ import (
 	"github.com/VictoriaMetrics/metricsql"
 	"github.com/alicebob/miniredis/v2"
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
@@ -191,22 +185,25 @@ func TestDashboardQueriesKnownMetrics(t *testing.T) {
 	}
 }
 
-func TestAlertsHaveMetricAndRunbook(t *testing.T) {
+type alertRule struct {
+	Alert, Expr string
+	Annotations map[string]string
+}
+
+func alertRules(t *testing.T) []alertRule {
+	t.Helper()
 	text, err := os.ReadFile("alerts.yml")
 	require.NoError(t, err)
+	var file struct{ Groups []struct{ Rules []alertRule } }
+	require.NoError(t, yaml.Unmarshal(text, &file))
+	require.Len(t, file.Groups[0].Rules, 6)
+	return file.Groups[0].Rules
+}
+
+func TestAlertsHaveMetricAndRunbook(t *testing.T) {
 	guide, err := os.ReadFile("../docs/operations.md")
 	require.NoError(t, err)
-	var rules struct {
-		Groups []struct {
-			Rules []struct {
-				Alert, Expr string
-				Annotations map[string]string
-			}
-		}
-	}
-	require.NoError(t, yaml.Unmarshal(text, &rules))
-	require.Len(t, rules.Groups[0].Rules, 6)
-	for _, r := range rules.Groups[0].Rules {
+	for _, r := range alertRules(t) {
 		requireQuery(t, seriesNames(t), r.Expr)
 		require.Equal(t, "docs/operations.md#"+strings.ToLower(r.Alert), r.Annotations["runbook"])
 		require.Contains(t, string(guide), "\n### "+r.Alert+"\n")
@@ -217,45 +214,4 @@ func TestAlertsPassRuleTests(t *testing.T) {
 	promtool := redistest.Program(t, "promtool", "prometheus")
 	out, err := exec.Command(promtool, "test", "rules", "alerts_test.yml").CombinedOutput()
 	require.NoError(t, err, "%s", out)
-}
-
-// A real Prometheus scrapes a service, and must have data for every query of
-// the dashboard.
-func TestDashboardHasDataOnPrometheus(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs a real server, which -short excludes")
-	}
-	program := redistest.Program(t, "prometheus", "prometheus")
-	service := httptest.NewServer(promhttp.HandlerFor(observed(t), promhttp.HandlerOpts{}))
-	defer service.Close()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	addr := listener.Addr().String()
-	require.NoError(t, listener.Close())
-	dir := t.TempDir()
-	config := fmt.Sprintf(
-		"scrape_configs: [{job_name: service, scrape_interval: 200ms, static_configs: [{targets: [%q]}]}]",
-		service.Listener.Addr())
-	require.NoError(t, os.WriteFile(dir+"/prometheus.yml", []byte(config), 0o600))
-	server := exec.Command(program, "--config.file="+dir+"/prometheus.yml",
-		"--storage.tsdb.path="+dir+"/data", "--web.listen-address="+addr, "--log.level=error")
-	server.Stderr = os.Stderr
-	require.NoError(t, server.Start())
-	defer func() {
-		_ = server.Process.Signal(os.Interrupt)
-		_ = server.Wait()
-	}()
-
-	fill := strings.NewReplacer("$__rate_interval", "1m", "$job", ".*", "$group", ".*")
-	for _, query := range queries(t) {
-		require.Eventually(t, func() bool {
-			response, err := http.Get("http://" + addr + "/api/v1/query?query=" + url.QueryEscape(fill.Replace(query)))
-			if err != nil {
-				return false
-			}
-			defer response.Body.Close()
-			var reply struct{ Data struct{ Result []any } }
-			return json.NewDecoder(response.Body).Decode(&reply) == nil && len(reply.Data.Result) > 0
-		}, 30*time.Second, 100*time.Millisecond, query)
-	}
 }

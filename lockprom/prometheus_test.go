@@ -1,0 +1,189 @@
+package lockprom_test
+
+// This file runs the alerts and the dashboard's queries on a real Prometheus.
+
+import (
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	dto "github.com/prometheus/client_model/go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/lockprom"
+)
+
+// workload describes 400 critical sections with a TTL of 10 s.
+type workload struct {
+	wait, left time.Duration // at most, and at a renewal at least
+	failures   int
+}
+
+// workloads holds one job on the healthy side of every threshold, and one job
+// beyond each threshold, which has the name of its alert.
+var workloads = map[string]workload{
+	"healthy":             {wait: 29 * time.Second, left: 4300 * time.Millisecond, failures: 3},
+	"LockWaitsLong":       {wait: 33 * time.Second, left: 6 * time.Second},
+	"LockRenewalsLate":    {wait: time.Second, left: 3800 * time.Millisecond},
+	"LockOutcomesUnknown": {wait: time.Second, left: 6 * time.Second, failures: 5},
+}
+
+func (w workload) run(m *lockprom.Metrics) {
+	const sections = 400
+	m.Observe(lock.Event{Kind: lock.Waiting, ID: 1, At: time.Now().Add(-w.wait)})
+	for i := range time.Duration(sections) {
+		took := w.wait * (i + 1) / sections
+		m.Observe(lock.Event{Kind: lock.Granted, From: lock.Free, Took: took})
+		m.Observe(lock.Event{Kind: lock.Renewed, TTL: 10 * time.Second, Left: w.left + i*time.Millisecond})
+		m.Observe(lock.Event{Kind: lock.Released, Took: took})
+	}
+	for range w.failures {
+		m.Observe(lock.Event{Kind: lock.Refused, Err: lock.ErrUnknown})
+	}
+}
+
+func TestQueriesAgreeOnClassicAndNativeHistograms(t *testing.T) {
+	if testing.Short() {
+		t.Skip("needs a real server, which -short excludes")
+	}
+	now := time.Now().Truncate(time.Second)
+	classic, native := scrapeWorkloads(t, now.Add(-4*time.Minute), now)
+	require.Empty(t, classic.query(t, now, "lock_wait_seconds"))
+	require.Empty(t, native.query(t, now, "lock_wait_seconds_bucket"))
+
+	for _, rule := range alertRules(t) {
+		want := map[string]float64{}
+		if _, ok := workloads[rule.Alert]; ok {
+			want["map[job:"+rule.Alert+"]"] = 1
+		}
+		firing := "count by (job) (" + rule.Expr + ")"
+		assert.Equal(t, want, classic.query(t, now, firing), "%s, classic", rule.Alert)
+		assert.Equal(t, want, native.query(t, now, firing), "%s, native", rule.Alert)
+	}
+
+	fill := strings.NewReplacer("$__rate_interval", "5m", "$job", "healthy", "$group", ".*")
+	for _, query := range queries(t) {
+		want, got := classic.query(t, now, fill.Replace(query)), native.query(t, now, fill.Replace(query))
+		assert.NotEmpty(t, want, query)
+		assert.Len(t, got, len(want), query)
+		tolerance := 0.0
+		if strings.Contains(query, "histogram_quantile") {
+			tolerance = 0.1 // the width of a native bucket
+		}
+		for labels, value := range want {
+			assert.InDelta(t, value, got[labels], value*tolerance, "%s: %s", query, labels)
+		}
+	}
+}
+
+// scrapeWorkloads runs the workloads once for each of the times, and has two
+// servers store the metrics with that timestamp. So both have the same samples.
+func scrapeWorkloads(t *testing.T, times ...time.Time) (classic, native promServer) {
+	t.Helper()
+	registry, exporters := prometheus.NewRegistry(), map[string]*lockprom.Metrics{}
+	for job := range workloads {
+		exporters[job] = lockprom.New()
+		prometheus.WrapRegistererWith(prometheus.Labels{"job": job}, registry).MustRegister(exporters[job])
+	}
+	var snapshot atomic.Pointer[[]*dto.MetricFamily]
+	snapshot.Store(new([]*dto.MetricFamily))
+	gather := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return *snapshot.Load(), nil })
+	service := httptest.NewServer(promhttp.HandlerFor(gather, promhttp.HandlerOpts{}))
+	t.Cleanup(service.Close)
+	classic = startPrometheus(t, service.Listener.Addr(), false)
+	native = startPrometheus(t, service.Listener.Addr(), true)
+
+	for _, at := range times {
+		for job, w := range workloads {
+			w.run(exporters[job])
+		}
+		families, err := registry.Gather()
+		require.NoError(t, err)
+		for _, family := range families {
+			for _, metric := range family.Metric {
+				metric.TimestampMs = new(at.UnixMilli())
+			}
+		}
+		snapshot.Store(&families)
+		stored := fmt.Sprintf("timestamp(lock_held) == %d", at.Unix())
+		require.EventuallyWithT(t, func(t *assert.CollectT) {
+			require.NotEmpty(t, classic.query(t, at, stored))
+			require.NotEmpty(t, native.query(t, at, stored))
+		}, time.Minute, 200*time.Millisecond)
+	}
+	return classic, native
+}
+
+type promServer struct{ addr string }
+
+// startPrometheus runs a server that scrapes target until the test ends.
+func startPrometheus(t *testing.T, target net.Addr, native bool) promServer {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	addr, dir := listener.Addr().String(), t.TempDir()
+	require.NoError(t, listener.Close())
+	file := dir + "/prometheus.yml"
+	server := exec.Command(redistest.Program(t, "prometheus", "prometheus"), "--config.file="+file,
+		"--storage.tsdb.path="+dir+"/data", "--web.listen-address="+addr, "--log.level=error")
+	configure := func(setting string) {
+		const job = "job_name: service, honor_labels: true, scrape_interval: 1s"
+		config := fmt.Appendf(nil, "scrape_configs: [{%s, static_configs: [{targets: [%q]}], %s}]",
+			job, target, setting)
+		require.NoError(t, os.WriteFile(file, config, 0o600))
+	}
+	configure(fmt.Sprint("scrape_native_histograms: ", native))
+	if exec.Command(redistest.Program(t, "promtool", "prometheus"), "check", "config", file).Run() != nil {
+		configure("") // older versions have a flag instead
+		if native {
+			server.Args = append(server.Args, "--enable-feature=native-histograms")
+		}
+	}
+	server.Stderr = os.Stderr
+	require.NoError(t, server.Start())
+	t.Cleanup(func() {
+		_ = server.Process.Kill()
+		_ = server.Wait()
+	})
+	return promServer{addr}
+}
+
+// query returns the values of an instant query, by their labels.
+func (s promServer) query(t require.TestingT, at time.Time, query string) map[string]float64 {
+	response, err := http.PostForm("http://"+s.addr+"/api/v1/query",
+		url.Values{"query": {query}, "time": {at.Format(time.RFC3339)}})
+	require.NoError(t, err)
+	defer response.Body.Close()
+	var reply struct {
+		Error string
+		Data  struct {
+			Result []struct {
+				Metric map[string]string
+				Value  [2]json.RawMessage // time and quoted value
+			}
+		}
+	}
+	require.NoError(t, json.NewDecoder(response.Body).Decode(&reply))
+	require.Empty(t, reply.Error, query)
+	values := map[string]float64{}
+	for _, sample := range reply.Data.Result {
+		values[fmt.Sprint(sample.Metric)], err = strconv.ParseFloat(strings.Trim(string(sample.Value[1]), `"`), 64)
+		require.NoError(t, err, query)
+	}
+	return values
+}
