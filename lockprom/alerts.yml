@@ -21,18 +21,17 @@ groups:
           runbook: docs/operations.md#locklost
       - alert: LockRenewalsLate
         # Per instance, so that a large fleet does not hide one starved process.
-        # The threshold is a classic bucket's bound, so that both forms agree.
         expr: |
           min by (job) (
             histogram_quantile(0.01, sum by (job, instance, le) (rate(lock_renewal_slack_ratio_bucket[5m])))
             or histogram_quantile(0.01, sum by (job, instance) (rate(lock_renewal_slack_ratio[5m])))
-          ) < 0.4
+          ) < 0.33
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} renews its locks late"
-          description: The slowest renewals leave under 40% of the TTL. Check Redis latency and CPU throttling.
+          description: The slowest renewals leave under a third of the TTL. Check Redis latency and CPU throttling.
           runbook: docs/operations.md#lockrenewalslate
       - alert: LockWaitsLong
         # The second term ignores groups in which only standby leaders waited.

@@ -37,6 +37,24 @@ tests:
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: []}
 
+  - name: LockRenewalsLate, healthy, the first percentile is 0.34
+    interval: 1m
+    input_series:
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",le="0.3"}', values: 0x30}
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",le="0.4"}', values: 0+25x30}
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",le="+Inf"}', values: 0+1000x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockRenewalsLate, broken, the first percentile is 0.32
+    interval: 1m
+    input_series:
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",le="0.3"}', values: 0x30}
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",le="0.4"}', values: 0+50x30}
+      - {series: 'lock_renewal_slack_ratio_bucket{job="app",le="+Inf"}', values: 0+1000x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockRenewalsLate"}', value: 1}]}
+
   - name: LockRenewalsLate, broken, one starved process
     interval: 1m
     input_series:

@@ -39,7 +39,7 @@ type workload struct {
 var workloads = map[string]workload{
 	"healthy":             {wait: 29 * time.Second, left: 4300 * time.Millisecond, failures: 3},
 	"LockWaitsLong":       {wait: 33 * time.Second, left: 6 * time.Second},
-	"LockRenewalsLate":    {wait: time.Second, left: 3800 * time.Millisecond},
+	"LockRenewalsLate":    {wait: time.Second, left: 2900 * time.Millisecond},
 	"LockOutcomesUnknown": {wait: time.Second, left: 6 * time.Second, failures: 5},
 }
 
