@@ -1,7 +1,7 @@
 # Prometheus alerting rules. The runbooks are in docs/operations.md.
 #
-# Each histogram is read in its classic form, or else in its native form. The
-# rules avoid histogram_count, which not every rule evaluator can parse.
+# Each histogram is read in its classic form, or else in its native form. With
+# native histograms, also load native_histograms.yml.
 groups:
   - name: lock
     rules:
@@ -66,7 +66,8 @@ groups:
           sum by (job) (
             sum by (job, instance, group) (rate(lock_refusals_total{reason=~"unknown|error"}[5m])) > 0
             unless sum by (job, instance, group) (rate(lock_refusals_total{reason=~"unknown|error"}[5m]))
-              < 0.01 * sum by (job, instance, group) (rate(lock_wait_seconds_count[5m]) or rate(lock_grants_total[5m]))
+              < 0.01 * sum by (job, instance, group) (
+                rate(lock_wait_seconds_count[5m]) or lock_wait_seconds:count_rate5m)
           )
         for: 5m
         labels:

@@ -5,12 +5,14 @@ package lockprom_test
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -27,6 +29,9 @@ import (
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/lockprom"
 )
+
+// recordedGrants is the series that native_histograms.yml records.
+const recordedGrants = "lock_wait_seconds:count_rate5m"
 
 // workload describes 400 critical sections with a TTL of 10 s.
 type workload struct {
@@ -61,8 +66,14 @@ func TestQueriesAgreeOnClassicAndNativeHistograms(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs a real server, which -short excludes")
 	}
-	now := time.Now().Truncate(time.Second)
-	classic, native := scrapeWorkloads(t, now.Add(-4*time.Minute), now)
+	start := time.Now().Truncate(time.Second)
+	classic, native := scrapeWorkloads(t, start.Add(-3*time.Minute), start)
+	var now time.Time // of an evaluation of the recording rule
+	require.EventuallyWithT(t, func(t *assert.CollectT) {
+		seconds := native.query(t, time.Now(), "max(timestamp("+recordedGrants+"))")["map[]"]
+		require.NotZero(t, seconds)
+		now = time.UnixMilli(int64(math.Round(seconds * 1000)))
+	}, time.Minute, 200*time.Millisecond)
 	require.Empty(t, classic.query(t, now, "lock_wait_seconds"))
 	require.Empty(t, native.query(t, now, "lock_wait_seconds_bucket"))
 
@@ -81,7 +92,7 @@ func TestQueriesAgreeOnClassicAndNativeHistograms(t *testing.T) {
 		want, got := classic.query(t, now, fill.Replace(query)), native.query(t, now, fill.Replace(query))
 		assert.NotEmpty(t, want, query)
 		assert.Len(t, got, len(want), query)
-		tolerance := 0.0
+		tolerance := 1e-9 // rounding
 		if strings.Contains(query, "histogram_quantile") {
 			tolerance = 0.1 // the width of a native bucket
 		}
@@ -141,10 +152,15 @@ func startPrometheus(t *testing.T, target net.Addr, native bool) promServer {
 	file := dir + "/prometheus.yml"
 	server := exec.Command(redistest.Program(t, "prometheus", "prometheus"), "--config.file="+file,
 		"--storage.tsdb.path="+dir+"/data", "--web.listen-address="+addr, "--log.level=error")
+	rules, err := filepath.Abs("native_histograms.yml")
+	require.NoError(t, err)
 	configure := func(setting string) {
 		const job = "job_name: service, honor_labels: true, scrape_interval: 1s"
 		config := fmt.Appendf(nil, "scrape_configs: [{%s, static_configs: [{targets: [%q]}], %s}]",
 			job, target, setting)
+		if native {
+			config = fmt.Appendf(config, "\nglobal: {evaluation_interval: 1s}\nrule_files: [%q]", rules)
+		}
 		require.NoError(t, os.WriteFile(file, config, 0o600))
 	}
 	configure(fmt.Sprint("scrape_native_histograms: ", native))
@@ -166,7 +182,7 @@ func startPrometheus(t *testing.T, target net.Addr, native bool) promServer {
 // query returns the values of an instant query, by their labels.
 func (s promServer) query(t require.TestingT, at time.Time, query string) map[string]float64 {
 	response, err := http.PostForm("http://"+s.addr+"/api/v1/query",
-		url.Values{"query": {query}, "time": {at.Format(time.RFC3339)}})
+		url.Values{"query": {query}, "time": {at.Format(time.RFC3339Nano)}})
 	require.NoError(t, err)
 	defer response.Body.Close()
 	var reply struct {
