@@ -229,7 +229,10 @@ func judge(info map[string]string, cluster bool) (all []finding) {
 	}
 	if info["aof_enabled"] == "0" {
 		add("warn", "Redis keeps no append-only file", "A restart loses held locks and fence counters.",
-			"Set appendonly yes and appendfsync always. WithClockFencing survives data loss.")
+			"Run CONFIG SET appendonly yes and CONFIG SET appendfsync always, "+
+				"and wait until INFO persistence shows that the rewrite has finished. "+
+				"Then put both settings in the configuration file. "+
+				"If you only edit the file, Redis restarts empty. WithClockFencing survives data loss.")
 	} else if info["aof_enabled"] == "1" {
 		add("ok",
 			"Redis keeps an append-only file",

@@ -38,6 +38,11 @@ func TestJudgeUnsafeServer(t *testing.T) {
 	}
 }
 
+func TestJudgeEnablesAppendOnlyFileBeforeRestart(t *testing.T) {
+	advice := fmt.Sprint(judge(map[string]string{"aof_enabled": "0"}, false))
+	require.Regexp(t, `CONFIG SET appendonly yes.*INFO persistence.*configuration file`, advice)
+}
+
 func TestFeaturesCoverScripts(t *testing.T) {
 	var checked []string
 	for _, f := range features("", false) {
