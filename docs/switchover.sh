@@ -126,6 +126,8 @@ switch_standalone() {
   local reply
   primary=$1 new_primary=$2
   find_replicas
+  [[ $(server "$primary" PUBSUB CHANNELS __sentinel__:hello) != __sentinel__:hello ]] ||
+    give_up "Sentinel monitors $primary, so use: switchover.sh sentinel SENTINEL NAME"
   grep -qxF "$new_primary" <<<"$replicas" || give_up "$new_primary is not among the replicas: ${replicas//$'\n'/ }"
   require_sync
   require_masterauth

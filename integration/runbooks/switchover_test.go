@@ -173,9 +173,9 @@ func TestSwitchoverWithPasswords(t *testing.T) {
 
 	s.env = []string{"REDISCLI_AUTH=for servers", "SENTINEL_AUTH=for sentinels"}
 	s.do(s.servers[0], "CONFIG", "SET", "masterauth", "")
-	require.Contains(t, s.run(standalone.command, notSwitched), "masterauth")
-	s.do(s.servers[0], "CONFIG", "SET", "masterauth", "for servers")
 	s.awaitSentinelLinks()
+	sentinel.requireRefusal(s, "masterauth")
+	s.do(s.servers[0], "CONFIG", "SET", "masterauth", "for servers")
 	sentinel.requireSwitch(s)
 }
 
