@@ -206,16 +206,26 @@ find_monitored_servers() {
 }
 
 change_settings() {
-  local each period
+  local each
+  stop_pings
   # The Sentinels must not take the pause for an outage.
   for each in $sentinels; do set_on_sentinel "$each" down-after-milliseconds 60000; done
   # Sentinel must give up on a stalled replica before the leases run out.
   set_on_sentinel "$leader" failover-timeout 3000
-  # A paused primary still pings its replicas. A ping after the promotion would
-  # put them ahead of the new primary, and force a full resynchronization.
-  period=$(server "$primary" CONFIG GET repl-ping-replica-period | value repl-ping-replica-period) ||
-    give_up "cannot read the settings of $primary"
-  change "$period" 1000000000 server "$primary" CONFIG SET repl-ping-replica-period
+}
+
+# A paused primary still pings its replicas. A ping after the promotion would
+# put them ahead of the new primary, and force a full resynchronization.
+#
+# The setting also keeps out a second run, which would take the temporary values
+# for the originals. So it is changed first, atomically, and restored last.
+stop_pings() {
+  local setting=repl-ping-replica-period never=1000000000 old reply
+  old=$(server "$primary" CONFIG GET $setting | value $setting) || give_up "cannot read the settings of $primary"
+  reply=$(printf '%s\n' MULTI "CONFIG GET $setting" "CONFIG SET $setting $never" EXEC | server "$primary")
+  [[ "$old $reply" != *$never* ]] ||
+    give_up "another run is in progress, or was killed: $setting is $never on $primary"
+  change "$old" $never server "$primary" CONFIG SET $setting
 }
 
 # set_on_sentinel ADDRESS SETTING VALUE
@@ -229,7 +239,7 @@ set_on_sentinel() {
 # restore_settings runs it with OLD.
 change() {
   say "${*:3} $2 (was $1)"
-  undo+=("${*:3} $1")
+  undo=("${*:3} $1" "${undo[@]}")
   ok "${@:3}" "$2" || give_up "cannot change that setting"
 }
 

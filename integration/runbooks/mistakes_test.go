@@ -23,3 +23,14 @@ func TestSwitchoverRefusesWrongProcedure(t *testing.T) {
 	t.Parallel()
 	standalone.requireRefusal(sentinelSite(t, redistest.Redis7), "Sentinel monitors")
 }
+
+func TestSwitchoverRefusesSecondRun(t *testing.T) {
+	t.Parallel()
+	s := sentinelSite(t, redistest.Redis7)
+	settings := s.settings()
+	s.before("CLIENT PAUSE",
+		"REDIS_CLI= bash switchover.sh sentinel "+s.sentinels[1].Addr()+" "+redistest.SentinelName)
+	require.Contains(t, s.run(sentinel.command, switched), "not switched: another run is in progress")
+	s.awaitNewPrimary()
+	require.Equal(t, settings, s.settings())
+}
