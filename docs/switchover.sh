@@ -103,6 +103,16 @@ require_masterauth() {
   done
 }
 
+# require_replicaof checks that the command is neither denied nor renamed.
+# The invalid port keeps it from having any effect.
+require_replicaof() {
+  local each reply
+  for each in $primary $replicas; do
+    reply=$(server "$each" REPLICAOF "${primary%:*}" invalid 2>&1)
+    [[ $reply != *NOPERM* && $reply != *"unknown command"* ]] || give_up "$each refuses REPLICAOF: $reply"
+  done
+}
+
 # follow ADDRESS makes a server a replica of $new_primary.
 follow() { ok server "$1" REPLICAOF "${new_primary%:*}" "${new_primary##*:}"; }
 
@@ -131,6 +141,7 @@ switch_standalone() {
   grep -qxF "$new_primary" <<<"$replicas" || give_up "$new_primary is not among the replicas: ${replicas//$'\n'/ }"
   require_sync
   require_masterauth
+  require_replicaof
 
   ignore_signals
   reply=$(server "$primary" FAILOVER TO "${new_primary%:*}" "${new_primary##*:}" TIMEOUT 2000 2>&1)
@@ -162,11 +173,13 @@ switch_with_sentinel() {
   find_monitored_servers
   require_sync
   require_masterauth
+  require_replicaof
 
   ignore_signals
   undo=()
   trap restore_settings EXIT
   change_settings
+  ok server "$primary" CLIENT UNPAUSE || give_up "$primary refuses CLIENT UNPAUSE"
   paused_at=$(now_ms)
   trap 'unpause; restore_settings' EXIT
   ok server "$primary" CLIENT PAUSE 60000 WRITE || give_up "cannot pause $primary"

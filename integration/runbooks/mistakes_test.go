@@ -3,6 +3,9 @@ package runbooks
 // This file tests that the script refuses to start what it cannot finish.
 
 import (
+	"os"
+	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -33,4 +36,31 @@ func TestSwitchoverRefusesSecondRun(t *testing.T) {
 	require.Contains(t, s.run(sentinel.command, switched), "not switched: another run is in progress")
 	s.awaitNewPrimary()
 	require.Equal(t, settings, s.settings())
+}
+
+func TestSwitchoverAsACLUser(t *testing.T) {
+	page, err := os.ReadFile("../../docs/operations.md")
+	require.NoError(t, err)
+	documented := regexp.MustCompile("an ACL user needs `(.*)`").FindStringSubmatch(string(page))
+	require.NotNil(t, documented)
+	for _, p := range []procedure{standalone, sentinel} {
+		p.each(t, []redistest.Kind{redistest.Redis7}, func(s *site) {
+			s.env = []string{"REDIS_CLI=redis-cli --user operator", "REDISCLI_AUTH=secret"}
+			setRules := func(rules string) {
+				for _, server := range s.servers {
+					require.NoError(s.t,
+						s.admins[server].ACLSetUser(s.t.Context(), "operator", strings.Fields(rules)...).Err())
+				}
+			}
+			setRules("on >secret +@all -replicaof")
+			p.requireRefusal(s, "refuses REPLICAOF")
+			if s.sentinels != nil {
+				setRules("+@all -client|unpause")
+				p.requireRefusal(s, "refuses CLIENT UNPAUSE")
+			}
+			setRules("-@all " + documented[1])
+			require.NotContains(s.t, s.run(p.command, switched), "NOPERM")
+			s.awaitNewPrimary()
+		})
+	}
 }
