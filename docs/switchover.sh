@@ -95,11 +95,15 @@ has_reached() {
 
 # A primary that has never been a replica may lack the password to become one.
 require_masterauth() {
-  local replica
-  [[ $(server "$primary" CONFIG GET masterauth | value masterauth) ]] && return
+  local user password replica
+  # Only a standalone switchover can go on without CONFIG, and FAILOVER undoes
+  # itself if the password is wrong.
+  user=$(server "$primary" CONFIG GET masteruser | value masteruser) || return 0
+  password=$(server "$primary" CONFIG GET masterauth | value masterauth) || return 0
+  [[ $password ]] || user=default
   for replica in $replicas; do
-    [[ -z $(server "$replica" CONFIG GET masterauth | value masterauth) ]] ||
-      give_up "$replica has the setting masterauth, but $primary does not"
+    printf %s "$password" | ok server "$replica" -x AUTH ${user:+"$user"} ||
+      give_up "$replica does not accept the settings masteruser and masterauth of $primary"
   done
 }
 

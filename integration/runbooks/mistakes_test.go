@@ -64,3 +64,18 @@ func TestSwitchoverAsACLUser(t *testing.T) {
 		})
 	}
 }
+
+func TestSwitchoverRefusesWrongReplicationPassword(t *testing.T) {
+	t.Parallel()
+	s := sentinelSite(t, redistest.Redis7)
+	for _, server := range s.servers {
+		s.do(server, "ACL", "SETUSER", "replica", "on", ">current", "+psync", "+replconf", "+ping")
+		s.do(server, "CONFIG", "SET", "masteruser", "replica", "masterauth", "current")
+	}
+	for user, password := range map[string]string{"replica": "outdated", "": "current"} {
+		s.do(s.servers[0], "CONFIG", "SET", "masteruser", user, "masterauth", password)
+		sentinel.requireRefusal(s, "masteruser and masterauth")
+	}
+	s.do(s.servers[0], "CONFIG", "SET", "masteruser", "replica", "masterauth", "current")
+	sentinel.requireSwitch(s)
+}
