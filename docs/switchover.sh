@@ -27,7 +27,7 @@ unfinished() { say "UNFINISHED: $*"; exit 2; }
 
 # Once it has changed something, the script must reach its end, even if its
 # terminal closes. Every wait has a time limit.
-ignore_signals() { trap '' HUP INT TERM PIPE; }
+ignore_signals() { trap '' HUP INT QUIT TERM TSTP PIPE; }
 
 # server ADDRESS COMMAND... prints the reply. It fails after an error reply, or
 # after two seconds without a reply.

@@ -136,7 +136,9 @@ func (s *site) run(text string, status int) string {
 	}
 	line = strings.NewReplacer(placeholders...).Replace(line)
 	require.Contains(s.t, line, "127.0.0.1", "the command does not address the test's servers")
-	cmd := exec.CommandContext(s.t.Context(), "bash", "-c", "export OPERATOR=$$; "+line)
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "bash", "-c", "export OPERATOR=$$; "+line)
 	cmd.Dir, cmd.Env = "../../docs", append(os.Environ(), s.env...)
 	began := time.Now()
 	out, err := cmd.CombinedOutput()

@@ -148,6 +148,13 @@ func TestSwitchoverOutlivesItsTerminal(t *testing.T) {
 	})
 }
 
+func TestSwitchoverIgnoresKeyboardSignals(t *testing.T) {
+	t.Parallel()
+	s := sentinelSite(t, redistest.Redis7)
+	s.before("SENTINEL FAILOVER", "for signal in INT QUIT TSTP; do kill -$signal $OPERATOR; done")
+	sentinel.requireSwitch(s)
+}
+
 // The Sentinel may yet promote a replica, so the old primary must take no write.
 func TestSwitchoverStaysPausedIfSentinelStalls(t *testing.T) {
 	t.Parallel()
