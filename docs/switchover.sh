@@ -255,16 +255,21 @@ set_on_sentinel() {
 # change OLD NEW COMMAND... runs the command with NEW as its last argument.
 # restore_settings runs it with OLD.
 change() {
-  say "${*:3} $2 (was $1)"
+  say "$(describe "${@:3}") $2 (was $1)"
   undo=("${*:3} $1" "${undo[@]}")
   ok "${@:3}" "$2" || give_up "cannot change that setting"
+}
+
+# describe server|sentinel ADDRESS COMMAND... prints what an operator would type.
+describe() {
+  if [[ $1 == sentinel ]]; then echo "on $2, SENTINEL ${*:3}"; else echo "on $2, ${*:3}"; fi
 }
 
 restore_settings() {
   local command words
   for command in "${undo[@]}"; do
     read -ra words <<<"$command"
-    ok "${words[@]}" || say "warning: restore this setting yourself: $command"
+    ok "${words[@]}" || say "warning: restore this setting yourself: $(describe "${words[@]}")"
   done
   undo=()
 }

@@ -160,7 +160,9 @@ func TestSwitchoverStaysPausedIfSentinelStalls(t *testing.T) {
 	t.Parallel()
 	s := sentinelSite(t, redistest.Redis7)
 	s.stallAt("SENTINEL FAILOVER", s.sentinels[0])
-	require.Contains(t, s.run(sentinel.command, unfinished), "still paused")
+	out := s.run(sentinel.command, unfinished)
+	require.Contains(t, out, "still paused")
+	require.Contains(t, out, "yourself: on "+s.sentinels[0].Addr()+", SENTINEL SET main failover-timeout 180000")
 	old := s.servers[0].Client(t, func(o *redis.Options) { o.ReadTimeout, o.MaxRetries = time.Second, -1 })
 	require.Error(t, old.Set(t.Context(), "writable", "", 0).Err())
 }
