@@ -1,0 +1,81 @@
+package runbooks
+
+// This file tests that the script refuses to start what it cannot finish.
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock/internal/redistest"
+)
+
+// requireRefusal requires that the script names a cause and changes nothing.
+func (p procedure) requireRefusal(s *site, cause string) {
+	s.t.Helper()
+	settings := s.settings()
+	require.Contains(s.t, s.run(p.command, notSwitched), cause)
+	require.Equal(s.t, settings, s.settings())
+	s.do(s.servers[0], "SET", "writable", "")
+}
+
+func TestSwitchoverRefusesWrongProcedure(t *testing.T) {
+	t.Parallel()
+	standalone.requireRefusal(sentinelSite(t, redistest.Redis7), "Sentinel monitors")
+}
+
+func TestSwitchoverRefusesSecondRun(t *testing.T) {
+	t.Parallel()
+	s := sentinelSite(t, redistest.Redis7)
+	settings := s.settings()
+	s.before("CLIENT PAUSE",
+		"REDIS_CLI= bash switchover.sh sentinel "+s.sentinels[1].Addr()+" "+redistest.SentinelName)
+	require.Contains(t, s.run(sentinel.command, switched), "not switched: another run is in progress")
+	s.awaitNewPrimary()
+	require.Equal(t, settings, s.settings())
+}
+
+func TestSwitchoverAsACLUser(t *testing.T) {
+	page, err := os.ReadFile("../../docs/operations.md")
+	require.NoError(t, err)
+	documented := regexp.MustCompile("an ACL user needs `(.*)`").FindStringSubmatch(string(page))
+	require.NotNil(t, documented)
+	for _, p := range []procedure{standalone, sentinel} {
+		p.each(t, []redistest.Kind{redistest.Redis7}, func(s *site) {
+			s.env = []string{"REDIS_CLI=redis-cli --user operator", "REDISCLI_AUTH=secret"}
+			setRules := func(rules string) {
+				for _, server := range s.servers {
+					require.NoError(s.t,
+						s.admins[server].ACLSetUser(s.t.Context(), "operator", strings.Fields(rules)...).Err())
+				}
+			}
+			setRules("on >secret +@all -replicaof")
+			p.requireRefusal(s, "refuses REPLICAOF")
+			if s.sentinels != nil {
+				setRules("+@all -client|unpause")
+				p.requireRefusal(s, "refuses CLIENT UNPAUSE")
+			}
+			setRules("-@all " + documented[1])
+			require.NotContains(s.t, s.run(p.command, switched), "NOPERM")
+			s.awaitNewPrimary()
+		})
+	}
+}
+
+func TestSwitchoverRefusesWrongReplicationPassword(t *testing.T) {
+	t.Parallel()
+	s := sentinelSite(t, redistest.Redis7)
+	for _, server := range s.servers {
+		s.do(server, "ACL", "SETUSER", "replica", "on", ">current", "+psync", "+replconf", "+ping")
+		s.do(server, "CONFIG", "SET", "masteruser", "replica", "masterauth", "current")
+	}
+	for user, password := range map[string]string{"replica": "outdated", "": "current"} {
+		s.do(s.servers[0], "CONFIG", "SET", "masteruser", user, "masterauth", password)
+		sentinel.requireRefusal(s, "masteruser and masterauth")
+	}
+	s.do(s.servers[0], "CONFIG", "SET", "masteruser", "replica", "masterauth", "current")
+	sentinel.requireSwitch(s)
+}
