@@ -304,7 +304,7 @@ func WithPollers() Option {
 func WithObserver(f func(Event)) Option {
 	var observer *observe.Dispatcher[Event]
 	if f != nil {
-		observer = observe.NewDispatcher(f)
+		observer = observe.NewDispatcher(deliverTo(f))
 	}
 	return func(o *options) { o.observer = observer }
 }
