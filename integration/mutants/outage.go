@@ -92,7 +92,7 @@ var outageMutants = []Mutant{
 	},
 	{
 		Name: "no resend after READONLY",
-		File: "internal/transport/primary.go",
+		File: "internal/transport/resend.go",
 		Old:  "r.left < 0 {",
 		New:  "true {",
 
@@ -100,7 +100,7 @@ var outageMutants = []Mutant{
 	},
 	{
 		Name: "endless resends after READONLY",
-		File: "internal/transport/primary.go",
+		File: "internal/transport/resend.go",
 		Old:  "c.primary.readOnly = time.Now()",
 		New:  "",
 

@@ -400,3 +400,25 @@ func TestTryDoNotDelayedByLostReplyOfOtherLock(t *testing.T) {
 		require.Less(t, worst, 50*time.Millisecond)
 	})
 }
+
+// A connection that was opened ahead of its use breaks in the handshake, before the
+// command is written. Trying such connections in turn would cost a backoff each.
+func TestBrokenHandshakesCostNoBackoff(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		const idle = 60
+		rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = w.Inline })
+		w.Proxy.Silence()
+		slowest(idle, func(int) { // go-redis finishes these dials, and pools the connections
+			assert.Error(t, rdb.Ping(testenv.CancelAfter(t, time.Millisecond, nil)).Err())
+		})
+		w.Proxy.Heal()
+		time.Sleep(time.Second)
+		require.EqualValues(t, idle, rdb.PoolStats().IdleConns)
+		w.Proxy.Cut()
+
+		l, start := lock.New(rdb), time.Now()
+		testenv.Release(t, testenv.Acquire(t, l, "n"))
+		require.Less(t, time.Since(start), 100*time.Millisecond)
+		testenv.Settle(t, l)
+	})
+}

@@ -49,6 +49,8 @@ type Failure struct {
 	unanswered bool     // see Unanswered
 	blocked    bool     // see errwrap.Blocked
 	abandoned  *Message // the command, if a worker went on waiting for its reply
+
+	idleAfterBreak int // see budget.idleAfterBreak
 }
 
 // Unanswered reports whether the command's connection may be dead: it broke, or

@@ -51,5 +51,6 @@
 //   - Recovery is bounded. Only a broken connection, or silence for a whole time
 //     limit, makes a retry probe the pool; an error reply or a caller's deadline
 //     does not. A pool's retries share at most one round of probes a second.
-//   - A connection to a replica is left at once: see [Resender].
+//   - A connection that leads to a replica, or broke before its first use, is left
+//     at once: see [Resender].
 package transport

@@ -127,29 +127,3 @@ func (c *Client) record(b *budget, err error) {
 		c.reloadSlots()
 	}
 }
-
-// A Resender gets one command past the connections that still lead to a former
-// primary. go-redis closes a connection that replies READONLY, so one resend per
-// idle connection reaches a new one. The zero value is ready to use.
-type Resender struct {
-	left  int
-	began time.Time
-}
-
-// Again reports whether to resend at once after c returned err, for up to limit if
-// that is set. If even a new connection leads to a replica, nobody resends for 1 s.
-func (r *Resender) Again(c *Client, err error, limit time.Duration) bool {
-	if !HasCode(err, "READONLY") || c.IsCluster() { // for a cluster, see Batcher.Run
-		return false
-	}
-	if r.began.IsZero() {
-		*r = Resender{c.primary.pools[mainPool].idleConns() + c.primary.pools[pipelinePool].idleConns() + 1, time.Now()}
-	}
-	c.primary.mu.Lock()
-	defer c.primary.mu.Unlock()
-	r.left--
-	if r.left < 0 {
-		c.primary.readOnly = time.Now()
-	}
-	return time.Since(c.primary.readOnly) >= sched.Timeout && time.Since(r.began) < cmp.Or(limit, noLimit)
-}

@@ -117,7 +117,11 @@ func (b *budget) commandError(sendCtx context.Context, m *Message, res result, a
 		err = errwrap.Background(err) // go-redis may return the error of another caller's dial
 	}
 	unanswered := reply == "" && (overdue || (class == Unknown && !interrupted))
-	return &Failure{Class: class, panicked: res.panicked, err: err, reply: reply, sent: sent, unanswered: unanswered}
+	f := &Failure{Class: class, panicked: res.panicked, err: err, reply: reply, sent: sent, unanswered: unanswered}
+	if !sent && !interrupted {
+		f.idleAfterBreak = b.idleAfterBreak(err)
+	}
+	return f
 }
 
 // pipelinedError is commandError for one command of a finished pipeline. The
