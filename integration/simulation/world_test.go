@@ -273,7 +273,9 @@ func libraryGoroutine() string {
 	var stacks strings.Builder
 	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1)
 	for _, frame := range frames.FindAllStringSubmatch(stacks.String(), -1) {
-		if !strings.Contains(frame[1], "/redistest.") && !strings.Contains(frame[1], "/integration/") {
+		ofTests := strings.Contains(frame[1], "/redistest.") || strings.Contains(frame[1], "/integration/")
+		ofCollector := strings.Contains(frame[1], "/weakmap.") // a cleanup, on the runtime's own goroutine
+		if !ofTests && !ofCollector {
 			return frame[1]
 		}
 	}
