@@ -422,3 +422,19 @@ func TestBrokenHandshakesCostNoBackoff(t *testing.T) {
 		testenv.Settle(t, l)
 	})
 }
+
+// Only a probe that finds a connection earns its command more time.
+func TestRefusedProbeCountsAgainstTimeLimit(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := lock.New(w.Proxy.Client(t, func(o *redis.Options) {
+			o.ContextTimeoutEnabled, o.DialerRetryTimeout = w.Inline, 200*time.Millisecond
+		}))
+		lk := testenv.Acquire(t, l, "n")
+		w.Proxy.On(redistest.Any(), redistest.HoldRequest())
+		time.AfterFunc(990*time.Millisecond, w.Proxy.RefuseAll)
+		start := time.Now()
+		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrUnknown)
+		require.Less(t, time.Since(start), 2100*time.Millisecond)
+		time.Sleep(2 * time.Minute) // the cleanup gives up
+	})
+}

@@ -45,12 +45,12 @@ func isClosed(ch <-chan struct{}) bool {
 // Wait blocks until background probes have finished or are overdue, or ctx ends.
 func (c *Client) Wait(ctx context.Context) error { return c.probes.Wait(ctx) }
 
-// probe waits for a round, and reports whether it was over within b. If so, the wait
-// does not count: with the remainder of its limit the command could time out,
-// which would close the connection that was just found.
+// probe waits for a round, and reports whether the command may then be sent within b.
+// If the round finds a connection, the wait does not count: with the remainder of
+// its limit the command could time out, which would close that connection.
 //
-// If the round meets only silence, a later one may still find a connection in time.
-// The command then gets only that remainder, because the silence may concern its key.
+// If the round fails fast, the command gets only that remainder. The same goes if it
+// meets silence, which may concern the command's key, and a later round succeeds.
 func (b *budget) probe(m *Message) bool {
 	began := time.Now()
 	b.pool.probing.Add(1)
@@ -64,7 +64,10 @@ func (b *budget) probe(m *Message) bool {
 	timeout := time.After(min(b.limit, sched.Timeout) - began.Sub(b.start))
 	select {
 	case <-r.over:
-		b.start, b.probed = b.start.Add(time.Since(began)), true
+		b.probed, b.partlySpent = true, !isClosed(r.found)
+		if !b.partlySpent {
+			b.start = b.start.Add(time.Since(began))
+		}
 		return true
 	case <-b.ctx.Done():
 		return false
@@ -155,13 +158,13 @@ func (c *Client) runRound(ctx context.Context, key string, pool *pool, r round) 
 		select {
 		case ok := <-replied:
 			n--
+			if ok {
+				signal(r.found)
+			}
 			failedFast := n == 0 && !b.overdue(b.start) // after silence, no command may follow
 			if ok || failedFast {
 				allowNext()
 				signal(r.over)
-			}
-			if ok {
-				signal(r.found)
 			}
 		case <-time.After(2 * sched.Timeout):
 			forget()
