@@ -92,7 +92,7 @@ func (c *Client) processAdmitted(b *budget, m *Message) (err error) {
 	case c.canRunInline(b):
 		ctx, cancel := c.inlineContext(b, m)
 		defer cancel()
-		return b.commandError(ctx, m, c.send(ctx, m, min(b.limit, b.untilDeadline())), true)
+		return b.commandError(ctx, m, c.send(ctx, m, b.limit), true)
 	}
 	return c.processOnWorker(b, m)
 }

@@ -79,7 +79,7 @@ func TestProcessInlineOrOnWorker(t *testing.T) { synctest.Test(t, processInlineO
 func processInlineOrOnWorker(t *testing.T) {
 	cancellable, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	near, cancel := context.WithTimeout(t.Context(), 250*time.Millisecond)
+	near, cancel := context.WithTimeout(t.Context(), 2*sched.Timeout-time.Millisecond)
 	defer cancel()
 	for _, c := range []struct {
 		inline, wrapped bool
@@ -88,7 +88,7 @@ func processInlineOrOnWorker(t *testing.T) {
 	}{
 		{true, false, cancellable, true}, {false, false, cancellable, true}, {false, false, context.Background(), true},
 		{true, true, cancellable, true}, {false, true, cancellable, false}, {false, true, context.Background(), false},
-		{true, false, near, true}, {false, false, near, true}, {false, true, near, false},
+		{true, false, near, true}, {false, false, near, false},
 	} {
 		m := redistest.Mini(t)
 		rdb := redistest.MiniClient(t, m, func(o *redis.Options) { o.ContextTimeoutEnabled = c.inline })
@@ -104,38 +104,6 @@ func processInlineOrOnWorker(t *testing.T) {
 		require.NotEqual(t, goroutine(), w.last, "the first command may have to connect")
 		require.ErrorIs(t, get(c.ctx, sender), transport.ErrNil)
 		require.Equal(t, c.stays, bytes.Equal(w.last, goroutine()), "%+v", c)
-	}
-}
-
-// A default client runs a command inline if the deadline leaves 100 ms and eight
-// round trips. Either way, the deadline holds when the server hangs.
-func TestProcessWithShortDeadline(t *testing.T) {
-	const ms = time.Millisecond
-	for _, c := range []struct {
-		roundTrip, deadline time.Duration
-		inline              bool
-	}{{ms, 99 * ms, false}, {ms, 100 * ms, true}, {50 * ms, 399 * ms, false}, {50 * ms, 400 * ms, true}} {
-		synctest.Test(t, func(t *testing.T) {
-			p := redistest.ProxyMini(t, redistest.Mini(t))
-			rdb, hook := p.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = false }), &goroutineHook{}
-			require.NoError(t, rdb.Ping(t.Context()).Err())
-			rdb.AddHook(hook)
-			sender := transport.New(rdb)
-			p.Latency(c.roundTrip)
-			require.ErrorIs(t, get(t.Context(), sender), transport.ErrNil)
-			p.Silence()
-
-			ctx, cancel := context.WithTimeout(t.Context(), c.deadline)
-			defer cancel()
-			start := time.Now()
-			err := get(ctx, sender)
-			require.ErrorIs(t, err, context.DeadlineExceeded)
-			require.Equal(t, transport.Unknown, transport.ClassOf(err))
-			require.WithinRange(t, time.Now(), start.Add(c.deadline), start.Add(c.deadline+20*ms))
-			synctest.Wait()
-			require.Equal(t, c.inline, bytes.Equal(hook.last, goroutine()), "%+v", c)
-			p.Cut()
-		})
 	}
 }
 

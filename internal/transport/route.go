@@ -94,24 +94,20 @@ func (c *Client) pool() *pool {
 // unlikely to be cut off, which would close its connection.
 func (c *Client) canRunInline(b *budget) bool {
 	left := b.untilDeadline()
-	roundTrip := b.start.Sub(time.Unix(0, c.answered.Load())).Abs() // at most; it includes any pause since
 	switch {
-	case b.queued, b.partlySpent, left < quick, roundTrip >= quick:
+	case b.queued, b.partlySpent, left < quick, b.start.Sub(time.Unix(0, c.answered.Load())).Abs() >= quick:
 		return false
 	case c.obeysDeadlines:
 		return true
 	case c.cloneable == nil, c.blockingCredentials && b.ctx.Done() != nil:
 		return false
 	}
-	// A clone's timeout restarts for each write and read, so there must be an idle
-	// connection: no wait for the pool or handshake should come first. In case one
-	// does, the deadline must leave room for it. Only a pipeline is large enough
-	// for its write to block as well.
-	need := commandTurns * roundTrip
-	if b.pool.kind == pipelinePool {
-		need = 2 * b.limit
-	}
-	return left >= need && b.pool.idleConns() > 0
+	// A clone's timeout restarts for each write and read. The caller's deadline
+	// must leave room for one of each, and there must be an idle connection, so
+	// that no pool wait or handshake comes first. A shorter timeout cannot enforce
+	// a shorter deadline: it does not cover hooks, and go-redis overrides it while
+	// the server announces maintenance.
+	return left >= 2*b.limit && b.pool.idleConns() > 0
 }
 
 // untilDeadline returns the time from b's start to the caller's deadline, or noLimit.
