@@ -11,7 +11,7 @@ import (
 // tryFirst sends a caller's first acquire command. If that fails or the store
 // panics, it leaves an attempt in head, which the caller must retry, pass on or close.
 //
-// An attempt is large, so none is on the stack while the command is in flight.
+// An attempt is large, so normally none is on the stack while the command is in flight.
 func (c *Coordinator) tryFirst(ctx context.Context, p *Request, head *headState) (l *lease.Lease) {
 	if !p.Try && c.queuedRecently() {
 		return c.tryFirstSubscribed(ctx, p, head)
@@ -58,17 +58,20 @@ func (c *Coordinator) queuedRecently() bool {
 
 // tryFirstSubscribed is tryFirst for a lock that is probably contended. If the grant
 // subscription of an earlier wait still exists, the first try joins the wait queue.
-func (c *Coordinator) tryFirstSubscribed(ctx context.Context, p *Request, head *headState) *lease.Lease {
-	a := new(attempt)
+func (c *Coordinator) tryFirstSubscribed(ctx context.Context, p *Request, head *headState) (l *lease.Lease) {
+	var a attempt
 	a.init(c, p, head.contention)
 	a.sub.inbox = newInbox()
 	_ = a.subscribeGrants(context.Background(), true) // otherwise it is a plain try
-	head.attempt = a
-	l := a.try(ctx)
-	if l != nil {
-		a.sub.end()
-	}
-	return l
+	defer func() {
+		if l == nil {
+			unfinished := a
+			head.attempt = &unfinished
+		} else {
+			a.sub.end()
+		}
+	}()
+	return a.try(ctx)
 }
 
 // tryWithFreeTTL makes the first try with Request.FreeTTL. If that fails, it
