@@ -2,9 +2,9 @@ package lock
 
 // Each fenced name has a counter in Redis, which has no TTL. The script that grants
 // the lock also advances the counter with INCRBY (lua/storage/counter.lua), so fences
-// are in the order of the grants. A lease may take several, for its handoffs. With
-// WithClockFencing, the counter is first raised to the server's clock
-// (lua/lib/counter.lua).
+// are in the order of the grants. A lease may reserve several fences, one for each
+// goroutine that it is handed to. With WithClockFencing, the counter is first raised
+// to the server's clock (lua/lib/counter.lua).
 
 import (
 	"context"

@@ -1,13 +1,16 @@
 package lock
 
-// A lock is a Redis key that holds a token: a random UUID, which is new for each
-// lease (see schema.NewToken). It is acquired with
+// A lock is a Redis key that holds a token, which is a random UUID (see
+// schema.NewToken). It is acquired with
 //
 //	SET lock:NAME TOKEN NX PX TTL
 //
-// The scripts that renew and release it first compare the key with the token, so a
-// former holder cannot touch a later one's lock. scripts.go lists them, watchdog.go
+// The scripts that renew and release it, listed in scripts.go, first compare the key
+// with the token, so a former holder cannot touch a later one's lock. watchdog.go
 // sends the renewals, and fence.go describes the optional counter.
+//
+// A lease lasts as long as the key has one token. A grant is one caller's use of a
+// lease, and a handoff passes the lease to another goroutine.
 
 import (
 	"context"
@@ -69,7 +72,8 @@ func (l *Locker) TryAcquire(ctx context.Context, name string) (*Lock, error) {
 //  3. redisstore.Store.Acquire sends SET NX PX, or lua/acquire.lua if it needs
 //     more than yes or no, such as a fence. Only after a refusal does the caller
 //     join the queue in Redis with lua/enter.lua, and the holder's lua/pass.lua
-//     later grants it the lock.
+//     later grants it the lock. A Locker that has just had to wait starts with
+//     lua/enter.lua, to save a round trip.
 //  4. Package lease computes the deadline and schedules the renewals, which
 //     watchdog.go sends.
 //  5. newLock and attach tie the caller's Lock and its context to the grant.

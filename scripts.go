@@ -23,12 +23,12 @@ func NewStore(rdb redis.UniversalClient) Store {
 
 // luaFiles holds the scripts. Each one's header documents its keys, arguments
 // and replies. They share the functions in lua/lib, and reach the lock key
-// through those in lua/storage.
+// through those in lua/storage/lock.lua.
 //
-// A free lock is acquired with SET NX PX, and needs two scripts:
+// A free lock is normally acquired with SET NX PX, and needs two scripts:
 //
-//	renew.lua      if the key has the token, PEXPIRE it
-//	pass.lua       if the key has the token, DEL it or grant it to the next waiter
+//	renew.lua      renews: if the key has the token, PEXPIRE it
+//	pass.lua       releases: if the key has the token, DEL it or grant it to the next waiter
 //
 // The others are for waiting, options and administration:
 //

@@ -12,8 +12,8 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-// watchdog renews the leases of a Locker and its variants, and expires them at
-// their deadlines. Between renewals it has two timers and no goroutine.
+// watchdog renews the leases of a Locker and of those derived from it, and expires
+// them at their deadlines. Between renewals it has two timers and no goroutine.
 //
 //  1. About every third of the TTL, the Renewals timer calls renewAll with the
 //     leases that are due or nearly due.
@@ -33,8 +33,8 @@ import (
 // allows that, the third its pipeline pool, and the fourth probes for a working
 // connection: see transport.RenewalRoutes.
 //
-// Cancelling the caller's context does not stop the renewals. Its work may still be
-// running, and if the key expired meanwhile, a second holder could start beside it.
+// Cancelling the caller's context does not stop the renewals. The caller may still be
+// working, and if the key expired meanwhile, a second holder could start beside it.
 type watchdog struct {
 	lease.Schedule
 	store  driver.Store
