@@ -180,11 +180,35 @@ var outageMutants = []Mutant{
 	},
 	{
 		Name: "release is resent beyond its limit",
-		File: "internal/transport/primary.go",
-		Old:  "cmp.Or(limit, noLimit)",
-		New:  "noLimit",
+		File: "internal/transport/resend.go",
+		Old:  "< cmp.Or(limit, noLimit)",
+		New:  "< noLimit",
 
 		Package: clienttest, Run: "TestReleaseOnReplicaEndsInTime",
+	},
+	{
+		Name: "no resend after a broken handshake",
+		File: "internal/transport/resend.go",
+		Old:  "f.idleAfterBreak > 0",
+		New:  "false",
+
+		Package: clienttest, Run: "TestBrokenHandshakesCostNoBackoff",
+	},
+	{
+		Name: "refused probe restarts the limit",
+		File: "internal/transport/probe.go",
+		Old:  "true, !isClosed(r.found)",
+		New:  "true, false",
+
+		Package: clienttest, Run: "TestRefusedProbeCountsAgainstTimeLimit",
+	},
+	{
+		Name: "short deadline runs inline on a default client",
+		File: "internal/transport/route.go",
+		Old:  "left >= 2*b.limit && ",
+		New:  "",
+
+		Package: clienttest, Run: "TestShortDeadlineHoldsOnDefaultClient",
 	},
 	{
 		Name: "release waits behind new acquisitions",

@@ -148,11 +148,11 @@ var transportMutants = []Mutant{
 	{
 		Name: "hook panic classified as retryable",
 		File: "internal/transport/result.go",
-		Old:  "\treturn &Failure{Class: class,",
+		Old:  "\tf := &Failure{Class: class,",
 		New: "\tif res.panicked != nil {\n" +
 			"\t\tclass = Retryable\n" +
 			"\t}\n" +
-			"\treturn &Failure{Class: class,",
+			"\tf := &Failure{Class: class,",
 
 		Package: clienttest, Run: "TestHookPanicDuringFirstAttempt",
 	},
