@@ -117,15 +117,15 @@ type Lease struct {
 
 	ended        error         // nil while held; then ErrReleased or the loss
 	toCancel     *Grant        // grant whose context unlock must cancel, or nil
-	unreported   bool          // lost, and TakeLoss has not returned the loss yet
 	confirmed    time.Time     // send time of the latest confirmed command
 	deadline     time.Time     // the lease must not be trusted from this time on
 	suspended    time.Duration // Instant.Suspended of the command that set deadline
-	extended     bool          // Extend was called: the key may outlast Terms.TTL
 	latestExpiry time.Time     // when the key expires if all commands took effect
+	extended     bool          // Extend was called: the key may outlast Terms.TTL
+	unreported   bool          // lost, and TakeLoss has not returned the loss yet
 
-	failure    error // error of the last renewal, or nil
 	failures   uint8 // consecutive failed renewals
+	failure    error // error of the last renewal, or nil
 	unanswered int   // consecutive commands without a reply
 
 	deletes deleteState
