@@ -1,6 +1,7 @@
 package lock_test
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -199,6 +200,12 @@ func TestClockFencesKeepThroughputOfManyHandoffs(t *testing.T) {
 // When the load stops, each queued Locker gets one last lease, and leaves its
 // reservation unused. On a fast link those leases take almost no time.
 func TestClockFencesStayNearClockWhenManyBusyLockersStop(t *testing.T) {
+	t.Run("fast releases", func(t *testing.T) { stopBusyLockers(t, 0) })
+	t.Run("slow releases", func(t *testing.T) { stopBusyLockers(t, 10*time.Millisecond) })
+}
+
+// stopBusyLockers delays the reply to each release until the load stops.
+func stopBusyLockers(t *testing.T, delay time.Duration) {
 	const lockers, turn = 40, 21 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		w := testenv.NewWorld(t, true)
@@ -210,7 +217,14 @@ func TestClockFencesStayNearClockWhenManyBusyLockersStop(t *testing.T) {
 		var last atomic.Int64
 		var callers sync.WaitGroup
 		for range lockers {
-			l := lock.New(w.Proxy.Client(t), lock.WithClockFencing(), lock.WithMaxHandoffs(1024))
+			rdb := w.Proxy.Client(t)
+			rdb.AddHook(testenv.Hook(func(_ context.Context, cmd redis.Cmder, send func() error) error {
+				if testenv.IsScript("pass", cmd.Args()) && time.Now().Before(stop) {
+					defer time.Sleep(delay)
+				}
+				return send()
+			}))
+			l := lock.New(rdb, lock.WithClockFencing(), lock.WithMaxHandoffs(1024))
 			defer testenv.Settle(t, l)
 			for range 3 {
 				callers.Go(func() {

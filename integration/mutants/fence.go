@@ -45,7 +45,7 @@ var fenceMutants = []Mutant{
 	{
 		Name: "queued Lockers reserve clock fences faster than the clock supplies them",
 		File: "internal/coordinator/head.go",
-		Old:  "min(l.StreakLimit(), int(roundTrip.Microseconds()/10))",
+		Old:  "min(l.StreakLimit(), int(roundTrip.Microseconds()/10), limit)",
 		New:  "l.StreakLimit()",
 
 		Package: root, Run: "TestClockFencesStayNearClockWhenManyBusyLockersStop",

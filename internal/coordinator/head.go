@@ -157,9 +157,11 @@ func pauseAfterRelease(l *lease.Lease, reply *driver.ReleaseReply, took time.Dur
 // other processes wait. Every queued Locker may leave its clock fences unused,
 // and the clock must make up for them in the round trip that a lease lasts at
 // least. So a lease gets a tenth of what the clock supplies in that time. A fast
-// link needs no more, because a further reservation arrives soon.
+// link needs no more, because a further reservation arrives soon. The fixed
+// limit applies because one slow release does not make the next lease slow.
 func expectedHandoffs(l *lease.Lease, roundTrip time.Duration) int {
-	return min(l.StreakLimit(), int(roundTrip.Microseconds()/10))
+	const limit = 128
+	return min(l.StreakLimit(), int(roundTrip.Microseconds()/10), limit)
 }
 
 // yield makes the next waiter, or the next caller to arrive, the queue head,
