@@ -333,8 +333,9 @@ func WithFencing() Option {
 // WithClockFencing is like [WithFencing], but each fence is at least the
 // server's time in microseconds. Fences therefore keep increasing even after
 // Redis loses its data, provided that the new server's clock is not behind the
-// old server's. That is not guaranteed if the counter is lost within 20 ms of
-// its creation, or if the name is granted more than 1,000 times in 20 ms.
+// old server's. That is not guaranteed if the counter is lost while it is new
+// (for 20 ms, or longer on a very busy name), or if the name is granted more
+// than 1,000 times in 20 ms.
 // With this option, you can [delete idle counters].
 //
 // [delete idle counters]: https://github.com/lock/lock/blob/main/docs/fencing.md#deleting-idle-counters
