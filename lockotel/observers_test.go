@@ -12,6 +12,7 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/contexttest"
 	"github.com/lock/lock/lockotel"
 	"github.com/lock/lock/locktest"
 )
@@ -80,4 +81,18 @@ func TestObserverPassesCallersValuesToMeters(t *testing.T) {
 	tenants = nil
 	observeDo(context.WithValue(t.Context(), tenantKey{}, "a"), t, telemetry.Observe)
 	require.Equal(t, []any{"a", "a", "a", "a"}, tenants)
+}
+
+func TestIncomparableContextIsNotReadLate(t *testing.T) {
+	telemetry, _ := newTelemetry(t)
+	returned := make(chan struct{})
+	l := lock.NewWithStore(locktest.New(t), lock.WithObserver(func(e lock.Event) {
+		<-returned
+		telemetry.Observe(e)
+	}))
+	contexttest.Call(t.Context(), t, func(ctx context.Context) {
+		require.NoError(t, l.Do(incomparableContext{Context: ctx}, "n", context.Cause))
+	})
+	close(returned)
+	require.NoError(t, l.Wait(t.Context()))
 }

@@ -72,8 +72,15 @@ func Lookup(ctx context.Context, id uint64, name string, waiting bool) Caller {
 	mu.Lock()
 	e, ok := observing[id]
 	mu.Unlock()
-	if ok && reflect.ValueOf(ctx).Comparable() && ctx == e.ctx {
+	if ok && same(ctx, e.ctx) {
 		return e.caller
 	}
 	return Read(ctx, name, waiting)
+}
+
+// same reports whether a is b. The operator == would panic for a struct that holds
+// a slice, but the reflect.Values of two copies of one interface value are equal.
+func same(a, b context.Context) bool {
+	v := reflect.ValueOf(a)
+	return v == reflect.ValueOf(b) || v.Comparable() && a == b
 }
