@@ -102,6 +102,8 @@ require_masterauth() {
   password=$(server "$primary" CONFIG GET masterauth | value masterauth) || return 0
   [[ $password ]] || user=default
   for replica in $replicas; do
+    [[ $password || -z $(server "$replica" CONFIG GET masterauth | value masterauth) ]] ||
+      give_up "$primary lacks the settings masteruser and masterauth that $replica has"
     printf %s "$password" | ok server "$replica" -x AUTH ${user:+"$user"} ||
       give_up "$replica does not accept the settings masteruser and masterauth of $primary"
   done
@@ -140,7 +142,9 @@ switch_standalone() {
   local reply
   primary=$1 new_primary=$2
   find_replicas
-  [[ $(server "$primary" PUBSUB CHANNELS __sentinel__:hello) != __sentinel__:hello ]] ||
+  reply=$(server "$primary" PUBSUB CHANNELS __sentinel__:hello) ||
+    give_up "cannot check whether Sentinel monitors $primary"
+  [[ $reply != __sentinel__:hello ]] ||
     give_up "Sentinel monitors $primary, so use: switchover.sh sentinel SENTINEL NAME"
   grep -qxF "$new_primary" <<<"$replicas" || give_up "$new_primary is not among the replicas: ${replicas//$'\n'/ }"
   require_sync
@@ -213,7 +217,7 @@ find_monitored_servers() {
   local state attached
   state=$(sentinel "$leader" MASTER "$name") || give_up "cannot query $leader about $name"
   [[ $(value flags <<<"$state") == master ]] || give_up "$name has the flags $(value flags <<<"$state")"
-  primary=$(addresses <<<"$state")
+  primary=$(sentinel "$leader" GET-MASTER-ADDR-BY-NAME "$name" | paste -sd :) || give_up "cannot query $leader"
   find_replicas
   attached=$replicas
   # Sentinel may promote any replica that it knows, even one that is detached.
@@ -226,9 +230,9 @@ change_settings() {
   local each
   stop_pings
   # The Sentinels must not take the pause for an outage.
-  for each in $sentinels; do set_on_sentinel "$each" down-after-milliseconds 60000; done
+  for each in $sentinels; do set_on_sentinel "$each" down-after-milliseconds 60001; done
   # Sentinel must give up on a stalled replica before the leases run out.
-  set_on_sentinel "$leader" failover-timeout 3000
+  set_on_sentinel "$leader" failover-timeout 3001
 }
 
 # A paused primary still pings its replicas. A ping after the promotion would
@@ -246,9 +250,11 @@ stop_pings() {
 }
 
 # set_on_sentinel ADDRESS SETTING VALUE
+# VALUE is unusual, so that a second run recognizes it after the primary has changed.
 set_on_sentinel() {
   local old
   old=$(sentinel "$1" MASTER "$name" | value "$2") || give_up "cannot query the Sentinel $1"
+  [[ $old != "$3" ]] || give_up "another run is in progress, or was killed: $2 is $3 on $1"
   change "$old" "$3" sentinel "$1" SET "$name" "$2"
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock/internal/redistest"
@@ -78,4 +79,47 @@ func TestSwitchoverRefusesWrongReplicationPassword(t *testing.T) {
 	}
 	s.do(s.servers[0], "CONFIG", "SET", "masteruser", "replica", "masterauth", "current")
 	sentinel.requireSwitch(s)
+}
+
+func TestSwitchoverRefusesMissingPermission(t *testing.T) {
+	for denied, p := range map[string]procedure{"pubsub": standalone, "sentinel|get-master-addr-by-name": sentinel} {
+		t.Run(p.command, func(t *testing.T) {
+			t.Parallel()
+			s := sentinelSite(t, redistest.Redis7)
+			restricted := s.servers[0]
+			if p.command == sentinel.command {
+				restricted = s.sentinels[0]
+			}
+			s.do(restricted, "ACL", "SETUSER", "default", "-"+denied)
+			p.requireRefusal(s, "NOPERM")
+		})
+	}
+}
+
+func TestSwitchoverRefusesMissingReplicationUser(t *testing.T) {
+	t.Parallel()
+	s := sentinelSite(t, redistest.Redis7)
+	for _, server := range s.servers {
+		s.do(server, "ACL", "SETUSER", "replica", "on", ">secret", "+psync", "+replconf", "+ping")
+		s.do(server, "ACL", "SETUSER", "default", "-psync", "-sync")
+	}
+	for _, replica := range s.servers[1:] {
+		s.do(replica, "CONFIG", "SET", "masteruser", "replica", "masterauth", "secret")
+	}
+	sentinel.requireRefusal(s, "masteruser and masterauth")
+}
+
+// The first run has promoted a replica, but has not restored the Sentinels.
+func TestSwitchoverRefusesSecondRunOnNewPrimary(t *testing.T) {
+	t.Parallel()
+	s := sentinelSite(t, redistest.Redis7)
+	s.before("down-after-milliseconds 5000", "exit 1")
+	s.run(sentinel.command, switched)
+	primary := s.awaitNewPrimary()
+	s.await(func(c *assert.CollectT) {
+		require.Contains(c, s.info(s.sentinels[0], "master0"), "address="+primary.Addr()+",")
+	})
+	s.awaitSentinelLinks()
+	s.env = nil
+	require.Contains(t, s.run(sentinel.command, notSwitched), "another run is in progress")
 }
