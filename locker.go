@@ -53,6 +53,11 @@ type core struct {
 // methods, the Locker bypasses those methods, and so locks a different key than
 // code that calls them. Pass the embedded client instead, and add the prefix
 // with [WithKey].
+//
+// A command can outlive its call, as when a deadline passes first. The client's
+// hooks then see a copy of the context values that they have looked up in such
+// commands before. Any other key is read from the caller's context, even though
+// the call has returned.
 func New(rdb redis.UniversalClient, opts ...Option) *Locker {
 	return NewWithStore(NewStore(rdb), opts...)
 }
