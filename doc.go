@@ -19,8 +19,8 @@
 //     the claim's token can release it.
 //
 // The packages semaphore, rwlock, leader and redlock build on this one, and
-// package locktest replaces Redis in tests. The manual has a [usage guide] and
-// a [glossary].
+// package locktest replaces Redis in tests. The manual has a [usage guide], a
+// [production guide] and a [glossary].
 //
 // # Leases
 //
@@ -96,6 +96,7 @@
 // [changelog] lists the exceptions and upgrade steps.
 //
 // [usage guide]: https://github.com/lock/lock/blob/main/docs/usage.md
+// [production guide]: https://github.com/lock/lock/blob/main/docs/production.md
 // [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 // [guarantees page]: https://github.com/lock/lock/blob/main/docs/guarantees.md
 // [Redis keys]: https://github.com/lock/lock/blob/main/docs/protocol.md#keys-and-channels

@@ -28,13 +28,13 @@ import (
 //
 // If an old primary can stay reachable after a failover, add [WithReplicas].
 // Fence counters are not restored, so use [WithClockFencing] if you need
-// fences. The [manual] explains how to roll the option out, and lists the rare
-// cases and what the option does not cover.
+// fences. The [manual] explains how to roll the option out, and what it does
+// not cover.
 //
 // Acquiring fails with [errors.ErrUnsupported] on a semaphore, on a read-write
 // lock, on Redlock, and if the server refuses INFO or TIME in scripts.
 //
-// [manual]: https://github.com/lock/lock/blob/main/docs/guarantees.md#when-redis-loses-locks
+// [manual]: https://github.com/lock/lock/blob/main/docs/production.md
 func WithGracePeriod(d time.Duration) Option {
 	return func(o *options) { o.grace = d }
 }
@@ -56,12 +56,12 @@ func WithGracePeriod(d time.Duration) Option {
 //
 // Replicas copy a flush or an empty restart of the primary, so only
 // [WithGracePeriod] covers those events. The [manual] explains how to roll the
-// option out, and lists the rare cases.
+// option out, and what it does not cover.
 //
 // Acquiring fails with [errors.ErrUnsupported] on Redlock, and if the server
 // refuses WAIT.
 //
-// [manual]: https://github.com/lock/lock/blob/main/docs/guarantees.md#when-redis-loses-locks
+// [manual]: https://github.com/lock/lock/blob/main/docs/production.md
 func WithReplicas(n int) Option {
 	return func(o *options) { o.replicas = n }
 }

@@ -23,9 +23,13 @@
 // between its last check and its write, or against a node's clock jumping. It
 // also assumes that a node does not forget a grant: if a node loses its data
 // and returns within a TTL, that node can grant the same lock to a second
-// client. So enable persistence (appendonly yes, appendfsync always), or delay
-// restarts by the longest TTL in use. Nodes must not be replicas of each other
-// or members of one cluster.
+// client. So enable persistence, or delay restarts by the longest TTL in use.
+// Nodes must not be replicas of each other or members of one cluster.
+//
+// To enable persistence, run CONFIG SET appendonly yes and CONFIG SET
+// appendfsync always, and wait until INFO persistence shows that the rewrite
+// has finished. Then put both settings in the configuration file. If you only
+// edit the file, a node that has data restarts empty.
 //
 // If the protected resource can check a fence, a single server with fencing is
 // simpler and safer. Choose Redlock for availability, when waiting for one

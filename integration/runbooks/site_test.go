@@ -68,7 +68,7 @@ func standaloneSite(t *testing.T, kind redistest.Kind) *site {
 	return s
 }
 
-// sentinelSite and clusterSite use the client settings of docs/clients.md.
+// sentinelSite and clusterSite use the client timeouts of docs/production.md.
 func sentinelSite(t *testing.T, kind redistest.Kind) *site {
 	t.Helper()
 	s := standaloneSite(t, kind)
