@@ -35,6 +35,15 @@ type Fault struct {
 type Rule string
 
 // The rules of progress. See docs/reliability.md.
+//
+// After a release, a waiter has the time that progress.prompt returns. checkIdle
+// adds to it after an expiry or a fault.
+//
+// Overtaken counts only calls that began after the waiter's and had to queue.
+// It allows one turn to a Locker that was already waiting, and on Redlock, where
+// it applies only from requeueLimit after the lock first changes hands. The
+// order is not checked during a fault or shortly after one, during a grace
+// period, or across a done mark, which empties the queue.
 const (
 	Idle      Rule = "idle"      // a waiter gets a name that it could have
 	Blocked   Rule = "blocked"   // a grant that nobody received ends within the Locker's TTL

@@ -1,6 +1,17 @@
 // Package simulation runs the library and its scripts in virtual time, on random
 // workloads and faults, and checks each history for exclusion and progress.
 //
+// Besides the rules of package history, no grant may begin while a done mark
+// lasts, and without a fault no handover may fail. DoAll gets the time limit of
+// the rule Idle once for each name in use.
+//
+// A lease from before a flush can still be handed off after it. A fence that
+// does not increase is accepted only if one of the two grants is such a late
+// grant. With a grace period, neither that nor an overlap is accepted. Workloads
+// stay within the rates that clock fencing allows.
+//
+// A failure prints the seed, the workload and a timeline.
+//
 // A seed decides the workload and the faults. The library's jitter and the order
 // of simultaneous events differ between runs, so repeat a seed to reproduce it:
 //

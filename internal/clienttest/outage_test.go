@@ -1,8 +1,10 @@
 package clienttest_test
 
 // This file runs each fault twice, with a Locker and with a plain go-redis loop,
-// and compares what they cost. Run it with -v for the table in
-// docs/reliability.md.
+// and compares what they cost. Both use default clients. With -v, it prints a
+// row for each fault: connection attempts, commands and calls that succeed, each
+// as library / plain loop. Commands include handshakes and cleanups. The cases
+// in virtual time have a connection pool without a practical limit.
 
 import (
 	"context"
