@@ -146,33 +146,58 @@ func moduleFiles(t *testing.T) (mod, sum string) {
 	return mod, sum
 }
 
-func TestDocumentedCodeRuns(t *testing.T) {
-	dir := t.TempDir()
-	write := func(name, text string) {
-		t.Helper()
-		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700))
-		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
-	}
+// module is a temporary Go module for the manual's code.
+type module struct {
+	t   *testing.T
+	dir string
+}
+
+// newModule returns a module that has the given files of testdata as test files.
+func newModule(t *testing.T, files ...string) module {
+	t.Helper()
+	m := module{t, t.TempDir()}
 	mod, sum := moduleFiles(t)
-	write("go.mod", mod)
-	write("go.sum", sum)
-	frame, err := os.ReadFile("testdata/frame.go")
-	require.NoError(t, err)
-	write("frame_test.go", string(frame))
+	m.write("go.mod", mod)
+	m.write("go.sum", sum)
+	for _, name := range files {
+		text, err := os.ReadFile(filepath.Join("testdata", name))
+		require.NoError(t, err)
+		m.write(strings.TrimSuffix(name, ".go")+"_test.go", string(text))
+	}
+	return m
+}
+
+func (m module) write(name, text string) {
+	m.t.Helper()
+	require.NoError(m.t, os.MkdirAll(filepath.Dir(filepath.Join(m.dir, name)), 0o700))
+	require.NoError(m.t, os.WriteFile(filepath.Join(m.dir, name), []byte(text), 0o600))
+}
+
+func (m module) goCommand(args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(m.t.Context(), "go", args...)
+	cmd.Dir, cmd.Env = m.dir, append(os.Environ(), "GOFLAGS=-mod=mod")
+	return cmd
+}
+
+func TestDocumentedCodeRuns(t *testing.T) {
+	m := newModule(t, "frame.go")
 	server := redistest.Start(t, redistest.Redis7)
 	guideOf := map[string]string{}
 	for i, b := range read(t) {
+		if b.guide == productionPage { // TestProductionSettings has the servers for it
+			continue
+		}
 		name, text := b.source(t, i)
 		guideOf[name] = b.guide
 		formatted, err := format.Source([]byte(text))
 		require.NoError(t, err)
-		write(name, strings.ReplaceAll(string(formatted), "127.0.0.1:6379", server.Addr()))
+		m.write(name, strings.ReplaceAll(string(formatted), "127.0.0.1:6379", server.Addr()))
 	}
 	require.Greater(t, len(guideOf), 5)
 	runGo := func(args ...string) {
 		t.Helper()
-		cmd := exec.CommandContext(t.Context(), "go", args...)
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS=-mod=mod", "GUIDES_REDIS="+server.Addr())
+		cmd := m.goCommand(args...)
+		cmd.Env = append(cmd.Env, "GUIDES_REDIS="+server.Addr())
 		out, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s\n%v", out, guideOf)
 	}

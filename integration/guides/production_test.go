@@ -1,0 +1,63 @@
+package guides
+
+import (
+	"flag"
+	"fmt"
+	"io/fs"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+var failover = flag.Bool("failover", false,
+	"also take the code of docs/production.md through a failover and a flush, which takes two minutes")
+
+const productionPage = "production.md"
+
+var commandBlocks = regexp.MustCompile("(?ms)^```text\n(.*?)^```")
+
+// testAddresses points the page's clients at the servers of the test.
+var testAddresses = strings.NewReplacer(
+	`os.Getenv("REDIS_URL")`, `"redis://" + addrs[0]`,
+	`[]string{"node1:26379", "node2:26379", "node3:26379"}`, "addrs",
+	`[]string{"node1:6379", "node2:6379", "node3:6379"}`, "addrs",
+)
+
+// sectionSource is a value of the type section in testdata/production.go.
+const sectionSource = `%q: {commands: %q, connect: func(addrs []string, p *process) error {
+%s
+p.client, p.basic = rdb, locker
+{
+%s
+p.strict = locker
+}
+return nil
+}},
+`
+
+// The page's code and commands run as they are printed, apart from the
+// addresses. testdata/production.go has the assertions.
+func TestProductionSettings(t *testing.T) {
+	page, err := fs.ReadFile(repository, "docs/"+productionPage)
+	require.NoError(t, err)
+	var sections strings.Builder
+	for section := range strings.SplitSeq(string(page), "\n## ") {
+		title, _, _ := strings.Cut(section, "\n")
+		code, commands := captures(blocks, section), strings.Join(captures(commandBlocks, section), "")
+		if len(code) == 0 {
+			fmt.Fprintf(&sections, "%q: {commands: %q},\n", title, commands)
+			continue
+		}
+		require.Len(t, code, 2, "%s needs a client with the basic Locker, and then the strict Locker", title)
+		client := testAddresses.Replace(code[0])
+		require.NotEqual(t, code[0], client, "%s does not address the test's servers", title)
+		fmt.Fprintf(&sections, sectionSource, title, commands, client, code[1])
+	}
+	m := newModule(t, "production.go", "sites.go")
+	m.write(block{productionPage, "var page = map[string]section{\n" + sections.String() + "}"}.source(t, 0))
+	out, err := m.goCommand("test", "-v", "-parallel=4", fmt.Sprint("-short=", !*failover)).CombinedOutput()
+	t.Logf("%s", out)
+	require.NoError(t, err)
+}

@@ -1,0 +1,164 @@
+package guides
+
+// This file checks what docs/production.md says about its code.
+// TestProductionSettings generates the variable page from it.
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+)
+
+// section is the code under one heading of the page.
+type section struct {
+	commands string                                 // for redis-cli
+	connect  func(addrs []string, p *process) error // nil if there is no Go code
+}
+
+// process holds what the code of a section creates.
+type process struct {
+	client        redis.UniversalClient
+	basic, strict *lock.Locker
+}
+
+// trial is a site with two processes that compete for locks.
+type trial struct {
+	site
+	t             *testing.T
+	holder, rival process
+}
+
+const (
+	basicName, strictName, freeName = tag + "basic", "strict", "free"
+
+	patience = time.Minute // longer than any TTL or grace period of the page
+)
+
+func succeed(context.Context) error { return nil }
+
+func TestSections(t *testing.T) {
+	for title, s := range page {
+		require.Equal(t, s.connect != nil, sites[title] != nil, "%s needs both code and a site", title)
+	}
+	common := page["Configuring Redis"].commands
+	require.NotEmpty(t, common)
+	for title, start := range sites {
+		require.Contains(t, page, title)
+		t.Run(title, func(t *testing.T) {
+			t.Parallel()
+			r := &trial{site: start(t), t: t}
+			r.configure(t, page[title].commands+common)
+			for _, p := range []*process{&r.holder, &r.rival} {
+				require.NoError(t, page[title].connect(r.addrs, p))
+				t.Cleanup(func() { _ = p.client.Close() })
+			}
+			r.firstUse()
+			if testing.Short() { // the rest waits for whole grace periods
+				return
+			}
+			if r.replica == nil {
+				r.restart()
+			} else {
+				r.failover()
+			}
+			r.flush()
+		})
+	}
+}
+
+func (r *trial) firstUse() {
+	t, ctx := r.t, r.t.Context()
+	basic := r.acquire(r.holder.basic.With(lock.WithClockFencing()), basicName)
+	require.Positive(t, basic.Fence())
+	require.ErrorIs(t, r.rival.basic.TryDo(ctx, basicName, succeed), lock.ErrHeld)
+	require.NoError(t, basic.Release(ctx))
+
+	require.ErrorIs(t, r.holder.strict.TryDo(ctx, strictName, succeed), lock.ErrGracePeriod)
+	withoutGrace := r.holder.strict.With(lock.WithGracePeriod(0))
+	require.NoError(t, withoutGrace.Do(ctx, strictName, succeed))
+	if r.replica != nil {
+		r.replica.Pause()
+		defer r.replica.Resume()
+		require.ErrorIs(t, withoutGrace.TryDo(ctx, freeName, succeed), lock.ErrNotReplicated)
+		require.NoError(t, r.holder.basic.Do(ctx, basicName, succeed))
+	}
+}
+
+func (r *trial) restart() {
+	basic, strict := r.holdBoth()
+	r.primary.Restart(r.t)
+	require.ErrorIs(r.t, r.rival.strict.Do(r.t.Context(), freeName, succeed), lock.ErrGracePeriod)
+	r.requireKept(basic)
+	r.requireKept(strict)
+}
+
+func (r *trial) failover() {
+	t, ctx := r.t, r.t.Context()
+	basic, strict := r.holdBoth()
+	r.primary.AwaitReplica(t)
+	began, admin := time.Now(), r.replica.Client(t)
+	r.failPrimary()
+	r.await("a new primary", func() bool { return strings.Contains(admin.Info(ctx).Val(), "role:master") })
+	t.Logf("the failover took %v", time.Since(began))
+	r.primary = r.replica
+
+	require.NoError(t, r.acquire(r.rival.basic, tag+freeName).Release(ctx))
+	t.Logf("a free lock was granted after %v", time.Since(began))
+	require.ErrorIs(t, r.rival.basic.TryDo(ctx, basicName, succeed), lock.ErrHeld)
+	require.ErrorIs(t, r.rival.strict.Do(ctx, freeName, succeed), lock.ErrGracePeriod)
+	r.requireKept(basic)
+
+	r.requireLost(strict)
+	withoutGrace := r.rival.strict.With(lock.WithGracePeriod(0))
+	require.ErrorIs(t, withoutGrace.Do(ctx, freeName, succeed), lock.ErrNotReplicated)
+	r.addReplica()
+	require.NoError(t, r.acquire(r.rival.strict, strictName).Release(ctx))
+}
+
+func (r *trial) flush() {
+	t, ctx := r.t, r.t.Context()
+	basic, strict := r.holdBoth()
+	enter(t, r.primary, "FLUSHALL")
+	require.NoError(t, r.rival.basic.TryDo(ctx, basicName, succeed), "the basic Locker admits a second holder")
+	require.ErrorIs(t, r.rival.strict.TryDo(ctx, strictName, succeed), lock.ErrGracePeriod)
+	r.requireKept(strict)
+	r.requireLost(basic)
+}
+
+func (r *trial) holdBoth() (basic, strict *lock.Lock) {
+	strict = r.acquire(r.holder.strict, strictName)
+	return r.acquire(r.holder.basic, basicName), strict
+}
+
+// acquire waits for longer than the page's Lockers do.
+func (r *trial) acquire(l *lock.Locker, name string) *lock.Lock {
+	r.t.Helper()
+	held, err := l.With(lock.WithMaxWait(patience)).Acquire(r.t.Context(), name)
+	require.NoError(r.t, err)
+	return held
+}
+
+// requireKept requires that the next renewal succeeds, and releases the lock.
+func (r *trial) requireKept(held *lock.Lock) {
+	r.t.Helper()
+	deadline := held.Deadline()
+	r.await("a renewal", func() bool { return held.Deadline().After(deadline) || held.Context().Err() != nil })
+	require.NoError(r.t, held.Release(r.t.Context()))
+}
+
+func (r *trial) requireLost(held *lock.Lock) {
+	r.t.Helper()
+	r.await("a loss", func() bool { return held.Context().Err() != nil })
+	require.ErrorIs(r.t, held.Release(r.t.Context()), lock.ErrLost)
+}
+
+func (r *trial) await(what string, done func() bool) {
+	r.t.Helper()
+	require.Eventually(r.t, done, patience, 50*time.Millisecond, "waiting for %s", what)
+}
