@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock/internal/redistest"
 )
 
 var failover = flag.Bool("failover", false,
@@ -40,6 +42,7 @@ return nil
 // The page's code and commands run as they are printed, apart from the
 // addresses. testdata/production.go has the assertions.
 func TestProductionSettings(t *testing.T) {
+	redistest.Start(t, redistest.Redis7).Kill() // without a server, skip here and not unseen in the module
 	page, err := fs.ReadFile(repository, "docs/"+productionPage)
 	require.NoError(t, err)
 	var sections strings.Builder
@@ -57,7 +60,8 @@ func TestProductionSettings(t *testing.T) {
 	}
 	m := newModule(t, "production.go", "sites.go")
 	m.write(block{productionPage, "var page = map[string]section{\n" + sections.String() + "}"}.source(t, 0))
-	out, err := m.goCommand("test", "-v", "-parallel=4", fmt.Sprint("-short=", !*failover)).CombinedOutput()
+	out, err := m.goCommand("test", "-v", "-parallel=4", fmt.Sprint("-failover=", *failover)).CombinedOutput()
 	t.Logf("%s", out)
 	require.NoError(t, err)
+	require.NotContains(t, string(out), "--- SKIP")
 }

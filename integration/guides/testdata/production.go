@@ -5,6 +5,7 @@ package guides
 
 import (
 	"context"
+	"flag"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,8 @@ import (
 
 	"github.com/lock/lock"
 )
+
+var failover = flag.Bool("failover", false, "also run the steps that wait for whole grace periods")
 
 // section is the code under one heading of the page.
 type section struct {
@@ -59,7 +62,7 @@ func TestSections(t *testing.T) {
 				t.Cleanup(func() { _ = p.client.Close() })
 			}
 			r.firstUse()
-			if testing.Short() { // the rest waits for whole grace periods
+			if !*failover {
 				return
 			}
 			if r.replica == nil {
