@@ -189,7 +189,7 @@ var outageMutants = []Mutant{
 	{
 		Name: "no resend after a broken handshake",
 		File: "internal/transport/resend.go",
-		Old:  "f.idleAfterBreak > 0",
+		Old:  "f.brokeUnused",
 		New:  "false",
 
 		Package: clienttest, Run: "TestBrokenHandshakesCostNoBackoff",
@@ -201,6 +201,14 @@ var outageMutants = []Mutant{
 		New:  "true, false",
 
 		Package: clienttest, Run: "TestRefusedProbeCountsAgainstTimeLimit",
+	},
+	{
+		Name: "refused probe leaves no time for a handshake",
+		File: "internal/transport/wait.go",
+		Old:  "b.refund > 0 &&",
+		New:  "false &&",
+
+		Package: clienttest, Run: "TestRefusedProbeLeavesTimeForServerThatReturns",
 	},
 	{
 		Name: "short deadline runs inline on a default client",

@@ -404,26 +404,40 @@ func TestTryDoNotDelayedByLostReplyOfOtherLock(t *testing.T) {
 // A connection that was opened ahead of its use breaks in the handshake, before the
 // command is written. Trying such connections in turn would cost a backoff each.
 func TestBrokenHandshakesCostNoBackoff(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		const idle = 60
-		rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = w.Inline })
-		w.Proxy.Silence()
-		slowest(idle, func(int) { // go-redis finishes these dials, and pools the connections
-			assert.Error(t, rdb.Ping(testenv.CancelAfter(t, time.Millisecond, nil)).Err())
-		})
-		w.Proxy.Heal()
-		time.Sleep(time.Second)
-		require.EqualValues(t, idle, rdb.PoolStats().IdleConns)
-		w.Proxy.Cut()
+	for _, call := range []string{"TryAcquire", "Extend", "renewal"} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			const idle = 60
+			rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = w.Inline })
+			l := lock.New(rdb, lock.WithTTL(8*time.Second))
+			held := testenv.Acquire(t, l, "held")
+			require.NoError(t, rdb.Conn().Ping(t.Context()).Err()) // keeps the used connection out of the pool
+			w.Proxy.Silence()
+			slowest(idle, func(int) { // go-redis finishes these dials, and pools the connections
+				assert.Error(t, rdb.Ping(testenv.CancelAfter(t, time.Millisecond, nil)).Err())
+			})
+			w.Proxy.Heal()
+			time.Sleep(time.Second)
+			require.EqualValues(t, idle, rdb.PoolStats().IdleConns)
+			w.Proxy.Cut()
 
-		l, start := lock.New(rdb), time.Now()
-		testenv.Release(t, testenv.Acquire(t, l, "n"))
-		require.Less(t, time.Since(start), 100*time.Millisecond)
-		testenv.Settle(t, l)
-	})
+			start := time.Now()
+			switch call {
+			case "TryAcquire":
+				lk, err := l.TryAcquire(t.Context(), "n")
+				require.NoError(t, err)
+				testenv.Release(t, lk)
+			case "Extend":
+				require.NoError(t, held.Extend(t.Context(), time.Minute))
+			}
+			require.Less(t, time.Since(start), 100*time.Millisecond, call)
+			time.Sleep(time.Minute)
+			testenv.Release(t, held)
+			testenv.Settle(t, l)
+		})
+	}
 }
 
-// Only a probe that finds a connection earns its command more time.
+// While the server refuses connections, a probe earns its command no more time.
 func TestRefusedProbeCountsAgainstTimeLimit(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := lock.New(w.Proxy.Client(t, func(o *redis.Options) {
@@ -436,5 +450,19 @@ func TestRefusedProbeCountsAgainstTimeLimit(t *testing.T) {
 		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrUnknown)
 		require.Less(t, time.Since(start), 2100*time.Millisecond)
 		time.Sleep(2 * time.Minute) // the cleanup gives up
+	})
+}
+
+func TestRefusedProbeLeavesTimeForServerThatReturns(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t, lock.WithTTL(time.Minute)), "n")
+		w.Proxy.On(redistest.Any(), redistest.HoldRequest()).Times(1)
+		time.AfterFunc(990*time.Millisecond, w.Proxy.RefuseAll)
+		time.AfterFunc(1470*time.Millisecond, func() {
+			w.Proxy.Heal()
+			w.Proxy.Latency(200 * time.Millisecond)
+		})
+		testenv.Release(t, lk)
+		time.Sleep(time.Minute)
 	})
 }

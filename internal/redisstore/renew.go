@@ -71,7 +71,7 @@ func (s *Store) renewGroup(
 	again.forceEval = true
 	client := s.client.Primary(rs[group[0]].Key.Lock).Client
 	errs := s.sendRenewals(ctx, client, ms, p)
-	demoted := again.resender.Again(client, errs[0], 0)
+	resend := again.resender.Again(client, errs[0], 0)
 	for k, err := range errs {
 		r := &rs[group[k]]
 		exhausted := errors.Is(err, redis.ErrPoolTimeout) || errors.Is(err, redis.ErrPoolExhausted)
@@ -81,7 +81,8 @@ func (s *Store) renewGroup(
 			continue
 		}
 		needsText := !p.forceEval && transport.HasCode(err, "NOSCRIPT")
-		if needsText || (demoted && transport.HasCode(err, "READONLY")) {
+		rejected := transport.ClassOf(err) == transport.Retryable || transport.HasCode(err, "READONLY")
+		if needsText || (resend && rejected) {
 			retry = append(retry, group[k])
 			continue
 		}

@@ -50,7 +50,8 @@ type Failure struct {
 	blocked    bool     // see errwrap.Blocked
 	abandoned  *Message // the command, if a worker went on waiting for its reply
 
-	idleAfterBreak int // see budget.idleAfterBreak
+	brokeUnused bool // see budget.brokeUnused
+	idle        int  // connections that then remained in the pool
 }
 
 // Unanswered reports whether the command's connection may be dead: it broke, or

@@ -22,10 +22,7 @@ func (c *Client) borrow(ctx context.Context) *borrow.Context {
 // own.
 func (c *Client) inlineContext(b *budget, m *Message) (context.Context, context.CancelFunc) {
 	ctx, limit := b.ctx, b.limit
-	switch {
-	case b.untilDeadline() <= limit:
-		return ctx, func() {}
-	case limit != sched.Timeout:
+	if limit != sched.Timeout || b.untilDeadline() <= limit {
 		return context.WithTimeout(ctx, limit)
 	}
 	shared := c.deadline.get(b.start)

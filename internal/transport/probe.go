@@ -49,8 +49,9 @@ func (c *Client) Wait(ctx context.Context) error { return c.probes.Wait(ctx) }
 // If the round finds a connection, the wait does not count: with the remainder of
 // its limit the command could time out, which would close that connection.
 //
-// If the round fails fast, the command gets only that remainder. The same goes if it
-// meets silence, which may concern the command's key, and a later round succeeds.
+// If the round fails fast, the command gets only that remainder to connect. If it
+// meets silence, which may concern the command's key, and a later round succeeds, the
+// remainder is all that the command gets.
 func (b *budget) probe(m *Message) bool {
 	began := time.Now()
 	b.pool.probing.Add(1)
@@ -65,7 +66,9 @@ func (b *budget) probe(m *Message) bool {
 	select {
 	case <-r.over:
 		b.probed, b.partlySpent = true, !isClosed(r.found)
-		if !b.partlySpent {
+		if b.partlySpent {
+			b.refund = time.Since(began)
+		} else {
 			b.start = b.start.Add(time.Since(began))
 		}
 		return true

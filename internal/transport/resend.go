@@ -27,8 +27,8 @@ func (r *Resender) Again(c *Client, err error, limit time.Duration) bool {
 	switch f := failureOf(err); {
 	case f == nil:
 		return false
-	case f.idleAfterBreak > 0:
-		return r.afterBreak(f.idleAfterBreak, limit)
+	case f.brokeUnused:
+		return r.afterBreak(f.idle, limit)
 	}
 	return HasCode(err, "READONLY") && !c.IsCluster() && r.afterReadOnly(c, limit) // for a cluster, see Batcher.Run
 }
@@ -51,9 +51,10 @@ func (r *Resender) afterReadOnly(c *Client, limit time.Duration) bool {
 
 // afterBreak handles a connection that broke before its first use. An outage can
 // fill a pool with those, and each would otherwise cost a backoff. Resending stops
-// unless it empties the pool quickly.
+// unless it empties the pool quickly. It does not begin if the pool is empty, because
+// the connection was then probably new, and the server is down.
 func (r *Resender) afterBreak(idle int, limit time.Duration) bool {
-	if r.firstBreak.IsZero() {
+	if r.firstBreak.IsZero() && idle > 0 {
 		r.firstBreak = time.Now()
 	} else if idle >= r.idle {
 		return false
@@ -62,14 +63,10 @@ func (r *Resender) afterBreak(idle int, limit time.Duration) bool {
 	return time.Since(r.firstBreak) < min(quick, cmp.Or(limit, noLimit))
 }
 
-// idleAfterBreak returns the number of idle connections if an unsent command failed
-// at once on a broken connection. It returns zero otherwise, and for a client that
-// would open another idle connection for each resend.
-func (b *budget) idleAfterBreak(err error) int {
-	if !isBrokenConnection(err) || time.Since(b.start) >= quick || b.pool.primary.dialsAhead {
-		return 0
-	}
-	return b.pool.idleConns()
+// brokeUnused reports whether an unsent command failed at once on a broken connection.
+// It excludes a client that would open another idle connection for each resend.
+func (b *budget) brokeUnused(err error) bool {
+	return isBrokenConnection(err) && time.Since(b.start) < quick && !b.pool.primary.dialsAhead
 }
 
 // isBrokenConnection reports whether err comes from a connection that was open.

@@ -13,6 +13,7 @@ import (
 )
 
 func TestResendAfterBreakMustEmptyPoolQuickly(t *testing.T) {
+	require.False(t, new(Resender).Again(nil, &Failure{brokeUnused: true}, 0), "the pool was empty")
 	for name, tt := range map[string]struct {
 		idle         int
 		after, limit time.Duration
@@ -20,33 +21,32 @@ func TestResendAfterBreakMustEmptyPoolQuickly(t *testing.T) {
 	}{
 		"fewer connections":   {idle: 4, after: quick - 1, want: true},
 		"as many connections": {idle: 5},
-		"no connection":       {idle: 0},
+		"the last connection": {idle: 0, want: true},
 		"too slow":            {idle: 4, after: quick},
 		"within the limit":    {idle: 4, after: quick/2 - 1, limit: quick / 2, want: true},
 		"past the limit":      {idle: 4, after: quick / 2, limit: quick / 2},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var r Resender
-			require.True(t, r.Again(nil, &Failure{idleAfterBreak: 5}, tt.limit), name)
+			require.True(t, r.Again(nil, &Failure{brokeUnused: true, idle: 5}, tt.limit), name)
 			time.Sleep(tt.after)
-			require.Equal(t, tt.want, r.Again(nil, &Failure{idleAfterBreak: tt.idle}, tt.limit), name)
+			require.Equal(t, tt.want, r.Again(nil, &Failure{brokeUnused: true, idle: tt.idle}, tt.limit), name)
 		})
 	}
 }
 
 func TestOnlyPromptBreakAllowsResend(t *testing.T) {
 	rdb := redistest.MiniClient(t, redistest.Mini(t))
-	require.NoError(t, rdb.Ping(t.Context()).Err())
 	c := New(rdb)
 	synctest.Test(t, func(t *testing.T) {
 		b := c.newBudget(t.Context(), c.pool(), 0)
 		time.Sleep(quick - 1)
-		require.Equal(t, 1, b.idleAfterBreak(io.EOF))
-		require.Zero(t, b.idleAfterBreak(&net.OpError{Op: "dial", Err: io.EOF}))
+		require.True(t, b.brokeUnused(io.EOF))
+		require.False(t, b.brokeUnused(&net.OpError{Op: "dial", Err: io.EOF}))
 		c.primary.dialsAhead = true
-		require.Zero(t, b.idleAfterBreak(io.EOF))
+		require.False(t, b.brokeUnused(io.EOF))
 		c.primary.dialsAhead = false
 		time.Sleep(1)
-		require.Zero(t, b.idleAfterBreak(io.EOF))
+		require.False(t, b.brokeUnused(io.EOF))
 	})
 }

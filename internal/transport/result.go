@@ -118,8 +118,8 @@ func (b *budget) commandError(sendCtx context.Context, m *Message, res result, a
 	}
 	unanswered := reply == "" && (overdue || (class == Unknown && !interrupted))
 	f := &Failure{Class: class, panicked: res.panicked, err: err, reply: reply, sent: sent, unanswered: unanswered}
-	if !sent && !interrupted {
-		f.idleAfterBreak = b.idleAfterBreak(err)
+	if !sent && !interrupted && b.brokeUnused(err) {
+		f.brokeUnused, f.idle = true, b.pool.idleConns()
 	}
 	return f
 }

@@ -41,6 +41,8 @@ type budget struct {
 	probed  bool // it has waited for a probe
 
 	partlySpent bool // on a probe, so only a worker can keep to the rest of the limit
+
+	refund time.Duration // the wait for a refused probe, returned if a connection opens after all
 }
 
 func (c *Client) newBudget(ctx context.Context, pool *pool, limit time.Duration) budget {
@@ -98,6 +100,9 @@ func (b budget) await(m *Message, done <-chan result) (result, bool) {
 		timer.Stop()
 		if ok || b.ctx.Err() != nil {
 			return res, ok
+		}
+		if b.refund > 0 && b.pool.stats().TotalConns > 0 {
+			b.start, b.refund = b.start.Add(b.refund), 0
 		}
 		left := b.wait(m, b.pool.state(due), false).left()
 		if left <= 0 {
