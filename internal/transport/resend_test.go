@@ -46,7 +46,7 @@ func TestOnlyPromptBreakAllowsResend(t *testing.T) {
 		c.primary.dialsAhead = true
 		require.False(t, b.brokeUnused(io.EOF))
 		c.primary.dialsAhead = false
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		require.False(t, b.brokeUnused(io.EOF))
 	})
 }
