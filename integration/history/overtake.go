@@ -19,6 +19,7 @@ func (p *progress) checkOvertaken(c *call, others []*call) {
 			free, expired := p.firstTry(g)
 			switch {
 			case g.Try || g.OwnToken || free && expired: // it did not have to queue
+			case queued.To == c.At && grantedBefore(c, g): // and no fault has reset the fences
 			case free && g.At < windowEnd[g.Worker]:
 			case free && windows[g.Worker] <= int((g.At-queued.From)/fairnessPeriod):
 				windows[g.Worker]++
@@ -36,6 +37,10 @@ func (p *progress) checkOvertaken(c *call, others []*call) {
 		}
 	}
 }
+
+// grantedBefore reports whether the fences prove that Redis granted c's permit before
+// g's. Their calls may still return in the other order, if c has to confirm its grant.
+func grantedBefore(c, g *call) bool { return c.Name != g.Name && 0 < c.Fence && c.Fence < g.Fence }
 
 // wasWaiting reports whether a worker had a call whose queue entry a later call
 // could inherit.

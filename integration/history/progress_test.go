@@ -50,6 +50,8 @@ func claimFor(ttl time.Duration) func(*Event) {
 
 func permit(n string) func(*Event) { return func(e *Event) { e.Name += PermitSeparator + n } }
 
+func withFence(n int64) func(*Event) { return func(e *Event) { e.Fence = n } }
+
 func fault(worker, from, to int) []Fault {
 	return []Fault{{Window: Window{at(from), at(to)}, Worker: worker}}
 }
@@ -136,6 +138,14 @@ func TestProgress(t *testing.T) {
 
 		{name: "overtaken once", want: Overtaken,
 			history: events{served(3, 0, 0, 900), served(2, 500, 900, 1000), served(1, 10, 1000, 1100)}},
+		{name: "granted a permit first, but told later", permits: 2, history: events{
+			served(3, 0, 0, 900, permit("0")), served(4, 0, 0, 900, permit("1")),
+			served(2, 500, 901, 1000, permit("0"), withFence(2000)), served(1, 10, 902, 1000, permit("1"), withFence(1001)),
+		}},
+		{name: "granted a permit later", want: Overtaken, permits: 2, history: events{
+			served(3, 0, 0, 900, permit("0")), served(4, 0, 0, 900, permit("1")),
+			served(2, 500, 901, 1000, permit("0"), withFence(2000)), served(1, 10, 902, 1000, permit("1"), withFence(2001)),
+		}},
 		{name: "overtaken with an inherited entry", history: events{
 			served(3, 0, 0, 900), refused(2, 5, 600), served(2, 500, 900, 1000), served(1, 10, 1000, 1100),
 		}},
