@@ -56,7 +56,7 @@ type renewalPipeline struct {
 // with EVAL the requests that fail with NOSCRIPT. It starts with EVAL where a
 // second round trip might come too late: until a Store's first renewal has run,
 // and after an unanswered one. Requests that find the main pool exhausted are
-// repeated on the pipeline pool, those that reach a former primary on the next
+// repeated on the pipeline pool, those that reach a former primary or a broken connection on the next
 // connection, and those whose key may be restored are repeated to do so.
 func (s *Store) renewGroup(
 	ctx context.Context, rs []driver.RenewRequest, group []int, p renewalPipeline,
