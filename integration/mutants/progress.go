@@ -73,6 +73,6 @@ var progressMutants = []Mutant{
 		Old:  "return sched.MaxDelay",
 		New:  "return 0 * sched.MaxDelay",
 
-		Package: simulation, Run: "TestPubSubDenied/7", Says: ": starved: ",
+		Package: simulation, Run: "TestPubSubDenied/19", Says: ": starved: ", Racing: true,
 	},
 }
