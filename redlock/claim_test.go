@@ -204,21 +204,23 @@ func TestWaitersReturnToQueueAfterHolderThatIgnoresIt(t *testing.T) {
 // delayed commands give the claim a quorum again.
 func TestClaimExtendedTooLateReturnsNoStaleFence(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
-		l, other := w.locker(t, lock.WithFencing(), lock.WithTTL(time.Second)), w.direct(t, lock.WithFencing())
+		l, other := w.locker(t, lock.WithFencing(), lock.WithTTL(time.Second/2)), w.direct(t, lock.WithFencing())
 		first := testenv.Must(l.TryClaim(t.Context(), "n", "", time.Hour)) // loads the scripts
 		time.Sleep(time.Second)
 		require.NoError(t, l.ReleaseClaim(t.Context(), "n", first.Token))
 		time.Sleep(2 * time.Second)
-		w.proxies[1].On(redistest.Arg("3600000"), redistest.DelayRequest(1500*time.Millisecond))
-		w.proxies[2].On(redistest.Cmd("EVAL", "EVALSHA"), redistest.DelayRequest(1500*time.Millisecond))
+		w.proxies[1].On(redistest.Arg("3600000"), redistest.DelayRequest(750*time.Millisecond))
+		w.proxies[2].On(redistest.Cmd("EVAL", "EVALSHA"), redistest.DelayRequest(750*time.Millisecond))
 		result := make(chan error)
 		go func() {
 			_, err := l.TryClaim(t.Context(), "n", "", time.Hour)
 			result <- err
 		}()
-		time.Sleep(1100 * time.Millisecond)
+		time.Sleep(550 * time.Millisecond)
 		testenv.Release(t, testenv.Must(other.TryAcquire(t.Context(), "n")))
-		require.ErrorIs(t, <-result, lock.ErrUnknown)
+		err := <-result
+		require.ErrorIs(t, err, lock.ErrUnknown)
+		require.ErrorContains(t, err, "lost before it could be extended", "the commands must not time out")
 		time.Sleep(10 * time.Second)
 	})
 }
