@@ -96,6 +96,9 @@ func (p *pool) stats() redis.PoolStats {
 
 func (p *pool) idleConns() int { return int(p.stats().IdleConns) }
 
+// mayBeConnected reports false if the pool is known to have no connection.
+func (p *pool) mayBeConnected() bool { return p.primary.statsMayBlock() || p.stats().TotalConns > 0 }
+
 // isExhausted reports whether all the connections that the pool may have are busy.
 func (p *pool) isExhausted() bool {
 	size := p.primary.poolSizes[p.kind]

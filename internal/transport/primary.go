@@ -71,6 +71,19 @@ func (p *primary) stats() (stats redis.PoolStats) {
 	return *p.rdb.PoolStats()
 }
 
+// statsMayBlock reports whether only a background goroutine may call stats. A cluster
+// client that has no slot map loads one first, and no context can interrupt that.
+func (p *primary) statsMayBlock() bool {
+	switch rdb := p.rdb.(type) {
+	case singleClient:
+		return false
+	case primaryFinder:
+		_, err := rdb.MasterForKey(withoutIO, "")
+		return errors.Is(err, context.Canceled)
+	}
+	return true // a wrapper may hide a cluster client
+}
+
 // isBusy reports whether an open connection is in use, as it is in a handshake.
 func (p *primary) isBusy() bool {
 	all := p.stats()

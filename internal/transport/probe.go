@@ -59,7 +59,8 @@ func (b *budget) probe(m *Message) bool {
 	ctx := b.client.borrow(b.ctx)
 	defer ctx.Detach()
 	r := b.startRound(ctx, b.pool, m)
-	if main := &b.pool.primary.pools[mainPool]; main != b.pool && main.idleConns() > 0 {
+	main := &b.pool.primary.pools[mainPool]
+	if main != b.pool && !main.primary.statsMayBlock() && main.idleConns() > 0 {
 		b.startRound(ctx, main, m) // while probes occupy their pool, pipelines use this one
 	}
 	timeout := time.After(min(b.limit, sched.Timeout) - began.Sub(b.start))

@@ -64,9 +64,11 @@ func (r *Resender) afterBreak(idle int, limit time.Duration) bool {
 }
 
 // brokeUnused reports whether an unsent command failed at once on a broken connection.
-// It excludes a client that would open another idle connection for each resend.
+// It excludes a client that would open another idle connection for each resend, or
+// whose idle connections cannot be counted.
 func (b *budget) brokeUnused(err error) bool {
-	return isBrokenConnection(err) && time.Since(b.start) < quick && !b.pool.primary.dialsAhead
+	p := b.pool.primary
+	return isBrokenConnection(err) && time.Since(b.start) < quick && !p.dialsAhead && !p.statsMayBlock()
 }
 
 // isBrokenConnection reports whether err comes from a connection that was open.

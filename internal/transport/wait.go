@@ -83,6 +83,9 @@ func (w wait) left() time.Duration {
 // wait returns the position of m. Each reply restarts the limit of a message
 // that is still in the queue.
 func (b budget) wait(m *Message, s serverState, inQueue bool) wait {
+	if b.refund > 0 && !inQueue && b.pool.mayBeConnected() {
+		b.start = b.start.Add(b.refund)
+	}
 	if inQueue && s.replied.After(b.start) {
 		b.start = s.replied
 	}
@@ -100,9 +103,6 @@ func (b budget) await(m *Message, done <-chan result) (result, bool) {
 		timer.Stop()
 		if ok || b.ctx.Err() != nil {
 			return res, ok
-		}
-		if b.refund > 0 && b.pool.stats().TotalConns > 0 {
-			b.start, b.refund = b.start.Add(b.refund), 0
 		}
 		left := b.wait(m, b.pool.state(due), false).left()
 		if left <= 0 {
