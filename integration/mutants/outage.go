@@ -211,6 +211,46 @@ var outageMutants = []Mutant{
 		Package: clienttest, Run: "TestRefusedProbeLeavesTimeForServerThatReturns",
 	},
 	{
+		Name: "refused probe leaves a batch no time for a handshake",
+		File: "internal/transport/batch.go",
+		Old:  "whole.refund",
+		New:  "0",
+
+		Package: transport, Run: "TestRefusedProbeOnEveryPath",
+	},
+	{
+		Name: "command runs inline after a refused probe",
+		File: "internal/transport/route.go",
+		Old:  "b.partlySpent, ",
+		New:  "",
+
+		Package: transport, Run: "TestRefusedProbeOnEveryPath",
+	},
+	{
+		Name: "slot map is loaded after a broken connection",
+		File: "internal/transport/resend.go",
+		Old:  " && !p.statsMayBlock()",
+		New:  "",
+
+		Package: transport, Run: "TestDeadlineHoldsWhileClusterHasNoSlotMap",
+	},
+	{
+		Name: "slot map is loaded before a probe",
+		File: "internal/transport/probe.go",
+		Old:  "!main.primary.statsMayBlock() && ",
+		New:  "",
+
+		Package: transport, Run: "TestDeadlineHoldsWhileClusterHasNoSlotMap",
+	},
+	{
+		Name: "slot map is loaded after a refused probe",
+		File: "internal/transport/pool.go",
+		Old:  "p.primary.statsMayBlock() || ",
+		New:  "",
+
+		Package: transport, Run: "TestDeadlineHoldsWhileClusterHasNoSlotMap",
+	},
+	{
 		Name: "short deadline runs inline on a default client",
 		File: "internal/transport/route.go",
 		Old:  "left >= 2*b.limit && ",
