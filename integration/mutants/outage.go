@@ -211,20 +211,12 @@ var outageMutants = []Mutant{
 		Package: clienttest, Run: "TestRefusedProbeLeavesTimeForServerThatReturns",
 	},
 	{
-		Name: "refused probe leaves a batch no time for a handshake",
-		File: "internal/transport/batch.go",
-		Old:  "whole.refund",
-		New:  "0",
-
-		Package: transport, Run: "TestRefusedProbeOnEveryPath",
-	},
-	{
 		Name: "command runs inline after a refused probe",
 		File: "internal/transport/route.go",
 		Old:  "b.partlySpent, ",
 		New:  "",
 
-		Package: transport, Run: "TestRefusedProbeOnEveryPath",
+		Package: transport, Run: "TestRefusedProbeRightAfterReply",
 	},
 	{
 		Name: "slot map is loaded after a broken connection",

@@ -206,7 +206,7 @@ func (b *Batcher) flush() {
 		ms[i] = r.m
 	}
 	if i, began := slices.IndexFunc(ms, whole.needsProbe), whole.start; i >= 0 && whole.probe(ms[i]) {
-		b.extend(bt, whole.start.Sub(began), whole.refund)
+		b.extend(bt, whole.start.Sub(began))
 	}
 	if whole.ctx.Err() != nil {
 		return // all callers have left
@@ -266,12 +266,12 @@ func (b *Batcher) nextBatch() (budget, *batch) {
 	return whole, bt
 }
 
-// extend adds d to the time that each command of bt has left, and sets its refund.
-func (b *Batcher) extend(bt *batch, d, refund time.Duration) {
+// extend adds d to the time that each command of bt has left.
+func (b *Batcher) extend(bt *batch, d time.Duration) {
 	b.queue.mu.Lock()
 	defer b.queue.mu.Unlock()
 	for _, r := range bt.requests {
-		r.start, r.refund = r.start.Add(d), refund
+		r.start = r.start.Add(d)
 	}
 }
 

@@ -42,7 +42,10 @@ type budget struct {
 
 	partlySpent bool // on a probe, so only a worker can keep to the rest of the limit
 
-	refund time.Duration // the wait for a refused probe, returned if a connection opens after all
+	// refund is the wait for a refused probe. await returns it if a connection may have
+	// opened after all. A batch gets none: its probe tries both pools and takes twice as
+	// long, so on a server that then hangs, a release would take almost three limits.
+	refund time.Duration
 }
 
 func (c *Client) newBudget(ctx context.Context, pool *pool, limit time.Duration) budget {
@@ -83,9 +86,6 @@ func (w wait) left() time.Duration {
 // wait returns the position of m. Each reply restarts the limit of a message
 // that is still in the queue.
 func (b budget) wait(m *Message, s serverState, inQueue bool) wait {
-	if b.refund > 0 && !inQueue && b.pool.mayBeConnected() {
-		b.start = b.start.Add(b.refund)
-	}
 	if inQueue && s.replied.After(b.start) {
 		b.start = s.replied
 	}
@@ -103,6 +103,9 @@ func (b budget) await(m *Message, done <-chan result) (result, bool) {
 		timer.Stop()
 		if ok || b.ctx.Err() != nil {
 			return res, ok
+		}
+		if b.refund > 0 && b.pool.mayBeConnected() {
+			b.start, b.refund = b.start.Add(b.refund), 0
 		}
 		left := b.wait(m, b.pool.state(due), false).left()
 		if left <= 0 {
