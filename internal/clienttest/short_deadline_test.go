@@ -3,12 +3,14 @@ package clienttest_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 )
 
@@ -49,4 +51,25 @@ func TestShortDeadlineHoldsOnDefaultClient(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A default client ignores the context while it reads a cluster's slot map.
+func TestExtendClaimKeepsDeadlineWithoutSlotMap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := testenv.NewWorld(t, false)
+		claim := testenv.Must(w.Locker(t).TryClaim(t.Context(), "n", "", time.Hour))
+		w.Proxy.On(redistest.Any(), redistest.HoldRequest())
+		rdb := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{"127.0.0.1:1"}, Dialer: w.Proxy.Dial})
+		defer time.Sleep(time.Minute) // lets abandoned workers finish
+		defer rdb.Close()
+		l := lock.NewWithStore(&struct{ lock.Store }{lock.NewStore(rdb)}) // so that it calls Store.Renew
+
+		const deadline = 300 * time.Millisecond
+		ctx, cancel := context.WithTimeout(t.Context(), deadline)
+		defer cancel()
+		start := time.Now()
+		_, err := l.ExtendClaim(ctx, "n", claim.Token, time.Hour)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.Equal(t, deadline, time.Since(start))
+	})
 }

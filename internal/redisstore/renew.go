@@ -26,11 +26,9 @@ func (s *Store) Renew(
 	}
 	groups := map[renewalPipeline][]int{}
 	for i, r := range rs {
-		p := renewalPipeline{
-			node:     s.client.Node(ctx, r.Key.Lock),
-			route:    routes.After(r.Unanswered),
-			alone:    alone,
-			replicas: replicasOf(&r.Key),
+		p := renewalPipeline{route: routes.After(r.Unanswered), alone: alone, replicas: replicasOf(&r.Key)}
+		if len(rs) > 1 { // a caller may wait for a single renewal, and loading a slot map can outlast ctx
+			p.node = s.client.Node(ctx, r.Key.Lock)
 		}
 		groups[p] = append(groups[p], i)
 	}
