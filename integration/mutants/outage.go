@@ -243,6 +243,22 @@ var outageMutants = []Mutant{
 		Package: transport, Run: "TestDeadlineHoldsWhileClusterHasNoSlotMap",
 	},
 	{
+		Name: "slot map is loaded for a single renewal",
+		File: "internal/redisstore/renew.go",
+		Old:  "len(rs) > 1",
+		New:  "true",
+
+		Package: clienttest, Run: "TestExtendClaimKeepsDeadlineWithoutSlotMap",
+	},
+	{
+		Name: "no resend through a wrapper",
+		File: "internal/transport/primary.go",
+		Old:  "return !p.executed.Load()",
+		New:  "return true",
+
+		Package: clienttest, Run: "TestBrokenHandshakesCostNoBackoff",
+	},
+	{
 		Name: "short deadline runs inline on a default client",
 		File: "internal/transport/route.go",
 		Old:  "left >= 2*b.limit && ",

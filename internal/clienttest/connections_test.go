@@ -404,11 +404,15 @@ func TestTryDoNotDelayedByLostReplyOfOtherLock(t *testing.T) {
 // A connection that was opened ahead of its use breaks in the handshake, before the
 // command is written. Trying such connections in turn would cost a backoff each.
 func TestBrokenHandshakesCostNoBackoff(t *testing.T) {
-	for _, call := range []string{"TryAcquire", "Extend", "renewal"} {
+	for _, call := range []string{"TryAcquire", "Extend", "renewal", "renewal through a wrapper"} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			const idle = 60
 			rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = w.Inline })
-			l := lock.New(rdb, lock.WithTTL(8*time.Second))
+			var client redis.UniversalClient = rdb
+			if call == "renewal through a wrapper" { // which hides whether the client is a cluster's
+				client = &struct{ houseClient }{houseClient{rdb}}
+			}
+			l := lock.New(client, lock.WithTTL(8*time.Second))
 			held := testenv.Acquire(t, l, "held")
 			require.NoError(t, rdb.Conn().Ping(t.Context()).Err()) // keeps the used connection out of the pool
 			w.Proxy.Silence()

@@ -29,6 +29,7 @@ type primary struct {
 	rdb redis.UniversalClient // the client whose pools connect to the server
 	settings
 	reloaded    atomic.Bool // the slot map, within reloadInterval
+	executed    atomic.Bool // a command, so a cluster client has its slot map
 	contextKeys borrow.Keys // that the client's hooks look up
 
 	pools [2]pool       // by poolKind
@@ -81,7 +82,7 @@ func (p *primary) statsMayBlock() bool {
 		_, err := rdb.MasterForKey(withoutIO, "")
 		return errors.Is(err, context.Canceled)
 	}
-	return true // a wrapper may hide a cluster client
+	return !p.executed.Load() // a wrapper may hide a cluster client
 }
 
 // isBusy reports whether an open connection is in use, as it is in a handshake.
@@ -120,6 +121,9 @@ func (p *pool) state(due time.Time) serverState {
 // redirect or once a minute, and a client with ReadOnly gets no redirect for a script.
 func (c *Client) record(b *budget, err error) {
 	f, p, now := failureOf(err), c.primary, time.Now()
+	if f == nil && !p.executed.Load() {
+		p.executed.Store(true)
+	}
 	p.mu.Lock()
 	switch {
 	case f == nil || f.reply != "":
