@@ -253,8 +253,16 @@ var outageMutants = []Mutant{
 	{
 		Name: "no resend through a wrapper",
 		File: "internal/transport/primary.go",
-		Old:  "return !p.executed.Load()",
-		New:  "return true",
+		Old:  "!p.plain && !p.executed.Load()",
+		New:  "!p.plain",
+
+		Package: clienttest, Run: "TestBrokenHandshakesCostNoBackoff",
+	},
+	{
+		Name: "no resend of the first command through a wrapper",
+		File: "internal/transport/primary.go",
+		Old:  "!p.plain && ",
+		New:  "",
 
 		Package: clienttest, Run: "TestBrokenHandshakesCostNoBackoff",
 	},

@@ -404,13 +404,21 @@ func TestTryDoNotDelayedByLostReplyOfOtherLock(t *testing.T) {
 // A connection that was opened ahead of its use breaks in the handshake, before the
 // command is written. Trying such connections in turn would cost a backoff each.
 func TestBrokenHandshakesCostNoBackoff(t *testing.T) {
-	for _, call := range []string{"TryAcquire", "Extend", "renewal", "renewal through a wrapper"} {
+	hide := func(rdb redis.UniversalClient) redis.UniversalClient { return &struct{ houseClient }{houseClient{rdb}} }
+	for _, call := range []string{"TryAcquire", "Extend", "renewal", "renewal, wrapped cluster", "first call, wrapped"} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			const idle = 60
 			rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = w.Inline })
 			var client redis.UniversalClient = rdb
-			if call == "renewal through a wrapper" { // which hides whether the client is a cluster's
-				client = &struct{ houseClient }{houseClient{rdb}}
+			if call == "renewal, wrapped cluster" {
+				client = hide(redis.NewClusterClient(&redis.ClusterOptions{
+					NewClient: func(*redis.Options) *redis.Client { return rdb },
+					ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
+						return []redis.ClusterSlot{{End: 16383, Nodes: []redis.ClusterNode{{Addr: "node:1"}}}}, nil
+					},
+					MaxRedirects: -1,
+				}))
+				defer client.Close()
 			}
 			l := lock.New(client, lock.WithTTL(8*time.Second))
 			held := testenv.Acquire(t, l, "held")
@@ -432,6 +440,10 @@ func TestBrokenHandshakesCostNoBackoff(t *testing.T) {
 				testenv.Release(t, lk)
 			case "Extend":
 				require.NoError(t, held.Extend(t.Context(), time.Minute))
+			case "first call, wrapped":
+				lk, err := lock.New(hide(rdb)).TryAcquire(t.Context(), "n")
+				require.NoError(t, err)
+				testenv.Release(t, lk)
 			}
 			require.Less(t, time.Since(start), 100*time.Millisecond, call)
 			time.Sleep(time.Minute)

@@ -28,6 +28,7 @@ const (
 type primary struct {
 	rdb redis.UniversalClient // the client whose pools connect to the server
 	settings
+	plain       bool        // rdb is known not to be a cluster client
 	reloaded    atomic.Bool // the slot map, within reloadInterval
 	executed    atomic.Bool // a command, so a cluster client has its slot map
 	contextKeys borrow.Keys // that the client's hooks look up
@@ -53,7 +54,7 @@ func primaryOf(rdb redis.UniversalClient) *primary {
 }
 
 func newPrimary(rdb redis.UniversalClient) *primary {
-	p := &primary{rdb: rdb, settings: settingsOf(rdb)}
+	p := &primary{rdb: rdb, settings: settingsOf(rdb), plain: isPlain(rdb)}
 	p.piped = make(chan struct{}, p.poolSizes[pipelinePool])
 	for kind := range p.pools {
 		pl := &p.pools[kind]
@@ -82,7 +83,7 @@ func (p *primary) statsMayBlock() bool {
 		_, err := rdb.MasterForKey(withoutIO, "")
 		return errors.Is(err, context.Canceled)
 	}
-	return !p.executed.Load() // a wrapper may hide a cluster client
+	return !p.plain && !p.executed.Load() // a wrapper may hide a cluster client
 }
 
 // isBusy reports whether an open connection is in use, as it is in a handshake.
