@@ -482,3 +482,25 @@ func TestRefusedProbeLeavesTimeForServerThatReturns(t *testing.T) {
 		time.Sleep(time.Minute)
 	})
 }
+
+// The Locker has had no reply yet, so only the type of the wrapped client shows that
+// its pool can be inspected without blocking.
+func TestRefusedProbeCountsAgainstFirstCallThroughWrapper(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		claim, err := w.Locker(t).TryClaim(t.Context(), "n", "", time.Minute)
+		require.NoError(t, err)
+		rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = w.Inline })
+		require.NoError(t, rdb.Ping(t.Context()).Err())
+		l := lock.New(&struct{ houseClient }{houseClient{rdb}})
+		w.Proxy.On(redistest.Any(), redistest.HoldRequest())
+		time.AfterFunc(990*time.Millisecond, w.Proxy.RefuseAll)
+		time.AfterFunc(1470*time.Millisecond, func() {
+			w.Proxy.Heal()
+			w.Proxy.Silence()
+		})
+		start := time.Now()
+		require.ErrorIs(t, l.ReleaseClaim(t.Context(), "n", claim.Token), lock.ErrUnknown)
+		require.Less(t, time.Since(start), 2100*time.Millisecond)
+		time.Sleep(2 * time.Minute) // the cleanup gives up
+	})
+}
