@@ -483,20 +483,23 @@ func TestRefusedProbeLeavesTimeForServerThatReturns(t *testing.T) {
 	})
 }
 
-// The Locker has had no reply yet, so only the type of the wrapped client shows that
-// its pool can be inspected without blocking.
+// A refused probe extends its command's time only if the pool may have a connection.
+// Here it has none, so the call must end after two seconds. The Locker has had no reply
+// yet, so only the wrapped client's type shows that it can check that without blocking.
 func TestRefusedProbeCountsAgainstFirstCallThroughWrapper(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		// Releasing another Locker's claim can be l's first call.
 		claim, err := w.Locker(t).TryClaim(t.Context(), "n", "", time.Minute)
 		require.NoError(t, err)
 		rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = w.Inline })
-		require.NoError(t, rdb.Ping(t.Context()).Err())
-		l := lock.New(&struct{ houseClient }{houseClient{rdb}})
+		require.NoError(t, rdb.Ping(t.Context()).Err()) // connects without the Locker
+
+		l := lock.New(&struct{ houseClient }{houseClient{rdb}}) // in an unexported field
 		w.Proxy.On(redistest.Any(), redistest.HoldRequest())
 		time.AfterFunc(990*time.Millisecond, w.Proxy.RefuseAll)
 		time.AfterFunc(1470*time.Millisecond, func() {
 			w.Proxy.Heal()
-			w.Proxy.Silence()
+			w.Proxy.Silence() // from now on, nothing is answered
 		})
 		start := time.Now()
 		require.ErrorIs(t, l.ReleaseClaim(t.Context(), "n", claim.Token), lock.ErrUnknown)
