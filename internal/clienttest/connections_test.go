@@ -484,8 +484,9 @@ func TestRefusedProbeLeavesTimeForServerThatReturns(t *testing.T) {
 }
 
 // A refused probe extends its command's time only if the pool may have a connection.
-// Here it has none, so the call must end after two seconds. The Locker has had no reply
-// yet, so only the wrapped client's type shows that it can check that without blocking.
+// Here the pool has lost its connections by then, so the call must end after two seconds.
+// The Locker has had no reply yet, so only the wrapped client's type shows that the
+// pool can be inspected without blocking.
 func TestRefusedProbeCountsAgainstFirstCallThroughWrapper(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		// Releasing another Locker's claim can be l's first call.
