@@ -29,7 +29,7 @@ var undeclared = []string{
 	// go-redis
 	"ContextTimeoutEnabled", "OnNewNode", "Options.Limiter", "ReadTimeout", "RelaxedTimeout",
 	"WithTimeout", "DialTimeout", "Dialer", "TLSConfig", "tls.Dialer", "MinIdleConns",
-	"ClientName", "Cmdable", "Eval", "EvalSha", "SetNX",
+	"ClientName", "Cmdable", "Eval", "EvalSha", "PoolStats", "SetNX",
 	"ClusterSlots", "MasterName", "NewFailoverClient", "NewUniversalClient", "OnConnect", "ReplicaOnly",
 	// other Redis clients
 	"DialDatabase", "SelectDB",
