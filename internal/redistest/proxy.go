@@ -83,10 +83,9 @@ func (p *Proxy) Client(tb testing.TB, opts ...func(*redis.Options)) *redis.Clien
 // Dial connects through the proxy, ignoring the address. It is a dialer for
 // [redis.Options].
 //
-// The connection differs from a socket in one respect: a client cannot check
-// whether it was closed before reusing it. The next command fails, whereas on a
-// socket the client would silently reconnect. Connections to [Proxy.Listen]
-// behave as usual.
+// As with TLS, a client cannot check whether the connection was closed before
+// reusing it. The next command is written, and its reply is EOF. On a connection
+// to [Proxy.Listen], which is plain TCP, the client would silently reconnect.
 func (p *Proxy) Dial(ctx context.Context, network, _ string) (net.Conn, error) {
 	if err := p.awaitDial(ctx); err != nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
@@ -326,7 +325,22 @@ func (c *pipeEnd) Read(b []byte) (int, error) {
 
 func (c *pipeEnd) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
-	return n, c.translate("write", err)
+	if err = c.translate("write", err); errors.Is(err, syscall.EPIPE) {
+		return len(b), nil // only the next read shows that the peer has closed
+	}
+	return n, err
+}
+
+func (c *pipeEnd) SetDeadline(t time.Time) error      { return c.ifClosed(c.Conn.SetDeadline(t)) }
+func (c *pipeEnd) SetReadDeadline(t time.Time) error  { return c.ifClosed(c.Conn.SetReadDeadline(t)) }
+func (c *pipeEnd) SetWriteDeadline(t time.Time) error { return c.ifClosed(c.Conn.SetWriteDeadline(t)) }
+
+// ifClosed drops the error of setting a deadline, unless this end is closed.
+func (c *pipeEnd) ifClosed(err error) error {
+	if err = c.translate("set", err); errors.Is(err, syscall.EPIPE) {
+		return nil
+	}
+	return err
 }
 
 func (c *pipeEnd) Close() error {
