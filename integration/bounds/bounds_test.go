@@ -35,12 +35,14 @@ func TestMain(m *testing.M) {
 // pinned matches cells that the sample always has, because their faults need
 // more than a pair of values to show.
 var pinned = regexp.MustCompile(strings.Join([]string{
+	"cluster-failover/3000/Do/few/default",
 	"cluster-half-open/100/Release/used/default",
 	"cluster-one-frozen/3000/TryDo/new/default",
 	"redlock-half-open/3000/Extend/used/default",
 	"redlock-slow/3000/Do/used/default",
+	"server-busy/100/Fence.Set/used/default",
 	"server-exhausted/100/Fence.Set/used/default",
-	"server-half-open/100/TryDo/per-call/default",
+	"server-half-open/100/TryDo/few/default",
 	"server-half-open/3000/Release/used/default",
 	"server-half-open/100/Release-beside-Do/used/default",
 	"server-hung/100/Fence.Set/(new|used)/default",

@@ -20,12 +20,15 @@ type fault string
 const (
 	healthy   fault = "healthy"
 	slow      fault = "slow"       // round trips take slowRoundTrip
+	busy      fault = "busy"       // the application's commands queue for the main pool
 	hung      fault = "hung"       // servers accept connections, but do not reply
 	paused    fault = "paused"     // the same, but handshakes and probes succeed
 	refusing  fault = "refusing"   // servers close and refuse connections
 	halfOpen  fault = "half-open"  // open connections are dead, but new ones work
 	exhausted fault = "exhausted"  // the application occupies the whole main pool
 	oneFrozen fault = "one-frozen" // the first server is hung
+	failover  fault = "failover"   // the same, until a replica takes over after failoverTime
+	replaced  fault = "replaced"   // it has failed over and stopped, but the client has not noticed
 )
 
 type condition struct {
@@ -34,14 +37,15 @@ type condition struct {
 }
 
 // conditions meet every call. To keep the table's run short, furtherConditions
-// meet only mainCalls, which between them use every route.
+// and fewLockers meet only mainCalls, which between them use every route.
 var (
 	conditions = []condition{
 		{server, healthy}, {server, slow}, {server, hung}, {server, refusing}, {server, halfOpen}, {server, exhausted},
-		{cluster, oneFrozen}, {quorum, oneFrozen},
+		{cluster, oneFrozen}, {cluster, replaced}, {quorum, oneFrozen},
 	}
 	furtherConditions = []condition{
 		{server, paused}, {cluster, slow}, {cluster, halfOpen}, {quorum, slow}, {quorum, hung}, {quorum, halfOpen},
+		{server, busy}, {server, failover}, {cluster, failover},
 	}
 	mainCalls = []string{"Do", "TryDo", "Release", "Release-beside-Do", "Extend", "Inspect", "Fence.Set"}
 )
@@ -54,8 +58,11 @@ type caller string
 const (
 	newLocker     caller = "new"      // on a client that has few connections
 	usedLocker    caller = "used"     // on a client whose pools are full
-	lockerPerCall caller = "per-call" // the same
+	fewLockers    caller = "few"      // the same, but the calls are spread over several
+	lockerPerCall caller = "per-call" // new ones, on a client whose pools are full
 )
+
+const few = 5
 
 type client string
 
@@ -85,7 +92,7 @@ func allCells() (cells []cell) {
 	for _, condition := range slices.Concat(conditions, furtherConditions) {
 		for _, load := range loads {
 			for _, call := range calls {
-				for _, caller := range []caller{newLocker, usedLocker, lockerPerCall} {
+				for _, caller := range []caller{newLocker, usedLocker, fewLockers, lockerPerCall} {
 					cells = append(cells,
 						cell{condition, load, call, caller, defaultClient},
 						cell{condition, load, call, caller, timeoutsClient})
@@ -98,13 +105,23 @@ func allCells() (cells []cell) {
 
 func (c cell) isLeftOut() bool {
 	further := slices.Contains(furtherConditions, c.condition)
-	if (further && !slices.Contains(mainCalls, c.call.name)) || (c.topology == quorum && c.call.notOnRedlock) {
+	onlyMain := further || c.caller == fewLockers || c.checksOnlyHeldLocks() && !c.call.renews
+	switch {
+	case onlyMain && !slices.Contains(mainCalls, c.call.name),
+		c.topology == quorum && c.call.notOnRedlock,
+		c.caller == fewLockers && c.load < few:
 		return true
 	}
 	// Only the calls of one Locker share renewal pipelines and Redlock's queue.
 	// guarantees.md therefore promises nothing for thousands of Lockers there.
 	manyLockers := c.caller == lockerPerCall && c.load == slices.Max(loads)
 	return manyLockers && ((c.fault == slow && c.call.renews) || (further && c.topology == quorum))
+}
+
+// checksOnlyHeldLocks reports whether the cell combines a Locker per call with both
+// load and a fault. Its calls may then be slow, or fail.
+func (c cell) checksOnlyHeldLocks() bool {
+	return c.caller == lockerPerCall && c.load > 1 && c.fault != healthy
 }
 
 type pair [2]string

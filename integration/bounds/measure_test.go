@@ -64,6 +64,9 @@ func (s servers) measure(t *testing.T, c cell) (r result) {
 		w := newWorld(t, c, addrs)
 		r = w.run(w.prepare(w.locker(w.connect(addrs))))
 	})
+	if c.checksOnlyHeldLocks() {
+		r.Calls = perfect.Calls
+	}
 	return r
 }
 
@@ -76,8 +79,14 @@ func (w *world) prepare(other *lock.Locker) map[role][]*user {
 		bystander: {{Locker: w.locker(w.clients), name: otherShard + "bystander"}},
 	}
 	holders := users[bystander]
-	if w.caller == usedLocker {
+	if w.caller == usedLocker || w.caller == fewLockers {
 		holders = slices.Concat(holders, users[neighbor])
+	}
+	lockers := []*lock.Locker{shared}
+	for w.caller == fewLockers && len(lockers) < few {
+		l := w.locker(w.clients)
+		require.NoError(w.t, l.Do(ctx, firstShard+"first", noWork))
+		lockers = append(lockers, l)
 	}
 	for _, u := range holders {
 		for _, shard := range []string{firstShard, otherShard} {
@@ -87,7 +96,8 @@ func (w *world) prepare(other *lock.Locker) map[role][]*user {
 	}
 	var all sync.WaitGroup
 	for i := range w.load {
-		u := &user{Locker: shared, other: other, rdb: w.clients[0], index: i, name: fmt.Sprint(firstShard, i)}
+		u := &user{other: other, rdb: w.clients[0], index: i, name: fmt.Sprint(firstShard, i)}
+		u.Locker = lockers[i%len(lockers)]
 		if w.caller == lockerPerCall {
 			u.Locker = w.locker(w.clients)
 		}

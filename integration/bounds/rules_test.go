@@ -19,7 +19,8 @@ const (
 	handshakeLimit  = 6 * time.Second
 	searchLimit     = 30 * time.Second
 	halfOpenDelay   = 1300 * time.Millisecond
-	setupRoundTrips = 5 // for a handshake, and to load a script
+	recoveryDelay   = 1500 * time.Millisecond // after a failover
+	setupRoundTrips = 5                       // for a handshake, and to load a script
 )
 
 // isOutage reports whether the callers' locks have no working server or quorum.
@@ -32,6 +33,9 @@ func (c cell) isSpared(who role) bool { return c.topology == cluster && who != c
 
 // reachable reports whether a role's commands can get replies.
 func (c cell) reachable(who role) bool {
+	if c.fault == failover {
+		return c.isSpared(who) || c.callOf(who).waits
+	}
 	return !c.keepsDeadConnections() && (c.isSpared(who) || !c.isOutage() && c.fault != exhausted)
 }
 
@@ -39,7 +43,7 @@ func (c cell) reachable(who role) bool {
 // that offers no way to close their connections ("Half-open connections").
 func (c cell) keepsDeadConnections() bool {
 	return c.condition == condition{cluster, halfOpen} && c.client == defaultClient &&
-		(c.caller == lockerPerCall || c.call.keepsLimit || c.caller == usedLocker && c.call.neverBatched)
+		(c.caller == lockerPerCall || c.call.keepsLimit || c.caller != newLocker && c.call.neverBatched)
 }
 
 // bound returns how long a call may take.
@@ -65,7 +69,7 @@ func (c cell) bound(who role) time.Duration {
 // timeToFail returns how long a call that does not wait may go without a reply.
 func (c cell) timeToFail(call *call) time.Duration {
 	connects := c.caller == newLocker || c.caller == lockerPerCall && c.topology == quorum
-	if connects && !call.holder && (c.fault == hung || c.fault == oneFrozen) {
+	if connects && !call.holder && (c.fault == hung || c.fault == oneFrozen || c.fault == failover) {
 		return noReplyLimit + handshakeLimit
 	}
 	if c.fault == paused && !call.holder {
@@ -80,8 +84,11 @@ func (c cell) timeToServe(who role) time.Duration {
 	own := max(c.callOf(who).commands, 1)
 	all := c.load * (max(c.call.commands, 1) + c.call.background)
 	roundTrip := fastRoundTrip
-	if c.fault == slow {
+	switch c.fault {
+	case slow:
 		roundTrip = slowRoundTrip
+	case busy:
+		roundTrip, all = busyRoundTrip, all+own*busyGoroutines
 	}
 	if c.isSpared(who) && c.call != list { // which scans every shard
 		all = 0
@@ -90,6 +97,12 @@ func (c cell) timeToServe(who role) time.Duration {
 	if c.fault == halfOpen {
 		d += time.Duration(own) * halfOpenDelay
 		d += time.Duration(min(all, loads[1])) * roundTrip // the first retries may share one new connection
+	}
+	if c.fault == failover && !c.isSpared(who) {
+		d += failoverTime + recoveryDelay
+	}
+	if c.fault == replaced && !c.isSpared(who) {
+		d += recoveryDelay
 	}
 	if c.condition == (condition{quorum, oneFrozen}) && c.callOf(who).longClaim {
 		d += ttl / 20
@@ -109,8 +122,8 @@ func (c cell) allows(who role, err error) bool {
 		return is(context.DeadlineExceeded) && (!c.reachable(who) || c.timeToServe(who) > c.deadline(who))
 	case call.maxWait > 0:
 		return !c.reachable(who) || c.timeToServe(who) > call.maxWait
-	case c.fault == slow && c.caller == lockerPerCall && (call.keepsLimit || c.topology == quorum && call.everyNode):
-		return c.timeToServe(who) > noReplyLimit // the exception in "Overload"
+	case c.fault == replaced:
+		return call.reportsDoubt && is(lock.ErrUnknown) // it was written to a closed connection
 	case c.reachable(who):
 		return c.fault == halfOpen && (call.reportsDoubt || c.topology == quorum && !call.waits && !call.holder)
 	}
@@ -119,6 +132,12 @@ func (c cell) allows(who role, err error) bool {
 
 // violations returns the rules that r breaks.
 func (c cell) violations(r result) (found []string) {
+	if r.Lost > 0 {
+		found = append(found, fmt.Sprintf("%d held locks were lost", r.Lost))
+	}
+	if c.checksOnlyHeldLocks() {
+		return found
+	}
 	for _, who := range roles {
 		got, made := r.Calls[who], 1
 		if who == callers {
@@ -134,9 +153,6 @@ func (c cell) violations(r result) (found []string) {
 		if c.isOutage() && !c.reachable(who) && got.Failed < made {
 			found = append(found, fmt.Sprintf("%s succeeded without a server", who))
 		}
-	}
-	if r.Lost > 0 {
-		found = append(found, fmt.Sprintf("%d held locks were lost", r.Lost))
 	}
 	return found
 }

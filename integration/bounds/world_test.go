@@ -2,9 +2,11 @@ package bounds
 
 import (
 	"context"
+	"errors"
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,6 +23,11 @@ import (
 const (
 	fastRoundTrip = time.Millisecond // not zero, or calls would hardly overlap
 	slowRoundTrip = 100 * time.Millisecond
+	busyRoundTrip = 20 * time.Millisecond
+
+	busyGoroutines = 200 // of the application, each of which loops on a command
+	failoverTime   = 5 * time.Second
+	replicaAddr    = "127.0.0.1:1" // only a label, because a proxy dials
 
 	// These hash tags select the shard of a name.
 	firstShard = "{b}"
@@ -59,6 +66,10 @@ type world struct {
 	t       *testing.T
 	proxies []*redistest.Proxy
 	clients []redis.UniversalClient // one, or one for each Redlock node
+
+	// A cluster's replica is a second route to its first server, so it has all data.
+	replica  *redistest.Proxy
+	promoted atomic.Bool
 }
 
 func newWorld(t *testing.T, c cell, addrs []string) *world {
@@ -69,6 +80,8 @@ func newWorld(t *testing.T, c cell, addrs []string) *world {
 		p.Latency(fastRoundTrip)
 		w.proxies = append(w.proxies, p)
 	}
+	w.replica = redistest.ProxyInBubble(t, addrs[0], ttl)
+	w.replica.Latency(fastRoundTrip)
 	w.clients = w.connect(addrs)
 	return w
 }
@@ -78,13 +91,20 @@ func (w *world) connect(addrs []string) (clients []redis.UniversalClient) {
 	o := redis.UniversalOptions{
 		Addrs: addrs, PoolSize: poolSize(), ContextTimeoutEnabled: w.client == timeoutsClient,
 		Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if addr == replicaAddr {
+				return w.replica.Dial(ctx, network, addr)
+			}
 			return w.proxies[slices.Index(addrs, addr)].Dial(ctx, network, addr)
 		},
 		// Otherwise go-redis holds a mutex during a handshake, which stops virtual time.
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 	}
 	if w.topology == cluster {
-		clients = append(clients, redis.NewClusterClient(o.Cluster()))
+		options := o.Cluster()
+		if w.fault == failover || w.fault == replaced {
+			options.ClusterSlots = func(context.Context) ([]redis.ClusterSlot, error) { return w.slots(addrs), nil }
+		}
+		clients = append(clients, redis.NewClusterClient(options))
 	} else {
 		for i := range addrs {
 			o.Addrs = addrs[i:]
@@ -95,6 +115,21 @@ func (w *world) connect(addrs []string) (clients []redis.UniversalClient) {
 		w.t.Cleanup(func() { _ = rdb.Close() })
 	}
 	return clients
+}
+
+// slots returns the slot map that a healthy node would report.
+func (w *world) slots(addrs []string) (slots []redis.ClusterSlot) {
+	const count = 16384
+	time.Sleep(fastRoundTrip)
+	for i, addr := range addrs {
+		if i == 0 && w.promoted.Load() {
+			addr = replicaAddr
+		}
+		slots = append(slots, redis.ClusterSlot{
+			Start: i * count / len(addrs), End: (i+1)*count/len(addrs) - 1, Nodes: []redis.ClusterNode{{Addr: addr}},
+		})
+	}
+	return slots
 }
 
 // locker returns a new Locker of the kind that the cell's call needs.
@@ -124,6 +159,30 @@ func (w *world) fillPools() {
 	all.Wait()
 }
 
+// keepBusy runs the application's commands until rdb is closed.
+func (w *world) keepBusy(rdb redis.UniversalClient) {
+	for range busyGoroutines {
+		go func() {
+			for !errors.Is(rdb.Ping(context.Background()).Err(), redis.ErrClosed) {
+			}
+		}()
+	}
+	time.Sleep(time.Second)
+}
+
+// failOver freezes the server behind p, and replaces it after failoverTime. A single
+// server keeps its address, as in a hosted service, and closes its connections.
+func (w *world) failOver(p *redistest.Proxy) {
+	frozen := p.On(func([]string) bool { return true }, redistest.HoldRequest())
+	time.AfterFunc(failoverTime, func() {
+		w.promoted.Store(true)
+		if w.topology == server {
+			p.Cut()
+			frozen.Off()
+		}
+	})
+}
+
 // beginFault starts the cell's fault. endOutage brings back hung and refusing
 // servers. The other faults stay, because locks must survive them for ever.
 func (w *world) beginFault() (endOutage func()) {
@@ -132,6 +191,14 @@ func (w *world) beginFault() (endOutage func()) {
 		switch {
 		case w.fault == slow:
 			p.Latency(slowRoundTrip)
+		case w.fault == busy:
+			p.Latency(busyRoundTrip)
+			w.keepBusy(w.clients[i])
+		case w.fault == failover && i == 0:
+			w.failOver(p)
+		case w.fault == replaced && i == 0:
+			p.RefuseAll()
+			w.promoted.Store(true)
 		case w.fault == hung, w.fault == oneFrozen && i == 0:
 			frozen = append(frozen, p.On(func([]string) bool { return true }, redistest.HoldRequest()))
 		case w.fault == paused:
