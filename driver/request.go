@@ -321,8 +321,9 @@ type ReleaseReply struct {
 	Ajar time.Duration
 
 	// Listeners is the number of subscribers to the key's releases, or negative
-	// if unknown. Unless Listeners is zero, the Locker's own waiters pause
-	// briefly, so that another process can get the lock.
+	// if unknown. If Listeners is positive, the Locker's own waiters pause
+	// briefly, so that another process can get the lock. If it is negative,
+	// they pause after each second in which they have kept the lock busy.
 	Listeners int
 
 	// Mute is the error with which the server refused to publish the release,

@@ -304,16 +304,17 @@ func (c *count) highest() (f int64, agree int) {
 	return f, agree
 }
 
-// listeners returns the highest listener count, or -1 if any is unknown.
+// listeners returns the highest listener count. If that is zero and any count is
+// unknown, it returns -1.
 func (c *count) listeners() int {
-	most := 0
+	least, most := 0, 0
 	for i, a := range c.responses {
 		if c.yes.has(i) {
-			if a.reply.listeners < 0 {
-				return -1
-			}
-			most = max(most, a.reply.listeners)
+			least, most = min(least, a.reply.listeners), max(most, a.reply.listeners)
 		}
+	}
+	if most == 0 && least < 0 {
+		return -1
 	}
 	return most
 }

@@ -231,8 +231,8 @@ func (m *fixedListenersLink) Release(ctx context.Context, r driver.ReleaseReques
 	return reply, err
 }
 
-func TestReleaseListenersUnknownIfUnknownOnOneNode(t *testing.T) {
-	for unknown := range 2 {
+func TestReleaseListenersWhenUnknownOnOneNode(t *testing.T) {
+	for _, tc := range []struct{ unknown, others, want int }{{0, 0, -1}, {1, 0, -1}, {0, 3, 3}, {1, 3, 3}} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(3)
 			_, links := c.store(t)
@@ -240,8 +240,8 @@ func TestReleaseListenersUnknownIfUnknownOnOneNode(t *testing.T) {
 			var stores []driver.Store
 			for i, l := range links {
 				l.jitter = 0
-				m := &fixedListenersLink{l, 3}
-				if i == unknown {
+				m := &fixedListenersLink{l, tc.others}
+				if i == tc.unknown {
 					m.listeners = -1
 				}
 				stores = append(stores, m)
@@ -250,7 +250,7 @@ func TestReleaseListenersUnknownIfUnknownOnOneNode(t *testing.T) {
 			c.hold("T", ttl, 0, 1)
 			reply, err := s.Release(t.Context(), releaseRequest("T"))
 			require.NoError(t, err)
-			require.Equal(t, -1, reply.Listeners)
+			require.Equal(t, tc.want, reply.Listeners)
 			require.NoError(t, s.Wait(t.Context()))
 		})
 	}

@@ -11,7 +11,8 @@ import (
 
 // A Locker that cannot subscribe assumes that other Lockers cannot either. They
 // poll, so nothing in Redis shows that they wait. After it has kept a lock busy
-// for maxBusy, it therefore leaves the lock free for one poll interval.
+// for maxBusy, it therefore leaves the lock free for one poll interval. So
+// does a Locker whose releases cannot count their listeners.
 //
 // lock.WithPollers would also serve them, but it cuts every handoff streak
 // short, which costs far more.
@@ -32,9 +33,19 @@ func (a *attempt) probeSubscription() {
 	})
 }
 
-// assumesPollers reports whether maxBusy applies to key.
-func (c *Coordinator) assumesPollers(key *driver.Key) bool {
-	return !key.Polled && c.noPubSub.Has(key.Lock)
+// assumesPollers reports whether maxBusy applies to key after a release.
+func (c *Coordinator) assumesPollers(key *driver.Key, reply *driver.ReleaseReply) bool {
+	return !key.Polled && (reply.Listeners < 0 || c.noPubSub.Has(key.Lock))
+}
+
+// busyGap returns how long key may be free and still count as busy. Until a
+// subscription is refused, only calls that follow each other directly count:
+// pauses would overload a lock that just keeps up with its callers.
+func (c *Coordinator) busyGap(key string) time.Duration {
+	if c.noPubSub.Has(key) {
+		return streakYield
+	}
+	return minYield
 }
 
 // pollersPause returns how long the lock should now stay free for pollers.

@@ -3,6 +3,8 @@ package coordinator_test
 import (
 	"context"
 	"errors"
+	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -145,4 +147,95 @@ func TestLockerLearnsOfRefusalThatOutlastsYield(t *testing.T) {
 		time.Sleep(2200 * time.Millisecond) // within the pause after the second streak
 		require.False(t, w.Mini.Exists("lock:n"))
 	})
+}
+
+// uncounted is a Store whose releases report an unknown number of listeners, as
+// they do for an ACL user without channels.
+type uncounted struct {
+	lock.Store
+	renewals bool // they do too, as when PUBSUB is denied
+}
+
+func (s *uncounted) Release(ctx context.Context, r driver.ReleaseRequest) (driver.ReleaseReply, error) {
+	reply, err := s.Store.Release(ctx, r)
+	reply.Listeners = -1
+	return reply, err
+}
+
+func (s *uncounted) Renew(ctx context.Context, rs []driver.RenewRequest, done func(int, driver.RenewReply, error)) {
+	s.Store.Renew(ctx, rs, func(i int, reply driver.RenewReply, err error) {
+		if s.renewals {
+			reply.Listeners = -1
+		}
+		done(i, reply, err)
+	})
+}
+
+// withUnknownListeners runs test for each reason that a count may be missing.
+func withUnknownListeners(t *testing.T, test func(*testing.T, *testenv.World, *lock.Locker)) {
+	for name, c := range map[string]struct{ denied, renewals bool }{
+		"no channels":         {denied: true},
+		"no pub-sub commands": {denied: true, renewals: true},
+		"custom store":        {renewals: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				if c.denied {
+					denySubscriptions(w)
+				}
+				l := lock.NewWithStore(&uncounted{lock.NewStore(w.Client), c.renewals})
+				defer testenv.Settle(t, l)
+				test(t, w, l)
+			})
+		})
+	}
+}
+
+func TestUnknownListenersCostLoopAtMostFifthOfThroughput(t *testing.T) {
+	withUnknownListeners(t, func(t *testing.T, _ *testenv.World, l *lock.Locker) {
+		loop := func(calls int) time.Duration {
+			start := time.Now()
+			for range calls {
+				require.NoError(t, l.Do(t.Context(), "n", workFor(10*time.Millisecond)))
+			}
+			return time.Since(start)
+		}
+		require.Equal(t, 500*time.Millisecond, loop(50))
+		require.LessOrEqual(t, loop(200), 2500*time.Millisecond)
+	})
+}
+
+func TestUnknownListenersCauseNoBacklog(t *testing.T) {
+	withUnknownListeners(t, func(t *testing.T, _ *testenv.World, l *lock.Locker) {
+		took := make([]time.Duration, 300)
+		var all sync.WaitGroup
+		for i := range took {
+			all.Go(func() {
+				jitter := time.Duration(i%2) * 5 * time.Millisecond
+				time.Sleep(time.Duration(i)*50*time.Millisecond + jitter)
+				start := time.Now()
+				assert.NoError(t, l.Do(t.Context(), "n", workFor(44*time.Millisecond)))
+				took[i] = time.Since(start)
+			})
+		}
+		all.Wait()
+		require.Equal(t, 44*time.Millisecond, slices.Max(took))
+	})
+}
+
+func TestUnknownListenersDoNotStarve(t *testing.T) {
+	for _, goroutines := range []int{1, 3} {
+		t.Run(strconv.Itoa(goroutines), func(t *testing.T) {
+			withUnknownListeners(t, func(t *testing.T, w *testenv.World, l *lock.Locker) {
+				defer keepBusy(t, l, goroutines)()
+				time.Sleep(505 * time.Millisecond)
+				var all sync.WaitGroup
+				for range 8 {
+					other := w.Locker(t, lock.WithMaxWait(6*time.Second))
+					all.Go(func() { assert.NoError(t, other.Do(t.Context(), "n", workFor(0))) })
+				}
+				all.Wait()
+			})
+		})
+	}
 }

@@ -11,6 +11,10 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
+// assumedListeners stands in for the count of a release that got no reply or
+// found the lock lost. Another process may be waiting, so the next head yields.
+const assumedListeners = 1
+
 // A Releaser releases one grant. Its owner may call Release until the outcome
 // is definite, but not concurrently. Create one with [Coordinator.NewReleaser].
 type Releaser struct {
@@ -53,7 +57,7 @@ func (r *Releaser) Release(ctx context.Context) (result error, final bool) {
 		return nil, true
 	}
 	l, reason := g.Lease, start.reason
-	reply := driver.ReleaseReply{Listeners: -1}
+	reply := driver.ReleaseReply{Listeners: assumedListeners}
 	defer func() { // runs after the head is passed on
 		c.publishDenied.report(reply.Mute, g.Observer, g.Logger, l.Terms.Name,
 			"lock: cannot publish releases; waiters fall back to polling")
@@ -161,7 +165,7 @@ func (c *Coordinator) keepRequest(g *lease.Grant) driver.ReleaseRequest {
 func (c *Coordinator) delete(
 	ctx context.Context, g *lease.Grant, req *driver.ReleaseRequest, start *releaseStart,
 ) (reply driver.ReleaseReply, result error, final bool) {
-	reply.Listeners = -1
+	reply.Listeners = assumedListeners
 	gone := false
 	result, final = g.Delete(ctx, func() (err error) {
 		var got driver.ReleaseReply
