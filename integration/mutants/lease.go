@@ -175,4 +175,12 @@ var leaseMutants = []Mutant{
 		Package: clienttest,
 		Run:     "TestAcquireBehavesTheSameOnEveryRoute/single/queue/MaxHoldBelowTTL",
 	},
+	{
+		Name: "renewals of all shards share a pipeline",
+		File: "internal/redisstore/renew.go",
+		Old:  "s.client.Node(ctx, r.Key.Lock)",
+		New:  "nil",
+
+		Package: clienttest, Run: "TestRenewOnHealthyShardWithKeyHook",
+	},
 }

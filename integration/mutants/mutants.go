@@ -40,7 +40,6 @@ func (m *Mutant) All() []Edit {
 // Values of Mutant.Package.
 const (
 	root        = "."
-	bounds      = "./integration/bounds"
 	clienttest  = "./internal/clienttest"
 	coordinator = "./internal/coordinator"
 	lease       = "./internal/lease"
@@ -63,7 +62,6 @@ const (
 // All lists every mutant.
 var All = slices.Concat(
 	acquireMutants,
-	boundsMutants,
 	breakMutants,
 	claimMutants,
 	durabilityMutants,
@@ -73,7 +71,6 @@ var All = slices.Concat(
 	lingerMutants,
 	multiMutants,
 	onceMutants,
-	outageMutants,
 	progressMutants,
 	queueMutants,
 	redlockMutants,

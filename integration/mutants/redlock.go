@@ -385,4 +385,20 @@ var redlockMutants = []Mutant{
 
 		Package: redlock, Run: "TestQueueGrantToSilentWaiterIsShort",
 	},
+	{
+		Name: "Redlock's lease counts from the end of its vote",
+		File: "redlock/acquire.go",
+		Old:  "reply.Sent = admitted",
+		New:  "reply.Sent = admitted.Add(time.Since(admitted))",
+
+		Package: clienttest, Run: "TestRedlockDeadlineCountsFromVoteInBurst",
+	},
+	{
+		Name: "cancelled caller keeps its turn",
+		File: "redlock/admission.go",
+		Old:  "\t\tq.leave()\n",
+		New:  "",
+
+		Package: clienttest, Run: "TestRedlockServesCallersAfterCancelledBurst",
+	},
 }
