@@ -3,6 +3,14 @@ package mutants
 // handoffMutants cover handoffs, yielding and handover by ticket.
 var handoffMutants = []Mutant{
 	{
+		Name: "no pause for listeners that cannot be counted",
+		File: "internal/coordinator/pollers.go",
+		Old:  "reply.Listeners < 0 || ",
+		New:  "",
+
+		Package: coordinator, Run: "TestUnknownListenersDoNotStarve",
+	},
+	{
 		Name: "yield outlasts the deadline",
 		File: "internal/coordinator/wait.go",
 		Old:  "ok && !head.notBefore.Before(d) {",
