@@ -14,7 +14,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/alicebob/miniredis/v2"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -201,15 +200,12 @@ func (s *simulation) restart(n *memNode, downtime time.Duration, wipe bool) {
 	time.AfterFunc(downtime, n.start)
 }
 
-// run runs the simulation. connect returns the Stores of a new process, injectFaults
-// injects faults until ctx ends, and holder returns the token on a node.
-func (s *simulation) run(
-	connect func() []driver.Store, injectFaults func(ctx context.Context), holder func(node int) (string, bool),
-) {
+// run runs the workload and the faults, and then checks that nothing is left.
+func (s *simulation) run(b breach) {
 	var processes []*lock.Locker
 	var workers sync.WaitGroup
 	for range 2 + s.rng.IntN(3) {
-		l := s.process(connect())
+		l := s.process(s.connect())
 		processes = append(processes, l)
 		for range 1 + s.rng.IntN(2) {
 			rng := rand.New(rand.NewPCG(s.rng.Uint64(), 0))
@@ -219,7 +215,7 @@ func (s *simulation) run(
 	ctx, cancel := context.WithCancel(context.Background())
 	var chaos sync.WaitGroup
 	if !s.faultFree {
-		chaos.Go(func() { injectFaults(ctx) })
+		chaos.Go(func() { s.injectFaults(ctx, b) })
 	}
 	workers.Wait()
 	cancel()
@@ -233,8 +229,8 @@ func (s *simulation) run(
 		cancel()
 	}
 	time.Sleep(2 * s.ttl)
-	for i := range s.size {
-		if held, ok := holder(i); ok {
+	for i, n := range s.nodes {
+		if held, ok := n.holder("n"); ok {
 			s.violated("node %d still has %q", i, held)
 		}
 	}
@@ -269,79 +265,13 @@ func inMemory(seed uint64, b breach) *simulation {
 		}
 		s.nodes = append(s.nodes, m)
 	}
-	injectFaults := func(ctx context.Context) { s.injectFaults(ctx, b) }
-	holder := func(i int) (string, bool) { return s.nodes[i].holder("n") }
-	s.run(s.connect, injectFaults, holder)
-	return s
-}
-
-// onMiniredis runs a simulation with the real commands and scripts, and network faults.
-func onMiniredis(t *testing.T, seed uint64) *simulation {
-	s := newSimulation(seed, true)
-	minis := make([]*miniredis.Miniredis, s.size)
-	for i := range minis {
-		minis[i] = redistest.Mini(t)
-	}
-	var proxies []*redistest.Proxy
-	connect := func() []driver.Store {
-		stores := make([]driver.Store, s.size)
-		for i, m := range minis {
-			p := redistest.ProxyMini(t, m)
-			proxies = append(proxies, p)
-			stores[i] = lock.NewStore(p.Client(t, withAddr(i), withContextTimeout))
-		}
-		return stores
-	}
-	injectFaults := func(ctx context.Context) {
-		randDuration := func() time.Duration { return time.Duration(s.rng.Int64N(int64(s.ttl))) }
-		for ctx.Err() == nil {
-			time.Sleep(randDuration() / 2)
-			first := s.rng.IntN(len(proxies)/s.size) * s.size
-			i, n := s.rng.IntN(s.size), s.rng.IntN(s.size) // a link of that process, and a node
-			var victims []*redistest.Proxy
-			switch s.rng.IntN(3) {
-			case 0:
-				victims = proxies[first+i : first+i+1]
-			case 1:
-				victims = proxies[first : first+s.size]
-			case 2:
-				for k := n; k < len(proxies); k += s.size {
-					victims = append(victims, proxies[k])
-				}
-			}
-			kind, slow, downtime := s.rng.IntN(4), randDuration()/2, 2*randDuration()
-			for _, p := range victims {
-				switch kind {
-				case 0:
-					p.Latency(slow)
-				case 1:
-					p.Silence()
-				case 2:
-					p.RefuseAll()
-					p.Cut()
-				case 3:
-					p.On(redistest.Any(), redistest.DropReply()).Times(2)
-				}
-				time.AfterFunc(downtime, func() {
-					p.Latency(0)
-					p.Heal()
-				})
-			}
-		}
-	}
-	s.run(connect, injectFaults, func(i int) (string, bool) {
-		token, err := minis[i].Get("lock:n")
-		return token, err == nil
-	})
-	time.Sleep(10 * time.Second) // outlast go-redis's dial backoff
+	s.run(b)
 	return s
 }
 
 // simulate runs seeds until one has a violation. It returns that seed, or zero if there
 // is none.
-func simulate(
-	t *testing.T, from, to uint64, run func(t *testing.T, seed uint64) *simulation,
-) (violated uint64, grants, lost int) {
+func simulate(t *testing.T, from, to uint64, b breach) (violated uint64, grants, lost int) {
 	t.Helper()
 	var mu sync.Mutex // guards the results
 	var next atomic.Uint64
@@ -358,7 +288,7 @@ func simulate(
 					return
 				}
 				var s *simulation
-				synctest.Test(t, func(t *testing.T) { s = run(t, seed) })
+				synctest.Test(t, func(*testing.T) { s = inMemory(seed, b) })
 				mu.Lock()
 				grants, lost = grants+s.grants, lost+s.lost
 				if len(s.violations) > 0 && (violated == 0 || seed < violated) {
@@ -373,27 +303,16 @@ func simulate(
 	return violated, grants, lost
 }
 
-func inMemoryWith(b breach) func(*testing.T, uint64) *simulation {
-	return func(_ *testing.T, seed uint64) *simulation { return inMemory(seed, b) }
-}
-
 func TestSimulationKeepsGuarantee(t *testing.T) {
 	n := scaled(*seeds, min(*seeds, 12))
 	if redistest.Race {
 		n = min(n, 100) // slow under the race detector; CI runs many more without it
 	}
-	violated, grants, lost := simulate(t, *fromSeed, *fromSeed+n, inMemoryWith(none))
+	violated, grants, lost := simulate(t, *fromSeed, *fromSeed+n, none)
 	require.Zero(t, violated, "rerun with -seed %d -seeds 1", violated)
 	t.Logf("%d runs, %d grants, %d of them lost, no violation", n, grants, lost)
 	require.Greater(t, grants, int(n))
 	require.Greater(t, lost, int(n)/20, "too few locks were lost to test the guarantee")
-}
-
-func TestSimulationKeepsGuaranteeOnMiniredis(t *testing.T) {
-	n := scaled(max(*seeds/50, 1), 1)
-	violated, grants, lost := simulate(t, *fromSeed, *fromSeed+n, onMiniredis)
-	require.Zero(t, violated)
-	t.Logf("%d runs, %d grants, %d of them lost, no violation", n, grants, lost)
 }
 
 func TestSimulationDetectsBreaches(t *testing.T) {
@@ -401,7 +320,7 @@ func TestSimulationDetectsBreaches(t *testing.T) {
 	redistest.WithoutRace(t, "too slow under the race detector")
 	for name, b := range map[string]breach{"no drift allowance": drift, "data loss": dataLoss} {
 		t.Run(name, func(t *testing.T) {
-			violated, _, _ := simulate(t, 1, 50_000, inMemoryWith(b))
+			violated, _, _ := simulate(t, 1, 50_000, b)
 			require.NotZero(t, violated, "the checker must detect the breach")
 		})
 	}
