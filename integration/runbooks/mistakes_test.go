@@ -42,8 +42,8 @@ func TestSwitchoverRefusesSecondRun(t *testing.T) {
 func TestSwitchoverAsACLUser(t *testing.T) {
 	page, err := os.ReadFile("../../docs/operations.md")
 	require.NoError(t, err)
-	documented := regexp.MustCompile("an ACL user needs `(.*)`").FindStringSubmatch(string(page))
-	require.NotNil(t, documented)
+	documented := regexp.MustCompile("`([^`\n]*[+]replicaof[^`\n]*)`").FindStringSubmatch(string(page))
+	require.NotNil(t, documented, "the page lists no ACL rules with +replicaof")
 	for _, p := range []procedure{standalone, sentinel} {
 		p.each(t, []redistest.Kind{redistest.Redis7}, func(s *site) {
 			s.env = []string{"REDIS_CLI=redis-cli --user operator", "REDISCLI_AUTH=secret"}
