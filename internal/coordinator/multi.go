@@ -16,7 +16,7 @@ import (
 type pendingAcquire struct {
 	headState
 	waiting  context.Context    // see acquisition
-	cancel   context.CancelFunc // cancels waiting; nil while other tries share it
+	cancel   context.CancelFunc // cancels waiting; nil until keepFirstPending keeps this try
 	consumed bool               // already resumed or abandoned
 }
 
