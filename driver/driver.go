@@ -308,6 +308,6 @@ type permanent struct{ error }
 
 func (p permanent) Unwrap() error { return p.error }
 
-// OnlyOurs makes package errwrap hide the mark when it arrives inside an
+// HideIfExternal makes package errwrap hide the mark when it arrives inside an
 // external error, such as a context's cause.
-func (permanent) OnlyOurs() {}
+func (permanent) HideIfExternal() {}

@@ -31,7 +31,7 @@ func Narrower(text string, wider error) error { return &sentinel{text, wider} }
 
 // Mark is implemented by types that errors.As must not find in an external
 // error.
-type Mark interface{ OnlyOurs() }
+type Mark interface{ HideIfExternal() }
 
 // Wrap marks err as external. The result has the same text and matches the same
 // errors, except for Sentinels and Marks. Wrap(nil) is nil.

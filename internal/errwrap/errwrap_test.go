@@ -15,7 +15,7 @@ var errOurs = errwrap.Sentinel("ours")
 
 type mark struct{ error }
 
-func (mark) OnlyOurs() {}
+func (mark) HideIfExternal() {}
 
 func TestWrapHidesSentinelsAndMarks(t *testing.T) {
 	theirs := errors.New("theirs")

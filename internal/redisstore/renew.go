@@ -124,7 +124,7 @@ func (s *Store) sendRenewals(
 	}
 	client := s.client
 	if p.replicas > 0 {
-		client = s.waitingClient(p.replicas)
+		client = s.replicaWaitClient(p.replicas)
 	}
 	ms[0].Priority = sched.Urgent
 	defer s.renewing.Add(-1)

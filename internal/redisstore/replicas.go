@@ -30,14 +30,14 @@ func replicasOf(key *driver.Key) int {
 // acquireClient returns the client that acquires key.
 func (s *Store) acquireClient(key *driver.Key) *transport.Batcher {
 	if n := replicasOf(key); n > 0 && s.client.IsPlain() {
-		return s.waitingClient(n)
+		return s.replicaWaitClient(n)
 	}
 	return s.client
 }
 
-// waitingClient returns the client that waits for n replicas. Each n has its own
-// batches, so that a WAIT delays no other commands.
-func (s *Store) waitingClient(n int) *transport.Batcher {
+// replicaWaitClient returns the client that waits for n replicas. Each n has
+// its own batches, so that a WAIT delays no other commands.
+func (s *Store) replicaWaitClient(n int) *transport.Batcher {
 	client, ok := s.byReplicas.Load(n)
 	if !ok {
 		client, _ = s.byReplicas.LoadOrStore(n, transport.NewBatcher(s.client.WithReplicas(n)))
@@ -178,7 +178,7 @@ func (s *Store) sendRepeats(
 		ms[i] = &sets[i].Message
 		s.buildAcquire(ctx, ms[i], &rs[i], byText)
 	}
-	client := s.waitingClient(replicasOf(&rs[0].Key))
+	client := s.replicaWaitClient(replicasOf(&rs[0].Key))
 	if len(ms) == 1 { // may share its WAIT with concurrent callers
 		return sets, []error{client.Process(ctx, ms[0], 0)}
 	}

@@ -43,7 +43,7 @@ type Store struct {
 	kind        schema.Kind
 	permits     int      // zero for a plain lock
 	id          string   // distinguishes this Store's grant channels
-	byReplicas  sync.Map // from int to *transport.Batcher: see waitingClient
+	byReplicas  sync.Map // from int to *transport.Batcher: see replicaWaitClient
 
 	// What was learned about each lock key.
 	noQueue   refusal.Cache[string] // the wait queue is refused or full

@@ -39,6 +39,6 @@ func (h *HeldError) Error() string {
 // Unwrap returns the error without the holder.
 func (h *HeldError) Unwrap() error { return h.err }
 
-// OnlyOurs implements errwrap.Mark, so that an external error cannot supply the
-// holder of this lock.
-func (h *HeldError) OnlyOurs() {}
+// HideIfExternal implements errwrap.Mark, so that an external error cannot
+// supply the holder of this lock.
+func (h *HeldError) HideIfExternal() {}
