@@ -5,7 +5,6 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
-	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,37 +14,13 @@ import (
 )
 
 var (
-	// goName matches a code span that is a name, a selector or a call of one.
-	goName    = regexp.MustCompile(`^\*?([A-Za-z]\w*(?:\.\w+)*)(?:\(.*\))?$`)
-	mixedCase = regexp.MustCompile(`[A-Z][a-z]|[a-z][A-Z]`)
-	fileName  = regexp.MustCompile(`\.(go|lua|md|mod|pml|sh|svg|txt|json|yml)$`)
-	testName  = regexp.MustCompile(`\b((?:Test|Fuzz|Benchmark)[A-Z]\w*)`)
-	runFlag   = regexp.MustCompile(` -run[ =]['"]?([^\s'"/` + "`" + `]+)`)
-)
+	// qualifiedName matches a code span that is a selector or a call of one.
+	qualifiedName = regexp.MustCompile(`^\*?([A-Za-z]\w*(?:\.\w+)+)(?:\(.*\))?$`)
 
-// undeclared lists the names that the docs mention on purpose, although this
-// repository does not declare them.
-var undeclared = []string{
-	// go-redis
-	"ContextTimeoutEnabled", "OnNewNode", "Options.Limiter", "ReadTimeout", "RelaxedTimeout",
-	"WithTimeout", "DialTimeout", "Dialer", "TLSConfig", "tls.Dialer", "MinIdleConns",
-	"ClientName", "Cmdable", "Eval", "EvalSha", "PoolStats", "SetNX",
-	"ClusterSlots", "MasterName", "NewFailoverClient", "NewUniversalClient", "OnConnect", "ReplicaOnly",
-	// other Redis clients
-	"DialDatabase", "SelectDB",
-	// miniredis
-	"FastForward", "SetTime",
-	// other lock libraries
-	"ForceWithContext", "KeyPrefix", "NoLoopTracking", "TryNextAfter", "WithSetNXOnExtend",
-	"ErrExtendFailed", "ErrFailed", "ErrLockAlreadyExpired", "ErrLockNotHeld", "ErrNotObtained", "ErrTaken",
-	"Metadata", "NewMutex", "Obtain", "ObtainMulti", "Refresh", "RetryStrategy", "TryLock", "Unlock", "Until",
-	"WithExpiry", "WithGenValueFunc", "WithTries", "WithValue",
-	// OpenTelemetry metrics
-	"hold.duration", "release.failures", "renewal.failures", "renewal.slack", "wait.duration",
-	"grace_period.hits",
-	// former fields, in the changelog
-	"Again", "Live", "Own", "Spent", "Used",
-}
+	fileName = regexp.MustCompile(`\.(go|lua|md|mod|pml|sh|svg|txt|json|yml)$`)
+	testName = regexp.MustCompile(`\b((?:Test|Fuzz|Benchmark)[A-Z]\w*)`)
+	runFlag  = regexp.MustCompile(` -run[ =]['"]?([^\s'"/` + "`" + `]+)`)
+)
 
 // nameSet holds Go names in each form that a doc may use: Do, Locker.Do and
 // lock.Locker.Do.
@@ -97,20 +72,6 @@ func members(typ ast.Expr) []*ast.Field {
 	return nil
 }
 
-// addImported adds the names that a file uses from other packages, such as
-// errors.Is. The compiler has checked that they exist.
-func (s nameSet) addImported(file *ast.File) {
-	imported := map[string]bool{"redis": true, "gocron": true} // their paths end in a version
-	for _, spec := range file.Imports {
-		imported[path.Base(strings.Trim(spec.Path.Value, `"`))] = true
-	}
-	for node := range ast.Preorder(file) {
-		if sel, ok := node.(*ast.SelectorExpr); ok && imported[types.ExprString(sel.X)] {
-			s[types.ExprString(sel)] = true
-		}
-	}
-}
-
 func sourceNames(t *testing.T) nameSet {
 	t.Helper()
 	names := nameSet{}
@@ -118,20 +79,34 @@ func sourceNames(t *testing.T) nameSet {
 		file, err := parser.ParseFile(token.NewFileSet(), name, text, parser.SkipObjectResolution)
 		require.NoError(t, err)
 		names.addDeclarations(file)
-		names.addImported(file)
 	}
 	return names
 }
 
-// A single word in one case is not checked: it may be a Redis command or value.
+// qualifiers returns the packages in s, and the exported types of package lock.
+func (s nameSet) qualifiers() nameSet {
+	found := nameSet{}
+	for name := range s {
+		if parts := strings.Split(name, "."); len(parts) == 3 { // package, type and member
+			found.add(parts[0])
+			if parts[0] == "lock" && token.IsExported(parts[1]) {
+				found.add(parts[1])
+			}
+		}
+	}
+	return found
+}
+
+// Only names such as lock.New and Locker.Do are checked. A bare name may belong
+// to another library.
 func TestDocumentedIdentifiersExist(t *testing.T) {
 	names := sourceNames(t)
+	ours := names.qualifiers()
 	for file, page := range readFiles(t, ".md") {
 		for _, span := range captures(codeSpan, prose(page)) {
-			for _, name := range captures(goName, span) {
-				isGo := (mixedCase.MatchString(name) || strings.Contains(name, ".")) &&
-					!fileName.MatchString(name)
-				if isGo && !names[name] && !slices.Contains(undeclared, name) {
+			for _, name := range captures(qualifiedName, span) {
+				qualifier, _, _ := strings.Cut(name, ".")
+				if ours[qualifier] && !names[name] && !fileName.MatchString(name) {
 					t.Errorf("%s: %s is not declared", file, name)
 				}
 			}
