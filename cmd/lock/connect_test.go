@@ -3,22 +3,14 @@
 package main
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
-	"crypto/x509"
-	"encoding/pem"
-	"net"
 	"os"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
-	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/semaphore"
 )
 
@@ -41,31 +33,12 @@ func TestOutputHidesPassword(t *testing.T) {
 
 func TestConnectTLS(t *testing.T) {
 	s := newShell(t)
-	public, private, err := ed25519.GenerateKey(nil)
-	require.NoError(t, err)
-	cert := &x509.Certificate{
-		IsCA: true, BasicConstraintsValid: true, NotAfter: time.Now().Add(time.Hour),
-		NotBefore: time.Now().Add(-time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-	}
-	cert.Subject.CommonName = "test"
+	server := redistest.StartTLS(t, redistest.Redis7, "--tls-auth-clients", "yes")
 	require.NoError(t, os.Mkdir(s.path("ca"), 0o700))
-	for name, block := range map[string]*pem.Block{
-		"ca/crt": {Type: "CERTIFICATE",
-			Bytes: testenv.Must(x509.CreateCertificate(rand.Reader, cert, cert, public, private))},
-		"key": {Type: "PRIVATE KEY", Bytes: testenv.Must(x509.MarshalPKCS8PrivateKey(private))},
-	} {
-		s.write(name, string(pem.EncodeToMemory(block)))
-	}
-	s.use(redistest.Start(t, redistest.Redis7, "--tls-cert-file", s.path("ca/crt"),
-		"--tls-key-file", s.path("key"), "--tls-ca-cert-file", s.path("ca/crt")))
-	admin, port := s.server.Client(t), ""
-	require.EventuallyWithT(t, func(c *assert.CollectT) { // another test may take the port first
-		listener := testenv.Must(net.Listen("tcp", "127.0.0.1:0"))
-		_, port, _ = net.SplitHostPort(listener.Addr().String())
-		listener.Close()
-		assert.NoError(c, admin.ConfigSet(t.Context(), "tls-port", port).Err())
-	}, patience, 10*time.Millisecond)
-	s.env = append(s.env, "REDIS_URL=127.0.0.1:"+port)
+	s.write("ca/crt", string(server.Cert))
+	s.write("key", string(server.Key))
+	s.use(server.Server)
+	s.env = append(s.env, "REDIS_URL="+server.TLSAddr())
 
 	for _, trust := range []string{"--cacert ca/crt", "--cacertdir ca", "--insecure"} {
 		s.expect("lock "+trust+" --cert ca/crt --key key run j true", 0)

@@ -4,7 +4,7 @@
 // [Mini] is an in-memory server, and [MiniClient] its client. Both work inside
 // a testing/synctest bubble, in virtual time, as well as outside one.
 //
-// [Start], [StartCluster] and [StartSentinel] run private server processes.
+// [Start], [StartTLS], [StartCluster] and [StartSentinel] run private servers.
 // [Shared] runs one server per test process, which a TestMain stops by calling
 // [Main]. The script servers.sh installs the binaries from Debian and
 // conda-forge. If one is missing, the test is skipped, or fails if CI=true.

@@ -111,6 +111,9 @@ func (s *Server) configure(conf string, args []string) error {
 	if slices.Contains(args, "--cluster-enabled") {
 		flags = append(flags, "--cluster-port") // the default, 10000 higher, may be taken
 	}
+	if slices.Contains(args, "--tls-cert-file") {
+		flags = append(flags, "--tls-port")
+	}
 	for _, flag := range flags {
 		port, err := reserveAnyPort()
 		if err != nil {
