@@ -45,6 +45,20 @@ func TestConformanceOnServers(t *testing.T) {
 	}
 }
 
+func TestConformanceOnTLS(t *testing.T) {
+	t.Parallel()
+	server := redistest.StartTLS(t, redistest.Redis7)
+	for _, inline := range []bool{false, true} {
+		t.Run(fmt.Sprintf("ContextTimeoutEnabled=%v", inline), func(t *testing.T) {
+			t.Parallel()
+			client := func(t *testing.T) redis.UniversalClient {
+				return server.Client(t, server.UseTLS, func(o *redis.Options) { o.ContextTimeoutEnabled = inline })
+			}
+			locktest.Run(t, func(t *testing.T) locktest.Backend { return locktest.OnRedis(client(t), client) })
+		})
+	}
+}
+
 func TestConformanceOnCluster(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.SharedCluster(t)
