@@ -6,6 +6,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/redisstore"
 	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/transport"
@@ -44,10 +45,14 @@ func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, v
 		return &Error{Op: "write", Name: key, Err: err}
 	}
 	client := transport.NewBatcher(transport.New(rdb))
-	reply, _, err := client.Run(ctx, setScript, 0, 0, func(m *transport.Message, args []any) []any {
+	fill := func(m *transport.Message, args []any) []any {
 		return append(args, 2, key, schema.FenceMarkKey(key),
 			m.Marker(strconv.FormatInt(int64(f), 10)), value)
-	})
+	}
+	reply, _, err := client.Run(ctx, setScript, 0, 0, fill)
+	if errwrap.Blocked(err) { // it was not sent, so it cannot be applied twice
+		reply, _, err = client.Run(ctx, setScript, 1, 0, fill)
+	}
 	err = redisstore.Outcome(client, err)
 	switch {
 	case err != nil || reply == redisstore.ReplyOK:

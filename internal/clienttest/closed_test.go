@@ -144,21 +144,20 @@ func TestCallsSurviveClosedConnections(t *testing.T) {
 	}
 }
 
-// Set leaves retries to its caller. On TLS, each closed connection may cost one.
+// Set never repeats a write that it has sent. On TLS, each closed connection that
+// accepts the write therefore costs its caller a retry.
 func TestRetriedFenceSetSurvivesClosedConnections(t *testing.T) {
 	withClosedPool(t, func(t *testing.T, p *closedPool) {
 		p.fillAndClose(t)
 		allowed, failures := 0, 0
-		if p.rdb.Options().TLSConfig != nil {
+		if p.rdb.Options().TLSConfig != nil && p.fault != "unused" {
 			allowed = int(p.rdb.PoolStats().IdleConns)
 		}
 		set := func() error { return lock.Fence(1).Set(t.Context(), p.rdb, "key", "value") }
 		for err := set(); err != nil; err = set() {
 			failures++
 			require.LessOrEqual(t, failures, allowed, err)
-			if p.fault != "unused" {
-				require.ErrorIs(t, err, lock.ErrUnknown)
-			}
+			require.ErrorIs(t, err, lock.ErrUnknown)
 		}
 		t.Logf("succeeded after %d failures", failures)
 		require.Equal(t, "value", p.server.Client(t).Get(t.Context(), "key").Val())

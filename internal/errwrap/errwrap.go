@@ -132,9 +132,9 @@ type CommandError interface {
 	Blocked() bool  // see the function Blocked
 }
 
-// Blocked reports whether a command was not sent because those ahead of it in a
-// queue got no reply. Without the queue it would have been one of them, so a
-// caller that resends an unanswered command should resend this one too.
+// Blocked reports whether a command was not sent because of dead connections: its
+// own broke in the handshake, or the commands ahead of it in a queue got no reply.
+// A caller that resends an unanswered command should resend this one too.
 func Blocked(err error) bool {
 	e, found := errors.AsType[CommandError](err)
 	return found && e.Blocked()

@@ -56,7 +56,7 @@ func (s *Store) acquireBySet(ctx context.Context, r *driver.AcquireRequest, res 
 	for resender := (transport.Resender{}); ; {
 		m := new(setMessage)
 		s.buildSet(ctx, m, r)
-		if err := client.Process(ctx, &m.Message, r.Limit); !resender.Again(client.Client, err, r.Limit) {
+		if err := client.Process(ctx, &m.Message, r.Limit); !resender.Again(ctx, client.Client, err, r.Limit) {
 			res.message = &m.Message
 			res.reply.Sent, res.err = s.readSet(m, err)
 			return

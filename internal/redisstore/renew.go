@@ -54,7 +54,7 @@ type renewalPipeline struct {
 // with EVAL the requests that fail with NOSCRIPT. It starts with EVAL where a
 // second round trip might come too late: until a Store's first renewal has run,
 // and after an unanswered one. Requests that find the main pool exhausted are
-// repeated on the pipeline pool, those that reach a former primary or a broken connection on the next
+// repeated on the pipeline pool, those that reach a former primary on the next
 // connection, and those whose key may be restored are repeated to do so.
 func (s *Store) renewGroup(
 	ctx context.Context, rs []driver.RenewRequest, group []int, p renewalPipeline,
@@ -69,7 +69,7 @@ func (s *Store) renewGroup(
 	again.forceEval = true
 	client := s.client.Primary(rs[group[0]].Key.Lock).Client
 	errs := s.sendRenewals(ctx, client, ms, p)
-	resend := again.resender.Again(client, errs[0], 0)
+	resend := again.resender.Again(ctx, client, errs[0], 0)
 	for k, err := range errs {
 		r := &rs[group[k]]
 		exhausted := errors.Is(err, redis.ErrPoolTimeout) || errors.Is(err, redis.ErrPoolExhausted)

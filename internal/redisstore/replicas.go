@@ -139,7 +139,7 @@ func (s *Store) confirm(
 	if slices.ContainsFunc(errs, func(err error) bool { return transport.HasCode(err, "NOSCRIPT") }) {
 		sets, errs = s.sendRepeats(ctx, repeats, true)
 	}
-	for resender := (transport.Resender{}); resender.Again(s.client.Client, errs[0], 0); {
+	for resender := (transport.Resender{}); resender.Again(ctx, s.client.Client, errs[0], 0); {
 		sets, errs = s.sendRepeats(ctx, repeats, true)
 	}
 	for k, i := range indexes {

@@ -77,6 +77,22 @@ func (c *Client) IsCluster() bool {
 	return !single
 }
 
+// isShard reports whether c serves one primary of a cluster.
+func (c *Client) isShard() bool {
+	_, node := c.primary.rdb.(*redis.Client)
+	return node && c.IsCluster()
+}
+
+// hasLostSlot reports whether the slot map now names another primary than c's for
+// key. It does no I/O.
+func (c *Client) hasLostSlot(key string) bool {
+	if key == "" || !c.isShard() {
+		return false
+	}
+	node := c.Node(withoutIO, key)
+	return node != nil && node != c.primary.rdb
+}
+
 // Primaries returns a Client for each primary of a cluster, or just c for a
 // single server.
 func (c *Client) Primaries(ctx context.Context) ([]*Client, error) {

@@ -50,6 +50,7 @@ func (b *Batcher) ProcessEach(ctx context.Context, ms []*Message) []error {
 		return nil
 	}
 	budget := b.newBudget(ctx, b.queue.pool, 0)
+	budget.key = ms[0].Key()
 	if err := b.admit(&budget, ms[0]); err != nil {
 		return slices.Repeat([]error{err}, len(ms))
 	}

@@ -83,7 +83,7 @@ func (q *queue) watch(due time.Time) {
 	defer q.mu.Unlock()
 	next := min(quick, q.shortest)
 	check := func(r *request) (overdue bool) {
-		if left := r.wait(r.m, server, !r.dequeued).left(); left > 0 {
+		if left := r.left(r.m, server, !r.dequeued); left > 0 {
 			next = min(next, left)
 		} else if !r.told {
 			r.told = true

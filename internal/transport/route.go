@@ -42,9 +42,9 @@ var (
 func (c RouteCycle) After(unanswered int) Route { return c[uint(unanswered)%uint(len(c))] }
 
 // needsProbe reports whether m must wait for a probe, because the connections in
-// the pool may be dead.
+// the pool may be dead. After a failover, go-redis sends it through another pool.
 func (b *budget) needsProbe(m *Message) bool {
-	return !b.probed && (m.Route == Probed || b.isBlocked())
+	return !b.probed && (m.Route == Probed || b.isBlocked()) && !b.client.hasLostSlot(b.key)
 }
 
 // isBlocked reports whether the command has queued behind others that got no

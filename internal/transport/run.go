@@ -27,7 +27,6 @@ func (b *Batcher) Run(
 	fill func(m *Message, args []any) []any,
 ) (reply any, sent time.Time, err error) {
 	var resender Resender
-	mayReroute := b.IsCluster()
 	byText := false
 	if unanswered > 0 {
 		defer b.retrying.Add(-1)
@@ -45,11 +44,7 @@ func (b *Batcher) Run(
 			byText = true
 			continue
 		}
-		if resender.Again(b.Client, err, limit) {
-			continue
-		}
-		if mayReroute && IsWrongNode(err) && b.awaitSlots(ctx, limit) { // in place of a redirect
-			mayReroute = false
+		if resender.Again(ctx, b.Client, err, limit) {
 			continue
 		}
 		if err != nil && err != ErrNil {
