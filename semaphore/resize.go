@@ -86,10 +86,14 @@ func isIdle(ctx context.Context, client *transport.Batcher, key string) bool {
 func serverTime(ctx context.Context, client *transport.Batcher, key string) (time.Time, error) {
 	var cmd *redis.TimeCmd
 	err := redisstore.ResendOnce(ctx, func(unanswered int) error {
-		m := &transport.Message{Route: transport.CommandRoutes.After(unanswered)}
-		cmd = redis.NewTimeCmd(ctx, "eval", "return redis.call('TIME')", 1, key, m.Marker(""))
-		m.Cmder = cmd
-		return redisstore.Outcome(client, client.Process(ctx, m, 0))
+		for resender := (transport.Resender{}); ; {
+			m := &transport.Message{Route: transport.CommandRoutes.After(unanswered)}
+			cmd = redis.NewTimeCmd(ctx, "eval", "return redis.call('TIME')", 1, key, m.Marker(""))
+			m.Cmder = cmd
+			if err := client.Process(ctx, m, 0); !resender.Again(ctx, client.Client, err, 0) {
+				return redisstore.Outcome(client, err)
+			}
+		}
 	})
 	if err != nil {
 		return time.Time{}, err // a worker may still be writing to cmd
