@@ -43,7 +43,8 @@ func (c cell) reachable(who role) bool {
 // that offers no way to close their connections ("Half-open connections").
 func (c cell) keepsDeadConnections() bool {
 	return c.condition == condition{cluster, halfOpen} && c.client == defaultClient &&
-		(c.caller == lockerPerCall || c.call.keepsLimit || c.caller != newLocker && c.call.neverBatched)
+		(c.caller == lockerPerCall || c.caller == fewLockers || c.call.keepsLimit ||
+			c.caller == usedLocker && c.call.neverBatched)
 }
 
 // bound returns how long a call may take.
