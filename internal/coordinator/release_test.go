@@ -53,15 +53,13 @@ func TestReleaseContinuesInBackgroundAfterFailure(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		w.Proxy.RefuseAll()
-		w.Proxy.Cut()
-		synctest.Wait()
+		require.Error(t, w.Client.Ping(t.Context()).Err()) // discards the closed connection
+		start := time.Now()
 		err := lk.Release(context.Background())
 		require.Error(t, err)
-		if w.Client.Options().ContextTimeoutEnabled {
-			require.NotErrorIs(t, err, lock.ErrUnknown, "nothing was sent")
-		}
+		require.NotErrorIs(t, err, lock.ErrUnknown, "nothing was sent")
 		require.NotErrorIs(t, err, lock.ErrLost)
-		require.Less(t, w.Elapsed(), 3*time.Second)
+		require.Less(t, time.Since(start), 3*time.Second)
 		w.Proxy.Heal()
 		time.Sleep(3 * time.Second)
 		require.False(t, w.Mini.Exists("lock:n"))

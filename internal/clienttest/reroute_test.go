@@ -1,0 +1,114 @@
+package clienttest_test
+
+// This file checks that a command which has not been sent follows its slot.
+
+import (
+	"context"
+	"net"
+	"os"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+)
+
+// miniShard is a cluster of one primary and its replica. The client has loaded the slot
+// map, but has no connection.
+type miniShard struct {
+	primary, replica *redistest.Proxy
+	rdb              *redis.ClusterClient
+	promoted         atomic.Bool
+	loads            atomic.Int64 // of the slot map
+}
+
+func newMiniShard(t *testing.T) *miniShard {
+	t.Cleanup(func() { time.Sleep(2 * time.Minute) }) // lets timers and dials run out
+	const primary, replica = "127.0.0.1:1", "127.0.0.1:2"
+	data := redistest.Mini(t)
+	s := &miniShard{primary: redistest.ProxyMini(t, data), replica: redistest.ProxyMini(t, data)}
+	s.rdb = redis.NewClusterClient(&redis.ClusterOptions{
+		PoolSize: 1000, DialerRetries: 1, DialTimeout: 10 * time.Second,
+		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
+		Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if addr == replica {
+				return s.replica.Dial(ctx, network, addr)
+			}
+			return s.primary.Dial(ctx, network, addr)
+		},
+		ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
+			s.loads.Add(1)
+			time.Sleep(time.Millisecond)
+			addr := primary
+			if s.promoted.Load() {
+				addr = replica
+			}
+			return []redis.ClusterSlot{{End: 16383, Nodes: []redis.ClusterNode{{Addr: addr}}}}, nil
+		},
+	})
+	t.Cleanup(func() { _ = s.rdb.Close() })
+	_, err := s.rdb.MasterForKey(t.Context(), "key")
+	require.NoError(t, err)
+	return s
+}
+
+// write makes a call that does not retry by itself.
+func (s *miniShard) write(t *testing.T) error {
+	return lock.Fence(1).Set(t.Context(), s.rdb, "key", "value")
+}
+
+func TestClusterCommandWaitsSixSecondsForDial(t *testing.T) {
+	const ms = time.Millisecond
+	for dial, want := range map[time.Duration]error{5900 * ms: nil, 6100 * ms: os.ErrDeadlineExceeded} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newMiniShard(t)
+			s.primary.Silence()
+			time.AfterFunc(dial, s.primary.Heal)
+			require.ErrorIs(t, s.write(t), want)
+		})
+	}
+}
+
+func TestClusterCommandLeavesDialAfterFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, start := newMiniShard(t), time.Now()
+		s.primary.Silence()
+		time.AfterFunc(2*time.Second, func() { s.promoted.Store(true) })
+		require.NoError(t, s.write(t))
+		require.Less(t, time.Since(start), 2700*time.Millisecond)
+	})
+}
+
+func TestSentCommandDoesNotFollowItsSlot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMiniShard(t)
+		require.NoError(t, s.write(t))
+		s.primary.On(redistest.Cmd("EVALSHA"), redistest.DropReply())
+		s.promoted.Store(true)
+		require.ErrorIs(t, s.write(t), lock.ErrUnknown)
+		require.Zero(t, s.replica.Count(redistest.Cmd("EVAL", "EVALSHA")))
+	})
+}
+
+func TestRefusedCommandsShareReloadsOfSlotMap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMiniShard(t)
+		s.primary.RefuseAll()
+		for range 99 {
+			require.ErrorIs(t, s.write(t), syscall.ECONNREFUSED)
+			time.Sleep(10 * time.Millisecond)
+		}
+		require.LessOrEqual(t, s.loads.Load(), int64(4))
+
+		s.promoted.Store(true)
+		time.Sleep(20 * time.Millisecond)
+		require.NoError(t, s.write(t), "after a second, a command waits for a reload again")
+	})
+}
