@@ -17,9 +17,9 @@
 //     delays a command. Its caller sleeps without a timer: queue.watch notices
 //     silence for the whole queue. See [sched.Priority] for the order.
 //   - Setup. A command that passed zero waits while a connection may still come:
-//     1 s for a dial, 3 s with TLS, 6 s for a handshake, and 30 s for a Sentinel or
-//     cluster client. If the pool is full or the server has just timed out, it
-//     gets no extra time.
+//     1 s for a dial, 3 s with TLS, 6 s for a handshake or a cluster's primary, and
+//     30 s for a Sentinel or cluster client to find a node. If the pool is full or
+//     the server has just timed out, it gets no extra time.
 //   - Flight. The limit counts from the write if the command passed zero, or if it
 //     was queued and the server keeps replying to others.
 //
@@ -51,6 +51,32 @@
 //   - Recovery is bounded. Only a broken connection, or silence for a whole time
 //     limit, makes a retry probe the pool; an error reply or a caller's deadline
 //     does not. A pool's retries share at most one round of probes a second.
-//   - A connection that leads to a replica, or broke before its first use, is left
-//     at once: see [Resender].
+//   - A command that reaches a former primary is resent at once: see [Resender]. In
+//     a cluster, so is an unsent command whose slot has moved, and it waits for no
+//     probe or connection of the old primary.
+//
+// # What this package assumes of go-redis
+//
+// "bash .ci/long goredis" runs the tests against its newest version. Safety rests
+// on the first four points; the others affect only time limits and recovery.
+//
+//   - It does not repeat a command with NoRetry that may have been executed.
+//   - It calls Args, and an argument's MarshalBinary, when it writes a command. If
+//     that fails, it closes the connection without completing the command.
+//   - A WithTimeout clone shares its client's pools and hooks.
+//   - A pipeline of a plain client uses one connection, so its WAIT covers it.
+//   - Only with ContextTimeoutEnabled does a context's deadline interrupt a read.
+//     Cancellation ends a wait for the pool, but never a read.
+//   - It closes a connection after a timeout or a READONLY reply.
+//   - Pipelines have a pool of their own, and fall back to the main pool.
+//   - A pool serves its waiters in order, and reuses idle connections before it dials.
+//     PoolStats counts both. On a cluster client, it may first load the slot map.
+//   - A dial outlasts its command, and the handshake waits for the first use.
+//   - It discards an idle connection that the server has closed, but not on TLS.
+//   - A cluster client routes each command by its current slot map. ForEachMaster
+//     reloads that map, and concurrent reloads are shared.
+//   - MasterForKey returns one client for each node, and does no I/O under a context
+//     that has ended.
+//   - A Sentinel client's address is "FailoverClient". It can return ErrClosed after
+//     a failover, although it is open.
 package transport
