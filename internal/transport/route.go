@@ -63,7 +63,7 @@ func (b *budget) checkPool() { b.patient = b.patient && !b.pool.orFallback().isF
 // connection. But an idle connection may be dead, and in a full pool it then has
 // to make room.
 func (b *budget) forWorker() (context.Context, context.CancelFunc, time.Duration) {
-	if pool := b.pool.orFallback(); !pool.isFull() || pool.idleConns() == 0 {
+	if pool := b.pool.orFallback(); !pool.isFull() || !pool.hasSpareConn() {
 		ctx, cancel := b.client.workerContext(b.ctx)
 		return ctx, cancel, setupLimit
 	}
