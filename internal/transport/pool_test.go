@@ -2,6 +2,8 @@ package transport
 
 import (
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
@@ -19,14 +21,24 @@ func TestPoolAdmitsMoreBesideApplication(t *testing.T) {
 	const size = 20
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", PoolSize: size}) // never dials
 	defer rdb.Close()
-	for rivals, want := range map[uint32]int{0: 0, 1: 4, 74: 296, 75: 300, 76: 300} {
-		stats := redis.PoolStats{TotalConns: size, PendingRequests: size + rivals} // all of ours wait too
-		p := &newPrimary(&fixedStats{rdb, stats}).pools[mainPool]
-		for range size {
-			require.True(t, p.tryEnter())
-		}
-		require.False(t, p.tryEnter(), "further commands must count as queued")
-		require.Equal(t, want, p.extraLocked(), "%d commands of the application", rivals)
+	for _, tt := range []struct{ rivals, perSecond, want uint32 }{
+		{0, 1000, 0}, {1, 1000, 4}, {74, 1000, 296}, {75, 1000, 300}, {76, 1000, 300},
+		{54, 100, 1}, {55, 100, 0}, {1, 0, 0}, // the wait would be too long
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			client := &fixedStats{rdb, redis.PoolStats{TotalConns: size, PendingRequests: size + tt.rivals}}
+			p := &newPrimary(client).pools[mainPool]
+			for range size {
+				require.True(t, p.tryEnter())
+			}
+			require.False(t, p.tryEnter(), "further commands must count as queued")
+			require.Zero(t, p.extraLocked())
+			client.stats.Hits = tt.perSecond / 10
+			time.Sleep(quick - time.Nanosecond)
+			require.Zero(t, p.extraLocked(), "the pool's rate is not known yet")
+			time.Sleep(time.Nanosecond)
+			require.EqualValues(t, tt.want, p.extraLocked(), "%+v", tt)
+		})
 	}
 }
 
