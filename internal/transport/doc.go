@@ -62,21 +62,22 @@
 //
 //   - It does not repeat a command with NoRetry that may have been executed.
 //   - It calls Args, and an argument's MarshalBinary, when it writes a command. If
-//     that fails, it closes the connection without completing the command.
-//   - A WithTimeout clone shares its client's pools and hooks.
+//     the latter fails, it closes the connection without completing the command.
+//   - A WithTimeout clone shares its client's pools, and has its current hooks.
 //   - A pipeline of a plain client uses one connection, so its WAIT covers it.
 //   - Only with ContextTimeoutEnabled does a context's deadline interrupt a read.
 //     Cancellation ends a wait for the pool, but never a read.
 //   - It closes a connection after a timeout or a READONLY reply.
-//   - Pipelines have a pool of their own, and fall back to the main pool.
-//   - A pool serves its waiters in order, and reuses idle connections before it dials.
-//     PoolStats counts both. On a cluster client, it may first load the slot map.
+//   - By default, pipelines have their own pool, and fall back to the main pool.
+//   - A pool serves its waiters roughly in order, and prefers an idle connection.
+//   - PoolStats has current values of PendingRequests, IdleConns and Hits. On a
+//     cluster client, it may first load the slot map.
 //   - A dial outlasts its command, and the handshake waits for the first use.
 //   - It discards an idle connection that the server has closed, but not on TLS.
 //   - A cluster client routes each command by its current slot map. ForEachMaster
 //     reloads that map, and concurrent reloads are shared.
-//   - MasterForKey returns one client for each node, and does no I/O under a context
-//     that has ended.
+//   - MasterForKey returns one client for each node, and waits for no I/O under a
+//     context that has ended.
 //   - A Sentinel client's address is "FailoverClient". It can return ErrClosed after
 //     a failover, although it is open.
 package transport
