@@ -35,6 +35,18 @@ func proxied(answer string) func(w *testenv.World) {
 	}
 }
 
+// silenceNewConnections leaves the client without connections, and makes new ones hang.
+func silenceNewConnections(w *testenv.World) {
+	ctx := context.Background()
+	w.Proxy.RefuseAll()
+	for s := w.Client.PoolStats(); s.IdleConns+s.PipelineStats.IdleConns > 0; s = w.Client.PoolStats() {
+		_ = w.Client.Ping(ctx).Err() // only a command discards a closed connection
+		_, _ = w.Client.Pipelined(ctx, func(p redis.Pipeliner) error { return p.Ping(ctx).Err() })
+	}
+	w.Proxy.Heal()
+	w.Proxy.Silence()
+}
+
 // A fault yields the same error for every client, hook and load. The error
 // matches ErrUnknown only if a command was sent.
 func TestTryAcquireOneFaultSameErrorOnEveryClient(t *testing.T) {
@@ -69,7 +81,7 @@ func TestTryAcquireOneFaultSameErrorOnEveryClient(t *testing.T) {
 			"a wrong password", func(o *redis.Options) { o.Password = "wrong" },
 			func(w *testenv.World) { w.Mini.RequireAuth("secret") }, "other", true,
 		},
-		{"no reply to the handshake", nil, func(w *testenv.World) { w.Proxy.Cut(); w.Proxy.Silence() }, "other", true},
+		{"no reply to the handshake", nil, silenceNewConnections, "other", true},
 		{"no reply", nil, func(w *testenv.World) {
 			w.Proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), redistest.SwallowReply())
 		}, "ErrUnknown", false},
