@@ -42,6 +42,16 @@ func TestPoolAdmitsMoreBesideApplication(t *testing.T) {
 	}
 }
 
+func TestRateIgnoresOldCount(t *testing.T) {
+	for age, want := range map[time.Duration]float64{time.Second: 100, time.Second + time.Nanosecond: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			r := rate{at: time.Now().Add(-age)}
+			r.update(100)
+			require.Equal(t, want, r.perSecond)
+		})
+	}
+}
+
 // A deadline is for a connection that may be dead. It must not end a wait for the pool.
 func TestWorkerGetsDeadlineOnlyWithSpareConnection(t *testing.T) {
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", PoolSize: 20}) // never dials
