@@ -22,7 +22,7 @@ func TestPoolAdmitsMoreBesideApplication(t *testing.T) {
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", PoolSize: size}) // never dials
 	defer rdb.Close()
 	for _, tt := range []struct{ rivals, perSecond, want uint32 }{
-		{0, 1000, 0}, {1, 1000, 4}, {74, 1000, 296}, {75, 1000, 300}, {76, 1000, 300},
+		{0, 1000, 0}, {1, 1000, 2}, {149, 1000, 298}, {150, 1000, 300}, {151, 1000, 300},
 		{54, 100, 1}, {55, 100, 0}, {1, 0, 0}, // the wait would be too long
 	} {
 		synctest.Test(t, func(t *testing.T) {
