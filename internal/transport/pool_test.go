@@ -7,6 +7,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock/internal/sched"
 )
 
 // fixedStats is a client whose pool seems to be in a given state.
@@ -40,6 +42,29 @@ func TestPoolAdmitsMoreBesideApplication(t *testing.T) {
 			require.EqualValues(t, tt.want, p.extraLocked(), "%+v", tt)
 		})
 	}
+}
+
+func TestBacklogAdmitsNoMoreForLaterRivals(t *testing.T) {
+	const size = 20
+	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", PoolSize: size}) // never dials
+	defer rdb.Close()
+	synctest.Test(t, func(t *testing.T) {
+		client := &fixedStats{Client: rdb}
+		p := &newPrimary(client).pools[mainPool]
+		p.rate = rate{at: time.Now(), perSecond: 1000}
+		for _, step := range []struct{ queued, free, rivals, want int }{
+			{1, 0, 0, 0}, {2, 0, 50, 0}, {1, 0, 10, 20}, {2, 0, 50, 20}, {2, 0, 5, 10},
+			{1, -1, 0, 0}, {2, -1, 50, 20}, {1, -1, 30, 60}, // with an extra command, only a rise is recorded
+			{1, 0, 0, 0}, {2, 0, 50, 0},
+		} {
+			p.free, p.queue.waiting = step.free, sched.Queue[*request]{}
+			for range step.queued {
+				p.queue.waiting.Push(&newRequest(budget{}, &Message{}).item)
+			}
+			client.stats.PendingRequests = uint32(size - step.free + step.rivals)
+			require.Equal(t, step.want, p.extraLocked(), "%+v", step)
+		}
+	})
 }
 
 func TestRateIgnoresOldCount(t *testing.T) {
