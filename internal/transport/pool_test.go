@@ -44,7 +44,7 @@ func TestPoolAdmitsMoreBesideApplication(t *testing.T) {
 	}
 }
 
-func TestBacklogAdmitsNoMoreForLaterRivals(t *testing.T) {
+func TestBacklogAdmitsFewForLaterRivals(t *testing.T) {
 	const size = 20
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", PoolSize: size}) // never dials
 	defer rdb.Close()
@@ -55,7 +55,7 @@ func TestBacklogAdmitsNoMoreForLaterRivals(t *testing.T) {
 		for _, step := range []struct{ queued, free, rivals, want int }{
 			{1, 0, 0, 0}, {2, 0, 50, 0}, {1, 0, 10, 20}, {2, 0, 50, 20}, {2, 0, 5, 10},
 			{1, -1, 0, 0}, {2, -1, 50, 20}, {1, -1, 30, 60}, // with an extra command, only a rise is recorded
-			{1, 0, 0, 0}, {2, 0, 50, 0},
+			{1, 0, 0, 0}, {2, 0, 63, 0}, {2, 0, 64, 1}, {2, 0, 180, 30}, // a fifth of the pool
 		} {
 			p.free, p.queue.waiting = step.free, sched.Queue[*request]{}
 			for range step.queued {
