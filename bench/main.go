@@ -39,6 +39,7 @@ var scenarios = []scenario{
 	{"burst", "overload by simultaneous acquisitions", burst},
 	{"processes", "throughput and longest wait on one name", processes},
 	{"family", "DoAll, semaphores and free read-write locks", family},
+	{"transfers", "DoAll in contention, with and without a crashed holder", transfers},
 	{"readwrite", "readers and writers in contention", readWrite},
 	{"redlock", "Redlock on three nodes", quorum},
 	{"faults", "two holders after a flush, restart or failover", lostLocks},
