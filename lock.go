@@ -143,7 +143,12 @@ func (l *Locker) initRequest(ctx context.Context, req *coordinator.Request, name
 func (l *Locker) requestGrant(ctx context.Context, req *coordinator.Request) (*lease.Grant, error) {
 	events := l.newEmitter(req.Terms.Name)
 	if events != nil {
-		req.OnWait = func() { events.waiting(ctx) }
+		onWait := req.OnWait
+		req.OnWait = func() {
+			if events.waiting(ctx); onWait != nil {
+				onWait()
+			}
+		}
 		req.Hold.Observer = events
 	}
 	g, err := l.core.coordinator.Acquire(ctx, req)

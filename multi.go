@@ -48,16 +48,22 @@ func (l *Locker) DoAll(ctx context.Context, names []string, fn func(ctx context.
 // AcquireAll and DoAll cannot deadlock with each other. Up to 256 free locks
 // are acquired in one round trip. In a Cluster, that requires names in one slot.
 //
-// If one lock is lost during the wait for the others, AcquireAll releases them
-// all and starts again, with whatever remains of [WithMaxWait]. [WithMaxHold]
-// and [WithMinHold] count from the moment when the last lock is acquired. A
-// call can have at most 100,000 names.
+// A stuck name does not block the others. Once this Locker's calls have waited
+// for a lock for 100 ms without any of them getting it, they release their other
+// locks and keep waiting. Each acquires those again afterwards, with new fences.
+// If one is no longer free, the call starts again from there. So that it cannot
+// starve, it then allows twice its last wait instead of 100 ms. It also starts
+// again if a lock is lost during the wait.
+//
+// [WithMaxWait] limits each wait separately, and the whole call to that time for
+// each name. A wait for a lock that was released or lost gets only the time that
+// earlier waits have left over. If Redis does not reply, releasing locks can take
+// as long as another wait. [WithMaxHold] and [WithMinHold] count from the moment
+// when the last lock is acquired. A call can have at most 100,000 names.
 //
 // The error is that of the first lock that could not be acquired: see
-// [Locker.Acquire]. WithMaxWait limits the wait for each lock separately. If
-// Redis does not reply, releasing the locks that were already acquired can take
-// that long again. An observer receives events for every attempt, including the
-// first attempt to take all the locks without waiting.
+// [Locker.Acquire]. An observer receives events for every attempt and release,
+// including the first attempt to take all the locks without waiting.
 func (l *Locker) AcquireAll(ctx context.Context, names []string) (Locks, error) {
 	return l.acquireAll(ctx, names, context.Background())
 }
@@ -90,52 +96,15 @@ func (l *Locker) acquireAll(
 	})
 	l.core.watchdog.Busy.Add(1)
 	defer l.core.watchdog.Busy.Add(-1)
-	defer func() {
-		for i := range reqs {
-			l.core.coordinator.Abandon(&reqs[i])
-		}
-	}()
-	try := func(first, end int, got func(int, *lease.Grant)) {
-		l.acquireFree(ctx, reqs[first:end], func(i int, g *lease.Grant) { got(first+i, g) })
+	m := multiAcquisition{
+		locker: l, reqs: reqs, grants: make([]*lease.Grant, len(reqs)),
+		patience: initialPatience, start: time.Now(),
 	}
-	givingUp := false
-	wait := func(i int) (*lease.Grant, error) {
-		reqs[i].Try = false
-		req := reqs[i] // a copy, because it gets the observer of this wait
-		g, err := l.requestGrant(ctx, &req)
-		givingUp = err != nil
-		return g, err
+	if err := m.run(ctx); err != nil {
+		return nil, err
 	}
-	rollback := func(grants []*lease.Grant) {
-		budget, cancel := rollbackBudget(ctx, l.opts.maxWait, givingUp)
-		defer cancel()
-		for _, g := range grants {
-			g.ForbidLinger() // it was never used, and another process may need it to finish
-		}
-		_ = newLocks(l.core, grants, ctx, ctx).release(budget)
-	}
-	for start := time.Now(); ; {
-		grants, err := coordinator.AcquireInOrder(len(reqs), try, wait, rollback)
-		if err != nil {
-			return nil, err
-		}
-		if lease.AllHeld(grants) {
-			lease.LimitAll(grants, lease.HoldOptions{Max: l.opts.maxHold, Min: l.opts.minHold})
-			return newLocks(l.core, grants, ctx, parent), nil
-		}
-		lost := grants[slices.IndexFunc(grants, func(g *lease.Grant) bool { return g.Ended() != nil })]
-		givingUp = l.opts.maxWait > 0 && time.Since(start) >= l.opts.maxWait
-		rollback(grants)
-		if givingUp {
-			err = fmt.Errorf("%w: WithMaxWait limit reached; %v", ErrHeld, lost.Ended())
-			return nil, &Error{Op: "acquire", Name: lost.Lease.Terms.Name, Err: err}
-		}
-		for i := range reqs {
-			if l.opts.maxWait > 0 {
-				reqs[i].MaxWait = max(l.opts.maxWait-time.Since(start), 1)
-			}
-		}
-	}
+	lease.LimitAll(m.grants, lease.HoldOptions{Max: l.opts.maxHold, Min: l.opts.minHold})
+	return newLocks(l.core, m.grants, ctx, parent), nil
 }
 
 // newLocks returns the Locks for grants. The context of the last lock stands
@@ -225,29 +194,4 @@ func (all Locks) release(ctx context.Context) []error {
 	}
 	all[0].core.coordinator.BeginReleases(budget, releasers)
 	return errs
-}
-
-// acquireFree acquires the locks that are free, and calls got for each.
-func (l *Locker) acquireFree(
-	ctx context.Context, reqs []coordinator.Request, got func(i int, g *lease.Grant),
-) {
-	errs := make([]error, len(reqs))
-	for i := range reqs {
-		reqs[i].Hold.Observer = nil
-		if events := l.newEmitter(reqs[i].Terms.Name); events != nil {
-			reqs[i].Hold.Observer = events
-		}
-	}
-	l.core.coordinator.AcquireFree(ctx, reqs, func(i int, g *lease.Grant, err error) {
-		if events, ok := reqs[i].Hold.Observer.(*emitter); ok {
-			events.acquireDone(ctx, g, err)
-		}
-		errs[i] = err
-		if err == nil {
-			got(i, g)
-		}
-	})
-	for _, err := range errs {
-		repanic(err)
-	}
 }

@@ -750,7 +750,7 @@ func TestAcquireAllWaitsLongerThanMaxHold(t *testing.T) {
 		time.AfterFunc(1500*time.Millisecond, func() { _ = rival.Release(t.Context()) })
 		l := w.Locker(t, lock.WithTTL(time.Second), lock.WithMaxHold(time.Second), lock.WithFencing())
 		all := testenv.Must(l.AcquireAll(t.Context(), []string{"a", "b"}))
-		require.EqualValues(t, 1, all[0].Fence(), "a was acquired once")
+		require.EqualValues(t, 2, all[0].Fence(), "a was released once, when the wait stalled")
 		<-all.Context().Done()
 		require.InDelta(t, 2500*time.Millisecond, w.Elapsed(), float64(20*time.Millisecond))
 		require.ErrorIs(t, all.Release(t.Context()), lock.ErrLost)

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// maxConcurrent is the limit of Concurrently and the largest batch of
-// AcquireInOrder.
-const maxConcurrent = 256
+// MaxConcurrent is the limit of Concurrently and the largest batch of
+// AcquireFree.
+const MaxConcurrent = 256
 
 // stallTimeout is how long Concurrently waits for any call to return before it
 // lifts its limit.
@@ -17,7 +17,7 @@ const stallTimeout = 250 * time.Millisecond
 // Concurrently calls f(0) to f(n-1) concurrently and waits for all of them. It
 // then propagates any panic or runtime.Goexit to the caller.
 //
-// At most maxConcurrent calls run at a time, so that they do not overload a
+// At most MaxConcurrent calls run at a time, so that they do not overload a
 // server. The limit is lifted once all of them stall: otherwise the timeouts
 // of a server that is down would add up.
 func Concurrently(n int, f func(i int)) {
@@ -26,7 +26,7 @@ func Concurrently(n int, f func(i int)) {
 	}
 	var all sync.WaitGroup
 	panics := make(chan any, n) // nil stands for Goexit
-	returned, allowed := make(chan struct{}, n), maxConcurrent
+	returned, allowed := make(chan struct{}, n), MaxConcurrent
 	for i := range n {
 		if i == allowed {
 			select {

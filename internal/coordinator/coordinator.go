@@ -30,6 +30,7 @@ type Coordinator struct {
 	lingering *lingeringSet  // shared with the variants
 
 	queue      localQueue[waiterInfo, headState]
+	stalls     stallWatches
 	noQueue    refusal.Cache[string] // keys whose wait queue was refused
 	noPubSub   refusal.Cache[string] // keys whose subscriptions were refused
 	lastQueued atomic.Int64          // last use of a wait queue, in Unix ns

@@ -58,15 +58,19 @@ func (g *Grant) Begin(h HoldOptions) {
 }
 
 // LimitAll applies the limits of h to grants that were acquired together,
-// counted from the last of them.
+// counted from the most recent of them.
 func LimitAll(grants []*Grant, h HoldOptions) {
 	if h.Max == 0 && h.Min == 0 {
 		return
 	}
-	last := grants[len(grants)-1]
-	last.Lease.mu.Lock()
-	began := last.beganLocked()
-	last.Lease.unlock()
+	var began time.Time
+	for _, g := range grants {
+		g.Lease.mu.Lock()
+		if t := g.beganLocked(); t.After(began) {
+			began = t
+		}
+		g.Lease.unlock()
+	}
 	for _, g := range grants {
 		g.Lease.mu.Lock()
 		g.limitLocked(h, began)

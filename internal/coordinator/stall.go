@@ -1,0 +1,72 @@
+package coordinator
+
+import (
+	"sync"
+	"time"
+
+	"github.com/lock/lock/driver"
+)
+
+// A StallWatch measures for how long calls have waited for one lock without any
+// of them getting it. The calls share it, so only the first has to wait to learn
+// that the lock is stuck.
+type StallWatch struct {
+	set *stallWatches
+	key string
+
+	// set.mu guards these fields.
+	calls int
+	since time.Time // the first call's arrival, or the last grant
+}
+
+// stallWatches holds the watches that are in use.
+type stallWatches struct {
+	mu    sync.Mutex
+	byKey map[string]*StallWatch
+}
+
+// WatchStall adds a waiting call to the watch for key. It must call Leave.
+func (c *Coordinator) WatchStall(key *driver.Key) *StallWatch {
+	set := &c.forKey(key).stalls
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if set.byKey == nil {
+		set.byKey = map[string]*StallWatch{}
+	}
+	w := set.byKey[key.Lock]
+	if w == nil {
+		w = &StallWatch{set: set, key: key.Lock, since: time.Now()}
+		set.byKey[key.Lock] = w
+	}
+	w.calls++
+	return w
+}
+
+// Await returns true once the stall has lasted for d, or false if stop is closed first.
+func (w *StallWatch) Await(d time.Duration, stop <-chan struct{}) bool {
+	for {
+		w.set.mu.Lock()
+		left := d - time.Since(w.since)
+		w.set.mu.Unlock()
+		if left <= 0 {
+			return true
+		}
+		select {
+		case <-time.After(left):
+		case <-stop:
+			return false
+		}
+	}
+}
+
+// Leave removes a call whose wait has ended.
+func (w *StallWatch) Leave(granted bool) {
+	w.set.mu.Lock()
+	defer w.set.mu.Unlock()
+	if granted {
+		w.since = time.Now()
+	}
+	if w.calls--; w.calls == 0 {
+		delete(w.set.byKey, w.key)
+	}
+}
