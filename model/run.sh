@@ -72,6 +72,10 @@ clock|ALWAYS_LEADS||error
 clock|LONG_BURST||error
 clock|LOST_YOUNG||error
 clock|RELEASED_RESTARTS||error
+multi|-||nothing
+multi|-|-DSTUCK|nothing
+multi|KEEPS_LATER||error
+multi|KEEPS_EARLIER|-DSTUCK|error
 claim|-||nothing
 rwlock|-||nothing
 order|-||nothing
