@@ -64,6 +64,7 @@ type Event struct {
 	// OwnToken, on every Acquired, GaveUp and Failed event.
 	Try       bool          `json:",omitempty"` // the call does not wait
 	Several   bool          `json:",omitempty"` // the call holds some names while it waits for others
+	Stuck     bool          `json:",omitempty"` // the call needs one other name, which is never free
 	LockerTTL time.Duration `json:",omitempty"` // of a claim's Locker; 0 means TTL
 	Patience  time.Duration `json:",omitempty"` // how long the call may wait, if known
 

@@ -8,6 +8,7 @@ import (
 // checkIdle limits each stretch of c's wait in which it could have had the name.
 // The limit grows by a check after an expiry, by the time to recover after a fault,
 // and by one grant if a conflicting call met a fault and may have gone silent.
+// Each call that also needs a stuck name may hold this one until its wait stalls.
 func (p *progress) checkIdle(c *call, others []*call, faults []Fault) {
 	for _, idle := range c.wait().gaps(p.obstacles(c, others, faults), 1) {
 		rule, limit := Idle, p.prompt()
@@ -19,6 +20,9 @@ func (p *progress) checkIdle(c *call, others []*call, faults []Fault) {
 			extra = p.recovery()
 		}
 		for _, other := range append(others, c) {
+			if other.Stuck && other.Called <= idle.To && idle.From <= other.At {
+				limit += stallLimit + p.prompt()
+			}
 			if other.expires && other.ended <= idle.From && idle.From <= other.freed+checkInterval {
 				extra = max(extra, checkInterval)
 			}
@@ -70,6 +74,7 @@ func (p *progress) obstacles(c *call, others []*call, faults []Fault) (all []Win
 		}
 		holds = append(holds, other.doubts...)
 		switch {
+		case other.Stuck: // see checkIdle
 		case other.Several && (!c.Several || c.Shared): // two that wait for each other are deadlocked
 			holds = append(holds, Window{other.Called, other.freed})
 		case other.Kind == Acquired:

@@ -71,6 +71,7 @@ const (
 	fairnessWindow     = 40 * time.Millisecond
 	pollersWindow      = 300 * time.Millisecond // once a claim with the caller's token was seen
 	longestYield       = 100 * time.Millisecond
+	stallLimit         = 100 * time.Millisecond // after which a call for several names releases them
 	checkInterval      = 650 * time.Millisecond // near the front of the queue
 	pollInterval       = 250 * time.Millisecond // without pub/sub; also the pause for such waiters
 	silenceLimit       = 1500 * time.Millisecond
@@ -150,6 +151,9 @@ func checkProgress(events []Event, c *Conditions, r *Report) {
 		for _, c := range calls {
 			if c.settled == 0 {
 				r.Undisturbed++
+			}
+			if c.Stuck { // it has to wait, and to fail
+				continue
 			}
 			if c.Kind == GaveUp && c.settled == 0 {
 				p.checkHeld(c)

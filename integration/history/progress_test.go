@@ -42,6 +42,7 @@ func served(worker, called, granted, released int, edits ...func(*Event)) []Even
 
 func reader(e *Event)  { e.Shared = true }
 func several(e *Event) { e.Several = true }
+func stuck(e *Event)   { e.Several, e.Stuck = true, true }
 func try(e *Event)     { e.Try = true }
 func failed(e *Event)  { e.Kind = Failed }
 func claimFor(ttl time.Duration) func(*Event) {
@@ -105,6 +106,9 @@ func TestProgress(t *testing.T) {
 		{name: "late after a done mark", want: Idle, history: append(grantedAt(2310), done)},
 		{name: "prompt for each of two names", history: events{served(1, 0, 310, 400, several)}},
 		{name: "deadlock", want: Idle, history: events{refused(1, 0, 320, several), refused(2, 0, 320, several)}},
+		{name: "prompt beside a call for a stuck name", history: append(grantedAt(420), refused(1, 0, 900, stuck))},
+		{name: "blocked by a call for a stuck name", want: Idle,
+			history: append(grantedAt(430), refused(1, 0, 900, stuck))},
 		{name: "waiter cut off", faults: fault(1, 0, 9000), history: events{served(1, 0, 11_000, 11_100)}},
 		{name: "another worker cut off", want: Idle, faults: fault(2, 0, 9000),
 			history: events{served(1, 0, 9000, 9100)}},

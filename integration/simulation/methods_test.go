@@ -12,6 +12,9 @@ import (
 // allNames are the names that DoAll uses. One sorts before name, and one after.
 var allNames = []string{"m", name, "o"}
 
+// stuckName sorts after name, so a call for both holds name first.
+const stuckName = "z"
+
 var (
 	errJob      = errors.New("the job failed")
 	errHandover = errors.New("the handover failed")
@@ -63,6 +66,9 @@ func (c *caller) once(ctx, waiting context.Context, l *lock.Locker, e history.Ev
 func (c *caller) doAll(ctx, waiting context.Context, l *lock.Locker, e history.Event, hold time.Duration) error {
 	var names []string
 	chosen := pick(c.dice, allNames, allNames[:2], allNames[1:])
+	if e.Stuck {
+		chosen = []string{name, stuckName}
+	}
 	for _, i := range c.Perm(len(chosen)) {
 		names = append(names, chosen[i])
 	}

@@ -30,6 +30,7 @@ type plan struct {
 	offset    time.Duration   // of the start, within the period of the fairness windows
 	faulty    bool
 	noPubSub  bool    // the servers refuse subscriptions
+	stuck     bool    // a crashed holder has stuckName
 	claims    float64 // the share of groups that take claims
 	phases    []phase
 }

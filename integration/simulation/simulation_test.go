@@ -64,6 +64,15 @@ func TestPubSubDenied(t *testing.T) {
 	}
 }
 
+// The first tenth of the seeds runs again beside calls that also need a stuck name.
+func TestStuckName(t *testing.T) {
+	for seed := *firstSeed; seed < *firstSeed+(*seeds+9)/10; seed++ {
+		p := newPlan(seed).vary(seed)
+		p.addStuckName()
+		runSeed(t, seed, p)
+	}
+}
+
 // These seeds found faults that few others show. They mean something only while
 // newPlan draws the same values for them.
 func TestSeedsThatFoundFaults(t *testing.T) {

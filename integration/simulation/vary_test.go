@@ -12,6 +12,7 @@ const (
 	once     = "Once"
 	handover = "Handover"
 	doAll    = "DoAll"
+	doStuck  = "DoAll with a stuck name"
 )
 
 // vary adds options and methods to a plan, and returns it. It has dice of its
@@ -63,6 +64,22 @@ func (p *plan) addFlushes(d dice) {
 	for i := range p.phases {
 		if p.faulty && p.fencing != "counter" {
 			p.phases[i].faults = append(p.phases[i].faults, fault{kind: flush, after: d.Float64()})
+		}
+	}
+}
+
+// addStuckName replaces the faults with a crashed holder of stuckName, for which
+// one goroutine of each process keeps asking.
+func (p *plan) addStuckName() {
+	p.stuck, p.grace = true, 0
+	for i := range p.phases {
+		ph := &p.phases[i]
+		ph.faults = nil
+		for process := range p.ttls {
+			ph.groups = append(ph.groups, group{
+				process: process + 1, goroutines: 1, method: doStuck,
+				patience: 20 * time.Second, maxWait: process%2 == 0, pause: p.pace,
+			})
 		}
 	}
 }

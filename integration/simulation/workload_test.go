@@ -114,8 +114,8 @@ func (c *caller) callOnce(ctx context.Context) {
 		call, e.LockerTTL = c.claim, pr.ttl
 	case c.method == once:
 		call = c.once
-	case c.method == doAll:
-		call, e.Several, e.Try = c.doAll, true, false
+	case c.method == doAll, c.method == doStuck:
+		call, e.Several, e.Stuck, e.Try = c.doAll, true, c.method == doStuck, false
 	}
 	if !c.claims {
 		locker = locker.With(lock.WithTTL(e.TTL))

@@ -19,6 +19,7 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/integration/history"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/redlock"
 	"github.com/lock/lock/rwlock"
 	"github.com/lock/lock/semaphore"
@@ -100,6 +101,9 @@ func newWorld(t *testing.T, p *plan, seed uint64) *world {
 		}
 		pr.read, pr.write = p.lockers(clients, ttl)
 		w.processes = append(w.processes, pr)
+	}
+	for i := 0; p.stuck && i < max(1, p.permits); i++ {
+		testenv.Must(w.processes[0].write.TryClaim(t.Context(), stuckName, "", day))
 	}
 	return w
 }
@@ -190,7 +194,9 @@ func (w *world) inject(f fault, running *sync.WaitGroup) {
 func (w *world) key() string { return w.processes[0].write.Key(name) }
 
 func (w *world) isLockKey(key string) bool {
-	return slices.ContainsFunc(allNames, func(name string) bool { return key == w.processes[0].write.Key(name) })
+	return slices.ContainsFunc(append(allNames, stuckName), func(name string) bool {
+		return key == w.processes[0].write.Key(name)
+	})
 }
 
 // recordLease records the longest lease that a majority of the nodes have.
