@@ -96,6 +96,34 @@ var featureTests = []test{
 		}
 		all.Wait()
 	}},
+	{"DoAll releases its locks during a long wait", func(t *testing.T, b *harness) {
+		l, other := b.locker(t, lock.WithFencing()), b.locker(t, lock.WithFencing())
+		names := []string{b.name(), b.name()}
+		slices.SortFunc(names, func(x, y string) int { return strings.Compare(l.Key(x), l.Key(y)) })
+		stuck := acquire(t, other, names[1])
+		waiting, notify := context.WithCancel(testContext(t))
+		defer notify()
+		l = l.With(lock.WithObserver(func(e lock.Event) {
+			if e.Kind == lock.Waiting && e.Name == names[1] {
+				notify()
+			}
+		}))
+		var fence lock.Fence
+		done := make(chan error, 1)
+		go func() {
+			done <- l.DoAll(testContext(t), names, func(ctx context.Context) error {
+				lk, _ := lock.FromContextByName(ctx, names[0])
+				fence = lk.Fence()
+				return nil
+			})
+		}()
+		<-waiting.Done()
+		between := acquire(t, other, names[0])
+		release(t, between)
+		release(t, stuck)
+		require.NoError(t, <-done)
+		require.Greater(t, fence, between.Fence())
+	}},
 	{"DoAll names the lost lock", func(t *testing.T, b *harness) {
 		l, other, names := b.locker(t, lock.WithFencing()), b.locker(t), []string{b.name(), b.name(), b.name()}
 		var first *lock.Error

@@ -45,28 +45,27 @@ func TestAcquireAllDoesNotWaitForOwnMinHold(t *testing.T) {
 	})
 }
 
+// A renewal finds the loss before the wait for b stalls.
 func TestAcquireAllReacquiresLockLostWhileWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := locktest.New(t)
-		l, other := lock.NewWithStore(m), lock.NewWithStore(m)
+		l, other := lock.NewWithStore(m, lock.WithTTL(100*time.Millisecond)), lock.NewWithStore(m)
 		b, err := other.Acquire(t.Context(), "b")
 		require.NoError(t, err)
-		time.AfterFunc(20*time.Second, func() { m.Lose("a") })
-		time.AfterFunc(30*time.Second, func() { _ = b.Release(context.Background()) })
+		time.AfterFunc(10*time.Millisecond, func() { m.Lose("a") })
+		time.AfterFunc(80*time.Millisecond, func() { _ = b.Release(context.Background()) })
 		all, err := l.AcquireAll(t.Context(), []string{"a", "b"})
 		require.NoError(t, err)
-		defer func() { _ = all.Release(context.Background()) }()
-		for _, lk := range all {
-			require.True(t, lk.Valid(), lk.Name())
-		}
+		require.Equal(t, []string{"a", "b"}, m.Held())
+		require.NoError(t, all.Release(t.Context()))
 	})
 }
 
-// The store goes silent shortly before the wait for b ends, so the rollback of
-// a gets no reply.
+// The store goes silent before the wait for b stalls, so the release of a has
+// no reply when that wait ends.
 func TestAcquireAllReturnsOnTimeWhenRollbackHangs(t *testing.T) {
 	for end, opts := range map[string][]lock.Option{
-		"the context": nil, "WithMaxWait": {lock.WithMaxWait(3 * time.Second)},
+		"the context": nil, "WithMaxWait": {lock.WithMaxWait(time.Second)},
 	} {
 		t.Run(end, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -74,14 +73,14 @@ func TestAcquireAllReturnsOnTimeWhenRollbackHangs(t *testing.T) {
 				l := lock.NewWithStore(m, opts...)
 				m.Take("b", time.Minute)
 				ctx, cancel := context.WithCancel(t.Context())
-				time.AfterFunc(2900*time.Millisecond, m.Silence)
+				time.AfterFunc(50*time.Millisecond, m.Silence)
 				if opts == nil {
-					time.AfterFunc(3*time.Second, cancel)
+					time.AfterFunc(time.Second, cancel)
 				}
 				start := time.Now()
 				_, err := l.AcquireAll(ctx, []string{"a", "b"})
 				require.Error(t, err)
-				require.Less(t, time.Since(start), 3100*time.Millisecond)
+				require.Less(t, time.Since(start), 1100*time.Millisecond)
 				m.Heal()
 				require.NoError(t, l.Wait(t.Context()))
 				require.Empty(t, m.Held())

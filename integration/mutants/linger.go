@@ -111,7 +111,7 @@ var lingerMutants = []Mutant{
 	},
 	{
 		Name: "lingering after a rollback",
-		File: "multi.go",
+		File: "multi_acquire.go",
 		Old:  "g.ForbidLinger()",
 		New:  "_ = g",
 

@@ -4,11 +4,27 @@ package mutants
 var multiMutants = []Mutant{
 	{
 		Name: "later locks held while waiting for an earlier one",
-		File: "internal/coordinator/ordered.go",
-		Old:  "\t\trollBackRange(next, end)\n",
+		File: "multi_acquire.go",
+		Old:  "m.rollBackFrom(ctx, i, false)",
 		New:  "",
 
-		Package: coordinator, Run: "TestAcquireInOrderWaitsWithoutLaterItems",
+		Package: clienttest, Run: "TestAcquireAllWaitsWithoutLaterLocks",
+	},
+	{
+		Name: "earlier locks held while waiting for a stuck name",
+		File: "multi_acquire.go",
+		Old:  "m.release(ctx, releasing, m.grants[:i])",
+		New:  "",
+
+		Package: simulation, Run: "TestStuckName", Says: ": idle: ",
+	},
+	{
+		Name: "a call for several busy names starves",
+		File: "multi_acquire.go",
+		Old:  "m.patience = max(m.patience, 2*m.stalled)",
+		New:  "",
+
+		Package: clienttest, Run: "TestDoAllDoesNotStarve",
 	},
 	{
 		Name: "group release through a sharding proxy reported as lost",

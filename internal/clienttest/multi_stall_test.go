@@ -1,0 +1,227 @@
+package clienttest_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+)
+
+func workFor(d time.Duration) func(context.Context) error {
+	return func(context.Context) error {
+		time.Sleep(d)
+		return nil
+	}
+}
+
+// holdBetween makes another process hold name, at times in milliseconds from now.
+func holdBetween(t *testing.T, w *testenv.World, name string, from, to time.Duration) {
+	l := w.Direct(t)
+	hold := func() {
+		if lk, err := l.TryAcquire(t.Context(), name); assert.NoError(t, err) {
+			time.AfterFunc((to-from)*time.Millisecond, func() { _ = lk.Release(context.Background()) })
+		}
+	}
+	if from == 0 {
+		hold()
+	} else {
+		time.AfterFunc(from*time.Millisecond, hold)
+	}
+}
+
+// The fence of a counts how often it was acquired.
+func TestAcquireAllReleasesOnlyAfterStall(t *testing.T) {
+	for wait, fence := range map[time.Duration]lock.Fence{99: 1, 101: 2} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			events := map[lock.EventKind]lock.Fence{}
+			l := w.Locker(t, lock.WithFencing(), lock.WithObserver(func(e lock.Event) { events[e.Kind]++ }))
+			testenv.SkipFairnessWindow()
+			holdBetween(t, w, "b", 0, wait)
+			all := acquireAll(t, l, "a", "b")
+			require.Equal(t, fence, all[0].Fence())
+			require.NoError(t, all.Release(t.Context()))
+			testenv.Settle(t, l)
+			require.Equal(t, map[lock.EventKind]lock.Fence{
+				lock.Refused: 1, lock.Waiting: 1, lock.Granted: fence + 1, lock.Released: fence + 1,
+			}, events)
+		})
+	}
+}
+
+func TestAcquireAllKeepsLocksOnSlowLink(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t, lock.WithFencing())
+		require.NoError(t, acquireAll(t, l, "x", "y").Release(t.Context()))
+		w.Proxy.Latency(150 * time.Millisecond)
+		holdBetween(t, w, "a", 0, 3000)
+		all := acquireAll(t, l, "a", "b") // b is free, but takes a round trip
+		require.EqualValues(t, 1, all[0].Fence())
+		w.Proxy.Latency(0)
+		require.NoError(t, all.Release(t.Context()))
+	})
+}
+
+func TestDoAllKeepsLocksWhileQueueMoves(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t, lock.WithFencing())
+		testenv.SkipFairnessWindow()
+		var calls sync.WaitGroup
+		for _, name := range several {
+			calls.Go(func() {
+				assert.NoError(t, l.DoAll(t.Context(), []string{name, "z"}, func(ctx context.Context) error {
+					lk, _ := lock.FromContextByName(ctx, name)
+					assert.EqualValues(t, 1, lk.Fence())
+					return workFor(99 * time.Millisecond)(ctx)
+				}))
+			})
+		}
+		calls.Wait()
+	})
+}
+
+// holdBetween fails if it finds a name held.
+func TestAcquireAllWaitsWithoutLaterLocks(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		start := testenv.SkipFairnessWindow()
+		holdBetween(t, w, "b", 0, 300)
+		holdBetween(t, w, "c", 1, 2)
+		holdBetween(t, w, "a", 200, 500)
+		holdBetween(t, w, "b", 301, 302)
+		require.NoError(t, acquireAll(t, w.Locker(t), "a", "b", "c").Release(t.Context()))
+		require.Equal(t, 500*time.Millisecond, time.Since(start))
+	})
+}
+
+func TestAcquireAllPatienceGrowsAfterLosingName(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		testenv.SkipFairnessWindow()
+		holdBetween(t, w, "b", 0, 300)
+		holdBetween(t, w, "a", 200, 400)
+		holdBetween(t, w, "b", 350, 1200)
+		time.AfterFunc(999*time.Millisecond, func() { assert.True(t, w.Mini.Exists("lock:a")) })
+		holdBetween(t, w, "a", 1001, 1002) // twice the first wait after a was granted
+		require.NoError(t, acquireAll(t, w.Locker(t), "a", "b").Release(t.Context()))
+	})
+}
+
+func TestAcquireAllMaxWaitAppliesOncePerName(t *testing.T) {
+	for until, want := range map[time.Duration]error{999: nil, 1001: lock.ErrHeld} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			start := testenv.SkipFairnessWindow()
+			holdBetween(t, w, "a", 0, 300)
+			holdBetween(t, w, "b", 0, 600)
+			holdBetween(t, w, "a", 500, 800)
+			holdBetween(t, w, "b", 700, until)
+			l := w.Locker(t, lock.WithMaxWait(500*time.Millisecond))
+			require.ErrorIs(t, l.DoAll(t.Context(), []string{"a", "b"}, workFor(0)), want)
+			require.Equal(t, min(until, 1000)*time.Millisecond, time.Since(start))
+			time.Sleep(time.Second) // outlasts the rival
+		})
+	}
+}
+
+// The release of a is slow, so a is acquired again long after b.
+func TestAcquireAllMaxHoldCountsFromLastAcquire(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t, lock.WithTTL(time.Second), lock.WithMaxHold(2*time.Second))
+		w.Proxy.On(testenv.Runs("pass"), redistest.DelayReply(500*time.Millisecond)).Times(1)
+		holdBetween(t, w, "b", 0, 150)
+		all := acquireAll(t, l, "a", "b")
+		start := time.Now()
+		<-all.Context().Done()
+		require.InDelta(t, 2*time.Second, time.Since(start), float64(20*time.Millisecond))
+		require.ErrorIs(t, all.Release(t.Context()), lock.ErrLost)
+	})
+}
+
+func TestAcquireAllStallIgnoresMinHold(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t, lock.WithMinHold(time.Minute))
+		holdBetween(t, w, "b", 0, 1000)
+		holdBetween(t, w, "a", 200, 300)
+		require.NoError(t, acquireAll(t, l, "a", "b").Release(t.Context()))
+		require.InDelta(t, time.Minute, w.Mini.TTL("lock:a"), float64(time.Millisecond))
+	})
+}
+
+func TestDoAllPropagatesPanicFromReleaseInStall(t *testing.T) {
+	passes := func(args []any) bool { return testenv.IsScript("pass", args) }
+	withFuse(t, passes, func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
+		holdBetween(t, w, "b", 0, 500)
+		fu.left.Store(1)
+		require.PanicsWithValue(t, fu.value, func() { _ = l.DoAll(t.Context(), []string{"a", "b"}, workFor(0)) })
+		testenv.Settle(t, l)
+		require.False(t, w.Mini.Exists("lock:a") || w.Mini.Exists("lock:b"))
+	})
+}
+
+// Three processes loop on each name, so a turn comes within 600 ms.
+func TestDoAllDoesNotStarve(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		var rivals sync.WaitGroup
+		defer rivals.Wait()
+		defer cancel()
+		for i := range 9 {
+			l := w.Direct(t)
+			rivals.Go(func() {
+				for ctx.Err() == nil {
+					_ = l.Do(ctx, several[i%3], workFor(200*time.Millisecond))
+				}
+			})
+			time.Sleep(23 * time.Millisecond)
+		}
+		start := time.Now()
+		require.NoError(t, w.Locker(t).DoAll(ctx, several[:3], workFor(0)))
+		require.Less(t, time.Since(start), 2*3*600*time.Millisecond)
+	})
+}
+
+func TestStuckNameDelaysOnlyItsCalls(t *testing.T) {
+	testenv.SkipIfShort(t, "runs thousands of scripts")
+	for name, c := range map[string]struct {
+		accounts, perCall, perSecond int
+		shared                       []string
+	}{
+		"two names":     {accounts: 20, perCall: 2, perSecond: 30},
+		"five names":    {accounts: 100, perCall: 5, perSecond: 100},
+		"a shared name": {accounts: 4, perCall: 1, perSecond: 60, shared: []string{"a"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				account := func(i int) string { return fmt.Sprintf("n%02d", i) }
+				stuck, limit := account(c.accounts-1), lock.WithMaxWait(5*time.Second)
+				require.NoError(t, w.Mini.Set("lock:"+stuck, "a crashed holder"))
+				lockers := []*lock.Locker{w.Locker(t, limit), w.Locker(t, limit), w.Locker(t, limit)}
+				random := rand.New(rand.NewPCG(1, 2))
+				var calls sync.WaitGroup
+				for i := range 3 * c.perSecond {
+					time.Sleep(time.Second / time.Duration(c.perSecond))
+					names, start := slices.Clone(c.shared), time.Now()
+					for _, k := range random.Perm(c.accounts)[:c.perCall] {
+						names = append(names, account(k))
+					}
+					calls.Go(func() {
+						err := lockers[i%3].DoAll(t.Context(), names, workFor(5*time.Millisecond))
+						if slices.Contains(names, stuck) {
+							assert.ErrorIs(t, err, lock.ErrHeld)
+						} else if assert.NoError(t, err) {
+							assert.Less(t, time.Since(start), 400*time.Millisecond, "100 ms for each Locker")
+						}
+					})
+				}
+				calls.Wait()
+			})
+		})
+	}
+}
