@@ -48,12 +48,13 @@ func (l *Locker) DoAll(ctx context.Context, names []string, fn func(ctx context.
 // AcquireAll and DoAll cannot deadlock with each other. Up to 256 free locks
 // are acquired in one round trip. In a Cluster, that requires names in one slot.
 //
-// A stuck name does not block the others. Once this Locker's calls have waited
-// for a lock for 100 ms without any of them getting it, they release their other
-// locks and keep waiting. Each acquires those again afterwards, with new fences.
+// A call does not keep locks while it waits for a stuck name. If none of this
+// Locker's calls that wait with other locks has got that name for 100 ms, they
+// release those locks and keep waiting. If their queue has been moving, the limit
+// is one second. Each call acquires its locks again afterwards, with new fences.
 // If one is no longer free, the call starts again from there. So that it cannot
-// starve, it then allows twice its last wait instead of 100 ms. It also starts
-// again if a lock is lost during the wait.
+// starve, its limit is then twice its last wait. It also starts again if a lock
+// is lost during the wait.
 //
 // [WithMaxWait] limits each wait separately, and the whole call to that time for
 // each name. A wait for a lock that was released or lost gets only the time that

@@ -39,7 +39,7 @@ type multiAcquisition struct {
 }
 
 // run acquires all locks. After an error or a panic, it holds none.
-func (m *multiAcquisition) run(ctx context.Context) error {
+func (m *multiAcquisition) run(ctx context.Context) (err error) {
 	n, completed := len(m.reqs), false
 	defer func() {
 		if !completed {
@@ -50,7 +50,7 @@ func (m *multiAcquisition) run(ctx context.Context) error {
 		end := min(next+batchSize, n)
 		if next < m.released {
 			end = min(end, m.released) // the call may hold the lock after these
-			m.try(ctx, next, end)
+			m.tryAgain(ctx, next, end)
 		} else if end-next > 1 { // a wait begins with a try anyway
 			m.try(ctx, next, end)
 		}
@@ -58,20 +58,21 @@ func (m *multiAcquisition) run(ctx context.Context) error {
 			next++
 		}
 		batchSize = min(2*batchSize, coordinator.MaxConcurrent)
+		restart := false
 		if next < end {
-			if err := m.wait(ctx, next); err != nil {
+			if restart, err = m.wait(ctx, next); err != nil {
 				return err
 			}
 			next, batchSize = next+1, 2 // the next locks may be busy too, so waste few tries
 		}
-		if next == n && m.grants[0] != nil && !lease.AllHeld(m.grants) {
+		if next == n && !restart && !lease.AllHeld(m.grants) {
 			if m.locker.opts.maxWait > 0 && m.timeLeft(m.waits) <= 0 {
 				return m.lossError()
 			}
 			m.rollBackFrom(ctx, 0, false)
-			m.released = n
+			m.released, restart = n, true
 		}
-		if m.grants[0] == nil { // after a stall or a loss
+		if restart {
 			next, batchSize = 0, coordinator.MaxConcurrent
 		}
 	}
@@ -83,7 +84,7 @@ func (m *multiAcquisition) run(ctx context.Context) error {
 // released lock gets only the time that the other waits have left over.
 func (m *multiAcquisition) maxWait(i int) time.Duration {
 	limit, waits := m.locker.opts.maxWait, m.waits
-	if m.released == 0 {
+	if limit == 0 || m.released == 0 {
 		return limit
 	}
 	if i >= m.released {
@@ -126,8 +127,23 @@ func (m *multiAcquisition) try(ctx context.Context, first, end int) {
 	}
 }
 
-// wait releases the locks after i, and acquires lock i.
-func (m *multiAcquisition) wait(ctx context.Context, i int) (err error) {
+// tryAgain is try for released locks. Readers and holders of permits come back
+// together, and AcquireFree would admit only one of them, so they use separate tries.
+func (m *multiAcquisition) tryAgain(ctx context.Context, first, end int) {
+	if !m.reqs[first].Terms.Shared() {
+		m.try(ctx, first, end)
+		return
+	}
+	coordinator.Concurrently(end-first, func(k int) {
+		req := m.reqs[first+k]
+		req.Try, req.MaxWait = true, m.maxWait(first+k)
+		m.grants[first+k], _ = m.locker.requestGrant(ctx, &req) // the wait reports an error that lasts
+	})
+}
+
+// wait releases the locks after i, and acquires lock i. If the wait stalled, the
+// earlier locks have been released too.
+func (m *multiAcquisition) wait(ctx context.Context, i int) (stalled bool, err error) {
 	if slices.ContainsFunc(m.grants[i:], func(g *lease.Grant) bool { return g != nil }) {
 		m.rollBackFrom(ctx, i, false)
 	}
@@ -140,14 +156,14 @@ func (m *multiAcquisition) wait(ctx context.Context, i int) (err error) {
 	}
 	if i == 0 {
 		m.grants[i], err = m.locker.requestGrant(ctx, &req)
-		return err
+		return false, err
 	}
 	began := time.Now()
 	err = m.waitHolding(ctx, &req, i)
-	if m.grants[0] == nil {
+	if stalled = m.grants[0] == nil; stalled {
 		m.released, m.stalled = i, max(time.Since(began), m.patience)
 	}
-	return err
+	return stalled, err
 }
 
 // waitHolding acquires lock i. If the wait stalls, another goroutine releases the

@@ -432,3 +432,26 @@ func TestWriterInheritsEntryThatWasMadeWhileItWaited(t *testing.T) {
 		requireAllRun(t, reader)
 	})
 }
+
+// The readers release a while they wait, and then all want it back at once.
+func TestStalledReadersKeepTheirTurn(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		p, holder := newProcess(t, w.Client), testenv.Acquire(t, direct(t, w).write, "z")
+		w.Proxy.Latency(time.Millisecond)
+		done := make(chan error, 10)
+		for range cap(done) {
+			go func() {
+				done <- p.read.DoAll(t.Context(), []string{"a", "z"}, func(context.Context) error { return nil })
+			}()
+		}
+		time.Sleep(500 * time.Millisecond)
+		writer := testenv.Wait(t, direct(t, w).write, "z")
+		testenv.Release(t, holder)
+		time.Sleep(500 * time.Millisecond)
+		assert.Len(t, done, cap(done))
+		requireAllRun(t, writer)
+		for range cap(done) {
+			require.NoError(t, <-done)
+		}
+	})
+}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -71,22 +72,29 @@ func TestAcquireAllKeepsLocksOnSlowLink(t *testing.T) {
 	})
 }
 
+// Two calls wait for z, and a third arrives when the first has got it. The fence
+// of its other lock counts how often that was acquired.
 func TestDoAllKeepsLocksWhileQueueMoves(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := w.Locker(t, lock.WithFencing())
-		testenv.SkipFairnessWindow()
-		var calls sync.WaitGroup
-		for _, name := range several {
-			calls.Go(func() {
-				assert.NoError(t, l.DoAll(t.Context(), []string{name, "z"}, func(ctx context.Context) error {
-					lk, _ := lock.FromContextByName(ctx, name)
-					assert.EqualValues(t, 1, lk.Fence())
-					return workFor(99 * time.Millisecond)(ctx)
-				}))
-			})
-		}
-		calls.Wait()
-	})
+	for _, c := range []struct {
+		before, after time.Duration // milliseconds without a grant
+		fence         lock.Fence
+	}{{999, 999, 1}, {999, 1001, 2}, {1001, 99, 1}, {1001, 101, 2}} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := w.Locker(t, lock.WithFencing())
+			testenv.SkipFairnessWindow()
+			holdBetween(t, w, "z", 0, c.before)
+			var calls sync.WaitGroup
+			for i, hold := range []time.Duration{c.after * time.Millisecond, 0} {
+				calls.Go(func() { assert.NoError(t, l.DoAll(t.Context(), []string{several[i], "z"}, workFor(hold))) })
+				synctest.Wait()
+			}
+			time.Sleep((c.before + 1) * time.Millisecond)
+			all := acquireAll(t, l, "c", "z")
+			require.Equal(t, c.fence, all[0].Fence(), "%+v", c)
+			require.NoError(t, all.Release(t.Context()))
+			calls.Wait()
+		})
+	}
 }
 
 // holdBetween fails if it finds a name held.
@@ -99,6 +107,22 @@ func TestAcquireAllWaitsWithoutLaterLocks(t *testing.T) {
 		holdBetween(t, w, "b", 301, 302)
 		require.NoError(t, acquireAll(t, w.Locker(t), "a", "b", "c").Release(t.Context()))
 		require.Equal(t, 500*time.Millisecond, time.Since(start))
+	})
+}
+
+// The call gets b, finds a taken, and gets no reply when it rolls b back.
+func TestAcquireAllRestartDoesNotBlockWaiters(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l, start := w.Locker(t), testenv.SkipFairnessWindow()
+		holdBetween(t, w, "b", 0, 300)
+		holdBetween(t, w, "a", 200, 400)
+		w.Proxy.On(redistest.All(testenv.Runs("pass"), redistest.Arg("lock:b")), redistest.SwallowReply()).Times(1)
+		done := make(chan error, 1)
+		go func() { done <- l.DoAll(t.Context(), []string{"a", "b"}, workFor(0)) }()
+		time.Sleep(350 * time.Millisecond)
+		require.NoError(t, l.Do(t.Context(), "a", workFor(0)))
+		require.Equal(t, 400*time.Millisecond, time.Since(start))
+		require.NoError(t, <-done)
 	})
 }
 

@@ -7,6 +7,10 @@ import (
 	"github.com/lock/lock/driver"
 )
 
+// maxTurnGap is the longest time between two grants in a queue that counts as
+// moving. It leaves room for the turns of other processes, which a watch cannot see.
+const maxTurnGap = time.Second
+
 // A StallWatch measures for how long calls have waited for one lock without any
 // of them getting it. The calls share it, so only the first has to wait to learn
 // that the lock is stuck.
@@ -15,8 +19,9 @@ type StallWatch struct {
 	key string
 
 	// set.mu guards these fields.
-	calls int
-	since time.Time // the first call's arrival, or the last grant
+	calls  int
+	since  time.Time // the first call's arrival, or the last grant
+	moving bool      // the last grant came within maxTurnGap
 }
 
 // stallWatches holds the watches that are in use.
@@ -42,11 +47,16 @@ func (c *Coordinator) WatchStall(key *driver.Key) *StallWatch {
 	return w
 }
 
-// Await returns true once the stall has lasted for d, or false if stop is closed first.
+// Await returns true once there has been no grant for d, and the queue no longer
+// counts as moving. It returns false if stop is closed first.
 func (w *StallWatch) Await(d time.Duration, stop <-chan struct{}) bool {
 	for {
 		w.set.mu.Lock()
-		left := d - time.Since(w.since)
+		limit := d
+		if w.moving {
+			limit = max(d, maxTurnGap)
+		}
+		left := limit - time.Since(w.since)
 		w.set.mu.Unlock()
 		if left <= 0 {
 			return true
@@ -64,7 +74,7 @@ func (w *StallWatch) Leave(granted bool) {
 	w.set.mu.Lock()
 	defer w.set.mu.Unlock()
 	if granted {
-		w.since = time.Now()
+		w.since, w.moving = time.Now(), time.Since(w.since) < maxTurnGap
 	}
 	if w.calls--; w.calls == 0 {
 		delete(w.set.byKey, w.key)
