@@ -48,19 +48,21 @@ func (l *Locker) DoAll(ctx context.Context, names []string, fn func(ctx context.
 // AcquireAll and DoAll cannot deadlock with each other. Up to 256 free locks
 // are acquired in one round trip. In a Cluster, that requires names in one slot.
 //
-// A call does not keep locks while it waits for a stuck name. If none of this
-// Locker's calls that wait with other locks has got that name for 100 ms, they
-// release those locks and keep waiting. If their queue has been moving, the limit
-// is one second. Each call acquires its locks again afterwards, with new fences.
-// If one is no longer free, the call starts again from there. So that it cannot
-// starve, its limit is then twice its last wait. It also starts again if a lock
-// is lost during the wait.
+// If a wait makes no progress for 100 ms, the call releases its other locks and
+// stays queued. Progress means that another such call of this Locker gets the
+// name; while that happens at least once a second, the calls keep their locks. A
+// call acquires the released locks again, with new fences, once there is progress.
+// If one is still taken when its turn comes, it waits for that lock and for the
+// later ones a second time. So that it cannot starve, it then allows twice its
+// last wait instead of 100 ms. If a lock is lost during a wait, it starts again.
 //
-// [WithMaxWait] limits each wait separately, and the whole call to that time for
-// each name. A wait for a lock that was released or lost gets only the time that
-// earlier waits have left over. If Redis does not reply, releasing locks can take
-// as long as another wait. [WithMaxHold] and [WithMinHold] count from the moment
-// when the last lock is acquired. A call can have at most 100,000 names.
+// [WithMaxWait] limits each wait separately, and the whole call to that time
+// multiplied by the number of names. A wait for a lock that was taken or lost
+// gets only the time that earlier waits have left over. If Redis does not reply,
+// releasing locks can take as long as another wait.
+//
+// [WithMaxHold] and [WithMinHold] count from the moment when the last lock is
+// acquired. A call can have at most 100,000 names.
 //
 // The error is that of the first lock that could not be acquired: see
 // [Locker.Acquire]. An observer receives events for every attempt and release,

@@ -19,27 +19,27 @@ const initialPatience = 100 * time.Millisecond
 //
 // The call tries the locks that it lacks, waits for the first that is not free,
 // and repeats that until it holds them all. While it waits, it holds no later
-// lock, so calls cannot deadlock. It holds the earlier locks only until the wait
-// stalls, so a stuck name does not block other names. If it then has to wait for
-// one of those again, its patience at least doubles, so it cannot starve.
+// lock, so calls cannot deadlock. It releases the earlier locks when the queue
+// stalls, so that a stuck name does not block them, and tries them again when the
+// queue moves. If it has to wait for one of those a second time, its patience at
+// least doubles, so it cannot starve.
 //
-// A queue that keeps moving is no stall. If its calls released their locks, each
-// would hold the busy name for one more round trip, and the queue could keep growing.
+// Calls in a moving queue keep their locks. Otherwise each would hold the busy
+// name for one more round trip, and the queue could keep growing.
 type multiAcquisition struct {
 	locker *Locker
 	reqs   []coordinator.Request // sorted by key
 	grants []*lease.Grant        // nil for each lock that the call lacks
 
-	released int           // the locks before this index were released at the last stall or loss
 	patience time.Duration // how long a stall may last
-	stalled  time.Duration // the last wait that stalled, or the patience then, if that is longer
+	released int           // the locks before this index were held before the last restart
 
 	start time.Time
 	waits int // not counting those for released locks
 }
 
 // run acquires all locks. After an error or a panic, it holds none.
-func (m *multiAcquisition) run(ctx context.Context) (err error) {
+func (m *multiAcquisition) run(ctx context.Context) error {
 	n, completed := len(m.reqs), false
 	defer func() {
 		if !completed {
@@ -49,31 +49,25 @@ func (m *multiAcquisition) run(ctx context.Context) (err error) {
 	for next, batchSize := 0, coordinator.MaxConcurrent; next < n; {
 		end := min(next+batchSize, n)
 		if next < m.released {
-			end = min(end, m.released) // the call may hold the lock after these
-			m.tryAgain(ctx, next, end)
-		} else if end-next > 1 { // a wait begins with a try anyway
+			end = min(end, m.released) // a batch has one limit on its wait
+		}
+		if end-next > 1 { // a wait begins with a try anyway
 			m.try(ctx, next, end)
 		}
-		for next < n && m.grants[next] != nil {
-			next++
-		}
-		batchSize = min(2*batchSize, coordinator.MaxConcurrent)
-		restart := false
-		if next < end {
-			if restart, err = m.wait(ctx, next); err != nil {
+		missing := slices.Index(m.grants[:end], nil)
+		next, batchSize = end, min(2*batchSize, coordinator.MaxConcurrent)
+		for ; missing >= 0; missing = slices.Index(m.grants[:missing], nil) {
+			if err := m.wait(ctx, missing); err != nil {
 				return err
 			}
-			next, batchSize = next+1, 2 // the next locks may be busy too, so waste few tries
+			next, batchSize = missing+1, 2 // the next locks may be busy too, so waste few tries
 		}
-		if next == n && !restart && !lease.AllHeld(m.grants) {
+		if next == n && !lease.AllHeld(m.grants) {
 			if m.locker.opts.maxWait > 0 && m.timeLeft(m.waits) <= 0 {
 				return m.lossError()
 			}
 			m.rollBackFrom(ctx, 0, false)
-			m.released, restart = n, true
-		}
-		if restart {
-			next, batchSize = 0, coordinator.MaxConcurrent
+			next, batchSize, m.released = 0, coordinator.MaxConcurrent, n
 		}
 	}
 	completed = true
@@ -83,14 +77,20 @@ func (m *multiAcquisition) run(ctx context.Context) (err error) {
 // maxWait returns the limit on a wait for lock i, or zero if there is none. A
 // released lock gets only the time that the other waits have left over.
 func (m *multiAcquisition) maxWait(i int) time.Duration {
-	limit, waits := m.locker.opts.maxWait, m.waits
-	if limit == 0 || m.released == 0 {
-		return limit
+	switch {
+	case m.released == 0:
+		return m.locker.opts.maxWait
+	case i < m.released:
+		return m.limit(m.waits)
+	default:
+		return m.limit(m.waits + 1)
 	}
-	if i >= m.released {
-		waits++
-	}
-	return min(limit, max(m.timeLeft(waits), time.Nanosecond))
+}
+
+// limit returns timeLeft as a value for Request.MaxWait, which is zero only
+// without WithMaxWait.
+func (m *multiAcquisition) limit(waits int) time.Duration {
+	return min(m.locker.opts.maxWait, max(m.timeLeft(waits), time.Nanosecond))
 }
 
 // timeLeft returns what remains of WithMaxWait for a number of waits. The call
@@ -127,47 +127,45 @@ func (m *multiAcquisition) try(ctx context.Context, first, end int) {
 	}
 }
 
-// tryAgain is try for released locks. Readers and holders of permits come back
-// together, and AcquireFree would admit only one of them, so they use separate tries.
-func (m *multiAcquisition) tryAgain(ctx context.Context, first, end int) {
-	if !m.reqs[first].Terms.Shared() {
-		m.try(ctx, first, end)
-		return
-	}
-	coordinator.Concurrently(end-first, func(k int) {
-		req := m.reqs[first+k]
-		req.Try, req.MaxWait = true, m.maxWait(first+k)
-		m.grants[first+k], _ = m.locker.requestGrant(ctx, &req) // the wait reports an error that lasts
+// tryAgain tries the locks before end that were released in a stall. It does not
+// use AcquireFree, which would admit only one of the readers that return together.
+func (m *multiAcquisition) tryAgain(ctx context.Context, end int) {
+	coordinator.Concurrently(end, func(i int) {
+		if m.grants[i] == nil {
+			req := m.reqs[i]
+			req.Try, req.MaxWait = true, m.limit(m.waits)
+			m.grants[i], _ = m.locker.requestGrant(ctx, &req) // a wait follows, and reports an error that lasts
+		}
 	})
 }
 
-// wait releases the locks after i, and acquires lock i. If the wait stalled, the
-// earlier locks have been released too.
-func (m *multiAcquisition) wait(ctx context.Context, i int) (stalled bool, err error) {
+// wait releases the locks after i, and acquires lock i. Afterwards the call lacks
+// any earlier lock that another caller took during a stall.
+func (m *multiAcquisition) wait(ctx context.Context, i int) (err error) {
 	if slices.ContainsFunc(m.grants[i:], func(g *lease.Grant) bool { return g != nil }) {
 		m.rollBackFrom(ctx, i, false)
 	}
 	req := m.reqs[i] // a copy, because it gets the observer of this wait
 	req.Try, req.MaxWait = false, m.maxWait(i)
-	if i < m.released {
-		m.patience = max(m.patience, 2*m.stalled)
-	} else {
+	if i >= m.released {
 		m.waits++
 	}
 	if i == 0 {
 		m.grants[i], err = m.locker.requestGrant(ctx, &req)
-		return false, err
+		return err
 	}
 	began := time.Now()
-	err = m.waitHolding(ctx, &req, i)
-	if stalled = m.grants[0] == nil; stalled {
-		m.released, m.stalled = i, max(time.Since(began), m.patience)
+	if err = m.waitHolding(ctx, &req, i); err != nil || !slices.Contains(m.grants[:i], nil) {
+		return err
 	}
-	return stalled, err
+	if m.tryAgain(ctx, i); slices.Contains(m.grants[:i], nil) {
+		m.released, m.patience = i, 2*max(m.patience, time.Since(began))
+	}
+	return nil
 }
 
-// waitHolding acquires lock i. If the wait stalls, another goroutine releases the
-// earlier locks, so the call keeps its entry in the queue.
+// waitHolding acquires lock i. Meanwhile another goroutine releases and retries
+// the earlier locks, so the call keeps its entry in the queue.
 func (m *multiAcquisition) waitHolding(ctx context.Context, req *coordinator.Request, i int) (err error) {
 	var watch *coordinator.StallWatch
 	queued, ended := make(chan struct{}), make(chan struct{})
@@ -175,35 +173,39 @@ func (m *multiAcquisition) waitHolding(ctx context.Context, req *coordinator.Req
 		watch = m.locker.core.coordinator.WatchStall(&req.Key)
 		close(queued)
 	})
-	releasing, stopReleasing := context.WithCancel(context.WithoutCancel(ctx))
+	following, stopFollowing := context.WithCancel(context.WithoutCancel(ctx))
 	acquire := func() {
 		defer func() { // also after a panic
 			close(ended)
 			if watch != nil {
 				watch.Leave(m.grants[i] != nil)
 			}
-			// From now on, a release that is under way delays the caller like any rollback.
+			// From now on, a command that is under way delays the caller like any rollback.
 			budget, cancel := rollbackBudget(ctx, m.locker.opts.maxWait, m.grants[i] == nil)
 			defer cancel()
 			select {
-			case <-releasing.Done():
+			case <-following.Done():
 			case <-budget.Done():
-				stopReleasing()
+				stopFollowing()
 			}
 		}()
 		m.grants[i], err = m.locker.requestGrant(ctx, req)
 	}
-	releaseOnStall := func() {
-		defer stopReleasing()
+	followQueue := func() {
+		defer stopFollowing()
 		select {
 		case <-ended:
 		case <-queued:
-			if watch.Await(m.patience, ended) {
-				m.release(ctx, releasing, m.grants[:i])
+			for watch.AwaitStall(m.patience, ended) {
+				m.release(ctx, following, m.grants[:i])
+				if !watch.AwaitMove(ended) {
+					return
+				}
+				m.tryAgain(following, i)
 			}
 		}
 	}
-	coordinator.Concurrently(2, func(k int) { []func(){acquire, releaseOnStall}[k]() })
+	coordinator.Concurrently(2, func(k int) { []func(){acquire, followQueue}[k]() })
 	return err
 }
 

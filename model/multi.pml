@@ -1,6 +1,7 @@
 /*
  * Three calls of AcquireAll, each for any set of three names. A name is a FIFO queue
- * whose first entry holds the lock. A waiting call may release its locks at any moment.
+ * whose first entry holds the lock. A waiting call may release its locks at any moment,
+ * and try them again while it waits for a name that is not stuck.
  *
  * Patience can grow without limit, so a call may also keep its locks for good, as older
  * releases do. With STUCK, a crashed holder has one name, and patience is finite.
@@ -20,6 +21,14 @@ inline release_from(first) {
     :: has(held, k) -> queue[k] ? _; held = held ^ (1 << k)
     :: else
     fi
+  }
+}
+
+inline retry(j) {
+  d_step {
+    j < missing && !has(stuck, missing) && has(wanted ^ held, j) && empty(queue[j]) ->
+    queue[j] ! id;
+    held = held | 1 << j
   }
 }
 
@@ -65,6 +74,8 @@ end:
     if
     :: d_step { queue[missing] ? [eval(id)] -> held = held | 1 << missing; missing = 0; patient = false }
     :: d_step { held && !patient -> release_from(0); k = 0 }; goto end
+    :: retry(0); goto end
+    :: retry(1); goto end
     fi
   od;
   atomic { release_from(0); unfinished = unfinished - !(wanted & stuck); wanted = 0 }

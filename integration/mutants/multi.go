@@ -13,7 +13,7 @@ var multiMutants = []Mutant{
 	{
 		Name: "earlier locks held while waiting for a stuck name",
 		File: "multi_acquire.go",
-		Old:  "m.release(ctx, releasing, m.grants[:i])",
+		Old:  "m.release(ctx, following, m.grants[:i])",
 		New:  "",
 
 		Package: simulation, Run: "TestStuckName", Says: ": idle: ",
@@ -21,8 +21,8 @@ var multiMutants = []Mutant{
 	{
 		Name: "a call for several busy names starves",
 		File: "multi_acquire.go",
-		Old:  "m.patience = max(m.patience, 2*m.stalled)",
-		New:  "",
+		Old:  "2*max(m.patience, time.Since(began))",
+		New:  "m.patience+0*time.Since(began)",
 
 		Package: clienttest, Run: "TestDoAllDoesNotStarve",
 	},

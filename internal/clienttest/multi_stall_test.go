@@ -97,6 +97,26 @@ func TestDoAllKeepsLocksWhileQueueMoves(t *testing.T) {
 	}
 }
 
+// The second call holds b whenever the queue for z moves, and again in its own turn.
+func TestDoAllAcquiresAgainBeforeItsTurn(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		testenv.SkipFairnessWindow()
+		holdBetween(t, w, "z", 0, 300)
+		var calls sync.WaitGroup
+		for _, name := range several[:2] {
+			calls.Go(func() { assert.NoError(t, l.DoAll(t.Context(), []string{name, "z"}, workFor(2*time.Second))) })
+			synctest.Wait()
+		}
+		start := time.Now()
+		for i, at := range []time.Duration{299, 301, 1301, 2301} {
+			time.Sleep(at*time.Millisecond - time.Since(start))
+			assert.Equal(t, i%2 == 1, w.Mini.Exists("lock:b"), "after %d ms", at)
+		}
+		calls.Wait()
+	})
+}
+
 // holdBetween fails if it finds a name held.
 func TestAcquireAllWaitsWithoutLaterLocks(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {

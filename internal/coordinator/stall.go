@@ -20,8 +20,9 @@ type StallWatch struct {
 
 	// set.mu guards these fields.
 	calls  int
-	since  time.Time // the first call's arrival, or the last grant
-	moving bool      // the last grant came within maxTurnGap
+	since  time.Time     // the first call's arrival, or the last grant
+	moving bool          // the last grant came within maxTurnGap
+	next   chan struct{} // closed and replaced at each grant
 }
 
 // stallWatches holds the watches that are in use.
@@ -40,16 +41,16 @@ func (c *Coordinator) WatchStall(key *driver.Key) *StallWatch {
 	}
 	w := set.byKey[key.Lock]
 	if w == nil {
-		w = &StallWatch{set: set, key: key.Lock, since: time.Now()}
+		w = &StallWatch{set: set, key: key.Lock, since: time.Now(), next: make(chan struct{})}
 		set.byKey[key.Lock] = w
 	}
 	w.calls++
 	return w
 }
 
-// Await returns true once there has been no grant for d, and the queue no longer
+// AwaitStall returns true once there has been no grant for d, and the queue no longer
 // counts as moving. It returns false if stop is closed first.
-func (w *StallWatch) Await(d time.Duration, stop <-chan struct{}) bool {
+func (w *StallWatch) AwaitStall(d time.Duration, stop <-chan struct{}) bool {
 	for {
 		w.set.mu.Lock()
 		limit := d
@@ -69,12 +70,35 @@ func (w *StallWatch) Await(d time.Duration, stop <-chan struct{}) bool {
 	}
 }
 
+// AwaitMove returns true once the queue counts as moving, or false if stop is closed.
+func (w *StallWatch) AwaitMove(stop <-chan struct{}) bool {
+	for {
+		w.set.mu.Lock()
+		moving, next := w.moving && time.Since(w.since) < maxTurnGap, w.next
+		w.set.mu.Unlock()
+		select {
+		case <-stop:
+			return false
+		default:
+		}
+		if moving {
+			return true
+		}
+		select {
+		case <-next:
+		case <-stop:
+		}
+	}
+}
+
 // Leave removes a call whose wait has ended.
 func (w *StallWatch) Leave(granted bool) {
 	w.set.mu.Lock()
 	defer w.set.mu.Unlock()
 	if granted {
 		w.since, w.moving = time.Now(), time.Since(w.since) < maxTurnGap
+		close(w.next)
+		w.next = make(chan struct{})
 	}
 	if w.calls--; w.calls == 0 {
 		delete(w.set.byKey, w.key)
