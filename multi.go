@@ -49,12 +49,13 @@ func (l *Locker) DoAll(ctx context.Context, names []string, fn func(ctx context.
 // are acquired in one round trip. In a Cluster, that requires names in one slot.
 //
 // If a wait makes no progress for 100 ms, the call releases its other locks and
-// stays queued. Progress means that another such call of this Locker gets the
-// name; while that happens at least once a second, the calls keep their locks. A
-// call acquires the released locks again, with new fences, once there is progress.
-// If one is still taken when its turn comes, it waits for that lock and for the
-// later ones a second time. So that it cannot starve, it then allows twice its
-// last wait instead of 100 ms. If a lock is lost during a wait, it starts again.
+// stays queued. Progress means that this Locker grants the name to another call of
+// AcquireAll or DoAll that waits with other locks. While that happens at least
+// once a second, the calls keep their locks. A call acquires the released locks
+// again, with new fences, when the queue moves or when it gets the name. If another
+// caller has one of them, it waits for that lock and the later ones a second time.
+// So that it cannot starve, it then keeps its locks for twice as long as its last
+// wait took. If a lock is lost during a wait, the call starts again.
 //
 // [WithMaxWait] limits each wait separately, and the whole call to that time
 // multiplied by the number of names. A wait for a lock that was taken or lost

@@ -51,7 +51,7 @@ func (c *Coordinator) WatchStall(key *driver.Key) *StallWatch {
 // AwaitStall returns true once there has been no grant for d, and the queue no longer
 // counts as moving. It returns false if stop is closed first.
 func (w *StallWatch) AwaitStall(d time.Duration, stop <-chan struct{}) bool {
-	for {
+	for !stopped(stop) {
 		w.set.mu.Lock()
 		limit := d
 		if w.moving {
@@ -65,22 +65,17 @@ func (w *StallWatch) AwaitStall(d time.Duration, stop <-chan struct{}) bool {
 		select {
 		case <-time.After(left):
 		case <-stop:
-			return false
 		}
 	}
+	return false
 }
 
 // AwaitMove returns true once the queue counts as moving, or false if stop is closed.
 func (w *StallWatch) AwaitMove(stop <-chan struct{}) bool {
-	for {
+	for !stopped(stop) {
 		w.set.mu.Lock()
 		moving, next := w.moving && time.Since(w.since) < maxTurnGap, w.next
 		w.set.mu.Unlock()
-		select {
-		case <-stop:
-			return false
-		default:
-		}
 		if moving {
 			return true
 		}
@@ -88,6 +83,16 @@ func (w *StallWatch) AwaitMove(stop <-chan struct{}) bool {
 		case <-next:
 		case <-stop:
 		}
+	}
+	return false
+}
+
+func stopped(stop <-chan struct{}) bool {
+	select {
+	case <-stop:
+		return true
+	default:
+		return false
 	}
 }
 

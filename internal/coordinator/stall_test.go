@@ -1,0 +1,20 @@
+package coordinator
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock/driver"
+)
+
+// A slow retry can outlast the wait. The call must then keep what it has acquired.
+func TestStallWatchReportsNoStallAfterWait(t *testing.T) {
+	c, stop := new(Coordinator), make(chan struct{})
+	w := c.WatchStall(&driver.Key{Lock: "n"})
+	require.True(t, w.AwaitStall(0, stop))
+	close(stop)
+	require.False(t, w.AwaitStall(0, stop))
+	w.Leave(true)
+	require.Empty(t, c.stalls.byKey)
+}
