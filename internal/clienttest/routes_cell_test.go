@@ -413,8 +413,11 @@ func (c *cell) checkEvents(long bool, end lock.EventKind) {
 			if len(c.locks) > 1 { // DoAll first tries all names at once
 				want = slices.Insert(want, 0, lock.Refused)
 			}
+		} else if c.route.wait > 0 { // DoAll releases it during the wait
+			want = slices.Insert(want, 0, lock.Granted, lock.Released)
 		}
 		var got []lock.EventKind
+		var fence lock.Fence
 		renewed := false
 		for _, e := range w.events {
 			switch {
@@ -426,12 +429,14 @@ func (c *cell) checkEvents(long bool, end lock.EventKind) {
 			case e.Kind == lock.Granted:
 				require.Equal(t, origin, e.From, "origin")
 				require.Equal(t, waited, e.Waited)
-				require.Equal(t, lk.Fence(), e.Fence)
+				require.True(t, fence == 0 || e.Fence > fence, "fences rise")
+				fence = e.Fence
 				require.Equal(t, w.ttl, e.TTL)
 			}
 			got = append(got, e.Kind)
 		}
 		require.Equal(t, want, got, "events")
+		require.Equal(t, lk.Fence(), fence)
 		if long && (w.maxHold == 0 || w.maxHold > w.ttl) {
 			require.True(t, renewed, "no Renewed event")
 		}

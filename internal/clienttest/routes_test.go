@@ -225,8 +225,8 @@ type lockRoute struct {
 	ticket bool          // the holder calls Handover instead of Release
 }
 
-// The waits end outside the fairness window. That of DoAll outlasts ShortTTL,
-// so the first name must be renewed meanwhile, whatever MaxHold is.
+// The waits end outside the fairness window. That of DoAll stalls, so the first
+// name is released and acquired again.
 var routes = []lockRoute{
 	{name: "free", names: []string{"a"}},
 	{name: "queue", names: []string{"a"}, wait: 300 * time.Millisecond},
