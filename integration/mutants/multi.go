@@ -68,9 +68,9 @@ var multiMutants = []Mutant{
 	},
 	{
 		Name: "group rollback blocks other waiters",
-		File: "internal/coordinator/multi.go",
-		Old:  "if missing >= 0 && slices.Contains(granted[missing:], true) {",
-		New:  "if false {",
+		File: "multi_acquire.go",
+		Old:  "m.locker.core.coordinator.Abandon(&m.reqs[i])",
+		New:  "",
 
 		Package: clienttest, Run: "TestAcquireAllRollbackDoesNotBlockWaiters",
 	},

@@ -84,14 +84,9 @@ func (c *Coordinator) tryEnter(key string) bool {
 	return free
 }
 
-// keepFirstPending abandons all failed tries except that of the first missing
-// lock. It abandons that one too if later locks were granted: those must be
-// rolled back first, and other waiters should not be held up meanwhile.
+// keepFirstPending abandons all failed tries except that of the first missing lock.
 func (c *Coordinator) keepFirstPending(reqs []Request, granted []bool, cancel context.CancelFunc) {
 	missing := slices.Index(granted, false)
-	if missing >= 0 && slices.Contains(granted[missing:], true) {
-		missing = -1
-	}
 	for i := range reqs {
 		if i != missing {
 			c.Abandon(&reqs[i])
