@@ -62,7 +62,7 @@ func keptFor(t *testing.T, l, holder, follower *lock.Locker, names []string) tim
 		pass(linger)
 		testenv.Release(t, lk)
 	}
-	pass(linger)
+	pass(linger / 2) // so that DoAll's wait does not stall
 	next := testenv.Wait(t, follower, "n")
 	pass(linger)
 	testenv.Release(t, held[len(held)-1])
