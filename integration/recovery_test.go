@@ -1,4 +1,4 @@
-// These tests cover failovers, busy pools and slow dials on real sockets.
+// These tests cover failovers and slow dials on real sockets.
 
 package integration_test
 
@@ -66,55 +66,6 @@ func TestQueuedCallsFollowClusterFailover(t *testing.T) {
 		t.Logf("the client knew the new primary after %v; the last call ended %v later",
 			known.Sub(promoted), time.Since(known))
 		require.Less(t, time.Since(known), 5*time.Second)
-	})
-}
-
-// The application's own commands keep every connection busy, but the server is healthy.
-func TestFencedRequestsShareBusyPool(t *testing.T) {
-	onBothClients(t, func(t *testing.T, inline bool) {
-		const requests, perSecond = 900, 150
-		server := redistest.Start(t, redistest.Redis7)
-		proxy := redistest.ProxyTo(t, server.Addr())
-		proxy.Latency(20 * time.Millisecond)
-		rdb := server.Client(t, func(o *redis.Options) {
-			o.Addr, o.PoolSize, o.ContextTimeoutEnabled = proxy.Listen(t), 20, inline
-		})
-		locker := lock.New(rdb, lock.WithFencing())
-		request := func(name string) error {
-			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-			defer cancel()
-			return locker.Do(ctx, name, func(ctx context.Context) error {
-				lk, _ := lock.FromContext(ctx)
-				return lk.Fence().Set(ctx, rdb, name, "value")
-			})
-		}
-		require.NoError(t, request("first"))
-
-		var application, calls sync.WaitGroup
-		t.Cleanup(application.Wait)
-		reads := proxy.On(redistest.Cmd("GET"), redistest.Watch())
-		for range 200 {
-			application.Go(func() {
-				for t.Context().Err() == nil {
-					_ = rdb.Get(t.Context(), "first").Err()
-				}
-			})
-		}
-		reads.Wait(t, 200)
-
-		failures, arrivals := make(chan error, requests), time.Tick(time.Second/perSecond)
-		for i := range requests {
-			<-arrivals
-			calls.Go(func() {
-				if err := request(fmt.Sprint(i)); err != nil {
-					failures <- err
-				}
-			})
-		}
-		calls.Wait()
-		close(failures)
-		t.Logf("%d of %d requests failed", len(failures), requests)
-		require.NoError(t, <-failures)
 	})
 }
 

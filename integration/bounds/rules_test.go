@@ -22,6 +22,7 @@ const (
 	halfOpenDelay   = 1300 * time.Millisecond
 	recoveryDelay   = 1500 * time.Millisecond // after a failover
 	setupRoundTrips = 5                       // for a handshake, and to load a script
+	busyPoolParts   = 5                       // of which the library gets one
 )
 
 // isOutage reports whether the callers' locks have no working server or quorum.
@@ -96,6 +97,9 @@ func (c cell) timeToServe(who role) time.Duration {
 		all = 0
 	}
 	d := 2 * time.Duration(own*setupRoundTrips+all/poolSize()) * roundTrip
+	if c.fault == busy && c.call.neverBatched { // the load gets only its share of the pool, instead of half
+		d += time.Duration((busyPoolParts-2)*c.load/poolSize()) * roundTrip
+	}
 	if c.fault == halfOpen {
 		d += time.Duration(own) * halfOpenDelay
 		d += time.Duration(min(all, loads[1])) * roundTrip // the first retries may share one new connection

@@ -2,6 +2,7 @@ package redistest
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
 	"maps"
@@ -122,9 +123,18 @@ func (p *Proxy) awaitDial(ctx context.Context) error {
 // connection as soon as it is accepted.
 func (p *Proxy) Listen(tb testing.TB) string {
 	tb.Helper()
+	return p.listen(tb, nil)
+}
+
+// listen is Listen, with TLS unless config is nil.
+func (p *Proxy) listen(tb testing.TB, config *tls.Config) string {
+	tb.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		tb.Fatal("redistest:", err)
+	}
+	if config != nil {
+		l = tls.NewListener(l, config)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

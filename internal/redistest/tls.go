@@ -52,9 +52,29 @@ func (s *TLSServer) TLSAddr() string { return net.JoinHostPort("127.0.0.1", s.ar
 
 // UseTLS is an option of [Server.Client] that selects the TLS port.
 func (s *TLSServer) UseTLS(o *redis.Options) {
+	o.Addr, o.TLSConfig = s.TLSAddr(), trusting(s.Cert)
+}
+
+// ListenTLS is [Proxy.Listen] for a port on which the proxy terminates TLS, as a
+// load balancer does. It also returns the configuration for clients. Latency does
+// not delay the TLS handshake.
+func (p *Proxy) ListenTLS(tb testing.TB) (string, *tls.Config) {
+	tb.Helper()
+	cert, key, err := selfSigned()
+	if err != nil {
+		tb.Fatal("redistest:", err)
+	}
+	pair, err := tls.X509KeyPair(cert, key)
+	if err != nil {
+		tb.Fatal("redistest:", err)
+	}
+	return p.listen(tb, &tls.Config{Certificates: []tls.Certificate{pair}}), trusting(cert)
+}
+
+func trusting(cert []byte) *tls.Config {
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(s.Cert)
-	o.Addr, o.TLSConfig = s.TLSAddr(), &tls.Config{RootCAs: roots}
+	roots.AppendCertsFromPEM(cert)
+	return &tls.Config{RootCAs: roots}
 }
 
 func selfSigned() (cert, key []byte, err error) {

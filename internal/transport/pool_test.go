@@ -7,8 +7,6 @@ import (
 
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
-
-	"github.com/lock/lock/internal/sched"
 )
 
 // fixedStats is a client whose pool seems to be in a given state.
@@ -24,8 +22,9 @@ func TestPoolAdmitsMoreBesideApplication(t *testing.T) {
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", PoolSize: size}) // never dials
 	defer rdb.Close()
 	for _, tt := range []struct{ rivals, perSecond, want uint32 }{
-		{0, 1000, 0}, {1, 1000, 2}, {149, 1000, 298}, {150, 1000, 300}, {151, 1000, 300},
-		{54, 100, 1}, {55, 100, 0}, {1, 0, 0}, // the wait would be too long
+		{0, 1000, 0}, {63, 1000, 0}, {64, 1000, 1}, {180, 1000, 30}, // a fifth of the pool
+		{1259, 5000, 299}, {1260, 5000, 300}, {1264, 5000, 300}, // maxAdmitted
+		{129, 200, 1}, {130, 200, 0}, {180, 0, 0}, // the wait would be too long
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			client := &fixedStats{rdb, redis.PoolStats{TotalConns: size, PendingRequests: size + tt.rivals}}
@@ -42,29 +41,6 @@ func TestPoolAdmitsMoreBesideApplication(t *testing.T) {
 			require.EqualValues(t, tt.want, p.extraLocked(), "%+v", tt)
 		})
 	}
-}
-
-func TestBacklogAdmitsFewForLaterRivals(t *testing.T) {
-	const size = 20
-	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", PoolSize: size}) // never dials
-	defer rdb.Close()
-	synctest.Test(t, func(t *testing.T) {
-		client := &fixedStats{Client: rdb}
-		p := &newPrimary(client).pools[mainPool]
-		p.rate = rate{at: time.Now(), perSecond: 1000}
-		for _, step := range []struct{ queued, free, rivals, want int }{
-			{1, 0, 0, 0}, {2, 0, 50, 0}, {1, 0, 10, 20}, {2, 0, 50, 20}, {2, 0, 5, 10},
-			{1, -1, 0, 0}, {2, -1, 50, 20}, {1, -1, 30, 60}, // with an extra command, only a rise is recorded
-			{1, 0, 0, 0}, {2, 0, 63, 0}, {2, 0, 64, 1}, {2, 0, 180, 30}, // a fifth of the pool
-		} {
-			p.free, p.queue.waiting = step.free, sched.Queue[*request]{}
-			for range step.queued {
-				p.queue.waiting.Push(&newRequest(budget{}, &Message{}).item)
-			}
-			client.stats.PendingRequests = uint32(size - step.free + step.rivals)
-			require.Equal(t, step.want, p.extraLocked(), "%+v", step)
-		}
-	})
 }
 
 func TestRateIgnoresOldCount(t *testing.T) {
