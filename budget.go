@@ -70,6 +70,9 @@ func releaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
+// lateRollback is how long a caller whose acquisition has ended waits for a release.
+const lateRollback = 50 * time.Millisecond
+
 // rollbackBudget returns a context for releasing locks that were never used.
 // The release continues in the background, so the caller waits at most maxWait,
 // if set, and only briefly if ctx has ended or the acquisition has failed.
@@ -78,10 +81,24 @@ func rollbackBudget(
 ) (context.Context, context.CancelFunc) {
 	switch {
 	case failed || ctx.Err() != nil:
-		return context.WithTimeout(context.WithoutCancel(ctx), 50*time.Millisecond)
+		return context.WithTimeout(context.WithoutCancel(ctx), lateRollback)
 	case maxWait > 0:
 		return context.WithTimeout(ctx, maxWait)
 	default:
 		return ctx, func() {}
 	}
+}
+
+// outlastWait returns a context for commands that run beside a wait. It ends
+// lateRollback after the wait's own limit, which is the deadline of ctx or maxWait.
+// Cancelling it then would not do, because only a deadline interrupts an inline command.
+func outlastWait(ctx context.Context, maxWait time.Duration) (context.Context, context.CancelFunc) {
+	end, limited := ctx.Deadline()
+	if maxWait > 0 && (!limited || maxWait < time.Until(end)) {
+		end, limited = time.Now().Add(maxWait), true
+	}
+	if !limited {
+		return context.WithCancel(context.WithoutCancel(ctx))
+	}
+	return context.WithDeadline(context.WithoutCancel(ctx), end.Add(lateRollback))
 }

@@ -48,19 +48,19 @@ func (l *Locker) DoAll(ctx context.Context, names []string, fn func(ctx context.
 // AcquireAll and DoAll cannot deadlock with each other. Up to 256 free locks
 // are acquired in one round trip. In a Cluster, that requires names in one slot.
 //
-// If a wait makes no progress for 100 ms, the call releases its other locks and
+// If a wait makes no progress for 5 ms, the call releases its other locks and
 // stays queued. Progress means that this Locker grants the name to another call of
 // AcquireAll or DoAll that waits with other locks. While that happens at least
 // once a second, the calls keep their locks. A call acquires the released locks
 // again, with new fences, when the queue moves or when it gets the name. If another
 // caller has one of them, it waits for that lock and the later ones a second time.
-// So that it cannot starve, it then keeps its locks for twice as long as its last
-// wait took. If a lock is lost during a wait, the call starts again.
+// So that it cannot starve, the 5 ms double after each release, and become at least
+// twice the last wait if that cost the call a lock. If a lock is lost during a wait,
+// the call starts again.
 //
 // [WithMaxWait] limits each wait separately, and the whole call to that time
-// multiplied by the number of names. A wait for a lock that was taken or lost
-// gets only the time that earlier waits have left over. If Redis does not reply,
-// releasing locks can take as long as another wait.
+// multiplied by the number of names. If Redis does not reply, releasing locks can
+// take as long as another wait.
 //
 // [WithMaxHold] and [WithMinHold] count from the moment when the last lock is
 // acquired. A call can have at most 100,000 names.

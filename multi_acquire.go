@@ -13,7 +13,7 @@ import (
 )
 
 // initialPatience is how long a stall may last before a call releases its locks.
-const initialPatience = 100 * time.Millisecond
+const initialPatience = 5 * time.Millisecond
 
 // multiAcquisition is the state of one call of AcquireAll or DoAll.
 //
@@ -21,8 +21,9 @@ const initialPatience = 100 * time.Millisecond
 // and repeats that until it holds them all. While it waits, it holds no later
 // lock, so calls cannot deadlock. It releases the earlier locks when the queue
 // stalls, so that a stuck name does not block them, and tries them again when the
-// queue moves. If it has to wait for one of those a second time, its patience at
-// least doubles, so it cannot starve.
+// queue moves. Its patience doubles with every wait that ends without those locks,
+// so it cannot starve. If another caller has taken one, the new patience is at least
+// twice that wait.
 //
 // Calls in a moving queue keep their locks. Otherwise each would hold the busy
 // name for one more round trip, and the queue could keep growing.
@@ -32,10 +33,7 @@ type multiAcquisition struct {
 	grants []*lease.Grant        // nil for each lock that the call lacks
 
 	patience time.Duration // how long a stall may last
-	released int           // the locks before this index were held before the last restart
-
-	start time.Time
-	waits int // not counting those for released locks
+	start    time.Time
 }
 
 // run acquires all locks. After an error or a panic, it holds none.
@@ -48,9 +46,6 @@ func (m *multiAcquisition) run(ctx context.Context) error {
 	}()
 	for next, batchSize := 0, coordinator.MaxConcurrent; next < n; {
 		end := min(next+batchSize, n)
-		if next < m.released {
-			end = min(end, m.released) // a batch has one limit on its wait
-		}
 		if end-next > 1 { // a wait begins with a try anyway
 			m.try(ctx, next, end)
 		}
@@ -63,41 +58,26 @@ func (m *multiAcquisition) run(ctx context.Context) error {
 			next, batchSize = missing+1, 2 // the next locks may be busy too, so waste few tries
 		}
 		if next == n && !lease.AllHeld(m.grants) {
-			if m.locker.opts.maxWait > 0 && m.timeLeft(m.waits) <= 0 {
+			if m.locker.opts.maxWait > 0 && m.timeLeft() <= 0 {
 				return m.lossError()
 			}
 			m.rollBackFrom(ctx, 0, false)
-			next, batchSize, m.released = 0, coordinator.MaxConcurrent, n
+			next, batchSize = 0, coordinator.MaxConcurrent
 		}
 	}
 	completed = true
 	return nil
 }
 
-// maxWait returns the limit on a wait for lock i, or zero if there is none. A
-// released lock gets only the time that the other waits have left over.
-func (m *multiAcquisition) maxWait(i int) time.Duration {
-	switch {
-	case m.released == 0:
-		return m.locker.opts.maxWait
-	case i < m.released:
-		return m.limit(m.waits)
-	default:
-		return m.limit(m.waits + 1)
-	}
+// maxWait returns the limit on the next wait. It is zero only without WithMaxWait.
+func (m *multiAcquisition) maxWait() time.Duration {
+	return min(m.locker.opts.maxWait, max(m.timeLeft(), time.Nanosecond))
 }
 
-// limit returns timeLeft as a value for Request.MaxWait, which is zero only
-// without WithMaxWait.
-func (m *multiAcquisition) limit(waits int) time.Duration {
-	return min(m.locker.opts.maxWait, max(m.timeLeft(waits), time.Nanosecond))
-}
-
-// timeLeft returns what remains of WithMaxWait for a number of waits. The call
-// gets that limit at least once, and at most once for each lock.
-func (m *multiAcquisition) timeLeft(waits int) time.Duration {
-	times := time.Duration(min(max(waits, 1), len(m.reqs)))
-	return times*min(m.locker.opts.maxWait, math.MaxInt64/times) - time.Since(m.start)
+// timeLeft returns what remains of the call's total, which is WithMaxWait for each lock.
+func (m *multiAcquisition) timeLeft() time.Duration {
+	n := time.Duration(len(m.reqs))
+	return n*min(m.locker.opts.maxWait, math.MaxInt64/n) - time.Since(m.start)
 }
 
 // lossError reports a lock that was lost when no time was left to start again.
@@ -111,7 +91,7 @@ func (m *multiAcquisition) lossError() error {
 func (m *multiAcquisition) try(ctx context.Context, first, end int) {
 	reqs, errs := m.reqs[first:end], make([]error, end-first)
 	for i := range reqs {
-		reqs[i].MaxWait, reqs[i].Hold.Observer = m.maxWait(first+i), nil
+		reqs[i].MaxWait, reqs[i].Hold.Observer = m.maxWait(), nil
 		if events := m.locker.newEmitter(reqs[i].Terms.Name); events != nil {
 			reqs[i].Hold.Observer = events
 		}
@@ -133,7 +113,7 @@ func (m *multiAcquisition) tryAgain(ctx context.Context, end int) {
 	coordinator.Concurrently(end, func(i int) {
 		if m.grants[i] == nil {
 			req := m.reqs[i]
-			req.Try, req.MaxWait = true, m.limit(m.waits)
+			req.Try, req.MaxWait = true, m.maxWait()
 			m.grants[i], _ = m.locker.requestGrant(ctx, &req) // a wait follows, and reports an error that lasts
 		}
 	})
@@ -146,10 +126,7 @@ func (m *multiAcquisition) wait(ctx context.Context, i int) (err error) {
 		m.rollBackFrom(ctx, i, false)
 	}
 	req := m.reqs[i] // a copy, because it gets the observer of this wait
-	req.Try, req.MaxWait = false, m.maxWait(i)
-	if i >= m.released {
-		m.waits++
-	}
+	req.Try, req.MaxWait = false, m.maxWait()
 	if i == 0 {
 		m.grants[i], err = m.locker.requestGrant(ctx, &req)
 		return err
@@ -159,8 +136,9 @@ func (m *multiAcquisition) wait(ctx context.Context, i int) (err error) {
 		return err
 	}
 	if m.tryAgain(ctx, i); slices.Contains(m.grants[:i], nil) {
-		m.released, m.patience = i, 2*max(m.patience, time.Since(began))
+		m.patience = max(m.patience, time.Since(began))
 	}
+	m.patience *= 2
 	return nil
 }
 
@@ -173,7 +151,7 @@ func (m *multiAcquisition) waitHolding(ctx context.Context, req *coordinator.Req
 		watch = m.locker.core.coordinator.WatchStall(&req.Key)
 		close(queued)
 	})
-	following, stopFollowing := context.WithCancel(context.WithoutCancel(ctx))
+	following, stopFollowing := outlastWait(ctx, req.MaxWait)
 	acquire := func() {
 		defer func() { // also after a panic
 			close(ended)
@@ -196,7 +174,7 @@ func (m *multiAcquisition) waitHolding(ctx context.Context, req *coordinator.Req
 		select {
 		case <-ended:
 		case <-queued:
-			for watch.AwaitStall(m.patience, ended) {
+			for watch.AwaitStall(m.patience, ended) && following.Err() == nil {
 				m.release(ctx, following, m.grants[:i])
 				if !watch.AwaitMove(ended) {
 					return

@@ -21,8 +21,8 @@ var multiMutants = []Mutant{
 	{
 		Name: "a call for several busy names starves",
 		File: "multi_acquire.go",
-		Old:  "2*max(m.patience, time.Since(began))",
-		New:  "m.patience+0*time.Since(began)",
+		Old:  "max(m.patience, time.Since(began))\n\t}\n\tm.patience *= 2",
+		New:  "m.patience + 0*time.Since(began)\n\t}",
 
 		Package: clienttest, Run: "TestDoAllDoesNotStarve",
 	},

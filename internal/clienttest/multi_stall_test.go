@@ -2,7 +2,9 @@ package clienttest_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -42,7 +44,7 @@ func holdBetween(t *testing.T, w *testenv.World, name string, from, to time.Dura
 
 // The fence of a counts how often it was acquired.
 func TestAcquireAllReleasesOnlyAfterStall(t *testing.T) {
-	for wait, fence := range map[time.Duration]lock.Fence{99: 1, 101: 2} {
+	for wait, fence := range map[time.Duration]lock.Fence{4: 1, 6: 2} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			events := map[lock.EventKind]lock.Fence{}
 			l := w.Locker(t, lock.WithFencing(), lock.WithObserver(func(e lock.Event) { events[e.Kind]++ }))
@@ -78,7 +80,7 @@ func TestDoAllKeepsLocksWhileQueueMoves(t *testing.T) {
 	for _, c := range []struct {
 		before, after time.Duration // milliseconds without a grant
 		fence         lock.Fence
-	}{{999, 999, 1}, {999, 1001, 2}, {1001, 99, 1}, {1001, 101, 2}} {
+	}{{999, 999, 1}, {999, 1001, 2}, {1001, 4, 1}, {1001, 6, 2}} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			l := w.Locker(t, lock.WithFencing())
 			testenv.SkipFairnessWindow()
@@ -146,6 +148,20 @@ func TestAcquireAllRestartDoesNotBlockWaiters(t *testing.T) {
 	})
 }
 
+// The wait for b stalls, but nobody takes a. The fence of b shows whether the wait for c stalled.
+func TestAcquireAllPatienceDoublesAfterRelease(t *testing.T) {
+	for until, fence := range map[time.Duration]lock.Fence{309: 1, 311: 2} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			testenv.SkipFairnessWindow()
+			holdBetween(t, w, "b", 0, 300)
+			holdBetween(t, w, "c", 0, until)
+			all := acquireAll(t, w.Locker(t, lock.WithFencing()), "a", "b", "c")
+			require.NoError(t, all.Release(t.Context()))
+			require.Equal(t, fence, all[1].Fence())
+		})
+	}
+}
+
 func TestAcquireAllPatienceGrowsAfterLosingName(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		testenv.SkipFairnessWindow()
@@ -171,6 +187,66 @@ func TestAcquireAllMaxWaitAppliesOncePerName(t *testing.T) {
 			require.Equal(t, min(until, 1000)*time.Millisecond, time.Since(start))
 			time.Sleep(time.Second) // outlasts the rival
 		})
+	}
+}
+
+// The first lock is lost during the 200 ms that the reply for the second takes.
+func TestAcquireAllRestartsOnlyWithinTotal(t *testing.T) {
+	for maxWait, want := range map[time.Duration]error{99: lock.ErrHeld, 101: nil} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := w.Locker(t, lock.WithFencing(), lock.WithTTL(300*time.Millisecond),
+				lock.WithMaxWait(maxWait*time.Millisecond), lock.WithLogger(slog.New(slog.DiscardHandler)))
+			require.NoError(t, l.DoAll(t.Context(), []string{"a", "b"}, noWork))
+			b := redistest.All(testenv.Runs("acquire"), redistest.Arg("lock:b"))
+			w.Proxy.On(b, faults["a flushed script"]).Times(1)
+			w.Proxy.On(b, redistest.DelayReply(200*time.Millisecond)).Times(1)
+			time.AfterFunc(20*time.Millisecond, func() { w.Mini.Del("lock:a") })
+			require.ErrorIs(t, l.DoAll(t.Context(), []string{"a", "b"}, noWork), want)
+		})
+	}
+}
+
+// Redis freezes before, during or after the release of a. Another call has just had a quick
+// reply, so that release runs inline.
+func TestDoAllKeepsItsLimitIfReleaseInStallHangs(t *testing.T) {
+	const ms = time.Millisecond
+	for _, by := range []string{"deadline", "WithMaxWait", "earlier deadline", "earlier WithMaxWait"} {
+		for _, limit := range []time.Duration{50 * ms, 300 * ms} {
+			for _, freeze := range []time.Duration{3 * ms, 6700 * time.Microsecond, 30 * ms} {
+				t.Run(fmt.Sprintf("%s of %v/frozen after %v", by, limit, freeze), func(t *testing.T) {
+					testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+						deadline, maxWait := limit, limit
+						switch by {
+						case "deadline":
+							maxWait = 0
+						case "WithMaxWait":
+							deadline = 0
+						case "earlier deadline":
+							maxWait = time.Hour
+						default:
+							deadline = time.Hour
+						}
+						l := w.Locker(t, lock.WithMaxWait(maxWait))
+						require.NoError(t, l.DoAll(t.Context(), []string{"x", "y"}, noWork))
+						require.NoError(t, w.Mini.Set("lock:b", "another library"))
+						ctx, start := t.Context(), time.Now()
+						if deadline > 0 {
+							var cancel context.CancelFunc
+							ctx, cancel = context.WithTimeout(ctx, deadline)
+							defer cancel()
+						}
+						w.Proxy.Latency(ms / 2)
+						time.AfterFunc(freeze, w.Proxy.Silence)
+						err := l.DoAll(ctx, []string{"a", "b"}, noWork)
+						assert.True(t, errors.Is(err, lock.ErrHeld) || errors.Is(err, lock.ErrUnknown), "%v", err)
+						assert.LessOrEqual(t, time.Since(start), limit+100*ms)
+						w.Proxy.Heal()
+						testenv.Settle(t, l)
+						require.False(t, w.Mini.Exists("lock:a"))
+					})
+				})
+			}
+		}
 	}
 }
 
@@ -260,7 +336,7 @@ func TestStuckNameDelaysOnlyItsCalls(t *testing.T) {
 						if slices.Contains(names, stuck) {
 							assert.ErrorIs(t, err, lock.ErrHeld)
 						} else if assert.NoError(t, err) {
-							assert.Less(t, time.Since(start), 400*time.Millisecond, "100 ms for each Locker")
+							assert.Less(t, time.Since(start), 100*time.Millisecond)
 						}
 					})
 				}

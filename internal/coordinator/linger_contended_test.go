@@ -62,9 +62,10 @@ func keptFor(t *testing.T, l, holder, follower *lock.Locker, names []string) tim
 		pass(linger)
 		testenv.Release(t, lk)
 	}
-	pass(linger / 2) // so that DoAll's wait does not stall
+	const queueing = 2 * time.Millisecond // so short that DoAll's wait does not stall
+	pass(queueing)
 	next := testenv.Wait(t, follower, "n")
-	pass(linger)
+	pass(queueing)
 	testenv.Release(t, held[len(held)-1])
 	lk := next.Lock(t)
 	granted := time.Now()
