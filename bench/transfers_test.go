@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"fmt"
+	"maps"
+	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -33,4 +35,18 @@ func TestTransfersDetectTwoHolders(t *testing.T) {
 	w := transferLoad{accounts: 2, rate: 1000, hold: 100 * time.Millisecond}
 	_, err := w.run(t.Context(), []doAllFunc{noLock}, []string{"a", "b"}, 30*time.Millisecond)
 	require.ErrorContains(t, err, "two holders")
+}
+
+func TestTransfersPickEveryPairOfAccounts(t *testing.T) {
+	for shared, want := range map[bool][][2]int{
+		false: {{0, 1}, {0, 2}, {1, 0}, {1, 2}, {2, 0}, {2, 1}},
+		true:  {{2, 0}, {2, 1}},
+	} {
+		random, seen := rand.New(rand.NewPCG(0, 0)), map[[2]int]bool{}
+		for range 100 {
+			from, to := transferLoad{accounts: 3, shared: shared}.pick(random)
+			seen[[2]int{from, to}] = true
+		}
+		require.ElementsMatch(t, want, slices.Collect(maps.Keys(seen)))
+	}
 }
