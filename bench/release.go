@@ -14,7 +14,7 @@ import (
 	"github.com/lock/lock"
 )
 
-const previousRelease = "b0aec6b"
+const previousRelease = "6becaa9"
 
 // previousOn returns a session of the previous release. It is nil unless the program
 // was built with release_previous.go.

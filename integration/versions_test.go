@@ -16,7 +16,7 @@ import (
 
 // older lists the commits whose processes must interoperate with this version.
 // One is removed when the changelog says that it may no longer run beside it.
-var older = []string{"677ee71", "aeeb604", "ffd54d9", "2b1aab1", "d1903a6", "b0aec6b"}
+var older = []string{"677ee71", "aeeb604", "ffd54d9", "2b1aab1", "d1903a6", "b0aec6b", "6becaa9"}
 
 // buildAt builds this package's test binary as of a commit.
 func buildAt(t *testing.T, commit string) string {

@@ -21,10 +21,13 @@ const (
 	claimsRelease   = "2b1aab1" // claims and read-write locks
 	progressRelease = "d1903a6" // queues that keep their order after an expiry
 	clockRelease    = "b0aec6b" // clock fences that keep rising after a flush
+	majorityRelease = "6becaa9" // the majority key
 	current         = "current"
 )
 
-var releases = []string{basicRelease, extendedRelease, durableRelease, claimsRelease, progressRelease, clockRelease}
+var releases = []string{
+	basicRelease, extendedRelease, durableRelease, claimsRelease, progressRelease, clockRelease, majorityRelease,
+}
 
 // run runs a command in dir, requires it to succeed, and returns its output.
 func run(t *testing.T, dir, name string, args ...string) string {

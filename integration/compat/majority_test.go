@@ -9,12 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
 )
-
-// No release has the option. The current peer is the test binary.
-func init() { withMajority = lock.WithMajority }
 
 const rolloutPeriod = 2 * time.Second
 
@@ -28,7 +24,7 @@ func TestMajorityRollout(t *testing.T) {
 	} {
 		t.Run(from, func(t *testing.T) {
 			servers := startThree(t)
-			old, this := lastAndCurrent(t, servers[0])
+			old, this := releaseAndCurrent(t, clockRelease, servers[0])
 			previous := old.start(t, steps[0])
 			previous.do("Acquire")
 			previous.do("Release")
@@ -58,7 +54,7 @@ func TestMajorityRollout(t *testing.T) {
 func TestReleaseDoesNotStartMajorityPeriod(t *testing.T) {
 	servers := startThree(t)
 	require.NoError(t, servers[1].Client(t).ReplicaOf(t.Context(), "NO", "ONE").Err())
-	old, this := lastAndCurrent(t, servers[1])
+	old, this := releaseAndCurrent(t, clockRelease, servers[1])
 	other := old.start(t, config{GracePeriod: rolloutPeriod})
 	other.do("Acquire") // waits out its own period
 	other.do("Release")
@@ -73,6 +69,28 @@ func TestReleaseDoesNotStartMajorityPeriod(t *testing.T) {
 	require.GreaterOrEqual(t, time.Since(followed), rolloutPeriod-time.Millisecond) // the server counts whole ms
 }
 
+// One version starts the period and waits it out, so the other has no period of its own.
+func TestMajoritySharedWithRelease(t *testing.T) {
+	for _, order := range []string{"OldToNew", "NewToOld"} {
+		t.Run(order, func(t *testing.T) {
+			servers, strict := startThree(t), config{GracePeriod: rolloutPeriod, Majority: 3}
+			a, b := releaseAndCurrent(t, majorityRelease, servers[0])
+			if order == "NewToOld" {
+				a, b = b, a
+			}
+			first, second := a.start(t, strict), b.start(t, strict)
+			first.do("TryAcquire", "ErrGracePeriod")
+			second.do("TryAcquire", "ErrGracePeriod")
+			first.do("Acquire")
+			second.do("TryAcquire", "ErrHeld")
+			first.do("Release")
+			second.do("TryAcquire")
+			first.do("TryAcquire", "ErrHeld")
+			second.do("Release")
+		})
+	}
+}
+
 // startThree returns a primary and its two replicas.
 func startThree(t *testing.T) []*redistest.Server {
 	t.Helper()
@@ -85,12 +103,12 @@ func startThree(t *testing.T) []*redistest.Server {
 	return servers
 }
 
-// lastAndCurrent returns the last release and this version, both on server.
-func lastAndCurrent(t *testing.T, server *redistest.Server) (old, this version) {
+// releaseAndCurrent returns a release and this version, both on server.
+func releaseAndCurrent(t *testing.T, commit string, server *redistest.Server) (old, this version) {
 	t.Helper()
 	self, err := os.Executable()
 	require.NoError(t, err)
-	commit, servers := releases[len(releases)-1], []*redistest.Server{server}
+	servers := []*redistest.Server{server}
 	return version{name: commit, program: buildPeer(t, commit), servers: servers},
 		version{name: current, program: self, servers: servers}
 }
