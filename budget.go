@@ -70,7 +70,8 @@ func releaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
-// lateRollback is how long a caller whose acquisition has ended waits for a release.
+// lateRollback is how long a caller waits for a release after its acquisition has
+// failed or its context has ended.
 const lateRollback = 50 * time.Millisecond
 
 // rollbackBudget returns a context for releasing locks that were never used.
@@ -89,9 +90,9 @@ func rollbackBudget(
 	}
 }
 
-// outlastWait returns a context for commands that run beside a wait. It ends
-// lateRollback after the wait's own limit, which is the deadline of ctx or maxWait.
-// Cancelling it then would not do, because only a deadline interrupts an inline command.
+// outlastWait returns a context for commands that run during a wait. Its deadline is
+// the wait's limit, which is the earlier of ctx's deadline and maxWait, plus lateRollback.
+// It needs a deadline, because cancellation does not interrupt an inline command.
 func outlastWait(ctx context.Context, maxWait time.Duration) (context.Context, context.CancelFunc) {
 	end, limited := ctx.Deadline()
 	if maxWait > 0 && (!limited || maxWait < time.Until(end)) {

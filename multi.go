@@ -54,8 +54,9 @@ func (l *Locker) DoAll(ctx context.Context, names []string, fn func(ctx context.
 // once a second, the calls keep their locks. A call acquires the released locks
 // again, with new fences, when the queue moves or when it gets the name. If another
 // caller has one of them, it waits for that lock and the later ones a second time.
-// So that it cannot starve, the 5 ms double after each release, and become at least
-// twice the last wait if that cost the call a lock. If a lock is lost during a wait,
+// To prevent starvation, the delay of 5 ms doubles whenever the call gets the name
+// while its other locks are released. If another caller has taken one of them, the new
+// delay is also at least twice as long as that wait. If a lock is lost during a wait,
 // the call starts again.
 //
 // [WithMaxWait] limits each wait separately, and the whole call to that time

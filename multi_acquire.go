@@ -21,9 +21,9 @@ const initialPatience = 5 * time.Millisecond
 // and repeats that until it holds them all. While it waits, it holds no later
 // lock, so calls cannot deadlock. It releases the earlier locks when the queue
 // stalls, so that a stuck name does not block them, and tries them again when the
-// queue moves. Its patience doubles with every wait that ends without those locks,
-// so it cannot starve. If another caller has taken one, the new patience is at least
-// twice that wait.
+// queue moves. To prevent starvation, its patience doubles whenever a wait ends while
+// the earlier locks are released. If another caller has taken one of them, the new
+// patience is also at least twice as long as that wait.
 //
 // Calls in a moving queue keep their locks. Otherwise each would hold the busy
 // name for one more round trip, and the queue could keep growing.

@@ -32,8 +32,8 @@
 // next pipeline of its [Batcher]. A command that goes alone waits for a connection
 // of the pool, which all users of a go-redis client share, and then runs the same
 // code as one that did not wait. In both cases route.go decides whether a probe
-// comes first, and how long the command may keep its connection. If the application
-// keeps the pool busy, our commands get a fifth of it: see rivalsPerOurs.
+// comes first, and how long the command may keep its connection. If many of the
+// application's commands wait for the pool, ours get about a fifth of its throughput.
 //
 // By default go-redis ignores the context while it reads a reply. So a command
 // runs on a worker goroutine, alone or in a [Batcher]'s pipeline, and the caller
