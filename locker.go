@@ -3,6 +3,7 @@ package lock
 import (
 	"context"
 	"reflect"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -31,7 +32,8 @@ type core struct {
 	hasQueue    bool          // the store has wait queues
 	moves       bool          // it can transfer a key between tokens
 	kind        schema.Kind
-	permits     int // see lease.Terms
+	permits     int          // see lease.Terms
+	roundTrip   atomic.Int64 // how long the last try of several locks took, in nanoseconds
 }
 
 // New returns a Locker on one Redis: a single server, a Sentinel-managed

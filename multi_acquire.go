@@ -12,8 +12,14 @@ import (
 	"github.com/lock/lock/internal/lease"
 )
 
-// initialPatience is how long a stall may last before a call releases its locks.
-const initialPatience = 5 * time.Millisecond
+// At first, a stall may last patientRoundTrips before a call releases its locks, but no
+// less than minPatience and no more than maxPatience. Passing a lock on takes a few round
+// trips, and so does releasing and acquiring again, so a shorter wait only adds load.
+const (
+	patientRoundTrips = 5
+	minPatience       = 5 * time.Millisecond
+	maxPatience       = 100 * time.Millisecond
+)
 
 // multiAcquisition is the state of one call of AcquireAll or DoAll.
 //
@@ -96,12 +102,17 @@ func (m *multiAcquisition) try(ctx context.Context, first, end int) {
 			reqs[i].Hold.Observer = events
 		}
 	}
+	began, roundTrip := time.Now(), &m.locker.core.roundTrip
 	m.locker.core.coordinator.AcquireFree(ctx, reqs, func(i int, g *lease.Grant, err error) {
 		if events, ok := reqs[i].Hold.Observer.(*emitter); ok {
 			events.acquireDone(ctx, g, err)
 		}
 		m.grants[first+i], errs[i] = g, err
 	})
+	if m.grants[first] != nil || errs[0] != nil { // otherwise this process has the lock, and nothing was sent
+		roundTrip.Store(int64(time.Since(began)))
+	}
+	m.patience = max(m.patience, min(patientRoundTrips*time.Duration(roundTrip.Load()), maxPatience))
 	for _, err := range errs {
 		repanic(err)
 	}
@@ -174,6 +185,7 @@ func (m *multiAcquisition) waitHolding(ctx context.Context, req *coordinator.Req
 		select {
 		case <-ended:
 		case <-queued:
+			// Under a context that has ended, a release would get a time limit of its own.
 			for watch.AwaitStall(m.patience, ended) && following.Err() == nil {
 				m.release(ctx, following, m.grants[:i])
 				if !watch.AwaitMove(ended) {

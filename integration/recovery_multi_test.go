@@ -2,7 +2,7 @@ package integration_test
 
 import (
 	"context"
-	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,10 +25,10 @@ func TestDoAllKeepsItsLimitWhileRedisIsFrozen(t *testing.T) {
 				server := redistest.Start(t, redistest.Redis7)
 				testenv.Acquire(t, lock.New(server.Client(t), lock.WithTTL(period)), "b")
 				rdb := server.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = inline })
-				freeze := sync.OnceFunc(server.Pause)
+				var frozen atomic.Bool
 				rdb.AddHook(testenv.Hook(func(_ context.Context, cmd redis.Cmder, send func() error) error {
-					if testenv.IsScript("pass", cmd.Args()) && cmd.Args()[3] == "lock:a" {
-						freeze()
+					if testenv.IsScript("pass", cmd.Args()) && cmd.Args()[3] == "lock:a" && !frozen.Swap(true) {
+						server.Pause()
 					}
 					return send()
 				}))
@@ -44,6 +44,7 @@ func TestDoAllKeepsItsLimitWhileRedisIsFrozen(t *testing.T) {
 				start := time.Now()
 				err := l.DoAll(ctx, []string{"a", "b"}, noWork)
 				t.Logf("returned %v after %v", err, time.Since(start))
+				require.True(t, frozen.Load(), "the call released nothing")
 				require.ErrorIs(t, err, lock.ErrHeld)
 				require.Less(t, time.Since(start), time.Second)
 			})

@@ -74,6 +74,64 @@ func TestAcquireAllKeepsLocksOnSlowLink(t *testing.T) {
 	})
 }
 
+// If this Locker has the first name, the call sends no try, and relies on an earlier one.
+func TestAcquireAllPatienceIsFiveRoundTrips(t *testing.T) {
+	const us = time.Microsecond
+	for roundTrip, patience := range map[time.Duration]time.Duration{
+		900 * us: 5000 * us, 1100 * us: 5500 * us, 19_900 * us: 99_500 * us, 20_100 * us: 100_000 * us,
+	} {
+		for _, heldHere := range []bool{false, true} {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				l := w.Locker(t)
+				require.NoError(t, l.DoAll(t.Context(), []string{"x", "y"}, noWork)) // connects
+				w.Proxy.Latency(roundTrip)
+				require.NoError(t, l.DoAll(t.Context(), []string{"x", "y"}, noWork))
+				holdBetween(t, w, "b", 0, 1000)
+				var held *lock.Lock
+				if heldHere {
+					held = testenv.Acquire(t, l, "a")
+				}
+				release := w.Proxy.On(redistest.All(testenv.Runs("pass"), redistest.Arg("lock:a")), redistest.Watch())
+				var call sync.WaitGroup
+				call.Go(func() { assert.NoError(t, l.DoAll(t.Context(), []string{"a", "b"}, noWork)) })
+				waiting := time.Now().Add(roundTrip) // once a try has found b held
+				if synctest.Wait(); heldHere {
+					testenv.Release(t, held)
+				}
+				release.Wait(t, 1)
+				assert.Equal(t, patience, time.Since(waiting), "%v round trips, held here: %v", roundTrip, heldHere)
+				call.Wait()
+			})
+		}
+	}
+}
+
+// Passing a lock on takes longer than 5 ms here. Calls that took that for a stall would
+// release their locks in nearly every wait, and spend more time acquiring than working.
+func TestDoAllKeepsUpWithShortHoldsOnSlowLink(t *testing.T) {
+	testenv.SkipIfShort(t, "runs thousands of scripts")
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		const roundTrip, perSecond = 20 * time.Millisecond, 70
+		limit := lock.WithMaxWait(5 * time.Second)
+		lockers := []*lock.Locker{w.Locker(t, limit), w.Locker(t, limit), w.Locker(t, limit)}
+		w.Proxy.Latency(roundTrip)
+		random, took := rand.New(rand.NewPCG(1, 2)), make([]time.Duration, 5*perSecond)
+		var calls sync.WaitGroup
+		for i := range took {
+			time.Sleep(time.Second / perSecond)
+			accounts, start := random.Perm(10), time.Now()
+			calls.Go(func() {
+				names := []string{distinct(accounts[0]), distinct(accounts[1])}
+				assert.NoError(t, lockers[i%3].DoAll(t.Context(), names, workFor(5*time.Millisecond)))
+				took[i] = time.Since(start)
+			})
+		}
+		calls.Wait()
+		slices.Sort(took)
+		require.Less(t, took[len(took)/2], 10*roundTrip)
+	})
+}
+
 // Two calls wait for z, and a third arrives when the first has got it. The fence
 // of its other lock counts how often that was acquired.
 func TestDoAllKeepsLocksWhileQueueMoves(t *testing.T) {
@@ -248,6 +306,24 @@ func TestDoAllKeepsItsLimitIfReleaseInStallHangs(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Losing a makes the call patient. It is granted c just before WithMaxWait ends, and
+// Redis freezes. The confirmation may then take a second, but no release begins meanwhile.
+func TestDoAllStartsNoReleaseInStallAfterItsLimit(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		const ms = time.Millisecond
+		testenv.Replicate(t, w.Mini)
+		start := testenv.SkipFairnessWindow()
+		holdBetween(t, w, "b", 0, 350)
+		holdBetween(t, w, "a", 200, 360)
+		holdBetween(t, w, "c", 0, 750)
+		time.AfterFunc(749*ms, func() { w.Proxy.On(redistest.Any(), redistest.HoldRequest()) })
+		l := w.Locker(t, lock.WithReplicas(1), lock.WithMaxWait(400*ms))
+		require.Error(t, l.DoAll(t.Context(), []string{"a", "b", "c"}, noWork))
+		require.InDelta(t, 1800*ms, time.Since(start), float64(50*ms))
+		time.Sleep(time.Minute) // the cleanups give up
+	})
 }
 
 // The release of a is slow, so a is acquired again long after b.
