@@ -103,13 +103,13 @@ func (m *multiAcquisition) try(ctx context.Context, first, end int) {
 		}
 	}
 	began, roundTrip := time.Now(), &m.locker.core.roundTrip
-	m.locker.core.coordinator.AcquireFree(ctx, reqs, func(i int, g *lease.Grant, err error) {
+	sent := m.locker.core.coordinator.AcquireFree(ctx, reqs, func(i int, g *lease.Grant, err error) {
 		if events, ok := reqs[i].Hold.Observer.(*emitter); ok {
 			events.acquireDone(ctx, g, err)
 		}
 		m.grants[first+i], errs[i] = g, err
 	})
-	if m.grants[first] != nil || errs[0] != nil { // otherwise this process has the lock, and nothing was sent
+	if sent {
 		roundTrip.Store(int64(time.Since(began)))
 	}
 	m.patience = max(m.patience, min(patientRoundTrips*time.Duration(roundTrip.Load()), maxPatience))

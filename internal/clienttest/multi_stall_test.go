@@ -75,6 +75,7 @@ func TestAcquireAllKeepsLocksOnSlowLink(t *testing.T) {
 }
 
 // If this Locker has the first name, the call sends no try, and relies on an earlier one.
+// A try that only took lingering leases was not sent either.
 func TestAcquireAllPatienceIsFiveRoundTrips(t *testing.T) {
 	const us = time.Microsecond
 	for roundTrip, patience := range map[time.Duration]time.Duration{
@@ -89,6 +90,10 @@ func TestAcquireAllPatienceIsFiveRoundTrips(t *testing.T) {
 				holdBetween(t, w, "b", 0, 1000)
 				var held *lock.Lock
 				if heldHere {
+					lingering := l.With(lock.WithLinger(time.Millisecond))
+					for range 2 {
+						require.NoError(t, lingering.DoAll(t.Context(), []string{"x", "y"}, noWork))
+					}
 					held = testenv.Acquire(t, l, "a")
 				}
 				release := w.Proxy.On(redistest.All(testenv.Runs("pass"), redistest.Arg("lock:a")), redistest.Watch())

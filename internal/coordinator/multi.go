@@ -23,12 +23,13 @@ type pendingAcquire struct {
 // AcquireFree tries several locks, usually in one round trip. It stops before
 // the first lock that this process holds, waits for or is yielding. It calls done,
 // possibly concurrently, with the result for each lock that it tried or found lingering.
+// It reports whether it sent any try to the store.
 //
 // The try for the first missing lock may remain pending. The caller must pass
 // that request to Acquire or Abandon, and count itself in Schedule.Busy until then.
 func (c *Coordinator) AcquireFree(
 	ctx context.Context, reqs []Request, done func(i int, g *lease.Grant, err error),
-) {
+) (sent bool) {
 	c = c.forKey(&reqs[0].Key)
 	waiting, cancel := reqs[0].waitContext(ctx)
 	granted := make([]bool, len(reqs))
@@ -71,6 +72,7 @@ func (c *Coordinator) AcquireFree(
 		c.tryFirstSeparately(waiting, heads, replied, onReply)
 	}()
 	c.tryFirstBatch(waiting, heads, onReply)
+	return len(heads) > 0
 }
 
 // tryEnter makes the caller the queue head for key, unless there is a head or
