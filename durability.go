@@ -13,8 +13,9 @@ import (
 // restart or a failover. Once the library detects such an event, it grants no
 // lock for the period d. Meanwhile, holders write their keys again when they
 // renew, so by the end of the period every earlier lease has either been
-// restored or has ended. d is between 10 ms and ten years. The default, zero,
-// disables the grace period.
+// restored or has ended. Semaphores and read-write locks restore nothing, so a
+// holder that Redis has lost gets [ErrLost]. d is between 10 ms and ten years.
+// The default, zero, disables the grace period.
 //
 // During the period, Acquire and Do wait. Resume and the calls that do not
 // wait, such as TryDo, fail with [ErrGracePeriod]. The period starts when a
@@ -33,8 +34,8 @@ import (
 // so use [WithClockFencing] if you need fences. The [manual] explains how to
 // roll the option out, and what it does not cover.
 //
-// Acquiring fails with [errors.ErrUnsupported] on a semaphore, on a read-write
-// lock, on Redlock, and if the server refuses INFO or TIME in scripts.
+// Acquiring fails with [errors.ErrUnsupported] on Redlock, and if the server
+// refuses INFO or TIME in scripts.
 //
 // [manual]: https://github.com/lock/lock/blob/main/docs/production.md
 func WithGracePeriod(d time.Duration) Option {

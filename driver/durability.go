@@ -14,7 +14,7 @@ type Durability struct {
 	// Grace is the length of the grace period, or zero if there is none. The
 	// period starts when the Store notices that the server may have lost keys.
 	// During the period, Acquire fails with a [*GracePeriodError], and Renew
-	// writes a lost key again. No request has a TTL longer than Grace.
+	// may write a lost key again. No request has a TTL longer than Grace.
 	Grace time.Duration
 
 	// Epoch is the name of the epoch key, which the Store uses to notice that

@@ -203,6 +203,10 @@ type RenewRequest struct {
 	// restore a lost key.
 	Owner string
 
+	// FirstFence is the fence of the lease's first holder, or zero. A Store
+	// needs it to tell which permit of a semaphore the holder has.
+	FirstFence int64
+
 	// Held reports whether the Locker still holds the lease, which can end
 	// while Renew is running. A Store must not restore a lost key if Held
 	// returns false. A nil Held counts as true.

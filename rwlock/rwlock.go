@@ -59,9 +59,11 @@
 //     takes time for each of them.
 //   - Every acquisition and every release costs one round trip. WithMaxHandoffs
 //     and WithPollers have no effect.
-//   - With WithGracePeriod, WithLinger or WithKey, acquiring fails with
-//     [errors.ErrUnsupported]. Once, WithExclusive and leader.Run fail in the
-//     same way on the read side.
+//   - With WithLinger or WithKey, acquiring fails with [errors.ErrUnsupported].
+//     Once, WithExclusive and leader.Run fail in the same way on the read side.
+//   - With WithGracePeriod, a holder whose lease Redis has lost gets
+//     lock.ErrLost instead of writing it again. No conflicting holder can start
+//     before that.
 //   - While a cluster migrates the name's slot, holders keep the lock and can
 //     release it, but acquiring can fail. Acquire then retries, and TryAcquire
 //     returns the error.

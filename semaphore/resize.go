@@ -25,7 +25,7 @@ const resizeLasts = 24 * time.Hour
 // day.
 //
 // Shrinking evicts no holder. New holders are admitted once enough permits have
-// been released.
+// been released. If Redis loses data, it can forget the call, so repeat it then.
 //
 // Resize fails on the key of a plain lock. If the key is not in use, it does
 // not exist in Redis, so Resize can judge only by the key's name: a key that

@@ -25,8 +25,9 @@
 //     lock.ErrReentrant, because n such holders would deadlock.
 //   - A released permit always goes back to Redis, so each hold costs one round
 //     trip to acquire and one to release. WithMaxHandoffs has no effect. With
-//     WithLinger or WithGracePeriod, acquiring fails with
-//     errors.ErrUnsupported.
+//     WithLinger, acquiring fails with errors.ErrUnsupported.
+//   - With lock.WithGracePeriod, a holder whose permit Redis has lost gets
+//     lock.ErrLost instead of writing it again. The limit of n still holds.
 //   - Once and leader.Run fail unless the name has exactly one permit, because
 //     the holder of each permit would run the job. That includes a name that
 //     has more permits after a [Resize].
@@ -112,7 +113,7 @@ func Place(lk *lock.Lock) int {
 	if lk.Fence() == 0 {
 		return -1
 	}
-	return int(lk.Fence() % 1000)
+	return schema.PermitOf(int64(lk.Fence()))
 }
 
 // store is a semaphore on one Redis server or Redis Cluster.

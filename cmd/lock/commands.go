@@ -76,7 +76,7 @@ with flock, they do not exclude a lock run without either flag: give writers -x.
 A shared run waits behind an exclusive run that came first. It has no fence, and
 its --min-hold keeps out only exclusive runs. Do not nest shared runs of one
 name: the inner one fails whenever an exclusive run is waiting. Neither flag
-works with --permits, --keys, --grace-period, --majority or a Redlock.
+works with --permits, --keys or a Redlock.
 
 --grace is the command's time to exit. --grace-period protects the lock: after
 a flush, restart or failover of Redis, and at first use, no lock is granted for

@@ -39,13 +39,12 @@ func checkDurability(
 	case connected == 1:
 		replicas.Why = "With two servers, choose: the grace period alone stays available when a server is down. " +
 			"WithReplicas(1) also covers two primaries, but stops locking while either server is down."
-		replicas.Do = "To cover two primaries, and for semaphores and read-write locks: lock run --replicas 1. " +
+		replicas.Do = "To cover two primaries: lock run --replicas 1. " +
 			"If another replica is down right now, run lock doctor again when it is back."
 	case connected > 1:
 		majority := judgeMajority(info, connected+1, o.ttl)
 		if majority.Level == "ok" {
-			replicas.Why = "It covers two primaries for semaphores and read-write locks, which do not support " +
-				"WithMajority. It stops locking while any server is down."
+			replicas.Why = "Prefer WithMajority, because this option stops locking while any server is down."
 		}
 		return []finding{grace, majority, replicas}
 	}

@@ -70,7 +70,10 @@ func TestRunMajority(t *testing.T) {
 	s.expect(`lock run -n -E 0 --grace-period 3 --majority 3 j true`, exitUnreachable, "enough replicas")
 	s.server.StartReplica(t) // the third server stays down
 	s.expect(`lock run -n -E 0 --grace-period 3 --majority 3 j true`, exitGracePeriod)
-	s.expect(`lock run --grace-period 3 --majority 3 j echo ran`, 0, "ran\n")
+	for _, kind := range []string{"--permits 2", "--shared", "--exclusive", ""} {
+		s.expect(`lock run -n --grace-period 1h --majority 3 `+kind+` j true`, exitGracePeriod)
+		s.expect(`lock run --grace-period 3 --majority 3 `+kind+` j echo ran`, 0, "ran\n")
+	}
 	s.expect(`lock run -n --grace-period 3 --majority 3 --replicas 2 j true`, exitUnreachable, "enough replicas")
 }
 
@@ -86,7 +89,7 @@ func TestDoctorMajority(t *testing.T) {
 		return strings.Contains(admin.Info(t.Context(), "replication").Val(), "connected_slaves:2")
 	}, patience, 10*time.Millisecond)
 	s.expect(`lock doctor --ttl 30`, 0,
-		"--grace-period 30s --majority 3.", "even one that is down", "primaries for semaphores", "--replicas 2.")
+		"--grace-period 30s --majority 3.", "even one that is down", "Prefer WithMajority", "--replicas 2.")
 	for _, command := range []string{"info", "time", "wait"} {
 		testenv.User(t, s.server, command, "+@all", "~*", "&*", "-"+command)
 		require.NotContains(t, s.expect(`lock doctor -u `+command+`:secret@$ADDR`, 0), "supports WithMajority")

@@ -96,8 +96,6 @@ func (o *options) resolveRunFlags() error {
 	case o.majority == 0:
 	case len(o.urls) > 1:
 		return usagef("a Redlock does not support --majority, which counts a primary and its replicas: pass one --url")
-	case o.kind() != plainKind:
-		return usagef("a %v does not support --majority: use --replicas with the number of all replicas", o.kind())
 	case o.gracePeriod == 0:
 		return usagef("--majority needs a grace period: add --grace-period %v", o.ttl)
 	}
@@ -111,10 +109,6 @@ func (o *options) resolveRunFlags() error {
 	case o.gracePeriod == 0:
 	case period < minGracePeriod:
 		return usagef("--grace-period must be 0 (none) or at least %v", minGracePeriod)
-	case o.permits > 0:
-		return usagef("a semaphore (--permits) does not support --grace-period")
-	case o.shared || o.exclusive:
-		return usagef("a read-write lock (--shared, --exclusive) does not support --grace-period")
 	case o.grace > period/2:
 		return usagef("--grace must be at most half of the TTL, which --grace-period caps at %v", period)
 	default:

@@ -51,6 +51,36 @@ func TestMajorityRollout(t *testing.T) {
 	}
 }
 
+// Earlier releases gave semaphores and read-write locks only WithReplicas.
+func TestMajorityRolloutOfOtherKinds(t *testing.T) {
+	for name, kinds := range map[string][2]config{
+		"Semaphore":         {{Permits: 1, ClockFencing: true}, {Permits: 1, ClockFencing: true}},
+		"ReaderAfterWriter": {{Side: "write"}, {Side: "read"}},
+		"WriterAfterReader": {{Side: "read"}, {Side: "write"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			servers := startThree(t)
+			old, this := releaseAndCurrent(t, majorityRelease, servers[0])
+			before, after := kinds[0], kinds[1]
+			before.Replicas, after.Replicas, after.GracePeriod, after.Majority = 2, 2, rolloutPeriod, 3
+			previous, next := old.start(t, before), this.start(t, after)
+			next.do("TryAcquire", "ErrGracePeriod")
+			previous.do("TryAcquire") // that period does not delay the old processes
+			previous.do("Release")
+			next.do("Acquire")
+			previous.do("TryAcquire", "ErrHeld")
+			next.do("Release")
+			previous.do("TryAcquire")
+			next.do("TryAcquire", "ErrHeld")
+			previous.do("Release")
+
+			after.Replicas = 0
+			require.NoError(t, servers[2].Client(t).ReplicaOf(t.Context(), "NO", "ONE").Err())
+			this.start(t, after).do("TryAcquire")
+		})
+	}
+}
+
 func TestReleaseDoesNotStartMajorityPeriod(t *testing.T) {
 	servers := startThree(t)
 	require.NoError(t, servers[1].Client(t).ReplicaOf(t.Context(), "NO", "ONE").Err())

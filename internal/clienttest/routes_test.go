@@ -192,7 +192,7 @@ func readWriteStore(name string, holderReads, waiterReads bool) routeStore {
 	return routeStore{
 		name: name, servers: 1, permits: 1, queues: true, handover: true,
 		readWrite: true, holderReads: holderReads, waiterReads: waiterReads,
-		refuses: []string{"GracePeriod", "Majority", "Linger", "Key"},
+		refuses: []string{"Linger", "Key"},
 		newLocker: func(c []redis.UniversalClient, _ *locktest.Memory) *lock.Locker {
 			_, write := rwlock.New(c[0])
 			return write
@@ -209,7 +209,7 @@ var routeStores = []routeStore{
 	},
 	{
 		name: "semaphore", servers: 1, permits: 2, queues: true, handover: true,
-		refuses: []string{"GracePeriod", "Majority", "Linger"},
+		refuses: []string{"Linger"},
 		newLocker: func(c []redis.UniversalClient, _ *locktest.Memory) *lock.Locker {
 			return semaphore.New(c[0], 2)
 		},

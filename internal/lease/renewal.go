@@ -61,7 +61,7 @@ func (l *Lease) Renewal(at time.Time, suspended time.Duration) (r driver.RenewRe
 // RenewRequest returns a request that makes the key last for ttl.
 func (l *Lease) RenewRequest(ttl time.Duration) driver.RenewRequest {
 	return driver.RenewRequest{
-		Key: l.Key, Token: l.Token, TTL: ttl, Owner: l.Terms.Owner, Held: l.Active,
+		Key: l.Key, Token: l.Token, TTL: ttl, Owner: l.Terms.Owner, FirstFence: l.first.Fence, Held: l.Active,
 	}
 }
 

@@ -140,12 +140,12 @@ func (s *Store) appendAcquireArgs(m *transport.Message, args []any, r *driver.Ac
 	args = appendKeys(args, r.Key.Lock, counter, queue, grace.epochKey, grace.majorityKey)
 	args = append(args, m.Marker(r.Token), r.TTL.Milliseconds(), schema.OwnerSuffix(r.Owner), r.Reserve+1, mode, r.From)
 	if grace.ms > 0 || s.kind != schema.Plain {
-		args = grace.appendServers(append(args, grace.ms, s.permits, r.Exclusive))
+		args = append(args, grace.ms, s.permits, r.Exclusive)
 	}
-	if s.kind.ReadWrite() { // has no grace period, and so no number of servers
+	if s.kind.ReadWrite() {
 		args = append(args, r.Joins)
 	}
-	return args
+	return grace.appendServers(args)
 }
 
 // readAcquireResult decodes the reply or error of Scripts.Acquire and validates

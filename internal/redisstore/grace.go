@@ -25,6 +25,10 @@ import (
 
 func hasGrace(key *driver.Key) bool { return key.Durability != nil && key.Durability.Grace > 0 }
 
+// restores reports whether a lost holder of key is written again. Exclusion does
+// not need that, so a holder of any other kind gets ErrLost instead.
+func (s *Store) restores(key *driver.Key) bool { return s.kind == schema.Plain && hasGrace(key) }
+
 // gracePeriod holds the keys and arguments with which a script checks the period.
 type gracePeriod struct {
 	epochKey    string

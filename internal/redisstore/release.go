@@ -15,7 +15,7 @@ import (
 
 // Release releases a key and grants it to the next queued waiter, if possible.
 func (s *Store) Release(ctx context.Context, r driver.ReleaseRequest) (driver.ReleaseReply, error) {
-	mayRestore := r.Restore && hasGrace(&r.Key)
+	mayRestore := r.Restore && s.restores(&r.Key)
 	r.Restore = false // checking the epoch is too costly for every release
 	reply, err := s.release(ctx, &r)
 	if !mayRestore || !errors.Is(err, driver.ErrLost) {

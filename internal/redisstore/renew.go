@@ -88,7 +88,7 @@ func (s *Store) renewGroup(
 			s.renewLoaded.Store(true)
 		}
 		reply, err := s.renewResult(ms[k], err, r, p)
-		if err == driver.ErrLost && !p.restore && hasGrace(&r.Key) && (r.Held == nil || r.Held()) {
+		if err == driver.ErrLost && !p.restore && s.restores(&r.Key) && (r.Held == nil || r.Held()) {
 			missing = append(missing, group[k])
 			continue
 		}
@@ -148,6 +148,9 @@ func (s *Store) renewMessage(
 		args = s.scripts.Renew.AppendCommand(args, byText || !s.renewLoaded.Load())
 		args = appendKeys(args, r.Key.Lock, grace.epochKey, grace.majorityKey)
 		args = append(args, m.Marker(r.Token), r.TTL.Milliseconds())
+		if s.kind == schema.Semaphore && r.FirstFence > 0 && hasGrace(&r.Key) {
+			args = append(args, schema.PermitOf(r.FirstFence))
+		}
 	}
 	if p.restore {
 		args = grace.appendServers(append(args, grace.ms, schema.OwnerSuffix(r.Owner)))

@@ -106,10 +106,6 @@ func (s *Store) CheckDurability(d driver.Durability) error {
 	switch {
 	case d.Servers > 0 && d.Grace == 0: // shows that the Store honors Servers
 		return errors.ErrUnsupported
-	case d.Grace > 0 && s.kind.ReadWrite():
-		return unsupported("WithGracePeriod", errors.New("a read-write lock cannot restore its holders"))
-	case d.Grace > 0 && s.kind == schema.Semaphore:
-		return unsupported("WithGracePeriod", errors.New("a semaphore cannot restore its permits"))
 	case d.Replicas > 0 && !s.client.CanWait():
 		return unsupported(waitOption(&d),
 			errors.New("a wrapper must embed its go-redis client as an exported field"))

@@ -27,6 +27,9 @@ func KindOf(s driver.Store) (kind Kind, permits int) {
 	return Plain, 0
 }
 
+// PermitOf returns the index of the permit that a semaphore's fence belongs to.
+func PermitOf(fence int64) int { return int(fence % 1000) }
+
 // ReadWrite reports whether k is a side of a read-write lock.
 func (k Kind) ReadWrite() bool { return k == ReadSide || k == WriteSide }
 

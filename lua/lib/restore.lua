@@ -1,8 +1,8 @@
 -- Writing a lock key again that the server may have lost, before its holder's
 -- renewal or release. That is allowed only during a grace period, in which no
 -- other token can have acquired the lock. One may have held it before the period,
--- after an eviction, so a restore does not prove exclusion. Semaphores have no
--- grace period.
+-- after an eviction, so a restore does not prove exclusion. Semaphores and
+-- read-write locks restore nothing.
 --
 -- The first result of both restores is the error NOEPOCH (see epoch.lua), or nil.
 

@@ -4,11 +4,14 @@
 -- Keys:
 --   1     the lock's hash
 --   2     fence counter; only with fencing
---   last  wait queue; not in a handover, which has to work while the slot
+--   then  wait queue; not in a handover, which has to work while the slot
 --         migrates and the queue is empty
+--   then  epoch key; only with a grace period
+--   then  majority key; only with a majority
 -- Arguments:
 --   1-9  as for lua/acquire.lua; the number of permits is 1 for a writer
 --   10   1 if the caller joins the readers that hold the lock, else 0
+--   11   with a majority: the number of servers (see lua/lib/majority.lua)
 -- Replies:
 --   as for lua/acquire.lua, or the error "SIDE of the token is ..."
 -- Retry:
@@ -19,9 +22,21 @@ local caller = {
   fence_count = ARGV[4], fence_mode = ARGV[5], handover_token = ARGV[6] ~= '' and ARGV[6],
   permits = ARGV[8], joins = ARGV[10] == '1',
 }
+local grace_ms = tonumber(ARGV[7])
+
 local lock_key = KEYS[1]
 local counter_key = caller.fence_mode ~= '' and KEYS[2]
-local queue_key = not caller.handover_token and KEYS[#KEYS]
+local queue_key = not caller.handover_token and KEYS[counter_key and 3 or 2]
+local majority = ARGV[11] and {key = KEYS[#KEYS], servers = tonumber(ARGV[11])}
+local epoch_key = grace_ms > 0 and KEYS[majority and #KEYS - 1 or #KEYS]
+
+if grace_ms > 0 then
+--@include lib/grace.lua
+  local refusal = grace_period_refusal(epoch_key, grace_ms, majority)
+  if refusal then
+    return refusal
+  end
+end
 
 --@include lib/admit.lua
 --@include lib/holders.lua

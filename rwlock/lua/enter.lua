@@ -1,9 +1,11 @@
 -- Acquires one side of a read-write lock, or joins its wait queue.
 --
 -- Keys:
---   1  the lock's hash
---   2  wait queue
---   3  fence counter; only with fencing
+--   1     the lock's hash
+--   2     wait queue
+--   3     fence counter; only with fencing
+--   then  epoch key; only with a grace period
+--   then  majority key; only with a majority
 -- Arguments:
 --   as for lua/enter.lua; the number of permits is 1 for a writer
 -- Replies:
@@ -16,8 +18,20 @@ local caller = {
   token = ARGV[1], ttl_ms = ARGV[2], fence_mode = ARGV[5], fence_count = ARGV[6],
   owner_suffix = ARGV[8], permits = ARGV[11], entry = ARGV[3],
 }
-local entry, attempt = caller.entry, ARGV[4]
-local lock_key, queue_key, counter_key = KEYS[1], KEYS[2], KEYS[3]
+local entry, attempt, grace_ms = caller.entry, ARGV[4], tonumber(ARGV[10])
+
+local lock_key, queue_key = KEYS[1], KEYS[2]
+local majority = ARGV[13] and {key = KEYS[#KEYS], servers = tonumber(ARGV[13])}
+local epoch_key = grace_ms > 0 and KEYS[majority and #KEYS - 1 or #KEYS]
+local counter_key = KEYS[3] ~= epoch_key and KEYS[3]
+
+if grace_ms > 0 then
+--@include lib/grace.lua
+  local refusal = grace_period_refusal(epoch_key, grace_ms, majority)
+  if refusal then
+    return refusal
+  end
+end
 
 --@include lib/admit.lua
 --@include lib/check.lua

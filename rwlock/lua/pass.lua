@@ -6,7 +6,7 @@
 --   2  wait queue
 --   3  fence counter; only with fencing
 -- Arguments:
---   as for lua/pass.lua
+--   1-5  as for lua/pass.lua; a lost holder is never restored
 -- Replies:
 --   n > 0, or a list  done; see announce_release in lua/lib/publish.lua
 --   0                 the token neither held the lock nor waited for it
