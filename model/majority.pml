@@ -11,6 +11,8 @@
  *
  *   FROM_REPLICAS  all tokens wait for both replicas
  *   FROM_GRACE     token 1 waits for none, and a replaced primary stops
+ *
+ * SHARED replaces the lock with a semaphore or a read-write lock: see sharedClient.
  */
 #ifndef TOKENS
 #define TOKENS 2
@@ -168,6 +170,63 @@ proctype client(byte self) {
 	od
 }
 
+#if SHARED
+/*
+ * One holder among many, whose entry is never restored. The key is now the number
+ * of that entry's permit, 1 or 2, or 0 if it has none. The others need no entries,
+ * because there is always room for them. permits.pml and rwlock.pml show exclusion
+ * if every grant sees all valid holders, so that is the invariant here.
+ */
+byte permit; /* the one that the holder was granted */
+
+#if IGNORES_NUMBER
+#define isOwn (here.key != 0)
+#else
+#define isOwn (here.key == permit)
+#endif
+
+inline addEntry(number) { if :: here.key == 0 -> here.key = number; here.ttl = TTL :: else fi }
+
+inline renewEntry(found) { if :: found -> here.ttl = TTL; ok = true :: else fi }
+
+inline acquireEntry(t, number) {
+	readPeriod(t);
+	if :: !inPeriod -> addEntry(number); renewEntry(true) :: else fi
+}
+
+inline confirmEntry(t) {
+	confirm(t);
+	if :: phase[t] == HOLDING && permit == 0 -> permit = here.key :: else fi
+}
+
+/* By any route: directly, from the queue, as a joining reader, with a claim or a ticket. */
+inline admitAnother(holder) {
+	readPeriod(holder);
+	if
+	:: !inPeriod && replicas >= waitsFor(holder) && phase[holder] == HOLDING ->
+		assert(here.key == permit) /* a grant sees every valid holder, at its own permit */
+	:: else
+	fi
+}
+
+#define either(guard, text, body) \
+	:: command(guard, text, other = 1; body) :: command(guard, text, other = 2; body)
+
+proctype sharedClient(byte self) {
+	do
+	either(phase[self] == WAITING, "acquire\n", acquireEntry(self, other); confirmEntry(self))
+	either(true, "acquire, reply unread\n", acquireEntry(self, other))
+	either(true, "is granted a permit from the queue\n", addEntry(other))
+	:: command(true, "another caller acquires\n", admitAnother(self))
+	:: command(phase[self] == HOLDING, "renew\n", renewEntry(isOwn); confirm(self))
+	:: command(phase[self] == HOLDING, "extend a claim\n",
+		readPeriod(self); renewEntry(!inPeriod && here.key != 0); confirm(self))
+	:: command(phase[self] != WAITING, "renew, reply unread\n", renewEntry(isOwn && here.key != 0))
+	:: command(phase[self] == ENDED, "release\n", here.key = 0; here.ttl = 0)
+	od
+}
+#endif
+
 inline erase(n) { db[n].key = 0; db[n].ttl = 0; db[n].epoch = 0; db[n].majority = 0 }
 
 /* Ends a server's role. Its replicas lose their link. */
@@ -237,7 +296,11 @@ init {
 	atomic {
 		/* All follow server 0. Its first period is over, but nobody has used WithMajority. */
 		db[0].epoch = 1 + PERIOD; db[0].followed = true;
+#if SHARED
+		run sharedClient(1);
+#else
 		for (i : 1 .. TOKENS) { run client(i) }
+#endif
 		i = 0;
 		run environment()
 	}

@@ -140,6 +140,8 @@ durability|HOLDER_SURVIVES|-DGRACE -DFLUSH|error
 majority|-||nothing
 majority|-|-DFROM_REPLICAS|nothing
 majority|-|-DFROM_GRACE -DTOKENS=3 -DTTL=3|nothing
+majority|-|-DSHARED|nothing
+majority|IGNORES_NUMBER|-DSHARED|error
 majority|STARTS_ALONE||error
 majority|SHARES_EPOCH||error
 majority|ENDS_EARLY||error
