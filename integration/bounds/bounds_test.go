@@ -37,6 +37,7 @@ func TestMain(m *testing.M) {
 var pinned = regexp.MustCompile(strings.Join([]string{
 	"cluster-failover/3000/Do/few/default",
 	"cluster-half-open/100/Release/used/default",
+	"cluster-half-open/1/TryDo-strict/used/timeouts",
 	"cluster-one-frozen/3000/TryDo/new/default",
 	"redlock-half-open/3000/Extend/used/default",
 	"redlock-slow/3000/Do/used/default",

@@ -58,6 +58,9 @@ func (r result) String() (s string) {
 // timers in a sync.Pool, and a timer must not pass to another bubble.
 func (s servers) measure(t *testing.T, c cell) (r result) {
 	addrs := s.reset(t, c.topology)
+	if c.call.strict {
+		skipGracePeriod(t, s[c.topology][0])
+	}
 	runtime.GC() // two collections empty that pool
 	runtime.GC()
 	synctest.Test(t, func(t *testing.T) {
@@ -102,6 +105,9 @@ func (w *world) prepare(other *lock.Locker) map[role][]*user {
 			u.Locker = w.locker(w.clients)
 		}
 		u.Locker = u.With(lock.WithMaxWait(w.call.maxWait))
+		if w.call.strict {
+			u.Locker = u.With(strictOptions...)
+		}
 		users[callers] = append(users[callers], u)
 		if w.call.prepare != nil {
 			all.Go(func() { assert.NoError(w.t, w.call.prepare(ctx, u)) })

@@ -60,6 +60,34 @@ func TestReplicasOnCluster(t *testing.T) {
 		requireNoKeys(t, primary, lone)
 	})
 
+	// The confirmation uses another pool than the acquire, so it has to probe again.
+	t.Run("half-open connections", func(t *testing.T) {
+		proxy := redistest.ProxyTo(t, primary.Addr())
+		proxy.Latency(5 * time.Millisecond) // so that concurrent calls need several connections
+		via := proxy.Listen(t)
+		l := lock.New(cluster.Client(t, func(o *redis.ClusterOptions) {
+			o.DialTimeout, o.ReadTimeout, o.DialerRetries, o.ContextTimeoutEnabled = time.Second, time.Second, 1, true
+			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if addr == primary.Addr() {
+					addr = via
+				}
+				return new(net.Dialer).DialContext(ctx, network, addr)
+			}
+		}), withReplica)
+		require.NoError(t, l.Do(testenv.Within(t), replicated, succeed))
+		var wg sync.WaitGroup
+		for i := range 20 {
+			wg.Go(func() { assert.NoError(t, l.Do(t.Context(), fmt.Sprint(replicated, i), succeed)) })
+		}
+		wg.Wait()
+		testenv.Settle(t, l)
+		proxy.HalfOpen()
+		began := time.Now()
+		require.NoError(t, l.TryDo(t.Context(), replicated, succeed))
+		t.Log("served after", time.Since(began))
+		testenv.Settle(t, l)
+	})
+
 	t.Run("concurrent acquires share WAITs, on their own shard", func(t *testing.T) {
 		proxy := redistest.ProxyTo(t, primary.Addr())
 		rdb := cluster.Client(t, func(o *redis.ClusterOptions) {

@@ -238,3 +238,21 @@ func TestReplicasConfirmationAfterLostReplyDoesNotProbe(t *testing.T) {
 		testenv.Settle(t, l)
 	})
 }
+
+// The confirmation, its resend and the rollback each get a second.
+func TestReplicasConfirmationOnHungServer(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w world) {
+		rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
+		l := lock.New(&struct{ *redis.Client }{rdb}, withReplica)
+		require.NoError(t, l.Do(t.Context(), "job", nothing))
+		hung := w.Proxy.On(redistest.Cmd("eval", "evalsha"), redistest.HoldRequest()) // after the SET
+		began := time.Now()
+		err := l.TryDo(t.Context(), "job", nothing)
+		require.ErrorIs(t, err, lock.ErrNotReplicated)
+		require.ErrorIs(t, err, lock.ErrUnknown)
+		require.WithinDuration(t, began.Add(3*time.Second), time.Now(), 100*time.Millisecond)
+		hung.Off()
+		hung.Release()
+		testenv.Settle(t, l)
+	})
+}
