@@ -69,7 +69,7 @@ type lossyCase struct {
 	want    expectation
 }
 
-var lossyCases = []lossyCase{
+var plainCases = []lossyCase{
 	{"flush", flushOnce, unprotected, wantOverlap},
 	{"flush", flushOnce, graceOnly, wantRestored},
 	{"flush", flushOnce, majority, wantRestored},
@@ -103,6 +103,25 @@ var lossyCases = []lossyCase{
 	{"late replica and mixed options", moveReplicaAfterGrant, majority, wantExclusive},
 }
 
+// kindCase is a case on one kind of lock.
+type kindCase struct {
+	lossyCase
+	kind lockKind
+}
+
+// lossyCases adds the other kinds to the cases with a majority, and to those of a
+// snapshot. These kinds restore nothing.
+var lossyCases = func() (all []kindCase) {
+	for _, c := range plainCases {
+		all = append(all, kindCase{c, plainLock})
+		if c.options == majority || c.name == "snapshot restart" {
+			c.want = min(c.want, wantExclusive)
+			all = append(all, kindCase{c, twoPermits}, kindCase{c, readWriteLock})
+		}
+	}
+	return all
+}()
+
 // TestLossyFaults checks that WithGracePeriod, WithReplicas and WithMajority
 // keep locks exclusive under faults that give two holders without them.
 func TestLossyFaults(t *testing.T) {
@@ -119,7 +138,7 @@ func TestLossyFaults(t *testing.T) {
 	var wg sync.WaitGroup              // trials mostly sleep, so -parallel should not limit them
 	for i, c := range lossyCases {
 		wg.Go(func() {
-			t.Run(c.name+"/"+string(c.options), func(t *testing.T) {
+			t.Run(c.name+"/"+string(c.options)+"/"+string(c.kind), func(t *testing.T) {
 				// Spreads the CPU load of starting servers. The last cases take longest.
 				time.Sleep(time.Duration(len(lossyCases)-1-i) * time.Second)
 				running <- struct{}{}
@@ -135,7 +154,7 @@ func TestLossyFaults(t *testing.T) {
 // run returns the results of n faults that hit a valid holder, or half as many
 // for a control. Overlaps and kept locks depend on timing, so it then goes on
 // until it has seen what c wants.
-func (c lossyCase) run(t *testing.T, n int) (results []trialResult) {
+func (c kindCase) run(t *testing.T, n int) (results []trialResult) {
 	const spareTrials = 20
 	concurrency := 2
 	if c.want == wantOverlap {
@@ -159,7 +178,7 @@ func (c lossyCase) run(t *testing.T, n int) (results []trialResult) {
 	return results
 }
 
-func (c lossyCase) runOnce(t *testing.T, fenced bool) trialResult {
+func (c kindCase) runOnce(t *testing.T, fenced bool) trialResult {
 	replicas := 0
 	if c.options == majority {
 		replicas = 2
@@ -169,7 +188,7 @@ func (c lossyCase) runOnce(t *testing.T, fenced bool) trialResult {
 	if fenced {
 		opts = append(opts, c.options.fencing())
 	}
-	r := runTrial(t, d, opts)
+	r := runTrial(t, d, c.kind, opts)
 	if c.want != wantOverlap {
 		assert.Empty(t, r.overlaps)
 	}
@@ -195,7 +214,7 @@ func (e expectation) shownBy(r trialResult) bool {
 func lossyTable(results [][]trialResult) string {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "fault\toptions\tfaults\twith overlap\tlocks kept\tpause: median\tmax")
+	fmt.Fprintln(w, "fault\toptions\tkind\tfaults\twith overlap\tlocks kept\tpause: median\tmax")
 	for i, c := range lossyCases {
 		var overlapped, held, kept int
 		var pauses []time.Duration
@@ -207,7 +226,7 @@ func lossyTable(results [][]trialResult) string {
 		}
 		slices.Sort(pauses)
 		if n := len(pauses); n > 0 {
-			fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%d/%d\t%.1f s\t%.1f s\n", c.name, c.options,
+			fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%d/%d\t%.1f s\t%.1f s\n", c.name, c.options, c.kind,
 				n, overlapped, kept, held, pauses[n/2].Seconds(), pauses[n-1].Seconds())
 		}
 	}

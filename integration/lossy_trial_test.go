@@ -50,25 +50,26 @@ type trialResult struct {
 // trial records the grants around one fault.
 type trial struct {
 	t          *testing.T
+	kind       lockKind
 	contenders sync.WaitGroup
 
-	mu       sync.Mutex   // guards all below
-	valid    []*lock.Lock // as of the latest grant
+	mu       sync.Mutex // guards all below
+	valid    []holding  // as of the latest grant
 	overlaps []string
 	grants   map[claim]time.Time   // the first grant since resetGrants
-	fences   map[string]lock.Fence // the latest of each name
+	fences   map[string]lock.Fence // the latest of each name and permit
 }
 
 // claim is one process's interest in one name.
 type claim struct {
-	locker *lock.Locker
+	locker contender
 	name   string
 }
 
 // runTrial injects d's fault. It fails the test unless the fault loses a write
 // and every waiting rival gets every lock afterwards.
-func runTrial(t *testing.T, d *deployment, opts []lock.Option) (r trialResult) {
-	tr := &trial{t: t, grants: map[claim]time.Time{}, fences: map[string]lock.Fence{}}
+func runTrial(t *testing.T, d *deployment, kind lockKind, opts []lock.Option) (r trialResult) {
+	tr := &trial{t: t, kind: kind, grants: map[claim]time.Time{}, fences: map[string]lock.Fence{}}
 	ctx, stop := context.WithTimeout(t.Context(), 5*adminTimeout)
 	defer func() {
 		stop()
@@ -82,13 +83,14 @@ func runTrial(t *testing.T, d *deployment, opts []lock.Option) (r trialResult) {
 		d.connectHolder = d.connect
 	}
 	var restored atomic.Int64
-	holder := lock.New(d.connectHolder(), opts...).With(lock.WithObserver(func(e lock.Event) {
+	holder := kind.newContender(d.connectHolder(), rand.N(2) == 0, opts...)
+	holder.Locker = holder.With(lock.WithObserver(func(e lock.Event) {
 		if e.Kind == lock.Restored && e.Name != busyName {
 			restored.Add(1)
 		}
 	}))
-	rivals := []*lock.Locker{lock.New(d.connect(), opts...), lock.New(d.connect(), opts...)}
-	poller := lock.New(d.connect(), opts...)
+	rivals := []contender{kind.newContender(d.connect(), false, opts...), kind.newContender(d.connect(), true, opts...)}
+	poller := kind.newContender(d.connect(), !holder.reads, opts...)
 	contend := func(name string) {
 		// A second goroutine on one Locker adds handoffs.
 		for _, l := range append(rivals, rivals[0]) {
@@ -152,24 +154,25 @@ func runTrial(t *testing.T, d *deployment, opts []lock.Option) (r trialResult) {
 
 func lockEnded(lk *lock.Lock) bool { return !lk.Valid() }
 
-// record notes a grant, and an overlap if another grant of the name is valid. It
+// record notes a grant, and an overlap if valid grants of the name exclude it. It
 // fails the test if the grant has a fence that does not rise.
 func (tr *trial) record(c claim, lk *lock.Lock) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
-	tr.valid = slices.DeleteFunc(tr.valid, lockEnded)
-	for _, other := range tr.valid {
-		// A lock never becomes valid again, so lk was valid when other was.
-		if other.Name() == c.name && lk.Valid() {
-			tr.overlaps = append(tr.overlaps, fmt.Sprintf("%s was granted %v before its holder's deadline",
-				c.name, time.Until(other.Deadline())))
-		}
+	tr.valid = slices.DeleteFunc(tr.valid, func(h holding) bool { return !h.Valid() })
+	others := slices.DeleteFunc(slices.Clone(tr.valid), func(h holding) bool { return h.Name() != c.name })
+	granted := holding{lk, c.locker.reads}
+	// A lock never becomes valid again, so lk was valid when the others were.
+	if tr.kind.excludes(others, granted) && lk.Valid() {
+		tr.overlaps = append(tr.overlaps, fmt.Sprintf("%s was granted %v before its holder's deadline",
+			c.name, time.Until(others[0].Deadline())))
 	}
 	if lk.Fence() != 0 && lk.Valid() { // an expired grant may be recorded out of order
-		assert.Greater(tr.t, lk.Fence(), tr.fences[c.name], "fence of %s", c.name)
-		tr.fences[c.name] = lk.Fence()
+		of := fmt.Sprint(c.name, "/", tr.kind.permit(granted))
+		assert.Greater(tr.t, lk.Fence(), tr.fences[of], "fence of %s", of)
+		tr.fences[of] = lk.Fence()
 	}
-	tr.valid = append(tr.valid, lk)
+	tr.valid = append(tr.valid, granted)
 	if tr.grants[c].IsZero() {
 		tr.grants[c] = time.Now()
 	}
@@ -183,7 +186,7 @@ func (tr *trial) resetGrants() {
 
 // awaitGrants waits until each Locker has been granted each name, and returns
 // when that was complete.
-func (tr *trial) awaitGrants(lockers []*lock.Locker, names ...string) (last time.Time) {
+func (tr *trial) awaitGrants(lockers []contender, names ...string) (last time.Time) {
 	tr.t.Helper()
 	for i, l := range lockers {
 		for _, name := range names {
@@ -211,7 +214,7 @@ func (tr *trial) acquire(ctx context.Context, c claim) *lock.Lock {
 
 // tryAcquire acquires free names concurrently. It omits those that fail, as they
 // do under WithReplicas once replication has stopped.
-func (tr *trial) tryAcquire(ctx context.Context, l *lock.Locker, names ...string) []*lock.Lock {
+func (tr *trial) tryAcquire(ctx context.Context, l contender, names ...string) []*lock.Lock {
 	locks := make([]*lock.Lock, len(names))
 	var wg sync.WaitGroup
 	for i, name := range names {

@@ -57,8 +57,15 @@ func (w *world) awaitEveryKind() {
 	w.t.Logf("grants by kind: %+v", w.grantsByKind())
 }
 
-// assertMix checks that the history has claims and readers exactly if they were configured.
+// assertMix checks that the history has claims, readers and strict holders of each kind
+// exactly if they were configured.
 func (w *world) assertMix(r *history.Report) {
+	for _, kind := range w.grantKinds() {
+		strict := w.countByWorker(func(e history.Event) bool {
+			return e.Kind == history.Acquired && w.isStrict(e.Worker) && w.kindOf(e) == kind
+		})
+		assert.Equal(w.t, w.strict != nil, len(strict) > 0, "strict holders of %+v", kind)
+	}
 	claims, readers := w.config.Claims, len(w.config.ReadWrite) > 0
 	assert.Equal(w.t, claims, r.Claims > r.OwnTokens, "claims with random tokens")
 	assert.Equal(w.t, claims, r.OwnTokens > 0, "claims with the caller's token")

@@ -338,6 +338,8 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 		DrawClient: true,
 	}, args...)
 	w.hooks = []string{"", "meddles", "", "traces", "textifies"}
+	// The third server is down throughout. A prime length lets these meet every hook and TTL.
+	w.strict = []bool{false, true, false, false, true, false, true}
 	w.ttls = []time.Duration{200 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second}
 	if permits == 0 {
 		w.config.ReadWrite = strings.Fields("rw1 rw2 rw3 rw4 rw5 rw6")

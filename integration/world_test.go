@@ -46,6 +46,7 @@ type world struct {
 	ttls     []time.Duration                             // assigned to workers round-robin
 	hooks    []string                                    // likewise; nil for config.Hook
 	lingers  []time.Duration                             // likewise, with handoffs; nil for no lingering
+	strict   []bool                                      // likewise; nil for none
 	programs []string                                    // likewise; nil for this binary
 	keys     func(ctx context.Context) ([]string, error) // lists the remaining lock keys
 
@@ -182,6 +183,7 @@ func (w *world) spawn() *process {
 	if w.lingers != nil && c.ID%3 != 1 { // the others have each release checked
 		c.Linger, c.Handoffs = w.lingers[c.ID%len(w.lingers)], -1
 	}
+	c.Strict = w.isStrict(c.ID)
 	p.hook = c.Hook
 	c.TTL = w.ttls[c.ID%len(w.ttls)]
 	exe, err := os.Executable()
@@ -213,6 +215,8 @@ func (w *world) spawn() *process {
 	w.workers = append(w.workers, p)
 	return p
 }
+
+func (w *world) isStrict(id int) bool { return w.strict != nil && w.strict[id%len(w.strict)] }
 
 // record appends an event to the history.
 func (w *world) record(e history.Event) {

@@ -48,6 +48,11 @@ func newRecordingStore(s driver.Store, rec *history.Recorder) *recordingStore {
 // Moves implements driver.Mover, which claims with the caller's token need.
 func (s *recordingStore) Moves() { s.Store.(driver.Mover).Moves() }
 
+// CheckDurability implements driver.Durable, which strict Lockers need.
+func (s *recordingStore) CheckDurability(d driver.Durability) error {
+	return s.Store.(driver.Durable).CheckDurability(d)
+}
+
 // semaphoreStore is a recordingStore that also implements driver.Semaphore.
 type semaphoreStore struct{ *recordingStore }
 

@@ -47,6 +47,7 @@ type Config struct {
 	Breaker    bool          // use a circuit breaker that opens periodically
 	DB         int           // the database that holds the locks
 	Busy       int           // CPU-bound goroutines; if set, the worker runs on one core
+	Strict     bool          // use WithMajority(3), and the longest TTL as the grace period
 	Seed       uint64
 	DrawClient bool // use the client options that DrawClientOptions returns for Seed
 

@@ -50,6 +50,9 @@ func (c *Config) options() []lock.Option {
 	if c.Clock {
 		opts = append(opts, lock.WithClockFencing())
 	}
+	if c.Strict {
+		opts = append(opts, lock.WithGracePeriod(c.LongestTTL()), lock.WithMajority(3))
+	}
 	return opts
 }
 
