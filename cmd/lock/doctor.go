@@ -213,6 +213,12 @@ func judge(info map[string]string, cluster bool) (all []finding) {
 			"A failover can lose a lock that has not been replicated, allowing two holders.",
 			"Choose your options by what a second holder would cost: see docs/production.md.")
 	}
+	if address := foreignFollower(info); address != "" {
+		add("warn", "a client at "+address+" follows the primary, but is not a Redis replica",
+			"WAIT can count a tool such as RedisShake as a replica. If this server is replaced but stays reachable, "+
+				"WithMajority and WithReplicas can then allow two holders.",
+			"Detach the tool, or keep the locks on another server.")
+	}
 	const stopEviction = "Set maxmemory-policy to noeviction. If this is a cache that must evict, " +
 		"keep the locks on another server, unless a second holder only wastes work."
 	switch policy := info["maxmemory_policy"]; {

@@ -78,6 +78,20 @@ func checkGracePeriod(ctx context.Context, c redis.UniversalClient, o *options, 
 // onlineReplica matches the INFO value of a replica that WithMajority counts.
 var onlineReplica = regexp.MustCompile(`^ip=[^,]*,port=[1-9]\d*,state=online`)
 
+// onlineTool matches the INFO value of a follower that listens on no port.
+var onlineTool = regexp.MustCompile(`^ip=([^,]*),port=0,state=online`)
+
+// foreignFollower returns the address of a follower that is no server, or "".
+func foreignFollower(info map[string]string) string {
+	connected, _ := strconv.Atoi(info["connected_slaves"]) // 0 if unknown
+	for i := range connected {
+		if found := onlineTool.FindStringSubmatch(info[fmt.Sprint("slave", i)]); found != nil {
+			return found[1]
+		}
+	}
+	return ""
+}
+
 // judgeMajority returns the finding for a primary that supports WithGracePeriod
 // and WAIT. servers counts it and its connected replicas.
 func judgeMajority(info map[string]string, servers int, ttl time.Duration) finding {

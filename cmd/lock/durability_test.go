@@ -96,6 +96,25 @@ func TestDoctorMajority(t *testing.T) {
 	}
 }
 
+func TestDoctorWarnsOfForeignFollower(t *testing.T) {
+	const warning = "warn  a client at 127.0.0.1 follows the primary"
+	s := newShell(t)
+	s.use(redistest.Start(t, redistest.Redis7))
+	s.server.StartReplica(t)
+	require.NotContains(t, s.expect(`lock doctor`, 0), warning)
+
+	tool, err := net.Dial("tcp", s.server.Addr())
+	require.NoError(t, err)
+	defer tool.Close()
+	_, err = tool.Write([]byte("PSYNC ? -1\r\n"))
+	require.NoError(t, err)
+	admin := s.server.Client(t)
+	require.Eventually(t, func() bool {
+		return strings.Contains(admin.Info(t.Context(), "replication").Val(), "port=0,state=online")
+	}, patience, 10*time.Millisecond)
+	s.expect(`lock doctor`, 0, warning, "two holders")
+}
+
 // The strict options cost availability, so the manual leaves them to the user.
 func TestDoctorLeavesChoice(t *testing.T) {
 	s := newShell(t)
