@@ -194,4 +194,36 @@ var durabilityMutants = []Mutant{
 
 		Package: redisstore, Run: "TestMajorityOnRealServers",
 	},
+	{
+		Name: "reader joins in a grace period",
+		File: "rwlock/lua/acquire.lua",
+		Old:  "if grace_ms > 0 then",
+		New:  "if grace_ms > 0 and not caller.joins then",
+
+		Package: redisstore, Run: "TestGracePeriodRefusesJoiningReader",
+	},
+	{
+		Name: "read-write lock confirms a grant in a grace period",
+		File: "rwlock/lua/enter.lua",
+		Old:  "if grace_ms > 0 then",
+		New:  "if grace_ms > 0 and attempt == 'new' then",
+
+		Package: redisstore, Run: "TestGracePeriodRefusesSharedGrantFromQueue",
+	},
+	{
+		Name: "holder renews another permit of its token",
+		File: "semaphore/lua/renew.lua",
+		Old:  "index ~= sem.current.index",
+		New:  "index < 0",
+
+		Package: redisstore, Run: "TestGracePeriodKeepsPermitNumbersUnique",
+	},
+	{
+		Name: "every kind of lock is restored",
+		File: "internal/redisstore/grace.go",
+		Old:  "s.kind == schema.Plain && ",
+		New:  "",
+
+		Package: redisstore, Run: "TestGracePeriodRestoresNoSharedHolder",
+	},
 }
