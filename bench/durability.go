@@ -17,6 +17,7 @@ var durable = map[string][]lock.Option{
 	usGrace:    {lock.WithGracePeriod(ttl)},
 	usReplicas: {lock.WithReplicas(1)},
 	usBoth:     {lock.WithGracePeriod(ttl), lock.WithReplicas(1)},
+	usMajority: {lock.WithGracePeriod(ttl), lock.WithMajority(3)},
 }
 
 // durability compares each option with the default on the same server.
@@ -46,7 +47,7 @@ func durability(s *env) {
 	}
 	row(usGrace, 0)
 	s.startNode().follow(s.ctx, primary)
-	primary.awaitReplica(s.ctx)
+	primary.awaitReplicas(s.ctx, 1)
 	row(usReplicas, 1)
 	row(usBoth, 1)
 	raw := func(contextTimeout bool) string {
@@ -55,6 +56,9 @@ func durability(s *env) {
 		return ratio(s.compare(s.pairs, waiting, plain))
 	}
 	t.Add("raw, with `WAIT`", 1, raw(true), raw(false), "")
+	s.startNode().follow(s.ctx, primary)
+	primary.awaitReplicas(s.ctx, 2)
+	row(usMajority, 2)
 }
 
 // rawWaitingOn is rawOn with a WAIT for one replica pipelined after the SET,
@@ -73,10 +77,12 @@ func rawWaitingOn(rdb *redis.Client) func(ctx context.Context, key string) error
 	}
 }
 
-// skipGracePeriod backdates the epoch, as if the server had long been in use.
+// skipGracePeriod backdates the epoch and the majority, as if the server had long
+// been in use.
 func (s *env) skipGracePeriod(n node) {
 	id := field(must(n.admin.Info(s.ctx, "replication").Result()), "master_replid")
 	began := must(n.admin.Time(s.ctx).Result()).Add(-ttl).UnixMilli()
-	check(n.admin.Set(s.ctx, schema.EpochKey(""), fmt.Sprintf("%s %d", id, began), 0).Err())
+	key, epoch := schema.EpochKey(""), fmt.Sprintf("%s %d", id, began)
+	check(n.admin.MSet(s.ctx, key, epoch, schema.MajorityKey(key, 3), fmt.Sprintf("%s %d", epoch, began)).Err())
 	check(lock.New(n.admin, durable[usGrace]...).TryDo(s.ctx, newName(), nothing)) // fails if not skipped
 }

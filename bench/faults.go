@@ -91,14 +91,14 @@ type trial struct {
 
 func (t *trial) run(f fault, h holder) outcome {
 	t.replica.follow(t.ctx, t.primary)
-	t.primary.awaitReplica(t.ctx)
+	t.primary.awaitReplicas(t.ctx, 1)
 	next := t.primary
 	if f.failover {
 		next = t.replica
 	}
 	first, second := h.open(t.env, t.primary), h.open(t.env, next)
 	must(first.poll(t.ctx, newName(), nil)).release() // waits out the initial grace period
-	t.primary.awaitReplica(t.ctx)
+	t.primary.awaitReplicas(t.ctx, 1)
 	if f.prepare != nil {
 		f.prepare(t)
 	}

@@ -43,7 +43,7 @@ var scenarios = []scenario{
 	{"readwrite", "readers and writers in contention", readWrite},
 	{"redlock", "Redlock on three nodes", quorum},
 	{"faults", "two holders after a flush, restart or failover", lostLocks},
-	{"durability", "cost of WithGracePeriod and WithReplicas", durability},
+	{"durability", "cost of WithGracePeriod, WithReplicas and WithMajority", durability},
 	{"holding", "cost of held locks", holding},
 	{"busy", "CPU starvation", busy},
 	{"capacity", "CPU and network cost per operation", costs},

@@ -57,6 +57,7 @@ const (
 	usGrace        = "lock, `WithGracePeriod`"
 	usReplicas     = "lock, `WithReplicas(1)`"
 	usBoth         = "lock, both options"
+	usMajority     = "lock, `WithGracePeriod` and `WithMajority(3)`"
 	byRueidis      = "rueidislock"
 	byRedislock    = "redislock"
 	bySlowPolls    = "redislock, 100 ms polls"

@@ -36,12 +36,12 @@ func (n node) follow(ctx context.Context, primary node) {
 	check(n.admin.Do(ctx, "replicaof", host, port).Err())
 }
 
-// awaitReplica returns once a replica has acknowledged all writes to n.
-func (n node) awaitReplica(ctx context.Context) {
+// awaitReplicas returns once that many replicas have acknowledged all writes to n.
+func (n node) awaitReplicas(ctx context.Context, count int) {
 	conn := n.admin.Conn()
 	defer conn.Close()
 	check(conn.Set(ctx, newName(), "", time.Minute).Err())
-	if must(conn.Wait(ctx, 1, stallTimeout).Result()) == 0 {
-		check(errors.New("the replica did not catch up"))
+	if must(conn.Wait(ctx, count, stallTimeout).Result()) < int64(count) {
+		check(errors.New("a replica did not catch up"))
 	}
 }
