@@ -27,14 +27,21 @@ var testAddresses = strings.NewReplacer(
 	`[]string{"node1:6379", "node2:6379", "node3:6379"}`, "addrs",
 )
 
+const strictSection = "The strict Locker"
+
+// strictEdits follow the comments in that section's code, for each kind of Redis.
+var strictEdits = map[string]*strings.Replacer{
+	"One server":                       strings.NewReplacer("lock.WithMajority(3),", ""),
+	"A managed primary with a replica": strings.NewReplacer("lock.WithMajority(3)", "lock.WithReplicas(1)"),
+	"Sentinel":                         strings.NewReplacer(),
+	"Cluster":                          strings.NewReplacer(`"app:"`, `"{app}:"`),
+}
+
 // sectionSource is a value of the type section in testdata/production.go.
 const sectionSource = `%q: {commands: %q, connect: func(addrs []string, p *process) error {
 %s
-p.client, p.basic = rdb, locker
-{
 %s
-p.strict = locker
-}
+p.client, p.basic, p.jobs, p.short = rdb, locker, jobs, []*lock.Locker{requests, uploads, read, write}
 return nil
 }},
 `
@@ -45,22 +52,26 @@ func TestProductionSettings(t *testing.T) {
 	redistest.Start(t, redistest.Redis7).Kill() // without a server, skip here and not unseen in the module
 	page, err := fs.ReadFile(repository, "docs/"+productionPage)
 	require.NoError(t, err)
+	_, rest, _ := strings.Cut(string(page), "\n## "+strictSection+"\n")
+	strict := captures(blocks, rest)
+	require.Len(t, strict, 1)
 	var sections strings.Builder
 	for section := range strings.SplitSeq(string(page), "\n## ") {
 		title, _, _ := strings.Cut(section, "\n")
 		code, commands := captures(blocks, section), strings.Join(captures(commandBlocks, section), "")
-		if len(code) == 0 {
+		if len(code) == 0 || title == strictSection {
 			fmt.Fprintf(&sections, "%q: {commands: %q},\n", title, commands)
 			continue
 		}
-		require.Len(t, code, 2, "%s needs a client with the basic Locker, and then the strict Locker", title)
+		require.Len(t, code, 1, "%s needs a client with the basic Locker", title)
+		require.Contains(t, strictEdits, title)
 		client := testAddresses.Replace(code[0])
 		require.NotEqual(t, code[0], client, "%s does not address the test's servers", title)
-		fmt.Fprintf(&sections, sectionSource, title, commands, client, code[1])
+		fmt.Fprintf(&sections, sectionSource, title, commands, client, strictEdits[title].Replace(strict[0]))
 	}
 	m := newModule(t, "production.go", "sites.go")
 	m.write(block{productionPage, "var page = map[string]section{\n" + sections.String() + "}"}.source(t, 0))
-	out, err := m.goCommand("test", "-v", "-parallel=4", fmt.Sprint("-failover=", *failover)).CombinedOutput()
+	out, err := m.goCommand("test", "-v", "-parallel=5", fmt.Sprint("-failover=", *failover)).CombinedOutput()
 	t.Logf("%s", out)
 	require.NoError(t, err)
 	require.NotContains(t, string(out), "--- SKIP")

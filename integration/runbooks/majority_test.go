@@ -35,10 +35,7 @@ type outage func(*traffic, *redistest.Server) (end func())
 
 func kill(tr *traffic, server *redistest.Server) func() {
 	server.Kill()
-	return func() {
-		server.Restart(tr.t)
-		tr.tune(server)
-	}
+	return func() { tr.restart(server) }
 }
 
 func freeze(_ *traffic, server *redistest.Server) func() {
@@ -84,15 +81,28 @@ func TestMajoritySurvivesLossOfAnyServer(t *testing.T) {
 }
 
 func (p procedure) underTraffic(t *testing.T, test func(*traffic)) {
-	s := p.start(t, redistest.Redis7)
-	for server := range s.admins {
-		s.tune(server)
-	}
-	tr := s.startTraffic()
+	tr := p.startTuned(t, downAfter).startTraffic()
 	test(tr)
 	for _, lk := range tr.held {
 		require.NoError(t, lk.Release(t.Context()))
 	}
+}
+
+// startTuned starts a site that notices a failure after the given time.
+func (p procedure) startTuned(t *testing.T, downAfter time.Duration) *site {
+	s := p.start(t, redistest.Redis7)
+	s.downAfter = downAfter
+	for server := range s.admins {
+		s.tune(server)
+	}
+	return s
+}
+
+// restart kills server if it is running, and starts it again.
+func (s *site) restart(server *redistest.Server) {
+	s.t.Helper()
+	server.Restart(s.t)
+	s.tune(server)
 }
 
 // tune sets how soon server notices a failure. It also leaves one candidate for
@@ -100,12 +110,12 @@ func (p procedure) underTraffic(t *testing.T, test func(*traffic)) {
 func (s *site) tune(server *redistest.Server) {
 	s.t.Helper()
 	if i := slices.Index(s.sentinels, server); i >= 0 {
-		s.do(server, "SENTINEL", "SET", redistest.SentinelName, "down-after-milliseconds", downAfter.Milliseconds())
+		s.do(server, "SENTINEL", "SET", redistest.SentinelName, "down-after-milliseconds", s.downAfter.Milliseconds())
 		if i > 0 { // it still votes
 			s.do(server, "SENTINEL", "SET", redistest.SentinelName, "quorum", len(s.sentinels)+1)
 		}
 	} else if s.nodes != nil {
-		s.do(server, "CONFIG", "SET", "cluster-node-timeout", downAfter.Milliseconds())
+		s.do(server, "CONFIG", "SET", "cluster-node-timeout", s.downAfter.Milliseconds())
 		if server == s.servers[2] {
 			s.do(server, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
 		}
@@ -155,21 +165,27 @@ func (p procedure) restartAll(tr *traffic) {
 	restart(tr.servers[0], tr.awaitNewPrimary())
 }
 
-// checkFailover checks the pause for a change of the primary. The failover lasts
-// until one replica follows the other, and clients can learn of that.
+// checkFailover checks the pause for a change of the primary.
 func (tr *traffic) checkFailover(event string, began time.Time) {
 	tr.t.Helper()
-	tr.await(func(c *assert.CollectT) {
-		i := slices.IndexFunc(tr.servers[1:], func(s *redistest.Server) bool { return tr.info(s, "role") == "master" })
-		require.NotEqual(c, -1, i, "no replica is promoted")
-		primary := tr.servers[1+i]
-		require.Contains(c, tr.info(primary, "slave0"), "state=online")
-		for _, sentinel := range tr.sentinels {
-			require.Contains(c, tr.info(sentinel, "master0"), primary.Addr())
-		}
-	})
+	tr.awaitFailover()
 	failover := time.Since(began)
 	tr.checkPause(fmt.Sprintf("%s, failover %.2f s", event, failover.Seconds()), failover+discovery+period)
+}
+
+// awaitFailover waits until one replica follows the other, and clients can learn
+// of that.
+func (s *site) awaitFailover() {
+	s.t.Helper()
+	s.await(func(c *assert.CollectT) {
+		i := slices.IndexFunc(s.servers[1:], func(r *redistest.Server) bool { return s.info(r, "role") == "master" })
+		require.NotEqual(c, -1, i, "no replica is promoted")
+		primary := s.servers[1+i]
+		require.Contains(c, s.info(primary, "slave0"), "state=online")
+		for _, sentinel := range s.sentinels {
+			require.Contains(c, s.info(sentinel, "master0"), primary.Addr())
+		}
+	})
 }
 
 // awaitFailed waits until the first Sentinel or node regards n replicas as down.

@@ -1,6 +1,7 @@
 // Package runbooks runs the commands of docs/operations.md against a primary
 // with two replicas, while a service holds locks. It also takes each of those
-// servers away from a service that uses WithMajority.
+// servers away from a service that uses WithMajority, and from one that uses the
+// strict Locker of docs/production.md.
 package runbooks
 
 import (
@@ -29,6 +30,7 @@ type site struct {
 	sentinels []*redistest.Server
 	nodes     []*redistest.Server // of all shards of a cluster
 	admins    map[*redistest.Server]*redis.Client
+	downAfter time.Duration // see tune
 
 	client      redis.UniversalClient // the service's
 	addressFile string                // holds the address that a standalone client dials

@@ -6,11 +6,14 @@ package guides
 import (
 	"context"
 	"flag"
+	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -27,8 +30,9 @@ type section struct {
 
 // process holds what the code of a section creates.
 type process struct {
-	client        redis.UniversalClient
-	basic, strict *lock.Locker
+	client      redis.UniversalClient
+	basic, jobs *lock.Locker
+	short       []*lock.Locker // for requests, on each kind of lock
 }
 
 // trial is a site with two processes that compete for locks.
@@ -39,29 +43,40 @@ type trial struct {
 }
 
 const (
-	basicName, strictName, freeName = tag + "basic", "strict", "free"
+	basicName, strictName, requestName, freeName = tag + "basic", "strict", "request", "free"
 
 	patience = time.Minute // longer than any TTL or grace period of the page
 )
 
 func succeed(context.Context) error { return nil }
 
+func newTrial(t *testing.T, title string) *trial {
+	common := page["Configuring Redis"].commands
+	require.NotEmpty(t, common)
+	r := &trial{site: sites[title](t), t: t}
+	r.configure(t, page[title].commands+common)
+	for _, p := range []*process{&r.holder, &r.rival} {
+		require.NoError(t, page[title].connect(r.addrs, p))
+		t.Cleanup(func() { _ = p.client.Close() })
+	}
+	return r
+}
+
+// impatient is the variant for jobs, with a wait that its period outlasts.
+func (p *process) impatient() *lock.Locker { return p.jobs.With(lock.WithMaxWait(5 * time.Second)) }
+
 func TestSections(t *testing.T) {
 	for title, s := range page {
 		require.Equal(t, s.connect != nil, sites[title] != nil, "%s needs both code and a site", title)
 	}
-	common := page["Configuring Redis"].commands
-	require.NotEmpty(t, common)
-	for title, start := range sites {
+	if *failover {
+		t.Run("A managed endpoint moves", moveEndpoint)
+	}
+	for title := range sites {
 		require.Contains(t, page, title)
 		t.Run(title, func(t *testing.T) {
 			t.Parallel()
-			r := &trial{site: start(t), t: t}
-			r.configure(t, page[title].commands+common)
-			for _, p := range []*process{&r.holder, &r.rival} {
-				require.NoError(t, page[title].connect(r.addrs, p))
-				t.Cleanup(func() { _ = p.client.Close() })
-			}
+			r := newTrial(t, title)
 			r.firstUse()
 			if !*failover {
 				return
@@ -74,6 +89,22 @@ func TestSections(t *testing.T) {
 			r.flush()
 		})
 	}
+}
+
+// moveEndpoint leaves the old primary up, without replicas and with its connections.
+func moveEndpoint(t *testing.T) {
+	t.Parallel()
+	r := newTrial(t, "A managed primary with a replica")
+	held := r.acquire(r.holder.jobs, strictName)
+	var calls sync.WaitGroup
+	for i := range 20 { // fills the pools
+		calls.Go(func() { assert.NoError(t, r.holder.short[0].Do(t.Context(), fmt.Sprint(i), succeed)) })
+	}
+	calls.Wait()
+	r.promote()
+	r.addReplica()
+	require.NoError(t, r.holder.short[0].Do(t.Context(), requestName, succeed))
+	r.requireKept(held)
 }
 
 func TestSentinelWithPasswords(t *testing.T) {
@@ -96,18 +127,23 @@ func (r *trial) firstUse() {
 	require.ErrorIs(t, r.rival.basic.TryDo(ctx, basicName, succeed), lock.ErrHeld)
 	require.NoError(t, basic.Release(ctx))
 
-	require.ErrorIs(t, r.holder.strict.TryDo(ctx, strictName, succeed), lock.ErrGracePeriod)
-	strict := r.holder.strict.With(lock.WithGracePeriod(2 * time.Second))
-	require.NoError(t, strict.Do(ctx, strictName, succeed))
+	require.ErrorIs(t, r.holder.jobs.TryDo(ctx, strictName, succeed), lock.ErrGracePeriod)
+	for _, l := range r.holder.short {
+		require.NoError(t, l.Do(ctx, requestName, succeed))
+	}
 	if r.third != nil {
 		r.third.Pause()
 		defer r.third.Resume()
-		require.NoError(t, strict.TryDo(ctx, strictName, succeed))
+		for _, l := range r.holder.short {
+			require.NoError(t, l.TryDo(ctx, requestName, succeed))
+		}
 	}
 	if r.replica != nil {
 		r.replica.Pause()
 		defer r.replica.Resume()
-		require.ErrorIs(t, strict.TryDo(ctx, freeName, succeed), lock.ErrNotReplicated)
+		for _, l := range r.holder.short {
+			require.ErrorIs(t, l.TryDo(ctx, requestName, succeed), lock.ErrNotReplicated)
+		}
 		require.NoError(t, r.holder.basic.Do(ctx, basicName, succeed))
 	}
 }
@@ -115,7 +151,7 @@ func (r *trial) firstUse() {
 func (r *trial) restart() {
 	basic, strict := r.holdBoth()
 	r.primary.Restart(r.t)
-	require.ErrorIs(r.t, r.rival.strict.Do(r.t.Context(), freeName, succeed), lock.ErrGracePeriod)
+	require.ErrorIs(r.t, r.rival.impatient().Do(r.t.Context(), freeName, succeed), lock.ErrGracePeriod)
 	r.requireKept(basic)
 	r.requireKept(strict)
 }
@@ -134,18 +170,18 @@ func (r *trial) failover() {
 	require.NoError(t, r.acquire(r.rival.basic, tag+freeName).Release(ctx))
 	t.Logf("a free lock was granted after %v", time.Since(began))
 	require.ErrorIs(t, r.rival.basic.TryDo(ctx, basicName, succeed), lock.ErrHeld)
-	require.ErrorIs(t, r.rival.strict.Do(ctx, freeName, succeed), lock.ErrGracePeriod)
+	require.ErrorIs(t, r.rival.impatient().Do(ctx, freeName, succeed), lock.ErrGracePeriod)
 	r.requireKept(basic)
 
 	if r.third != nil {
 		r.requireKept(strict)
 	} else {
 		r.requireLost(strict)
-		withoutGrace := r.rival.strict.With(lock.WithGracePeriod(0))
+		withoutGrace := r.rival.impatient().With(lock.WithGracePeriod(0))
 		require.ErrorIs(t, withoutGrace.Do(ctx, freeName, succeed), lock.ErrNotReplicated)
 		r.addReplica()
 	}
-	require.NoError(t, r.acquire(r.rival.strict, strictName).Release(ctx))
+	require.NoError(t, r.acquire(r.rival.jobs, strictName).Release(ctx))
 }
 
 func (r *trial) flush() {
@@ -153,13 +189,13 @@ func (r *trial) flush() {
 	basic, strict := r.holdBoth()
 	enter(t, r.primary, "FLUSHALL")
 	require.NoError(t, r.rival.basic.TryDo(ctx, basicName, succeed), "the basic Locker admits a second holder")
-	require.ErrorIs(t, r.rival.strict.TryDo(ctx, strictName, succeed), lock.ErrGracePeriod)
+	require.ErrorIs(t, r.rival.jobs.TryDo(ctx, strictName, succeed), lock.ErrGracePeriod)
 	r.requireKept(strict)
 	r.requireLost(basic)
 }
 
 func (r *trial) holdBoth() (basic, strict *lock.Lock) {
-	strict = r.acquire(r.holder.strict, strictName)
+	strict = r.acquire(r.holder.jobs, strictName)
 	return r.acquire(r.holder.basic, basicName), strict
 }
 

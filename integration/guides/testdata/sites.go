@@ -29,6 +29,7 @@ type site struct {
 	sentinels []*redistest.Server
 
 	failPrimary func() // silences its machine, after which replica takes over
+	promote     func() // makes replica take over at once; only for a managed primary
 	addReplica  func() // attaches one to the new primary, if there is no third server
 }
 
@@ -56,15 +57,19 @@ func managed(t *testing.T) site {
 	endpoint := redistest.NewProxy(t, func(ctx context.Context) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "tcp", current.Load().Addr())
 	})
+	promote := func() {
+		enter(t, replica, "REPLICAOF NO ONE")
+		current.Store(replica)
+	}
 	return site{
 		addrs: []string{endpoint.Listen(t)}, primary: primary, replica: replica,
 		servers: []*redistest.Server{primary, replica},
 		failPrimary: func() {
 			primary.Pause()
 			time.Sleep(10 * time.Second) // the longest failover that the page allows for
-			enter(t, replica, "REPLICAOF NO ONE")
-			current.Store(replica)
+			promote()
 		},
+		promote:    promote,
 		addReplica: func() { replica.StartReplica(t) },
 	}
 }
