@@ -239,20 +239,28 @@ func TestReplicasConfirmationAfterLostReplyDoesNotProbe(t *testing.T) {
 	})
 }
 
-// The confirmation, its resend and the rollback each get a second.
+// The confirmation, its resend and the rollback each get a second. One that was
+// never sent is not repeated.
 func TestReplicasConfirmationOnHungServer(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T, w world) {
-		rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
-		l := lock.New(&struct{ *redis.Client }{rdb}, withReplica)
-		require.NoError(t, l.Do(t.Context(), "job", nothing))
-		hung := w.Proxy.On(redistest.Cmd("eval", "evalsha"), redistest.HoldRequest()) // after the SET
-		began := time.Now()
-		err := l.TryDo(t.Context(), "job", nothing)
-		require.ErrorIs(t, err, lock.ErrNotReplicated)
-		require.ErrorIs(t, err, lock.ErrUnknown)
-		require.WithinDuration(t, began.Add(3*time.Second), time.Now(), 100*time.Millisecond)
-		hung.Off()
-		hung.Release()
-		testenv.Settle(t, l)
-	})
+	for name, c := range map[string]struct {
+		replicas int // of an earlier call, which then opens the confirmation's connection
+		want     time.Duration
+	}{"open connection": {1, 3 * time.Second}, "new connection": {0, 2 * time.Second}} {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T, w world) {
+				rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
+				l := lock.New(&struct{ *redis.Client }{rdb}, withReplica)
+				require.NoError(t, l.With(lock.WithReplicas(c.replicas)).Do(t.Context(), "job", nothing))
+				hung := w.Proxy.On(redistest.Cmd("hello", "eval", "evalsha"), redistest.HoldRequest()) // after the SET
+				began := time.Now()
+				err := l.TryDo(t.Context(), "job", nothing)
+				require.ErrorIs(t, err, lock.ErrNotReplicated)
+				require.ErrorIs(t, err, lock.ErrUnknown)
+				require.WithinDuration(t, began.Add(c.want), time.Now(), 100*time.Millisecond)
+				hung.Off()
+				hung.Release()
+				testenv.Settle(t, l)
+			})
+		})
+	}
 }
