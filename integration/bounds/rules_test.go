@@ -75,6 +75,9 @@ func (c cell) timeToFail(call *call) time.Duration {
 	if connects && !call.holder && (c.fault == hung || c.fault == oneFrozen || c.fault == failover) {
 		return noReplyLimit + handshakeLimit
 	}
+	if c.fault == exhausted && call.strict && c.caller == fewLockers && c.load == slices.Max(loads) {
+		return noReplyLimit + handshakeLimit // their pipelines overflow into the main pool ("Limits")
+	}
 	if c.fault == paused && !call.holder {
 		return noReplyLimit + time.Second // for a connection from the full pool
 	}

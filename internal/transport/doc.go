@@ -67,6 +67,8 @@
 //   - Behind a proxy, a queued command to a frozen shard can take 3 s to fail.
 //     If the proxy itself fails, calls that do not wait cost more than a plain
 //     loop, because each may have set a key that a cleanup keeps trying to delete.
+//   - A burst of several Lockers with replicas can fill the pipeline pool. If the
+//     main pool is exhausted too, their wait for it counts as a setup of 6 s.
 //   - Extend, Handover, ExtendClaim and, on Redlock, the calls that need every
 //     node keep their limit in a queue. Tens of thousands at once can fail.
 //
