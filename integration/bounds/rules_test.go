@@ -78,6 +78,9 @@ func (c cell) timeToFail(call *call) time.Duration {
 	if c.fault == exhausted && call.strict && c.caller == fewLockers && c.load == slices.Max(loads) {
 		return noReplyLimit + handshakeLimit // their pipelines overflow into the main pool ("Limits")
 	}
+	if c.fault == paused && c.call.strict && c.caller == fewLockers {
+		return noReplyLimit + 2*time.Second // both tries may wait for a connection from the full pool
+	}
 	if c.fault == paused && !call.holder {
 		return noReplyLimit + time.Second // for a connection from the full pool
 	}
