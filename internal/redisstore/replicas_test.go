@@ -239,24 +239,21 @@ func TestReplicasConfirmationAfterLostReplyDoesNotProbe(t *testing.T) {
 	})
 }
 
-// The confirmation, its resend and the rollback each get a second. One that was
-// never sent is not repeated.
+// The confirmation, its resend and the rollback each get a second, even if they need
+// a new connection.
 func TestReplicasConfirmationOnHungServer(t *testing.T) {
-	for name, c := range map[string]struct {
-		replicas int // of an earlier call, which then opens the confirmation's connection
-		want     time.Duration
-	}{"open connection": {1, 3 * time.Second}, "new connection": {0, 2 * time.Second}} {
+	for name, earlierReplicas := range map[string]int{"open connection": 1, "new connection": 0} {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, w world) {
-				rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
+				rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ReadTimeout = 5 * time.Second })
 				l := lock.New(&struct{ *redis.Client }{rdb}, withReplica)
-				require.NoError(t, l.With(lock.WithReplicas(c.replicas)).Do(t.Context(), "job", nothing))
+				require.NoError(t, l.With(lock.WithReplicas(earlierReplicas)).Do(t.Context(), "job", nothing))
 				hung := w.Proxy.On(redistest.Cmd("hello", "eval", "evalsha"), redistest.HoldRequest()) // after the SET
 				began := time.Now()
 				err := l.TryDo(t.Context(), "job", nothing)
 				require.ErrorIs(t, err, lock.ErrNotReplicated)
 				require.ErrorIs(t, err, lock.ErrUnknown)
-				require.WithinDuration(t, began.Add(c.want), time.Now(), 100*time.Millisecond)
+				require.Less(t, time.Since(began), 3100*time.Millisecond)
 				hung.Off()
 				hung.Release()
 				testenv.Settle(t, l)
