@@ -115,14 +115,6 @@ var durabilityMutants = []Mutant{
 		Package: coordinator, Run: "TestAcquireAnsweredByOwnOptions",
 	},
 	{
-		Name: "loss advances the local queue of other options",
-		File: "internal/coordinator/head.go",
-		Old:  "c.forKey(&l.Key).queue",
-		New:  "c.queue",
-
-		Package: coordinator, Run: "TestAcquireAnsweredByOwnGracePeriod",
-	},
-	{
 		Name: "period starts without a majority",
 		File: "lua/lib/majority.lua",
 		Old:  "> servers / 2",
@@ -171,30 +163,6 @@ var durabilityMutants = []Mutant{
 		Package: redisstore, Run: "TestMajorityRestoresInItsOwnPeriod",
 	},
 	{
-		Name: "majority's release overlooks a current holder",
-		File: "lua/lib/restore.lua",
-		Old:  "value and is_outdated(lock_key, value, epoch, token, ttl_ms)",
-		New:  "value",
-
-		Package: redisstore, Run: "TestMajorityReleaseFindsEarlierHolder",
-	},
-	{
-		Name: "no restore before a majority",
-		File: "lua/lib/restore.lua",
-		Old:  "not epoch.period_age_ms or",
-		New:  "epoch.period_age_ms and",
-
-		Package: redisstore, Run: "TestMajorityKeepsHolderAndWaiter",
-	},
-	{
-		Name: "replica reports a missing majority",
-		File: "lua/lib/majority.lua",
-		Old:  "redis.call('DEL', majority_key)",
-		New:  "",
-
-		Package: redisstore, Run: "TestMajorityOnRealServers",
-	},
-	{
 		Name: "reader joins in a grace period",
 		File: "rwlock/lua/acquire.lua",
 		Old:  "if grace_ms > 0 then",
@@ -219,11 +187,19 @@ var durabilityMutants = []Mutant{
 		Package: redisstore, Run: "TestGracePeriodKeepsPermitNumbersUnique",
 	},
 	{
-		Name: "every kind of lock is restored",
-		File: "internal/redisstore/grace.go",
-		Old:  "s.kind == schema.Plain && ",
-		New:  "",
+		Name: "a grace period refuses nobody after a flush",
+		File: "lua/lib/grace.lua",
+		Old:  "return {'grace', grace_ms - age_ms}",
+		New:  "return nil",
 
-		Package: redisstore, Run: "TestGracePeriodRestoresNoSharedHolder",
+		Package: simulation, Run: "TestFlushAfterGrant/2", Says: ": two holders ",
+	},
+	{
+		Name: "a grace period ends early",
+		File: "lua/lib/grace.lua",
+		Old:  "age_ms < grace_ms",
+		New:  "age_ms < grace_ms * 0.9",
+
+		Package: simulation, Run: "TestFlushAfterGrant/2", Says: ": two holders ",
 	},
 }

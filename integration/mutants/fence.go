@@ -35,14 +35,6 @@ var fenceMutants = []Mutant{
 		Package: root, Run: "TestClockFencesRiseAfterBurstOfPermits",
 	},
 	{
-		Name: "clock fences limit a contended lease to 16 handoffs",
-		File: "internal/coordinator/head.go",
-		Old:  "min(c.expected, int(t.Handoffs))",
-		New:  "0",
-
-		Package: root, Run: "TestClockFencesKeepThroughputOfManyHandoffs",
-	},
-	{
 		Name: "queued Lockers reserve clock fences faster than the clock supplies them",
 		File: "internal/coordinator/head.go",
 		Old:  "min(l.StreakLimit(), int(roundTrip.Microseconds()/10), limit)",

@@ -1,23 +1,7 @@
 package mutants
 
-// handoffMutants cover handoffs, yielding and handover by ticket.
+// handoffMutants cover handoffs and handover by ticket.
 var handoffMutants = []Mutant{
-	{
-		Name: "no pause for listeners that cannot be counted",
-		File: "internal/coordinator/pollers.go",
-		Old:  "reply.Listeners < 0 || ",
-		New:  "",
-
-		Package: coordinator, Run: "TestUnknownListenersDoNotStarve",
-	},
-	{
-		Name: "yield outlasts the deadline",
-		File: "internal/coordinator/wait.go",
-		Old:  "ok && !head.notBefore.Before(d) {",
-		New:  "ok && head.notBefore.Equal(d) {",
-
-		Package: coordinator, Run: "TestAcquireSkipsYieldThatOutlastsDeadline",
-	},
 	{
 		Name: "ticket can be redeemed twice",
 		File: "lua/acquire.lua",
@@ -69,14 +53,6 @@ var handoffMutants = []Mutant{
 		Package: coordinator, Run: "TestClockFencesOfLongStreakAreNotReservedAgain",
 	},
 	{
-		Name: "handoff near the deadline",
-		File: "internal/lease/handoff.go",
-		Old:  " && !now.Add(l.Terms.TTL/3).After(l.deadline)",
-		New:  "",
-
-		Package: coordinator, Run: "TestHandoffSkippedNearExpiry",
-	},
-	{
 		Name: "handoff after the deadline",
 		Edits: []Edit{
 			{
@@ -92,39 +68,5 @@ var handoffMutants = []Mutant{
 		},
 
 		Package: coordinator, Run: "TestHandoffSkippedAfterSuspension",
-	},
-	{
-		Name: "no yield after a handoff streak",
-		File: "internal/coordinator/head.go",
-		Old:  "headState{notBefore: time.Now().Add(pause), contention:",
-		New:  "headState{contention:",
-
-		Package: coordinator, Run: "TestYieldIgnoresOwnReleaseMessage",
-	},
-	{
-		Name: "new callers do not yield",
-		File: "internal/coordinator/head.go",
-		Old: "if forget := c.queue.passOrKeep(key, head); forget != nil {\n" +
-			"\t\ttime.AfterFunc(pause, forget)\n" +
-			"\t}",
-		New: "c.queue.pass(key, head)",
-
-		Package: coordinator, Run: "TestYieldIgnoresOwnReleaseMessage",
-	},
-	{
-		Name: "waiters woken by their own coordinator's releases",
-		File: "internal/coordinator/subscribe.go",
-		Old:  "if from != a.id {",
-		New:  "if true {",
-
-		Package: coordinator, Run: "TestYieldIgnoresOwnReleaseMessage",
-	},
-	{
-		Name: "handoff streak ignores new remote waiters",
-		File: "internal/lease/handoff.go",
-		Old:  " || time.Since(s.checkedAt) >= contentionCheckInterval",
-		New:  "",
-
-		Package: coordinator, Run: "TestHandoffStreakAdmitsNewRemoteWaiter",
 	},
 }

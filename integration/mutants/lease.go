@@ -3,28 +3,12 @@ package mutants
 // leaseMutants cover deadlines, expiry and renewal.
 var leaseMutants = []Mutant{
 	{
-		Name: "deadline includes the wait for a connection",
-		File: "internal/lease/instant.go",
-		Old:  "\tif !sent.IsZero() {\n\t\tm.Time = sent",
-		New:  "\tif sent.IsZero() {\n\t\tm.Time = sent",
-
-		Package: lease, Run: "TestDeadlineCountsFromCommandWrite",
-	},
-	{
 		Name: "nested work starts under an expired lock",
 		File: "context.go",
 		Old:  "_ = lk.grant.Check()",
 		New:  "",
 
 		Package: lease, Run: "TestTryDoFailsUnderExpiredLock",
-	},
-	{
-		Name: "context canceled with the mutex held",
-		File: "internal/lease/lease.go",
-		Old:  "\tl.toCancel = l.holder\n",
-		New:  "\tif l.holder.cancel != nil {\n\t\tl.holder.cancel(l.holder.cause)\n\t}\n",
-
-		Package: root, Run: "TestDoCallsParentContextWithoutMutexHeld",
 	},
 	{
 		Name: "deadline counted from the acquire reply",
@@ -111,22 +95,6 @@ var leaseMutants = []Mutant{
 		Package: lease, Run: "TestSuspensionExpiresLease",
 	},
 	{
-		Name: "unanswered renewals never change route",
-		File: "internal/lease/renewal.go",
-		Old:  "r.Unanswered = l.unanswered",
-		New:  "r.Unanswered = 0",
-
-		Package: clienttest, Run: "TestLeaseSurvivesHalfOpenConnections",
-	},
-	{
-		Name: "timer outlives the last lease",
-		File: "internal/sched/timer.go",
-		Old:  "if len(q.entries) == 0 && q.armed {",
-		New:  "if len(q.entries) == 0 && !q.armed {",
-
-		Package: root, Run: "TestLockerIsCollectedWhenIdle",
-	},
-	{
 		Name: "rejected renewal not treated as a loss",
 		File: "internal/lease/renewal.go",
 		Old:  "\t\tl.MarkLost(err)\n",
@@ -159,28 +127,11 @@ var leaseMutants = []Mutant{
 		Package: root, Run: "TestExtendNotShortenedByDelayedAcquire",
 	},
 	{
-		Name: "deadline moves backward",
-		File: "internal/lease/renewal.go",
-		Old:  "d.After(l.deadline) {",
-		New:  "!d.Equal(l.deadline) {",
+		Name: "group context survives the loss of one lock",
+		File: "multi.go",
+		Old:  "\t\t\tcancels[last](cause)\n",
+		New:  "",
 
-		Package: root, Run: "TestExtendNeverShortens",
-	},
-	{
-		Name: "MaxHold ends a queue grant before its TTL",
-		File: "internal/lease/grant.go",
-		Old:  "max(h.Max, g.Lease.Terms.TTL)",
-		New:  "h.Max",
-
-		Package: clienttest,
-		Run:     "TestAcquireBehavesTheSameOnEveryRoute/single/queue/MaxHoldBelowTTL",
-	},
-	{
-		Name: "renewals of all shards share a pipeline",
-		File: "internal/redisstore/renew.go",
-		Old:  "s.client.Node(ctx, r.Key.Lock)",
-		New:  "nil",
-
-		Package: clienttest, Run: "TestRenewOnHealthyShardWithKeyHook",
+		Package: clienttest, Run: "TestLocksContextEndsOnFirstLoss",
 	},
 }

@@ -46,75 +46,11 @@ var lingerMutants = []Mutant{
 		Package: coordinator, Run: "TestLingerNeverDelaysOrRefusesLocalCall/replicas/Do",
 	},
 	{
-		Name: "lingering lease overtaken by a local call",
-		File: lingerFile,
-		Old:  "g != nil || in.releaseNow(ctx) {",
-		New:  "true {",
-
-		Package: coordinator, Run: "TestLingerNeverDelaysOrRefusesLocalCall",
-	},
-	{
-		Name: "lingering lease ignores an earlier waiter",
-		File: lingerFile,
-		Old:  "paused || c.hasWaiter(l.Key.Lock)",
-		New:  "paused",
-
-		Package: coordinator, Run: "TestLingerYieldsToEarlierWaiterWithOtherOptions",
-	},
-	{
-		Name: "lingering leases are not limited",
-		File: lingerFile,
-		Old:  " && len(s.byKey) < maxLingering",
-		New:  "",
-
-		Package: coordinator, Run: "TestLingerIsBoundedForNewNames",
-	},
-	{
-		Name: "lingering outlasts the streak",
-		File: "internal/lease/handoff.go",
-		Old:  "min(g.linger, left)",
-		New:  "min(g.linger, time.Minute)",
-
-		Package: coordinator, Run: "TestLingerIsBoundedForNewNames",
-	},
-	{
-		Name: "lingering leaves no window for pollers",
-		File: "internal/lease/handoff.go",
-		Old:  " || l.streak.lingered",
-		New:  "",
-
-		Package: coordinator, Run: "TestLingerForWholeStreakLeavesWindowForPollers",
-	},
-	{
-		Name: "lingering during a yield",
-		File: lingerFile,
-		Old:  "in.yieldEnd = end",
-		New:  "_ = end",
-
-		Package: coordinator, Run: "TestLingerTryCallsLeaveWindowForPollers",
-	},
-	{
-		Name: "lingering lease taken back from a waiter",
-		File: lingerFile,
-		Old:  "|| in.expired.Load() ",
-		New:  "",
-
-		Package: coordinator, Run: "TestLingerDoesNotOvertakeWaiter",
-	},
-	{
 		Name: "lingering lease reserves clock fences that it does not use",
 		File: "internal/lease/handoff.go",
 		Old:  "req.Fence != driver.FenceClock || s.handoffs >= s.size/2",
 		New:  "true",
 
 		Package: coordinator, Run: "TestLingerReservesFewClockFencesPerGrant",
-	},
-	{
-		Name: "lingering after a rollback",
-		File: "multi_acquire.go",
-		Old:  "g.ForbidLinger()",
-		New:  "_ = g",
-
-		Package: coordinator, Run: "TestLingerIsSkippedForRollback",
 	},
 }

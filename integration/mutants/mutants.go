@@ -2,6 +2,19 @@
 // Each breaks one rule with a minimal edit to the Go or Lua source, and names a
 // test that must fail as a result.
 //
+// A mutant costs a build and upkeep, so it belongs here only if it breaks
+// exclusion or fences. With its edit, some execution must have one of these:
+//
+//   - two holders, too many permits, or a reader beside a writer
+//   - a holder whose context outlives its key
+//   - another holder's key deleted or overwritten
+//   - Once's work, a claim or a ticket granted twice
+//   - a grace period, a wait for replicas or a majority bypassed
+//   - a fence that repeats, falls or is wrongly accepted
+//
+// Rules of progress, order, errors, logs, cost, time limits, cleanup and
+// availability need only their tests.
+//
 // To try only the mutants that edit certain files or directories:
 //
 //	go -C integration test -count=1 -timeout 0 ./mutants -files lock.go,internal/lease
@@ -19,10 +32,6 @@ type Mutant struct {
 	Package string // the test's package, relative to the module root
 	Run     string // the test's name, or a subtest's slash-separated path
 	Says    string // if set, the test's output must contain this
-
-	// Racing gives the test a second run. Set it only if random delays or the
-	// order of concurrent callers decide whether the fault shows.
-	Racing bool
 }
 
 // Edit replaces Old, which must occur exactly once in File, with New. File is
@@ -45,7 +54,6 @@ const (
 	lease       = "./internal/lease"
 	redisstore  = "./internal/redisstore"
 	simulation  = "./integration/simulation"
-	sched       = "./internal/sched"
 	schema      = "./internal/schema"
 	transport   = "./internal/transport"
 	redlock     = "./redlock"
@@ -62,16 +70,13 @@ const (
 // All lists every mutant.
 var All = slices.Concat(
 	acquireMutants,
-	breakMutants,
 	claimMutants,
 	durabilityMutants,
 	fenceMutants,
 	handoffMutants,
 	leaseMutants,
 	lingerMutants,
-	multiMutants,
 	onceMutants,
-	progressMutants,
 	queueMutants,
 	redlockMutants,
 	releaseMutants,
@@ -79,5 +84,4 @@ var All = slices.Concat(
 	semaphoreMutants,
 	serverMutants,
 	transportMutants,
-	waitingMutants,
 )

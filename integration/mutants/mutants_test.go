@@ -129,38 +129,6 @@ func TestEveryEditFits(t *testing.T) {
 	}
 }
 
-// catch calls run, and calls it once more if a racing mutant survives.
-func (m *Mutant) catch(t *testing.T, run func() (output string, passed bool)) (output string, passed bool) {
-	t.Helper()
-	if output, passed = run(); passed && m.Racing {
-		t.Log("survived the first run")
-		return run()
-	}
-	return output, passed
-}
-
-func TestOnlyRacingSurvivorGetsSecondRun(t *testing.T) {
-	for _, c := range []struct {
-		racing bool
-		passes []bool // the result of each expected run
-	}{
-		{false, []bool{false}},
-		{false, []bool{true}},
-		{true, []bool{false}},
-		{true, []bool{true, false}},
-		{true, []bool{true, true}},
-	} {
-		m, runs := Mutant{Racing: c.racing}, 0
-		_, passed := m.catch(t, func() (string, bool) {
-			require.Less(t, runs, len(c.passes), "%+v", c)
-			runs++
-			return "", c.passes[runs-1]
-		})
-		require.Len(t, c.passes, runs, "%+v", c)
-		require.Equal(t, c.passes[runs-1], passed, "%+v", c)
-	}
-}
-
 func TestEveryMutantIsCaught(t *testing.T) {
 	for _, m := range selected(t) {
 		t.Run(m.Name, func(t *testing.T) {
@@ -168,8 +136,7 @@ func TestEveryMutantIsCaught(t *testing.T) {
 			start := time.Now()
 			files := pruneTests(t, m.Package, m.testFunc())
 			maps.Copy(files, m.files(t))
-			args := []string{"-failfast", "-overlay", overlay(t, files), "-run", m.pattern()}
-			output, passed := m.catch(t, func() (string, bool) { return goTest(t, m.Package, args...) })
+			output, passed := goTest(t, m.Package, "-failfast", "-overlay", overlay(t, files), "-run", m.pattern())
 			require.NotContains(t, output, "[build failed]", brief(output))
 			require.NotContains(t, output, "[setup failed]", brief(output))
 			require.NotContains(t, output, "no tests to run")

@@ -19,14 +19,6 @@ var onceMutants = []Mutant{
 		Package: clienttest, Run: "TestOnceUnconfirmedMark",
 	},
 	{
-		Name: "MinHold stores a done mark",
-		File: "internal/redisstore/release.go",
-		Old:  `+1, ":kept"`,
-		New:  `+1, ":done"`,
-
-		Package: clienttest, Run: "TestOnceAfterMinHold",
-	},
-	{
 		Name: "local waiters of Once not dismissed by a done mark",
 		File: "internal/coordinator/head.go",
 		Old:  "return !w.onceSince.IsZero() && !w.onceSince.After(marked)",

@@ -3,14 +3,6 @@ package mutants
 // semaphoreMutants cover permits and Resize.
 var semaphoreMutants = []Mutant{
 	{
-		Name: "permits released in a fairness window reach only the first waiter",
-		File: "semaphore/lua/storage/queue.lua",
-		Old:  "return count_permits(sem) < sem.size",
-		New:  "return not sem",
-
-		Package: semaphore, Run: "TestPermitsReleasedInFairnessWindowReachAllWaiters",
-	},
-	{
 		Name: "a sweep of all permits forgets their indexes",
 		File: "semaphore/lua/lib/permits.lua",
 		Old:  "if unsaved then",
@@ -25,14 +17,6 @@ var semaphoreMutants = []Mutant{
 		New:  "false",
 
 		Package: coordinator, Run: "TestSemaphoreGrantsDuplicateEntryOnce",
-	},
-	{
-		Name: "permit with an earlier expiry freed late",
-		File: "semaphore/lua/lib/permits.lua",
-		Old:  " or permit.expires < sem.next_expiry",
-		New:  "",
-
-		Package: semaphore, Run: "TestAcquireSkipsSilentWaiterBeforeTTL",
 	},
 	{
 		Name: "permit removed by Resize granted again",
@@ -65,13 +49,5 @@ var semaphoreMutants = []Mutant{
 		New:  "sem.current.index < sem.size",
 
 		Package: semaphore, Run: "TestHandoverKeepsPermitAfterResize",
-	},
-	{
-		Name: "process limited to one permit",
-		File: "internal/coordinator/acquire.go",
-		Old:  "if l.Terms.Shared() {",
-		New:  "if false {",
-
-		Package: semaphore, Run: "TestAcquireRecoversPermitsOfCrashedHolder",
 	},
 }
