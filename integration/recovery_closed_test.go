@@ -81,7 +81,11 @@ func (r reconnection) check(t *testing.T, s site, roundTrip, dial time.Duration)
 	}
 	took, first := measure(c), measure(s.connect(t, func(*redis.UniversalOptions) {}))
 	t.Logf("the call took %v, and %v on a new client", took, first)
-	require.Less(t, took, first*3/2)
+	limit := first * 3 / 2
+	if r.call == "Do" { // it first waits for a probe: see TestDoOutlastsConnectionsThatNeverReply
+		limit += time.Second
+	}
+	require.Less(t, took, limit)
 }
 
 func (r reconnection) run(t *testing.T, rdb redis.UniversalClient) error {
@@ -93,6 +97,21 @@ func (r reconnection) run(t *testing.T, rdb redis.UniversalClient) error {
 		return l.Do(t.Context(), t.Name(), noWork)
 	}
 	return lock.Fence(1).Set(t.Context(), rdb, prefix+t.Name(), "value")
+}
+
+// A load balancer resets its connections, and then briefly accepts new ones that never
+// reply. A call that waited for such a handshake would use up its five seconds.
+func TestDoOutlastsConnectionsThatNeverReply(t *testing.T) {
+	onBothClients(t, func(t *testing.T, inline bool) {
+		c := serverSite(t).connect(t, func(o *redis.UniversalOptions) { o.ContextTimeoutEnabled = inline })
+		call := reconnection{call: "Do"}
+		require.NoError(t, call.run(t, c.rdb))
+		silent := c.proxies[0].On(redistest.Cmd("HELLO"), redistest.SwallowReply())
+		c.reset(t)
+		time.AfterFunc(1500*time.Millisecond, silent.Off)
+		require.NoError(t, call.run(t, c.rdb))
+		require.Positive(t, silent.Hits())
+	})
 }
 
 // MinIdleConns opens connections ahead of their use, and the server's idle timeout closes them.

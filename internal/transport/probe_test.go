@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/internal/transport"
 )
@@ -33,11 +34,12 @@ func TestRefusedProbeRightAfterReply(t *testing.T) {
 }
 
 // A dial takes longer than the wait for a probe. Only a patient command that follows a
-// broken connection leaves that wait.
+// broken connection leaves that wait, unless its caller keeps retrying.
 func TestRetryConnectsByItselfAfterBrokenConnection(t *testing.T) {
 	const ms, dial = time.Millisecond, 950 * time.Millisecond
 	for name, tt := range map[string]struct {
 		sinceBreak, limit time.Duration
+		priority          sched.Priority
 		idleAgain         bool
 		connects          bool
 	}{
@@ -46,6 +48,7 @@ func TestRetryConnectsByItselfAfterBrokenConnection(t *testing.T) {
 		"after the time limit":   {sinceBreak: 800 * ms},
 		"with its own limit":     {limit: time.Second},
 		"beside idle connection": {idleAgain: true},
+		"persistent":             {priority: sched.Persistent},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withBatchEnv(t, func(t *testing.T, c *batchEnv) {
@@ -63,7 +66,7 @@ func TestRetryConnectsByItselfAfterBrokenConnection(t *testing.T) {
 				c.proxy.On(redistest.Cmd("PTTL"), redistest.DelayReply(100*ms))
 
 				m, start := ping(), time.Now()
-				m.Route = transport.Probed
+				m.Route, m.Priority = transport.Probed, tt.priority
 				err := c.Process(t.Context(), m, tt.limit)
 				if tt.connects {
 					require.NoError(t, err)
