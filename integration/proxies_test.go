@@ -2,11 +2,13 @@ package integration
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -16,6 +18,7 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/locktest"
 )
 
@@ -94,6 +97,31 @@ func TestConformanceBehindHAProxy(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A hook collects commands and fails their calls, which withdraws them. Sent later, they
+// must take no lock, and the proxy must still serve the rest of the pipeline.
+func TestWithdrawnCommandsBehindHAProxy(t *testing.T) {
+	server := redistest.Start(t, redistest.Redis7)
+	addr := frontend(t, server, "haproxy", strings.ReplaceAll(haproxy, "150ms", "1m"), "-db", "-f")
+	proxied := redis.NewClient(&redis.Options{Addr: addr})
+	defer proxied.Close()
+	rdb, pipe := server.Client(t), proxied.Pipeline()
+	rdb.AddHook(testenv.Hook(func(ctx context.Context, cmd redis.Cmder, _ func() error) error {
+		_ = pipe.Process(ctx, cmd) // only queues it
+		return errors.New("not sent")
+	}))
+	for _, l := range []*lock.Locker{lock.New(rdb), lock.New(rdb, lock.WithFencing())} {
+		_, err := l.TryAcquire(t.Context(), "withdrawn")
+		require.ErrorContains(t, err, "not sent")
+	}
+	require.Equal(t, 2, pipe.Len())
+	pipe.Set(t.Context(), "last", "value", 0)
+	cmds, _ := pipe.Exec(t.Context())
+	for _, cmd := range cmds {
+		require.Contains(t, []error{nil, redis.Nil}, cmd.Err())
+	}
+	require.Equal(t, []string{"last"}, proxied.Keys(t.Context(), "*").Val())
 }
 
 const nutcracker = `

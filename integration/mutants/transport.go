@@ -7,8 +7,8 @@ var transportMutants = []Mutant{
 	{
 		Name: "command treated as unsent after a hook replaces its arguments",
 		File: "internal/transport/message.go",
-		Old:  "case slices.Contains(args, any(&m.marker)) ||",
-		New:  "case len(args) > 0 || slices.Contains(args, any(&m.marker)) ||",
+		Old:  "m.marker.state.CompareAndSwap(unwritten, written)",
+		New:  "",
 
 		Package: clienttest, Run: "TestLostReplyWithHookThatReplacesArguments",
 	},

@@ -396,7 +396,7 @@ func TestBatchPartlyWithdrawn(t *testing.T) {
 				// 10 ms, or a second.
 				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(1+i%2*99)*10*time.Millisecond)
 				defer cancel()
-				err := c.Process(ctx, message(ctx, set(i)...), 0)
+				err := c.Process(ctx, setNX(fmt.Sprint("k", i)), 0)
 				if i%2 == 0 {
 					require.Equal(t, transport.Retryable, transport.ClassOf(err))
 				} else {

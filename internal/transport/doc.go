@@ -80,6 +80,7 @@
 //   - It does not repeat a command with NoRetry that may have been executed.
 //   - It calls Args, and an argument's MarshalBinary, when it writes a command. If
 //     the latter fails, it closes the connection without completing the command.
+//     It sends the result of one call of Args, although it routes by several.
 //   - A WithTimeout clone shares its client's pools, and has its current hooks.
 //   - A pipeline of a plain client uses one connection, so its WAIT covers it.
 //   - Only with ContextTimeoutEnabled does a context's deadline interrupt a read.

@@ -58,25 +58,65 @@ func (m *Message) Key() (key string) {
 }
 
 // Args returns the arguments to hooks and to go-redis. A withdrawn message
-// becomes a PING, so that the rest of its pipeline is still sent. If a hook has
+// becomes a no-op, so that the rest of its pipeline is still sent. If a hook has
 // replaced the write marker, the write cannot be observed and the message
 // counts as written from here on.
+//
+// A message that is withdrawn after go-redis has taken its arguments for the write
+// can only fail that write, and with it the whole batch. So once go-redis is writing
+// a batch, this call counts as the start of the write. That leaves the first message
+// of a batch. If it fails the write, nothing was sent, and a [Resender] repeats the rest.
 func (m *Message) Args() []any {
 	args := m.Cmder.Args()
-	switch {
-	case !m.marker.used:
-		return args
-	case m.marker.state.Load() == withdrawn:
-		return withdrawnArgs
-	case slices.Contains(args, any(&m.marker)) || m.marker.state.CompareAndSwap(unwritten, written):
-		return args
-	case m.marker.state.Load() == withdrawn: // withdrawn since the first check
-		return withdrawnArgs
+	if m.marker.used && !slices.Contains(args, any(&m.marker)) {
+		m.marker.state.CompareAndSwap(unwritten, written)
+	}
+	if begun := m.marker.batchBegun; m.marker.used && begun != nil && begun.Load() {
+		m.marker.beginWrite()
+	}
+	if m.marker.state.Load() == withdrawn {
+		return m.noOp()
 	}
 	return args
 }
 
-var withdrawnArgs = []any{"ping"}
+// noOp returns a copy of the arguments that changes nothing in Redis.
+//
+// A message can be withdrawn between any two calls of Args, and go-redis indexes
+// one result by the length or the key count of another. It also routes by the
+// original name. So the copy keeps the length and the keys, and a SET stays a SET.
+func (m *Message) noOp() []any {
+	args := slices.Clone(m.Cmder.Args())
+	var rest []any // the arguments after the marker
+	if i := slices.Index(args, any(&m.marker)); i >= 0 {
+		args[i], rest = &WriteMarker{text: "withdrawn", batchBegun: m.marker.batchBegun}, args[i+1:]
+	}
+	switch name := m.Name(); {
+	case name == "eval", name == "evalsha":
+		args[0], args[1] = "eval", "return"
+		for i, arg := range rest {
+			rest[i] = blank(arg)
+		}
+	case name == "set" && len(args) == 6: // SET key value PX ttl NX
+		args[3], args[4], args[5] = "pxat", int64(1), "nx" // a key that expired in 1970
+	case name == "get", name == "scan": // they only read
+	default:
+		args[len(args)-1] = &m.marker // no harmless form is known, so the write must fail
+	}
+	return args
+}
+
+// blank drops the content of an argument, which may be a value of Fence.Set that
+// its caller has since reused. It keeps the common types, which a hook may assert.
+func blank(arg any) any {
+	switch arg.(type) {
+	case int, int64, bool:
+		return arg
+	case []byte:
+		return []byte{}
+	}
+	return ""
+}
 
 // maybeSent reports whether the command may have been written.
 func (m *Message) maybeSent() bool { return !m.marker.used || m.marker.state.Load() >= writing }
@@ -95,10 +135,11 @@ type WriteMarker struct {
 	text      string
 	used      bool
 	state     atomic.Int32 // one of the constants below
-	writtenAt time.Time    // set by MarshalBinary
+	writtenAt time.Time    // set by beginWrite
 	buf       [36]byte     // holds a UUID without allocating
 
 	silentSince *atomic.Int64 // of the pool, if that is known
+	batchBegun  *atomic.Bool  // a marker of the same batch has been written; nil outside a batch
 }
 
 const (
@@ -112,17 +153,25 @@ var errWithdrawn = errors.New("request withdrawn by the caller")
 
 // MarshalBinary is called by go-redis when it writes the command.
 func (p *WriteMarker) MarshalBinary() ([]byte, error) {
-	switch {
-	case p.state.CompareAndSwap(unwritten, writing):
+	p.beginWrite()
+	if p.state.Load() == withdrawn {
+		return nil, errWithdrawn
+	}
+	if p.batchBegun != nil {
+		p.batchBegun.Store(true)
+	}
+	return append(p.buf[:0:len(p.buf)], p.text...), nil
+}
+
+// beginWrite marks the command as written, unless it is withdrawn.
+func (p *WriteMarker) beginWrite() {
+	if p.state.CompareAndSwap(unwritten, writing) {
 		p.writtenAt = time.Now()
 		p.state.Store(written)
 		if p.silentSince != nil {
 			p.silentSince.CompareAndSwap(0, p.writtenAt.UnixNano())
 		}
-	case p.state.Load() == withdrawn:
-		return nil, errWithdrawn
 	}
-	return append(p.buf[:0:len(p.buf)], p.text...), nil
 }
 
 // String returns the text, for hooks that print arguments.

@@ -3,16 +3,20 @@ package transport
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"github.com/lock/lock/internal/sched"
 )
 
-// A Resender gets one command from a former primary to the current one. It resends
+// A Resender gets one command from a former primary to the current one, or past a
+// batch that another caller's withdrawal has failed (see [Message.Args]). It resends
 // only a command that had no effect. The zero value is ready to use.
 type Resender struct {
 	left  int       // resends after READONLY
 	began time.Time // of the resends
+
+	rebatched bool // it has resent after a withdrawal, which it does once
 }
 
 // Again reports whether to resend at once after c returned err, for up to limit if
@@ -22,6 +26,9 @@ func (r *Resender) Again(ctx context.Context, c *Client, err error, limit time.D
 	switch {
 	case f == nil:
 		return false
+	case !f.sent && !r.rebatched && errors.Is(f.err, errWithdrawn):
+		r.rebatched = true
+		return true
 	case !c.IsCluster():
 		return HasCode(err, "READONLY") && r.afterReadOnly(c, limit)
 	case !r.began.IsZero() || ctx.Err() != nil:
