@@ -14,7 +14,7 @@ import (
 	"github.com/lock/lock"
 )
 
-const previousRelease = "6becaa9"
+const previousRelease = "e93081a"
 
 // previousOn returns a session of the previous release. It is nil unless the program
 // was built with release_previous.go.

@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"flag"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,7 +17,9 @@ import (
 
 // older lists the commits whose processes must interoperate with this version.
 // One is removed when the changelog says that it may no longer run beside it.
-var older = []string{"677ee71", "aeeb604", "ffd54d9", "2b1aab1", "d1903a6", "b0aec6b", "6becaa9"}
+var older = []string{"677ee71", "aeeb604", "ffd54d9", "2b1aab1", "d1903a6", "b0aec6b", "6becaa9", "e93081a"}
+
+var onlyLast = flag.Bool("last-release", false, "run beside only the last release, since each costs a build")
 
 // buildAt builds this package's test binary as of a commit.
 func buildAt(t *testing.T, commit string) string {
@@ -38,7 +41,11 @@ func buildAt(t *testing.T, commit string) string {
 
 // During a rolling deployment, both versions acquire the same locks.
 func TestAcquireWithMixedVersions(t *testing.T) {
-	for _, commit := range older {
+	commits := older
+	if *onlyLast {
+		commits = older[len(older)-1:]
+	}
+	for _, commit := range commits {
 		t.Run(commit, func(t *testing.T) { runBeside(t, commit) })
 	}
 }

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"flag"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -22,12 +23,16 @@ const (
 	progressRelease = "d1903a6" // queues that keep their order after an expiry
 	clockRelease    = "b0aec6b" // clock fences that keep rising after a flush
 	majorityRelease = "6becaa9" // the majority key
+	strictRelease   = "e93081a" // grace periods and majorities for semaphores and read-write locks
 	current         = "current"
 )
 
 var releases = []string{
 	basicRelease, extendedRelease, durableRelease, claimsRelease, progressRelease, clockRelease, majorityRelease,
+	strictRelease,
 }
+
+var onlyLast = flag.Bool("last-release", false, "skip the tests that need an earlier release than the last")
 
 // run runs a command in dir, requires it to succeed, and returns its output.
 func run(t *testing.T, dir, name string, args ...string) string {
@@ -44,6 +49,9 @@ func run(t *testing.T, dir, name string, args ...string) string {
 // every run, because the path is part of the build cache's key.
 func extract(t *testing.T, commit string) string {
 	t.Helper()
+	if *onlyLast && commit != releases[len(releases)-1] {
+		t.Skip("not the last release")
+	}
 	cache, err := os.UserCacheDir()
 	require.NoError(t, err)
 	dir := filepath.Join(cache, "lock-compat", commit)

@@ -3,6 +3,7 @@ package compat
 import (
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -101,10 +102,22 @@ func TestReleaseDoesNotStartMajorityPeriod(t *testing.T) {
 
 // One version starts the period and waits it out, so the other has no period of its own.
 func TestMajoritySharedWithRelease(t *testing.T) {
+	for _, commit := range releases[slices.Index(releases, majorityRelease):] {
+		t.Run(commit, func(t *testing.T) {
+			t.Run("Lock", func(t *testing.T) { shareMajority(t, commit, config{}) })
+			if commit != majorityRelease {
+				t.Run("Semaphore", func(t *testing.T) { shareMajority(t, commit, config{Permits: 1}) })
+				t.Run("Writer", func(t *testing.T) { shareMajority(t, commit, config{Side: "write"}) })
+			}
+		})
+	}
+}
+
+func shareMajority(t *testing.T, commit string, strict config) {
+	strict.GracePeriod, strict.Majority = rolloutPeriod, 3
 	for _, order := range []string{"OldToNew", "NewToOld"} {
 		t.Run(order, func(t *testing.T) {
-			servers, strict := startThree(t), config{GracePeriod: rolloutPeriod, Majority: 3}
-			a, b := releaseAndCurrent(t, majorityRelease, servers[0])
+			a, b := releaseAndCurrent(t, commit, startThree(t)[0])
 			if order == "NewToOld" {
 				a, b = b, a
 			}
