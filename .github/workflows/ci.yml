@@ -23,6 +23,16 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3 # Redis 6.2 comes from conda-forge
         with:
           init-shell: none
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /go/pkg/mod
+            ~/.cache/go-build
+            ~/.cache/staticcheck
+            ~/.cache/lock-apidiff
+            ~/.cache/lock-redistest
+          key: run-${{ hashFiles('internal/redistest/servers.sh') }}-${{ github.sha }}
+          restore-keys: run-${{ hashFiles('internal/redistest/servers.sh') }}-
       - name: Trust the checkout, which root does not own
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run

@@ -1,4 +1,4 @@
-name: Slow checks
+name: Weekly checks
 
 on:
   schedule:
@@ -24,6 +24,13 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3 # Redis 6.2 comes from conda-forge
         with:
           init-shell: none
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /go/pkg/mod
+            ~/.cache/go-build
+          key: long-${{ github.sha }}
+          restore-keys: long-
       - name: Trust the checkout, which root does not own
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/long

@@ -175,7 +175,7 @@ func (m module) write(name, text string) {
 
 func (m module) goCommand(args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(m.t.Context(), "go", args...)
-	cmd.Dir, cmd.Env = m.dir, append(os.Environ(), "GOFLAGS=-mod=mod")
+	cmd.Dir, cmd.Env = m.dir, append(os.Environ(), "GOFLAGS=-mod=mod "+os.Getenv("GOFLAGS"))
 	return cmd
 }
 

@@ -40,7 +40,7 @@ func isolate(t *testing.T) string {
 	cache := cacheDir(t, "lock-install")
 	t.Setenv("GOPROXY", "file://"+run(t, ".", "go", "env", "GOMODCACHE")+"/cache/download")
 	t.Setenv("GOMODCACHE", cache)
-	t.Setenv("GOFLAGS", "-modcacherw")
+	t.Setenv("GOFLAGS", "-modcacherw "+os.Getenv("GOFLAGS"))
 	t.Setenv("GOSUMDB", "off")
 	t.Setenv("GIT_ALLOW_PROTOCOL", "file")
 	return cache
