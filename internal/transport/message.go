@@ -17,7 +17,7 @@ import (
 type Message struct {
 	redis.Cmder
 	Route    Route
-	Priority sched.Priority // in a Batcher's queue
+	Priority sched.Priority // in a queue; see also retrySetupLimit
 	marker   WriteMarker
 	ctx      mergedContext // storage for inlineContext, which saves an allocation
 	wait     *replicaWait  // see Client.WithReplicas
@@ -64,8 +64,8 @@ func (m *Message) Key() (key string) {
 //
 // A message that is withdrawn after go-redis has taken its arguments for the write
 // can only fail that write, and with it the whole batch. So once go-redis is writing
-// a batch, this call counts as the start of the write. That leaves the first message
-// of a batch. If it fails the write, nothing was sent, and a [Resender] repeats the rest.
+// a batch, this call counts as the start of the write. Only the first message can still be
+// withdrawn that late. Nothing has been sent then, so a [Resender] repeats the others.
 func (m *Message) Args() []any {
 	args := m.Cmder.Args()
 	if m.marker.used && !slices.Contains(args, any(&m.marker)) {
@@ -80,7 +80,8 @@ func (m *Message) Args() []any {
 	return args
 }
 
-// noOp returns a copy of the arguments that changes nothing in Redis.
+// noOp returns a copy of the arguments that leaves no live key and changes no other.
+// For a command that has no such form, the copy fails the write.
 //
 // A message can be withdrawn between any two calls of Args, and go-redis indexes
 // one result by the length or the key count of another. It also routes by the
@@ -101,7 +102,7 @@ func (m *Message) noOp() []any {
 		args[3], args[4], args[5] = "pxat", int64(1), "nx" // a key that expired in 1970
 	case name == "get", name == "scan": // they only read
 	default:
-		args[len(args)-1] = &m.marker // no harmless form is known, so the write must fail
+		args[len(args)-1] = &m.marker
 	}
 	return args
 }
@@ -130,7 +131,7 @@ func (m *Message) withdraw() bool {
 
 // WriteMarker is an argument that records when go-redis serializes
 // it. Until then the server cannot have received the whole command, so it
-// cannot have executed it.
+// cannot have executed it. [Message.Args] may record the write earlier.
 type WriteMarker struct {
 	text      string
 	used      bool

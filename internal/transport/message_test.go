@@ -121,6 +121,7 @@ func withdrawAtEveryRead(t *testing.T, rdb redis.UniversalClient, write func(str
 				require.NoError(t, err, "read %d", at)
 			} else {
 				require.Contains(t, []error{nil, redis.Nil}, m.Err(), "read %d", at)
+				require.Equal(t, transport.Retryable, transport.ClassOf(err), "read %d", at)
 				require.NotContains(t, fmt.Sprint(err), "panicked", "read %d", at)
 			}
 			require.Equal(t, runs, rdb.Get(t.Context(), fmt.Sprint(tag, i)).Err() == nil, "read %d", at)
