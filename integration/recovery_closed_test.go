@@ -6,10 +6,12 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -102,16 +104,50 @@ func (r reconnection) run(t *testing.T, rdb redis.UniversalClient) error {
 // A load balancer resets its connections, and then briefly accepts new ones that never
 // reply. A call that waited for such a handshake would use up its five seconds.
 func TestDoOutlastsConnectionsThatNeverReply(t *testing.T) {
-	onBothClients(t, func(t *testing.T, inline bool) {
-		c := serverSite(t).connect(t, func(o *redis.UniversalOptions) { o.ContextTimeoutEnabled = inline })
-		call := reconnection{call: "Do"}
-		require.NoError(t, call.run(t, c.rdb))
-		silent := c.proxies[0].On(redistest.Cmd("HELLO"), redistest.SwallowReply())
-		c.reset(t)
-		time.AfterFunc(1500*time.Millisecond, silent.Off)
-		require.NoError(t, call.run(t, c.rdb))
-		require.Positive(t, silent.Hits())
-	})
+	for _, calls := range []int{1, 40} { // the pool has 20 connections
+		for _, silent := range []string{"HELLO", "TLS handshake"} {
+			t.Run(fmt.Sprintf("%d,%s", calls, silent), func(t *testing.T) {
+				t.Parallel()
+				onBothClients(t, func(t *testing.T, inline bool) {
+					c := serverSite(t).connect(t, func(o *redis.UniversalOptions) { o.ContextTimeoutEnabled = inline })
+					c.fillPool(t, 5)
+					rule := c.proxies[0].On(redistest.Cmd("HELLO"), redistest.SwallowReply())
+					if silent != "HELLO" {
+						c.dialTime.Store(int64(time.Minute))
+					}
+					c.reset(t)
+					time.AfterFunc(1500*time.Millisecond, func() {
+						rule.Off()
+						c.dialTime.Store(0)
+					})
+					callTogether(t, c.rdb, calls, 0)
+				})
+			})
+		}
+	}
+}
+
+// Do times out on its probe, which must not interrupt the handshake of TryDo.
+func TestTryDoReconnectsBesideDo(t *testing.T) {
+	c := serverSite(t).connect(t, func(*redis.UniversalOptions) {})
+	c.fillPool(t, 5)
+	c.setRoundTrip(300 * time.Millisecond)
+	c.reset(t)
+	callTogether(t, c.rdb, 1, 1)
+}
+
+// callTogether requires concurrent calls of Do and TryDo on free names to succeed.
+func callTogether(t *testing.T, rdb redis.UniversalClient, dos, tries int) {
+	l := lock.New(rdb, lock.WithMaxWait(5*time.Second))
+	var all sync.WaitGroup
+	for i := range dos + tries {
+		call := l.Do
+		if i >= dos {
+			call = l.TryDo
+		}
+		all.Go(func() { assert.NoError(t, call(t.Context(), fmt.Sprint(i), noWork)) })
+	}
+	all.Wait()
 }
 
 // MinIdleConns opens connections ahead of their use, and the server's idle timeout closes them.

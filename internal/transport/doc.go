@@ -19,7 +19,7 @@
 //   - Setup. A command that passed zero waits while a connection may still come:
 //     1 s for a dial, 3 s with TLS, 6 s for a handshake or a cluster's primary, and
 //     30 s for a Sentinel or cluster client to find a node. If the pool is full or
-//     the server has just timed out, it gets no extra time.
+//     the server has just timed out, it gets no extra time (but see reconnectTime).
 //   - Flight. The limit counts from the write if the command passed zero, or if it
 //     was queued and the server keeps replying to others.
 //

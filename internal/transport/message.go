@@ -17,7 +17,7 @@ import (
 type Message struct {
 	redis.Cmder
 	Route    Route
-	Priority sched.Priority // in a queue; see also retrySetupLimit
+	Priority sched.Priority // in a queue; see also budget.probe
 	marker   WriteMarker
 	ctx      mergedContext // storage for inlineContext, which saves an allocation
 	wait     *replicaWait  // see Client.WithReplicas

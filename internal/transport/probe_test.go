@@ -80,6 +80,37 @@ func TestRetryConnectsByItselfAfterBrokenConnection(t *testing.T) {
 	}
 }
 
+// A persistent retry times out on its probe while another command is in its handshake.
+func TestSlowProbeLimitsOtherHandshakes(t *testing.T) {
+	const ms = time.Millisecond
+	for name, tt := range map[string]struct {
+		sinceBreak, handshake, took time.Duration
+		want                        transport.Class
+	}{
+		"slow handshake":       {0, 2499 * ms, 2499 * ms, transport.Done},
+		"too slow":             {0, 2501 * ms, 2500 * ms, transport.Retryable},
+		"soon after the break": {1499 * ms, 2000 * ms, 2000 * ms, transport.Done},
+		"long after the break": {1500 * ms, 2000 * ms, 1000 * ms, transport.Retryable},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBatchEnv(t, func(t *testing.T, c *batchEnv) {
+				require.NoError(t, c.Process(t.Context(), ping(), 0))
+				c.proxy.Cut()
+				require.Error(t, c.Process(t.Context(), ping(), 0))
+				c.proxy.On(redistest.Cmd("HELLO"), redistest.DelayReply(tt.handshake))
+				time.Sleep(tt.sinceBreak)
+				retry := setNX("retry")
+				retry.Route, retry.Priority = transport.Probed, sched.Persistent
+				go func() { _ = c.Process(t.Context(), retry, 0) }()
+				time.Sleep(200 * ms)
+				start := time.Now()
+				require.Equal(t, tt.want, transport.ClassOf(c.Process(t.Context(), setNX("other"), 0)))
+				require.Equal(t, tt.took, time.Since(start))
+			})
+		})
+	}
+}
+
 // The retry waits for a probe that succeeds quickly, and shares its connection.
 func TestRetryWaitsBrieflyAfterBrokenConnection(t *testing.T) {
 	for probe, connections := range map[time.Duration]int{99 * time.Millisecond: 2, 101 * time.Millisecond: 3} {
