@@ -2,8 +2,11 @@ package transport_test
 
 import (
 	"context"
+	"crypto/tls"
+	"net"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -107,6 +110,46 @@ func TestSlowProbeLimitsOtherHandshakes(t *testing.T) {
 				require.Equal(t, tt.want, transport.ClassOf(c.Process(t.Context(), setNX("other"), 0)))
 				require.Equal(t, tt.took, time.Since(start))
 			})
+		})
+	}
+}
+
+// A round is reviewed after two seconds. If its dial hangs, the third retry starts another
+// only with TLS, and within six seconds of a broken connection.
+func TestHungDialHoldsUpNextRound(t *testing.T) {
+	for _, tt := range []struct {
+		tls        *tls.Config
+		sinceBreak time.Duration
+		dials      int32
+	}{
+		{new(tls.Config), 3999 * time.Millisecond, 2},
+		{new(tls.Config), 4000 * time.Millisecond, 1},
+		{nil, 0, 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			defer time.Sleep(time.Minute) // lets the dials time out
+			var dials atomic.Int32
+			c := newBatchEnv(t, func(o *redis.Options) {
+				dial := o.Dialer
+				o.TLSConfig = tt.tls
+				o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+					dials.Add(1)
+					return dial(ctx, network, addr)
+				}
+			})
+			require.NoError(t, c.Process(t.Context(), ping(), 0))
+			c.proxy.Cut()
+			require.Error(t, c.Process(t.Context(), ping(), 0))
+			c.proxy.Silence()
+			dials.Store(0)
+			time.Sleep(tt.sinceBreak)
+			for range 3 {
+				m := ping()
+				m.Route, m.Priority = transport.Probed, sched.Persistent
+				require.Error(t, c.Process(t.Context(), m, 0))
+				time.Sleep(time.Millisecond) // the caller's backoff
+			}
+			require.Equal(t, tt.dials, dials.Load(), "%v after the break", tt.sinceBreak)
 		})
 	}
 }
