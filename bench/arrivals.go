@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -48,7 +46,8 @@ func arrivals(s *env) {
 	t := s.Table("", "Servers", "Library", fmt.Sprintf("Highest rate with a 99th percentile under %v", goodTail),
 		"Median and 99th percentile without a busy name", fmt.Sprintf("The same at %d a second", shown))
 	chart := report.Chart{
-		X: "Requests per second for the busy name", Y: "99th percentile of latency", Mark: goodTail,
+		X: "Requests per second for the busy name", Y: "99th percentile of latency",
+		Latency: true, Mark: goodTail.Seconds(),
 	}
 	for i, sweeps := range [][]sweep{single, quorum} {
 		panel := report.Panel{Title: []string{"One server", "Redlock on three servers"}[i]}
@@ -59,11 +58,7 @@ func arrivals(s *env) {
 		chart.Panels = append(chart.Panels, panel)
 	}
 	s.compareLingering(single[0], single[1])
-	if s.doc != "" {
-		path := filepath.Join(filepath.Dir(s.doc), "performance", "arrivals.svg")
-		check(os.MkdirAll(filepath.Dir(path), 0o755))
-		check(os.WriteFile(path, must(chart.SVG()), 0o644))
-	}
+	s.saveChart(&chart)
 }
 
 // sweeps raises the busy name's rate until every peer is saturated, that is, until over
@@ -144,7 +139,7 @@ func (w sweep) at(rate int) string {
 func (w sweep) series() report.Series {
 	series := report.Series{Name: strings.ReplaceAll(label(w.peer), "`", "")}
 	for _, p := range w.points {
-		series.Points = append(series.Points, report.Point{X: float64(p.rate), Y: p.tail})
+		series.Add(float64(p.rate), p.tail.Seconds())
 	}
 	return series
 }

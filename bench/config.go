@@ -50,7 +50,7 @@ func settings(args []string) (config, []string, error) {
 
 func parse(c config, args []string) (config, []string, error) {
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
-	f.StringVar(&c.doc, "doc", "", "regenerate the tables and chart in this Markdown `file`")
+	f.StringVar(&c.doc, "doc", "", "regenerate the tables and charts in this Markdown `file`")
 	f.BoolVar(&c.quick, "quick", c.quick, "run briefly; the results are too noisy to quote")
 	f.IntVar(&c.pairs, "pairs", c.pairs, "paired rounds per comparison")
 	f.IntVar(&c.ops, "ops", c.ops, "operations per round")

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -82,6 +83,15 @@ func (s *env) progress(format string, args ...any) {
 		s.lastProgress = time.Now()
 		fmt.Fprintf(os.Stderr, "bench: %v, %s: %s\n",
 			time.Since(began).Round(time.Second), s.name, fmt.Sprintf(format, args...))
+	}
+}
+
+// saveChart writes the scenario's chart, if a document is being regenerated.
+func (s *env) saveChart(chart *report.Chart) {
+	if s.doc != "" {
+		path := filepath.Join(filepath.Dir(s.doc), "performance", s.name+".svg")
+		check(os.MkdirAll(filepath.Dir(path), 0o755))
+		check(os.WriteFile(path, must(chart.SVG()), 0o644))
 	}
 }
 

@@ -33,6 +33,7 @@ type scenario struct {
 var scenarios = []scenario{
 	{"setup", "date, commit, versions and hardware", func(s *env) { s.Text = s.introduction() }},
 	{"arrivals", "tail latency under random arrivals, and its chart", arrivals},
+	{"overload", "completed requests on an overloaded name, and their chart", overload},
 	{"uncontended", "cost of a free lock", uncontended},
 	{"latency", "free and contended locks with network latency, and WithLinger", latency},
 	{"distinct", "throughput on separate names", distinct},

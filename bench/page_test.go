@@ -31,6 +31,7 @@ func TestRunRegeneratesEveryBlockOfPage(t *testing.T) {
 	require.NotContains(t, string(got), "OUTDATED")
 	require.Equal(t, string(outdate(page)), string(outdate(got)), "the prose changed")
 	require.FileExists(t, filepath.Join(dir, "performance", "arrivals.svg"))
+	require.FileExists(t, filepath.Join(dir, "performance", "overload.svg"))
 }
 
 func TestReleaseIsComparedOutsideThePage(t *testing.T) {

@@ -61,6 +61,7 @@ const (
 	byRueidis      = "rueidislock"
 	byRedislock    = "redislock"
 	bySlowPolls    = "redislock, 100 ms polls"
+	byMediumPolls  = "redislock, 50 ms polls"
 	byFasterPolls  = "redislock, 1 ms polls"
 	byFastPolls    = "redislock, 5 ms polls"
 	byRedsync      = "redsync"
@@ -76,6 +77,7 @@ var waiting = []peer{
 	{byRueidis, rueidislocks(ttl)},
 	{byFasterPolls, redislocks(time.Millisecond)},
 	{byFastPolls, redislocks(5 * time.Millisecond)},
+	{byMediumPolls, redislocks(50 * time.Millisecond)},
 	{bySlowPolls, redislocks(100 * time.Millisecond)},
 	{byRedsync, openRedsync},
 	{byFastRedsync, redsyncs(redsync.WithRetryDelay(5 * time.Millisecond))},

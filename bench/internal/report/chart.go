@@ -13,11 +13,12 @@ import (
 	"gonum.org/v1/plot/vg/vgsvg"
 )
 
-// Chart plots durations on a log scale, in panels that share their axes.
+// Chart plots results in panels that share their X axis.
 type Chart struct {
-	X, Y   string        // labels of the axes
-	Mark   time.Duration // where to draw a dashed line
-	Panels []Panel
+	X, Y    string  // labels of the axes
+	Latency bool    // Y is in seconds, on a log scale; otherwise the scale is linear from zero
+	Mark    float64 // the Y of a dashed line
+	Panels  []Panel
 }
 
 // Panel is one plot of a Chart.
@@ -32,11 +33,11 @@ type Series struct {
 	Points []Point
 }
 
+// Add appends a point.
+func (s *Series) Add(x, y float64) { s.Points = append(s.Points, Point{x, y}) }
+
 // Point is the result of one measurement.
-type Point struct {
-	X float64
-	Y time.Duration
-}
+type Point struct{ X, Y float64 }
 
 // The colours are from Okabe and Ito's colour-blind-safe palette.
 var styles = []draw.GlyphStyle{
@@ -63,7 +64,7 @@ func (c *Chart) SVG() ([]byte, error) {
 	for _, panel := range c.Panels {
 		p := c.newPlot(panel.Title)
 		for _, series := range panel.Series {
-			line, points, err := plotter.NewLinePoints(series.xys())
+			line, points, err := plotter.NewLinePoints(c.xys(series))
 			if err != nil {
 				return nil, err
 			}
@@ -106,27 +107,33 @@ func drawLegendEntry(dc draw.Canvas, i int, name string, thumbnails ...plot.Thum
 	legend.Draw(dc)
 }
 
-// newPlot returns an empty plot for durations from 5 ms to a second.
+// newPlot returns an empty plot. Its axes grow to fit the points that are added.
 func (c *Chart) newPlot(title string) *plot.Plot {
-	var ticks plot.ConstantTicks
-	for _, ms := range []time.Duration{10, 30, 100, 300, 1000} {
-		d := ms * time.Millisecond
-		ticks = append(ticks, plot.Tick{Value: d.Seconds(), Label: d.String()})
-	}
 	p := plot.New()
 	p.Title.Text, p.Title.Padding, p.X.Label.Text, p.Y.Label.Text = title, 8, c.X, c.Y
-	p.Y.Scale, p.Y.Tick.Marker, p.Y.Min, p.Y.Max = plot.LogScale{}, ticks, 0.005, 1
+	p.X.Min, p.Y.Min, p.Y.Max = 0, 0, 1.1*c.Mark
+	if c.Latency {
+		var ticks plot.ConstantTicks
+		for _, ms := range []time.Duration{10, 30, 100, 300, 1000} {
+			d := ms * time.Millisecond
+			ticks = append(ticks, plot.Tick{Value: d.Seconds(), Label: d.String()})
+		}
+		p.Y.Scale, p.Y.Tick.Marker, p.Y.Min, p.Y.Max = plot.LogScale{}, ticks, 0.005, 1
+	}
 	grid := plotter.NewGrid()
 	grid.Vertical.Color, grid.Horizontal.Color = nil, color.Gray{Y: 210}
-	mark := plotter.NewFunction(func(float64) float64 { return c.Mark.Seconds() })
+	mark := plotter.NewFunction(func(float64) float64 { return c.Mark })
 	mark.Dashes = []vg.Length{4, 3}
 	p.Add(grid, mark)
 	return p
 }
 
-func (s Series) xys() (xys plotter.XYs) {
+func (c *Chart) xys(s Series) (xys plotter.XYs) {
 	for _, p := range s.Points {
-		xys = append(xys, plotter.XY{X: p.X, Y: max(p.Y, time.Microsecond).Seconds()}) // a log scale has no zero
+		if c.Latency {
+			p.Y = max(p.Y, time.Microsecond.Seconds()) // a log scale has no zero
+		}
+		xys = append(xys, plotter.XY(p))
 	}
 	return xys
 }

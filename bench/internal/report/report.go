@@ -1,4 +1,4 @@
-// Package report formats benchmark results as Markdown tables and an SVG chart,
+// Package report formats benchmark results as Markdown tables and SVG charts,
 // and inserts them into a document.
 package report
 

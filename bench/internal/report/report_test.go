@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -33,11 +32,13 @@ func TestReplaceBlockRejectsMissingMarkers(t *testing.T) {
 }
 
 func TestSVGNamesEachSeriesOnce(t *testing.T) {
-	panel := Panel{"title", []Series{{"a < b", []Point{{0, 0}, {25, time.Second}}}}}
-	svg, err := (&Chart{Mark: time.Second / 10, Panels: []Panel{panel, panel}}).SVG()
-	require.NoError(t, err)
-	require.NoError(t, xml.Unmarshal(svg, new(struct{})))
-	require.Equal(t, 1, strings.Count(string(svg), "a &lt; b"))
+	panel := Panel{"title", []Series{{"a < b", []Point{{0, 0}, {25, 1}}}}}
+	for _, latency := range []bool{false, true} {
+		svg, err := (&Chart{Latency: latency, Mark: 0.1, Panels: []Panel{panel, panel}}).SVG()
+		require.NoError(t, err)
+		require.NoError(t, xml.Unmarshal(svg, new(struct{})))
+		require.Equal(t, 1, strings.Count(string(svg), "a &lt; b"))
+	}
 }
 
 func write(t *testing.T, text string) string {
