@@ -1,4 +1,4 @@
-// Command web is an HTTP server that acquires a lock per request, so that two
+// Command web is an HTTP server that waits for a lock per request, so that two
 // requests for one account do not run concurrently, even on different servers.
 // It tells a client to retry only if the request has changed nothing.
 //
@@ -24,8 +24,13 @@ import (
 	"github.com/lock/lock"
 )
 
-// requestTimeout limits a transfer, and so the time that a shutdown takes.
-const requestTimeout = 15 * time.Second
+// The wait plus the work must fit within the clients' timeout, here 10 s. Otherwise
+// an overloaded server does transfers only for clients that have already left.
+const (
+	maxWait        = 5 * time.Second
+	workTime       = 3 * time.Second // what is left for a transfer after the longest wait
+	requestTimeout = maxWait + workTime
+)
 
 func main() {
 	addr := flag.String("listen", "localhost:8080", "address to listen on")
@@ -65,16 +70,18 @@ func serve(ctx context.Context, listener net.Listener, locker *lock.Locker, tran
 }
 
 func handler(locker *lock.Locker, transfer transferFunc) http.Handler {
+	locker = locker.With(lock.WithMaxWait(maxWait))
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /accounts/{id}", func(w http.ResponseWriter, r *http.Request) {
-		// A client that disconnects must not stop a transfer halfway.
+		// A client that disconnects must not stop a transfer halfway. The deadline
+		// lets the Locker first serve the requests that can still finish.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), requestTimeout)
 		defer cancel()
 
 		// The error cannot tell whether transfer ran, because transfer may return
 		// any error, even the ErrHeld of another lock.
 		account, ran := r.PathValue("id"), false
-		err := locker.TryDo(ctx, "account:"+account, func(ctx context.Context) error {
+		err := locker.Do(ctx, "account:"+account, func(ctx context.Context) error {
 			ran = true
 			return transfer(ctx, account)
 		})
@@ -84,9 +91,9 @@ func handler(locker *lock.Locker, transfer transferFunc) http.Handler {
 		case ran: // it failed or lost the lock, perhaps after moving money
 			log.Printf("account %q needs checking: %v", account, err)
 			http.Error(w, "check the account before retrying", http.StatusInternalServerError)
-		case errors.Is(err, lock.ErrHeld):
+		case errors.Is(err, lock.ErrHeld): // the account was still locked when the wait ended
 			w.Header().Set("Retry-After", "1")
-			http.Error(w, "another request is using this account", http.StatusConflict)
+			http.Error(w, "other requests are using this account", http.StatusConflict)
 		default:
 			log.Print(err)
 			http.Error(w, "nothing was done; try again later", http.StatusServiceUnavailable)

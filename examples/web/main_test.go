@@ -25,14 +25,39 @@ func post(ctx context.Context, h http.Handler, account string) int {
 	return reply.Code
 }
 
-func TestReplicasExcludeEachOtherPerAccount(t *testing.T) {
+func TestReplicasWaitForEachOtherPerAccount(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		codes := make(chan int)
+		start, seconds := time.Now(), make(chan int)
 		for _, account := range []string{"42", "42", "42", "7"} {
 			replica := handler(w.Direct(t), transfer)
-			go func() { codes <- post(t.Context(), replica, account) }()
+			go func() {
+				assert.Equal(t, 200, post(t.Context(), replica, account))
+				seconds <- int(time.Since(start) / time.Second)
+			}()
 		}
-		require.Equal(t, []int{409, 409, 200, 200}, []int{<-codes, <-codes, <-codes, <-codes})
+		require.Equal(t, []int{1, 1, 2, 3}, []int{<-seconds, <-seconds, <-seconds, <-seconds})
+	})
+}
+
+func TestOverloadedAccountRepliesBeforeClientsLeave(t *testing.T) {
+	const requests, clientTimeout = 60, 10 * time.Second
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		h, codes := handler(w.Locker(t), transfer), make(chan int)
+		for range requests {
+			go func() {
+				start := time.Now()
+				code := post(t.Context(), h, "42")
+				assert.Less(t, time.Since(start), clientTimeout)
+				codes <- code
+			}()
+			time.Sleep(510 * time.Millisecond) // almost twice the capacity
+		}
+		count := map[int]int{}
+		for range requests {
+			count[<-codes]++
+		}
+		assert.GreaterOrEqual(t, count[200], requests/2)
+		assert.Equal(t, requests, count[200]+count[409], "a transfer either completes or never starts: %v", count)
 	})
 }
 
