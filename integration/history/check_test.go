@@ -205,6 +205,10 @@ func TestCheckFindsOvertakenWaiter(t *testing.T) {
 		events[0].Called = from
 		return events
 	}
+	dueAt := func(deadline time.Duration, events []Event) []Event {
+		events[0].Due = deadline
+		return events
+	}
 	first, second := 100*ms, 2*time.Second // when they began to wait
 	holder := held(3, 3, 0, 3*time.Second, 1)
 	c := Conditions{Late: 20 * ms, Drift: drift, Order: true}
@@ -221,6 +225,16 @@ func TestCheckFindsOvertakenWaiter(t *testing.T) {
 		}},
 		"overtaken after a pause": {fair: true, frozen: []Window{{time.Second, 2 * time.Second}}, history: [][]Event{
 			waited(2, second, 3*time.Second, 2), waited(1, first, 4*time.Second, 3),
+		}},
+		"overtaken halfway to its deadline": {fair: true, history: [][]Event{
+			waited(2, second, 3*time.Second, 2), dueAt(5900*ms, waited(1, first, 4*time.Second, 3)),
+		}},
+		"overtaken just before halfway": {history: [][]Event{
+			waited(2, second, 3*time.Second, 2), dueAt(5902*ms, waited(1, first, 4*time.Second, 3)),
+		}},
+		"overtaken behind a late call": {history: [][]Event{
+			waited(2, second, 3*time.Second, 2), waited(1, 2*first, 3500*ms, 3),
+			dueAt(5*time.Second, waited(1, first, 4*time.Second, 4)),
 		}},
 		"within the tolerance": {fair: true, history: [][]Event{
 			waited(2, second, 3*time.Second, 2), waited(1, second-queueTolerance/2, 4*time.Second, 3),

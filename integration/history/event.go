@@ -67,6 +67,9 @@ type Event struct {
 	Stuck     bool          `json:",omitempty"` // the call needs one other name, which is never free
 	LockerTTL time.Duration `json:",omitempty"` // of a claim's Locker; 0 means TTL
 	Patience  time.Duration `json:",omitempty"` // how long the call may wait, if known
+	Due       time.Duration `json:",omitempty"` // the deadline of the call's context; 0 if it has none
+
+	Short Limit `json:",omitempty"` // Acquired, GaveUp, Failed: the call's limit, if it is at most a few holds
 
 	Keep time.Duration `json:",omitempty"` // Released: the length of the done mark that Once tried to store
 }

@@ -96,5 +96,21 @@ func (p *progress) obstacles(c *call, others []*call, faults []Fault) (all []Win
 	}
 	available := c.wait().gaps(holds, p.permits)
 	full := c.wait().gaps(available, 1)
-	return slices.Concat(all, full, p.GracePeriods)
+	return slices.Concat(all, full, p.writersPassing(c, others), p.GracePeriods)
+}
+
+// writersPassing returns the waits of the writers that may have got ahead of the
+// reader c because a late reader gave up their Locker's queue entry.
+func (p *progress) writersPassing(c *call, others []*call) (all []Window) {
+	if !c.Shared {
+		return nil
+	}
+	for _, late := range c.lateWaits(others) {
+		for _, writer := range others {
+			if !writer.Shared && !writer.Try && late.overlaps(writer.Called-p.prompt(), writer.At) {
+				all = append(all, Window{max(late.From, writer.Called), writer.At})
+			}
+		}
+	}
+	return all
 }

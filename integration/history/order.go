@@ -11,7 +11,7 @@ import (
 const queueTolerance = time.Second
 
 // wait is an interval during which a goroutine waited for a name.
-type wait struct{ from, to time.Duration }
+type wait struct{ from, to, lateFrom time.Duration }
 
 // waits holds one process's waits for a name, and the ends of its earlier grants.
 type waits struct {
@@ -22,10 +22,11 @@ type waits struct {
 // since bounds the time at which a process that is waiting at the given time joined the
 // wait queue: no earlier than the start of its unbroken run of waits, and no later than
 // the start of its oldest current wait. A process queues again after each grant.
+// A wait that may be late continues a run, but does not count as current.
 func (w *waits) since(at time.Duration) (earliest, latest time.Duration, waiting bool) {
 	earliest, latest = at, at
 	for i := len(w.all) - 1; i >= 0; i-- { // newest first
-		if one := w.all[i]; one.from < at && one.to >= at {
+		if one := w.all[i]; one.from < at && one.to >= at && at < one.lateFrom {
 			latest, waiting = min(latest, one.from), true
 		}
 		if one := w.all[i]; one.to >= earliest {
@@ -39,7 +40,7 @@ func (w *waits) since(at time.Duration) (earliest, latest time.Duration, waiting
 }
 
 // checkOrder reports waiters that were overtaken by a process that queued much later,
-// unless they were paused in the meantime.
+// unless they were paused in the meantime or may have been late.
 func checkOrder(events []Event, byName map[string][]*grant, c *Conditions, r *Report) {
 	type id struct {
 		worker int
@@ -56,7 +57,7 @@ func checkOrder(events []Event, byName map[string][]*grant, c *Conditions, r *Re
 			of[id{e.Worker, e.Name}] = w
 			workers[e.Name] = append(workers[e.Name], e.Worker)
 		}
-		w.all = append(w.all, wait{e.Called, e.At})
+		w.all = append(w.all, wait{e.Called, e.At, e.lateFrom()})
 	}
 	for name, gs := range byName {
 		for i, g := range gs {

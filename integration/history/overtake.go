@@ -8,14 +8,14 @@ import (
 
 // checkOvertaken looks at the times when c was first in its Locker and no fault
 // could have cost it its position. A later call of each Locker may then get one
-// turn, if its Locker may have queued before c.
+// turn, if its Locker may have queued before c. The check ends when c may be late.
 func (p *progress) checkOvertaken(c *call, others []*call) {
 	for _, queued := range p.undisturbedAsHead(c, others) {
 		turns, windows := map[int]int{}, map[int]int{} // that each worker has used
 		// A Locker does not yield after a claim, so it may use the same window again.
 		windowEnd := map[int]time.Duration{}
 		inQueue := p.inQueueBy(c, queued, others)
-		for _, g := range turnsDuring(Window{inQueue, queued.To}, c, others) {
+		for _, g := range turnsDuring(Window{inQueue, min(queued.To, c.lateFrom())}, c, others) {
 			free, expired := p.firstTry(g)
 			switch {
 			case g.Try || g.OwnToken || free && expired: // it did not have to queue
@@ -110,21 +110,26 @@ func sameTurn(first, g *call) bool {
 }
 
 // firstTry reports whether g's first command may have found the name free, and
-// whether an expiry may have been the reason.
+// whether an expiry may have been the reason. After a late queue head has given up
+// its entry, the next command is a first one again.
 func (p *progress) firstTry(g *call) (free, expired bool) {
 	var sent time.Duration
-	for _, other := range p.calls.during(g.wait(), g.follows) {
+	ahead, try := p.calls.during(g.wait(), g.follows), 4*p.RoundTrip+p.Late
+	for _, other := range ahead {
 		if other.At < g.At {
 			sent = max(sent, other.At, min(other.returned, g.At))
 		}
 	}
 	sent = max(sent, g.Called)
-	tried := Window{sent, sent + 4*p.RoundTrip + p.Late}
+	tried := Window{sent, sent + try}
+	restarted := slices.ContainsFunc(g.lateWaits(ahead), func(late Window) bool {
+		return g.At-try <= late.To && p.mayBeFree(g, Window{max(late.From, g.At-try), g.At})
+	})
 	if g.Several { // it may have waited for another name first
 		tried = g.wait()
 	}
 	expiries := p.calls.during(Window{sent - checkInterval, g.At}, func(other *call) bool {
 		return other.expires && other.ended < g.At
 	})
-	return p.mayBeFree(g, tried), len(expiries) > 0
+	return restarted || p.mayBeFree(g, tried), len(expiries) > 0
 }

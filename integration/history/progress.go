@@ -44,6 +44,9 @@ type Rule string
 // it applies only from requeueLimit after the lock first changes hands. The
 // order is not checked during a fault or shortly after one, during a grace
 // period, or across a done mark, which empties the queue.
+//
+// A call whose context has a deadline may be overtaken in the second half of its
+// time. Idle and Blocked still apply to it.
 const (
 	Idle      Rule = "idle"      // a waiter gets a name that it could have
 	Blocked   Rule = "blocked"   // a grant that nobody received ends within the Locker's TTL

@@ -51,6 +51,8 @@ func claimFor(ttl time.Duration) func(*Event) {
 
 func permit(n string) func(*Event) { return func(e *Event) { e.Name += PermitSeparator + n } }
 
+func due(millis int) func(*Event) { return func(e *Event) { e.Due = at(millis) } }
+
 func withFence(n int64) func(*Event) { return func(e *Event) { e.Fence = n } }
 
 func fault(worker, from, to int) []Fault {
@@ -82,6 +84,17 @@ func TestProgress(t *testing.T) {
 	}
 	grantedAt := func(t int) events { return events{served(2, 10, t, t+50)} }
 	writers := series(0, 3000, 200, func(t int) []Event { return refused(2, t, t+600) })
+	overtaken := func(edit func(*Event)) events { // at 900, which is halfway to 1790
+		return events{served(3, 0, 0, 900), served(2, 500, 900, 1000), served(1, 10, 1000, 1100, edit)}
+	}
+	overtakenLocally := func(edit func(*Event)) events {
+		return events{served(3, 0, 0, 900), served(1, 500, 900, 1000), served(1, 10, 1000, 1100, edit)}
+	}
+	streaks := func(worker int) []Event { // the fourth that counts begins at 4020
+		return series(0, 5000, 500, func(t int) []Event {
+			return served(worker, t+20, t+20, t+520, func(e *Event) { e.Lease = int64(1 + t/1000) })
+		})
+	}
 	done := served(1, 0, 0, 500)
 	done[2].Keep = time.Second
 	longClaim := refused(2, 0, 9000, failed, claimFor(time.Hour))
@@ -92,6 +105,7 @@ func TestProgress(t *testing.T) {
 		faults  []Fault
 		permits int
 		redlock bool
+		polls   bool
 		grace   []Window
 	}{
 		{name: "prompt after a release", history: events{served(1, 0, 0, 500), served(2, 10, 650, 700)}},
@@ -174,6 +188,37 @@ func TestProgress(t *testing.T) {
 			served(1, 10, 1000, 1100),
 		}},
 
+		{name: "overtaken halfway to its deadline", history: overtaken(due(1790))},
+		{name: "overtaken just before halfway", want: Overtaken, history: overtaken(due(1792))},
+		{name: "overtaken near the end of WithMaxWait", want: Overtaken,
+			history: overtaken(func(e *Event) { e.Patience = time.Second })},
+		{name: "overtaken locally halfway to its deadline",
+			history: overtakenLocally(due(1790))},
+		{name: "overtaken locally before halfway", want: Overtaken,
+			history: overtakenLocally(due(1792))},
+		{name: "overtaken by a late call that starts over in a fairness window",
+			history: events{served(3, 0, 0, 890), served(2, 500, 900, 1000, due(1200)), served(1, 10, 1000, 1100)}},
+		{name: "overtaken by a call that is not late yet", want: Overtaken,
+			history: events{served(3, 0, 0, 890), served(2, 500, 900, 1000, due(1302)), served(1, 10, 1000, 1100)}},
+		{name: "overtaken by two late calls in one fairness period", want: Overtaken, history: events{
+			served(3, 0, 0, 690), served(2, 500, 700, 890, due(800)), served(2, 500, 900, 1000, due(1200)),
+			served(1, 10, 1000, 1100),
+		}},
+		{name: "free while a late call waits", want: Idle,
+			history: events{served(1, 0, 0, 500), served(2, 10, 660, 700, due(700))}},
+		{name: "free while a late reader waits", want: Idle,
+			history: events{served(1, 0, 0, 500), served(2, 10, 660, 700, due(700), reader)}},
+		{name: "late reader behind later writers",
+			history: events{served(1, 0, 0, 4000, reader), writers, refused(3, 300, 2000, reader, due(2000))}},
+		{name: "reader behind later writers before halfway", want: Idle,
+			history: events{served(1, 0, 0, 4000, reader), writers, refused(3, 300, 2020, reader, due(2020))}},
+		{name: "kept out by its own Locker halfway to its deadline", polls: true,
+			history: events{streaks(1), served(1, 0, 5020, 5100, due(8040))}},
+		{name: "kept out by its own Locker before halfway", want: Starved, polls: true,
+			history: events{streaks(1), served(1, 0, 5020, 5100, due(8042))}},
+		{name: "late call kept out by another Locker", want: Starved, polls: true,
+			history: events{streaks(2), served(1, 0, 5020, 5100, due(6000))}},
+
 		{name: "refused while held", history: events{served(1, 0, 0, 500), refused(2, 400, 401, try)}},
 		{name: "refused while free", want: NotHeld, history: events{served(1, 0, 0, 500), refused(2, 700, 701, try)}},
 		{name: "reader refused by a reader", want: NotHeld,
@@ -192,6 +237,7 @@ func TestProgress(t *testing.T) {
 			r := Check(slices.Concat(c.history...), Conditions{
 				Drift: drift, Permits: c.permits, Progress: &Progress{
 					RoundTrip: ms, Faults: c.faults, Redlock: c.redlock, GracePeriods: c.grace, CommonName: "n", MaxNames: 2,
+					NoPubSub: c.polls,
 				},
 			})
 			require.Len(t, r.Violations, len(r.Delays), "only progress is at stake")
@@ -221,4 +267,14 @@ func TestGaps(t *testing.T) {
 	w, windows := Window{10, 100}, []Window{{0, 20}, {15, 30}, {30, 40}, instant(50), {90, 200}}
 	require.Equal(t, []Window{{40, 50}, {50, 90}}, w.gaps(windows, 1))
 	require.Equal(t, []Window{{10, 15}, {20, 30}, {30, 100}}, w.gaps(windows, 2))
+}
+
+func TestShortCalls(t *testing.T) {
+	short := func(e *Event) { e.Short, e.Patience = ByMaxWait, 10*ms }
+	events := slices.Concat(
+		served(1, 0, 5, 20, short), refused(1, 0, 10, short), refused(1, 0, 10, short, failed),
+		refused(1, 0, 9, short, failed), refused(1, 0, 10, short, try), refused(1, 0, 10),
+	)
+	require.Equal(t, Tally{Granted: 1, Expired: 2}, ShortCalls(events, ByMaxWait))
+	require.Zero(t, ShortCalls(events, ByDeadline))
 }

@@ -11,7 +11,8 @@ import (
 const maxStreaks = 3
 
 // checkStarved takes the place of checkOvertaken without pub/sub. Waiters then
-// have no order, but one Locker may not keep the name to itself.
+// have no order, but one Locker may not keep the name to itself. Only c's own
+// Locker may, once c may be late.
 func (p *progress) checkStarved(c *call, others []*call) {
 	others = slices.SortedFunc(slices.Values(others), func(a, b *call) int { return cmp.Compare(a.At, b.At) })
 	for _, polling := range p.undisturbedAsHead(c, others) {
@@ -24,7 +25,8 @@ func (p *progress) checkStarved(c *call, others []*call) {
 			if first == nil || g.Lease == 0 || g.Lease != first.Lease {
 				// Such a call cuts the pause short.
 				hurried := g.Try || g.Patience > 0 && g.Called+g.Patience-g.At < 2*pollInterval
-				if !whole || g.Worker != first.Worker || hurried {
+				passes := g.Worker == c.Worker && g.At >= c.lateFrom()
+				if !whole || g.Worker != first.Worker || hurried || passes {
 					streaks = 0
 				}
 				if streaks >= maxStreaks {

@@ -52,6 +52,7 @@ func Describe(e Event, origin time.Duration) string {
 	add(e.Fence != 0, "fence", e.Fence)
 	add(e.Lease != 0, "lease", e.Lease)
 	add(e.Called != 0, "began", relative(e.Called))
+	add(e.Due != 0, "due", relative(e.Due))
 	add(e.Sent != 0, "sent", relative(e.Sent))
 	add(e.Lasts != 0, "from the queue for", e.Lasts)
 	add(e.Deadline != 0, "deadline", relative(e.Deadline))

@@ -22,8 +22,9 @@ func NextFairnessWindow(now time.Time) time.Time {
 func RequireClaimsTakeTurns(t *testing.T, lockers []*lock.Locker, ttl time.Duration) {
 	t.Helper()
 	n := len(lockers)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(15*n)*ttl)
+	ctx, cancel := context.WithCancel(t.Context()) // callers near a deadline would lose their order
 	defer cancel()
+	time.AfterFunc(time.Duration(15*n)*ttl, cancel)
 	var all sync.WaitGroup
 	var mu sync.Mutex // guards order
 	var order []int
