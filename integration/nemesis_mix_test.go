@@ -17,7 +17,7 @@ type grantKind struct{ readWrite, shared, claim bool }
 
 func (w *world) kindOf(acquired history.Event) grantKind {
 	readWrite := slices.Contains(w.config.ReadWrite, acquired.Name) ||
-		slices.Contains(w.config.KeptReadWrite, acquired.Name)
+		slices.Contains(w.config.KeptReadWrite, acquired.Name) || acquired.Name == w.config.HurriedReadWrite
 	return grantKind{readWrite: readWrite, shared: acquired.Shared, claim: acquired.Claim}
 }
 
@@ -72,4 +72,15 @@ func (w *world) assertMix(r *history.Report) {
 	assert.Equal(w.t, claims, r.Extensions > 0, "extensions of claims")
 	assert.Equal(w.t, readers, r.Shared > 0, "shared grants")
 	assert.Equal(w.t, readers, r.Together > 0, "overlapping readers")
+}
+
+// assertShortCalls checks that, with each kind of short limit, some calls were granted
+// and some expired.
+func (w *world) assertShortCalls(events []history.Event) {
+	for _, limit := range history.Limits {
+		calls := history.ShortCalls(events, limit)
+		w.t.Logf("short waits limited by %s: %d granted, %d expired", limit, calls.Granted, calls.Expired)
+		assert.Positive(w.t, calls.Granted, "granted calls limited by %s", limit)
+		assert.Positive(w.t, calls.Expired, "expired calls limited by %s", limit)
+	}
 }

@@ -335,7 +335,7 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	w := newWorld(t, worker.Config{
 		Permits: permits, Names: names, Kept: []string{"k1", "k2", "k3", "k4"}, TTL: 2 * time.Second,
 		Handoffs: 0, Goroutines: 16, MaxHold: time.Millisecond, Seed: seed, Several: several, Claims: true,
-		DrawClient: true,
+		DrawClient: true, MixedLimits: true, Hurried: "hurried",
 	}, args...)
 	w.hooks = []string{"", "meddles", "", "traces", "textifies"}
 	// The third server is down throughout. A prime length lets these meet every hook and TTL.
@@ -344,6 +344,7 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	if permits == 0 {
 		w.config.ReadWrite = strings.Fields("rw1 rw2 rw3 rw4 rw5 rw6")
 		w.config.KeptReadWrite = strings.Fields("krw1 krw2 krw3 krw4")
+		w.config.HurriedReadWrite = "hurried-rw"
 		w.lingers = []time.Duration{
 			time.Nanosecond, 100 * time.Microsecond, 500 * time.Microsecond, time.Millisecond,
 			2 * time.Millisecond, 5 * time.Millisecond, 20 * time.Millisecond,
@@ -402,6 +403,7 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	}
 	slices.Sort(kinds)
 	t.Logf("%v: %v\n%s", lasts, r, strings.Join(kinds, ", "))
+	w.assertShortCalls(events)
 	w.requireNoViolations(r, events)
 	if lasts >= time.Minute {
 		assert.GreaterOrEqual(t, r.Changes, 3_000) // a busy machine reaches a third of an idle one's rate

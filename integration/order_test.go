@@ -27,7 +27,7 @@ func TestQueueOrderUnderFaults(t *testing.T) {
 	const processes = 8
 	w := newWorld(t, worker.Config{
 		Names: []string{"a", "b"}, TTL: 2 * time.Second,
-		Handoffs: -1, Goroutines: 3, MaxHold: 200 * time.Millisecond, Seed: 1,
+		Handoffs: -1, Goroutines: 3, MaxHold: 200 * time.Millisecond, Seed: 1, MixedLimits: true,
 	})
 	n := newNemesis(w)
 	for range processes {

@@ -31,20 +31,21 @@ func (w *worker) newToken() string { return fmt.Sprintf("worker-%09d-%019d", w.I
 // may be used again.
 func (w *worker) claimOne(ctx context.Context, rng *rand.Rand, d workload, token string) (reusable bool) {
 	name := d.names[rng.IntN(len(d.names))]
-	take, waits := d.locker.Claim, true
-	if rng.IntN(4) == 0 {
-		take, waits = d.locker.TryClaim, false
+	w.awaitBurst(d)
+	call := history.Event{
+		Name: name, Called: history.Now(), TTL: d.ttl, Shared: d.shared, Try: rng.IntN(4) == 0,
+		Claim: true, OwnToken: token != "",
 	}
 	var claim lock.Claim
 	attempt := func() (err error) {
-		waiting, cancel := context.WithTimeout(ctx, time.Duration(rng.Int64N(int64(4*d.ttl))))
+		locker, waiting, cancel := w.limitWait(ctx, rng, d, &call)
 		defer cancel()
+		take := locker.Claim
+		if call.Try {
+			take = locker.TryClaim
+		}
 		claim, err = take(waiting, name, token, d.ttl)
 		return err
-	}
-	call := history.Event{
-		Name: name, Called: history.Now(), TTL: d.ttl, Shared: d.shared, Try: !waits,
-		Claim: true, OwnToken: token != "",
 	}
 	err := catchPanic(attempt)
 	inDoubt := token != "" && err != nil && (errors.Is(err, lock.ErrUnknown) || !errors.Is(err, lock.ErrHeld))

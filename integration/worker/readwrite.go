@@ -1,6 +1,8 @@
 package worker
 
 import (
+	"slices"
+
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
@@ -41,5 +43,5 @@ func (w *worker) readWriteWorkloads(rdb redis.UniversalClient) []workload {
 			all = append(all, d.asClaims(1))
 		}
 	}
-	return all
+	return slices.Concat(all, w.inBursts(readers, w.HurriedReadWrite, 3), w.inBursts(writers, w.HurriedReadWrite, 3))
 }

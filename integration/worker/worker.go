@@ -51,6 +51,10 @@ type Config struct {
 	Seed       uint64
 	DrawClient bool // use the client options that DrawClientOptions returns for Seed
 
+	MixedLimits      bool   // limit waits in every way, not only by deadlines, which can cost a call its position
+	Hurried          string // another name, for which extra goroutines wait only briefly
+	HurriedReadWrite string // likewise, of a read-write lock; it needs ReadWrite
+
 	Claims        bool     // extra goroutines take claims on all names
 	ReadWrite     []string // names of read-write locks, which must differ from all other names
 	KeptReadWrite []string // likewise, held for up to two TTLs
@@ -100,6 +104,7 @@ type worker struct {
 	Config
 	rec      *history.Recorder
 	register register
+	started  time.Time
 	grants   atomic.Int64
 	ops      atomic.Int64
 	tokens   atomic.Int64
@@ -119,7 +124,7 @@ func Run(ctx context.Context, c Config, out io.Writer) {
 	for range c.Busy {
 		go compute()
 	}
-	w := &worker{Config: c, rec: rec}
+	w := &worker{Config: c, rec: rec, started: time.Now()}
 	var closeRegister func()
 	w.register, closeRegister = openRegister(c.Resource)
 	defer closeRegister()
@@ -177,13 +182,14 @@ func (w *worker) watchStalls(ctx context.Context) {
 // acquireOne makes one attempt to acquire a lock, and holds it on success.
 func (w *worker) acquireOne(ctx context.Context, rng *rand.Rand, d workload) {
 	name := d.names[rng.IntN(len(d.names))]
-	acquire, waits := d.locker.Acquire, true
-	if rng.IntN(8) == 0 {
-		acquire, waits = d.locker.TryAcquire, false
-	}
-	waiting, cancel := context.WithTimeout(ctx, time.Duration(rng.Int64N(int64(4*d.ttl))))
+	w.awaitBurst(d)
+	call := history.Event{Name: name, Called: history.Now(), TTL: d.ttl, Shared: d.shared, Try: rng.IntN(8) == 0}
+	locker, waiting, cancel := w.limitWait(ctx, rng, d, &call)
 	defer cancel()
-	call := history.Event{Name: name, Called: history.Now(), TTL: d.ttl, Shared: d.shared, Try: !waits}
+	acquire := locker.Acquire
+	if call.Try {
+		acquire = locker.TryAcquire
+	}
 	var lk *lock.Lock
 	err := catchPanic(func() (err error) {
 		lk, err = acquire(waiting, name)
@@ -215,9 +221,10 @@ func (w *worker) refused(rng *rand.Rand, e history.Event, err error) {
 func (w *worker) acquireSeveral(ctx context.Context, rng *rand.Rand, d workload, n int) {
 	names := slices.Clone(d.names)
 	rng.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+	call := history.Event{Called: history.Now(), TTL: d.ttl, Several: true}
+	call.Due = call.Called + 4*d.ttl
 	waiting, cancel := context.WithTimeout(ctx, 4*d.ttl)
 	defer cancel()
-	call := history.Event{Called: history.Now(), TTL: d.ttl, Several: true}
 	var all lock.Locks
 	err := catchPanic(func() (err error) {
 		all, err = d.locker.AcquireAll(waiting, names[:n])
@@ -285,6 +292,7 @@ func (w *worker) hold(ctx context.Context, d workload, g grant) {
 	acquired := history.Event{
 		Kind: history.Acquired, Grant: number, Name: name, Called: g.call.Called, At: g.call.At, TTL: ttl,
 		Sent: by.sent, Lasts: by.lasts, Lease: by.fence, Shared: d.shared, Try: g.call.Try, Several: g.call.Several,
+		Patience: g.call.Patience, Due: g.call.Due, Short: g.call.Short,
 		Deadline: history.On(lk.Deadline()), Fence: int64(lk.Fence()),
 	}
 	w.rec.Add(acquired)

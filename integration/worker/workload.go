@@ -18,6 +18,8 @@ type workload struct {
 	store            *recordingStore // the locker's; nil if shared
 	shared           bool            // the locker is the read side of a read-write lock
 	claims           bool            // take claims instead of locks
+	hurried          bool            // wait with short limits
+	bursts           bool            // call at most once in each burstInterval
 	goroutines       int
 	names            []string
 	ttl              time.Duration
@@ -91,5 +93,5 @@ func (w *worker) lockWorkloads(rdb redis.UniversalClient) []workload {
 		several.goroutines, several.several = 2, w.Several
 		all = append(all, several)
 	}
-	return all
+	return append(all, w.inBursts(short, w.Hurried, 6)...)
 }
