@@ -5,6 +5,8 @@ import (
 	"math"
 	"math/rand/v2"
 	"time"
+
+	"github.com/lock/lock/integration/history"
 )
 
 // The kinds of lock.
@@ -56,6 +58,7 @@ type group struct {
 	ttl                 time.Duration // of its claims or its variant; 0 for the Locker's
 	patience            time.Duration // how long it waits
 	maxWait             bool          // it limits the wait with WithMaxWait, not with its context
+	short               history.Limit // if set, each call waits between a round trip and patience
 	hold, pause         time.Duration // the longest
 }
 
@@ -225,6 +228,7 @@ func (g group) String() string {
 	add(g.ownToken, "own token")
 	add(g.abandons, "never release")
 	add(g.maxWait, "WithMaxWait")
+	add(g.short != "", "short limits")
 	add(g.tries > 0, fmt.Sprintf("%.0f%% try", 100*g.tries))
 	add(g.ttl > 0, fmt.Sprint("TTL ", g.ttl))
 	return text

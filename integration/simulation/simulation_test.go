@@ -73,6 +73,29 @@ func TestStuckName(t *testing.T) {
 	}
 }
 
+// The first tenth of the seeds runs again beside calls with each kind of short limit,
+// which often give up while a command is in flight.
+func TestShortLimits(t *testing.T) {
+	const enoughRuns = 10 // in a single run, all calls may have the same result
+	for _, limit := range []history.Limit{history.ByDeadline, history.ByMaxWait} {
+		t.Run(string(limit), func(t *testing.T) {
+			var runs, granted, expired int
+			for seed := *firstSeed; seed < *firstSeed+(*seeds+9)/10; seed++ {
+				p := newPlan(seed).vary(seed)
+				p.addShortLimits(limit)
+				if events := runSeed(t, seed, p); events != nil {
+					calls := history.ShortCalls(events, limit)
+					runs, granted, expired = runs+1, granted+calls.Granted, expired+calls.Expired
+				}
+			}
+			t.Logf("short waits: %d granted, %d expired", granted, expired)
+			if runs >= enoughRuns && min(granted, expired) == 0 {
+				t.Error("some short waits must be granted, and some must expire")
+			}
+		})
+	}
+}
+
 // The first tenth of the seeds also runs with a flush just after a grant. In
 // other plans, holders restore their keys or finish well within a grace period.
 func TestFlushAfterGrant(t *testing.T) {
@@ -94,13 +117,15 @@ func TestSeedsThatFoundFaults(t *testing.T) {
 	}
 }
 
-func runSeed(t *testing.T, seed uint64, p *plan) {
+// runSeed returns the history, or nil if -run excludes the seed.
+func runSeed(t *testing.T, seed uint64, p *plan) (events []history.Event) {
 	t.Run(fmt.Sprint(seed), func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) { simulate(t, seed, p) })
+		synctest.Test(t, func(t *testing.T) { events = simulate(t, seed, p) })
 	})
+	return events
 }
 
-func simulate(t *testing.T, seed uint64, p *plan) {
+func simulate(t *testing.T, seed uint64, p *plan) []history.Event {
 	time.Sleep(p.offset)
 	w := newWorld(t, p, seed)
 	w.run(seed)
@@ -111,6 +136,7 @@ func simulate(t *testing.T, seed uint64, p *plan) {
 	if n := len(r.Violations); n > 0 {
 		t.Errorf("-seed %d: %s (1 of %d violations)\n%v\n%s", seed, r.Violations[0], n, w.plan, w.timeline(r))
 	}
+	return w.events
 }
 
 func (w *world) conditions() history.Conditions {

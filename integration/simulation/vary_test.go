@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/lock/lock/integration/history"
 )
 
 // The methods that a group can use instead of Acquire.
@@ -84,6 +86,18 @@ func (p *plan) addStuckName() {
 				patience: 20 * time.Second, maxWait: process%2 == 0, pause: p.pace,
 			})
 		}
+	}
+}
+
+// addShortLimits adds goroutines with short limits to the first group of each phase.
+// They send the same requests as that group, so one caller's reply can serve another.
+func (p *plan) addShortLimits(limit history.Limit) {
+	for i := range p.phases {
+		ph := &p.phases[i]
+		g := ph.groups[0]
+		g.goroutines, g.method, g.tries, g.hold, g.pause = 4, "", 0, p.pace, p.pace
+		g.short, g.maxWait, g.patience = limit, limit == history.ByMaxWait, 3*p.pace
+		ph.groups = append(ph.groups, g)
 	}
 }
 

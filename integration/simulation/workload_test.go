@@ -98,7 +98,10 @@ func (c *caller) callOnce(ctx context.Context) {
 		Shared: c.reads, Claim: c.claims, OwnToken: c.ownToken, Try: c.Float64() < c.tries,
 	}
 	patience := c.patience/2 + c.upTo(c.patience/2)
-	e.Patience = patience
+	if c.short != "" {
+		patience = c.between(c.roundTrip, c.patience)
+	}
+	e.Patience, e.Short = patience, c.short
 	if c.maxWait {
 		locker, patience = locker.With(lock.WithMaxWait(patience)), day
 	}
@@ -116,6 +119,9 @@ func (c *caller) callOnce(ctx context.Context) {
 		call = c.once
 	case c.method == doAll, c.method == doStuck:
 		call, e.Several, e.Stuck, e.Try = c.doAll, true, c.method == doStuck, false
+	}
+	if c.method != once && !e.Several { // limitWait hides the deadline from those
+		e.Due = e.Called + patience
 	}
 	if !c.claims {
 		locker = locker.With(lock.WithTTL(e.TTL))
