@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/redisstore"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
@@ -88,6 +89,9 @@ func (q *quorum) voteToAcquire(ctx context.Context, a *driver.AcquireRequest) (d
 		}
 		retry := again || connecting
 		if !retry || !sched.Sleep(ctx, rand.N(jitter)) {
+			if retry && errors.Is(err, ErrSplit) { // the next vote might have found a holder
+				err = errwrap.WithContext(ctx, err)
+			}
 			return refused, err
 		}
 		r.token = schema.NewToken()

@@ -279,3 +279,19 @@ func TestAcquireReportsTimeUntilQuorumIsFree(t *testing.T) {
 		})
 	}
 }
+
+// The holder has nodes 0 and 2, and node 2 replies last. A contender has node 1.
+func TestAcquireWaitsForReplyThatRevealsHolder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(3)
+		l, links := c.process(t, lock.WithOwner("me")) // so that it asks who the holder is
+		for i, token := range []string{"holder", "contender", "holder"} {
+			c.nodes[i].leases["lock:n"] = memLease{token, time.Hour}
+			links[i].delay = time.Duration(10+i) * time.Millisecond
+		}
+		start := time.Now()
+		_, err := l.TryAcquire(t.Context(), "n")
+		require.ErrorIs(t, err, lock.ErrHeld)
+		require.Less(t, time.Since(start), 100*time.Millisecond, "it took the vote for a split one")
+	})
+}

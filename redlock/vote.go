@@ -126,7 +126,7 @@ func (v *vote) stageLocked() stage {
 		return verifying
 	case v.op == opRelease && v.refusedForNow() && v.pending != 0: // pending nodes may still delete the key
 		return unwinnable
-	case v.unwinnable() && (v.mayBeDone() || v.mayBeSplit()):
+	case v.unwinnable() && (v.mayBeDone() || v.mayBeSplit() || v.mayHaveHolder()):
 		return unwinnable
 	case v.done():
 		return decided
@@ -137,6 +137,17 @@ func (v *vote) stageLocked() stage {
 	default:
 		return undecided
 	}
+}
+
+// mayHaveHolder reports whether a vote that has no node looks split, but replies that
+// are due may reveal a holder. Otherwise contenders for the node that the holder lacks
+// would keep each other voting instead of queueing.
+func (v *vote) mayHaveHolder() bool {
+	if !v.req.wantHolder || v.yes != 0 || !v.split() {
+		return false
+	}
+	due := v.pending &^ (v.q.slow() | v.q.unresponsive())
+	return v.maxHolderVotes()+due.len() >= v.need
 }
 
 // wantsAllReplies reports whether a won vote waits for the remaining nodes. An
