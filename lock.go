@@ -22,7 +22,6 @@ import (
 	"github.com/lock/lock/internal/coordinator"
 	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/lease"
-	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/schema"
 )
 
@@ -40,11 +39,13 @@ import (
 //   - ctx's error if ctx ended the wait;
 //   - [ErrGracePeriod] or [ErrNotReplicated] if a grace period or a lack of
 //     replicas prevented the grant;
-//   - [ErrUnknown] if the last command got no reply, unless the wait ended before
-//     that reply was due and an earlier reply gave one of the reasons above;
+//   - [ErrUnknown] if the last attempt got no reply in time;
 //   - [ErrReentrant], at once, if ctx belongs to a holder of this lock;
 //   - otherwise the client's error: Redis was unreachable or refused the
 //     command.
+//
+// A caller that is close to ctx's deadline lets other callers go first, because
+// they can still finish their work.
 //
 // Acquire retries transient failures, with backoff, until the wait ends. It
 // returns permanent failures, such as a missing permission, at once.
@@ -90,6 +91,7 @@ func (l *Locker) acquire(
 		return nil, err
 	}
 	lk, cancel := newLock(l.core, g, ctx, parent)
+	lk.releaser.BeginHold()
 	lk.attach(cancel)
 	return lk, nil
 }
@@ -367,9 +369,8 @@ func (lk *Lock) doResult(overran bool, releaseErr, err error) error {
 	case errors.Is(releaseErr, ErrLost):
 	case overran:
 		releaseErr = errUnconfirmed
-	case releaseErr != nil:
-		observe.Warn(lk.grant.Logger, "lock: release failed; the lease will expire",
-			"name", lk.Name(), "error", releaseErr)
+	case releaseErr != nil && !coordinator.Interrupted(releaseErr):
+		coordinator.LogFailedRelease(lk.grant, releaseErr)
 		return err
 	default:
 		return err

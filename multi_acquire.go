@@ -40,6 +40,7 @@ type multiAcquisition struct {
 
 	patience time.Duration // how long a stall may last
 	start    time.Time
+	lastHeld coordinator.LastHeld // when a wait for a holder last ended
 }
 
 // run acquires all locks. After an error or a panic, it holds none.
@@ -60,6 +61,9 @@ func (m *multiAcquisition) run(ctx context.Context) error {
 		for ; missing >= 0; missing = slices.Index(m.grants[:missing], nil) {
 			if err := m.wait(ctx, missing); err != nil {
 				return err
+			}
+			if originOf(m.grants[missing]) != Free { // if no time is left now, that holder is the reason
+				m.lastHeld = coordinator.HeldAt(time.Now(), time.Duration(m.locker.core.roundTrip.Load()))
 			}
 			next, batchSize = missing+1, 2 // the next locks may be busy too, so waste few tries
 		}
@@ -137,7 +141,7 @@ func (m *multiAcquisition) wait(ctx context.Context, i int) (err error) {
 		m.rollBackFrom(ctx, i, false)
 	}
 	req := m.reqs[i] // a copy, because it gets the observer of this wait
-	req.Try, req.MaxWait = false, m.maxWait()
+	req.Try, req.MaxWait, req.LastHeld = false, m.maxWait(), m.lastHeld
 	if i == 0 {
 		m.grants[i], err = m.locker.requestGrant(ctx, &req)
 		return err

@@ -176,11 +176,10 @@ func WithLogger(logger *slog.Logger) Option {
 // context deadline, it does not limit the work. The default, zero, sets no
 // limit.
 //
-// The call always makes one complete attempt, so it gets a free lock however
-// short d is. If the lock is granted to the caller just before d ends, the call
-// also completes the attempt that confirms the grant. Such an attempt can
-// exceed d by up to a second if Redis does not reply. For an exact limit, use a
-// context deadline.
+// A call gets a free lock however short d is, because d does not interrupt the
+// first attempt, or the one that confirms a grant. Such an attempt can exceed d by
+// up to a second if Redis does not reply. For an exact limit, use a context
+// deadline.
 func WithMaxWait(d time.Duration) Option {
 	return func(o *options) { o.maxWait = d }
 }

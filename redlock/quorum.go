@@ -264,3 +264,6 @@ func (s set) len() int       { return bits.OnesCount16(uint16(s)) }
 
 func (s *set) add(i int)    { *s |= 1 << i }
 func (s *set) remove(i int) { *s &^= 1 << i }
+
+// ContextKeys returns the context keys that the nodes' hooks have looked up.
+func (q *quorum) ContextKeys(string) *borrow.Keys { return &q.contextKeys }

@@ -18,8 +18,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 )
 
 // maxKeys bounds a Keys, in case a hook makes a new key for each command.
@@ -93,7 +91,7 @@ func (c *Context) Value(key any) any {
 // a departed caller. It has a key for each pool, which would crowd out the hooks'.
 func isClientKey(key any) bool {
 	t := reflect.TypeOf(key)
-	return t != nil && t.Comparable() && strings.HasPrefix(t.PkgPath(), reflect.TypeFor[redis.Client]().PkgPath())
+	return t != nil && t.Comparable() && strings.HasPrefix(t.PkgPath(), "github.com/redis/go-redis/v9")
 }
 
 // String keeps fmt from reading c's fields, and through them the caller's context.

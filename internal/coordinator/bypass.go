@@ -16,6 +16,7 @@ func (q *acquisition) bypassLocalQueue() (*lease.Grant, error) {
 		return g, err
 	}
 	if !q.req.Try && (q.req.Terms.Permits > 1 || q.req.Once) && q.shouldBarge() {
+		q.rank.position = q.queue.newPosition() // ahead of those who arrive meanwhile
 		return q.bargeBeforeWait()
 	}
 	return nil, nil

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/borrow"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/refusal"
@@ -29,12 +30,13 @@ type Coordinator struct {
 	variants  *sync.Map      // from driver.Durability to *Coordinator: see forKey
 	lingering *lingeringSet  // shared with the variants
 
-	queue      localQueue[waiterInfo, headState]
-	stalls     stallWatches
-	noQueue    refusal.Cache[string] // keys whose wait queue was refused
-	noPubSub   refusal.Cache[string] // keys whose subscriptions were refused
-	lastQueued atomic.Int64          // last use of a wait queue, in Unix ns
-	stoppable  atomic.Int64          // calls with Request.StopAt; without any, no queue is searched
+	queue       localQueue[waiterInfo, headState]
+	stalls      stallWatches
+	noQueue     refusal.Cache[string] // keys whose wait queue was refused
+	noPubSub    refusal.Cache[string] // keys whose subscriptions were refused
+	lastQueued  atomic.Int64          // last use of a wait queue, in Unix ns
+	stoppable   atomic.Int64          // calls with Request.StopAt; without any, no queue is searched
+	contextKeys borrow.Keys           // see contextKeysOf
 
 	// These fields limit how often each warning is logged.
 	outages                                     outageLog
@@ -84,6 +86,15 @@ func (c *Coordinator) primaryOf(key string) string {
 		return s.Primary(key)
 	}
 	return ""
+}
+
+// contextKeysOf returns the context keys that commands for a lock key have looked up.
+// If the store keeps a record, that also covers the commands which were not flights.
+func (c *Coordinator) contextKeysOf(key string) *borrow.Keys {
+	if s, ok := c.store.(interface{ ContextKeys(key string) *borrow.Keys }); ok {
+		return s.ContextKeys(key)
+	}
+	return &c.contextKeys
 }
 
 // Waiting returns the number of goroutines queued behind the head for key.

@@ -29,6 +29,10 @@
 // On a semaphore or a read lock, a head that gets the lock lets goroutines behind
 // it try for leases of their own at once (join.go).
 //
+// Two rules keep an overloaded name serving. A caller that is too close to its
+// deadline lets others go first (late.go, order.go), and a try outlives a head
+// that gives up (flight.go). errors.go says which error a failed wait returns.
+//
 // # The token
 //
 // Each reply is decoded once into an outcome (outcome.go, and package driver for
@@ -75,7 +79,7 @@
 //     Locker's TTL.
 //
 // A reset, a lost entry, a done mark, a grace period and a slot migration each
-// lose the order.
+// lose the order. So does a late caller, for itself.
 //
 // # Releasing
 //

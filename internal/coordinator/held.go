@@ -53,7 +53,7 @@ func (a *attempt) updateLastHeld(r *result) {
 	switch {
 	case r.held, r.outcome == outcomeGranted && a.foundHeld:
 		a.recordHeld()
-	case r.err != nil && !r.cutOff && !r.cutShort:
+	case r.err != nil && !r.interrupted && !r.inconclusive:
 		a.queue.setLastHeld(a.request.Key.Lock, LastHeld{at: r.received})
 	}
 }

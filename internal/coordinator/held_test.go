@@ -56,7 +56,7 @@ func TestRefusalsUnderContentionMatchErrHeld(t *testing.T) {
 }
 
 // The holder releases after 3 s, and the next command gets no reply. A call
-// waits for that up to 20 ms past its deadline.
+// waits for that up to 20 ms after its context has ended.
 func TestErrHeldStandsBetweenHoldersUntilReplyIsOverdue(t *testing.T) {
 	for name, c := range map[string]struct {
 		local bool
@@ -79,8 +79,8 @@ func TestErrHeldStandsBetweenHoldersUntilReplyIsOverdue(t *testing.T) {
 						w.Proxy.On(c.next, redistest.SwallowReply()).Times(1)
 						_ = lk.Release(context.Background())
 					})
-					_, err := l.Acquire(timeout(t, 3*time.Second+after), "n")
-					require.ErrorIs(t, err, context.DeadlineExceeded)
+					_, err := l.Acquire(testenv.CancelAfter(t, 3*time.Second+after, nil), "n")
+					require.ErrorIs(t, err, context.Canceled)
 					require.Equal(t, want, errors.Is(err, lock.ErrHeld), "%v", err)
 				})
 			})

@@ -224,7 +224,7 @@ func (in *lingering) release() {
 	switch {
 	case err == nil, !start.wasHeld: // the watchdog has reported an earlier loss
 	case !errors.Is(err, driver.ErrLost):
-		observe.Warn(g.Logger, "lock: release failed; the lease will expire", "name", name, "error", err)
+		LogFailedRelease(g, err)
 	default:
 		if g.Observer != nil {
 			g.Observer.LostAfterRelease(err)

@@ -37,7 +37,7 @@ func (o *outageLog) isNewPeriod(r *result) bool {
 // replicas that p asks for.
 func (c *Coordinator) logOutage(p *Request, r *result) {
 	switch {
-	case p.Key.Durability == nil, r.cutShort:
+	case p.Key.Durability == nil, r.inconclusive:
 	case r.err == nil:
 		c.outages.unreplicated.Delete(c.primaryOf(p.Key.Lock))
 	case r.grace != nil:
@@ -58,7 +58,7 @@ func (c *Coordinator) LogOutage(ctx context.Context, p *Request, sent lease.Inst
 	r := result{sent: sent, received: time.Now()}
 	if err != nil {
 		r.setError(ctx, p, err)
-		r.cutShort = new(errorHistory).cutShort(&r)
+		r.inconclusive = new(errorHistory).inconclusive(&r)
 	}
 	c.forKey(&p.Key).logOutage(p, &r)
 }

@@ -41,13 +41,13 @@ type result struct {
 	offer    driver.Grant             // with outcomeOffered
 	grace    *driver.GracePeriodError // the period that refused the try, or nil
 
-	fromQueue  bool // a release granted the key
-	held       bool // err matches ErrHeld
-	unknown    bool // err matches ErrUnknown
-	final      bool // another try is of no use to this caller
-	cutOff     bool // the end of the caller's wait caused err
-	cutShort   bool // see errorHistory.cutShort
-	incidental bool // the try only failed to queue, or to learn who the holder is
+	fromQueue    bool // a release granted the key
+	held         bool // err matches ErrHeld
+	unknown      bool // err matches ErrUnknown
+	final        bool // another try is of no use to this caller
+	interrupted  bool // the end of the caller's wait caused err
+	inconclusive bool // see errorHistory.inconclusive
+	incidental   bool // the try only failed to queue, or to learn who the holder is
 }
 
 // errLate means that too little of the TTL was left when the reply arrived. The
@@ -101,9 +101,9 @@ func (r *result) setError(ctx context.Context, p *Request, err error) {
 	}
 	// A socket can time out just before the context does.
 	timedOut := sched.Expired(ctx) && errors.Is(err, context.DeadlineExceeded)
-	r.cutOff = timedOut || errors.Is(err, ctx.Err())
+	r.interrupted = timedOut || errors.Is(err, ctx.Err())
 	switch notReplicated := errors.Is(err, driver.ErrNotReplicated); {
-	case r.cutOff, notReplicated && ctx.Err() != nil:
+	case r.interrupted, notReplicated && ctx.Err() != nil:
 		r.limit = r.received
 	case notReplicated: // the store waits for replicas only as long as the deadline allows
 		r.limit, _ = ctx.Deadline()

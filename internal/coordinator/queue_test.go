@@ -16,14 +16,14 @@ import (
 
 func TestLocalQueuePassInOrder(t *testing.T) {
 	var q localQueue[int, string]
-	first, _ := q.enter("k", 0, 0)
+	first, _ := q.enter("k", 0, rank{})
 	require.Nil(t, first, "the first caller is the head")
 	q.setState("k", "state")
 	_, free := q.tryEnter("k")
 	require.False(t, free)
 	var ws []*localWaiter[int, string]
 	for i := range 5 {
-		w, state := q.enter("k", i, 0)
+		w, state := q.enter("k", i, rank{})
 		require.Equal(t, "state", state)
 		ws = append(ws, w)
 	}
@@ -41,8 +41,8 @@ func TestLocalQueuePassInOrder(t *testing.T) {
 
 func TestLocalQueuePopIf(t *testing.T) {
 	var q localQueue[int, string]
-	q.enter("k", 0, 0)
-	w, _ := q.enter("k", 7, 0)
+	q.enter("k", 0, rank{})
+	w, _ := q.enter("k", 7, rank{})
 	require.Nil(t, q.popIf("k", func(info int) bool { return info != 7 }))
 	require.Equal(t, 1, q.waiting("k"), "the waiter stays queued")
 	require.Same(t, w, q.popIf("k", func(info int) bool { return info == 7 }))
@@ -56,11 +56,11 @@ func TestLocalQueuePopIf(t *testing.T) {
 func TestLocalQueueWaitTimeoutReturnsState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var q localQueue[int, string]
-		q.enter("k", 0, 0)
+		q.enter("k", 0, rank{})
 		q.setState("k", "state")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		w, _ := q.enter("k", 0, 0)
+		w, _ := q.enter("k", 0, rank{})
 		state, isHead := w.wait(ctx)
 		require.False(t, isHead)
 		require.Equal(t, "state", state)
@@ -79,7 +79,7 @@ func TestLocalQueueKeepsOneHead(t *testing.T) {
 			for range 500 {
 				ctx, cancel := context.WithTimeout(t.Context(),
 					time.Duration(rand.N(200))*time.Microsecond)
-				w, _ := q.enter("k", 0, 0)
+				w, _ := q.enter("k", 0, rank{})
 				isHead := true
 				if w != nil {
 					_, isHead = w.wait(ctx)
@@ -117,7 +117,7 @@ func TestLocalQueueFreesUnusedKeys(t *testing.T) {
 	use := func(n int) {
 		for i := range n {
 			key := fmt.Sprint("key", n, i)
-			q.enter(key, 0, 0)
+			q.enter(key, 0, rank{})
 			q.pass(key, "")
 		}
 	}

@@ -29,7 +29,8 @@ type Request struct {
 	// waiting. It is for a claim that is too long to be granted to a waiter.
 	FreeTTL time.Duration
 
-	// LastHeld is set if the caller's own command has just been refused.
+	// LastHeld is set if the caller's own command has just been refused, or if it
+	// has just waited for the holder of another of its locks.
 	LastHeld LastHeld
 
 	// maxDelay, if set, is how long a rollback waits for a delayed acquire. It is
@@ -38,7 +39,7 @@ type Request struct {
 
 	pending *pendingAcquire // set by AcquireFree after a failed try
 	joins   bool            // see driver.AcquireRequest
-	arrived time.Time       // when a writer entered the local queue; zero for other callers
+	arrived time.Time       // when a writer or a caller of Once entered the local queue; else zero
 }
 
 // withFreeTTL returns a request for FreeTTL, which never joins the wait queue.

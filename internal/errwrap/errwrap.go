@@ -141,6 +141,16 @@ func Blocked(err error) bool {
 	return found && e.Blocked()
 }
 
+// Panic returns an error that carries a recovered panic to another goroutine.
+func Panic(value any) error { return &panicError{value} }
+
+type panicError struct{ value any }
+
+func (e *panicError) Error() string  { return fmt.Sprint("panic: ", e.value) }
+func (e *panicError) HookPanic() any { return e.value }
+func (*panicError) Executed() bool   { return false }
+func (*panicError) Blocked() bool    { return false }
+
 // Panicked returns the panic value if err resulted from a panic in a hook.
 func Panicked(err error) (value any, ok bool) {
 	if e, found := errors.AsType[CommandError](err); found {

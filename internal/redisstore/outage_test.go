@@ -120,6 +120,9 @@ func TestShortWaitDoesNotHideHolder(t *testing.T) {
 		for _, err := range stream(t, l.With(lock.WithMaxWait(time.Second)), 200, 23*time.Millisecond) {
 			require.Equal(t, []error{lock.ErrHeld}, causesOf(err), "%v", err)
 		}
+		require.Zero(t, short.Hits(), "a try that others wait for has enough time")
+		err := l.Do(within(t, 40*time.Millisecond), "job", nothing) // it queues again with 4 ms left
+		require.Equal(t, []error{lock.ErrHeld}, causesOf(err), "%v", err)
 		require.NotZero(t, short.Hits())
 	})
 }
@@ -152,11 +155,7 @@ func TestCauseDoesNotHideLaterFault(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, w world) {
 				l := w.Locker(t, outages[c.before](t, w)...).With(lock.WithMaxWait(time.Second))
 				time.AfterFunc(2*time.Second, func() { c.fault(w) })
-				calls := 50
-				if errors.Is(c.before, lock.ErrNotReplicated) {
-					calls = 120 // the backoff is at its maximum, and only the time of tries counts as silence
-				}
-				errs := stream(t, l, calls, 100*time.Millisecond)
+				errs := stream(t, l, 50, 100*time.Millisecond)
 				w.Proxy.Heal()
 				require.ErrorIs(t, errs[0], c.before)
 				require.ErrorIs(t, errs[len(errs)-1], c.after)
@@ -200,10 +199,10 @@ func TestRefusalDoesNotOutlastCause(t *testing.T) {
 				w.Proxy.On(redistest.Cmd("WAIT"), late)
 				for i, err := range stream(t, l, 300, interval) {
 					switch end := time.Duration(i)*interval + time.Second; {
-					case end < lasts+200*time.Millisecond:
+					case end < lasts:
 						require.Equal(t, []error{c.cause}, causesOf(err), "at %v: %v", end, err)
 					case end > lasts+time.Second:
-						require.NotErrorIs(t, err, c.cause, "at %v", end)
+						require.NoError(t, err, "at %v", end)
 					}
 				}
 			})
@@ -226,7 +225,7 @@ func TestFailedRollbackDoesNotConcernLaterCallers(t *testing.T) {
 	})
 }
 
-// No queue head lasts for a round trip, so no try after the first gets a reply.
+// No queue head lasts for a round trip.
 // The calls continue for longer than the holder's TTL.
 func TestHolderStandsOnSlowLinkUnderLoad(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w world) {
@@ -252,7 +251,7 @@ func TestMissingReplicasStandWhileServerAcceptsConnections(t *testing.T) {
 	})
 }
 
-// Every try has less than two round trips, so only the silence as a whole counts.
+// No queue head lasts for two round trips, but their try times out.
 func TestGracePeriodStandsForOneSecondOfSilence(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w world) {
 		l := w.Locker(t, outages[lock.ErrGracePeriod](t, w)...).With(lock.WithMaxWait(time.Second))

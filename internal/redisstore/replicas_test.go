@@ -161,14 +161,16 @@ func TestReplicasTooFewAreNotReportedAsHeld(t *testing.T) {
 	})
 }
 
-func TestReplicasLastTryEndsBeforeDeadline(t *testing.T) {
+func TestReplicasInterruptedTryIsRolledBack(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w world) {
 		w.Replicas.Store(0)
 		w.Proxy.On(redistest.Cmd("WAIT"), redistest.DelayReply(200*time.Millisecond))
 		for wait := time.Second; wait < 2*time.Second; wait += 50 * time.Millisecond {
-			err := w.Locker(t, withReplica, lock.WithMaxWait(wait)).Do(t.Context(), "job", nothing)
+			l := w.Locker(t, withReplica, lock.WithMaxWait(wait))
+			err := l.Do(t.Context(), "job", nothing)
 			require.ErrorIs(t, err, lock.ErrNotReplicated)
 			require.NotErrorIs(t, err, lock.ErrUnknown)
+			time.Sleep(100 * time.Millisecond)
 			require.Empty(t, w.Mini.Keys())
 		}
 	})

@@ -29,6 +29,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/borrow"
 	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/pubsub"
 	"github.com/lock/lock/internal/refusal"
@@ -144,6 +145,9 @@ func (s *Store) Wait(ctx context.Context) error {
 // Primary returns the address of the server that has key, or "" if it is unknown.
 // It does no I/O.
 func (s *Store) Primary(key string) string { return s.client.Primary(key).Addr() }
+
+// ContextKeys returns the context keys that hooks have looked up for key's server.
+func (s *Store) ContextKeys(key string) *borrow.Keys { return s.client.Primary(key).ContextKeys() }
 
 // PipelinePoolDisabled reports whether renewals depend on the main pool alone.
 func (s *Store) PipelinePoolDisabled() bool { return s.client.PipelinePoolDisabled() }

@@ -14,6 +14,9 @@ func (c *Client) borrow(ctx context.Context) *borrow.Context {
 	return borrow.New(ctx, &c.primary.contextKeys)
 }
 
+// ContextKeys returns the context keys that the client's hooks have looked up.
+func (c *Client) ContextKeys() *borrow.Keys { return &c.primary.contextKeys }
+
 // inlineContext returns the context for an inline command. It has the caller's
 // values and ends when the limit or the caller's deadline expires.
 //

@@ -1,0 +1,142 @@
+package coordinator
+
+// This file chooses which waiter of a local queue goes next.
+
+import (
+	"container/list"
+	"time"
+)
+
+// maxRememberedHolds bounds localQueue.holds.
+const maxRememberedHolds = 1024
+
+// A rank decides when a waiter is served.
+type rank struct {
+	position uint64 // rises from the front of the list to the back; zero until it is assigned
+	limit    timeLimit
+}
+
+// frontPosition is ahead of every waiter. It is for a head that has never queued.
+const frontPosition = 1
+
+// skipped marks the late waiters at the front of a list, so that a search need not
+// visit them again. Each field is the last of such a run, or nil.
+type skipped struct {
+	always *list.Element // these are late however short the holds are
+	now    *list.Element // these are late until a shorter hold; it is never before always
+}
+
+// after returns the waiter behind e, or the first if e is nil.
+func (kq *keyQueue[K, T]) after(e *list.Element) *localWaiter[K, T] {
+	if e == nil {
+		return waiterAt[K, T](kq.waiters.Front())
+	}
+	return waiterAt[K, T](e.Next())
+}
+
+// firstOnTime returns the oldest waiter that is not late, or nil.
+func (kq *keyQueue[K, T]) firstOnTime() *localWaiter[K, T] {
+	s := &kq.skipped
+	for {
+		w := kq.after(s.now)
+		if w == nil || !w.limit.isLate(kq.hold) {
+			return w
+		}
+		if s.always == s.now && w.limit.isLate(0) {
+			s.always = w.element
+		}
+		s.now = w.element
+	}
+}
+
+// insert puts w at its position.
+func (kq *keyQueue[K, T]) insert(w *localWaiter[K, T]) {
+	isBehind := func(e *list.Element) bool { return e != nil && waiterAt[K, T](e).position >= w.position }
+	for isBehind(kq.skipped.now) {
+		kq.skipped.exclude(kq.skipped.now)
+	}
+	e := kq.near(w.position)
+	for e != nil && isBehind(e.Prev()) {
+		e = e.Prev()
+	}
+	for e != nil && !isBehind(e) {
+		e = e.Next()
+	}
+	if e == nil {
+		w.element = kq.waiters.PushBack(w)
+	} else {
+		w.element = kq.waiters.InsertBefore(w, e)
+	}
+	kq.inserted = w
+}
+
+// near returns where to start the search for a position, or nil if the list is empty. A former
+// head belongs behind the skipped waiters, and the callers of a burst belong together.
+func (kq *keyQueue[K, T]) near(position uint64) *list.Element {
+	distance := func(w *localWaiter[K, T]) uint64 { return max(w.position, position) - min(w.position, position) }
+	best := kq.waiters.Back()
+	for _, w := range []*localWaiter[K, T]{kq.after(kq.skipped.now), kq.inserted} {
+		if w != nil && w.element != nil && distance(w) < distance(waiterAt[K, T](best)) {
+			best = w.element
+		}
+	}
+	return best
+}
+
+// exclude shortens each run that ends with e.
+func (s *skipped) exclude(e *list.Element) {
+	if s.always == e {
+		s.always = e.Prev()
+	}
+	if s.now == e {
+		s.now = e.Prev()
+	}
+}
+
+// nextLocked returns the oldest waiter that is not late, or else the oldest, or nil.
+func (q *localQueue[K, T]) nextLocked(key string) *localWaiter[K, T] {
+	kq := q.byKey[key]
+	if kq == nil {
+		return nil
+	}
+	if w := kq.firstOnTime(); w != nil {
+		return w
+	}
+	return kq.after(nil)
+}
+
+// firstOnTime describes the oldest waiter that is not late. Only the head may call it.
+func (q *localQueue[K, T]) firstOnTime(key string) (info K, found bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if w := q.byKey[key].firstOnTime(); w != nil {
+		return w.info, true
+	}
+	return info, false
+}
+
+// recordHold records how long a holder of key took. If many processes contend for a
+// key, each one's queue is often empty, so the value is then kept beyond the queue.
+func (q *localQueue[K, T]) recordHold(key string, hold time.Duration, contended bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if kq := q.byKey[key]; kq != nil {
+		if hold < kq.hold {
+			kq.skipped.now = kq.skipped.always
+		}
+		kq.hold = hold
+	}
+	if _, known := q.holds[key]; known || contended {
+		if q.holds == nil || (!known && len(q.holds) == maxRememberedHolds) {
+			q.holds = map[string]time.Duration{}
+		}
+		q.holds[key] = hold
+	}
+}
+
+// lastHold returns what recordHold has recorded, or zero. Only the head may call it.
+func (q *localQueue[K, T]) lastHold(key string) time.Duration {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.byKey[key].hold
+}

@@ -1,0 +1,349 @@
+package coordinator_test
+
+// This file checks that work keeps completing while requests keep arriving.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/redlock"
+	"github.com/lock/lock/rwlock"
+	"github.com/lock/lock/semaphore"
+)
+
+const (
+	ms = time.Millisecond
+
+	// Requests arrive until loadEnds. Results count from loadSettled on.
+	loadSettled, loadEnds = 5 * time.Second, 10 * time.Second
+)
+
+// A limitKind is what ends a request's wait after a second.
+type limitKind string
+
+const (
+	byDeadline     limitKind = "deadline"
+	byMaxWait      limitKind = "WithMaxWait"
+	byCancellation limitKind = "cancellation"
+)
+
+// A load is a stream of requests for one name, which arrive at random times.
+type load struct {
+	kind      string // see newProcess
+	lockers   int
+	limit     limitKind
+	rate      int  // per second
+	even      bool // the arrivals are evenly spaced instead
+	work      time.Duration
+	roundTrip time.Duration
+	stall     time.Duration // a crashed holder has the name for this long
+	retries   int           // of a failed request, by its client
+}
+
+// A doFunc runs the function of the i-th request under the lock.
+type doFunc func(ctx context.Context, i int, fn func(context.Context) error) error
+
+var lockKinds = []string{
+	"basic", "strict", "no queue", "lingering", "owner per call", "Redlock", "DoAll", "semaphore",
+	"writers", "writers and readers", "claims", "claims with tokens",
+}
+
+// newProcess returns the doFunc of a new process, and a Locker that can block it.
+func newProcess(t *testing.T, kind string, nodes []redis.UniversalClient, opts ...lock.Option) (doFunc, *lock.Locker) {
+	l := lock.New(nodes[0], opts...)
+	var read *lock.Locker
+	switch kind {
+	case "strict":
+		l = l.With(lock.WithGracePeriod(testenv.TTL), lock.WithMajority(3), lock.WithClockFencing())
+	case "no queue":
+		l = testenv.WithoutQueue(t, nodes[0], opts...)
+	case "lingering":
+		l = l.With(lock.WithLinger(10 * ms))
+	case "Redlock":
+		l = redlock.New(nodes, opts...)
+	case "semaphore":
+		l = semaphore.New(nodes[0], 4, opts...)
+	case "writers", "writers and readers":
+		read, l = rwlock.New(nodes[0], opts...)
+		t.Cleanup(func() { testenv.Settle(t, read) })
+	}
+	t.Cleanup(func() { testenv.Settle(t, l) })
+	return func(ctx context.Context, i int, fn func(context.Context) error) error {
+		switch id := strconv.Itoa(i); {
+		case kind == "owner per call":
+			return l.With(lock.WithOwner(id)).Do(ctx, "n", fn)
+		case kind == "DoAll":
+			return l.DoAll(ctx, []string{"n", "o"}, fn)
+		case kind == "writers and readers" && i%4 == 0:
+			return read.Do(ctx, "n", fn)
+		case kind == "claims":
+			return underClaim(ctx, l, "", fn)
+		case kind == "claims with tokens":
+			return underClaim(ctx, l, id, fn)
+		}
+		return l.Do(ctx, "n", fn)
+	}, l
+}
+
+func underClaim(ctx context.Context, l *lock.Locker, token string, fn func(context.Context) error) error {
+	claim, err := l.Claim(ctx, "n", token, testenv.TTL)
+	if err == nil {
+		err = fn(ctx)
+	} else if token == "" || !errors.Is(err, lock.ErrUnknown) {
+		return err
+	}
+	return cmp.Or(err, l.ReleaseClaim(context.WithoutCancel(ctx), "n", cmp.Or(token, claim.Token)))
+}
+
+// start returns the doFuncs of the load's processes, and begins any stall.
+func (c load) start(t *testing.T, log *testenv.LogBuffer) []doFunc {
+	worlds := []*testenv.World{testenv.NewWorld(t, false)}
+	if c.kind == "Redlock" {
+		worlds = append(worlds, testenv.NewWorld(t, false), testenv.NewWorld(t, false))
+	} else {
+		worlds[0].Replicate(t)
+	}
+	connect := func(inline bool) (nodes []redis.UniversalClient) {
+		for i, w := range worlds {
+			nodes = append(nodes, w.Proxy.Client(t, func(o *redis.Options) {
+				o.Addr, o.ContextTimeoutEnabled = o.Addr+strconv.Itoa(i), inline
+			}))
+		}
+		return nodes
+	}
+	t.Cleanup(func() { // after the Lockers have settled
+		assert.False(t, worlds[0].Mini.Exists(schema.LockKey("", "n")), "a key was left behind")
+	})
+	first, crashed := newProcess(t, c.kind, connect(true))
+	require.NoError(t, first(t.Context(), 1, workFor(0))) // outlasts any grace period
+	for err := error(nil); c.stall > 0 && err == nil; {   // takes every permit
+		_, err = crashed.TryClaim(t.Context(), "n", "", c.stall)
+	}
+	for _, w := range worlds {
+		w.Proxy.Latency(cmp.Or(c.roundTrip, ms))
+	}
+	maxWait := 5 * time.Second
+	if c.limit == byMaxWait {
+		maxWait = time.Second
+	}
+	processes := make([]doFunc, c.lockers)
+	for i := range processes {
+		processes[i], _ = newProcess(t, c.kind, connect(i%2 == 0),
+			lock.WithMaxWait(maxWait), lock.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
+	}
+	return processes
+}
+
+// A tally counts what ended while a load was steady.
+type tally struct{ completed, interrupted, failed atomic.Int64 }
+
+// run applies the load. Every refusal must match ErrHeld, and nothing may be logged.
+func (c load) run(t *testing.T) (completed, interrupted, failed float64) {
+	var sum tally
+	synctest.Test(t, func(t *testing.T) {
+		var log testenv.LogBuffer
+		var all sync.WaitGroup
+		processes := c.start(t, &log)
+		random, start := rand.New(rand.NewPCG(1, 2)), time.Now()
+		for i := 0; time.Since(start) < loadEnds; i++ {
+			do := processes[random.IntN(len(processes))]
+			all.Go(func() { c.request(t, do, i, start, &sum) })
+			gap := float64(time.Second) / float64(c.rate)
+			if !c.even {
+				gap *= random.ExpFloat64()
+			}
+			time.Sleep(time.Duration(gap))
+		}
+		all.Wait()
+		assert.Empty(t, log.String())
+	})
+	perSecond := func(n *atomic.Int64) float64 { return float64(n.Load()) / (loadEnds - loadSettled).Seconds() }
+	completed, interrupted, failed = perSecond(&sum.completed), perSecond(&sum.interrupted), perSecond(&sum.failed)
+	t.Logf("%v: %.1f completed, %.1f interrupted, %.1f failed", c, completed, interrupted, failed)
+	return completed, interrupted, failed
+}
+
+func (c load) request(t *testing.T, do doFunc, i int, start time.Time, sum *tally) {
+	count := func(n *atomic.Int64) {
+		if d := time.Since(start); d >= loadSettled && d < loadEnds {
+			n.Add(1)
+		}
+	}
+	for range c.retries + 1 {
+		ran := false
+		err := do(c.newContext(t), i, func(ctx context.Context) error {
+			ran = true
+			sched.Sleep(ctx, c.work)
+			return ctx.Err()
+		})
+		switch {
+		case err == nil:
+			count(&sum.completed)
+			return
+		case ran:
+			count(&sum.interrupted)
+		case c.kind == "claims with tokens" && errors.Is(err, lock.ErrUnknown): // the token may hold the key
+		default:
+			assert.Equal(t, []error{lock.ErrHeld}, sentinelsOf(err), "at %v: %v", time.Since(start), err)
+		}
+	}
+	count(&sum.failed)
+}
+
+func (c load) newContext(t *testing.T) context.Context {
+	if c.limit == byDeadline {
+		return timeout(t, time.Second)
+	}
+	if c.limit == byCancellation {
+		return testenv.CancelAfter(t, time.Second, nil)
+	}
+	return context.Background()
+}
+
+func (c load) String() string {
+	return fmt.Sprintf("%s/%d Lockers/%s/%d a second/%v", c.kind, c.lockers, c.limit, c.rate, c.work)
+}
+
+// check runs a subtest for c. Under -short, it does so only if quick is set.
+func (c load) check(t *testing.T, quick bool, f func(*testing.T, load)) {
+	if quick || !testing.Short() {
+		t.Run(c.String(), func(t *testing.T) {
+			t.Parallel()
+			f(t, c)
+		})
+	}
+}
+
+// The capacity is what completes if only the wait is limited.
+func TestOverloadedNameCompletesWork(t *testing.T) {
+	nearCapacity := func(t *testing.T, c load) {
+		completed, interrupted, _ := c.run(t)
+		c.limit = byMaxWait
+		capacity, _, _ := c.run(t)
+		require.Greater(t, capacity, 0.4/c.work.Seconds())
+		require.GreaterOrEqual(t, completed, 0.9*capacity)
+		require.LessOrEqual(t, interrupted, 0.05*(completed+interrupted))
+	}
+	for _, kind := range lockKinds {
+		for _, lockers := range []int{1, 3} {
+			c := load{kind: kind, lockers: lockers, limit: byDeadline, rate: 60, work: 50 * ms}
+			if kind == "semaphore" {
+				c.rate = 200
+			}
+			c.check(t, kind == "basic", nearCapacity)
+		}
+	}
+	for _, c := range []load{
+		{kind: "basic", lockers: 100, limit: byDeadline, rate: 60, work: 50 * ms},
+		{kind: "Redlock", lockers: 100, limit: byDeadline, rate: 60, work: 50 * ms},
+		{kind: "strict", lockers: 3, limit: byDeadline, rate: 300, work: 5 * ms, roundTrip: 5 * ms},
+		{kind: "strict", lockers: 3, limit: byDeadline, rate: 100, work: 100 * ms, roundTrip: 70 * ms},
+	} {
+		c.check(t, false, nearCapacity)
+	}
+}
+
+// The work takes more than a tenth of the deadline.
+func TestOverloadedNameCompletesSlowWork(t *testing.T) {
+	for c, capacity := range map[load]float64{
+		{kind: "basic", lockers: 2, rate: 40}:      5,
+		{kind: "lingering", lockers: 2, rate: 40}:  5,
+		{kind: "DoAll", lockers: 2, rate: 40}:      5,
+		{kind: "basic", lockers: 10, rate: 20}:     5,
+		{kind: "semaphore", lockers: 3, rate: 100}: 20,
+	} {
+		c.limit, c.work = byDeadline, 200*ms
+		c.check(t, c.kind == "basic", func(t *testing.T, c load) {
+			completed, _, _ := c.run(t)
+			require.GreaterOrEqual(t, completed, 0.8*capacity)
+		})
+	}
+}
+
+// The load is below the capacity, but the stall leaves every queue head out of time.
+func TestNameRecoversFromStall(t *testing.T) {
+	failsUnder := func(share float64) func(*testing.T, load) {
+		return func(t *testing.T, c load) {
+			c.stall = cmp.Or(c.stall, 2*time.Second)
+			completed, _, failed := c.run(t)
+			require.Less(t, failed, share*(completed+failed))
+		}
+	}
+	for _, limit := range []limitKind{byDeadline, byMaxWait, byCancellation} {
+		for _, kind := range lockKinds {
+			c := load{kind: kind, lockers: 2, limit: limit, rate: 25, work: ms, roundTrip: 5 * ms}
+			c.check(t, false, failsUnder(0.01))
+		}
+		for _, c := range []load{
+			{kind: "strict", lockers: 1, rate: 400, roundTrip: 5 * ms},
+			{kind: "strict", lockers: 1, rate: 1000},
+			{kind: "basic", lockers: 1, rate: 100, work: ms, roundTrip: 40 * ms},
+			{kind: "basic", lockers: 3, rate: 50, work: ms, roundTrip: 40 * ms},
+		} {
+			c.limit, c.even = limit, true
+			c.check(t, c.rate == 100, failsUnder(0.01))
+		}
+	}
+	c := load{kind: "basic", lockers: 1, limit: byDeadline, rate: 13, work: 50 * ms, stall: 3 * time.Second, retries: 4}
+	c.check(t, true, failsUnder(0.1))
+}
+
+// Each of 40 workers waits for just over a second.
+func TestLongQueueFailsNoCallerWithEnoughTime(t *testing.T) {
+	for _, lockers := range testenv.Scale([]int{1, 40}, []int{1}) {
+		synctest.Test(t, func(t *testing.T) {
+			processes := load{kind: "basic", lockers: lockers}.start(t, new(testenv.LogBuffer))
+			var all sync.WaitGroup
+			for i := range 40 {
+				all.Go(func() {
+					for range 10 {
+						ctx := timeout(t, 1350*ms)
+						assert.NoError(t, cmp.Or(processes[i%lockers](ctx, i, workFor(25*ms)), ctx.Err()))
+					}
+				})
+			}
+			all.Wait()
+		})
+	}
+}
+
+func TestOverloadedNameServesCallerWithoutDeadline(t *testing.T) {
+	for _, lockers := range testenv.Scale([]int{1, 3, 100}, []int{1}) {
+		synctest.Test(t, func(t *testing.T) {
+			c := load{kind: "basic", lockers: lockers, limit: byDeadline, work: 50 * ms}
+			processes, start := c.start(t, new(testenv.LogBuffer)), time.Now()
+			var all sync.WaitGroup
+			for i := range 6 * 60 {
+				all.Go(func() {
+					if i%61 != 0 {
+						c.request(t, processes[i%lockers], i, start, new(tally))
+						return
+					}
+					began := time.Now()
+					assert.NoError(t, processes[i%lockers](t.Context(), i, workFor(c.work)))
+					assert.Less(t, time.Since(began), 3*time.Second)
+				})
+				time.Sleep(time.Second / 60)
+			}
+			all.Wait()
+		})
+	}
+}
