@@ -75,6 +75,22 @@ func TestLateCallerLetsOthersGoFirst(t *testing.T) {
 	}
 }
 
+func TestLateCallerLetsOthersGoFirstWithoutWaitQueue(t *testing.T) {
+	for release, want := range map[time.Duration]string{449 * ms: "ab", 451 * ms: "ba"} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			near := redistest.MiniClient(t, w.Mini)
+			lk := testenv.Acquire(t, testenv.WithoutQueue(t, near), "n")
+			w.Proxy.Latency(ms)
+			var log grantLog
+			log.call(timeout(t, 500*ms), t, testenv.WithoutQueue(t, near), "a")
+			log.call(t.Context(), t, testenv.WithoutQueue(t, w.Client), "b")
+			time.Sleep(release)
+			testenv.Release(t, lk)
+			require.Equal(t, want, log.order())
+		})
+	}
+}
+
 // The head is late for two seconds, in which it checks its entry several times.
 func TestLateHeadGivesUpEntryOnce(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {

@@ -23,7 +23,7 @@ func TestCallerBecomesLate(t *testing.T) {
 			limit := limitFromNow(time.Second)
 			time.Sleep(at - 1)
 			require.False(t, limit.isLate(hold), "after a hold of %v", hold)
-			time.Sleep(1)
+			time.Sleep(time.Nanosecond)
 			require.True(t, limit.isLate(hold), "after a hold of %v", hold)
 			require.False(t, timeLimit{}.isLate(hold))
 		})
