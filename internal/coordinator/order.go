@@ -117,16 +117,27 @@ func (q *localQueue[K, T]) firstOnTime(key string) (info K, found bool) {
 
 // recordHold records how long a holder of key took. If many processes contend for a
 // key, each one's queue is often empty, so the value is then kept beyond the queue.
+//
+// The value at most doubles with each hold. Otherwise quick callers would be late after
+// every slow holder, and the next slow one would overtake them.
 func (q *localQueue[K, T]) recordHold(key string, hold time.Duration, contended bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if kq := q.byKey[key]; kq != nil {
-		if hold < kq.hold {
+	kq := q.byKey[key]
+	last, known := q.holds[key]
+	if kq != nil {
+		last = kq.hold
+	}
+	if last > 0 {
+		hold = min(hold, 2*max(last, time.Millisecond))
+	}
+	if kq != nil {
+		if hold < last {
 			kq.skipped.now = kq.skipped.always
 		}
 		kq.hold = hold
 	}
-	if _, known := q.holds[key]; known || contended {
+	if known || contended {
 		if q.holds == nil || (!known && len(q.holds) == maxRememberedHolds) {
 			q.holds = map[string]time.Duration{}
 		}

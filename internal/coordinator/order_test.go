@@ -50,8 +50,8 @@ func TestLocalQueueChoosesAsFullSearchWould(t *testing.T) {
 			case len(all) <= rand.N(40):
 				enter(rank{limit: limitFromNow(rand.N(time.Second))})
 			case n < 3:
-				hold = rand.N(300 * time.Millisecond)
-				q.recordHold("k", hold, false)
+				q.recordHold("k", rand.N(300*time.Millisecond), false)
+				hold = q.lastHold("k")
 			case n < 6 && len(absent) > 0:
 				enter(absent[0])
 				absent = absent[1:]
@@ -109,8 +109,10 @@ func TestLocalQueueRemembersHoldsOfContendedKeys(t *testing.T) {
 		q.recordHold(strconv.Itoa(i), time.Hour, true)
 	}
 	require.Equal(t, time.Minute, remembered())
-	q.recordHold("k", time.Second, false)
-	require.Equal(t, time.Second, remembered())
+	for _, c := range []struct{ hold, want time.Duration }{{1, 1}, {2, 2}, {5, 4}} {
+		q.recordHold("k", c.hold*time.Second, false)
+		require.Equal(t, c.want*time.Second, remembered())
+	}
 	q.recordHold("one too many", time.Hour, true)
 	require.Zero(t, remembered())
 }
