@@ -24,6 +24,14 @@ var acquireMutants = []Mutant{
 		Package: coordinator, Run: "TestAcquireInheritsAttemptOfCancelledHead",
 	},
 	{
+		Name: "former head reuses the token that it has passed on",
+		File: "internal/coordinator/acquire.go",
+		Old:  "q.head = headState{}",
+		New:  "",
+
+		Package: coordinator, Run: "TestFormerHeadDoesNotReuseToken",
+	},
+	{
 		Name: "waiter with different terms reuses a rolled-back token",
 		File: "internal/coordinator/attempt.go",
 		Old:  "\t\ta.replaceToken()\n\t\ta.errs",

@@ -70,6 +70,11 @@ func (w *worker) limitWait(
 	default:
 		call.Due = cmp.Or(call.Due, history.Now()+call.Patience)
 		waiting, cancel := context.WithTimeout(ctx, call.Patience)
+		if d.hurried && rng.IntN(2) == 0 { // a second limit, which may end while the call is late
+			maxWait := time.Duration((0.5 + 0.7*rng.Float64()) * float64(call.Patience))
+			call.Patience = min(call.Patience, maxWait)
+			return d.locker.With(lock.WithMaxWait(maxWait)), waiting, cancel
+		}
 		return d.locker, waiting, cancel
 	}
 }

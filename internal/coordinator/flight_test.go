@@ -68,9 +68,8 @@ func withSlowTry(t *testing.T, f func(t *testing.T, s *slowTry)) {
 
 type tenantKey struct{}
 
-// run makes a queue head with the given limit send the slow try, while next waits behind
-// it. It returns the head's error or panic, once next has returned too.
-func (s *slowTry) run(t *testing.T, limit time.Duration, next func()) (err error) {
+// inOrder makes head send the slow try while next waits behind it, and waits for both.
+func (s *slowTry) inOrder(t *testing.T, head, next func()) {
 	lk := testenv.Acquire(t, s.locker, "n")
 	done := make(chan struct{})
 	go func() {
@@ -83,10 +82,17 @@ func (s *slowTry) run(t *testing.T, limit time.Duration, next func()) (err error
 		assert.NoError(t, lk.Release(t.Context()))
 	}()
 	defer func() { <-done }()
-	contexttest.Call(context.WithValue(timeout(t, limit), tenantKey{}, "tenant"), t, func(ctx context.Context) {
-		err = s.locker.Do(ctx, "n", workFor(0))
-	})
-	assert.LessOrEqual(t, s.Elapsed(), limit)
+	head()
+}
+
+// run is inOrder for a head that calls Do with the given limit. It returns that call's error.
+func (s *slowTry) run(t *testing.T, limit time.Duration, next func()) (err error) {
+	s.inOrder(t, func() {
+		contexttest.Call(context.WithValue(timeout(t, limit), tenantKey{}, "tenant"), t, func(ctx context.Context) {
+			err = s.locker.Do(ctx, "n", workFor(0))
+		})
+		assert.LessOrEqual(t, s.Elapsed(), limit)
+	}, next)
 	return err
 }
 
@@ -242,5 +248,58 @@ func TestInheritedTryEndsAfterTwoSeconds(t *testing.T) {
 			assert.ErrorIs(t, err, os.ErrDeadlineExceeded)
 			assert.NotErrorIs(t, err, context.DeadlineExceeded)
 		}))
+	})
+}
+
+// pausingContext lets other goroutines get ahead whenever its caller checks it.
+type pausingContext struct {
+	context.Context
+	from time.Time
+}
+
+func (c pausingContext) Err() error {
+	if time.Now().After(c.from) {
+		time.Sleep(ms)
+	}
+	return c.Context.Err()
+}
+
+// The head steps down after its WithMaxWait, and then finds the local queue empty.
+func TestFormerHeadDoesNotReuseToken(t *testing.T) {
+	withSlowTry(t, func(t *testing.T, s *slowTry) {
+		s.reply = replyAfter(370*ms, unchanged)
+		var claim lock.Claim
+		s.inOrder(t, func() {
+			ctx := pausingContext{timeout(t, 400*ms), s.Start.Add(300 * ms)}
+			_, err := s.locker.With(lock.WithMaxWait(100*ms)).Claim(ctx, "n", "", time.Second)
+			assert.ErrorIs(t, err, lock.ErrHeld)
+		}, func() { claim = testenv.Must(s.locker.Claim(t.Context(), "n", "", time.Second)) })
+		synctest.Wait()
+		require.NoError(t, s.locker.ReleaseClaim(t.Context(), "n", claim.Token))
+	})
+}
+
+// staggeredContext cancels its first child a moment after the others.
+type staggeredContext struct {
+	context.Context
+	children atomic.Int64
+}
+
+func (*staggeredContext) Value(any) any { return nil } // so that package context calls AfterFunc
+
+func (c *staggeredContext) AfterFunc(cancel func()) (stop func() bool) {
+	if c.children.Add(1) > 1 {
+		return context.AfterFunc(c.Context, cancel)
+	}
+	return context.AfterFunc(c.Context, func() { time.AfterFunc(ms, cancel) })
+}
+
+func TestHeadWithBothLimitsLeavesTryWithError(t *testing.T) {
+	withSlowTry(t, func(t *testing.T, s *slowTry) {
+		s.inOrder(t, func() {
+			ctx := &staggeredContext{Context: timeout(t, 100*ms)}
+			err := s.locker.With(lock.WithMaxWait(time.Second)).Do(ctx, "n", workFor(0))
+			assert.ErrorIs(t, err, context.DeadlineExceeded)
+		}, s.succeeds(t, 600*ms))
 	})
 }
