@@ -91,7 +91,7 @@ func (l *Locker) acquire(
 		return nil, err
 	}
 	lk, cancel := newLock(l.core, g, ctx, parent)
-	lk.releaser.BeginHold()
+	lk.releaser.BeginHold(ctx)
 	lk.attach(cancel)
 	return lk, nil
 }

@@ -125,7 +125,7 @@ func TestLateHeadKeepsEntryWithoutTimeToQueueAgain(t *testing.T) {
 func TestUnusedGrantIsNotAHold(t *testing.T) {
 	for name, unused := range map[string]func(*testing.T, *lock.Locker){
 		"claim": func(t *testing.T, l *lock.Locker) {
-			claim := testenv.Must(l.Claim(t.Context(), "n", "", time.Second))
+			claim := testenv.Must(l.Claim(timeout(t, time.Second), "n", "", time.Second))
 			require.NoError(t, l.ReleaseClaim(t.Context(), "n", claim.Token))
 		},
 		"rollback": func(t *testing.T, l *lock.Locker) {
@@ -137,17 +137,16 @@ func TestUnusedGrantIsNotAHold(t *testing.T) {
 				l, other := w.Locker(t), w.Direct(t)
 				defer testenv.Release(t, testenv.Acquire(t, other, "stuck"))
 				lk := testenv.Acquire(t, other, "n")
-				waiter := testenv.Wait(t, l, "n")
-				testenv.Release(t, lk)
-				require.NoError(t, waiter.Lock(t).Do(workFor(400*ms)))
+				time.AfterFunc(ms, func() { _ = lk.Release(context.Background()) })
+				require.NoError(t, l.Do(timeout(t, 400*ms), "n", workFor(400*ms)))
 				unused(t, l)
 
-				lk = testenv.Acquire(t, other, "n")
+				second := testenv.Acquire(t, other, "n")
 				var log grantLog
 				log.call(timeout(t, time.Second), t, l, "a")
 				log.call(t.Context(), t, l, "b")
 				time.Sleep(600 * ms)
-				testenv.Release(t, lk)
+				testenv.Release(t, second)
 				require.Equal(t, "ba", log.order())
 			})
 		})

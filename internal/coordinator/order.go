@@ -115,12 +115,9 @@ func (q *localQueue[K, T]) firstOnTime(key string) (info K, found bool) {
 	return info, false
 }
 
-// recordHold records how long a holder of key took. If many processes contend for a
+// recordHold updates the expectedHold of key. If many processes contend for a
 // key, each one's queue is often empty, so the value is then kept beyond the queue.
-//
-// The value at most doubles with each hold. Otherwise quick callers would be late after
-// every slow holder, and the next slow one would overtake them.
-func (q *localQueue[K, T]) recordHold(key string, hold time.Duration, contended bool) {
+func (q *localQueue[K, T]) recordHold(key string, hold time.Duration, deadline time.Time, contended bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	kq := q.byKey[key]
@@ -128,16 +125,14 @@ func (q *localQueue[K, T]) recordHold(key string, hold time.Duration, contended 
 	if kq != nil {
 		last = kq.hold
 	}
-	if last > 0 {
-		hold = min(hold, 2*max(last, time.Millisecond))
-	}
+	hold = expectedHold(last, hold, deadline)
 	if kq != nil {
 		if hold < last {
 			kq.skipped.now = kq.skipped.always
 		}
 		kq.hold = hold
 	}
-	if known || contended {
+	if known || (contended && hold > 0) {
 		if q.holds == nil || (!known && len(q.holds) == maxRememberedHolds) {
 			q.holds = map[string]time.Duration{}
 		}

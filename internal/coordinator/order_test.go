@@ -50,7 +50,7 @@ func TestLocalQueueChoosesAsFullSearchWould(t *testing.T) {
 			case len(all) <= rand.N(40):
 				enter(rank{limit: limitFromNow(rand.N(time.Second))})
 			case n < 3:
-				q.recordHold("k", rand.N(300*time.Millisecond), false)
+				q.recordHold("k", rand.N(300*time.Millisecond), time.Now(), false)
 				hold = q.lastHold("k")
 			case n < 6 && len(absent) > 0:
 				enter(absent[0])
@@ -87,7 +87,7 @@ func TestLocalQueueDoesNotRevisitLateWaiters(t *testing.T) {
 			w := q.popIf("k", func(int) bool { return true })
 			require.Equal(t, i, w.info)
 			time.Sleep(time.Microsecond)
-			q.recordHold("k", time.Duration(i%2), false)
+			q.recordHold("k", time.Duration(i%2), time.Now(), false)
 			require.InDelta(t, i, waiterAt[int, int](kq.near(w.position)).info, 1)
 			w, _ = q.enter("k", i, w.rank)
 			require.Same(t, w, kq.after(kq.skipped.now))
@@ -102,17 +102,29 @@ func TestLocalQueueRemembersHoldsOfContendedKeys(t *testing.T) {
 		defer q.pass("k", 0)
 		return q.lastHold("k")
 	}
-	q.recordHold("k", time.Hour, false)
+	q.recordHold("k", time.Hour, time.Now(), false)
 	require.Zero(t, remembered())
-	q.recordHold("k", time.Minute, true)
+	q.recordHold("k", time.Minute, time.Now(), true)
 	for i := range maxRememberedHolds - 1 {
-		q.recordHold(strconv.Itoa(i), time.Hour, true)
+		q.recordHold(strconv.Itoa(i), time.Hour, time.Now(), true)
 	}
 	require.Equal(t, time.Minute, remembered())
-	for _, c := range []struct{ hold, want time.Duration }{{1, 1}, {2, 2}, {5, 4}} {
-		q.recordHold("k", c.hold*time.Second, false)
-		require.Equal(t, c.want*time.Second, remembered())
-	}
-	q.recordHold("one too many", time.Hour, true)
+	q.recordHold("k", time.Second, time.Now(), false)
+	require.Equal(t, time.Second, remembered())
+	q.recordHold("one too many", time.Hour, time.Now(), true)
 	require.Zero(t, remembered())
+}
+
+func TestOnlyHolderNearDeadlineRaisesLastHold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q localQueue[int, int]
+		q.enter("k", 0, rank{})
+		for _, c := range []struct{ hold, spare, want time.Duration }{
+			{400, 100, 0}, {400, 99, 400}, {320, 320, 320}, {400, 1600, 320}, {400, 1601, 300},
+		} {
+			q.recordHold("k", c.hold, time.Now().Add(c.spare), false)
+			require.Equal(t, c.want, q.lastHold("k"))
+		}
+		require.EqualValues(t, 150, expectedHold(160, 400, time.Time{}))
+	})
 }

@@ -348,22 +348,23 @@ func TestOverloadedNameServesCallerWithoutDeadline(t *testing.T) {
 	}
 }
 
-// Two workers hold the name for 400 ms each, so every request can be served in time.
+// Three workers hold the name for 280 ms each, so every call can be served in time.
 func TestQuickRequestsAreServedBetweenSlowHolders(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := w.Locker(t)
-		var all sync.WaitGroup
-		for i := range 80 {
-			all.Go(func() { assert.NoError(t, l.Do(timeout(t, time.Second), "n", workFor(2*ms))) })
-			if synctest.Wait(); i < 2 {
+	for _, limit := range []time.Duration{time.Second, time.Minute} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := w.Locker(t)
+			var all sync.WaitGroup
+			for range 3 {
 				all.Go(func() {
 					for range 10 {
-						assert.NoError(t, l.Do(t.Context(), "n", workFor(400*ms)))
+						assert.NoError(t, l.Do(timeout(t, limit), "n", workFor(280*ms)))
 					}
 				})
 			}
-			time.Sleep(100 * ms)
-		}
-		all.Wait()
-	})
+			for time.Sleep(3 * time.Second); w.Elapsed() < 8*time.Second; time.Sleep(100 * ms) {
+				all.Go(func() { assert.NoError(t, l.Do(timeout(t, time.Second), "n", workFor(ms))) })
+			}
+			all.Wait()
+		})
+	}
 }
