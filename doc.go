@@ -83,7 +83,8 @@
 // lease to another goroutine of the same Locker without contacting Redis, which
 // is called a handoff: see [WithMaxHandoffs] and [WithLinger]. And a contended
 // lock is regularly left free for a moment, so that clients that poll get a
-// chance: see [WithPollers].
+// chance: see [WithPollers]. A caller that is close to its context's deadline lets
+// later callers go first.
 //
 // # Limits
 //
