@@ -23,7 +23,7 @@ const frontPosition = 1
 // visit them again. Each field is the last of such a run, or nil.
 type skipped struct {
 	always *list.Element // these are late however short the holds are
-	now    *list.Element // these are late until a shorter hold; it is never before always
+	now    *list.Element // these are late until the estimate falls; it is never before always
 }
 
 // after returns the waiter behind e, or the first if e is nil.
@@ -140,7 +140,7 @@ func (q *localQueue[K, T]) recordHold(key string, hold time.Duration, deadline t
 	}
 }
 
-// lastHold returns what recordHold has recorded, or zero. Only the head may call it.
+// lastHold returns the estimate of recordHold, or zero. Only the head may call it.
 func (q *localQueue[K, T]) lastHold(key string) time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
