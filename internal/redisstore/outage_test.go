@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -117,13 +118,18 @@ func TestShortWaitDoesNotHideHolder(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w world) {
 		l := w.Locker(t, outages[lock.ErrHeld](t, w)...)
 		short := w.Proxy.On(shortWait, redistest.ReplaceReply("UNBLOCKED"))
-		for _, err := range stream(t, l.With(lock.WithMaxWait(time.Second)), 200, 23*time.Millisecond) {
+		const calls, interval = 200, 23 * time.Millisecond
+		const lastIsAlone = (calls-2)*interval + time.Second
+		time.AfterFunc(lastIsAlone-time.Millisecond, func() {
+			assert.Zero(t, short.Hits(), "a try that others wait for has enough time")
+		})
+		for _, err := range stream(t, l.With(lock.WithMaxWait(time.Second)), calls, interval) {
 			require.Equal(t, []error{lock.ErrHeld}, causesOf(err), "%v", err)
 		}
-		require.Zero(t, short.Hits(), "a try that others wait for has enough time")
+		before := short.Hits()
 		err := l.Do(within(t, 40*time.Millisecond), "job", nothing) // it queues again with 4 ms left
 		require.Equal(t, []error{lock.ErrHeld}, causesOf(err), "%v", err)
-		require.NotZero(t, short.Hits())
+		require.Greater(t, short.Hits(), before)
 	})
 }
 
