@@ -79,7 +79,7 @@ func doctor(ctx context.Context, o *options) error {
 			continue
 		}
 		for _, f := range o.checkPeriod(ctx, clients[i]) {
-			report(f)
+			report(f.finding)
 		}
 	}
 	if o.probe && !bad {
@@ -210,15 +210,14 @@ func judge(info map[string]string, cluster bool) (all []finding) {
 			"A plain client reaches the locks of one node only.",
 			"Pass --cluster, and use a redis.ClusterClient.")
 	}
-	group := readServers(info)
-	if group.servers > 1 {
-		add("warn",
-			fmt.Sprint("Redis has replicas: ", group.servers-1),
-			"A failover can lose a lock that has not been replicated, allowing two holders.",
+	links := readLinks(info)
+	if links.listed > 0 {
+		add("warn", "Redis has replicas",
+			"Unless the service's options cover it, a failover can lose a lock and allow two holders.",
 			"Choose your options by what a second holder would cost: see docs/production.md.")
 	}
-	if group.tool != "" {
-		add("warn", "a client at "+group.tool+" follows the primary, but is not a Redis replica",
+	if links.tool != "" {
+		add("warn", "a client at "+links.tool+" follows the primary, but is not a Redis replica",
 			"WAIT can count a tool such as RedisShake as a replica. If this server is replaced but stays reachable, "+
 				"WithMajority and WithReplicas can then allow two holders.",
 			"Detach the tool, or keep the locks on another server.")

@@ -19,10 +19,9 @@ const epochProbe = `redis.call('TIME'); return redis.call('INFO', 'replication')
 func hasHashTag(prefix string) bool { return strings.Contains(prefix, "{") }
 
 // checkDurability reports whether a server allows WithGracePeriod, WithMajority
-// and WithReplicas. All are optional, so no finding is bad. info may be nil. known
-// is the number of replicas that Sentinel or the cluster lists.
+// and WithReplicas. All are optional, so no finding is bad. info may be nil.
 func checkDurability(
-	ctx context.Context, c redis.UniversalClient, o *options, info map[string]string, known int,
+	ctx context.Context, c redis.UniversalClient, o *options, info map[string]string, known knownReplicas,
 ) []finding {
 	switch {
 	case len(o.urls) > 1:
@@ -31,29 +30,27 @@ func checkDurability(
 	case info["role"] == "slave": // already reported as bad
 		return nil
 	}
-	group := readServers(info)
-	group.servers = max(group.servers, known+1)
-	count := ""
+	var all []finding
+	servers := 0 // unknown
 	if info["connected_slaves"] != "" {
-		count = strconv.Itoa(group.servers - 1)
+		var seen finding
+		servers, seen = countServers(readLinks(info), known)
+		all = append(all, seen)
 	}
 	grace := checkGracePeriod(ctx, c, o, o.cluster || info["cluster_enabled"] == "1")
-	replicas := checkReplicas(ctx, c, count)
-	var all []finding
-	if count != "" && group.up < group.servers {
-		all = append(all, judgeServersDown(group))
-	}
+	replicas := checkReplicas(ctx, c, servers)
 	all = append(all, grace)
 	switch {
 	case grace.Level != "ok" || replicas.Level != "ok": // there is no choice to explain
-	case group.servers == 2:
+	case servers == 2:
 		replicas.Why = "With two servers, choose: the grace period alone stays available when a server is down. " +
 			"WithReplicas(1) also covers two primaries, but stops locking while either server is down."
 		replicas.Do = "To cover two primaries: lock run --replicas 1. " +
 			"If another replica is down right now, run lock doctor again when it is back."
-	case group.servers > 2:
-		replicas.Why = "Prefer WithMajority, because this option stops locking while any server is down."
-		all = append(all, adviseMajority(group.servers, o.ttl))
+	case servers != 1:
+		replicas.Why = "Prefer WithMajority if you have three or more servers, " +
+			"because this option stops locking while any server is down."
+		all = append(all, adviseMajority(servers, o.ttl))
 	}
 	return append(all, replicas)
 }
@@ -82,45 +79,36 @@ func checkGracePeriod(ctx context.Context, c redis.UniversalClient, o *options, 
 			"No lock is granted for that long at first use, and after each flush, restart or failover.", o.ttl)}
 }
 
-// judgeServersDown returns the finding for a primary that lacks some replicas.
-func judgeServersDown(group serverGroup) finding {
-	why := "No lock is granted or renewed under a WithReplicas that counts them all."
-	if group.servers > 2 && group.up <= group.servers/2 {
-		why = fmt.Sprintf("No lock is granted or renewed under WithMajority(%d), "+
-			"or under a WithReplicas that counts them all.", group.servers)
-	}
-	down := group.servers - group.up
-	return finding{"warn",
-		fmt.Sprintf("%d of %d servers are down, silent or still synchronising", down, group.servers), why,
-		"Bring the replicas back. If you have removed one for good, make Sentinel or the cluster forget it."}
-}
-
 // adviseMajority returns the finding for a primary that supports WithGracePeriod
-// and WAIT.
+// and WAIT. servers is 0 if their number is unknown.
 func adviseMajority(servers int, ttl time.Duration) finding {
-	return finding{"ok", "the server supports WithMajority",
+	f := finding{"ok", "the server supports WithMajority",
 		"Added to WithGracePeriod, it also covers two primaries, and locking continues while a majority is up.",
-		fmt.Sprintf("Count the primary and every replica, even one that is down and not seen here: "+
-			"a number that is too low can allow two holders. "+
-			"For those known now: WithMajority(%d), or lock run --grace-period %v --majority %[1]d.", servers, ttl)}
+		"Count the primary and every replica, even one that is down and not seen here: " +
+			"a number that is too low can allow two holders."}
+	if servers > 0 {
+		f.Do += fmt.Sprintf(" For those known now: WithMajority(%d), or lock run --grace-period %v --majority %[1]d.",
+			servers, ttl)
+	}
+	return f
 }
 
-// checkReplicas takes the number of replicas, or "" if it is unknown.
-func checkReplicas(ctx context.Context, c redis.UniversalClient, replicas string) finding {
+// checkReplicas takes the number of servers, or 0 if it is unknown.
+func checkReplicas(ctx context.Context, c redis.UniversalClient, servers int) finding {
 	f := finding{Level: "ok", What: "the server supports WithReplicas",
 		Why: "It covers two primaries in a failover, but stops locking while any server is down."}
-	switch replicas {
-	case "0":
+	switch servers {
+	case 1:
 		f.Why = "Do not use this option: no replica is connected, so every lock would be refused."
-	case "":
+	case 0:
 		f.Do = "To use it, count every attached replica. Their number is unknown."
 	default:
 		f.Do = "To use it, count every attached replica. For those known now: " +
-			"lock run --replicas " + replicas + "."
+			"lock run --replicas " + strconv.Itoa(servers-1) + "."
 	}
 	if err := c.Do(ctx, "wait", 0, 1).Err(); err != nil {
 		f.What = "WithReplicas is unavailable: " + err.Error()
-		if replicas != "0" {
+		if servers != 1 {
 			f.Level, f.Do = "warn", "To use it or WithMajority, allow WAIT."
 		}
 	}

@@ -80,14 +80,11 @@ func TestRunMajority(t *testing.T) {
 func TestDoctorMajority(t *testing.T) {
 	s := newShell(t)
 	s.use(redistest.Start(t, redistest.Redis7))
-	for range 2 {
+	for i := range 2 {
 		require.NotContains(t, s.expect(`lock doctor`, 0), "WithMajority")
 		s.server.StartReplica(t)
+		awaitReplicasUp(t, s.server, i+1)
 	}
-	admin := s.server.Client(t)
-	require.Eventually(t, func() bool {
-		return strings.Contains(admin.Info(t.Context(), "replication").Val(), "connected_slaves:2")
-	}, patience, 10*time.Millisecond)
 	s.expect(`lock doctor --ttl 30`, 0,
 		"--grace-period 30s --majority 3.", "even one that is down", "Prefer WithMajority", "--replicas 2.")
 	for _, command := range []string{"info", "time", "wait"} {

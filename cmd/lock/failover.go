@@ -9,7 +9,7 @@ import (
 )
 
 // allowFailover gives e the settings with which go-redis leaves a silent machine
-// before a lease of ttl expires, unless the URL has its own. docs/production.md
+// before a lease of ttl expires, unless the URL has its own. docs/clients.md
 // explains them.
 func (e endpoint) allowFailover(ttl time.Duration) {
 	timeout := min(max(ttl/10, time.Second), 5*time.Second)

@@ -66,8 +66,8 @@ func list(ctx context.Context, o *options) error {
 	}
 	if !o.json {
 		hint := freeHint
-		if period := o.checkPeriod(ctx, in.client); mayStopGrants(period) {
-			hint = " " + strings.Join(strings.Fields(describePeriod(period)), " ")
+		if period := describePeriod(o.checkPeriod(ctx, in.client), true); period != "" {
+			hint = " " + strings.Join(strings.Fields(period), " ")
 		}
 		warnf("found no lock.%s", hint)
 	}

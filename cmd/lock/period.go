@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,7 +15,7 @@ import (
 )
 
 const (
-	// recentPeriod is how long after its start a grace period is worth a warning.
+	// recentPeriod is how long after its start a grace period can explain a free lock.
 	// Redis does not store its length.
 	recentPeriod = 10 * time.Minute
 
@@ -26,14 +27,29 @@ const (
 // lua/lib/epoch.lua and majority.lua.
 type periodState struct {
 	epoch      string         // the value of the epoch key
-	majorities map[int]string // the values of the majority keys, by number of servers; nil if unreadable
+	majorities map[int]string // the values of the majority keys, by number of servers
 	info       map[string]string
 	now        time.Time // on the server
 }
 
-// checkPeriod reports on the grace period of the prefix. It returns nothing if the
+// relevance says which states of a lock a finding can explain.
+type relevance int
+
+const (
+	explainsNone relevance = iota
+	explainsFree
+	explainsAny
+)
+
+// A periodFinding is always printed by doctor, but by show and ls only if it is relevant.
+type periodFinding struct {
+	explains relevance
+	finding
+}
+
+// checkPeriod reports on the prefix's grace period and majority. It returns nothing if the
 // prefix has no epoch key, or if the server does not reveal enough.
-func (o *options) checkPeriod(ctx context.Context, c redis.UniversalClient) []finding {
+func (o *options) checkPeriod(ctx context.Context, c redis.UniversalClient) []periodFinding {
 	key := schema.EpochKey(o.prefix)
 	if len(o.urls) > 1 || (o.cluster && !hasHashTag(o.prefix)) {
 		return nil
@@ -54,7 +70,6 @@ func (o *options) checkPeriod(ctx context.Context, c redis.UniversalClient) []fi
 		if err == nil {
 			s.majorities[servers] = value
 		} else if err != redis.Nil {
-			s.majorities = nil
 			break
 		}
 	}
@@ -73,58 +88,59 @@ func (s periodState) age(value, id string) (time.Duration, bool) {
 	return age, found && err == nil && age >= 0
 }
 
-func (s periodState) judge() []finding {
+func (s periodState) judge() []periodFinding {
 	age, current := s.age(s.epoch, s.info["master_replid"])
 	if !current {
-		return []finding{{Level: "warn", What: "a grace period has yet to begin",
-			Why: "The next call with WithGracePeriod begins it, because Redis may have restarted or failed over."}}
+		return []periodFinding{{explainsFree, finding{Level: "warn", What: "a grace period has yet to begin",
+			Why: "The next call with WithGracePeriod begins it, because Redis may have restarted or failed over."}}}
 	}
-	all, group, seen := []finding{periodBegan("", age)}, readServers(s.info), false
-	for servers := 3; servers <= maxServers; servers++ {
-		age, begun := s.age(s.majorities[servers], s.epoch)
-		if !begun {
-			continue
-		}
-		if !seen {
-			all, seen = nil, true // the epoch's own start is of no interest under WithMajority
-		}
-		option := fmt.Sprintf("under WithMajority(%d), ", servers)
-		all = append(all, periodBegan(option, age))
-		if group.up <= servers/2 {
-			all = append(all, finding{Level: "warn",
-				What: fmt.Sprintf("%sno lock is granted: the majority is missing, with %d of %d servers up",
-					option, group.up, servers),
-				Why: "Holders lose their locks until enough replicas follow the primary again."})
+	var numbers []int
+	for _, servers := range slices.Sorted(maps.Keys(s.majorities)) {
+		if since, begun := s.age(s.majorities[servers], s.epoch); begun {
+			numbers, age = append(numbers, servers), min(age, since)
 		}
 	}
-	if !seen && s.majorities != nil {
-		all = append(all, finding{Level: all[0].Level,
-			What: "if the service uses WithMajority, its grace period has yet to begin",
-			Why: fmt.Sprintf("It then gets no lock until a call has found a majority. Servers that are up: %d.",
-				group.up)})
-	}
-	return all
+	return append(judgeMajority(numbers, readLinks(s.info)), periodBegan(age))
 }
 
-func periodBegan(condition string, age time.Duration) finding {
-	age = age.Truncate(time.Second)
-	f := finding{Level: "ok", What: fmt.Sprintf("%sthe last grace period began %v ago", condition, age)}
+// judgeMajority takes the numbers with which WithMajority has found a majority in this
+// epoch, in rising order. Redis does not record which of them are still in use.
+func judgeMajority(numbers []int, links replicaLinks) []periodFinding {
+	up := 1 + links.up
+	switch i := slices.IndexFunc(numbers, func(servers int) bool { return up <= servers/2 }); {
+	case i == 0:
+		return []periodFinding{{explainsAny, finding{Level: "warn",
+			What: fmt.Sprintf("the majority is missing, with %d of %d servers up", up, numbers[i]),
+			Why: fmt.Sprintf("Under WithMajority(%d), locks can be neither acquired nor renewed, "+
+				"although an attempt looks like a holder until it fails.", numbers[i])}}}
+	case i > 0:
+		return []periodFinding{{explainsFree, finding{Level: "ok",
+			What: fmt.Sprintf("%d servers are up, which is enough for WithMajority(%d)", up, numbers[i-1]),
+			Why:  fmt.Sprintf("If a process uses WithMajority(%d), its calls may be failing.", numbers[i])}}}
+	case up == 1: // a single server looks like a new primary whose replicas have not returned
+		return []periodFinding{{explainsFree, finding{Level: "ok", What: "no replica is up",
+			Why: "Calls may be failing if the service uses WithMajority or WithReplicas."}}}
+	}
+	return nil
+}
+
+func periodBegan(age time.Duration) periodFinding {
+	f := periodFinding{explainsNone, finding{Level: "ok",
+		What: fmt.Sprintf("the last grace period began %v ago", age.Truncate(time.Second)),
+		Why:  "It is over, unless the service's WithGracePeriod is longer than that."}}
 	if age < recentPeriod {
-		f.Level = "warn"
-		f.Why = "No lock is granted until the time in the service's WithGracePeriod has passed."
+		f.explains = explainsFree
+		f.Why = "It may still be delaying calls, if the service's WithGracePeriod is longer than that."
 	}
 	return f
 }
 
-// mayStopGrants reports whether the findings of checkPeriod can explain a free lock.
-func mayStopGrants(findings []finding) bool {
-	return slices.ContainsFunc(findings, func(f finding) bool { return f.Level != "ok" })
-}
-
-// describePeriod returns the findings of checkPeriod as sentences.
-func describePeriod(findings []finding) (text string) {
+// describePeriod returns, as sentences, the findings that can explain a lock's state.
+func describePeriod(findings []periodFinding, free bool) (text string) {
 	for _, f := range findings {
-		text += strings.TrimSpace(strings.ToUpper(f.What[:1])+f.What[1:]+". "+f.Why) + "\n"
+		if f.explains == explainsAny || (f.explains == explainsFree && free) {
+			text += strings.ToUpper(f.What[:1]) + f.What[1:] + ". " + f.Why + "\n"
+		}
 	}
 	return text
 }

@@ -35,7 +35,7 @@ func TestCommandsReportGracePeriod(t *testing.T) {
 
 	out := s.expect(`lock run -n --grace-period 1h j true`, exitGracePeriod)
 	require.Equal(t, 1, strings.Count(out, "\n"), "the library's warning would repeat the error")
-	s.reports("last grace period began ", "s ago", "WithGracePeriod has passed")
+	s.reports("last grace period began ", "s ago", "may still be delaying calls")
 	require.Equal(t, entry, s.expect(`lock show --json j`, 0))
 
 	s.server.StartReplica(t) // the first replica changes the replication ID
@@ -47,17 +47,17 @@ func TestCommandsReportMissingMajority(t *testing.T) {
 	s := newShell(t)
 	s.use(redistest.Start(t, redistest.Redis7))
 	s.expect(run, exitUnreachable)
-	s.reports("WithMajority, its grace period has yet to begin", "Servers that are up: 1.")
+	s.reports("replica is up", "if the service uses WithMajority")
 
 	replica := s.server.StartReplica(t)
 	s.expect(run, exitGracePeriod)
-	s.reports("WithMajority(3), the last grace period began")
-	require.NotContains(t, s.expect(`lock show j`, 0), "yet to begin")
+	s.reports("last grace period began")
+	require.NotContains(t, s.expect(`lock show j`, 0), "WithMajority")
 
 	replica.Pause()
 	defer replica.Resume()
 	s.expect(`until lock show j | grep -q missing; do sleep 0.2; done`, 0)
-	s.reports("the majority is missing, with 1 of 3 servers up")
+	s.reports("majority is missing, with 1 of 3 servers up")
 }
 
 func TestCommandsWorkWithoutPeriodPermissions(t *testing.T) {
@@ -82,9 +82,39 @@ func TestCommandsWorkWithoutPeriodPermissions(t *testing.T) {
 	}
 }
 
-func TestOnlyRecentPeriodIsWarning(t *testing.T) {
-	require.Equal(t, "warn", periodBegan("", recentPeriod-time.Second).Level)
-	require.Equal(t, "ok", periodBegan("", recentPeriod).Level)
+func TestShowReportsNoOutageBeneathGrantedLock(t *testing.T) {
+	s := newShell(t)
+	s.use(redistest.Start(t, redistest.Redis7))
+	check := func(flags string) {
+		out := s.expect(`lock run --grace-period 3 `+flags+` j lock show j 2>/dev/null`, 0, "It was acquired")
+		require.NotRegexp(t, `(?i)period|majority|replica`, out)
+		require.NotRegexp(t, `warn .*(period|majority)`, s.expect(`lock doctor`, 0))
+	}
+	check("")
+
+	s.server.StartReplica(t)
+	second := s.server.StartReplica(t)
+	awaitReplicasUp(t, s.server, 2)
+	s.expect(`lock run -n --grace-period 1h --majority 5 j true`, exitGracePeriod)
+	second.Kill()
+	check("--majority 3")
+	s.reports("enough for WithMajority(3)", "If a process uses WithMajority(5)")
+}
+
+func TestReplicasThatLoadAreNoMajority(t *testing.T) {
+	s := periodState{epoch: "id 1", majorities: map[int]string{3: "id 1 2"}, now: time.Now(),
+		info: parseInfo("master_replid:id\nmaster_repl_offset:9\nconnected_slaves:2\n" +
+			"slave0:ip=a,port=1,state=online,offset=0,lag=0\nslave1:ip=b,port=1,state=online,offset=0,lag=0")}
+	for _, free := range []bool{true, false} {
+		require.Contains(t, describePeriod(s.judge(), free), "The majority is missing, with 1 of 3 servers up.")
+	}
+	s.info["slave1"] = "ip=b,port=1,state=online,offset=5,lag=0"
+	require.Empty(t, describePeriod(s.judge(), true))
+}
+
+func TestOnlyRecentPeriodExplainsFreeLock(t *testing.T) {
+	require.Equal(t, explainsFree, periodBegan(recentPeriod-time.Second).explains)
+	require.Equal(t, explainsNone, periodBegan(recentPeriod).explains)
 }
 
 func TestPeriodIgnoresOutdatedKeys(t *testing.T) {
@@ -92,10 +122,10 @@ func TestPeriodIgnoresOutdatedKeys(t *testing.T) {
 		epoch: "id 5000", majorities: map[int]string{3: "id 1000 2000", maxServers: "id 5000 7000"},
 		info: map[string]string{"master_replid": "id"}, now: time.UnixMilli(9000),
 	}
-	text := describePeriod(s.judge())
-	require.Contains(t, text, "Under WithMajority(15), the last grace period began 2s ago.")
+	text := describePeriod(s.judge(), true)
+	require.Contains(t, text, "The last grace period began 2s ago.")
 	require.NotContains(t, text, "WithMajority(3)")
 
 	s.now = time.UnixMilli(4999) // the clock was set back
-	require.Contains(t, describePeriod(s.judge()), "A grace period has yet to begin")
+	require.Contains(t, describePeriod(s.judge(), true), "A grace period has yet to begin")
 }

@@ -84,7 +84,7 @@ func TestShowReadWriteLock(t *testing.T) {
 		s.start(`lock run ` + flag + ` r true`)
 		s.awaitWaiters(read, "r", i+1)
 	}
-	require.Regexp(t, `with 2 readers:\n(  held by api 8; .*\n){2}2 waiting:\n.*, to write\n.*, to read\n\n`,
+	require.Regexp(t, `with 2 readers:\n(  held by api 8; .*\n){2}2 Lockers waiting .*\n.*, to write\n.*, to read\n\n`,
 		s.expect(`lock show r`, 0))
 	require.Regexp(t, `\nr +held\(read\) +api 8 and 1 more +\S+ +\S+ +2\n$`, s.expect(`lock ls 'r*'`, 0))
 	var row jsonEntry

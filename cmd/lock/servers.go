@@ -15,15 +15,18 @@ import (
 // online for a minute.
 const maxLag = 2
 
-// A serverGroup is a primary and its replicas.
-type serverGroup struct {
-	servers int    // in any state
-	up      int    // of those, the ones that can acknowledge a write
-	tool    string // the address of an online follower that is no server, or ""
+// replicaLinks describes the replication links in a primary's INFO. A link is not
+// a server: one replica can have two, and replicas behind a proxy share an address.
+type replicaLinks struct {
+	listed    int    // in any state, except those of tools
+	up        int    // of those, the ones that acknowledge writes
+	addresses int    // of those that are listed
+	unlisted  int    // counted in connected_slaves, but not described
+	tool      string // the address of an online follower that is no server, or ""
 }
 
 // followerPattern matches the INFO value of a replica, or of a tool that acts as one.
-var followerPattern = regexp.MustCompile(`^ip=([^,]*),port=(\d+),state=(\w+)(?:.*,lag=(\d+))?`)
+var followerPattern = regexp.MustCompile(`^ip=([^,]*),port=(\d+),state=(\w+)(?:,offset=(\d+))?(?:.*,lag=(\d+))?`)
 
 func parseInfo(text string) map[string]string {
 	info := map[string]string{}
@@ -34,42 +37,63 @@ func parseInfo(text string) map[string]string {
 	return info
 }
 
-// readServers returns the servers in a primary's INFO. Like lua/lib/majority.lua,
-// it counts each address once, and no follower with port 0.
-func readServers(info map[string]string) serverGroup {
-	var group serverGroup
-	listed, up := map[string]bool{}, map[string]bool{}
+// readLinks reads a primary's INFO. Like lua/lib/majority.lua, it takes a follower
+// with port 0 for a tool.
+func readLinks(info map[string]string) replicaLinks {
+	var links replicaLinks
+	addresses := map[string]bool{}
 	connected, _ := strconv.Atoi(info["connected_slaves"]) // 0 if unknown
 	for i := range connected {
-		field := fmt.Sprint("slave", i)
-		found := followerPattern.FindStringSubmatch(info[field])
+		found := followerPattern.FindStringSubmatch(info[fmt.Sprint("slave", i)])
 		if found == nil {
-			listed[field] = true
+			links.unlisted++
 			continue
 		}
 		ip, port, online := found[1], found[2], found[3] == "online"
 		if port == "0" {
 			if online {
-				group.tool = ip
+				links.tool = ip
 			}
 			continue
 		}
-		listed[ip+":"+port] = true
-		if lag, _ := strconv.Atoi(found[4]); online && lag <= maxLag {
-			up[ip+":"+port] = true
+		links.listed++
+		addresses[ip+":"+port] = true
+		loading := found[4] == "0" && info["master_repl_offset"] != "0" // it has acknowledged nothing
+		if lag, _ := strconv.Atoi(found[5]); online && !loading && lag <= maxLag {
+			links.up++
 		}
 	}
-	group.servers, group.up = 1+len(listed), 1+len(up)
-	return group
+	links.addresses = len(addresses)
+	return links
 }
 
-// knownReplicas returns how many replicas, up or down, Sentinel or the cluster
-// lists for a primary. It returns 0 if there is nobody to ask, or no permission.
-func (e endpoint) knownReplicas(ctx context.Context, primary redis.UniversalClient) int {
+// knownReplicas is what Sentinel or the cluster reports about a primary's replicas.
+type knownReplicas struct {
+	source       string // "" if there is neither
+	listed, down int
+	err          error
+}
+
+// downPattern matches the flags with which Sentinel or the cluster marks a replica as down.
+var downPattern = regexp.MustCompile(`\b(s_down|disconnected)\b|,fail\b`)
+
+// add counts a replica with the given flags.
+func (k *knownReplicas) add(flags string) {
+	k.listed++
+	if downPattern.MatchString(flags) {
+		k.down++
+	}
+}
+
+func (e endpoint) knownReplicas(ctx context.Context, primary redis.UniversalClient) (known knownReplicas) {
 	switch {
 	case e.cluster != nil:
-		id, _ := primary.Do(ctx, "cluster", "myid").Text()
-		return len(primary.ClusterSlaves(ctx, id).Val())
+		id, _ := primary.Do(ctx, "cluster", "myid").Text() // without it, the next command fails
+		lines, err := primary.ClusterSlaves(ctx, id).Result()
+		known = knownReplicas{source: "the cluster", err: err}
+		for _, line := range lines {
+			known.add(line)
+		}
 	case e.sentinel != nil:
 		o := e.sentinel
 		for _, addr := range o.SentinelAddrs {
@@ -79,10 +103,50 @@ func (e endpoint) knownReplicas(ctx context.Context, primary redis.UniversalClie
 			})
 			replicas, err := sentinel.Replicas(ctx, o.MasterName).Result()
 			_ = sentinel.Close()
+			known = knownReplicas{source: "Sentinel", err: err}
+			for _, replica := range replicas {
+				known.add(replica["flags"])
+			}
 			if err == nil {
-				return len(replicas)
+				break
 			}
 		}
 	}
-	return 0
+	return known
+}
+
+// countServers returns the number of servers, and a finding that says what was seen.
+// The number is 0 unless all sources agree, and every server is up at its own address.
+func countServers(links replicaLinks, known knownReplicas) (int, finding) {
+	seen := "the primary lists no replica"
+	if links.listed > 0 {
+		seen = fmt.Sprintf("the primary lists %s (%d up)", count(links.listed, "replica"), links.up)
+	}
+	if links.addresses < links.listed {
+		seen += ", some at the same address"
+	}
+	if links.unlisted > 0 {
+		seen += fmt.Sprintf(", and counts %d more that it does not describe", links.unlisted)
+	}
+	certain := links.up == links.listed && links.addresses == links.listed && links.unlisted == 0
+	switch {
+	case known.err != nil:
+		seen, certain = fmt.Sprintf("%s; cannot ask %s: %v", seen, known.source, known.err), false
+	case known.source != "":
+		seen += fmt.Sprintf("; %s lists %d (%d up)", known.source, known.listed, known.listed-known.down)
+		certain = certain && known.listed == links.listed && known.down == 0
+	}
+	if certain {
+		return 1 + links.listed, finding{Level: "ok", What: seen}
+	}
+	f := finding{Level: "warn", What: seen,
+		Why: "This does not establish the number of servers, so count them in your deployment's configuration."}
+	if links.up < max(links.listed, known.listed) {
+		f.Do = "A replica may be down or loading its data: check INFO replication on each one."
+	}
+	if known.down > 0 {
+		f.Do = strings.TrimSpace(f.Do + " If one has moved or was removed, make " + known.source +
+			` forget it: see "Replacing a server" in docs/operations.md.`)
+	}
+	return 0, f
 }

@@ -23,11 +23,11 @@ func show(ctx context.Context, o *options) error {
 	if o.json {
 		return printJSON(e.json())
 	}
-	hint, period := freeHint, o.checkPeriod(ctx, in.client)
-	if mayStopGrants(period) {
+	hint, period := freeHint, describePeriod(o.checkPeriod(ctx, in.client), !e.inUse())
+	if period != "" {
 		hint = ""
 	}
-	_, err = fmt.Print(describe(e, hint), describePeriod(period), breakAdvice(e))
+	_, err = fmt.Print(describe(e, hint), period, breakAdvice(e))
 	return err
 }
 
@@ -97,7 +97,8 @@ func describe(e entry, ifFree string) string {
 		fmt.Fprintf(w, "The last fence is %d.\n", e.Fence)
 	}
 	if e.Waiting > 0 {
-		fmt.Fprintf(w, "%d waiting:\n", e.Waiting)
+		fmt.Fprintf(w, "%s waiting (a Locker counts once, however many of its calls wait):\n",
+			count(e.Waiting, "Locker"))
 	}
 	for _, waiter := range e.Waiters {
 		fmt.Fprintf(w, "  %s for %s", cmp.Or(quote(waiter.Owner), "an unnamed owner"), age(waiter.Since))

@@ -110,7 +110,7 @@ func change(e entry) string {
 		}
 	}
 	if e.Waiting > 0 {
-		parts = append(parts, fmt.Sprint(e.Waiting, " waiting"))
+		parts = append(parts, count(e.Waiting, "Locker")+" waiting")
 	}
 	return strings.Join(parts, ", ")
 }
