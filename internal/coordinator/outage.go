@@ -37,7 +37,7 @@ func (o *outageLog) isNewPeriod(r *result) bool {
 // replicas that p asks for.
 func (c *Coordinator) logOutage(p *Request, r *result) {
 	switch {
-	case p.Key.Durability == nil, r.inconclusive:
+	case p.Key.Durability == nil, r.inconclusive, errors.Is(r.err, observe.ErrNotCounted):
 	case r.err == nil:
 		c.outages.unreplicated.Delete(c.primaryOf(p.Key.Lock))
 	case r.grace != nil:

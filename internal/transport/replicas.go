@@ -95,10 +95,16 @@ func (m *Message) Replicated() error {
 	case err != nil:
 		return &Failure{Class: classifyWait(err), err: fmt.Errorf("WAIT: %v", err)}
 	case got < int64(m.wait.replicas):
-		return fmt.Errorf("got %d of %d", got, m.wait.replicas)
+		return TooFewReplicasError{int(got), m.wait.replicas}
 	}
 	return nil
 }
+
+// TooFewReplicasError is a reply to WAIT that counts too few replicas.
+type TooFewReplicasError struct{ got, want int }
+
+// Error returns both numbers.
+func (e TooFewReplicasError) Error() string { return fmt.Sprintf("got %d of %d", e.got, e.want) }
 
 // classifyWait returns the class of WAIT's error. Hosted services and proxies
 // word their refusals freely, so a reply counts as one unless it is known to be
