@@ -57,7 +57,6 @@ func arrivals(s *env) {
 		}
 		chart.Panels = append(chart.Panels, panel)
 	}
-	s.compareLingering(single[0], single[1])
 	s.saveChart(&chart)
 }
 
@@ -102,18 +101,6 @@ func (s *env) measureArrivals(urls, peer string, rate int) sweepPoint {
 	}
 	latencies := slices.Concat(inChildren[[]time.Duration](s, jobs)...)
 	return sweepPoint{rate, quantile(latencies, 0.5), quantile(latencies, 0.99)}
-}
-
-// compareLingering adds a table of the latencies with and without WithLinger, at the
-// rates at which either keeps up.
-func (s *env) compareLingering(plain, lingering sweep) {
-	t := s.Table(fmt.Sprintf("Median and 99th percentile on one server, without and with `WithLinger(%v)`:", linger),
-		"Requests per second for the busy name", "Default", "`WithLinger`", "Ratio of the 99th percentiles")
-	for i := range min(len(plain.points), len(lingering.points)) {
-		if a, b := plain.points[i], lingering.points[i]; i == 0 || min(a.tail, b.tail) < 2*goodTail {
-			t.Add(a.rate, a, b, fmt.Sprintf("%.2f", b.tail.Seconds()/a.tail.Seconds()))
-		}
-	}
 }
 
 // highestGoodRate returns the last rate before the first one with a bad tail.

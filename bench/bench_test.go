@@ -25,7 +25,7 @@ func tiny() config {
 	return config{
 		pairs: 4, ops: 6, rounds: 3, run: 90 * time.Millisecond,
 		holdTTL: 500 * time.Millisecond, faultTTL: 300 * time.Millisecond,
-		processes: 2, rateStep: 400, locks: []int{200}, burst: []int{200}, busy: []int{2},
+		processes: 2, rateStep: 400, locks: []int{200}, burst: []int{200},
 	}
 }
 

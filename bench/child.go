@@ -21,7 +21,6 @@ type job struct {
 	Arrivals *arrivalsJob
 	Release  *releaseJob
 	Burst    *burstJob
-	Busy     *busyJob
 }
 
 func (j job) run(s *env) any {
@@ -34,10 +33,8 @@ func (j job) run(s *env) any {
 		return j.Arrivals.run(s)
 	case j.Release != nil:
 		return j.Release.run(s)
-	case j.Burst != nil:
-		return j.Burst.run(s)
 	default:
-		return j.Busy.run(s)
+		return j.Burst.run(s)
 	}
 }
 

@@ -17,10 +17,10 @@ type config struct {
 	holdTTL            time.Duration
 	faultTTL           time.Duration // TTL and grace period in the fault trials
 
-	processes   int   // competing for one lock
-	rateStep    int   // between the busy name's rates, in requests per second
-	locks       []int // sizes for holding
-	burst, busy []int // simultaneous goroutines; CPU-bound goroutines
+	processes int   // competing for one lock
+	rateStep  int   // between the busy name's rates, in requests per second
+	locks     []int // sizes for holding
+	burst     []int // simultaneous goroutines
 }
 
 // full gives figures that can be quoted.
@@ -28,7 +28,7 @@ var full = config{
 	pairs: 300, ops: 100, rounds: 50,
 	run: 4500 * time.Millisecond, holdTTL: 30 * time.Second, faultTTL: 3 * time.Second,
 	processes: 32, rateStep: 25, locks: []int{10_000, 100_000},
-	burst: []int{12_000, 120_000}, busy: []int{20, 40, 60, 100},
+	burst: []int{12_000, 120_000},
 }
 
 // quick runs everything briefly.
@@ -36,7 +36,7 @@ var quick = config{
 	quick: true, pairs: 20, ops: 50, rounds: 5,
 	run: 450 * time.Millisecond, holdTTL: 3 * time.Second, faultTTL: 900 * time.Millisecond,
 	processes: 8, rateStep: 100, locks: []int{10_000},
-	burst: []int{5000}, busy: []int{5, 20},
+	burst: []int{5000},
 }
 
 // settings parses the command line into a config and scenario names.

@@ -18,7 +18,6 @@ type contention struct {
 	Goroutines int
 	Each, Work time.Duration // length of the measurement, and of one hold
 	Pause      time.Duration // from a release to the goroutine's next acquire
-	Shared     bool          // the goroutines are readers, and may overlap
 	Start      time.Time     // common start of several processes; zero for now
 }
 
@@ -39,7 +38,7 @@ func (k contention) run(ctx context.Context, s *session) (tally, error) {
 	var inside atomic.Int32
 	var overlap atomic.Bool
 	section := func() {
-		if inside.Add(1) != 1 && !k.Shared {
+		if inside.Add(1) != 1 {
 			overlap.Store(true)
 		}
 		if k.Work > 0 {

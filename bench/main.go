@@ -41,12 +41,10 @@ var scenarios = []scenario{
 	{"processes", "throughput and longest wait on one name", processes},
 	{"family", "DoAll, semaphores and free read-write locks", family},
 	{"transfers", "DoAll in contention, with and without a crashed holder", transfers},
-	{"readwrite", "readers and writers in contention", readWrite},
 	{"redlock", "Redlock on three nodes", quorum},
 	{"faults", "two holders after a flush, restart or failover", lostLocks},
 	{"durability", "cost of WithGracePeriod, WithReplicas and WithMajority", durability},
 	{"holding", "cost of held locks", holding},
-	{"busy", "CPU starvation", busy},
 	{"capacity", "CPU and network cost per operation", costs},
 	{"release", "time relative to the previous release", versusRelease},
 }

@@ -95,7 +95,7 @@ func peerOf(name string) peer {
 	if opts, ok := durable[name]; ok {
 		return peer{name, ours(opts...)}
 	}
-	for _, p := range slices.Concat(waiting, lingering, []peer{readPeer, writePeer}) {
+	for _, p := range slices.Concat(waiting, lingering) {
 		if p.name == name {
 			return p
 		}
