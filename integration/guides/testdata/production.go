@@ -96,14 +96,15 @@ func moveEndpoint(t *testing.T) {
 	t.Parallel()
 	r := newTrial(t, "A managed primary with a replica")
 	held := r.acquire(r.holder.jobs, strictName)
+	enter(t, r.replica, "REPLICAOF NO ONE")
+	time.AfterFunc(managedFailover, r.moveAddress)
 	var calls sync.WaitGroup
-	for i := range 20 { // fills the pools
+	calls.Go(r.addReplica)
+	for i := range 100 { // requests keep arriving, and open new connections to the old primary
 		calls.Go(func() { assert.NoError(t, r.holder.short[0].Do(t.Context(), fmt.Sprint(i), succeed)) })
+		time.Sleep(managedFailover / 100)
 	}
 	calls.Wait()
-	r.promote()
-	r.addReplica()
-	require.NoError(t, r.holder.short[0].Do(t.Context(), requestName, succeed))
 	r.requireKept(held)
 }
 

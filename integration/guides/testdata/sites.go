@@ -29,7 +29,7 @@ type site struct {
 	sentinels []*redistest.Server
 
 	failPrimary func() // silences its machine, after which replica takes over
-	promote     func() // makes replica take over at once; only for a managed primary
+	moveAddress func() // leads new connections to replica; only for a managed primary
 	addReplica  func() // attaches one to the new primary, if there is no third server
 }
 
@@ -47,6 +47,9 @@ func oneServer(t *testing.T) site {
 	return site{addrs: []string{server.Addr()}, primary: server, servers: []*redistest.Server{server}}
 }
 
+// managedFailover is the longest failover that the page allows for.
+const managedFailover = 8 * time.Second
+
 // managed has an endpoint that leads new connections to the current primary.
 // Open connections stay with the old one, as after a change of a DNS record.
 func managed(t *testing.T) site {
@@ -57,20 +60,17 @@ func managed(t *testing.T) site {
 	endpoint := redistest.NewProxy(t, func(ctx context.Context) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "tcp", current.Load().Addr())
 	})
-	promote := func() {
-		enter(t, replica, "REPLICAOF NO ONE")
-		current.Store(replica)
-	}
 	return site{
 		addrs: []string{endpoint.Listen(t)}, primary: primary, replica: replica,
 		servers: []*redistest.Server{primary, replica},
 		failPrimary: func() {
 			primary.Pause()
-			time.Sleep(10 * time.Second) // the longest failover that the page allows for
-			promote()
+			time.Sleep(managedFailover)
+			enter(t, replica, "REPLICAOF NO ONE")
+			current.Store(replica)
 		},
-		promote:    promote,
-		addReplica: func() { replica.StartReplica(t) },
+		moveAddress: func() { current.Store(replica) },
+		addReplica:  func() { replica.StartReplica(t) },
 	}
 }
 
