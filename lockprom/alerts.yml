@@ -26,7 +26,8 @@ groups:
           runbook: docs/operations.md#locklost
       - alert: LockUnavailable
         # Callers wait or fail now, and did so two minutes ago. In between, no process
-        # of the job has acquired or held a lock, or found one held.
+        # of the job has acquired or held a lock. If nearly all failures are ErrHeld,
+        # another job holds it. The last term keeps that case quiet during a failover.
         expr: |
           (
             sum by (job, group) (lock_waiting) > 0
@@ -37,7 +38,10 @@ groups:
           )
           unless sum by (job, group) (rate(lock_wait_seconds_count[2m]) or lock_wait_seconds:count_rate2m) > 0
           unless sum by (job, group) (max_over_time(lock_held[2m])) > 0
-          unless sum by (job, group) (rate(lock_refusals_total{reason="held"}[2m])) > 0
+          unless sum by (job, group) (rate(lock_refusals_total{reason="held"}[2m]))
+            / sum by (job, group) (rate(lock_refusals_total[2m])) >= 0.99
+          unless sum by (job, group) (rate(lock_refusals_total{reason="held"}[2m] offset 2m))
+            / sum by (job, group) (rate(lock_refusals_total[2m] offset 2m)) >= 0.99
         for: 2m
         labels:
           severity: critical

@@ -270,6 +270,59 @@ tests:
       - {expr: *fired, eval_time: 13m, exp_samples: []}
       - {expr: *fired, eval_time: 14m, exp_samples: [{labels: '{alertname="LockUnavailable"}', value: 1}]}
 
+  - name: LockUnavailable, broken, a third of the failures are ErrHeld
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+600x9 5400x20}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+200x30}
+      - {series: 'lock_refusals_total{job="app",reason="error"}', values: 0x9 400+400x20}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 13m, exp_samples: []}
+      - {expr: *fired, eval_time: 14m, exp_samples: [{labels: '{alertname="LockUnavailable"}', value: 1}]}
+
+  - name: LockUnavailable, broken, 98.9% of the failures are ErrHeld
+    interval: 1m
+    input_series:
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+989x30}
+      - {series: 'lock_refusals_total{job="app",reason="error"}', values: 0+11x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 5m, exp_samples: [{labels: '{alertname="LockUnavailable"}', value: 1}]}
+
+  - name: LockUnavailable, healthy, 99.1% of the failures are ErrHeld
+    interval: 1m
+    input_series:
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+991x30}
+      - {series: 'lock_refusals_total{job="app",reason="error"}', values: 0+9x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 5m, exp_samples: []}
+
+  - name: LockUnavailable, healthy, a failover while another job holds the lock
+    interval: 1m
+    input_series:
+      - {series: 'lock_waiting{job="app"}', values: 2x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+9x30}
+      - {series: 'lock_refusals_total{job="app",reason="error"}', values: 0x9 3 6x19}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockUnavailable, known limit, a caller waits behind a long WithMinHold
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 1x30}
+      - {series: 'lock_held{job="app"}', values: 0x30}
+      - {series: 'lock_waiting{job="app"}', values: 1x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0+60x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 4m, exp_samples: [{labels: '{alertname="LockUnavailable"}', value: 1}]}
+
+  - name: LockUnavailable, known limit, a healthy namespace has the same job
+    interval: 1m
+    input_series:
+      - {series: 'lock_waiting{job="app",namespace="a"}', values: 3x30}
+      - {series: 'lock_held{job="app",namespace="b"}', values: 1x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
   - name: LockUnavailable, broken, nobody can become leader
     interval: 1m
     input_series:
