@@ -72,9 +72,19 @@ groups:
           description: The slowest renewals leave under a third of the TTL. Check Redis latency and CPU throttling.
           runbook: docs/operations.md#lockrenewalslate
       - alert: LockWaitsLong
-        # The second term ignores standby leaders, and long waits that are over.
+        # The first half finds callers that run out of time. TryDo and DoAll count
+        # ErrHeld too, so callers must also wait, and not only for locks that they get:
+        # the rate of lock_wait_seconds_sum is the average number of waiters that succeed.
+        #
+        # The second half finds long waits that succeed. Both halves use the oldest wait
+        # to ignore standby leaders, and waits that are over.
         expr: |
           (
+            sum by (job, group) (rate(lock_refusals_total{reason="held"}[2m])) > 0
+            and avg_over_time((max by (job, group) (lock_oldest_wait_seconds))[3m:15s]) > 0.4
+            unless sum by (job, group) (avg_over_time(lock_waiting[5m]))
+              < 1.05 * sum by (job, group) (rate(lock_wait_seconds_sum[5m]) or lock_wait_seconds:sum_rate5m)
+          ) or (
             histogram_quantile(0.99, sum by (job, group, le) (rate(lock_wait_seconds_bucket[10m])))
             or histogram_quantile(0.99, sum by (job, group) (rate(lock_wait_seconds[10m])))
           ) > 30
@@ -86,7 +96,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} waits more than 30 s for locks"
+          summary: "{{ $labels.job }} runs out of time or waits more than 30 s for locks"
           description: A lock is overloaded or its holder is slow. Split the lock, or do less work under it.
           runbook: docs/operations.md#lockwaitslong
       - alert: LockStuck

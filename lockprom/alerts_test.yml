@@ -108,6 +108,204 @@ tests:
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
 
+  # The following values are based on samples of two Lockers that hold one name for
+  # 100 ms at a time. The first four overloads last from minute 5 to minute 18.
+  - name: LockWaitsLong, broken, an overload with a WithMaxWait of 1 s
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0x5 520+520x12 6760x11}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x5 615+615x12 7995x11}
+      - {series: 'lock_waiting{job="app"}', values: 0x5 19x12 0x11}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x5 0.94x12 0x11}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 15m, exp_samples: []}
+      - {expr: *fired, eval_time: 18m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
+
+  - name: LockWaitsLong, broken, an overload with a deadline of 1 s
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0x5 430+430x12 5590x11}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x5 590+590x12 7670x11}
+      - {series: 'lock_waiting{job="app"}', values: 0x5 17x12 0x11}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x5 0.92x12 0x11}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 15m, exp_samples: []}
+      - {expr: *fired, eval_time: 18m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
+
+  - name: LockWaitsLong, broken, an overload with a WithMaxWait of 5 s
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0x5 2940+2940x12 38220x11}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x5 10350+10350x12 134550x11}
+      - {series: 'lock_waiting{job="app"}', values: 0x5 900x12 0x11}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x5 5x12 0x11}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 15m, exp_samples: []}
+      - {expr: *fired, eval_time: 18m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
+
+  - name: LockWaitsLong, broken, an overload with a WithMaxWait of 1 min
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0x5 12000+35400x12 436800x11}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x6 600+1200x11 13800x11}
+      - {series: 'lock_waiting{job="app"}', values: 0x5 1200 1800x11 0x11}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x5 40 60x11 0x11}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 15m, exp_samples: []}
+      - {expr: *fired, eval_time: 18m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
+
+  - name: LockWaitsLong, healthy, an overload ends after eight minutes
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0x5 2940+2940x7 23520x16}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x5 10350+10350x7 82800x16}
+      - {series: 'lock_waiting{job="app"}', values: 0x5 900x7 0x16}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x5 5x7 0x16}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockWaitsLong, healthy, an overload ends after six minutes, and TryDo is still refused
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0x5 2940+2940x5 17640x18}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+810x5 15210+11160x5 71820+810x18}
+      - {series: 'lock_waiting{job="app"}', values: 0x5 900x5 0x18}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x5 5x5 0x18}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockWaitsLong, healthy, a failover while TryDo is refused
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0x5 900+900x1 1800x22}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+810x5 4960+910x1 6680+810x22}
+      - {series: 'lock_waiting{job="app"}', values: 0x5 300x1 0x22}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x5 15x1 0x22}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockWaitsLong, broken, every wait runs out, in two processes by turns
+    interval: 1m
+    input_series:
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+60x15}
+      - {series: 'lock_waiting{job="app"}', values: 1x15}
+      - {series: 'lock_oldest_wait_seconds{job="app",instance="a"}', values: 0.5 0 0.5 0 0.5 0 0.5 0 0.5 0 0.5 0 0.5 0 0.5 0}
+      - {series: 'lock_oldest_wait_seconds{job="app",instance="b"}', values: 0 0.5 0 0.5 0 0.5 0 0.5 0 0.5 0 0.5 0 0.5 0 0.5}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 15m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
+
+  - name: LockWaitsLong, healthy, a standby and refusals of TryDo
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+1x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+810x30}
+      - {series: 'lock_waiting{job="app"}', values: 0x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x30}
+      - {series: 'lock_waiting{job="app",instance="b"}', values: 1x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockWaitsLong, healthy, a standby and waits that succeed
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+910x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x30}
+      - {series: 'lock_waiting{job="app"}', values: 15x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 1.5x30}
+      - {series: 'lock_waiting{job="app",instance="b"}', values: 2x30}
+      - {series: 'lock_refusals_total{job="app",group="b",reason="held"}', values: 0+810x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockWaitsLong, healthy, a standby and a timeout every four minutes
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+910x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x3 1x3 2x3 3x3 4x3 5x3 6x3 7x3}
+      - {series: 'lock_waiting{job="app"}', values: 15x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 1.5x30}
+      - {series: 'lock_waiting{job="app",instance="b"}', values: 2x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockWaitsLong, healthy, refusals of TryDo and waits that succeed
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+910x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+810x30}
+      - {series: 'lock_waiting{job="app"}', values: 15x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 1.5x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockWaitsLong, healthy, refusals within DoAll
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+650x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+600x30}
+      - {series: 'lock_waiting{job="app"}', values: 11x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 1x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockWaitsLong, healthy, a standby, refusals of TryDo and waits of 0.39 s
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+240x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+810x30}
+      - {series: 'lock_waiting{job="app"}', values: 4x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0.39x30}
+      - {series: 'lock_waiting{job="app",instance="b"}', values: 1x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockWaitsLong, known limit, a standby, refusals of TryDo and waits of 0.41 s
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+240x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+810x30}
+      - {series: 'lock_waiting{job="app"}', values: 4x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0.41x30}
+      - {series: 'lock_waiting{job="app",instance="b"}', values: 1x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
+
+  - name: LockWaitsLong, healthy, 104 callers wait for every 100 that succeed
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+6000x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+48x30}
+      - {series: 'lock_waiting{job="app"}', values: 104x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 5x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockWaitsLong, broken, 106 callers wait for every 100 that succeed
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+6000x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+72x30}
+      - {series: 'lock_waiting{job="app"}', values: 106x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 5x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
+
   - name: LockStuck, healthy, a leader and its standby
     interval: 1m
     input_series:

@@ -136,10 +136,10 @@ func seriesNames(t *testing.T) map[string]bool {
 	ch := make(chan *prometheus.Desc, 100)
 	lockprom.New().Describe(ch)
 	close(ch)
-	names := map[string]bool{recordedGrants: true, "lock_wait_seconds:count_rate2m": true}
+	names := map[string]bool{recordedGrants: true, "lock_wait_seconds:count_rate2m": true, recordedWaiters: true}
 	for d := range ch {
 		name := regexp.MustCompile(`fqName: "([^"]*)"`).FindStringSubmatch(d.String())[1]
-		names[name], names[name+"_bucket"], names[name+"_count"] = true, true, true
+		names[name], names[name+"_bucket"], names[name+"_count"], names[name+"_sum"] = true, true, true, true
 	}
 	require.Greater(t, len(names), 10)
 	return names

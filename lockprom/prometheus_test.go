@@ -30,19 +30,26 @@ import (
 	"github.com/lock/lock/lockprom"
 )
 
-// recordedGrants is one of the series that native_histograms.yml records.
-const recordedGrants = "lock_wait_seconds:count_rate5m"
+// These are the first and the last series that native_histograms.yml records.
+const (
+	recordedGrants  = "lock_wait_seconds:count_rate5m"
+	recordedWaiters = "lock_wait_seconds:sum_rate5m"
+)
 
 // workload describes 400 critical sections with a TTL of 10 s.
 type workload struct {
 	wait, left time.Duration // at most, and at a renewal at least
 	failures   int
+	refusals   int // with ErrHeld
+	waiters    int // more with each run
 }
 
 // workloads holds one job on the healthy side of every threshold, and one job
-// beyond each threshold, which has the name of its alert.
+// beyond each threshold, which has the name of its alert. The job "overloaded"
+// meets the other condition of LockWaitsLong.
 var workloads = map[string]workload{
-	"healthy":             {wait: 29 * time.Second, left: 4300 * time.Millisecond, failures: 3},
+	"healthy":             {wait: 29 * time.Second, left: 4300 * time.Millisecond, failures: 3, refusals: 400},
+	"overloaded":          {wait: time.Second, left: 6 * time.Second, refusals: 400, waiters: 5},
 	"LockWaitsLong":       {wait: 33 * time.Second, left: 6 * time.Second},
 	"LockRenewalsLate":    {wait: time.Second, left: 2900 * time.Millisecond},
 	"LockOutcomesUnknown": {wait: time.Second, left: 6 * time.Second, failures: 5},
@@ -56,6 +63,12 @@ func (w workload) run(m *lockprom.Metrics) {
 		m.Observe(lock.Event{Kind: lock.Granted, From: lock.Free, Took: took})
 		m.Observe(lock.Event{Kind: lock.Renewed, TTL: 10 * time.Second, Left: w.left + i*time.Millisecond})
 		m.Observe(lock.Event{Kind: lock.Released, Took: took})
+	}
+	for range w.waiters {
+		m.Observe(lock.Event{Kind: lock.Waiting, ID: 2, At: time.Now()})
+	}
+	for range w.refusals {
+		m.Observe(lock.Event{Kind: lock.Refused, Err: lock.ErrHeld})
 	}
 	for range w.failures {
 		m.Observe(lock.Event{Kind: lock.Refused, Err: lock.ErrUnknown})
@@ -72,7 +85,7 @@ func TestQueriesAgreeOnClassicAndNativeHistograms(t *testing.T) {
 	scraped := time.Now()
 	var now time.Time // of an evaluation of the recording rule
 	require.EventuallyWithT(t, func(t *assert.CollectT) {
-		seconds := native.query(t, time.Now(), "max(timestamp("+recordedGrants+"))")["map[]"]
+		seconds := native.query(t, time.Now(), "max(timestamp("+recordedWaiters+"))")["map[]"]
 		now = time.UnixMilli(int64(math.Round(seconds * 1000)))
 		require.True(t, now.After(scraped))
 	}, time.Minute, 200*time.Millisecond)
@@ -83,6 +96,9 @@ func TestQueriesAgreeOnClassicAndNativeHistograms(t *testing.T) {
 		want := map[string]float64{}
 		if _, ok := workloads[rule.Alert]; ok {
 			want["map[job:"+rule.Alert+"]"] = 1
+		}
+		if rule.Alert == "LockWaitsLong" {
+			want["map[job:overloaded]"] = 1
 		}
 		firing := "count by (job) (" + rule.Expr + ")"
 		assert.Equal(t, want, classic.query(t, now, firing), "%s, classic", rule.Alert)
