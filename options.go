@@ -165,7 +165,7 @@ func WithKey(f func(name string) string) Option {
 
 // WithLogger sets the logger for lost locks, failed releases and leaked locks.
 // It also gets one warning for each grace period, and for each time that replicas
-// go missing. The latter may not appear if every call's deadline is under 250 ms.
+// go missing. The latter may not appear if every call's deadline is under 400 ms.
 // A lost lock that is first detected by Release or at the end of Do is returned
 // instead of logged. The default, nil, uses slog.Default().
 func WithLogger(logger *slog.Logger) Option {

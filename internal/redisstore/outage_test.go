@@ -369,20 +369,19 @@ func TestMissingReplicasAreLoggedOnce(t *testing.T) {
 // A wrapped client confirms an acquire as a cluster client does, by repeating it with
 // a WAIT. In a planned switchover, either command can fail.
 func TestFailureWithoutCountIsNotLoggedAsMissingReplicas(t *testing.T) {
-	for command, reply := range map[string]string{"EVALSHA": "BUSY running a script", "WAIT": "UNBLOCKED"} {
+	for command, reply := range map[string]string{"EVAL": "BUSY running a script", "WAIT": "UNBLOCKED"} {
 		t.Run(command, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, w world) {
 				logger, lines := logged("no lock is granted")
 				l := lock.New(renamer{w.Proxy.Client(t)}, withReplica, logger)
 				defer testenv.Settle(t, l)
-				require.NoError(t, l.TryDo(t.Context(), "n", nothing)) // loads the scripts
-				fails := func(args []string) bool { return w.Replicas.Load() > 0 && redistest.Cmd(command)(args) }
-				w.Proxy.On(fails, redistest.ReplaceReply(reply))
+				failure := w.Proxy.On(redistest.Cmd(command, command+"SHA"), redistest.ReplaceReply(reply))
 				err := l.TryDo(t.Context(), "n", nothing)
 				require.ErrorIs(t, err, lock.ErrNotReplicated)
 				require.ErrorContains(t, err, reply)
 				require.Zero(t, lines())
 
+				failure.Off()
 				w.Replicas.Store(0)
 				require.ErrorIs(t, l.TryDo(t.Context(), "other", nothing), lock.ErrNotReplicated)
 				require.Equal(t, 1, lines())
