@@ -52,7 +52,7 @@ of white space around a name, of a name in use as another kind of lock, and of
 nested runs. --verbatim or LOCK_VERBATIM=1 turns these checks off.
 
 The exit status is 0 or that of the command, except in these cases:
-  1    lock break found no lock or was declined, or doctor found a problem
+  1    lock break found no lock or was declined, or doctor reported "bad"
   64   the command line or a setting is invalid
   69   Redis is unreachable or refused a command, or too few replicas replied
   70   the lock was lost or broken, or --max-hold was exceeded

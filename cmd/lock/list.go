@@ -65,11 +65,9 @@ func list(ctx context.Context, o *options) error {
 		in.suggest(ctx, o.pattern())
 	}
 	if !o.json {
-		hint := freeHint
-		if period := describePeriod(o.checkPeriod(ctx, in.client), true); period != "" {
-			hint = " " + strings.Join(strings.Fields(period), " ")
-		}
-		warnf("found no lock.%s", hint)
+		period := o.checkPeriod(ctx, in.client)
+		hint := strings.Fields(hintUnlessExplained(period) + " " + describePeriod(period, true))
+		warnf("found no lock. %s", strings.Join(hint, " "))
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
 )
 
@@ -27,7 +28,7 @@ const (
 // lua/lib/epoch.lua and majority.lua.
 type periodState struct {
 	epoch      string         // the value of the epoch key
-	majorities map[int]string // the values of the majority keys, by number of servers
+	majorities map[int]string // the values of the majority keys, by number of servers; nil if unreadable
 	info       map[string]string
 	now        time.Time // on the server
 }
@@ -36,7 +37,8 @@ type periodState struct {
 type relevance int
 
 const (
-	explainsNone relevance = iota
+	explainsNone   relevance = iota
+	mayExplainFree           // but only under an option that the service may not use
 	explainsFree
 	explainsAny
 )
@@ -70,14 +72,26 @@ func (o *options) checkPeriod(ctx context.Context, c redis.UniversalClient) []pe
 		if err == nil {
 			s.majorities[servers] = value
 		} else if err != redis.Nil {
+			s.majorities = nil
 			break
 		}
 	}
-	s.info, s.now = parseInfo(c.Info(ctx, "replication").Val()), c.Time(ctx).Val()
+	s.info, s.now = replicationInfo(ctx, c), c.Time(ctx).Val()
 	if s.info["master_replid"] == "" || s.info["role"] == "slave" || s.now.IsZero() {
 		return nil
 	}
 	return s.judge()
+}
+
+// replicationInfo returns the fields of INFO replication. A replica that has just
+// reconnected looks like one that is loading, so it gets the time to acknowledge.
+func replicationInfo(ctx context.Context, c redis.UniversalClient) map[string]string {
+	text := c.Info(ctx, "replication").Val()
+	if strings.Contains(text, "state=online,offset=0,") {
+		sched.Sleep(ctx, maxLag*time.Second)
+		text = c.Info(ctx, "replication").Val()
+	}
+	return parseInfo(text)
 }
 
 // age returns how long ago value began, if it is valid for id: see lua/lib/start.lua.
@@ -94,6 +108,9 @@ func (s periodState) judge() []periodFinding {
 		return []periodFinding{{explainsFree, finding{Level: "warn", What: "a grace period has yet to begin",
 			Why: "The next call with WithGracePeriod begins it, because Redis may have restarted or failed over."}}}
 	}
+	if s.majorities == nil {
+		return []periodFinding{periodBegan(age)}
+	}
 	var numbers []int
 	for _, servers := range slices.Sorted(maps.Keys(s.majorities)) {
 		if since, begun := s.age(s.majorities[servers], s.epoch); begun {
@@ -107,19 +124,21 @@ func (s periodState) judge() []periodFinding {
 // epoch, in rising order. Redis does not record which of them are still in use.
 func judgeMajority(numbers []int, links replicaLinks) []periodFinding {
 	up := 1 + links.up
-	switch i := slices.IndexFunc(numbers, func(servers int) bool { return up <= servers/2 }); {
+	servers := count(up, "server")
+	switch i := slices.IndexFunc(numbers, func(n int) bool { return up <= n/2 }); {
 	case i == 0:
 		return []periodFinding{{explainsAny, finding{Level: "warn",
-			What: fmt.Sprintf("the majority is missing, with %d of %d servers up", up, numbers[i]),
-			Why: fmt.Sprintf("Under WithMajority(%d), locks can be neither acquired nor renewed, "+
-				"although an attempt looks like a holder until it fails.", numbers[i])}}}
+			What: fmt.Sprintf("the majority is missing for WithMajority(%d), with %s up", numbers[i], servers),
+			Why: "A process that uses this option can neither acquire nor renew a lock, " +
+				"but its attempts may appear as holders."}}}
 	case i > 0:
-		return []periodFinding{{explainsFree, finding{Level: "ok",
+		return []periodFinding{{mayExplainFree, finding{Level: "ok",
 			What: fmt.Sprintf("%d servers are up, which is enough for WithMajority(%d)", up, numbers[i-1]),
 			Why:  fmt.Sprintf("If a process uses WithMajority(%d), its calls may be failing.", numbers[i])}}}
-	case up == 1: // a single server looks like a new primary whose replicas have not returned
-		return []periodFinding{{explainsFree, finding{Level: "ok", What: "no replica is up",
-			Why: "Calls may be failing if the service uses WithMajority or WithReplicas."}}}
+	case len(numbers) == 0: // either the option is not in use, or the replicas have not returned
+		return []periodFinding{{mayExplainFree, finding{Level: "ok",
+			What: "no call has recorded a majority on this primary, with " + servers + " up",
+			Why:  "That matters only if the service uses WithMajority, whose calls may then be failing."}}}
 	}
 	return nil
 }
@@ -135,10 +154,18 @@ func periodBegan(age time.Duration) periodFinding {
 	return f
 }
 
+// hintUnlessExplained returns freeHint, unless a finding is a likelier cause of a free lock.
+func hintUnlessExplained(findings []periodFinding) string {
+	if slices.ContainsFunc(findings, func(f periodFinding) bool { return f.explains >= explainsFree }) {
+		return ""
+	}
+	return freeHint
+}
+
 // describePeriod returns, as sentences, the findings that can explain a lock's state.
 func describePeriod(findings []periodFinding, free bool) (text string) {
 	for _, f := range findings {
-		if f.explains == explainsAny || (f.explains == explainsFree && free) {
+		if f.explains == explainsAny || (f.explains != explainsNone && free) {
 			text += strings.ToUpper(f.What[:1]) + f.What[1:] + ". " + f.Why + "\n"
 		}
 	}

@@ -47,7 +47,7 @@ func TestCommandsReportMissingMajority(t *testing.T) {
 	s := newShell(t)
 	s.use(redistest.Start(t, redistest.Redis7))
 	s.expect(run, exitUnreachable)
-	s.reports("replica is up", "if the service uses WithMajority")
+	s.reports("recorded a majority on this primary, with 1 server up", "if the service uses WithMajority")
 
 	replica := s.server.StartReplica(t)
 	s.expect(run, exitGracePeriod)
@@ -57,7 +57,7 @@ func TestCommandsReportMissingMajority(t *testing.T) {
 	replica.Pause()
 	defer replica.Resume()
 	s.expect(`until lock show j | grep -q missing; do sleep 0.2; done`, 0)
-	s.reports("majority is missing, with 1 of 3 servers up")
+	s.reports("majority is missing for WithMajority(3), with 1 server up")
 }
 
 func TestCommandsWorkWithoutPeriodPermissions(t *testing.T) {
@@ -77,7 +77,7 @@ func TestCommandsWorkWithoutPeriodPermissions(t *testing.T) {
 		for _, command := range []string{"show j", "doctor"} {
 			out := s.expect(`lock `+command+` --prefix= -u `+name+`:secret@$ADDR`, 0)
 			require.Equal(t, c.reports, strings.Contains(out, "last grace period began"), "%s: %s", name, out)
-			require.NotContains(t, out, "yet to begin")
+			require.NotContains(t, out, "recorded a majority")
 		}
 	}
 }
@@ -106,10 +106,32 @@ func TestReplicasThatLoadAreNoMajority(t *testing.T) {
 		info: parseInfo("master_replid:id\nmaster_repl_offset:9\nconnected_slaves:2\n" +
 			"slave0:ip=a,port=1,state=online,offset=0,lag=0\nslave1:ip=b,port=1,state=online,offset=0,lag=0")}
 	for _, free := range []bool{true, false} {
-		require.Contains(t, describePeriod(s.judge(), free), "The majority is missing, with 1 of 3 servers up.")
+		require.Contains(t, describePeriod(s.judge(), free), "missing for WithMajority(3), with 1 server up.")
 	}
 	s.info["slave1"] = "ip=b,port=1,state=online,offset=5,lag=0"
 	require.Empty(t, describePeriod(s.judge(), true))
+}
+
+func TestReplicaThatHasJustReconnectedIsUp(t *testing.T) {
+	s := newShell(t)
+	s.use(redistest.Start(t, redistest.Redis7))
+	s.server.StartReplica(t)
+	s.expect(`lock run -n --grace-period 1h --majority 3 j true`, exitGracePeriod)
+	admin := s.server.Client(t)
+	for range 3 {
+		require.NoError(t, admin.ClientKillByFilter(t.Context(), "type", "replica").Err())
+		require.Eventually(t, func() bool {
+			return strings.Contains(admin.Info(t.Context(), "replication").Val(), "state=online")
+		}, patience, time.Millisecond)
+		require.NotContains(t, s.expect(`lock show j`, 0), "missing")
+	}
+}
+
+func TestMajorityThatWasNeverFoundIsOnlyPossibleCause(t *testing.T) {
+	findings := judgeMajority(nil, replicaLinks{listed: 1, up: 1})
+	require.Contains(t, describePeriod(findings, true), "with 2 servers up. That matters only if")
+	require.Empty(t, describePeriod(findings, false))
+	require.Equal(t, freeHint, hintUnlessExplained(findings))
 }
 
 func TestOnlyRecentPeriodExplainsFreeLock(t *testing.T) {

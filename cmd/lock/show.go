@@ -23,11 +23,8 @@ func show(ctx context.Context, o *options) error {
 	if o.json {
 		return printJSON(e.json())
 	}
-	hint, period := freeHint, describePeriod(o.checkPeriod(ctx, in.client), !e.inUse())
-	if period != "" {
-		hint = ""
-	}
-	_, err = fmt.Print(describe(e, hint), period, breakAdvice(e))
+	period := o.checkPeriod(ctx, in.client)
+	_, err = fmt.Print(describe(e, hintUnlessExplained(period)), describePeriod(period, !e.inUse()), breakAdvice(e))
 	return err
 }
 
