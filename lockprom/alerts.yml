@@ -72,16 +72,17 @@ groups:
           description: The slowest renewals leave under a third of the TTL. Check Redis latency and CPU throttling.
           runbook: docs/operations.md#lockrenewalslate
       - alert: LockWaitsLong
-        # The first half finds callers that run out of time. TryDo and DoAll count
-        # ErrHeld too, so callers must also wait, and not only for locks that they get:
-        # the rate of lock_wait_seconds_sum is the average number of waiters that succeed.
+        # The first half finds callers that run out of time. The rate of refusals times the
+        # oldest wait is 0.5 or more if there is always such a caller. TryDo and DoAll count
+        # ErrHeld too, so there must also be more waiters than succeed, whose average number
+        # is the rate of lock_wait_seconds_sum.
         #
         # The second half finds long waits that succeed. Both halves use the oldest wait
         # to ignore standby leaders, and waits that are over.
         expr: |
           (
-            sum by (job, group) (rate(lock_refusals_total{reason="held"}[2m])) > 0
-            and avg_over_time((max by (job, group) (lock_oldest_wait_seconds))[3m:15s]) > 0.4
+            sum by (job, group) (rate(lock_refusals_total{reason="held"}[2m]))
+              * (avg_over_time((max by (job, group) (lock_oldest_wait_seconds))[3m:15s]) > 0.4) > 0.4
             unless sum by (job, group) (avg_over_time(lock_waiting[5m]))
               < 1.05 * sum by (job, group) (rate(lock_wait_seconds_sum[5m]) or lock_wait_seconds:sum_rate5m)
           ) or (

@@ -306,6 +306,26 @@ tests:
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
 
+  - name: LockWaitsLong, healthy, a wait of 4 s at each scrape and five refusals of TryDo a minute
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+16x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+5x30}
+      - {series: 'lock_waiting{job="app"}', values: 1x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 4x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: LockWaitsLong, broken, seven callers a minute give up after 4 s
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+16x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+7x30}
+      - {series: 'lock_waiting{job="app"}', values: 1x30}
+      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 4x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
+
   - name: LockStuck, healthy, a leader and its standby
     interval: 1m
     input_series:
