@@ -6,7 +6,6 @@ package guides
 import (
 	"context"
 	"flag"
-	"fmt"
 	"strings"
 	"sync"
 	"testing"
@@ -100,9 +99,12 @@ func moveEndpoint(t *testing.T) {
 	time.AfterFunc(managedFailover, r.moveAddress)
 	var calls sync.WaitGroup
 	calls.Go(r.addReplica)
-	for i := range 100 { // requests keep arriving, and open new connections to the old primary
-		calls.Go(func() { assert.NoError(t, r.holder.short[0].Do(t.Context(), fmt.Sprint(i), succeed)) })
-		time.Sleep(managedFailover / 100)
+	for left := managedFailover; left > 0; left -= 100 * time.Millisecond {
+		if left == time.Second { // at worst, connections are replaced just before the address moves
+			enter(t, r.primary, "CLIENT KILL TYPE normal")
+		}
+		calls.Go(func() { assert.NoError(t, r.holder.short[0].Do(t.Context(), requestName, succeed)) })
+		time.Sleep(100 * time.Millisecond)
 	}
 	calls.Wait()
 	r.requireKept(held)
