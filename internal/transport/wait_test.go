@@ -45,3 +45,12 @@ func TestWaitAllowsForBusyProcess(t *testing.T) {
 	p := &pool{primary: &primary{settings: settings{dialLimit: searchLimit}}}
 	require.Positive(t, b.wait(new(Message), p.state(b.start.Add(b.limit)), true).left())
 }
+
+// A review can fall between the two steps of beginWrite.
+func TestCommandThatIsBeingWrittenHasItsWholeLimit(t *testing.T) {
+	var m Message
+	m.Marker("token").state.Store(writing)
+	now := time.Now()
+	b := budget{start: now.Add(-2 * time.Second), limit: time.Second, patient: true}
+	require.Equal(t, b.limit, b.wait(&m, serverState{now: now, setup: setupLimit}, false).left())
+}
