@@ -106,8 +106,8 @@ const kindDetails = `A name can be in use as a plain lock, a semaphore and a rea
 Without --semaphore or --read-write, lock selects the first of these in use.`
 
 const patternDetails = `PATTERN is a Redis glob, such as 'job:*'. Unless PATTERN is a single name, lock
-scans all keys of the server. The number of waiters counts Lockers, each of
-which can have many waiting calls.`
+scans all keys of the server. The number of waiters counts Lockers, not calls,
+and may omit the holder's own Locker.`
 
 func (o *options) globalFlags() []flagSpec {
 	addURL := func(s string) error {

@@ -58,16 +58,22 @@ func list(ctx context.Context, o *options) error {
 		return flush()
 	})
 	stop()
-	if err := cmp.Or(err, flush()); err != nil || p.found > 0 {
+	if err := cmp.Or(err, flush()); err != nil {
 		return err
 	}
-	if o.pattern() != "" {
+	if p.found == 0 && o.pattern() != "" {
 		in.suggest(ctx, o.pattern())
 	}
-	if !o.json {
-		period := o.checkPeriod(ctx, in.client)
-		hint := strings.Fields(hintUnlessExplained(period) + " " + describePeriod(period, true))
-		warnf("found no lock. %s", strings.Join(hint, " "))
+	if o.json {
+		return nil
+	}
+	period := o.checkPeriod(ctx, in.client)
+	text := describePeriod(period, p.found == 0)
+	if p.found == 0 {
+		text = "found no lock." + hintUnlessExplained(period) + " " + text
+	}
+	if text != "" {
+		warnf("%s", strings.Join(strings.Fields(text), " "))
 	}
 	return nil
 }

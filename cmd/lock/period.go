@@ -130,7 +130,8 @@ func judgeMajority(numbers []int, links replicaLinks) []periodFinding {
 		return []periodFinding{{explainsAny, finding{Level: "warn",
 			What: fmt.Sprintf("the majority is missing for WithMajority(%d), with %s up", numbers[i], servers),
 			Why: "A process that uses this option can neither acquire nor renew a lock, " +
-				"but its attempts may appear as holders."}}}
+				"but its attempts may appear as holders.",
+			Do: "Check INFO replication on each replica, and bring it back."}}}
 	case i > 0:
 		return []periodFinding{{mayExplainFree, finding{Level: "ok",
 			What: fmt.Sprintf("%d servers are up, which is enough for WithMajority(%d)", up, numbers[i-1]),

@@ -58,6 +58,9 @@ func TestCommandsReportMissingMajority(t *testing.T) {
 	defer replica.Resume()
 	s.expect(`until lock show j | grep -q missing; do sleep 0.2; done`, 0)
 	s.reports("majority is missing for WithMajority(3), with 1 server up")
+	for _, command := range []string{"ls", "show j"} { // a failing attempt looks like this holder
+		s.expect(`lock run j lock `+command, 0, "held", "majority is missing")
+	}
 }
 
 func TestCommandsWorkWithoutPeriodPermissions(t *testing.T) {
