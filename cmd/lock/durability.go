@@ -34,7 +34,7 @@ func checkDurability(
 	servers := 0 // unknown
 	if info["connected_slaves"] != "" {
 		var seen finding
-		servers, seen = countServers(readLinks(info), known)
+		servers, seen = countServers(readLinks(recheckLoading(ctx, c, info)), known)
 		all = append(all, seen)
 	}
 	grace := checkGracePeriod(ctx, c, o, o.cluster || info["cluster_enabled"] == "1")

@@ -11,7 +11,6 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
 )
 
@@ -67,8 +66,13 @@ func (o *options) checkPeriod(ctx context.Context, c redis.UniversalClient) []pe
 	if s.epoch == "" {
 		return nil
 	}
+	pipe, gets := c.Pipeline(), map[int]*redis.StringCmd{}
 	for servers := 3; servers <= maxServers; servers++ {
-		value, err := c.Get(ctx, schema.MajorityKey(key, servers)).Result()
+		gets[servers] = pipe.Get(ctx, schema.MajorityKey(key, servers))
+	}
+	_, _ = pipe.Exec(ctx) // each command has its own error
+	for servers, get := range gets {
+		value, err := get.Result()
 		if err == nil {
 			s.majorities[servers] = value
 		} else if err != redis.Nil {
@@ -76,22 +80,14 @@ func (o *options) checkPeriod(ctx context.Context, c redis.UniversalClient) []pe
 			break
 		}
 	}
-	s.info, s.now = replicationInfo(ctx, c), c.Time(ctx).Val()
+	s.info, s.now = parseInfo(c.Info(ctx, "replication").Val()), c.Time(ctx).Val()
 	if s.info["master_replid"] == "" || s.info["role"] == "slave" || s.now.IsZero() {
 		return nil
 	}
-	return s.judge()
-}
-
-// replicationInfo returns the fields of INFO replication. A replica that has just
-// reconnected looks like one that is loading, so it gets the time to acknowledge.
-func replicationInfo(ctx context.Context, c redis.UniversalClient) map[string]string {
-	text := c.Info(ctx, "replication").Val()
-	if strings.Contains(text, "state=online,offset=0,") {
-		sched.Sleep(ctx, maxLag*time.Second)
-		text = c.Info(ctx, "replication").Val()
+	if slices.ContainsFunc(s.judge(), func(f periodFinding) bool { return f.explains == explainsAny }) {
+		s.info = recheckLoading(ctx, c, s.info)
 	}
-	return parseInfo(text)
+	return s.judge()
 }
 
 // age returns how long ago value began, if it is valid for id: see lua/lib/start.lua.

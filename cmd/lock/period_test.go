@@ -121,12 +121,12 @@ func TestReplicaThatHasJustReconnectedIsUp(t *testing.T) {
 	s.server.StartReplica(t)
 	s.expect(`lock run -n --grace-period 1h --majority 3 j true`, exitGracePeriod)
 	admin := s.server.Client(t)
-	for range 3 {
+	for _, command := range []string{"show j", "doctor", "show j", "doctor"} {
 		require.NoError(t, admin.ClientKillByFilter(t.Context(), "type", "replica").Err())
 		require.Eventually(t, func() bool {
 			return strings.Contains(admin.Info(t.Context(), "replication").Val(), "state=online")
 		}, patience, time.Millisecond)
-		require.NotContains(t, s.expect(`lock show j`, 0), "missing")
+		require.NotRegexp(t, `majority is missing|\(0 up\)`, s.expect(`lock `+command, 0))
 	}
 }
 

@@ -6,8 +6,11 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/sched"
 )
 
 // maxLag is how many seconds ago a replica that is up may have sent its last
@@ -20,6 +23,7 @@ const maxLag = 2
 type replicaLinks struct {
 	listed    int    // in any state, except those of tools
 	up        int    // of those, the ones that acknowledge writes
+	loading   int    // the online ones that have acknowledged nothing
 	addresses int    // of those that are listed
 	unlisted  int    // counted in connected_slaves, but not described
 	tool      string // the address of an online follower that is no server, or ""
@@ -58,13 +62,28 @@ func readLinks(info map[string]string) replicaLinks {
 		}
 		links.listed++
 		addresses[ip+":"+port] = true
-		loading := found[4] == "0" && info["master_repl_offset"] != "0" // it has acknowledged nothing
-		if lag, _ := strconv.Atoi(found[5]); online && !loading && lag <= maxLag {
+		switch lag, _ := strconv.Atoi(found[5]); {
+		case !online || lag > maxLag:
+		case found[4] == "0" && info["master_repl_offset"] != "0":
+			links.loading++
+		default:
 			links.up++
 		}
 	}
 	links.addresses = len(addresses)
 	return links
+}
+
+// recheckLoading returns info, or a later one if a replica seems to be loading its data.
+// One that has just reconnected looks the same until its first acknowledgement.
+func recheckLoading(ctx context.Context, c redis.UniversalClient, info map[string]string) map[string]string {
+	if readLinks(info).loading > 0 {
+		sched.Sleep(ctx, maxLag*time.Second)
+		if text, err := c.Info(ctx, "replication").Result(); err == nil {
+			return parseInfo(text)
+		}
+	}
+	return info
 }
 
 // knownReplicas is what Sentinel or the cluster reports about a primary's replicas.
