@@ -9,6 +9,7 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
+	"github.com/lock/lock/internal/schema"
 )
 
 // An outageLog remembers which outages have been logged, so that each is logged
@@ -37,7 +38,7 @@ func (o *outageLog) isNewPeriod(r *result) bool {
 // replicas that p asks for.
 func (c *Coordinator) logOutage(p *Request, r *result) {
 	switch {
-	case p.Key.Durability == nil, r.inconclusive, errors.Is(r.err, observe.ErrNotCounted):
+	case p.Key.Durability == nil, r.inconclusive, errors.Is(r.err, schema.ErrNotCounted):
 	case r.err == nil:
 		c.outages.unreplicated.Delete(c.primaryOf(p.Key.Lock))
 	case r.grace != nil:

@@ -7,16 +7,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/errwrap"
 )
 
 // NoGrants begins the warnings about a grace period and missing replicas.
 const NoGrants = "lock: no lock is granted"
-
-// ErrNotCounted is an ErrNotReplicated without a count of replicas, as after a redirect or
-// a failed WAIT. It is no sign that replicas are missing, so it causes no such warning.
-var ErrNotCounted = errwrap.Narrower(driver.ErrNotReplicated.Error(), driver.ErrNotReplicated)
 
 var handlerPanicked sync.Once // limits the report to one per process
 
