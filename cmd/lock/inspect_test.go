@@ -115,6 +115,21 @@ func TestWatchNameWithoutScan(t *testing.T) {
 	require.Zero(t, proxy.Count(redistest.Cmd("SCAN")))
 }
 
+func TestWatchMarksOnlyNewLease(t *testing.T) {
+	s := newShell(t)
+	l := s.locker()
+	s.hold(l, "j")
+	p := s.start(`exec lock watch --every 50ms j`)
+	s.await("output", "j  held by")
+	s.expect(`lock break -y j`, 0)
+	s.await("output", "broken")
+	require.NotContains(t, s.read("output"), "new lease")
+	require.NoError(t, s.server.Client(t).Set(t.Context(), l.Key("j"), "another", time.Hour).Err())
+	s.await("output", "(new lease)")
+	p.press("\x03")
+	p.exits(0)
+}
+
 func TestListHintsAtPrefix(t *testing.T) {
 	s := newShortShell(t)
 	s.hold(s.locker(), "j")

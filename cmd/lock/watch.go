@@ -66,13 +66,29 @@ func printChanges(before, now snapshot, asJSON bool) (err error) {
 		case asJSON:
 			err = printJSON(e.json())
 		default:
-			_, err = fmt.Printf("%s  %s  %s\n", time.Now().Format(time.TimeOnly), quote(e.Name), change(e))
+			text := change(e)
+			if hasNewLease(before[id], e) {
+				text += " (new lease)"
+			}
+			_, err = fmt.Printf("%s  %s  %s\n", time.Now().Format(time.TimeOnly), quote(e.Name), text)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// hasNewLease reports whether a name that was already in use has gained a lease.
+// Without owners, nothing else in the output distinguishes a busy name from a stuck one.
+func hasNewLease(before, now entry) bool {
+	known := map[string]bool{}
+	for _, i := range before.leases() {
+		known[i.Token] = true
+	}
+	return before.inUse() && slices.ContainsFunc(now.leases(), func(i lock.Info) bool {
+		return i.Held && !known[i.Token]
+	})
 }
 
 // sameHolders reports whether a and b have the same leases in the same states.
