@@ -12,7 +12,7 @@ require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/client_model v0.6.3
 	github.com/redis/go-redis/v9 v9.24.1
-	github.com/lock/lock v0.0.0-20261231171027-8e764a1f2dd3
+	github.com/lock/lock v0.0.0-20270101054434-ab96e43d248b
 	github.com/stretchr/testify v1.12.1
 	go.yaml.in/yaml/v3 v3.0.5
 )
