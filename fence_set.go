@@ -2,7 +2,13 @@ package lock
 
 import (
 	"context"
+	"encoding"
+	"fmt"
+	"net"
+	"reflect"
+	"slices"
 	"strconv"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -15,6 +21,8 @@ import (
 // Set atomically writes value to a Redis key, unless a holder with a higher
 // fence has already written there. Like the command SET, it replaces any value
 // and TTL. A holder may write many times with one fence, also concurrently.
+// value can be of any type that go-redis accepts. Set copies it, so the caller
+// may reuse it after any result.
 //
 // Set guarantees only that a write never replaces one with a higher fence:
 //
@@ -44,6 +52,10 @@ func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, v
 	if err := checkLength("key", key, maxKey); err != nil {
 		return &Error{Op: "write", Name: key, Err: err}
 	}
+	value, err := copyValue(value)
+	if err != nil {
+		return &Error{Op: "write", Name: key, Err: err}
+	}
 	client := transport.NewBatcher(transport.New(rdb))
 	fill := func(m *transport.Message, args []any) []any {
 		return append(args, 2, key, schema.FenceMarkKey(key),
@@ -62,4 +74,29 @@ func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, v
 		err = redisstore.Unexpected(reply)
 	}
 	return opError("write", key, err)
+}
+
+// copyValue returns an argument that go-redis writes like value, but that shares no
+// memory with it. A command can outlive its caller, even halfway through its write.
+// The cases are in the order in which go-redis tests them.
+func copyValue(value any) (any, error) {
+	switch v := value.(type) {
+	case []byte:
+		return slices.Clone(v), nil
+	case time.Time, *time.Time: // go-redis formats these, although they are marshalers
+	case encoding.BinaryMarshaler:
+		data, err := v.MarshalBinary()
+		if err != nil {
+			return nil, fmt.Errorf("marshaling the value: %w", err)
+		}
+		return slices.Clone(data), nil // data may be the marshaler's own buffer
+	case net.IP:
+		return slices.Clone(v), nil
+	}
+	if v := reflect.ValueOf(value); v.Kind() == reflect.Pointer && !v.IsNil() {
+		pointer := reflect.New(v.Type().Elem())
+		pointer.Elem().Set(v.Elem())
+		return pointer.Interface(), nil
+	}
+	return value, nil
 }

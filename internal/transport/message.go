@@ -107,8 +107,8 @@ func (m *Message) noOp() []any {
 	return args
 }
 
-// blank drops the content of an argument, which may be a value of Fence.Set that
-// its caller has since reused. It keeps the common types, which a hook may assert.
+// blank drops the content of an argument, which may be a large value of Fence.Set.
+// It keeps the common types, which a hook may assert.
 func blank(arg any) any {
 	switch arg.(type) {
 	case int, int64, bool:
