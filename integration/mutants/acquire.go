@@ -25,8 +25,8 @@ var acquireMutants = []Mutant{
 	},
 	{
 		Name: "former head reuses the token that it has passed on",
-		File: "internal/coordinator/acquire.go",
-		Old:  "q.head = headState{}",
+		File: "internal/coordinator/head.go",
+		Old:  "*from = headState{}",
 		New:  "",
 
 		Package: coordinator, Run: "TestFormerHeadDoesNotReuseToken",

@@ -58,8 +58,7 @@ func (q *acquisition) barge() (g *lease.Grant, final bool, err error) {
 		}
 	}()
 	if l = q.tryFirst(q.waiting, &request, &own); l == nil {
-		a := own.attempt
-		a.barging = true
+		a := ownedAttempt{attempt: own.attempt, barging: true}
 		if l = a.retry(q.waiting); l == nil {
 			return nil, a.last.final, a.errs.explain(q.caller, q.waiting)
 		}

@@ -71,7 +71,7 @@ func (c *Coordinator) tryFirstSubscribed(ctx context.Context, p *Request, head *
 			a.sub.end()
 		}
 	}()
-	return a.try(ctx)
+	return (&ownedAttempt{attempt: &a}).try(ctx)
 }
 
 // tryWithFreeTTL makes the first try with Request.FreeTTL. If that fails, it
@@ -79,7 +79,7 @@ func (c *Coordinator) tryFirstSubscribed(ctx context.Context, p *Request, head *
 // token, because a delayed command could still give the old one FreeTTL.
 func (q *acquisition) tryWithFreeTTL() *lease.Lease {
 	l := q.tryFirst(q.waiting, q.req.withFreeTTL(), &q.head)
-	a := q.head.attempt
+	a := ownedAttempt{attempt: q.head.attempt}
 	if l == nil && a.last.unknown {
 		l = a.retry(q.waiting)
 	}

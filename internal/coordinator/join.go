@@ -25,7 +25,7 @@ func (q *acquisition) admitWaiters(l *lease.Lease) {
 		joining.Add(1)
 		return true
 	}, headState{kind: headAdmitsReader, joining: joining})
-	q.passHead(l.Key.Lock, headState{})
+	q.queue.pass(l.Key.Lock, headState{})
 	if joining.Count() == 0 {
 		return
 	}
@@ -55,7 +55,7 @@ func (q *acquisition) admitBatch(l *lease.Lease, b *batch) {
 		size = min(size, 2*b.size+1)
 	}
 	b.size = size
-	q.passHead(l.Key.Lock, headState{batch: b})
+	q.queue.pass(l.Key.Lock, headState{batch: b})
 	q.queue.dismissFirst(l.Key.Lock, size, headState{kind: headAdmitsBatch, batch: b})
 }
 
