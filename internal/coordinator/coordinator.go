@@ -15,7 +15,9 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
-const maxCleanups = 8 // limit on concurrent background cleanups per primary
+// maxCleanups limits the concurrent background cleanups per primary. A wait that
+// times out needs up to two, and a release can grant the lock to its entry until then.
+const maxCleanups = 16
 
 // A Coordinator acquires and releases the locks of a Locker and of the Lockers
 // derived from it. It is safe for concurrent use. Create one with [New].

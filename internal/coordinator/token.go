@@ -93,8 +93,9 @@ func (t *token) recordFailure(r *result) {
 	}
 }
 
-// recordGrant updates t after a try that found it in the key. A late grant counts
-// as in doubt, so that it is either retried or rolled back.
+// recordGrant updates t after a try that found it in the key. A late grant has to
+// be retried or rolled back, so it counts as in doubt. A token with a known entry is rolled
+// back anyway, and that rollback would keep waiting for a send that does not exist.
 func (t *token) recordGrant(r *result) {
 	switch {
 	case r.Token != "": // the store took the lock with a token of its own
@@ -104,7 +105,7 @@ func (t *token) recordGrant(r *result) {
 		t.inDoubt.Sends--
 	}
 	t.state, t.doubt = stateGranted, nil
-	if r.outcome == outcomeLate {
+	if r.outcome == outcomeLate && t.checked.Time.IsZero() {
 		t.inDoubt.Add(r.received)
 	}
 }

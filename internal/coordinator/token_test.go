@@ -70,7 +70,7 @@ func TestStepTable(t *testing.T) {
 			if before.entry != "" {
 				require.Equal(t, before.entry, next.entry, "%s: a token is queued once", cell)
 			}
-			inDoubt := outcome(o) == outcomeInDoubt || outcome(o) == outcomeLate
+			inDoubt := outcome(o) == outcomeInDoubt || (outcome(o) == outcomeLate && before.entry == "")
 			require.Equal(t, inDoubt, next.inDoubt.Sends == 1, cell)
 		}
 	}
