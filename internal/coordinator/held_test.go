@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -128,4 +129,31 @@ func TestInterruptedCheckKeepsHolderInError(t *testing.T) {
 		require.ErrorIs(t, waiter.Err, lock.ErrHeld)
 		require.ErrorContains(t, waiter.Err, "the owner")
 	})
+}
+
+// Calls with a deadline of 300 ms overlap, but often nobody else waits when one sends a command.
+func TestErrHeldEndsWhenRedisFreezesUnderShortCalls(t *testing.T) {
+	for _, gap := range []time.Duration{160 * ms, 200 * ms, 280 * ms} {
+		t.Run(gap.String(), func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				defer testenv.Release(t, testenv.Acquire(t, w.Direct(t), "n"))
+				l := w.Locker(t)
+				const freezes = 2 * time.Second
+				time.AfterFunc(freezes, w.Proxy.Silence)
+				var all sync.WaitGroup
+				for ; w.Elapsed() < freezes+10*time.Second; time.Sleep(gap) {
+					all.Go(func() {
+						_, err := l.Acquire(timeout(t, 300*ms), "n")
+						if w.Elapsed() < freezes {
+							assert.ErrorIs(t, err, lock.ErrHeld)
+						} else if w.Elapsed() > freezes+3*time.Second {
+							assert.NotErrorIs(t, err, lock.ErrHeld, "at %v", w.Elapsed())
+						}
+					})
+				}
+				all.Wait()
+				w.Proxy.Heal()
+			})
+		})
+	}
 }
