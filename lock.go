@@ -85,13 +85,14 @@ func (l *Locker) acquire(
 	if err := l.initRequest(ctx, &req, name); err != nil {
 		return nil, &Error{Op: "acquire", Name: name, Err: err}
 	}
-	req.Try = try
+	work := coordinator.LimitOf(parent)
+	req.Try, req.LimitsWork = try, work.IsSet()
 	g, err := l.requestGrant(ctx, &req)
 	if err != nil {
 		return nil, err
 	}
 	lk, cancel := newLock(l.core, g, ctx, parent)
-	lk.releaser.BeginHold(ctx)
+	lk.releaser.BeginHold(work)
 	lk.attach(cancel)
 	return lk, nil
 }

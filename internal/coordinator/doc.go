@@ -30,7 +30,7 @@
 // it try for leases of their own at once (join.go).
 //
 // Two rules keep an overloaded name serving. A caller that is too close to its
-// deadline lets others go first (late.go, order.go), and a try outlives a head
+// deadline lets others go first (late.go), and a try outlives a head
 // that gives up (flight.go). errors.go says which error a failed wait returns.
 //
 // # The token

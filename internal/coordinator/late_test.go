@@ -25,14 +25,16 @@ type grantLog struct {
 }
 
 func (g *grantLog) call(ctx context.Context, t *testing.T, l *lock.Locker, id string) {
-	g.calls.Go(func() {
-		assert.NoError(t, l.Do(ctx, "n", func(context.Context) error {
-			_, err := g.ids.Write([]byte(id))
-			time.Sleep(20 * ms)
-			return err
-		}), id)
-	})
+	g.calls.Go(func() { assert.NoError(t, l.Do(ctx, "n", g.work(id)), id) })
 	synctest.Wait()
+}
+
+func (g *grantLog) work(id string) func(context.Context) error {
+	return func(context.Context) error {
+		_, err := g.ids.Write([]byte(id))
+		time.Sleep(20 * ms)
+		return err
+	}
 }
 
 func (g *grantLog) order() string {
@@ -200,6 +202,49 @@ func TestReleaseInterruptedByDeadlineWarnsOnlyOfFailure(t *testing.T) {
 				testenv.Settle(t, l)
 				require.Equal(t, c.warnings, strings.Count(log.String(), "release failed"))
 				require.Empty(t, w.Mini.Keys())
+			})
+		})
+	}
+}
+
+// After a hold of 400 ms that used up its deadline, a caller of Do with a second is late from 500 ms on.
+func TestEstimateConcernsOnlyDeadlinesThatCoverWork(t *testing.T) {
+	type call func(ctx context.Context, l *lock.Locker, fn func(context.Context) error) error
+	do := func(ctx context.Context, l *lock.Locker, fn func(context.Context) error) error {
+		return l.Do(ctx, "n", fn)
+	}
+	doAll := func(ctx context.Context, l *lock.Locker, fn func(context.Context) error) error {
+		return l.DoAll(ctx, []string{"n"}, fn)
+	}
+	acquire := func(ctx context.Context, l *lock.Locker, fn func(context.Context) error) error {
+		return testenv.Must(l.Acquire(ctx, "n")).Do(fn)
+	}
+	acquireAll := func(ctx context.Context, l *lock.Locker, fn func(context.Context) error) error {
+		return testenv.Must(l.AcquireAll(ctx, []string{"n"}))[0].Do(fn)
+	}
+	for name, c := range map[string]struct {
+		holder, waiter call
+		want           string
+	}{
+		"Do": {do, do, "ba"}, "DoAll": {doAll, doAll, "ba"},
+		"Acquire holds": {acquire, do, "ab"}, "AcquireAll holds": {acquireAll, do, "ab"},
+		"Acquire waits": {do, acquire, "ab"}, "AcquireAll waits": {do, acquireAll, "ab"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				l, other := w.Locker(t), w.Direct(t)
+				lk := testenv.Acquire(t, other, "n")
+				time.AfterFunc(ms, func() { _ = lk.Release(context.Background()) })
+				require.NoError(t, c.holder(timeout(t, 400*ms), l, workFor(400*ms)))
+
+				second := testenv.Acquire(t, other, "n")
+				var log grantLog
+				log.calls.Go(func() { assert.NoError(t, c.waiter(timeout(t, time.Second), l, log.work("a"))) })
+				synctest.Wait()
+				log.call(t.Context(), t, l, "b")
+				time.Sleep(600 * ms)
+				testenv.Release(t, second)
+				require.Equal(t, c.want, log.order())
 			})
 		})
 	}

@@ -4,16 +4,17 @@ package coordinator
 
 import (
 	"container/list"
+	"maps"
 	"time"
 )
 
-// maxRememberedHolds bounds localQueue.holds.
-const maxRememberedHolds = 1024
+// maxEstimates bounds localQueue.estimates.
+const maxEstimates = 1024
 
 // A rank decides when a waiter is served.
 type rank struct {
 	position uint64 // rises from the front of the list to the back; zero until it is assigned
-	limit    timeLimit
+	limit    TimeLimit
 }
 
 // frontPosition is ahead of every waiter. It is for a head that has never queued.
@@ -39,7 +40,7 @@ func (kq *keyQueue[K, T]) firstOnTime() *localWaiter[K, T] {
 	s := &kq.skipped
 	for {
 		w := kq.after(s.now)
-		if w == nil || !w.limit.isLate(kq.hold) {
+		if w == nil || !w.limit.isLate(kq.estimate.expected) {
 			return w
 		}
 		if s.always == s.now && w.limit.isLate(0) {
@@ -115,34 +116,51 @@ func (q *localQueue[K, T]) firstOnTime(key string) (info K, found bool) {
 	return info, false
 }
 
-// recordHold updates the expectedHold of key. If many processes contend for a
+// setEstimate replaces the estimate. If it falls, waiters may no longer be late.
+func (kq *keyQueue[K, T]) setEstimate(e holdEstimate) {
+	if e.expected < kq.estimate.expected {
+		kq.skipped.now = kq.skipped.always
+	}
+	kq.estimate = e
+}
+
+// recordHold updates the estimate of key. If many processes contend for a
 // key, each one's queue is often empty, so the value is then kept beyond the queue.
-func (q *localQueue[K, T]) recordHold(key string, hold time.Duration, deadline time.Time, contended bool) {
+func (q *localQueue[K, T]) recordHold(key string, hold time.Duration, holder TimeLimit, contended bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	kq := q.byKey[key]
-	last, known := q.holds[key]
-	if kq != nil {
-		last = kq.hold
+	e, known := q.estimates[key]
+	if kq := q.byKey[key]; kq != nil {
+		e = kq.estimate.after(hold, holder)
+		kq.setEstimate(e)
+	} else {
+		e = e.after(hold, holder)
 	}
-	hold = expectedHold(last, hold, deadline)
-	if kq != nil {
-		if hold < last {
-			kq.skipped.now = kq.skipped.always
-		}
-		kq.hold = hold
+	if !known && contended && holder.IsSet() {
+		q.makeRoomLocked()
+	} else if !known {
+		return
 	}
-	if known || (contended && hold > 0) {
-		if q.holds == nil || (!known && len(q.holds) == maxRememberedHolds) {
-			q.holds = map[string]time.Duration{}
+	q.estimates[key] = e
+}
+
+// makeRoomLocked makes room for one more estimate. If possible, it keeps those of
+// overloaded names.
+func (q *localQueue[K, T]) makeRoomLocked() {
+	if len(q.estimates) == maxEstimates {
+		maps.DeleteFunc(q.estimates, func(_ string, e holdEstimate) bool { return e.expected == 0 })
+		if len(q.estimates) > maxEstimates/2 { // or the next search would come too soon
+			clear(q.estimates)
 		}
-		q.holds[key] = hold
+	}
+	if q.estimates == nil {
+		q.estimates = map[string]holdEstimate{}
 	}
 }
 
-// lastHold returns the estimate of recordHold, or zero. Only the head may call it.
-func (q *localQueue[K, T]) lastHold(key string) time.Duration {
+// expectedHold returns the estimate for key, or zero. Only the head may call it.
+func (q *localQueue[K, T]) expectedHold(key string) time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.byKey[key].hold
+	return q.byKey[key].estimate.expected
 }

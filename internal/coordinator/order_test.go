@@ -12,23 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func limitFromNow(d time.Duration) timeLimit { return timeLimit{time.Now().Add(d), d} }
+// spent is the limit of a holder whose deadline has passed.
+var spent = TimeLimit{deadline: time.Unix(1, 0), total: time.Second}
 
-func TestCallerBecomesLate(t *testing.T) {
-	const ms = time.Millisecond
-	for hold, at := range map[time.Duration]time.Duration{
-		0: 900 * ms, 66 * ms: 900 * ms, 68 * ms: 898 * ms, 332 * ms: 502 * ms, 334 * ms: 500 * ms, time.Hour: 500 * ms,
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			limit := limitFromNow(time.Second)
-			time.Sleep(at - 1)
-			require.False(t, limit.isLate(hold), "after a hold of %v", hold)
-			time.Sleep(time.Nanosecond)
-			require.True(t, limit.isLate(hold), "after a hold of %v", hold)
-			require.False(t, timeLimit{}.isLate(hold))
-		})
-	}
-}
+func limitFromNow(d time.Duration) TimeLimit { return TimeLimit{deadline: time.Now().Add(d), total: d} }
 
 // Waiters arrive, leave and return at random, while the hold changes.
 func TestLocalQueueChoosesAsFullSearchWould(t *testing.T) {
@@ -36,7 +23,6 @@ func TestLocalQueueChoosesAsFullSearchWould(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var q localQueue[int, int]
 		var all []*waiter
-		var hold time.Duration
 		var absent []rank
 		q.enter("k", 0, rank{})
 		enter := func(r rank) {
@@ -50,8 +36,7 @@ func TestLocalQueueChoosesAsFullSearchWould(t *testing.T) {
 			case len(all) <= rand.N(40):
 				enter(rank{limit: limitFromNow(rand.N(time.Second))})
 			case n < 3:
-				q.recordHold("k", rand.N(300*time.Millisecond), time.Now(), false)
-				hold = q.lastHold("k")
+				q.recordHold("k", rand.N(300*time.Millisecond), []TimeLimit{spent, spent, {}}[n], false)
 			case n < 6 && len(absent) > 0:
 				enter(absent[0])
 				absent = absent[1:]
@@ -63,7 +48,7 @@ func TestLocalQueueChoosesAsFullSearchWould(t *testing.T) {
 				all[i].removeLocked()
 				all = slices.Delete(all, i, i+1)
 			}
-			if len(all) > 0 {
+			if hold := q.expectedHold("k"); len(all) > 0 {
 				first := slices.IndexFunc(all, func(w *waiter) bool { return !w.limit.isLate(hold) })
 				require.Equal(t, all[max(first, 0)].position, q.nextLocked("k").position)
 			}
@@ -87,7 +72,7 @@ func TestLocalQueueDoesNotRevisitLateWaiters(t *testing.T) {
 			w := q.popIf("k", func(int) bool { return true })
 			require.Equal(t, i, w.info)
 			time.Sleep(time.Microsecond)
-			q.recordHold("k", time.Duration(i%2), time.Now(), false)
+			kq.setEstimate(holdEstimate{expected: time.Duration(i % 2)})
 			require.InDelta(t, i, waiterAt[int, int](kq.near(w.position)).info, 1)
 			w, _ = q.enter("k", i, w.rank)
 			require.Same(t, w, kq.after(kq.skipped.now))
@@ -95,36 +80,38 @@ func TestLocalQueueDoesNotRevisitLateWaiters(t *testing.T) {
 	})
 }
 
-func TestLocalQueueRemembersHoldsOfContendedKeys(t *testing.T) {
-	var q localQueue[int, int]
-	remembered := func() time.Duration {
-		q.enter("k", 0, rank{})
-		defer q.pass("k", 0)
-		return q.lastHold("k")
-	}
-	q.recordHold("k", time.Hour, time.Now(), false)
-	require.Zero(t, remembered())
-	q.recordHold("k", time.Minute, time.Now(), true)
-	for i := range maxRememberedHolds - 1 {
-		q.recordHold(strconv.Itoa(i), time.Hour, time.Now(), true)
-	}
-	require.Equal(t, time.Minute, remembered())
-	q.recordHold("k", time.Second, time.Now(), false)
-	require.Equal(t, time.Second, remembered())
-	q.recordHold("one too many", time.Hour, time.Now(), true)
-	require.Zero(t, remembered())
+// remembered returns the estimate that a new head of key finds.
+func remembered(q *localQueue[int, int], key string) time.Duration {
+	q.enter(key, 0, rank{})
+	defer q.pass(key, 0)
+	return q.expectedHold(key)
 }
 
-func TestOnlyHolderNearDeadlineRaisesLastHold(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+func TestLocalQueueRemembersEstimatesOfContendedKeys(t *testing.T) {
+	var q localQueue[int, int]
+	q.recordHold("k", time.Hour, spent, false)
+	require.Zero(t, remembered(&q, "k"))
+	q.recordHold("k", time.Minute, spent, true)
+	require.Equal(t, time.Minute, remembered(&q, "k"))
+	q.recordHold("k", time.Second, TimeLimit{}, false)
+	require.Equal(t, time.Second, remembered(&q, "k"))
+	q.recordHold("no deadline", time.Minute, TimeLimit{}, true)
+	require.Len(t, q.estimates, 1)
+}
+
+func TestLocalQueueLimitsEstimates(t *testing.T) {
+	for overloaded, kept := range map[int]int{maxEstimates / 2: maxEstimates / 2, maxEstimates/2 + 1: 0} {
 		var q localQueue[int, int]
-		q.enter("k", 0, rank{})
-		for _, c := range []struct{ hold, spare, want time.Duration }{
-			{400, 100, 0}, {400, 99, 400}, {320, 320, 320}, {400, 1600, 320}, {400, 1601, 300},
-		} {
-			q.recordHold("k", c.hold, time.Now().Add(c.spare), false)
-			require.Equal(t, c.want, q.lastHold("k"))
+		for i := range maxEstimates {
+			holder := limitFromNow(time.Hour)
+			if i < overloaded {
+				holder = spent
+			}
+			q.recordHold(strconv.Itoa(i), time.Second, holder, true)
 		}
-		require.EqualValues(t, 150, expectedHold(160, 400, time.Time{}))
-	})
+		require.Len(t, q.estimates, maxEstimates)
+		q.recordHold("one too many", time.Second, spent, true)
+		require.Len(t, q.estimates, kept+1)
+		require.Equal(t, kept > 0, remembered(&q, "0") > 0)
+	}
 }

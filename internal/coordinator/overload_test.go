@@ -32,8 +32,7 @@ import (
 const (
 	ms = time.Millisecond
 
-	// Requests arrive until loadEnds. Results count from loadSettled on.
-	loadSettled, loadEnds = 5 * time.Second, 10 * time.Second
+	defaultWarmUp = 5 * time.Second
 )
 
 // A limitKind is what ends a request's wait after a second.
@@ -53,6 +52,8 @@ type load struct {
 	rate      int  // per second
 	even      bool // the arrivals are evenly spaced instead
 	work      time.Duration
+	varies    bool          // work is the mean of an exponential distribution instead
+	warmUp    time.Duration // results count after this time, and for as long again
 	roundTrip time.Duration
 	stall     time.Duration // a crashed holder has the name for this long
 	retries   int           // of a failed request, by its client
@@ -158,14 +159,18 @@ type tally struct{ completed, interrupted, failed atomic.Int64 }
 // run applies the load. Every refusal must match ErrHeld, and nothing may be logged.
 func (c load) run(t *testing.T) (completed, interrupted, failed float64) {
 	var sum tally
+	c.warmUp = cmp.Or(c.warmUp, defaultWarmUp)
 	synctest.Test(t, func(t *testing.T) {
 		var log testenv.LogBuffer
 		var all sync.WaitGroup
 		processes := c.start(t, &log)
 		random, start := rand.New(rand.NewPCG(1, 2)), time.Now()
-		for i := 0; time.Since(start) < loadEnds; i++ {
-			do := processes[random.IntN(len(processes))]
-			all.Go(func() { c.request(t, do, i, start, &sum) })
+		for i := 0; time.Since(start) < 2*c.warmUp; i++ {
+			do, one := processes[random.IntN(len(processes))], c
+			if c.varies {
+				one.work = time.Duration(float64(c.work) * random.ExpFloat64())
+			}
+			all.Go(func() { one.request(t, do, i, start, &sum) })
 			gap := float64(time.Second) / float64(c.rate)
 			if !c.even {
 				gap *= random.ExpFloat64()
@@ -175,15 +180,15 @@ func (c load) run(t *testing.T) (completed, interrupted, failed float64) {
 		all.Wait()
 		assert.Empty(t, log.String())
 	})
-	perSecond := func(n *atomic.Int64) float64 { return float64(n.Load()) / (loadEnds - loadSettled).Seconds() }
+	perSecond := func(n *atomic.Int64) float64 { return float64(n.Load()) / c.warmUp.Seconds() }
 	completed, interrupted, failed = perSecond(&sum.completed), perSecond(&sum.interrupted), perSecond(&sum.failed)
-	t.Logf("%v: %.1f completed, %.1f interrupted, %.1f failed", c, completed, interrupted, failed)
+	t.Logf("%v: %.2f completed, %.1f interrupted, %.1f failed", c, completed, interrupted, failed)
 	return completed, interrupted, failed
 }
 
 func (c load) request(t *testing.T, do doFunc, i int, start time.Time, sum *tally) {
 	count := func(n *atomic.Int64) {
-		if d := time.Since(start); d >= loadSettled && d < loadEnds {
+		if d := time.Since(start); d >= c.warmUp && d < 2*c.warmUp {
 			n.Add(1)
 		}
 	}
@@ -274,6 +279,25 @@ func TestOverloadedNameCompletesSlowWork(t *testing.T) {
 		c.check(t, c.kind == "basic", func(t *testing.T, c load) {
 			completed, _, _ := c.run(t)
 			require.GreaterOrEqual(t, completed, 0.8*capacity)
+		})
+	}
+}
+
+// Each Locker learns only from its own holds, and forgets. The load is three times the capacity.
+func TestOverloadedNameKeepsCompletingSlowWork(t *testing.T) {
+	for c, share := range map[load]float64{
+		{lockers: 2, rate: 15, work: 200 * ms}:                0.85,
+		{lockers: 10, rate: 15, work: 200 * ms}:               0.85,
+		{lockers: 30, rate: 15, work: 200 * ms}:               0.85,
+		{lockers: 100, rate: 15, work: 200 * ms}:              0.75,
+		{lockers: 3, rate: 15, work: 200 * ms, varies: true}:  0.85,
+		{lockers: 30, rate: 15, work: 200 * ms, varies: true}: 0.85,
+		{lockers: 10, rate: 9, work: 330 * ms}:                0.85,
+	} {
+		c.kind, c.limit, c.warmUp = "basic", byDeadline, time.Minute
+		c.check(t, c.lockers == 2, func(t *testing.T, c load) {
+			completed, _, _ := c.run(t)
+			require.GreaterOrEqual(t, completed*c.work.Seconds(), share)
 		})
 	}
 }

@@ -22,6 +22,8 @@ type Request struct {
 	StopAt    string            // the ID of a holder that ends the wait with ErrStopped; optional
 	OnWait    func()            // optional; called at least once if the caller has to wait
 
+	LimitsWork bool // the deadline of the caller's context also covers its work: see late.go
+
 	MaxWait time.Duration   // see lock.WithMaxWait
 	Caller  context.Context // with MaxWait, the caller's own context; else nil
 
