@@ -2,7 +2,9 @@ package coordinator_test
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -189,8 +191,8 @@ func TestReleaseInterruptedByDeadlineWarnsOnlyOfFailure(t *testing.T) {
 		left           time.Duration
 		lost, warnings int // replies, and lines in the log
 	}{
-		"not overdue":     {229 * ms, 1, 0},
-		"overdue":         {251 * ms, 1, 1},
+		"short deadline":  {229 * ms, 1, 0},
+		"long deadline":   {900 * ms, 1, 0},
 		"retry fails too": {229 * ms, 3, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -203,6 +205,42 @@ func TestReleaseInterruptedByDeadlineWarnsOnlyOfFailure(t *testing.T) {
 				require.Equal(t, c.warnings, strings.Count(log.String(), "release failed"))
 				require.Empty(t, w.Mini.Keys())
 			})
+		})
+	}
+}
+
+// Far more releases are interrupted than can be retried before their keys expire.
+func TestInterruptedReleaseWarnsIfNeverRetried(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		const holders = 100
+		var log testenv.LogBuffer
+		l := w.Locker(t, lock.WithTTL(2*time.Second), lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		time.AfterFunc(50*ms, w.Proxy.Silence)
+		var all sync.WaitGroup
+		for i := range holders {
+			all.Go(func() { assert.NoError(t, l.Do(timeout(t, 500*ms), strconv.Itoa(i), workFor(100*ms))) })
+		}
+		all.Wait()
+		testenv.Settle(t, l)
+		synctest.Wait()
+		require.Equal(t, holders, strings.Count(log.String(), "release failed"))
+		require.Contains(t, log.String(), "no retry began in time")
+	})
+}
+
+// The waiter's call ends 600 ms after a release that got no reply, and was interrupted after the given time.
+func TestInterruptedReleaseCountsAsHolderUntilOverdue(t *testing.T) {
+	for after, want := range map[time.Duration]bool{229 * ms: true, 251 * ms: false} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := w.Locker(t, lock.WithMaxHandoffs(0))
+			lk := testenv.Acquire(t, l, "n")
+			time.AfterFunc(time.Second, func() {
+				w.Proxy.Silence()
+				assert.ErrorIs(t, lk.Release(timeout(t, after)), lock.ErrUnknown)
+			})
+			_, err := l.Acquire(timeout(t, 1600*ms), "n")
+			require.Equal(t, want, errors.Is(err, lock.ErrHeld), "%v", err)
+			w.Proxy.Heal()
 		})
 	}
 }
