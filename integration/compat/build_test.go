@@ -24,12 +24,13 @@ const (
 	clockRelease    = "b0aec6b" // clock fences that keep rising after a flush
 	majorityRelease = "6becaa9" // the majority key
 	strictRelease   = "e93081a" // grace periods and majorities for semaphores and read-write locks
+	overloadRelease = "4eb97de" // waiters that move to the back of the queue
 	current         = "current"
 )
 
 var releases = []string{
 	basicRelease, extendedRelease, durableRelease, claimsRelease, progressRelease, clockRelease, majorityRelease,
-	strictRelease,
+	strictRelease, overloadRelease,
 }
 
 var onlyLast = flag.Bool("last-release", false, "skip the tests that need an earlier release than the last")
