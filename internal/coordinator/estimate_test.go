@@ -25,11 +25,12 @@ func TestCallerBecomesLate(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			limit := limitFromNow(time.Second)
 			limit.waitOnly = c.waitOnly
+			e := holdEstimate{expected: c.hold, confirmed: time.Now()}
 			time.Sleep(c.at - 1)
-			require.False(t, limit.isLate(c.hold), "%+v", c)
+			require.False(t, limit.isLate(e), "%+v", c)
 			time.Sleep(time.Nanosecond)
-			require.True(t, limit.isLate(c.hold), "%+v", c)
-			require.False(t, TimeLimit{}.isLate(c.hold))
+			require.True(t, limit.isLate(e), "%+v", c)
+			require.False(t, TimeLimit{}.isLate(e))
 		})
 	}
 }
@@ -64,24 +65,15 @@ func TestEstimateAfterHold(t *testing.T) {
 	require.Equal(t, holdEstimate{expected: 150, previous: 400}, holdEstimate{expected: 160}.after(400, TimeLimit{}))
 }
 
-func TestEstimateExpiresWithoutConfirmation(t *testing.T) {
+// A caller with a short limit does not take the estimate from those with a longer one.
+func TestEstimateExpiresForEachCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var q localQueue[int, int]
-		q.enter("k", 0, rank{})
-		seenBy := func(caller TimeLimit) time.Duration {
-			q.enter("k", 0, rank{limit: caller})
-			return q.expectedHold("k")
-		}
-		q.recordHold("k", time.Minute, spent, false)
-		time.Sleep(35 * time.Second)
-		q.recordHold("k", time.Second, limitFromNow(time.Hour), false)
-		require.Equal(t, time.Second, seenBy(limitFromNow(time.Second)))
+		e := holdEstimate{}.after(time.Hour, spent)
+		time.Sleep(29 * time.Second)
+		e = e.after(time.Hour, limitFromNow(time.Hour)) // confirms nothing
+		require.Equal(t, time.Second/2, limitFromNow(time.Second).untilLate(e))
 		time.Sleep(time.Millisecond)
-		waitOnly := limitFromNow(time.Second)
-		waitOnly.waitOnly = true
-		for _, other := range []TimeLimit{{}, waitOnly, limitFromNow(2 * time.Second)} {
-			require.Equal(t, time.Second, seenBy(other))
-		}
-		require.Zero(t, seenBy(limitFromNow(time.Second)))
+		require.Equal(t, time.Second*9/10, limitFromNow(time.Second).untilLate(e))
+		require.Equal(t, time.Second, limitFromNow(2*time.Second).untilLate(e))
 	})
 }

@@ -40,10 +40,10 @@ func (kq *keyQueue[K, T]) firstOnTime() *localWaiter[K, T] {
 	s := &kq.skipped
 	for {
 		w := kq.after(s.now)
-		if w == nil || !w.limit.isLate(kq.estimate.expected) {
+		if w == nil || !w.limit.isLate(kq.estimate) {
 			return w
 		}
-		if s.always == s.now && w.limit.isLate(0) {
+		if s.always == s.now && w.limit.inFinalPart() {
 			s.always = w.element
 		}
 		s.now = w.element
@@ -116,39 +116,35 @@ func (q *localQueue[K, T]) firstOnTime(key string) (info K, found bool) {
 	return info, false
 }
 
-// setEstimate replaces the estimate. If it falls, waiters may no longer be late.
-func (kq *keyQueue[K, T]) setEstimate(e holdEstimate) {
-	if e.expected < kq.estimate.expected {
-		kq.skipped.now = kq.skipped.always
-	}
-	kq.estimate = e
-}
-
 // recordHold updates the estimate of key. If many processes contend for a
 // key, each one's queue is often empty, so the value is then kept beyond the queue.
 func (q *localQueue[K, T]) recordHold(key string, hold time.Duration, holder TimeLimit, contended bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	e, known := q.estimates[key]
-	if kq := q.byKey[key]; kq != nil {
-		e = kq.estimate.after(hold, holder)
-		kq.setEstimate(e)
-	} else {
-		e = e.after(hold, holder)
+	kq := q.byKey[key]
+	last, known := q.estimates[key]
+	if kq != nil {
+		last = kq.estimate
 	}
-	if !known && contended && holder.IsSet() {
-		q.makeRoomLocked()
-	} else if !known {
-		return
+	next := last.after(hold, holder)
+	if kq != nil {
+		if next.expected < last.expected {
+			kq.skipped.now = kq.skipped.always
+		}
+		kq.estimate = next
 	}
-	q.estimates[key] = e
+	if known {
+		q.estimates[key] = next
+	} else if contended && holder.IsSet() {
+		q.rememberLocked(key, next)
+	}
 }
 
-// makeRoomLocked makes room for one more estimate. If possible, it keeps those of
+// rememberLocked adds an estimate. If it has to make room, it tries to keep those of
 // overloaded names.
-func (q *localQueue[K, T]) makeRoomLocked() {
+func (q *localQueue[K, T]) rememberLocked(key string, e holdEstimate) {
 	if len(q.estimates) == maxEstimates {
-		maps.DeleteFunc(q.estimates, func(_ string, e holdEstimate) bool { return e.expected == 0 })
+		maps.DeleteFunc(q.estimates, func(_ string, old holdEstimate) bool { return old.expected == 0 })
 		if len(q.estimates) > maxEstimates/2 { // or the next search would come too soon
 			clear(q.estimates)
 		}
@@ -156,11 +152,12 @@ func (q *localQueue[K, T]) makeRoomLocked() {
 	if q.estimates == nil {
 		q.estimates = map[string]holdEstimate{}
 	}
+	q.estimates[key] = e
 }
 
-// expectedHold returns the estimate for key, or zero. Only the head may call it.
-func (q *localQueue[K, T]) expectedHold(key string) time.Duration {
+// estimate returns the estimate of key. Only the head may call it.
+func (q *localQueue[K, T]) estimate(key string) holdEstimate {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.byKey[key].estimate.expected
+	return q.byKey[key].estimate
 }

@@ -48,8 +48,8 @@ func TestLocalQueueChoosesAsFullSearchWould(t *testing.T) {
 				all[i].removeLocked()
 				all = slices.Delete(all, i, i+1)
 			}
-			if hold := q.expectedHold("k"); len(all) > 0 {
-				first := slices.IndexFunc(all, func(w *waiter) bool { return !w.limit.isLate(hold) })
+			if e := q.estimate("k"); len(all) > 0 {
+				first := slices.IndexFunc(all, func(w *waiter) bool { return !w.limit.isLate(e) })
 				require.Equal(t, all[max(first, 0)].position, q.nextLocked("k").position)
 			}
 		}
@@ -72,7 +72,7 @@ func TestLocalQueueDoesNotRevisitLateWaiters(t *testing.T) {
 			w := q.popIf("k", func(int) bool { return true })
 			require.Equal(t, i, w.info)
 			time.Sleep(time.Microsecond)
-			kq.setEstimate(holdEstimate{expected: time.Duration(i % 2)})
+			q.recordHold("k", time.Duration(i%2), []TimeLimit{{}, spent}[i%2], false) // the estimate rises and falls
 			require.InDelta(t, i, waiterAt[int, int](kq.near(w.position)).info, 1)
 			w, _ = q.enter("k", i, w.rank)
 			require.Same(t, w, kq.after(kq.skipped.now))
@@ -84,7 +84,7 @@ func TestLocalQueueDoesNotRevisitLateWaiters(t *testing.T) {
 func remembered(q *localQueue[int, int], key string) time.Duration {
 	q.enter(key, 0, rank{})
 	defer q.pass(key, 0)
-	return q.expectedHold(key)
+	return q.estimate(key).expected
 }
 
 func TestLocalQueueRemembersEstimatesOfContendedKeys(t *testing.T) {

@@ -6,7 +6,7 @@ import "time"
 
 // isLate reports whether the queue head is late.
 func (a *ownedAttempt) isLate() bool {
-	return a.limit.IsSet() && a.limit.isLate(a.queue.expectedHold(a.request.Key.Lock))
+	return a.limit.IsSet() && a.limit.isLate(a.queue.estimate(a.request.Key.Lock))
 }
 
 // stepDownIfLate reports whether the head is late and should pass its attempt to
