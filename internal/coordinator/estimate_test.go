@@ -38,31 +38,33 @@ func TestCallerBecomesLate(t *testing.T) {
 // The holder's limit was 1000.
 func TestEstimateAfterHold(t *testing.T) {
 	for name, c := range map[string]struct {
-		expected, previous, hold, spare, want time.Duration
-		confirms                              bool
+		expected, longest, hold, spare, want time.Duration
+		confirms                             bool
 	}{
-		"ends before the final part":   {0, 500, 500, 101, 0, false},
-		"ends in the final part":       {0, 500, 500, 100, 500, true},
-		"fits":                         {0, 200, 200, 50, 0, true},
-		"does not fit":                 {0, 200, 200, 49, 200, true},
-		"twice the previous":           {0, 100, 200, 1, 200, true},
-		"over twice the previous":      {0, 100, 201, 1, 200, true},
-		"no previous":                  {0, 0, 900, 1, 900, true},
-		"short previous lowers none":   {300, 10, 400, 1, 300, true},
-		"short and completed":          {200, 200, 30, 1, 30, true},
-		"short but interrupted":        {200, 200, 30, 0, 200, true},
-		"decays with time to spare":    {160, 200, 200, 101, 150, false},
-		"kept in the final part":       {160, 200, 200, 100, 160, true},
-		"short hold lowers it at once": {160, 200, 20, 500, 20, false},
+		"ends before the final part":      {0, 500, 500, 101, 0, false},
+		"ends in the final part":          {0, 500, 500, 100, 500, true},
+		"fits":                            {0, 200, 200, 50, 0, true},
+		"does not fit":                    {0, 200, 200, 49, 200, true},
+		"twice the longest":               {0, 100, 200, 1, 200, true},
+		"over twice the longest":          {0, 100, 201, 1, 200, true},
+		"first hold":                      {0, 0, 900, 1, 900, true},
+		"above twice the longest already": {300, 10, 400, 1, 300, true},
+		"short and completed":             {200, 200, 40, 1, 40, true},
+		"short and interrupted":           {200, 200, 40, 0, 50, true},
+		"decays with time to spare":       {160, 200, 200, 101, 150, false},
+		"kept in the final part":          {160, 200, 200, 100, 160, true},
+		"short hold lowers it at once":    {160, 200, 20, 500, 20, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			holder := TimeLimit{deadline: time.Now().Add(c.spare), total: 1000}
-			e := holdEstimate{expected: c.expected, previous: c.previous}.after(c.hold, holder)
+			e := holdEstimate{expected: c.expected, longest: c.longest}.after(c.hold, holder)
 			require.Equal(t, c.want, e.expected, name)
 			require.Equal(t, c.confirms, !e.confirmed.IsZero(), name)
 		})
 	}
-	require.Equal(t, holdEstimate{expected: 150, previous: 400}, holdEstimate{expected: 160}.after(400, TimeLimit{}))
+	for hold, longest := range map[time.Duration]time.Duration{149: 150, 151: 151} {
+		require.Equal(t, holdEstimate{longest: longest}, holdEstimate{longest: 160}.after(hold, TimeLimit{}))
+	}
 }
 
 // A caller with a short limit does not take the estimate from those with a longer one.

@@ -92,7 +92,7 @@ func TestLocalQueueRemembersEstimatesOfContendedKeys(t *testing.T) {
 	q.recordHold("k", time.Hour, spent, false)
 	require.Zero(t, remembered(&q, "k"))
 	q.recordHold("k", time.Minute, spent, true)
-	require.Equal(t, time.Minute, remembered(&q, "k"))
+	require.Equal(t, withMargin(time.Minute), remembered(&q, "k"))
 	q.recordHold("k", time.Second, TimeLimit{}, false)
 	require.Equal(t, time.Second, remembered(&q, "k"))
 	q.recordHold("no deadline", time.Minute, TimeLimit{}, true)

@@ -56,7 +56,14 @@ type load struct {
 	warmUp    time.Duration // results count after this time, and for as long again
 	roundTrip time.Duration
 	stall     time.Duration // a crashed holder has the name for this long
-	retries   int           // of a failed request, by its client
+	others    otherCalls
+	retries   int // of a failed request, by its client
+}
+
+// otherCalls are quick calls that arrive beside those of a load, and are not counted.
+type otherCalls struct {
+	share    float64 // of all arrivals
+	deadline time.Duration
 }
 
 // A doFunc runs the function of the i-th request under the lock.
@@ -170,7 +177,11 @@ func (c load) run(t *testing.T) (completed, interrupted, failed float64) {
 			if c.varies {
 				one.work = time.Duration(float64(c.work) * random.ExpFloat64())
 			}
-			all.Go(func() { one.request(t, do, i, start, &sum) })
+			if c.others.share > 0 && random.Float64() < c.others.share {
+				all.Go(func() { _ = do(timeout(t, c.others.deadline), i, workFor(5*ms)) })
+			} else {
+				all.Go(func() { one.request(t, do, i, start, &sum) })
+			}
 			gap := float64(time.Second) / float64(c.rate)
 			if !c.even {
 				gap *= random.ExpFloat64()
@@ -296,6 +307,22 @@ func TestOverloadedNameKeepsCompletingSlowWork(t *testing.T) {
 	} {
 		c.kind, c.limit, c.warmUp = "basic", byDeadline, time.Minute
 		c.check(t, c.lockers == 2, func(t *testing.T, c load) {
+			completed, _, _ := c.run(t)
+			require.GreaterOrEqual(t, completed*c.work.Seconds(), share)
+		})
+	}
+}
+
+// Quick calls must not make a Locker forget that the other calls are slow.
+func TestOverloadedNameCompletesSlowWorkBesideQuickCalls(t *testing.T) {
+	for c, share := range map[load]float64{
+		{lockers: 1, rate: 30, work: 200 * ms, others: otherCalls{0.5, time.Second}}: 0.53,
+		{lockers: 3, rate: 30, work: 200 * ms, others: otherCalls{0.5, time.Second}}: 0.6,
+		{lockers: 1, rate: 17, work: 200 * ms, others: otherCalls{0.1, time.Second}}: 0.85,
+		{lockers: 3, rate: 31, work: 400 * ms, others: otherCalls{0.5, 6 * ms}}:      0.85,
+	} {
+		c.kind, c.limit, c.warmUp = "basic", byDeadline, 30*time.Second
+		c.check(t, c.lockers == 1 && c.rate == 30, func(t *testing.T, c load) {
 			completed, _, _ := c.run(t)
 			require.GreaterOrEqual(t, completed*c.work.Seconds(), share)
 		})
