@@ -44,8 +44,7 @@ import (
 //   - otherwise the client's error: Redis was unreachable or refused the
 //     command.
 //
-// A caller that is close to ctx's deadline lets other callers go first, because
-// they can still finish their work.
+// A caller that has almost reached ctx's deadline lets other callers go first.
 //
 // Acquire retries transient failures, with backoff, until the wait ends. It
 // returns permanent failures, such as a missing permission, at once.

@@ -121,15 +121,15 @@ func underClaim(ctx context.Context, l *lock.Locker, token string, fn func(conte
 	return cmp.Or(err, l.ReleaseClaim(context.WithoutCancel(ctx), "n", cmp.Or(token, claim.Token)))
 }
 
-// start returns the doFuncs of the load's processes, and begins any stall.
-func (c load) start(t *testing.T, log *testenv.LogBuffer) []doFunc {
+// servers starts the load's servers and begins any stall. It returns a function that connects a process.
+func (c load) servers(t *testing.T) (connect func(inline bool) []redis.UniversalClient) {
 	worlds := []*testenv.World{testenv.NewWorld(t, false)}
 	if c.kind == "Redlock" {
 		worlds = append(worlds, testenv.NewWorld(t, false), testenv.NewWorld(t, false))
 	} else {
 		worlds[0].Replicate(t)
 	}
-	connect := func(inline bool) (nodes []redis.UniversalClient) {
+	connect = func(inline bool) (nodes []redis.UniversalClient) {
 		for i, w := range worlds {
 			nodes = append(nodes, w.Proxy.Client(t, func(o *redis.Options) {
 				o.Addr, o.ContextTimeoutEnabled = o.Addr+strconv.Itoa(i), inline
@@ -148,7 +148,12 @@ func (c load) start(t *testing.T, log *testenv.LogBuffer) []doFunc {
 	for _, w := range worlds {
 		w.Proxy.Latency(cmp.Or(c.roundTrip, ms))
 	}
-	maxWait := 5 * time.Second
+	return connect
+}
+
+// start returns the doFuncs of the load's processes.
+func (c load) start(t *testing.T, log *testenv.LogBuffer) []doFunc {
+	connect, maxWait := c.servers(t), 5*time.Second
 	if c.limit == byMaxWait {
 		maxWait = time.Second
 	}

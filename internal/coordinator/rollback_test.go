@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -76,23 +75,31 @@ func TestSixteenRollbacksRunAtOnce(t *testing.T) {
 	})
 }
 
-// The waiter is cancelled while the reply that grants it the lock is on its way.
-func TestWaitReturnsAfterLateGrantToQueuedWaiter(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		lk := testenv.Acquire(t, w.Direct(t), "n")
-		l := w.Locker(t)
-		waiter := testenv.Wait(t, l, "n")
-		time.Sleep(3 * time.Second) // its grant now needs a confirmation
-		w.Client.AddHook(testenv.Hook(func(_ context.Context, cmd redis.Cmder, send func() error) error {
-			err := send()
-			if testenv.IsScript("enter", cmd.Args()) {
-				waiter.Cancel()
+// A holder releases, and its standby is cancelled at each moment of the grant that follows.
+// The standby has waited for so long that its grant needs a confirmation.
+func TestWaitReturnsWheneverStandbyIsCancelled(t *testing.T) {
+	for _, kind := range lockKinds {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			for i := range 2 * 8 { // two kinds of client, and eight halves of a round trip
+				synctest.Test(t, func(t *testing.T) {
+					c := load{kind: kind, roundTrip: 4 * ms}
+					connect := c.servers(t)
+					holder, _ := newProcess(t, kind, connect(true))
+					standby, l := newProcess(t, kind, connect(i%2 == 0))
+					ctx, cancel := context.WithCancel(t.Context())
+					defer cancel()
+					var standing sync.WaitGroup
+					require.NoError(t, holder(t.Context(), 1, func(context.Context) error {
+						standing.Go(func() { _ = standby(ctx, 2, workFor(0)) })
+						time.Sleep(3 * time.Second)
+						time.AfterFunc(ms+time.Duration(i/2)*2*ms, cancel)
+						return nil
+					}))
+					standing.Wait()
+					assert.NoError(t, l.Wait(timeout(t, time.Second)), "case %d", i)
+				})
 			}
-			return err
-		}))
-		testenv.Release(t, lk)
-		require.Nil(t, <-waiter.Result)
-		require.NoError(t, l.Wait(timeout(t, 100*ms)))
-		require.Empty(t, w.Mini.Keys())
-	})
+		})
+	}
 }

@@ -93,9 +93,9 @@ func (t *token) recordFailure(r *result) {
 	}
 }
 
-// recordGrant updates t after a try that found it in the key. A late grant has to
-// be retried or rolled back, so it counts as in doubt. A token with a known entry is rolled
-// back anyway, and that rollback would keep waiting for a send that does not exist.
+// recordGrant updates t after a try that found it in the key. A late grant counts
+// as in doubt, so that it is either retried or rolled back. The exception is a token
+// that a check has found queued: its rollback already expects one entry or key.
 func (t *token) recordGrant(r *result) {
 	switch {
 	case r.Token != "": // the store took the lock with a token of its own
