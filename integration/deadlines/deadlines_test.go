@@ -103,6 +103,9 @@ func TestKnownWorkloads(t *testing.T) {
 		"quick calls hang for 3 minutes": {
 			workload{classes: quickBesideSlow, disturbance: hang, lasts: 3 * time.Minute}, recoveryDeadlines,
 		},
+		"one of three Lockers hangs once": {
+			workload{classes: with(equals, func(c *class) { c.spread = true }), disturbance: hang}, 3,
+		},
 		"one of three hangs once": {workload{classes: equals, disturbance: hang}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {

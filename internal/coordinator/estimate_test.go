@@ -47,7 +47,7 @@ func TestEstimateAfterHold(t *testing.T) {
 		"does not fit":                    {0, 200, 200, 49, 200, true},
 		"twice the longest":               {0, 100, 200, 1, 200, true},
 		"over twice the longest":          {0, 100, 201, 1, 200, true},
-		"first hold":                      {0, 0, 900, 1, 900, true},
+		"first hold":                      {0, 0, 900, 1, 200, true},
 		"above twice the longest already": {300, 10, 400, 1, 300, true},
 		"short and completed":             {200, 200, 40, 1, 40, true},
 		"short and interrupted":           {200, 200, 40, 0, 50, true},
@@ -62,15 +62,28 @@ func TestEstimateAfterHold(t *testing.T) {
 			require.Equal(t, c.confirms, !e.confirmed.IsZero(), name)
 		})
 	}
-	for hold, longest := range map[time.Duration]time.Duration{149: 150, 151: 151} {
-		require.Equal(t, holdEstimate{longest: longest}, holdEstimate{longest: 160}.after(hold, TimeLimit{}))
+}
+
+func TestEstimateRemembersLongestHolds(t *testing.T) {
+	e := holdEstimate{longest: 160, longestCompleted: 160}
+	require.Equal(t, holdEstimate{longest: 150, longestCompleted: 150}, e.after(149, TimeLimit{}))
+	require.Equal(t, holdEstimate{longest: 151, longestCompleted: 151}, e.after(151, TimeLimit{}))
+	interrupted := e.after(400, spent)
+	require.EqualValues(t, 400, interrupted.longest)
+	require.EqualValues(t, 150, interrupted.longestCompleted)
+}
+
+func TestShortHoldLeavesMarginForUnevenWork(t *testing.T) {
+	for longestCompleted, want := range map[time.Duration]time.Duration{0: 200, 256: 240, 272: 250} {
+		e := holdEstimate{expected: 320, longestCompleted: longestCompleted}
+		require.Equal(t, want, e.after(200, TimeLimit{}).expected)
 	}
 }
 
 // A caller with a short limit does not take the estimate from those with a longer one.
 func TestEstimateExpiresForEachCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := holdEstimate{}.after(time.Hour, spent)
+		e := holdEstimate{longest: time.Hour}.after(time.Hour, spent)
 		time.Sleep(29 * time.Second)
 		e = e.after(time.Hour, limitFromNow(time.Hour)) // confirms nothing
 		require.Equal(t, time.Second/2, limitFromNow(time.Second).untilLate(e))

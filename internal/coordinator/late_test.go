@@ -125,7 +125,7 @@ func TestLateHeadKeepsEntryWithoutTimeToQueueAgain(t *testing.T) {
 	}
 }
 
-// After a hold of 400 ms, a caller with a second is late from 500 ms on.
+// After holds of 400 ms, a caller with a second is late from 500 ms on.
 func TestUnusedGrantIsNotAHold(t *testing.T) {
 	for name, unused := range map[string]func(*testing.T, *lock.Locker){
 		"claim": func(t *testing.T, l *lock.Locker) {
@@ -142,7 +142,9 @@ func TestUnusedGrantIsNotAHold(t *testing.T) {
 				defer testenv.Release(t, testenv.Acquire(t, other, "stuck"))
 				lk := testenv.Acquire(t, other, "n")
 				time.AfterFunc(ms, func() { _ = lk.Release(context.Background()) })
-				require.NoError(t, l.Do(timeout(t, 400*ms), "n", workFor(400*ms)))
+				for range 2 {
+					require.NoError(t, l.Do(timeout(t, 400*ms), "n", workFor(400*ms)))
+				}
 				unused(t, l)
 
 				second := testenv.Acquire(t, other, "n")
@@ -245,7 +247,7 @@ func TestInterruptedReleaseCountsAsHolderUntilOverdue(t *testing.T) {
 	}
 }
 
-// After a hold of 400 ms that used up its deadline, a caller of Do with a second is late from 500 ms on.
+// After holds of 400 ms that used up their deadlines, a caller of Do with a second is late from 500 ms on.
 func TestEstimateConcernsOnlyDeadlinesThatCoverWork(t *testing.T) {
 	type call func(ctx context.Context, l *lock.Locker, fn func(context.Context) error) error
 	do := func(ctx context.Context, l *lock.Locker, fn func(context.Context) error) error {
@@ -273,7 +275,9 @@ func TestEstimateConcernsOnlyDeadlinesThatCoverWork(t *testing.T) {
 				l, other := w.Locker(t), w.Direct(t)
 				lk := testenv.Acquire(t, other, "n")
 				time.AfterFunc(ms, func() { _ = lk.Release(context.Background()) })
-				require.NoError(t, c.holder(timeout(t, 400*ms), l, workFor(400*ms)))
+				for range 2 {
+					require.NoError(t, c.holder(timeout(t, 400*ms), l, workFor(400*ms)))
+				}
 
 				second := testenv.Acquire(t, other, "n")
 				var log grantLog

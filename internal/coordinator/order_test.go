@@ -91,10 +91,10 @@ func TestLocalQueueRemembersEstimatesOfContendedKeys(t *testing.T) {
 	var q localQueue[int, int]
 	q.recordHold("k", time.Hour, spent, false)
 	require.Zero(t, remembered(&q, "k"))
-	q.recordHold("k", time.Minute, spent, true)
-	require.Equal(t, withMargin(time.Minute), remembered(&q, "k"))
-	q.recordHold("k", time.Second, TimeLimit{}, false)
-	require.Equal(t, time.Second, remembered(&q, "k"))
+	q.recordHold("k", time.Millisecond, spent, true)
+	require.Equal(t, withMargin(time.Millisecond), remembered(&q, "k"))
+	q.recordHold("k", time.Microsecond, TimeLimit{}, false)
+	require.Equal(t, time.Microsecond, remembered(&q, "k"))
 	q.recordHold("no deadline", time.Minute, TimeLimit{}, true)
 	require.Len(t, q.estimates, 1)
 }

@@ -53,6 +53,7 @@ type load struct {
 	even      bool // the arrivals are evenly spaced instead
 	work      time.Duration
 	varies    bool          // work is the mean of an exponential distribution instead
+	uneven    time.Duration // every second request works this much longer
 	warmUp    time.Duration // results count after this time, and for as long again
 	roundTrip time.Duration
 	stall     time.Duration // a crashed holder has the name for this long
@@ -181,6 +182,8 @@ func (c load) run(t *testing.T) (completed, interrupted, failed float64) {
 			do, one := processes[random.IntN(len(processes))], c
 			if c.varies {
 				one.work = time.Duration(float64(c.work) * random.ExpFloat64())
+			} else if i%2 == 1 {
+				one.work += c.uneven
 			}
 			if c.others.share > 0 && random.Float64() < c.others.share {
 				all.Go(func() { _ = do(timeout(t, c.others.deadline), i, workFor(5*ms)) })
@@ -302,18 +305,20 @@ func TestOverloadedNameCompletesSlowWork(t *testing.T) {
 // Each Locker learns only from its own holds, and forgets. The load is three times the capacity.
 func TestOverloadedNameKeepsCompletingSlowWork(t *testing.T) {
 	for c, share := range map[load]float64{
-		{lockers: 2, rate: 15, work: 200 * ms}:                0.85,
-		{lockers: 10, rate: 15, work: 200 * ms}:               0.85,
-		{lockers: 30, rate: 15, work: 200 * ms}:               0.85,
-		{lockers: 100, rate: 15, work: 200 * ms}:              0.75,
-		{lockers: 3, rate: 15, work: 200 * ms, varies: true}:  0.85,
-		{lockers: 30, rate: 15, work: 200 * ms, varies: true}: 0.85,
-		{lockers: 10, rate: 9, work: 330 * ms}:                0.85,
+		{lockers: 2, rate: 15, work: 200 * ms}:                  0.85,
+		{lockers: 10, rate: 15, work: 200 * ms}:                 0.85,
+		{lockers: 30, rate: 15, work: 200 * ms}:                 0.85,
+		{lockers: 100, rate: 15, work: 200 * ms}:                0.75,
+		{lockers: 3, rate: 15, work: 200 * ms, varies: true}:    0.85,
+		{lockers: 30, rate: 15, work: 200 * ms, varies: true}:   0.85,
+		{lockers: 1, rate: 40, work: 200 * ms, uneven: 90 * ms}: 0.85,
+		{lockers: 3, rate: 40, work: 150 * ms, uneven: 60 * ms}: 0.85,
+		{lockers: 10, rate: 9, work: 330 * ms}:                  0.85,
 	} {
 		c.kind, c.limit, c.warmUp = "basic", byDeadline, time.Minute
 		c.check(t, c.lockers == 2, func(t *testing.T, c load) {
 			completed, _, _ := c.run(t)
-			require.GreaterOrEqual(t, completed*c.work.Seconds(), share)
+			require.GreaterOrEqual(t, completed*(c.work+c.uneven/2).Seconds(), share)
 		})
 	}
 }
