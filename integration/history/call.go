@@ -104,21 +104,37 @@ func (p *progress) doubts(c *call) (all []Window) {
 	if c.OwnToken { // nothing deletes it in the background
 		return []Window{{c.Called, c.settled + p.prompt() + c.TTL}}
 	}
-	cleanup := min(cleanupInterval+p.recovery(), c.TTL) + p.prompt()
+	cleaned := p.rolledBack(c)
 	for _, f := range p.faultsOf(c.Worker, c.wait()) {
 		// A command that was delayed arrives when the fault ends. By then its
 		// rollback may have ended, which takes a TTL.
 		if c.TTL <= f.length()+p.prompt() {
 			all = append(all, Window{f.To, f.To + p.prompt() + c.TTL})
 		}
-		all = append(all, Window{f.To, c.settled + cleanup})
+		all = append(all, Window{f.To, cleaned})
 		// One that was in flight as the fault began took the name if that was free.
 		start := Window{f.From - p.RoundTrip, f.From + p.RoundTrip}
 		if c.Called <= start.To && p.mayBeFree(c, start) {
-			all = append(all, Window{start.From, min(c.settled+cleanup, start.To+c.TTL)})
+			all = append(all, Window{start.From, min(cleaned, start.To+c.TTL)})
 		}
 	}
 	return all
+}
+
+// rolledBack returns when the rollback of a claim must have succeeded. It starts over
+// after each further fault that meets it.
+func (p *progress) rolledBack(c *call) time.Duration {
+	cleanup := min(cleanupInterval+p.recovery(), c.TTL) + p.prompt()
+	for from := c.settled; ; {
+		next := from
+		for _, f := range p.faultsOf(c.Worker, Window{from, from + cleanup}) {
+			next = max(next, f.To)
+		}
+		if next == from {
+			return from + cleanup
+		}
+		from = next
+	}
 }
 
 // mayBeFree reports whether known holders did not keep c out for all of w.
