@@ -172,7 +172,7 @@ func (s *Server) Client(tb testing.TB, opts ...func(*redis.Options)) *redis.Clie
 
 // Pause suspends the process. Its connections stay open, and the kernel still
 // accepts new ones.
-func (s *Server) Pause() { s.signal(syscall.SIGSTOP) }
+func (s *Server) Pause() { s.signal(SIGSTOP) }
 
 // Silence simulates a machine that has lost power: neither old nor new
 // connections get a reply. It pauses the process and fills its accept queue,
@@ -194,7 +194,7 @@ func (s *Server) Silence(tb testing.TB) {
 
 // Resume continues a paused process, which then handles what it has received
 // meanwhile.
-func (s *Server) Resume() { s.signal(syscall.SIGCONT) }
+func (s *Server) Resume() { s.signal(SIGCONT) }
 
 // signal panics if the process has exited, which is a mistake in the test.
 func (s *Server) signal(sig syscall.Signal) {
