@@ -1,8 +1,10 @@
 package transport
 
 import (
+	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -78,6 +80,17 @@ func (m *Message) Args() []any {
 		return m.noOp()
 	}
 	return args
+}
+
+// String returns the command and its result, for hooks that log them. Like Args, it
+// shows the no-op of a withdrawn message, whose reply would otherwise look like a grant.
+func (m *Message) String() string {
+	text := m.Cmder.String()
+	if m.marker.state.Load() != withdrawn {
+		return text
+	}
+	format := func(args []any) string { return redis.NewCmd(context.Background(), args...).String() }
+	return format(m.noOp()) + strings.TrimPrefix(text, format(m.Cmder.Args()))
 }
 
 // noOp returns a copy of the arguments that leaves no live key and changes no other.

@@ -216,6 +216,24 @@ func TestWithdrawnMessageLeavesHolderAlone(t *testing.T) {
 	mini.CheckGet(t, "k", "holder")
 }
 
+func TestMessageStringShowsWhatWasSent(t *testing.T) {
+	rdb := redistest.MiniClient(t, redistest.Mini(t))
+	for form, want := range map[string]string{
+		"SET":     "set k withdrawn pxat 1 nx: OK",
+		"EVAL":    "eval return 2 k k2 withdrawn 60000 : redis: nil",
+		"EVALSHA": "eval return 2 k k2 withdrawn 60000 : redis: nil",
+	} {
+		m := writes[form]("k")
+		require.Contains(t, m.String(), " token ")
+		require.True(t, m.Withdraw(), "String must not count as the write")
+		_ = rdb.Process(t.Context(), m)
+		require.Equal(t, want, m.String())
+	}
+	m := setNX("k")
+	require.NoError(t, rdb.Process(t.Context(), m))
+	require.Equal(t, "set k token px 60000 nx: OK", m.String())
+}
+
 // The caller of Fence.Set has returned, and may be changing its value.
 func TestWithdrawnMessageDropsCallersValues(t *testing.T) {
 	m := new(transport.Message)
