@@ -18,7 +18,7 @@ type options struct {
 	tls                                tlsOptions
 	prefix                             string
 	cluster, keys, json, help, version bool
-	verbatim                           bool
+	verbatim, verbose, held            bool
 
 	ttl, wait, grace, minHold, maxHold, every time.Duration
 	gracePeriod                               time.Duration
@@ -152,6 +152,7 @@ func (o *options) runFlags() []flagSpec {
 		{"permits", "", "N", "use a semaphore with N permits", setInt(&o.permits, 1, semaphore.Max)},
 		{"conflict-exit-code", "E", "N", "exit status if held (default 75); 0 is silent",
 			setExitStatus(&o.conflictStatus)},
+		{"verbose", "", "", "report the holder and the wait on standard error", setBool(&o.verbose)},
 		{"shell", "c", "LINE", "run LINE with /bin/sh instead of COMMAND", setString(&o.shell)},
 	}
 }
@@ -170,7 +171,10 @@ func (o *options) subcommands() []subcommand {
 		action: run, flags: o.runFlags(),
 	}, {
 		name: "ls", alias: "list", args: "[PATTERN]", maxArgs: 1,
-		summary: "list held locks, semaphores and read-write locks", details: patternDetails, action: list,
+		summary: "list the locks, semaphores and read-write locks in use", details: patternDetails,
+		action: list, flags: []flagSpec{
+			{"held", "", "", "omit names without a holder, such as done marks", setBool(&o.held)},
+		},
 	}, {
 		name: "show", alias: "inspect", args: "NAME", minArgs: 1, maxArgs: 1,
 		summary: "show the holders and waiters of a lock of any kind",

@@ -42,8 +42,12 @@ func list(ctx context.Context, o *options) error {
 		return table.Flush()
 	}
 	var p progress
-	stop := p.start()
+	omitted, stop := 0, p.start()
 	err = in.each(ctx, o.pattern(), func(e entry) error {
+		if o.held && !e.hasHolder() {
+			omitted++
+			return nil
+		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.found++
@@ -61,7 +65,7 @@ func list(ctx context.Context, o *options) error {
 	if err := cmp.Or(err, flush()); err != nil {
 		return err
 	}
-	if p.found == 0 && o.pattern() != "" {
+	if p.found+omitted == 0 && o.pattern() != "" {
 		in.suggest(ctx, o.pattern())
 	}
 	if o.json {
@@ -69,8 +73,11 @@ func list(ctx context.Context, o *options) error {
 	}
 	period := o.checkPeriod(ctx, in.client)
 	text := describePeriod(period, p.found == 0)
-	if p.found == 0 {
+	switch {
+	case p.found+omitted == 0:
 		text = "found no lock." + hintUnlessExplained(period) + " " + text
+	case p.found == 0:
+		text = "found no lock with a holder. Without --held, lock ls lists " + count(omitted, "name") + ". " + text
 	}
 	if text != "" {
 		warnf("%s", strings.Join(strings.Fields(text), " "))

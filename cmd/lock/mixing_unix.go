@@ -13,8 +13,8 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
-// mixingTimeout limits how long the warnings about mixing delay the command.
-const mixingTimeout = 2 * time.Second
+// warningTimeout limits how long a message delays the command once the lock is held.
+const warningTimeout = 2 * time.Second
 
 // warnOfMixing warns of a nested run, and if name is held or awaited as another
 // kind of lock. Call it after acquiring: of two runs that start together, one then
@@ -24,7 +24,7 @@ func (o *options) warnOfMixing(ctx context.Context, c redis.UniversalClient, nam
 	if o.verbatim || len(o.urls) > 1 { // a Redlock has only plain locks
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, mixingTimeout)
+	ctx, cancel := context.WithTimeout(ctx, warningTimeout)
 	go func() {
 		defer cancel()
 		// With -n, a run on a semaphore is meant to fail if no permit is free.

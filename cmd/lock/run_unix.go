@@ -41,7 +41,8 @@ func run(ctx context.Context, o *options) error {
 	}
 	stopReaping := reapOrphans()
 	defer stopReaping()
-	deadline := time.Now().Add(o.wait)
+	began := time.Now()
+	deadline := began.Add(o.wait)
 	clients, err := o.awaitRedis(ctx, deadline)
 	if err != nil {
 		return err
@@ -55,12 +56,17 @@ func run(ctx context.Context, o *options) error {
 		defer cancel()
 		_ = l.Wait(ctx)
 	}()
-	lk, err := o.acquire(ctx, l, name)
+	var lk *lock.Lock
+	if o.verbose {
+		lk, err = o.acquireVerbosely(ctx, l, name, began)
+	} else {
+		lk, err = o.acquire(ctx, l, name)
+	}
 	switch {
 	case err == nil:
 	case ctx.Err() != nil || exitStatus(err) != exitHeld:
 		return err
-	case o.conflictStatus == 0:
+	case o.conflictStatus == 0 && !o.verbose:
 		return nil
 	default:
 		return exitf(o.conflictStatus, "%v", err)
