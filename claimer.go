@@ -96,6 +96,9 @@ func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duratio
 	if err != nil {
 		err = c.explain(ctx, err)
 		if events != nil {
+			if !try {
+				events.waitEnded(ctx, err)
+			}
 			events.refused(ctx, err)
 		}
 		repanic(err)

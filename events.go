@@ -132,6 +132,14 @@ func (em *emitter) waiting(ctx context.Context) {
 	}
 }
 
+// waitEnded emits Waiting for a caller whose wait was already over when its first
+// command found the lock held. Otherwise its refusal would look like that of TryDo.
+func (em *emitter) waitEnded(ctx context.Context, err error) {
+	if errors.Is(err, ErrHeld) && !errors.Is(err, ErrDone) {
+		em.waiting(ctx)
+	}
+}
+
 // acquireDone emits Granted or Refused.
 func (em *emitter) acquireDone(ctx context.Context, g *lease.Grant, err error) {
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -36,6 +37,19 @@ func kinds(events []lock.Event) (all []lock.EventKind) {
 		all = append(all, e.Kind)
 	}
 	return all
+}
+
+func TestObserverSeesWaitThatEndsDuringFirstCommand(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		defer testenv.Release(t, testenv.Acquire(t, w.Direct(t), "n"))
+		l, drain := watched(w.Hooked(t, testenv.Hook(func(_ context.Context, _ redis.Cmder, send func() error) error {
+			time.Sleep(2 * time.Millisecond)
+			return send()
+		}), lock.WithMaxWait(time.Millisecond)))
+		_, err := l.Claim(t.Context(), "n", "token", time.Minute)
+		require.ErrorIs(t, err, lock.ErrHeld)
+		require.Equal(t, []lock.EventKind{lock.Waiting, lock.Refused}, kinds(drain(t)))
+	})
 }
 
 func TestObserverReceivesLifecycleEvents(t *testing.T) {

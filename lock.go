@@ -155,6 +155,9 @@ func (l *Locker) requestGrant(ctx context.Context, req *coordinator.Request) (*l
 	}
 	g, err := l.core.coordinator.Acquire(ctx, req)
 	if events != nil {
+		if !req.Try {
+			events.waitEnded(ctx, err)
+		}
 		events.acquireDone(ctx, g, err)
 	}
 	if err != nil {

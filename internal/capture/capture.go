@@ -5,14 +5,15 @@
 // wrapped, and observers rely on an event having the caller's own context. So the
 // copy is not part of the event. It is in a table while the observer runs.
 //
-// The exporters are separate modules, so [Caller], [Lookup] and [ReadSpan] must
-// stay compatible with their released versions.
+// The exporters are separate modules, so [Caller], [Lookup], [ReadSpan] and
+// [ServesHTTP] must stay compatible with their released versions.
 package capture
 
 import (
 	"context"
 	"reflect"
 	"sync"
+	"time"
 )
 
 // Caller is what the exporters need from a caller's context.
@@ -20,11 +21,19 @@ type Caller struct {
 	Done     <-chan struct{} // set only for a Waiting event
 	Election bool            // the lock is a leader election
 	Span     any             // from ReadSpan; this module does not import its type
+
+	// These are set only if the context has been cancelled.
+	Deadline time.Time // zero if it has none
+	HTTP     bool      // from ServesHTTP
 }
 
 // ReadSpan returns the span context in ctx, or nil. lockotel replaces it during
 // initialization. The result must not reference ctx.
 var ReadSpan = func(context.Context) any { return nil }
+
+// ServesHTTP reports whether ctx is that of a request to a net/http server. The
+// exporters replace it during initialization, so that this module need not link net/http.
+var ServesHTTP = func(context.Context) bool { return false }
 
 // electionKey is the context key that marks the named lock as a leader election.
 // The type is unnamed so that modules can share it without an import.
@@ -35,6 +44,10 @@ func Read(ctx context.Context, name string, waiting bool) Caller {
 	c := Caller{Election: ctx.Value(electionKey{name}) != nil, Span: ReadSpan(ctx)}
 	if waiting {
 		c.Done = ctx.Done()
+	}
+	if ctx.Err() == context.Canceled {
+		c.Deadline, _ = ctx.Deadline()
+		c.HTTP = ServesHTTP(ctx)
 	}
 	return c
 }
