@@ -19,7 +19,7 @@ type instruments struct {
 	wait, hold, slack                     metric.Float64Histogram
 	refusals, losses, cleanups, fallbacks metric.Int64Counter
 	renewalFailures, releaseFailures      metric.Int64Counter
-	gracePeriodHits, restores             metric.Int64Counter
+	gracePeriodHits, restores, timeouts   metric.Int64Counter
 	held, waiting                         metric.Int64UpDownCounter
 	oldestHold, oldestWait                metric.Float64ObservableGauge
 }
@@ -53,6 +53,8 @@ func (t *Telemetry) createInstruments() error {
 		slack: histogram("lock.renewal.slack", "1",
 			"Fraction of the TTL left when a renewal was confirmed.", slackBuckets),
 		refusals: counter("lock.refusals", "{lock}", "Failed acquisitions."),
+		timeouts: counter("lock.timeouts", "{caller}",
+			"Calls whose wait for a held lock ran out, excluding long-lived locks."),
 		losses:   counter("lock.losses", "{lock}", "Locks lost while held."),
 		cleanups: counter("lock.cleanups", "{caller}", "Background cleanups."),
 		fallbacks: counter("lock.fallbacks", "{caller}",
@@ -98,7 +100,7 @@ func (t *Telemetry) initGroup(group string) {
 		t.losses.Add(ctx, 0, t.attributes(group, errorKey.String(cause)))
 	}
 	for _, c := range []metric.Int64Counter{
-		t.cleanups, t.fallbacks, t.renewalFailures, t.releaseFailures, t.gracePeriodHits, t.restores,
+		t.cleanups, t.fallbacks, t.renewalFailures, t.releaseFailures, t.gracePeriodHits, t.restores, t.timeouts,
 	} {
 		c.Add(ctx, 0, attrs)
 	}
@@ -124,6 +126,9 @@ func (t *Telemetry) recordMetrics(ctx context.Context, e lock.Event) {
 		t.held.Add(ctx, 1, attrs)
 	case lock.Refused:
 		t.refusals.Add(ctx, 1, t.attributes(group, errorKey.String(errorType(e.Err))))
+		if t.tracker.timedOut(e) {
+			t.timeouts.Add(ctx, 1, attrs)
+		}
 	case lock.Renewed:
 		if slack, ok := t.tracker.slack(e); ok {
 			t.slack.Record(ctx, slack, attrs)

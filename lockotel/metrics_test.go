@@ -41,7 +41,7 @@ func newTelemetry(t *testing.T, opts ...lockotel.Option) (*lockotel.Telemetry, f
 
 func TestNewExportsZeros(t *testing.T) {
 	_, collect := newTelemetry(t)
-	require.Len(t, collect(), 12, "all but the histograms")
+	require.Len(t, collect(), 13, "all but the histograms")
 	require.Len(t, collect()["lock.losses"].(metricdata.Sum[int64]).DataPoints, 3)
 }
 
@@ -67,6 +67,22 @@ func TestObserveLossAfterRelease(t *testing.T) {
 	}
 	require.EqualValues(t, 1, losses)
 	require.Zero(t, collect()["lock.held"].(metricdata.Sum[int64]).DataPoints[0].Value)
+}
+
+// The tests of lockprom cover which calls count, since both exporters have the same tracker.
+func TestTimeoutsCountOnlyWaitsThatRanOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		telemetry, collect := newTelemetry(t)
+		store, noop := locktest.New(t), func(context.Context) error { return nil }
+		l := lock.NewWithStore(store, lock.WithObserver(telemetry.Observe), lock.WithMaxWait(time.Second))
+		store.Take("n", time.Minute)
+		for range 3 {
+			require.ErrorIs(t, l.Do(t.Context(), "n", noop), lock.ErrHeld)
+			require.ErrorIs(t, l.TryDo(t.Context(), "n", noop), lock.ErrHeld)
+		}
+		require.NoError(t, l.Wait(t.Context()))
+		require.EqualValues(t, 3, collect()["lock.timeouts"].(metricdata.Sum[int64]).DataPoints[0].Value)
+	})
 }
 
 func TestHistogramBoundsFitUnit(t *testing.T) {

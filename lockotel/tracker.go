@@ -4,6 +4,9 @@ package lockotel
 // depends on the other. A test compares the two.
 
 import (
+	"context"
+	"errors"
+	"net/http"
 	"strings"
 	"sync"
 	"time"
@@ -27,6 +30,10 @@ var (
 	}
 	slackBuckets = []float64{.05, .1, .2, .3, .4, .5, .6, .7, .8, .9, 1}
 )
+
+func init() {
+	capture.ServesHTTP = func(ctx context.Context) bool { return ctx.Value(http.ServerContextKey) != nil }
+}
 
 // callerOf returns what the Locker copied from e.Context during the call.
 func callerOf(e lock.Event) capture.Caller {
@@ -131,6 +138,23 @@ func (t *tracker) track(e lock.Event, group string) {
 
 func (t *tracker) isLongLived(e lock.Event) bool {
 	return callerOf(e).Election || t.longLived != nil && t.longLived(e.Name)
+}
+
+// timedOut reports whether a Refused event ends a call whose wait for a held lock ran
+// out. A failed wait ends DoAll too, so no call has two such events.
+//
+// A cancellation, as in a shutdown, is no timeout. But a client's timeout also reaches
+// a server that way: always in net/http, and in gRPC if it arrives just before the
+// deadline that the client has passed on.
+func (t *tracker) timedOut(e lock.Event) bool {
+	if !e.Waited || !errors.Is(e.Err, lock.ErrHeld) || errors.Is(e.Err, lock.ErrDone) || t.isLongLived(e) {
+		return false
+	}
+	if !errors.Is(e.Err, context.Canceled) || errors.Is(e.Err, context.DeadlineExceeded) {
+		return true
+	}
+	caller := callerOf(e)
+	return caller.HTTP || !caller.Deadline.IsZero() && caller.Deadline.Sub(e.At) < e.Took/10
 }
 
 // slack returns the fraction of the TTL that was left at a renewal, and whether

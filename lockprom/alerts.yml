@@ -1,5 +1,8 @@
 # Prometheus alerting rules. The runbooks are in docs/operations.md.
 #
+# The rules are for the metrics of lockprom. Some of lockotel's get the same names in
+# Prometheus, but with the label error_type for reason and cause. They must cause no false alarm.
+#
 # Each histogram is read in its classic form, or else in its native form. With
 # native histograms, also load native_histograms.yml. The two forms have different
 # buckets, so a value in the threshold's bucket may fire an alert with only one.
@@ -14,8 +17,8 @@ groups:
         # The second term catches a loss before the series was first scraped.
         expr: |
           sum by (job, group, cause) (
-            increase(lock_losses_total{cause!="broken"}[5m]) > 0
-            or (lock_losses_total{cause!="broken"} > 0
+            increase(lock_losses_total{cause!="broken",error_type!="broken"}[5m]) > 0
+            or (lock_losses_total{cause!="broken",error_type!="broken"} > 0
                 unless last_over_time(lock_losses_total[1d] offset 5m))
           )
         labels:
@@ -28,20 +31,21 @@ groups:
         # Callers wait or fail now, and did so two minutes ago. In between, no process
         # of the job has acquired or held a lock. If nearly all failures are ErrHeld,
         # another job holds it. The last term keeps that case quiet during a failover.
+        # The term with "on" requires lockprom, since lockotel's grants have another name.
         expr: |
           (
             sum by (job, group) (lock_waiting) > 0
-            or sum by (job, group) (rate(lock_refusals_total{reason!="held"}[2m])) > 0
+            or sum by (job, group) (rate(lock_refusals_total{reason=~"unknown|error"}[2m])) > 0
           ) and (
             sum by (job, group) (lock_waiting offset 2m) > 0
-            or sum by (job, group) (rate(lock_refusals_total{reason!="held"}[2m] offset 2m)) > 0
-          )
+            or sum by (job, group) (rate(lock_refusals_total{reason=~"unknown|error"}[2m] offset 2m)) > 0
+          ) and on (job, group) lock_refusals_total{reason="held"}
           unless sum by (job, group) (rate(lock_wait_seconds_count[2m]) or lock_wait_seconds:count_rate2m) > 0
           unless sum by (job, group) (max_over_time(lock_held[2m])) > 0
           unless sum by (job, group) (rate(lock_refusals_total{reason="held"}[2m]))
-            / sum by (job, group) (rate(lock_refusals_total[2m])) >= 0.99
+            / sum by (job, group) (rate(lock_refusals_total{reason!=""}[2m])) >= 0.99
           unless sum by (job, group) (rate(lock_refusals_total{reason="held"}[2m] offset 2m))
-            / sum by (job, group) (rate(lock_refusals_total[2m] offset 2m)) >= 0.99
+            / sum by (job, group) (rate(lock_refusals_total{reason!=""}[2m] offset 2m)) >= 0.99
         for: 2m
         labels:
           severity: critical
@@ -72,19 +76,18 @@ groups:
           description: The slowest renewals leave under a third of the TTL. Check Redis latency and CPU throttling.
           runbook: docs/operations.md#lockrenewalslate
       - alert: LockWaitsLong
-        # The first half finds callers that run out of time. The rate of refusals times the
-        # oldest wait is 0.5 or more if there is always such a caller. TryDo and DoAll count
-        # ErrHeld too, so there must also be more waiters than succeed, whose average number
-        # is the rate of lock_wait_seconds_sum.
+        # The first half finds timeouts that are not rare: more than one a second, or one
+        # per thousand calls. There must also be one for every 20 grants after a wait.
         #
-        # The second half finds long waits that succeed. Both halves use the oldest wait
-        # to ignore standby leaders, and waits that are over.
+        # The second half finds long waits that succeed. It uses the oldest wait to ignore
+        # standby leaders, and waits that are over.
         expr: |
           (
-            sum by (job, group) (rate(lock_refusals_total{reason="held"}[2m]))
-              * (avg_over_time((max by (job, group) (lock_oldest_wait_seconds))[3m:15s]) > 0.4) > 0.4
-            unless sum by (job, group) (avg_over_time(lock_waiting[5m]))
-              < 1.05 * sum by (job, group) (rate(lock_wait_seconds_sum[5m]) or lock_wait_seconds:sum_rate5m)
+            sum by (job, group) (rate(lock_timeouts_total[2m])) > clamp_max(0.001 * sum by (job, group) (
+              rate(lock_wait_seconds_count[2m]) or lock_wait_seconds:count_rate2m
+              or rate(lock_refusals_total{reason!=""}[2m])), 1)
+            unless sum by (job, group) (rate(lock_timeouts_total[2m])) < 0.05 * sum by (job, group) (
+              rate(lock_wait_seconds_count{from!="free"}[2m]) or lock_wait_seconds:count_rate2m{from!="free"})
           ) or (
             histogram_quantile(0.99, sum by (job, group, le) (rate(lock_wait_seconds_bucket[10m])))
             or histogram_quantile(0.99, sum by (job, group) (rate(lock_wait_seconds[10m])))
@@ -110,7 +113,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }} has held or waited for a lock for {{ $value | humanizeDuration }}"
-          description: Find the holder with "lock ls". If this is expected, exclude the lock with WithLongLived.
+          description: Find the holder with "lock ls --held". If this is expected, exclude the lock with WithLongLived.
           runbook: docs/operations.md#lockstuck
       - alert: LockOutcomesUnknown
         # A few failures are normal: callers that cancel are counted too.

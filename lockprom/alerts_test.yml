@@ -108,221 +108,58 @@ tests:
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
 
-  # The following values are based on samples of two Lockers that hold one name for
-  # 100 ms at a time. The first four overloads last from minute 5 to minute 18.
-  - name: LockWaitsLong, broken, an overload with a WithMaxWait of 1 s
+  # These pairs lie on both sides of a threshold. workloads_test.go has the metrics of real Lockers.
+  - name: LockWaitsLong, healthy, 49 timeouts per 1,000 grants after a wait
     interval: 1m
     input_series:
-      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0x5 520+520x12 6760x11}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x5 615+615x12 7995x11}
-      - {series: 'lock_waiting{job="app"}', values: 0x5 19x12 0x11}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x5 0.94x12 0x11}
-    promql_expr_test:
-      - {expr: *fired, eval_time: 15m, exp_samples: []}
-      - {expr: *fired, eval_time: 18m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
-
-  - name: LockWaitsLong, broken, an overload with a deadline of 1 s
-    interval: 1m
-    input_series:
-      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0x5 430+430x12 5590x11}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x5 590+590x12 7670x11}
-      - {series: 'lock_waiting{job="app"}', values: 0x5 17x12 0x11}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x5 0.92x12 0x11}
-    promql_expr_test:
-      - {expr: *fired, eval_time: 15m, exp_samples: []}
-      - {expr: *fired, eval_time: 18m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
-
-  - name: LockWaitsLong, broken, an overload with a WithMaxWait of 5 s
-    interval: 1m
-    input_series:
-      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0x5 2940+2940x12 38220x11}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x5 10350+10350x12 134550x11}
-      - {series: 'lock_waiting{job="app"}', values: 0x5 900x12 0x11}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x5 5x12 0x11}
-    promql_expr_test:
-      - {expr: *fired, eval_time: 15m, exp_samples: []}
-      - {expr: *fired, eval_time: 18m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
-
-  - name: LockWaitsLong, broken, an overload with a WithMaxWait of 1 min
-    interval: 1m
-    input_series:
-      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0x5 12000+35400x12 436800x11}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x6 600+1200x11 13800x11}
-      - {series: 'lock_waiting{job="app"}', values: 0x5 1200 1800x11 0x11}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x5 40 60x11 0x11}
-    promql_expr_test:
-      - {expr: *fired, eval_time: 15m, exp_samples: []}
-      - {expr: *fired, eval_time: 18m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
-
-  - name: LockWaitsLong, healthy, an overload ends after eight minutes
-    interval: 1m
-    input_series:
-      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0x5 2940+2940x7 23520x16}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x5 10350+10350x7 82800x16}
-      - {series: 'lock_waiting{job="app"}', values: 0x5 900x7 0x16}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x5 5x7 0x16}
+      - {series: 'lock_timeouts_total{job="app"}', values: 0+49x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+49x30}
+      - {series: 'lock_wait_seconds_count{job="app",from="passed"}', values: 0+1000x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: []}
 
-  - name: LockWaitsLong, healthy, an overload ends after six minutes, and TryDo is still refused
+  - name: LockWaitsLong, broken, 51 timeouts per 1,000 grants after a wait
     interval: 1m
     input_series:
-      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0x5 2940+2940x5 17640x18}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+810x5 15210+11160x5 71820+810x18}
-      - {series: 'lock_waiting{job="app"}', values: 0x5 900x5 0x18}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x5 5x5 0x18}
-    promql_expr_test:
-      - {expr: *fired, eval_time: 30m, exp_samples: []}
-
-  - name: LockWaitsLong, healthy, a failover while TryDo is refused
-    interval: 1m
-    input_series:
-      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0x5 900+900x1 1800x22}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+810x5 4960+910x1 6680+810x22}
-      - {series: 'lock_waiting{job="app"}', values: 0x5 300x1 0x22}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x5 15x1 0x22}
-    promql_expr_test:
-      - {expr: *fired, eval_time: 30m, exp_samples: []}
-
-  - name: LockWaitsLong, broken, every wait runs out, in two processes by turns
-    interval: 1m
-    input_series:
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+60x15}
-      - {series: 'lock_waiting{job="app"}', values: 1x15}
-      - {series: 'lock_oldest_wait_seconds{job="app",instance="a"}', values: 0.5 0 0.5 0 0.5 0 0.5 0 0.5 0 0.5 0 0.5 0 0.5 0}
-      - {series: 'lock_oldest_wait_seconds{job="app",instance="b"}', values: 0 0.5 0 0.5 0 0.5 0 0.5 0 0.5 0 0.5 0 0.5 0 0.5}
-    promql_expr_test:
-      - {expr: *fired, eval_time: 15m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
-
-  - name: LockWaitsLong, healthy, a standby and refusals of TryDo
-    interval: 1m
-    input_series:
-      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+1x30}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+810x30}
-      - {series: 'lock_waiting{job="app"}', values: 0x30}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x30}
-      - {series: 'lock_waiting{job="app",instance="b"}', values: 1x30}
-    promql_expr_test:
-      - {expr: *fired, eval_time: 30m, exp_samples: []}
-
-  - name: LockWaitsLong, healthy, a standby and waits that succeed
-    interval: 1m
-    input_series:
-      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+910x30}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x30}
-      - {series: 'lock_waiting{job="app"}', values: 15x30}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 1.5x30}
-      - {series: 'lock_waiting{job="app",instance="b"}', values: 2x30}
-      - {series: 'lock_refusals_total{job="app",group="b",reason="held"}', values: 0+810x30}
-    promql_expr_test:
-      - {expr: *fired, eval_time: 30m, exp_samples: []}
-
-  - name: LockWaitsLong, healthy, a standby and a timeout every four minutes
-    interval: 1m
-    input_series:
-      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+910x30}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x3 1x3 2x3 3x3 4x3 5x3 6x3 7x3}
-      - {series: 'lock_waiting{job="app"}', values: 15x30}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 1.5x30}
-      - {series: 'lock_waiting{job="app",instance="b"}', values: 2x30}
-    promql_expr_test:
-      - {expr: *fired, eval_time: 30m, exp_samples: []}
-
-  - name: LockWaitsLong, healthy, refusals of TryDo and waits that succeed
-    interval: 1m
-    input_series:
-      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+910x30}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+810x30}
-      - {series: 'lock_waiting{job="app"}', values: 15x30}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 1.5x30}
-    promql_expr_test:
-      - {expr: *fired, eval_time: 30m, exp_samples: []}
-
-  - name: LockWaitsLong, healthy, refusals within DoAll
-    interval: 1m
-    input_series:
-      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+650x30}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+600x30}
-      - {series: 'lock_waiting{job="app"}', values: 11x30}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 1x30}
-    promql_expr_test:
-      - {expr: *fired, eval_time: 30m, exp_samples: []}
-
-  - name: LockWaitsLong, healthy, a standby, refusals of TryDo and waits of 0.39 s
-    interval: 1m
-    input_series:
-      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+240x30}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+810x30}
-      - {series: 'lock_waiting{job="app"}', values: 4x30}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0.39x30}
-      - {series: 'lock_waiting{job="app",instance="b"}', values: 1x30}
-    promql_expr_test:
-      - {expr: *fired, eval_time: 30m, exp_samples: []}
-
-  - name: LockWaitsLong, known limit, a standby, refusals of TryDo and waits of 0.41 s
-    interval: 1m
-    input_series:
-      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+240x30}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+810x30}
-      - {series: 'lock_waiting{job="app"}', values: 4x30}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0.41x30}
-      - {series: 'lock_waiting{job="app",instance="b"}', values: 1x30}
+      - {series: 'lock_timeouts_total{job="app"}', values: 0+51x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+51x30}
+      - {series: 'lock_wait_seconds_count{job="app",from="passed"}', values: 0+1000x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
 
-  - name: LockWaitsLong, healthy, 104 callers wait for every 100 that succeed
+  - name: LockWaitsLong, healthy, 9 timeouts in 10,000 calls
     interval: 1m
     input_series:
-      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+6000x30}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+48x30}
-      - {series: 'lock_waiting{job="app"}', values: 104x30}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 5x30}
+      - {series: 'lock_timeouts_total{job="app"}', values: 0+9x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+9x30}
+      - {series: 'lock_wait_seconds_count{job="app",from="free"}', values: 0+9991x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: []}
 
-  - name: LockWaitsLong, broken, 106 callers wait for every 100 that succeed
+  - name: LockWaitsLong, broken, 11 timeouts in 10,000 calls
     interval: 1m
     input_series:
-      - {series: 'lock_wait_seconds_count{job="app"}', values: 0+590x30}
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+6000x30}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+72x30}
-      - {series: 'lock_waiting{job="app"}', values: 106x30}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 5x30}
+      - {series: 'lock_timeouts_total{job="app"}', values: 0+11x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+11x30}
+      - {series: 'lock_wait_seconds_count{job="app",from="free"}', values: 0+9989x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
 
-  - name: LockWaitsLong, healthy, a wait of 4 s at each scrape and five refusals of TryDo a minute
+  - name: LockWaitsLong, healthy, 59 timeouts a minute beside a million grants
     interval: 1m
     input_series:
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+16x30}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+5x30}
-      - {series: 'lock_waiting{job="app"}', values: 1x30}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 4x30}
+      - {series: 'lock_timeouts_total{job="app"}', values: 0+59x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+59x30}
+      - {series: 'lock_wait_seconds_count{job="app",from="free"}', values: 0+1000000x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: []}
 
-  - name: LockWaitsLong, broken, seven callers a minute give up after 4 s
+  - name: LockWaitsLong, broken, 61 timeouts a minute beside a million grants
     interval: 1m
     input_series:
-      - {series: 'lock_wait_seconds_sum{job="app"}', values: 0+16x30}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+7x30}
-      - {series: 'lock_waiting{job="app"}', values: 1x30}
-      - {series: 'lock_oldest_wait_seconds{job="app"}', values: 4x30}
+      - {series: 'lock_timeouts_total{job="app"}', values: 0+61x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+61x30}
+      - {series: 'lock_wait_seconds_count{job="app",from="free"}', values: 0+1000000x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
 
@@ -334,6 +171,7 @@ tests:
       - {series: 'lock_wait_seconds_count{job="app"}', values: 1x30}
       - {series: 'lock_oldest_hold_seconds{job="app"}', values: 0x30}
       - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: []}
 
@@ -344,6 +182,7 @@ tests:
       - {series: 'lock_wait_seconds_count{job="app"}', values: 0+600x30}
       - {series: 'lock_oldest_hold_seconds{job="app"}', values: 2x30}
       - {series: 'lock_oldest_wait_seconds{job="app"}', values: 5x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: []}
 
@@ -355,6 +194,7 @@ tests:
       - {series: 'lock_oldest_hold_seconds{job="app",instance="a"}', values: 0+60x30}
       - {series: 'lock_oldest_hold_seconds{job="app",instance="b"}', values: 1x30}
       - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0+60x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockStuck"}', value: 1}]}
 
@@ -396,6 +236,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'lock_refusals_total{job="app",reason="error"}', values: 0+1x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x30}
     promql_expr_test:
       - expr: *fired
         eval_time: 30m
@@ -424,6 +265,7 @@ tests:
       - {series: 'lock_waiting{job="app"}', values: 0x30}
       - {series: 'lock_wait_seconds_count{job="app"}', values: 5x30}
       - {series: 'lock_refusals_total{job="app",reason="error"}', values: 2x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: []}
 
@@ -433,6 +275,7 @@ tests:
       - {series: 'lock_held{job="app",instance="a"}', values: 1x30}
       - {series: 'lock_held{job="app",instance="b"}', values: 0x30}
       - {series: 'lock_waiting{job="app",instance="b"}', values: 1x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: []}
 
@@ -450,6 +293,7 @@ tests:
     input_series:
       - {series: 'lock_held{job="app"}', values: 1x9 0x2 1x17}
       - {series: 'lock_waiting{job="app"}', values: 1x9 2x2 1x17}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: []}
 
@@ -468,6 +312,7 @@ tests:
       - {series: 'lock_renewal_slack_ratio_bucket{job="app",le="0.7"}', values: 0+600x30}
       - {series: 'lock_renewal_slack_ratio_bucket{job="app",le="+Inf"}', values: 0+600x30}
       - {series: 'lock_fallbacks_total{job="app"}', values: 0x9 1 2x19}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: []}
 
@@ -476,6 +321,7 @@ tests:
     input_series:
       - {series: 'lock_wait_seconds_count{job="app"}', values: 5x30}
       - {series: 'lock_refusals_total{job="app",reason="error"}', values: 0x9 1 2x19}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: []}
 
@@ -484,6 +330,7 @@ tests:
     input_series:
       - {series: 'lock_wait_seconds_count{job="app"}', values: 0+600x9 5400x20}
       - {series: 'lock_refusals_total{job="app",reason="error"}', values: 0x9 600+600x20}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 13m, exp_samples: []}
       - {expr: *fired, eval_time: 14m, exp_samples: [{labels: '{alertname="LockUnavailable"}', value: 1}]}
@@ -530,6 +377,7 @@ tests:
       - {series: 'lock_held{job="app"}', values: 0x30}
       - {series: 'lock_waiting{job="app"}', values: 1x30}
       - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0+60x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 4m, exp_samples: [{labels: '{alertname="LockUnavailable"}', value: 1}]}
 
@@ -538,6 +386,7 @@ tests:
     input_series:
       - {series: 'lock_waiting{job="app",namespace="a"}', values: 3x30}
       - {series: 'lock_held{job="app",namespace="b"}', values: 1x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: []}
 
@@ -547,6 +396,7 @@ tests:
       - {series: 'lock_held{job="app"}', values: 0x30}
       - {series: 'lock_waiting{job="app"}', values: 3x30}
       - {series: 'lock_oldest_wait_seconds{job="app"}', values: 0x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 3m, exp_samples: []}
       - {expr: *fired, eval_time: 4m, exp_samples: [{labels: '{alertname="LockUnavailable"}', value: 1}]}
@@ -556,6 +406,7 @@ tests:
     input_series:
       - {series: 'lock_waiting{job="app",group="a"}', values: 3x30}
       - {series: 'lock_held{job="app",group="b"}', values: 1x30}
+      - {series: 'lock_refusals_total{job="app",group="a",reason="held"}', values: 0x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockUnavailable"}', value: 1}]}
 
@@ -593,3 +444,56 @@ tests:
       - {series: 'lock_fallbacks_total{job="app"}', values: 0x5 1x5 2x5 3x5 4x5 5x5}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockFallback"}', value: 1}]}
+
+  # These are the names that OpenTelemetry's Prometheus exporter gives to the metrics of lockotel.
+  - name: lockotel, healthy, a tenth of the calls of TryDo are refused
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_duration_seconds_count{job="app",lock_from="free"}', values: 0+900x30}
+      - {series: 'lock_refusals_total{job="app",error_type="held"}', values: 0+100x30}
+      - {series: 'lock_held{job="app"}', values: 0x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: lockotel, healthy, callers wait for short holds, and a few time out
+    interval: 1m
+    input_series:
+      - {series: 'lock_wait_duration_seconds_count{job="app",lock_from="free"}', values: 0+900x30}
+      - {series: 'lock_refusals_total{job="app",error_type="held"}', values: 0+1x30}
+      - {series: 'lock_timeouts_total{job="app"}', values: 0+1x30}
+      - {series: 'lock_waiting{job="app"}', values: 2x30}
+      - {series: 'lock_held{job="app"}', values: 0x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: lockotel, healthy, an operator breaks a lock
+    interval: 1m
+    input_series:
+      - {series: 'lock_losses_total{job="app",error_type="broken"}', values: 0x27 1x2}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: lockotel, broken, a lease expires
+    interval: 1m
+    input_series:
+      - {series: 'lock_losses_total{job="app",error_type="deadline"}', values: 0x27 1x2}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockLost"}', value: 1}]}
+
+  - name: lockotel beside lockprom, healthy, callers give up on the lock of another job
+    interval: 1m
+    input_series:
+      - {series: 'lock_refusals_total{job="app",error_type="held"}', values: 0+9x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+9x30}
+      - {series: 'lock_waiting{job="app"}', values: 2x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  - name: lockotel beside lockprom, broken, nobody can become leader
+    interval: 1m
+    input_series:
+      - {series: 'lock_refusals_total{job="app",error_type="held"}', values: 0x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0x30}
+      - {series: 'lock_waiting{job="app"}', values: 2x30}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockUnavailable"}', value: 1}]}

@@ -28,7 +28,7 @@ type Metrics struct {
 	waits, holds, slack                   *prometheus.HistogramVec
 	refusals, losses, cleanups, fallbacks *prometheus.CounterVec
 	renewalFailures, releaseFailures      *prometheus.CounterVec
-	gracePeriodHits, restores             *prometheus.CounterVec
+	gracePeriodHits, restores, timeouts   *prometheus.CounterVec
 	held, waiting                         *prometheus.GaugeVec
 	oldestHold, oldestWait                *prometheus.Desc
 }
@@ -56,10 +56,10 @@ func WithMaxGroups(n int) Option {
 }
 
 // WithLongLived sets a function that reports whether the named lock is meant to
-// be held for a long time. The metrics lock_oldest_hold_seconds and
-// lock_oldest_wait_seconds ignore such locks, so that an alert does not report
-// them as stuck. The locks of leader.Run and lockcron.Campaign always count as
-// long-lived.
+// be held for a long time. The metrics lock_oldest_hold_seconds,
+// lock_oldest_wait_seconds and lock_timeouts_total ignore such locks, so that an
+// alert does not report them as stuck or overloaded. The locks of leader.Run and
+// lockcron.Campaign always count as long-lived.
 func WithLongLived(f func(name string) bool) Option {
 	return func(m *Metrics) { m.tracker.longLived = f }
 }
@@ -89,6 +89,8 @@ func New(opts ...Option) *Metrics {
 			"Fraction of the TTL left when a renewal was confirmed, normally two thirds.", slackBuckets),
 		refusals: counter("lock_refusals_total",
 			"Failed acquisitions, by reason: held, unknown (no reply) or error.", "reason"),
+		timeouts: counter("lock_timeouts_total",
+			"Calls whose wait for a held lock ran out, excluding long-lived locks."),
 		losses: counter("lock_losses_total",
 			"Locks lost while held, by cause: gone (key deleted or replaced, or WithMaxHold reached), "+
 				"deadline (no renewal confirmed in time) or broken.", "cause"),
@@ -135,7 +137,7 @@ func (m *Metrics) initGroup(group string) {
 		m.cleanups.WithLabelValues(r, group)
 	}
 	for _, c := range []*prometheus.CounterVec{
-		m.renewalFailures, m.releaseFailures, m.fallbacks, m.gracePeriodHits, m.restores,
+		m.renewalFailures, m.releaseFailures, m.fallbacks, m.gracePeriodHits, m.restores, m.timeouts,
 	} {
 		c.WithLabelValues(group)
 	}
@@ -163,6 +165,9 @@ func (m *Metrics) Observe(e lock.Event) {
 		m.held.WithLabelValues(group).Inc()
 	case lock.Refused:
 		m.refusals.WithLabelValues(reason(e.Err), group).Inc()
+		if m.tracker.timedOut(e) {
+			m.timeouts.WithLabelValues(group).Inc()
+		}
 	case lock.Renewed:
 		if slack, ok := m.tracker.slack(e); ok {
 			m.slack.WithLabelValues(group).Observe(slack)
@@ -219,7 +224,7 @@ func cause(err error) string {
 func (m *Metrics) all() []prometheus.Collector {
 	return []prometheus.Collector{
 		m.waits, m.holds, m.slack, m.refusals, m.losses, m.renewalFailures, m.releaseFailures,
-		m.cleanups, m.fallbacks, m.gracePeriodHits, m.restores, m.held, m.waiting,
+		m.cleanups, m.fallbacks, m.gracePeriodHits, m.restores, m.timeouts, m.held, m.waiting,
 	}
 }
 

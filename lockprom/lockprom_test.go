@@ -136,7 +136,7 @@ func seriesNames(t *testing.T) map[string]bool {
 	ch := make(chan *prometheus.Desc, 100)
 	lockprom.New().Describe(ch)
 	close(ch)
-	names := map[string]bool{recordedGrants: true, "lock_wait_seconds:count_rate2m": true, recordedWaiters: true}
+	names := map[string]bool{recordedGrants: true, recordedLast: true}
 	for d := range ch {
 		name := regexp.MustCompile(`fqName: "([^"]*)"`).FindStringSubmatch(d.String())[1]
 		names[name], names[name+"_bucket"], names[name+"_count"], names[name+"_sum"] = true, true, true, true
@@ -170,7 +170,7 @@ func queries(t *testing.T) (all []string) {
 		Panels []struct{ Targets []struct{ Expr string } }
 	}
 	require.NoError(t, json.Unmarshal(text, &dashboard))
-	require.Len(t, dashboard.Panels, 9)
+	require.Len(t, dashboard.Panels, 10)
 	for _, p := range dashboard.Panels {
 		for _, target := range p.Targets {
 			all = append(all, target.Expr)

@@ -32,24 +32,23 @@ import (
 
 // These are the first and the last series that native_histograms.yml records.
 const (
-	recordedGrants  = "lock_wait_seconds:count_rate5m"
-	recordedWaiters = "lock_wait_seconds:sum_rate5m"
+	recordedGrants = "lock_wait_seconds:count_rate5m"
+	recordedLast   = "lock_wait_seconds:count_rate2m"
 )
 
-// workload describes 400 critical sections with a TTL of 10 s.
+// workload describes 400 critical sections with a TTL of 10 s, half of them after a wait.
 type workload struct {
 	wait, left time.Duration // at most, and at a renewal at least
 	failures   int
-	refusals   int // with ErrHeld
-	waiters    int // more with each run
+	timeouts   int
 }
 
 // workloads holds one job on the healthy side of every threshold, and one job
 // beyond each threshold, which has the name of its alert. The job "overloaded"
 // meets the other condition of LockWaitsLong.
 var workloads = map[string]workload{
-	"healthy":             {wait: 29 * time.Second, left: 4300 * time.Millisecond, failures: 3, refusals: 400},
-	"overloaded":          {wait: time.Second, left: 6 * time.Second, refusals: 400, waiters: 5},
+	"healthy":             {wait: 29 * time.Second, left: 4300 * time.Millisecond, failures: 3, timeouts: 9},
+	"overloaded":          {wait: time.Second, left: 6 * time.Second, timeouts: 11},
 	"LockWaitsLong":       {wait: 33 * time.Second, left: 6 * time.Second},
 	"LockRenewalsLate":    {wait: time.Second, left: 2900 * time.Millisecond},
 	"LockOutcomesUnknown": {wait: time.Second, left: 6 * time.Second, failures: 5},
@@ -60,15 +59,13 @@ func (w workload) run(m *lockprom.Metrics) {
 	m.Observe(lock.Event{Kind: lock.Waiting, ID: 1, At: time.Now().Add(-w.wait)})
 	for i := range time.Duration(sections) {
 		took := w.wait * (i + 1) / sections
-		m.Observe(lock.Event{Kind: lock.Granted, From: lock.Free, Took: took})
+		m.Observe(lock.Event{Kind: lock.Granted, From: []lock.Origin{lock.Free, lock.Passed}[i%2], Took: took})
 		m.Observe(lock.Event{Kind: lock.Renewed, TTL: 10 * time.Second, Left: w.left + i*time.Millisecond})
 		m.Observe(lock.Event{Kind: lock.Released, Took: took})
 	}
-	for range w.waiters {
+	for range w.timeouts {
 		m.Observe(lock.Event{Kind: lock.Waiting, ID: 2, At: time.Now()})
-	}
-	for range w.refusals {
-		m.Observe(lock.Event{Kind: lock.Refused, Err: lock.ErrHeld})
+		m.Observe(lock.Event{Kind: lock.Refused, ID: 2, Waited: true, Err: lock.ErrHeld})
 	}
 	for range w.failures {
 		m.Observe(lock.Event{Kind: lock.Refused, Err: lock.ErrUnknown})
@@ -85,7 +82,7 @@ func TestQueriesAgreeOnClassicAndNativeHistograms(t *testing.T) {
 	scraped := time.Now()
 	var now time.Time // of an evaluation of the recording rule
 	require.EventuallyWithT(t, func(t *assert.CollectT) {
-		seconds := native.query(t, time.Now(), "max(timestamp("+recordedWaiters+"))")["map[]"]
+		seconds := native.query(t, time.Now(), "max(timestamp("+recordedLast+"))")["map[]"]
 		now = time.UnixMilli(int64(math.Round(seconds * 1000)))
 		require.True(t, now.After(scraped))
 	}, time.Minute, 200*time.Millisecond)

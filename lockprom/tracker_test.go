@@ -68,7 +68,7 @@ func TestNewExportsZeros(t *testing.T) {
 			require.Zero(t, value, key)
 			names[strings.Split(key, "/")[0]] = true
 		}
-		require.Len(t, names, 15)
+		require.Len(t, names, 16)
 	}
 }
 
