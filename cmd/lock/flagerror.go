@@ -69,6 +69,8 @@ func foreignFlag(name string) string {
 		return "for a cluster, use --cluster"
 	case "a", "pass", "password", "user":
 		return "put the user and password in REDIS_URL; see lock help"
+	case "v":
+		return "use --verbose with lock run, or --version"
 	case "e":
 		return "use --exclusive"
 	case "w", "timeout", "nb", "nonblock", "nowait":

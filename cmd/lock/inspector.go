@@ -35,9 +35,9 @@ type entry struct {
 
 func (e entry) inUse() bool { return e.Held || e.Kept }
 
-// hasHolder is false if the name is only kept locked, as by a done mark.
-func (e entry) hasHolder() bool {
-	return slices.ContainsFunc(e.leases(), func(i lock.Info) bool { return i.Held })
+// heldLeases is leases without those that are only kept, such as a done mark.
+func (e entry) heldLeases() []lock.Info {
+	return slices.DeleteFunc(slices.Clone(e.leases()), func(i lock.Info) bool { return !i.Held })
 }
 
 // leases returns the state of the lock, or of each permit in use or reader.

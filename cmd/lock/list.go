@@ -36,7 +36,7 @@ func list(ctx context.Context, o *options) error {
 	flush := func() error {
 		slices.SortStableFunc(page, func(a, b entry) int { return cmp.Compare(a.Name, b.Name) })
 		for _, e := range page {
-			addRows(table, e)
+			addRows(table, e, o.held)
 		}
 		page = page[:0]
 		return table.Flush()
@@ -44,7 +44,7 @@ func list(ctx context.Context, o *options) error {
 	var p progress
 	omitted, stop := 0, p.start()
 	err = in.each(ctx, o.pattern(), func(e entry) error {
-		if o.held && !e.hasHolder() {
+		if o.held && len(e.heldLeases()) == 0 {
 			omitted++
 			return nil
 		}
@@ -86,8 +86,11 @@ func list(ctx context.Context, o *options) error {
 }
 
 // addRows adds a row for each lease, but only one for all readers of a lock.
-func addRows(table *tabwriter.Writer, e entry) {
+func addRows(table *tabwriter.Writer, e entry, onlyHeld bool) {
 	leases, detail, others := e.leases(), "", ""
+	if onlyHeld {
+		leases = e.heldLeases()
+	}
 	switch e.kind {
 	case semaphoreKind:
 		detail = fmt.Sprintf("(%d/%d)", len(e.holders), e.permits)

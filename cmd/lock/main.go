@@ -1,7 +1,7 @@
 // Command lock runs commands under Redis locks, and inspects or breaks locks.
 //
 //	lock run migrate -- ./migrate   run a command on one machine at a time
-//	lock ls 'job:*'                 list held locks
+//	lock ls 'job:*'                 list the locks in use
 //	lock show migrate               show a lock's holder and waiters
 //	lock break migrate              revoke a lock whose holder is stuck
 //

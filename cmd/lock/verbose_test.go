@@ -24,10 +24,10 @@ func TestRunVerboseNamesHolderAndWait(t *testing.T) {
 
 	held := s.hold(s.locker(), "j")
 	p := s.start(`lock run --verbose --wait 30m j -c 'echo ran; exit 7'`)
-	s.await("output", "lock: waiting for j, which is held by api 7; acquired ")
+	s.await("output", "lock: waiting for j, which is held by api 7 (for ")
 	require.NoError(t, held.Release(t.Context()))
 	s.await("output", "ran")
-	require.Regexp(t, `ago\s+lock: acquired j after \S+s\s+ran`, s.read("output"))
+	require.Regexp(t, `s\)\s+lock: acquired j after \S+s\s+ran`, s.read("output"))
 	p.exits(7)
 }
 
@@ -49,21 +49,32 @@ func TestRunVerboseOnSharedLocks(t *testing.T) {
 		flags, want string
 		holders     []*lock.Locker
 	}{
-		{"--permits 2", "one of whose permits is held by api 7",
+		{"--permits 2", "j, one of whose permits is held by api 7",
 			[]*lock.Locker{semaphore.New(rdb, 2, opts...), semaphore.New(rdb, 2, opts...)}},
-		{"-s", "which is held by api 7", []*lock.Locker{write}},
-		{"-x", "which is held by api 7", []*lock.Locker{read}},
-		{"-x", "which has 2 readers; the oldest is api 7", []*lock.Locker{read, read}},
+		{"-s", "j, which is held by api 7", []*lock.Locker{write}},
+		{"-x", "j, which is held by api 7", []*lock.Locker{read}},
+		{"-x", "s) and 1 more reader", []*lock.Locker{read, read}},
 	} {
 		var held lock.Locks
 		for _, l := range c.holders {
 			held = append(held, s.hold(l, "j"))
 		}
 		p := s.start(`lock run --verbose ` + c.flags + ` j true`)
-		s.await("output", "lock: waiting for j, "+c.want)
+		s.await("output", c.want)
 		require.NoError(t, held.Release(t.Context()))
 		p.exits(0)
 	}
+}
+
+func TestRunVerboseLooksPastKeptReader(t *testing.T) {
+	s := newShell(t)
+	read, _ := rwlock.New(s.server.Client(t), lock.WithPrefix(s.prefix), lock.WithOwner("api 7"))
+	testenv.Release(t, testenv.Acquire(t, read.With(lock.WithMinHold(time.Minute)), "j"))
+	s.expect(`lock run --verbose -x --wait 1 j true`, exitHeld, "for j, which is kept locked after its release\n")
+	s.hold(read, "j")
+	s.start(`exec lock run --verbose -x j true`) // it is killed when the test ends
+	s.await("output", "for j, which is held by api 7")
+	s.expect(`lock run --verbose -s --wait 1 j true`, exitHeld, "for j, behind a writer; it is held by api 7")
 }
 
 func TestRunVerboseWaitsIfHolderIsUnknown(t *testing.T) {
@@ -107,6 +118,6 @@ func TestListHeldOmitsNamesWithoutHolder(t *testing.T) {
 	s.expect(`lock break -y plain`, 0)
 	for _, script := range []string{`lock ls --held`, `lock ls --held --json`} {
 		out := s.expect(script, 0, "plain", "permits", "readers", "broken")
-		require.NotRegexp(t, `-kept|done`, out)
+		require.NotRegexp(t, `-kept|done|nobody`, out)
 	}
 }

@@ -3,7 +3,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -54,21 +56,27 @@ func (o *options) describeHolder(ctx context.Context, l *lock.Locker, name strin
 	case ctx.Err() != nil:
 		return ""
 	case err != nil:
-		return fmt.Sprintf(", whose holder is unknown: %v", err)
-	case len(i.Readers) > 1:
-		return fmt.Sprintf(", which has %s; the oldest is %s", countReaders(i.Readers), holder(oldestFirst(i.Readers)[0]))
-	case len(i.Readers) == 1:
-		i = i.Readers[0]
+		return fmt.Sprintf(", whose holder is unknown: %v", cmp.Or(errors.Unwrap(err), err))
 	}
-	if !i.Held && !i.Kept || i.Owner == lock.ProcessOwner() { // as in a grace period, or after the wait
+	subject, holders := "which is", oldestFirst(entry{Info: i}.heldLeases())
+	switch {
+	case o.permits > 1:
+		subject = "one of whose permits is"
+	case o.shared && len(i.Readers) > 0:
+		subject = "behind a writer; it is"
+	}
+	switch {
+	case len(holders) == 0 && i.Kept:
+		return fmt.Sprintf(", %s %s", subject, headline(i))
+	case len(holders) == 0, holders[0].Owner == lock.ProcessOwner(): // a grace period, or the wait has just ended
 		return ""
 	}
-	text := ", which is " + headline(i)
-	if o.permits > 1 {
-		text = ", one of whose permits is " + headline(i)
+	text := fmt.Sprintf(", %s %s", subject, headline(holders[0]))
+	if since := holders[0].Since; !since.IsZero() {
+		text += " (for " + age(since) + ")"
 	}
-	if i.Held && !i.Since.IsZero() {
-		text += fmt.Sprintf("; acquired %s ago", age(i.Since))
+	if len(holders) > 1 {
+		text += " and " + count(len(holders)-1, "more reader")
 	}
 	return text
 }
