@@ -67,9 +67,9 @@ func WithMaxGroups(n int) Option {
 
 // WithLongLived sets a function that reports whether the named lock is meant to
 // be held for a long time. The metrics lock.oldest_hold, lock.oldest_wait and
-// lock.timeouts ignore such locks, so that an alert does not report them as stuck
-// or overloaded. The locks of leader.Run and lockcron.Campaign always count as
-// long-lived.
+// lock.wait.timeouts ignore such locks, so that an alert does not report them as
+// stuck or overloaded. The locks of leader.Run and lockcron.Campaign always count
+// as long-lived.
 func WithLongLived(f func(name string) bool) Option {
 	return func(t *Telemetry) { t.tracker.longLived = f }
 }

@@ -82,7 +82,7 @@ func TestObserveRecordsSpansAndMetrics(t *testing.T) {
 	require.Equal(t, map[string]int64{
 		"lock.wait.duration": 3, "lock.hold.duration": 3, "lock.refusals": 1, "lock.losses": 1,
 		"lock.cleanups": 1, "lock.held": 0, "lock.waiting": 0, "lock.fallbacks": 0,
-		"lock.grace_period.hits": 0, "lock.restores": 0, "lock.timeouts": 0,
+		"lock.grace_period.hits": 0, "lock.restores": 0, "lock.wait.timeouts": 0,
 		"lock.renewal.failures": 0, "lock.release.failures": 0,
 	}, counts)
 }

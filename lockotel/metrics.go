@@ -53,7 +53,8 @@ func (t *Telemetry) createInstruments() error {
 		slack: histogram("lock.renewal.slack", "1",
 			"Fraction of the TTL left when a renewal was confirmed.", slackBuckets),
 		refusals: counter("lock.refusals", "{lock}", "Failed acquisitions."),
-		timeouts: counter("lock.timeouts", "{caller}",
+		// As lock.timeouts, it would be added to the counter of lockprom in Prometheus.
+		timeouts: counter("lock.wait.timeouts", "{caller}",
 			"Calls whose wait for a held lock ran out, excluding long-lived locks."),
 		losses:   counter("lock.losses", "{lock}", "Locks lost while held."),
 		cleanups: counter("lock.cleanups", "{caller}", "Background cleanups."),

@@ -81,7 +81,7 @@ func TestTimeoutsCountOnlyWaitsThatRanOut(t *testing.T) {
 			require.ErrorIs(t, l.TryDo(t.Context(), "n", noop), lock.ErrHeld)
 		}
 		require.NoError(t, l.Wait(t.Context()))
-		require.EqualValues(t, 3, collect()["lock.timeouts"].(metricdata.Sum[int64]).DataPoints[0].Value)
+		require.EqualValues(t, 3, collect()["lock.wait.timeouts"].(metricdata.Sum[int64]).DataPoints[0].Value)
 	})
 }
 

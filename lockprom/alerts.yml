@@ -1,7 +1,8 @@
 # Prometheus alerting rules. The runbooks are in docs/operations.md.
 #
-# The rules are for the metrics of lockprom. Some of lockotel's get the same names in
-# Prometheus, but with the label error_type for reason and cause. They must cause no false alarm.
+# The rules are for the metrics of lockprom. Some metrics of lockotel have the same names in
+# Prometheus, but use the label error_type instead of reason or cause. The rules must not
+# raise false alarms on them.
 #
 # Each histogram is read in its classic form, or else in its native form. With
 # native histograms, also load native_histograms.yml. The two forms have different
@@ -31,7 +32,8 @@ groups:
         # Callers wait or fail now, and did so two minutes ago. In between, no process
         # of the job has acquired or held a lock. If nearly all failures are ErrHeld,
         # another job holds it. The last term keeps that case quiet during a failover.
-        # The term with "on" requires lockprom, since lockotel's grants have another name.
+        # The "and on" clause restricts the alert to lockprom, because lockotel counts grants
+        # under another name.
         expr: |
           (
             sum by (job, group) (lock_waiting) > 0
@@ -76,17 +78,16 @@ groups:
           description: The slowest renewals leave under a third of the TTL. Check Redis latency and CPU throttling.
           runbook: docs/operations.md#lockrenewalslate
       - alert: LockWaitsLong
-        # The first half finds timeouts that are not rare: more than one a second, or one
-        # per thousand calls. There must also be one for every 20 grants after a wait.
+        # The first half fires if more than one call a second, or more than 0.1% of all calls,
+        # time out, and there is at least one timeout per 100 grants from a queue or a handoff.
         #
         # The second half finds long waits that succeed. It uses the oldest wait to ignore
         # standby leaders, and waits that are over.
         expr: |
           (
             sum by (job, group) (rate(lock_timeouts_total[2m])) > clamp_max(0.001 * sum by (job, group) (
-              rate(lock_wait_seconds_count[2m]) or lock_wait_seconds:count_rate2m
-              or rate(lock_refusals_total{reason!=""}[2m])), 1)
-            unless sum by (job, group) (rate(lock_timeouts_total[2m])) < 0.05 * sum by (job, group) (
+              rate(lock_wait_seconds_count[2m]) or lock_wait_seconds:count_rate2m or rate(lock_refusals_total[2m])), 1)
+            unless sum by (job, group) (rate(lock_timeouts_total[2m])) < 0.01 * sum by (job, group) (
               rate(lock_wait_seconds_count{from!="free"}[2m]) or lock_wait_seconds:count_rate2m{from!="free"})
           ) or (
             histogram_quantile(0.99, sum by (job, group, le) (rate(lock_wait_seconds_bucket[10m])))

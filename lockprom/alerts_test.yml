@@ -109,21 +109,21 @@ tests:
       - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
 
   # These pairs lie on both sides of a threshold. workloads_test.go has the metrics of real Lockers.
-  - name: LockWaitsLong, healthy, 49 timeouts per 1,000 grants after a wait
+  - name: LockWaitsLong, healthy, 99 timeouts per 10,000 grants after a wait
     interval: 1m
     input_series:
-      - {series: 'lock_timeouts_total{job="app"}', values: 0+49x30}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+49x30}
-      - {series: 'lock_wait_seconds_count{job="app",from="passed"}', values: 0+1000x30}
+      - {series: 'lock_timeouts_total{job="app"}', values: 0+99x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+99x30}
+      - {series: 'lock_wait_seconds_count{job="app",from="passed"}', values: 0+10000x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: []}
 
-  - name: LockWaitsLong, broken, 51 timeouts per 1,000 grants after a wait
+  - name: LockWaitsLong, broken, 101 timeouts per 10,000 grants after a wait
     interval: 1m
     input_series:
-      - {series: 'lock_timeouts_total{job="app"}', values: 0+51x30}
-      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+51x30}
-      - {series: 'lock_wait_seconds_count{job="app",from="passed"}', values: 0+1000x30}
+      - {series: 'lock_timeouts_total{job="app"}', values: 0+101x30}
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: 0+101x30}
+      - {series: 'lock_wait_seconds_count{job="app",from="passed"}', values: 0+10000x30}
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
 
@@ -460,7 +460,7 @@ tests:
     input_series:
       - {series: 'lock_wait_duration_seconds_count{job="app",lock_from="free"}', values: 0+900x30}
       - {series: 'lock_refusals_total{job="app",error_type="held"}', values: 0+1x30}
-      - {series: 'lock_timeouts_total{job="app"}', values: 0+1x30}
+      - {series: 'lock_wait_timeouts_total{job="app"}', values: 0+1x30}
       - {series: 'lock_waiting{job="app"}', values: 2x30}
       - {series: 'lock_held{job="app"}', values: 0x30}
     promql_expr_test:

@@ -47,8 +47,8 @@ type workload struct {
 // beyond each threshold, which has the name of its alert. The job "overloaded"
 // meets the other condition of LockWaitsLong.
 var workloads = map[string]workload{
-	"healthy":             {wait: 29 * time.Second, left: 4300 * time.Millisecond, failures: 3, timeouts: 9},
-	"overloaded":          {wait: time.Second, left: 6 * time.Second, timeouts: 11},
+	"healthy":             {wait: 29 * time.Second, left: 4300 * time.Millisecond, failures: 3, timeouts: 1},
+	"overloaded":          {wait: time.Second, left: 6 * time.Second, timeouts: 3},
 	"LockWaitsLong":       {wait: 33 * time.Second, left: 6 * time.Second},
 	"LockRenewalsLate":    {wait: time.Second, left: 2900 * time.Millisecond},
 	"LockOutcomesUnknown": {wait: time.Second, left: 6 * time.Second, failures: 5},

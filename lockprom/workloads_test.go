@@ -150,9 +150,9 @@ func TestLockWaitsLongOnRealLockers(t *testing.T) {
 		"an overload of seven minutes": {timesOut: true, start: func(s *service) {
 			s.everyUntil(7*time.Minute, 250*ms, s.do("n", time.Second, 500*ms))
 		}},
-		"a timeout in 10 s among many waits": {timesOut: true, start: func(s *service) {
+		"a timeout in 30 s among many waits": {timesOut: true, start: func(s *service) {
 			s.bursts(time.Second, 12, s.do("n", 0, 80*ms))
-			s.every(10*time.Second, s.do("n", ms, 0))
+			s.every(30*time.Second, s.do("n", ms, 0))
 		}},
 		"a timeout in 15 s among many calls of Once": {timesOut: true, start: func(s *service) {
 			s.bursts(time.Second, 120, s.once("rebuild", 0, 800*ms, 100*ms))
@@ -162,6 +162,12 @@ func TestLockWaitsLongOnRealLockers(t *testing.T) {
 		"half of a name's calls, beside many free locks": {timesOut: true, fires: true, start: func(s *service) {
 			s.every(250*ms, s.do("n", 2*time.Second, 500*ms))
 			s.freeLocks()
+		}},
+		"half of a name's calls, beside a lease that lingers": {timesOut: true, fires: true, start: func(s *service) {
+			s.every(250*ms, s.do("n", 2*time.Second, 500*ms))
+			s.every(10*ms, func(ctx context.Context, _ *lock.Locker) error {
+				return s.lockers[0].With(lock.WithLinger(500*ms)).Do(ctx, "lingers", noop)
+			})
 		}},
 		"two thirds of the calls, after 300 ms": {timesOut: true, fires: true, start: func(s *service) {
 			s.every(100*ms, s.do("n", 300*ms, 300*ms))
