@@ -74,7 +74,7 @@ func TestRunVerboseLooksPastKeptReader(t *testing.T) {
 	s.hold(read, "j")
 	s.start(`exec lock run --verbose -x j true`) // it is killed when the test ends
 	s.await("output", "for j, which is held by api 7")
-	s.expect(`lock run --verbose -s --wait 1 j true`, exitHeld, "for j, behind a writer; it is held by api 7")
+	s.expect(`lock run --verbose -s --wait 1 j true`, exitHeld, "behind a waiting writer; the lock is held by api 7")
 }
 
 func TestRunVerboseWaitsIfHolderIsUnknown(t *testing.T) {

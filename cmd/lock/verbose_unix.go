@@ -63,7 +63,7 @@ func (o *options) describeHolder(ctx context.Context, l *lock.Locker, name strin
 	case o.permits > 1:
 		subject = "one of whose permits is"
 	case o.shared && len(i.Readers) > 0:
-		subject = "behind a writer; it is"
+		subject = "behind a waiting writer; the lock is"
 	}
 	switch {
 	case len(holders) == 0 && i.Kept:
@@ -71,9 +71,12 @@ func (o *options) describeHolder(ctx context.Context, l *lock.Locker, name strin
 	case len(holders) == 0, holders[0].Owner == lock.ProcessOwner(): // a grace period, or the wait has just ended
 		return ""
 	}
-	text := fmt.Sprintf(", %s %s", subject, headline(holders[0]))
+	text := fmt.Sprintf(", %s held by %s", subject, holder(holders[0]))
 	if since := holders[0].Since; !since.IsZero() {
 		text += " (for " + age(since) + ")"
+	}
+	if holders[0].Broken {
+		text += ", broken"
 	}
 	if len(holders) > 1 {
 		text += " and " + count(len(holders)-1, "more reader")
