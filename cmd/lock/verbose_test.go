@@ -34,7 +34,7 @@ func TestRunVerboseNamesHolderAndWait(t *testing.T) {
 func TestRunVerboseReportsRefusal(t *testing.T) {
 	s := newShortShell(t)
 	s.hold(s.locker(), "j")
-	for flags, status := range map[string]int{"-n": exitHeld, "-n -E 0": 0, "--wait 0.1 -E 0": 0} {
+	for flags, status := range map[string]int{"-n": exitHeld, "-n -E 0": 0, "--wait 1ms -E 0": 0} {
 		out := s.expect(`lock run --verbose `+flags+` j true`, status, "lock: gave up on j after ", "api 7")
 		require.Equal(t, 1, strings.Count(out, "lock held by another"), out)
 	}

@@ -21,13 +21,14 @@ func (o *options) acquireVerbosely(
 	ctx context.Context, l *lock.Locker, name string, began time.Time,
 ) (*lock.Lock, error) {
 	waits, outcome, printed := make(chan struct{}), make(chan string, 1), make(chan struct{})
-	acquiring, endAcquiring := context.WithCancel(ctx)
+	lookup, endLookup := context.WithCancel(ctx)
+	defer endLookup()
 	go func() {
 		defer close(printed)
 		select {
 		case <-waits:
-			warnf("waiting for %s%s", quote(name), o.describeHolder(acquiring, l, name))
-		case <-acquiring.Done():
+			warnf("waiting for %s%s", quote(name), o.describeHolder(lookup, l, name))
+		case <-lookup.Done():
 		}
 		warnf("%s", <-outcome)
 	}()
@@ -36,7 +37,9 @@ func (o *options) acquireVerbosely(
 			close(waits)
 		}
 	})), name)
-	endAcquiring()
+	if o.noWait || o.nested(name) || !errors.Is(err, lock.ErrHeld) {
+		endLookup() // but a wait that has run out, however short, should name the holder
+	}
 	verb := "acquired"
 	if err != nil {
 		verb = "gave up on"
