@@ -189,6 +189,18 @@ func TestTimeoutsCountCancellationNearDeadline(t *testing.T) {
 	}
 }
 
+func TestTimeoutsCountCancellationCausedByDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, store := lockprom.New(), locktest.New(t)
+		store.Take("n", time.Minute)
+		ctx, cancel := context.WithCancelCause(t.Context())
+		time.AfterFunc(time.Second, func() { cancel(context.DeadlineExceeded) })
+		l := lock.NewWithStore(store, lock.WithObserver(m.Observe))
+		require.ErrorIs(t, l.Do(ctx, "n", noop), context.Canceled)
+		require.EqualValues(t, 1, timeouts(t, m))
+	})
+}
+
 func TestTimeoutsCountHTTPClientThatLeaves(t *testing.T) {
 	m, store := lockprom.New(), locktest.New(t)
 	request, leave := context.WithCancel(t.Context())
