@@ -18,7 +18,7 @@ import (
 
 // claimer is the state of one call on a claim.
 //
-// A caller's token may be used again, so a delete that arrives late could end a
+// A caller's token may be used again, so a delayed delete could end a
 // later claim. The wait queue and the rollbacks rely on such deletes, and so never
 // see that token. The caller waits under a random one, and then transfers the key
 // as Resume does. model/claim.pml shows what fails without each rule.

@@ -21,7 +21,7 @@ import (
 //     lua/renew.lua in pipelines: if the key still has the token, PEXPIRE resets
 //     its TTL. Batches do not wait for each other.
 //  3. lease.Lease.Renewed applies each reply. Success moves the deadline, which
-//     counts from before the command was written. So a late reply is safe to
+//     counts from before the command was written. So a delayed reply is safe to
 //     use while the lease is still valid.
 //  4. At the deadline, or after a reply that reports a loss, the Alarms timer
 //     calls expire. The timer can be late under CPU starvation, which is why

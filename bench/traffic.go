@@ -85,7 +85,7 @@ func handle(ctx context.Context, locks *session, name string, due time.Time) tim
 		return serviceDeadline
 	}
 	clock.sleepUntil(time.Now().Add(serviceWork))
-	if lk.Release(ctx) != nil { // without the deadline, or a late request would leak its lock
+	if lk.Release(ctx) != nil { // without the deadline, or an expired request would leak its lock
 		return serviceDeadline
 	}
 	return min(time.Since(due), serviceDeadline)

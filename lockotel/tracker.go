@@ -160,7 +160,7 @@ func (t *tracker) timedOut(e lock.Event) bool {
 // slack returns the fraction of the TTL that was left at a renewal, and whether
 // to record it. A lease from the Redis queue counts from the waiter's last check,
 // and a handoff can inherit it. With a short TTL, its first renewal has little time
-// left without being late, and is recognized by finishing before a regular one
+// left without being overdue, and is recognized by finishing before a regular one
 // would be due.
 func (t *tracker) slack(e lock.Event) (fraction float64, ok bool) {
 	t.mu.Lock()

@@ -37,7 +37,7 @@ func (s *hookedStore) Acquire(ctx context.Context, r driver.AcquireRequest) (dri
 	return reply, err
 }
 
-// A waiter must not inherit the attempt of a Resume whose ticket is spent, or
+// A waiter must not inherit the token of a Resume whose ticket is spent, or
 // it would never get the free lock.
 func TestResumeWithUsedTicketDoesNotBlockWaiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -1,5 +1,5 @@
 -- Ends a lease but keeps the key for a while, with a mark after the token so
--- that no late renewal matches. A broken lock is deleted instead.
+-- that no delayed renewal matches. A broken lock is deleted instead.
 --
 -- Keys:
 --   1     lock

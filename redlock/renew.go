@@ -151,7 +151,7 @@ func (b *batch) settleLocked(ctx context.Context, k int) {
 }
 
 // send renews the batch on node i. It outlives ctx, up to a timeout, because
-// late replies still show whether the node has the token.
+// delayed replies still show whether the node has the token.
 func (b *batch) send(ctx context.Context, i int) {
 	defer b.q.busy.Add(-1)
 	if r := &b.rs[0]; len(b.rs) == 1 && r.leaseEnded() {

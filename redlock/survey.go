@@ -81,7 +81,7 @@ func (q *quorum) hasBetterQueue(ctx context.Context, key driver.Key, node int) b
 }
 
 // recordRoundTrip updates the estimate of the node's round trip. It falls at once
-// but only doubles, so that a few late replies do not make the node slow.
+// but only doubles, so that a few delayed replies do not make the node slow.
 func (n *node) recordRoundTrip(d time.Duration) {
 	if n.samples.Add(1) > 1 {
 		d = min(d, 2*time.Duration(n.roundTrip.Load())+slowMargin/8)

@@ -22,8 +22,8 @@ import (
 
 const (
 	retryDelay = 30 * time.Second
-	timeLimit  = time.Hour      // for all waiting and all attempts together
-	keepMark   = 48 * time.Hour // longer than any machine can be late
+	timeLimit  = time.Hour      // for all waiting and all runs together
+	keepMark   = 48 * time.Hour // longer than any machine can be delayed
 )
 
 func main() {
@@ -47,7 +47,7 @@ func run(ctx context.Context, locker *lock.Locker, job func(ctx context.Context,
 
 	// Rounding gives the same day on a machine whose clock is slightly behind.
 	day := time.Now().UTC().Round(time.Hour).Format(time.DateOnly)
-	for { // Once makes only one attempt
+	for { // Once does not retry
 		err := locker.Once(ctx, "invoices:"+day, keepMark, func(ctx context.Context) error {
 			return job(ctx, day)
 		})
@@ -78,7 +78,7 @@ func drain(locker *lock.Locker) {
 }
 
 // sendInvoices stands in for real work. It must be idempotent, because an
-// earlier attempt may have sent some or all of the invoices.
+// earlier run may have sent some or all of the invoices.
 func sendInvoices(ctx context.Context, day string) error {
 	log.Print("sending the invoices of ", day)
 	select {

@@ -5,7 +5,7 @@
 //
 // Several workers transfer money between two accounts in Redis, first without the lock
 // and then with it. Next, a holder is cut off from Redis. It is notified before the next
-// holder acquires the lock, and fencing rejects its late write. Finally, a lock survives
+// holder acquires the lock, and fencing rejects its stale write. Finally, a lock survives
 // a flush of a separate, embedded server. A run takes a few seconds.
 //
 // Without REDIS_URL, the server is embedded and the workers are goroutines. With it, the
@@ -73,7 +73,7 @@ type config struct {
 
 const usage = `quickstart shows what a distributed lock is for. Concurrent transfers lose or
 create money without the lock, and are exact with it. A holder that is cut off
-from Redis is notified before the next one acquires the lock, and its late write
+from Redis is notified before the next one acquires the lock, and its stale write
 is refused. Finally, a lock survives FLUSHALL. That part always uses an embedded
 server: yours is never flushed.
 

@@ -157,7 +157,7 @@ func (s *scenario) writeAsB(ctx context.Context, locker *lock.Locker) error {
 func (s *scenario) writeLate(ctx context.Context, fence lock.Fence, rdb *redis.Client) error {
 	err := fence.Set(ctx, rdb, s.key, "from A")
 	if !errors.Is(err, lock.ErrStale) {
-		return fmt.Errorf("A's late write should have been refused, got: %v", err)
+		return fmt.Errorf("A's stale write should have been refused, got: %v", err)
 	}
 	s.printf("A reconnects and writes with its old fence: refused, %v", err)
 	value, err := s.rdb.Get(ctx, s.key).Result()

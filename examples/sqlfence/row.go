@@ -20,7 +20,7 @@ var ErrInDoubt = errors.New("refused, but an earlier attempt may have been appli
 // if the fence is zero.
 //
 // After a database error, you may repeat the call on the same Row. The failed
-// attempt can still take effect, so acquire the lock again before you write a
+// statement can still take effect, so acquire the lock again before you write a
 // different value.
 type Row struct {
 	db        *sql.DB

@@ -1,10 +1,10 @@
 package mutants
 
-// acquireMutants cover the reuse of tokens, late grants and reserved keys.
+// acquireMutants cover the reuse of tokens, unusable grants and reserved keys.
 var acquireMutants = []Mutant{
 	{
 		Name: "token shared by two leases",
-		File: "internal/coordinator/attempt.go",
+		File: "internal/coordinator/series.go",
 		Old:  "t.value = schema.NewToken()",
 		New:  "t.value = a.id",
 
@@ -13,15 +13,15 @@ var acquireMutants = []Mutant{
 	{
 		Name: "next queue head inherits a rolled-back token",
 		File: "internal/coordinator/head.go",
-		Old: "if !c.queue.pass(key, head) && head.attempt != nil {\n" +
-			"\t\thead.attempt.close()\n" +
+		Old: "if !c.queue.pass(key, head) && head.series != nil {\n" +
+			"\t\thead.series.close()\n" +
 			"\t}",
-		New: "if head.attempt != nil {\n" +
-			"\t\thead.attempt.close()\n" +
+		New: "if head.series != nil {\n" +
+			"\t\thead.series.close()\n" +
 			"\t}\n" +
 			"\tc.queue.pass(key, head)",
 
-		Package: coordinator, Run: "TestAcquireInheritsAttemptOfCancelledHead",
+		Package: coordinator, Run: "TestAcquireInheritsSeriesOfCancelledHead",
 	},
 	{
 		Name: "former head reuses the token that it has passed on",
@@ -33,11 +33,11 @@ var acquireMutants = []Mutant{
 	},
 	{
 		Name: "waiter with different terms reuses a rolled-back token",
-		File: "internal/coordinator/attempt.go",
+		File: "internal/coordinator/series.go",
 		Old:  "\t\ta.replaceToken()\n\t\ta.errs",
 		New:  "\t\tused := a.token.value\n\t\ta.replaceToken()\n\t\ta.token.value = used\n\t\ta.errs",
 
-		Package: coordinator, Run: "TestAcquireDoesNotInheritIncompatibleAttempt",
+		Package: coordinator, Run: "TestAcquireDoesNotInheritIncompatibleSeries",
 	},
 	{
 		Name: "nearly expired grant returned",

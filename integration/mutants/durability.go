@@ -60,7 +60,7 @@ var durabilityMutants = []Mutant{
 	},
 	{
 		Name: "grant message trusted in a grace period",
-		File: "internal/coordinator/attempt.go",
+		File: "internal/coordinator/series.go",
 		Old:  "p.Key.Durability != nil ||",
 		New:  "",
 

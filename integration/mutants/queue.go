@@ -37,7 +37,7 @@ var queueMutants = []Mutant{
 	},
 	{
 		Name: "queue grant deadline counted from receipt of the message",
-		File: "internal/coordinator/attempt.go",
+		File: "internal/coordinator/series.go",
 		Old:  "sent: t.checked,",
 		New:  "sent: lease.Now(),",
 

@@ -1,7 +1,7 @@
 package mutants
 
 // transportMutants cover commands that reach the wrong key or server, and those
-// that may still run although they are reported as failed. A late delete can end
+// that may still run although they are reported as failed. A delayed delete can end
 // the next claim with the same token.
 var transportMutants = []Mutant{
 	{

@@ -6,8 +6,8 @@
 // the rule Idle once for each name in use.
 //
 // A lease from before a flush can still be handed off after it. A fence that
-// does not increase is accepted only if one of the two grants is such a late
-// grant. With a grace period, neither that nor an overlap is accepted. Workloads
+// does not increase is accepted only if one of the two grants is such a
+// handoff. With a grace period, neither that nor an overlap is accepted. Workloads
 // stay within the rates that clock fencing allows.
 //
 // A failure prints the seed, the workload and a timeline.

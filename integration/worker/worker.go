@@ -179,7 +179,7 @@ func (w *worker) watchStalls(ctx context.Context) {
 	}
 }
 
-// acquireOne makes one attempt to acquire a lock, and holds it on success.
+// acquireOne makes one call to acquire a lock, and holds it on success.
 func (w *worker) acquireOne(ctx context.Context, rng *rand.Rand, d workload) {
 	name := d.names[rng.IntN(len(d.names))]
 	w.awaitBurst(d)
@@ -205,7 +205,7 @@ func (w *worker) acquireOne(ctx context.Context, rng *rand.Rand, d workload) {
 	})
 }
 
-// refused records the failed attempt e, and backs off unless the lock was merely held.
+// refused records the failed call e, and backs off unless the lock was merely held.
 func (w *worker) refused(rng *rand.Rand, e history.Event, err error) {
 	if errors.Is(err, lock.ErrHeld) {
 		e.Kind = history.GaveUp

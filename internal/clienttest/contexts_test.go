@@ -77,7 +77,7 @@ func TestContextNotReadAfterFirstCall(t *testing.T) {
 	}
 }
 
-// Callers share pipelines, and inherit each other's attempts.
+// Callers share pipelines, and inherit each other's tokens.
 func TestContextNotReadAfterConcurrentCalls(t *testing.T) {
 	underFaults(t, func(t *testing.T, w *testenv.World, fail func(), limit time.Duration) {
 		l := w.Locker(t, lock.WithMaxWait(2*time.Second))

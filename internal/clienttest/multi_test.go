@@ -388,7 +388,7 @@ func TestLocksReleaseSubsetWithSharedContext(t *testing.T) {
 	})
 }
 
-// A waiter queued behind an AcquireAll inherits its attempt, but not its panic
+// A waiter queued behind an AcquireAll inherits its token, but not its panic
 // or its context's error.
 func TestAcquireAllFailureDoesNotReachNextWaiter(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
@@ -537,7 +537,7 @@ func TestAcquireAllMaxWaitIsNotContextError(t *testing.T) {
 	})
 }
 
-// The rollback of one lock between two attempts gets no reply.
+// The rollback of one lock between two rounds gets no reply.
 func TestAcquireAllMaxWaitBoundsRollback(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, other := w.Locker(t, lock.WithMaxWait(100*time.Millisecond)), w.Direct(t)

@@ -53,12 +53,12 @@ func (q *acquisition) barge() (g *lease.Grant, final bool, err error) {
 	var own headState
 	var l *lease.Lease
 	defer func() {
-		if l == nil && own.attempt != nil { // also if the store panicked
-			own.attempt.close()
+		if l == nil && own.series != nil { // also if the store panicked
+			own.series.close()
 		}
 	}()
 	if l = q.tryFirst(q.waiting, &request, &own); l == nil {
-		a := ownedAttempt{attempt: own.attempt, barging: true}
+		a := ownedSeries{attemptSeries: own.series, barging: true}
 		if l = a.retry(q.waiting); l == nil {
 			return nil, a.last.final, a.errs.explain(q.caller, q.waiting)
 		}

@@ -12,8 +12,8 @@
 //
 // [Coordinator.Acquire] joins the local queue (local.go). The head sends one
 // command (first.go), and if the lock was free, it starts the lease. After a
-// refusal it goes on with an attempt (attempt.go, wait.go): a series of tries
-// under a random token. A waiter is granted the lock in one of three ways:
+// refusal it goes on with a series of tries under a random token (series.go,
+// wait.go). A waiter is granted the lock in one of three ways:
 //
 //   - By handoff. A local holder passes its lease to the next goroutine without
 //     a round trip (handoff.go). Consecutive handoffs are limited, so that
@@ -43,7 +43,7 @@
 //	  ^ |               |                 |    <------------    |
 //	  | |               |                 |     not confirmed   |
 //	  | '---------------+--------+--------+---------------------'
-//	  |                          | granted, late
+//	  |                          | granted, unusable
 //	  |                          '--------------> granted
 //	  '-- entry lost, abandoned, spent: a new token, from any state
 //
@@ -53,7 +53,7 @@
 // doubt when a token is given up is rolled back in the background (rollback.go).
 //
 // An offer is a grant message that is not yet accepted. Unless it is for the
-// whole TTL, a try confirms it before the caller runs (attempt.mustConfirm).
+// whole TTL, a try confirms it before the caller runs (attemptSeries.mustConfirm).
 //
 // # Bounds on waiting
 //

@@ -9,9 +9,9 @@ import (
 )
 
 // tryFirst sends a caller's first acquire command. If that fails or the store
-// panics, it leaves an attempt in head, which the caller must retry, pass on or close.
+// panics, it leaves a series in head, which the caller must retry, pass on or close.
 //
-// An attempt is large, so normally none is on the stack while the command is in flight.
+// An attemptSeries is large, so normally none is on the stack while the command is in flight.
 func (c *Coordinator) tryFirst(ctx context.Context, p *Request, head *headState) (l *lease.Lease) {
 	if !p.Try && c.queuedRecently() {
 		return c.tryFirstSubscribed(ctx, p, head)
@@ -20,26 +20,26 @@ func (c *Coordinator) tryFirst(ctx context.Context, p *Request, head *headState)
 	defer cancel()
 	var cmd command
 	c.prepareFirst(&cmd.req, p, head.contention)
-	defer func() { l, head.attempt = c.handleFirst(ctx, &cmd, p, head.contention) }()
+	defer func() { l, head.series = c.handleFirst(ctx, &cmd, p, head.contention) }()
 	cmd.send(ctx, c.store)
 	return nil // the deferred call sets the result
 }
 
 // prepareFirst makes req the first request for p, under a new token. Inlining
-// would put its attempt in the frame of tryFirst.
+// would put its series in the frame of tryFirst.
 //
 //go:noinline
 func (c *Coordinator) prepareFirst(req *driver.AcquireRequest, p *Request, others contention) {
-	var a attempt
+	var a attemptSeries
 	a.init(c, p, others)
 	*req = a.nextRequest()
 }
 
-// handleFirst returns the lease that cmd has acquired, or else the attempt to go on with.
+// handleFirst returns the lease that cmd has acquired, or else the series to go on with.
 func (c *Coordinator) handleFirst(
 	ctx context.Context, cmd *command, p *Request, others contention,
-) (*lease.Lease, *attempt) {
-	var a attempt
+) (*lease.Lease, *attemptSeries) {
+	var a attemptSeries
 	a.init(c, p, others)
 	a.token.value = cmd.req.Token
 	if l := a.handleReply(ctx, cmd); l != nil {
@@ -59,27 +59,27 @@ func (c *Coordinator) queuedRecently() bool {
 // tryFirstSubscribed is tryFirst for a lock that is probably contended. If the grant
 // subscription of an earlier wait still exists, the first try joins the wait queue.
 func (c *Coordinator) tryFirstSubscribed(ctx context.Context, p *Request, head *headState) (l *lease.Lease) {
-	var a attempt
+	var a attemptSeries
 	a.init(c, p, head.contention)
 	a.sub.inbox = newInbox()
 	_ = a.subscribeGrants(context.Background(), true) // otherwise it is a plain try
 	defer func() {
 		if l == nil {
 			unfinished := a
-			head.attempt = &unfinished
+			head.series = &unfinished
 		} else {
 			a.sub.end()
 		}
 	}()
-	return (&ownedAttempt{attempt: &a}).try(ctx)
+	return (&ownedSeries{attemptSeries: &a}).try(ctx)
 }
 
 // tryWithFreeTTL makes the first try with Request.FreeTTL. If that fails, it
-// leaves an attempt in q.head that goes on with the usual TTL. That needs a new
+// leaves a series in q.head that goes on with the usual TTL. That needs a new
 // token, because a delayed command could still give the old one FreeTTL.
 func (q *acquisition) tryWithFreeTTL() *lease.Lease {
 	l := q.tryFirst(q.waiting, q.req.withFreeTTL(), &q.head)
-	a := ownedAttempt{attempt: q.head.attempt}
+	a := ownedSeries{attemptSeries: q.head.series}
 	if l == nil && a.last.unknown {
 		l = a.retry(q.waiting)
 	}

@@ -44,12 +44,12 @@ func RefusedAt(sent time.Time, err error) LastHeld {
 }
 
 // recordHeld tells the local waiters that the lock was held until now.
-func (a *attempt) recordHeld() {
+func (a *attemptSeries) recordHeld() {
 	a.queue.setLastHeld(a.request.Key.Lock, HeldAt(time.Now(), a.errs.roundTrip))
 }
 
 // updateLastHeld tells the local waiters what a try has revealed.
-func (a *attempt) updateLastHeld(r *result) {
+func (a *attemptSeries) updateLastHeld(r *result) {
 	switch {
 	case r.held, r.outcome == outcomeGranted && a.foundHeld:
 		a.recordHeld()

@@ -15,7 +15,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-func TestAcquireInheritsAttemptOfCancelledHead(t *testing.T) {
+func TestAcquireInheritsSeriesOfCancelledHead(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		testenv.Release(t, testenv.Acquire(t, l, "n"))
@@ -37,7 +37,7 @@ func TestAcquireInheritsAttemptOfCancelledHead(t *testing.T) {
 	})
 }
 
-func TestAcquireDoesNotInheritIncompatibleAttempt(t *testing.T) {
+func TestAcquireDoesNotInheritIncompatibleSeries(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		fenced := l.With(lock.WithFencing(), lock.WithTTL(time.Minute))
@@ -119,7 +119,7 @@ func TestCleanupCoversRemainingInDoubtAttempt(t *testing.T) {
 	})
 }
 
-func TestAcquireInheritsAttemptOnlyWithEqualOptions(t *testing.T) {
+func TestAcquireInheritsSeriesOnlyWithEqualOptions(t *testing.T) {
 	for _, c := range []struct {
 		head, next []lock.Option
 		ttl        time.Duration
@@ -153,7 +153,7 @@ func TestAcquireInheritsAttemptOnlyWithEqualOptions(t *testing.T) {
 	}
 }
 
-func TestCleanupCoversAttemptNotInherited(t *testing.T) {
+func TestCleanupCoversSeriesNotInherited(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		const lands = 3 * time.Second
 		l := w.Locker(t)

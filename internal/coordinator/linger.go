@@ -46,6 +46,9 @@ type lingeringSet struct {
 //
 // Other processes pay for each wait for a caller that does not come. So while they
 // are queued, a lease lingers only after a caller that itself came in time.
+//
+// The holder waits for the release if the lease is lost, extended or close to its
+// deadline, if the holder was barging, and while the lock is left free for pollers.
 func (c *Coordinator) linger(g *lease.Grant) bool {
 	l, set := g.Lease, c.lingering
 	if !g.MayLinger() || !l.IsHead() {
@@ -116,8 +119,9 @@ func (c *Coordinator) lingeringFor(req *Request) *lingering {
 }
 
 // takeLingering returns a grant of the lease that lingers at req's key. If that is
-// not possible, it waits for the release as for a first try, and returns nil. It
-// fails only if the caller's context ends first.
+// not possible, it waits for the release as for a first try, and returns nil. That
+// can take two seconds if Redis does not reply. It fails only if the caller's context
+// ends first.
 func (c *Coordinator) takeLingering(caller, waiting context.Context, req *Request) (*lease.Grant, error) {
 	in := c.lingeringFor(req)
 	if in == nil {

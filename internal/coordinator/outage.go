@@ -35,7 +35,8 @@ func (o *outageLog) isNewPeriod(r *result) bool {
 }
 
 // logOutage warns if r is the first sign of a grace period, or of a lack of the
-// replicas that p asks for.
+// replicas that p asks for. Calls with deadlines under 400 ms may never show that
+// lack, because their tries can be inconclusive.
 func (c *Coordinator) logOutage(p *Request, r *result) {
 	switch {
 	case p.Key.Durability == nil, r.inconclusive, errors.Is(r.err, schema.ErrNotCounted):

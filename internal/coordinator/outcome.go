@@ -25,7 +25,7 @@ const (
 	outcomeAbandoned                // the store cannot continue with this token
 	outcomeSpent                    // the same, but the store rolls it back itself
 	outcomeOffered                  // a message says that the key has the token
-	outcomeLate                     // the key has the token, too late to use the lease
+	outcomeUnusable                 // the key has the token, too late to use the lease
 	outcomeGranted                  // the key has the token, for a whole TTL
 )
 
@@ -50,9 +50,9 @@ type result struct {
 	incidental   bool // the try only failed to queue, or to learn who the holder is
 }
 
-// errLate means that too little of the TTL was left when the reply arrived. The
+// errUnusable means that too little of the TTL was left when the reply arrived. The
 // next try finds its own token in the key and resets the TTL.
-var errLate = fmt.Errorf("%w: granted too late to use the lease", driver.ErrUnknown)
+var errUnusable = fmt.Errorf("%w: granted too late to use the lease", driver.ErrUnknown)
 
 // ErrStopped means that Request.StopAt holds the lock.
 var ErrStopped = errwrap.Narrower("lock held under the awaited token", driver.ErrHeld)
@@ -71,11 +71,11 @@ func decode(
 			!errors.Is(err, driver.ErrNotReplicated)
 		r.incidental = (noQueue || p.Try) && !r.held && !r.unknown
 	case ctx.Err() != nil:
-		r.outcome = outcomeLate
+		r.outcome = outcomeUnusable
 		r.setError(ctx, p, errwrap.Context(ctx))
 	case !r.sent.Usable(req.TTL, r.received):
-		r.outcome = outcomeLate
-		r.setError(ctx, p, errLate)
+		r.outcome = outcomeUnusable
+		r.setError(ctx, p, errUnusable)
 	default:
 		r.outcome = outcomeGranted
 		r.fromQueue = reply.AlreadyOurs && !reply.WasFree && req.Place != ""

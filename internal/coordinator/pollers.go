@@ -21,8 +21,8 @@ const maxBusy = time.Second
 // probeSubscription finds out in the background whether pub/sub is denied. A
 // Locker that never loses the lock subscribes only while it yields, and on a
 // slow link that ends before the reply.
-func (a *attempt) probeSubscription() {
-	probe := &attempt{Coordinator: a.Coordinator, request: a.request}
+func (a *attemptSeries) probeSubscription() {
+	probe := &attemptSeries{Coordinator: a.Coordinator, request: a.request}
 	probe.request.Hold.Observer = nil // the call may have ended by then
 	probe.sub.inbox = newInbox()
 	a.schedule.Busy.Go(func() {

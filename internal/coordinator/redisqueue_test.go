@@ -273,7 +273,7 @@ func TestAcquireIgnoresStaleGrantMessage(t *testing.T) {
 }
 
 // A waiter is cancelled just after its check found a grant. The next local
-// waiter inherits the attempt after the key has expired and another process
+// waiter inherits the series after the key has expired and another process
 // holds the lock. Then the grant's message arrives.
 func TestAcquireNeverRequeuesGrantedToken(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {

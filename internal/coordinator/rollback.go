@@ -16,7 +16,7 @@ import (
 //
 // It repeats req until each send in doubt is accounted for, req.TTL has passed
 // since the last, or an error is permanent. Each deleted key accounts for one
-// send, and a late reply for an only send.
+// send, and a delayed reply for an only send.
 //
 // If ttl is longer than req.TTL, as for a claim, an outage does not end the
 // rollback: it goes on until it gets one definite reply.
@@ -30,7 +30,7 @@ type rollback struct {
 }
 
 // rollBack removes t's wait queue entry, and any key that it may hold.
-func (a *attempt) rollBack(t *token) {
+func (a *attemptSeries) rollBack(t *token) {
 	if t.entry == "" && t.inDoubt.Sends == 0 {
 		return
 	}

@@ -5,13 +5,13 @@ package coordinator
 import "time"
 
 // isLate reports whether the queue head is late.
-func (a *ownedAttempt) isLate() bool {
+func (a *ownedSeries) isLate() bool {
 	return a.limit.IsSet() && a.limit.isLate(a.queue.estimate(a.request.Key.Lock))
 }
 
-// stepDownIfLate reports whether the head is late and should pass its attempt to
+// stepDownIfLate reports whether the head is late and should pass its series to
 // a waiter that is not. It keeps a grant that such a waiter could only roll back.
-func (a *ownedAttempt) stepDownIfLate() bool {
+func (a *ownedSeries) stepDownIfLate() bool {
 	if a.isLate() {
 		next, found := a.queue.firstOnTime(a.request.Key.Lock)
 		granted := a.flight != nil || a.token.state == stateOffered // a flight gets here only on success
@@ -20,9 +20,9 @@ func (a *ownedAttempt) stepDownIfLate() bool {
 	return a.steppedDown
 }
 
-// letOthersGoFirst passes a late head's attempt to a local waiter if possible.
+// letOthersGoFirst passes a late head's series to a local waiter if possible.
 // Otherwise the head defers to other processes, if it has the time to try again.
-func (a *ownedAttempt) letOthersGoFirst() {
+func (a *ownedSeries) letOthersGoFirst() {
 	wasLate := a.wasLate
 	a.wasLate = true
 	spare := time.Until(a.limit.deadline) - 2*a.errs.roundTrip

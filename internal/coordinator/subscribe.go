@@ -102,8 +102,8 @@ func (s *subscription) end() {
 }
 
 // subscribe subscribes to grants or, if the wait queue is unavailable, to
-// releases. It reports whether the attempt is now subscribed.
-func (a *attempt) subscribe(ctx context.Context) bool {
+// releases. It reports whether the series is now subscribed.
+func (a *attemptSeries) subscribe(ctx context.Context) bool {
 	s := &a.sub
 	if s.stop != nil || time.Now().Before(s.retryAt) {
 		return s.stop != nil
@@ -149,7 +149,7 @@ func (a *attempt) subscribe(ctx context.Context) bool {
 
 // subscribeGrants subscribes to the wait queue's grant messages. With ready, it
 // succeeds only if that needs no command.
-func (a *attempt) subscribeGrants(ctx context.Context, ready bool) error {
+func (a *attemptSeries) subscribeGrants(ctx context.Context, ready bool) error {
 	stop, err := a.queuer.Attend(ctx, a.request.Key, ready, a.sub.receive)
 	if err == nil {
 		a.sub.stop, a.sub.toGrants = stop, true
@@ -159,7 +159,7 @@ func (a *attempt) subscribeGrants(ctx context.Context, ready bool) error {
 
 // subscribeExtra subscribes to releases in addition to grants. This is for a
 // holder that ignores the wait queue: an older version or another library.
-func (a *attempt) subscribeExtra(ctx context.Context) {
+func (a *attemptSeries) subscribeExtra(ctx context.Context) {
 	s := &a.sub
 	if s.stopExtra != nil || time.Now().Before(s.retryAt) {
 		return

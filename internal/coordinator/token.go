@@ -21,7 +21,7 @@ const (
 	stateGranted                    // the key had it at the last try
 )
 
-// A token is an attempt's random value and what is known of it in Redis. The
+// A token is the random value of a series, and what is known of it in Redis. The
 // zero token is unsent, and gets its value from the first request.
 type token struct {
 	state   tokenState
@@ -30,7 +30,7 @@ type token struct {
 	doubt   errwrap.CommandError // of the only send in doubt, or nil
 
 	// entry is the wait queue entry. It never changes once set, so a token is
-	// queued only once. Otherwise a late message about an expired grant could
+	// queued only once. Otherwise a delayed message about an expired grant could
 	// pass for a new grant.
 	entry    string
 	reserved int          // fences that the entry reserves for handoffs
@@ -63,7 +63,7 @@ func (t *token) step(r *result) (rollBack token) {
 		*t = token{}
 	case outcomeOffered:
 		t.state, t.offer = stateOffered, r.offer
-	case outcomeLate, outcomeGranted:
+	case outcomeUnusable, outcomeGranted:
 		t.recordGrant(r)
 	case outcomeRefused, outcomeInDoubt, outcomeHeld, outcomeQueued:
 		t.recordFailure(r)
@@ -93,9 +93,9 @@ func (t *token) recordFailure(r *result) {
 	}
 }
 
-// recordGrant updates t after a try that found it in the key. A late grant counts
-// as in doubt, so that it is either retried or rolled back. The exception is a token
-// that a check has found queued: its rollback already expects one entry or key.
+// recordGrant updates t after a try that found it in the key. An unusable grant
+// counts as in doubt, so that it is either retried or rolled back. The exception is a
+// token that a check has found queued: its rollback already expects one entry or key.
 func (t *token) recordGrant(r *result) {
 	switch {
 	case r.Token != "": // the store took the lock with a token of its own
@@ -105,7 +105,7 @@ func (t *token) recordGrant(r *result) {
 		t.inDoubt.Sends--
 	}
 	t.state, t.doubt = stateGranted, nil
-	if r.outcome == outcomeLate && t.checked.Time.IsZero() {
+	if r.outcome == outcomeUnusable && t.checked.Time.IsZero() {
 		t.inDoubt.Add(r.received)
 	}
 }

@@ -53,7 +53,7 @@ func TestStepTable(t *testing.T) {
 		outcomeAbandoned: {replaced, replaced, rolledBack, rolledBack, rolledBack},
 		outcomeSpent:     {replaced, replaced, replaced, replaced, replaced},
 		outcomeOffered:   {offered, offered, offered, offered, offered},
-		outcomeLate:      {granted, granted, granted, granted, granted},
+		outcomeUnusable:  {granted, granted, granted, granted, granted},
 		outcomeGranted:   {granted, granted, granted, granted, granted},
 	}
 	for o, row := range table {
@@ -70,7 +70,7 @@ func TestStepTable(t *testing.T) {
 			if before.entry != "" {
 				require.Equal(t, before.entry, next.entry, "%s: a token is queued once", cell)
 			}
-			inDoubt := outcome(o) == outcomeInDoubt || (outcome(o) == outcomeLate && before.entry == "")
+			inDoubt := outcome(o) == outcomeInDoubt || (outcome(o) == outcomeUnusable && before.entry == "")
 			require.Equal(t, inDoubt, next.inDoubt.Sends == 1, cell)
 		}
 	}
@@ -140,7 +140,7 @@ func TestDecodeOutcome(t *testing.T) {
 		want  outcome
 	}{
 		{"", reply{}, nil, outcomeGranted},
-		{"", reply{Sent: longAgo}, nil, outcomeLate},
+		{"", reply{Sent: longAgo}, nil, outcomeUnusable},
 		{"", reply{}, refusal, outcomeRefused},
 		{"e", reply{Place: "e"}, driver.ErrNotReplicated, outcomeRefused},
 		{"e", reply{Place: "e"}, driver.ErrUnknown, outcomeInDoubt},
@@ -161,7 +161,7 @@ func TestDecodeOutcome(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	r := decode(ended, &Request{}, &driver.AcquireRequest{TTL: time.Hour}, lease.Now(), &reply{}, nil)
-	require.Equal(t, outcomeLate, r.outcome)
+	require.Equal(t, outcomeUnusable, r.outcome)
 	require.ErrorIs(t, r.err, context.Canceled)
 }
 

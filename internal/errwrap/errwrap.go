@@ -128,7 +128,7 @@ func WithContext(ctx context.Context, err error) error {
 type CommandError interface {
 	error
 	HookPanic() any // the value of a hook's panic, or nil
-	Executed() bool // a late reply has arrived since, so the command cannot run any later
+	Executed() bool // a reply has arrived since, so the command cannot run any later
 	Blocked() bool  // see the function Blocked
 }
 

@@ -67,7 +67,7 @@ func (s *Store) acquireBySet(ctx context.Context, r *driver.AcquireRequest, res 
 // abandonEntry makes a waiter start over with a new token when it can no longer
 // reach its queue entry, as during a slot migration. The entry may still be
 // granted, so its token must not be used in any other way: the grant would
-// shorten a semaphore permit that the token holds, and a late message could
+// shorten a semaphore permit that the token holds, and a delayed message could
 // pass for the grant of a second entry.
 func (res *acquireResult) abandonEntry(entry string, cause error) {
 	// Not wrapped: a permanent cause would end the wait, which can go on

@@ -19,9 +19,11 @@ import (
 // A snapshot or a lagging replica can bring back an earlier holder's key. The
 // current holder then loses its lock if that key outlasts its own TTL, or if it
 // releases before its next renewal. With a majority, such a release fails only
-// for Once, WithMinHold and claims. If a period begins just after an eviction,
-// the holder restores its key and reports no loss.
-// Nor does a majority's holder that releases behind the next holder's key.
+// for Once, WithMinHold and claims.
+//
+// Two losses are not reported. If a period begins just after an eviction, the holder
+// restores its key. And with a majority, a release during a period can succeed
+// although the key has another holder's token.
 
 func hasGrace(key *driver.Key) bool { return key.Durability != nil && key.Durability.Grace > 0 }
 

@@ -96,7 +96,7 @@ func TestReplicasGuardEveryWayToTheNextHolder(t *testing.T) {
 	}
 }
 
-func TestReplicasApplyToInheritedAttempt(t *testing.T) {
+func TestReplicasApplyToInheritedSeries(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w world) {
 		lk, l := testenv.Acquire(t, w.Direct(t), "job"), w.Locker(t)
 		w.Replicas.Store(0)

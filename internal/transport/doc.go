@@ -5,13 +5,13 @@
 // # A command's timeline
 //
 //	call            dequeued              written            reply
-//	  |---- queue ----|------- setup -------|----- flight -----|
+//	  |---- queue ----|------- setup -------|--- round trip ---|
 //	   only under load  pool, dial, handshake
 //	  <--- ending the wait here: not sent --><-- here: unknown ->
 //
 // The caller's context ends the wait at any point. So does a time limit, which
 // wait.left applies. A release or a Redlock vote passes a limit that covers the
-// whole timeline. Other commands pass zero, and get one second for the flight.
+// whole timeline. Other commands pass zero, and get one second for the round trip.
 //
 //   - Queue. Every reply from the server restarts the limit, so overload only
 //     delays a command. Its caller sleeps without a timer: queue.watch notices
@@ -20,8 +20,8 @@
 //     1 s for a dial, 3 s with TLS, 6 s for a handshake or a cluster's primary, and
 //     30 s for a Sentinel or cluster client to find a node. If the pool is full or
 //     the server has just timed out, it gets no extra time (but see reconnectTime).
-//   - Flight. The limit counts from the write if the command passed zero, or if it
-//     was queued and the server keeps replying to others.
+//   - Round trip. The limit counts from the write if the command passed zero, or if
+//     it was queued and the server keeps replying to others.
 //
 // Time in which the process itself is short of CPU does not count (see
 // cpuDelay), except in the wait for a probe (see budget.probe).

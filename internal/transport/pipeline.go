@@ -17,7 +17,7 @@ const maxParallel = 64
 
 // Pipeline sends ms together, by the Route of the first, and waits until ctx
 // ends. It returns for each message what Process would. The watchdog uses it:
-// there is no time limit, because a late reply still extends a lease.
+// there is no time limit, because a delayed reply still extends a lease.
 func (c *Client) Pipeline(ctx context.Context, ms []*Message) []error {
 	defer time.AfterFunc(sched.Timeout, c.reloadSlots).Stop() // the resend may need a new primary
 	sendCtx, cancel := context.WithCancel(ctx)

@@ -11,10 +11,11 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
-// An attempt is a series of tries to acquire one lease. One goroutine at a time
-// uses it. A queue head that gives up leaves its attempt to the next head,
-// because the token may already hold the lock.
-type attempt struct {
+// An attemptSeries holds the state of successive attempts to acquire one lease. An
+// attempt, also called a try, is one command. One goroutine at a time uses a series.
+// A queue head that gives up leaves it to the next head, because the token may already
+// hold the lock.
+type attemptSeries struct {
 	*Coordinator
 	request    Request
 	contention contention
@@ -32,13 +33,13 @@ type attempt struct {
 	nextTry      time.Time
 	failingSince time.Time // zero if the last try found the lock held
 	flight       *flight   // the try whose reply is outstanding, or nil
-	inherited    bool      // a head has left this attempt to another
+	inherited    bool      // a head has left this series to another
 }
 
-// An ownedAttempt adds the state of the caller that is using an attempt. It stays on
+// An ownedSeries adds the state of the caller that is using a series. It stays on
 // that caller's stack, so nothing in it can pass to the next head.
-type ownedAttempt struct {
-	*attempt
+type ownedSeries struct {
+	*attemptSeries
 	barging bool // the caller is not the queue head
 
 	// These fields are set only for a head that may wait.
@@ -48,8 +49,8 @@ type ownedAttempt struct {
 	steppedDown bool // see stepDownIfLate
 }
 
-// init prepares a zero attempt. A literal would take twice the stack.
-func (a *attempt) init(c *Coordinator, p *Request, others contention) {
+// init prepares a zero series. A literal would take twice the stack.
+func (a *attemptSeries) init(c *Coordinator, p *Request, others contention) {
 	a.Coordinator = c
 	a.request = *p
 	a.contention = others
@@ -71,7 +72,7 @@ func (cmd *command) send(ctx context.Context, store driver.Store) {
 }
 
 // try accepts an offer, or completes one acquire command. It returns nil on failure.
-func (a *ownedAttempt) try(ctx context.Context) (l *lease.Lease) {
+func (a *ownedSeries) try(ctx context.Context) (l *lease.Lease) {
 	if a.errs.own == nil {
 		var cancel context.CancelFunc
 		ctx, cancel = a.request.firstTryContext(ctx)
@@ -97,7 +98,7 @@ func (a *ownedAttempt) try(ctx context.Context) (l *lease.Lease) {
 
 // mustConfirm reports whether an offer needs a command before the caller may run.
 // That command confirms the grant and gives the key its whole TTL.
-func (a *attempt) mustConfirm() bool {
+func (a *attemptSeries) mustConfirm() bool {
 	p := &a.request
 	return (p.Exclusive && p.Terms.Shared()) || // the semaphore may have been resized meanwhile
 		p.Claim || // the deadline would count from the last check, and is never renewed
@@ -106,7 +107,7 @@ func (a *attempt) mustConfirm() bool {
 }
 
 // nextRequest returns the request for the next try.
-func (a *attempt) nextRequest() driver.AcquireRequest {
+func (a *attemptSeries) nextRequest() driver.AcquireRequest {
 	p, t := &a.request, &a.token
 	switch {
 	case t.value != "":
@@ -130,13 +131,13 @@ func (a *attempt) nextRequest() driver.AcquireRequest {
 }
 
 // handleReply decodes and applies the result of cmd.
-func (a *attempt) handleReply(ctx context.Context, cmd *command) *lease.Lease {
+func (a *attemptSeries) handleReply(ctx context.Context, cmd *command) *lease.Lease {
 	r := a.decodeReply(ctx, cmd)
 	return a.apply(&r)
 }
 
 // decodeReply returns the result of cmd, which ran under ctx.
-func (a *attempt) decodeReply(ctx context.Context, cmd *command) result {
+func (a *attemptSeries) decodeReply(ctx context.Context, cmd *command) result {
 	a.panics.Record(a.request.Hold.Logger, cmd.req.Key.Lock, cmd.reply.Partial)
 	a.unanswered = driver.Unanswered(a.unanswered, cmd.err)
 	return decode(ctx, &a.request, &cmd.req, cmd.sent, &cmd.reply, cmd.err)
@@ -144,7 +145,7 @@ func (a *attempt) decodeReply(ctx context.Context, cmd *command) result {
 
 // apply advances the token by the result of a try, and returns the lease if it
 // is granted.
-func (a *attempt) apply(r *result) *lease.Lease {
+func (a *attemptSeries) apply(r *result) *lease.Lease {
 	a.advance(r)
 	if r.outcome == outcomeGranted {
 		a.updateLastHeld(r)
@@ -181,7 +182,7 @@ func (a *attempt) apply(r *result) *lease.Lease {
 // contentionAfter returns what is still valid after a failed try. A waiter keeps
 // its reservation on its way through the wait queue. One that keeps trying does
 // not, because each try may use up fences on a minority of Redlock's nodes.
-func (a *attempt) contentionAfter(r *result) contention {
+func (a *attemptSeries) contentionAfter(r *result) contention {
 	if r.outcome == outcomeQueued || (r.held && !a.foundHeld) {
 		return contention{expected: a.contention.expected}
 	}
@@ -189,28 +190,28 @@ func (a *attempt) contentionAfter(r *result) contention {
 }
 
 // advance steps the token, and starts the rollback that this calls for.
-func (a *attempt) advance(r *result) {
+func (a *attemptSeries) advance(r *result) {
 	old := a.token.step(r)
 	a.rollBack(&old)
 }
 
 // replaceToken rolls the token back, so that the next try uses a new one.
-func (a *attempt) replaceToken() {
+func (a *attemptSeries) replaceToken() {
 	if a.flight != nil {
 		a.dropFlight()
 	}
 	a.advance(&result{outcome: outcomeAbandoned})
 }
 
-// close ends a failed attempt that no goroutine will adopt.
-func (a *attempt) close() {
+// close ends a failed series that no goroutine will adopt.
+func (a *attemptSeries) close() {
 	a.sub.end()
 	a.replaceToken()
 }
 
-// leave prepares the attempt for adoption by removing what concerns only the
+// leave prepares the series for adoption by removing what concerns only the
 // departing caller. It returns the error that other waiters may see.
-func (a *attempt) leave() error {
+func (a *attemptSeries) leave() error {
 	a.last, a.errs.own = result{}, a.errs.shared
 	a.errs.rolledBack, a.inherited = nil, true
 	if a.flight != nil {
@@ -229,12 +230,12 @@ func sameKeys(a, b *driver.Key) bool {
 	return a.Fence == b.Fence && (a.Durability == nil || b.Durability == nil || *a.Durability == *b.Durability)
 }
 
-// adopt continues the attempt for a new caller. It starts over unless that
+// adopt continues the series for a new caller. It starts over unless that
 // caller would have sent the same request.
 //
 // A writer inherits an entry only if it was waiting when that was made. Otherwise
 // writers that keep giving up could stop the readers behind it for ever.
-func (a *attempt) adopt(p *Request, others contention) {
+func (a *attemptSeries) adopt(p *Request, others contention) {
 	if was := &a.request; !canShareToken(&was.Terms, &p.Terms) || !sameKeys(&was.Key, &p.Key) || was.From != p.From {
 		if a.token.state != stateUnsent {
 			a.nextTry = time.Time{}
