@@ -72,19 +72,12 @@
 // first of them joins a wait queue in Redis. A release grants the lock to the
 // first Locker in that queue and notifies it by pub/sub. Waiters also check
 // periodically, because an expiry sends no notification, and other libraries
-// send none either. A lease from the queue has its whole TTL before the caller
-// starts to work.
+// send none either.
 //
-// If waiters freeze or lose their network, they delay the next live holder by
-// at most 1.5 s, plus one TTL, plus the time until a waiter's next check.
-//
-// The order is not first come, first served. Lockers take turns, so later calls
-// of other Lockers overtake a backlog in one Locker. A release may also pass the
-// lease to another goroutine of the same Locker without contacting Redis, which
-// is called a handoff: see [WithMaxHandoffs] and [WithLinger]. And a contended
-// lock is regularly left free for a moment, so that clients that poll get a
-// chance: see [WithPollers]. A caller that is close to its context's deadline lets
-// later callers go first.
+// The order is not first come, first served, because Lockers take turns, and a
+// caller that is close to its context's deadline lets later callers go first. A
+// release may also pass the lease to another goroutine of the same Locker without
+// contacting Redis, which is called a handoff: see [WithMaxHandoffs].
 //
 // # Limits
 //

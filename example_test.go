@@ -152,7 +152,8 @@ func ExampleLocker_Acquire() {
 
 // A job is scheduled on every machine and should run on one. TryDo alone
 // prevents only overlapping runs. For one run per period, add a WithMinHold
-// that is longer than the clock skew and shorter than the period.
+// that is longer than the clock skew and shorter than the period. A run is
+// skipped if Redis is down, so use Once and retry if it must happen.
 func ExampleLocker_TryDo() {
 	rdb, stop := newClient()
 	defer stop()

@@ -20,6 +20,11 @@ import (
 // After a successful Handover, lk counts as released and its Release does
 // nothing. After an error the lock is still held, unless the error matches
 // [ErrLost] or [ErrReleased].
+//
+// Inside [Locker.Do], get the Lock with [FromContext]. Handover cancels the
+// function's context, so send the ticket after Do has returned. Do does not
+// report the handover as a loss. If you cannot deliver the ticket, call
+// [Locker.ReleaseTicket].
 func (lk *Lock) Handover(ctx context.Context) (ticket string, err error) {
 	handedOver := false
 	switch final, err := lk.gate.enter(ctx); {
@@ -55,8 +60,12 @@ func (lk *Lock) Handover(ctx context.Context) (ticket string, err error) {
 // Resume takes over a lock with a ticket from [Lock.Handover]. The new Lock has
 // the options of l and, with fencing, a higher fence.
 //
-// The error matches [ErrLost] if the ticket has expired or was already used. If
-// someone has called [Locker.Break] since the handover, Resume frees the lock
+// The error matches [ErrLost] if the ticket has expired or was already used, as
+// when a queue delivers a job twice. That does not tell you whether the work was
+// done. To run the job anyway, acquire the lock, and then check whether the work
+// is still needed.
+//
+// If someone has called [Locker.Break] since the handover, Resume frees the lock
 // and the error matches [ErrBroken]. After an error that matches [ErrUnknown]
 // or [ErrNotReplicated], treat the lock as given up.
 //

@@ -41,6 +41,8 @@ import (
 //     replicas prevented the grant;
 //   - [ErrUnknown] if the last attempt got no reply in time;
 //   - [ErrReentrant], at once, if ctx belongs to a holder of this lock;
+//   - os.ErrDeadlineExceeded if the library's own time limit passed before a
+//     command could be sent;
 //   - otherwise the client's error: Redis was unreachable or refused the
 //     command.
 //
@@ -49,8 +51,8 @@ import (
 // Acquire retries transient failures, with backoff, until the wait ends. It
 // returns permanent failures, such as a missing permission, at once.
 //
-// If Redis's reply is so late that a quarter of the TTL or less is left,
-// Acquire renews the lease before it returns.
+// If Redis takes so long to reply that a quarter of the TTL or less is
+// left, Acquire renews the lease before it returns.
 func (l *Locker) Acquire(ctx context.Context, name string) (*Lock, error) {
 	return l.acquire(ctx, name, false, context.Background())
 }
@@ -301,7 +303,8 @@ func (lk *Lock) releaseLocked(ctx, budget context.Context, detached bool) (err e
 
 // Do waits for the lock, runs fn, and releases the lock when fn returns, panics
 // or calls runtime.Goexit. The lock is renewed until then, even if ctx has
-// ended.
+// ended. In that case the release can take another second if Redis does not
+// reply.
 //
 // The context passed to fn is derived from ctx. It is also cancelled when the
 // lock is lost, with a cause that matches [ErrLost], and fn should then stop at

@@ -39,44 +39,19 @@ type core struct {
 // New returns a Locker on one Redis: a single server, a Sentinel-managed
 // primary, or a Cluster. It does no I/O.
 //
-// Locks are exclusive with any client options, as long as the client talks to
-// the primary: a custom Dialer, ClusterSlots or OnConnect must lead every process
-// to the same primary and database. Set ContextTimeoutEnabled if you can, because
-// commands are cheaper with it. With Cluster or Sentinel, holders survive the
-// loss of a machine only if the client has short timeouts, as in the examples.
-// New logs a warning if PipelinePoolSize is negative, because renewals need the
-// pipeline pool when the main pool is exhausted.
+// rdb can be the client that your application already uses, as long as it talks
+// to the primary. Set its ContextTimeoutEnabled if you can, which makes commands
+// cheaper and time limits tighter. If the primary can fail over, take the TTL and
+// the client's settings from the [production guide], or holders can lose their
+// locks.
 //
 // rdb must be a *redis.Client, a *redis.ClusterClient or a struct that embeds
-// one. New panics on any other go-redis client, because one that switches
-// servers, as redis.Ring and redis.MultiDBClient do, can give a lock two
-// holders. It also panics if rdb is nil or an option is invalid.
+// one. New panics on any other go-redis client, or if an option is invalid. If you
+// use such a struct, or hooks that do more than log or trace, read the
+// [rules for clients] first: one that rewrites keys can give a lock two holders.
 //
-// If the struct adds a prefix to keys in its own SetNX, Eval or EvalSha
-// methods, the Locker bypasses those methods, and so locks a different key than
-// code that calls them. Pass the embedded client instead, and add the prefix
-// with [WithKey]. If the struct overrides PoolStats, that must not block.
-//
-// Commands pass through the client's hooks, which must follow these rules:
-//
-//   - Do not make a key depend on the context. Renewals and shared pipelines
-//     lack the caller's values: see [Purpose].
-//   - A command can outlive its call. Its context then has a copy of the values
-//     that such commands have looked up before, and reads any other value from
-//     the caller's context.
-//   - To replace a command, reuse its arguments and not their text. Otherwise
-//     the command may be sent twice.
-//   - Keep state in the hook, because ProcessHook is called again for each
-//     clone of the client.
-//   - Enlarge the pool for a slow hook, because a command counts towards the
-//     pool while its hooks run.
-//   - On a cluster, rewrite a key only outside its hash tag, or one frozen
-//     shard can delay the renewals of the others. With [WithReplicas] or
-//     [WithMajority], a cluster's hook or a wrapper that rewrites keys makes
-//     acquiring fail with [errors.ErrUnsupported].
-//
-// A hook's panic is raised again in the caller, or logged if there is none. In
-// the hook of a cluster node, it can end the process.
+// [production guide]: https://github.com/lock/lock/blob/main/docs/production.md
+// [rules for clients]: https://github.com/lock/lock/blob/main/docs/clients.md#supported-clients
 func New(rdb redis.UniversalClient, opts ...Option) *Locker {
 	return NewWithStore(NewStore(rdb), opts...)
 }

@@ -32,7 +32,8 @@ const (
 // patience is also at least twice as long as that wait.
 //
 // Calls in a moving queue keep their locks. Otherwise each would hold the busy
-// name for one more round trip, and the queue could keep growing.
+// name for one more round trip, and the queue could keep growing. A call that loses
+// a lock during a wait starts again.
 type multiAcquisition struct {
 	locker *Locker
 	reqs   []coordinator.Request // sorted by key

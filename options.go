@@ -132,15 +132,18 @@ type Option func(*options)
 // milliseconds.
 //
 // Prefer a second or more, because a busy process can delay a renewal by many
-// 10 ms time slices. In a test on two saturated cores, most leases with a TTL
-// of 50 ms were lost within a second.
+// 10 ms time slices.
 func WithTTL(d time.Duration) Option {
 	return func(o *options) { o.wantTTL = d }
 }
 
-// WithPrefix sets a prefix for all keys, for example the name of a tenant.
+// WithPrefix sets a prefix for all keys, for example the name of a service.
 // Lockers with different prefixes are independent, unless one prefix starts
 // with the other followed by "lock:", "fence:" or "queue:".
+//
+// Keep a running service's prefix, or old and new processes will not exclude
+// each other. If a new service has tenants, put the tenant in the lock's name and
+// not in the prefix, because each prefix has its own grace period.
 //
 // A prefix with a hash tag, such as "{app}:", puts all its locks in one cluster
 // slot. A prefix that contains a brace but no complete hash tag is invalid.
@@ -164,21 +167,21 @@ func WithKey(f func(name string) string) Option {
 }
 
 // WithLogger sets the logger for lost locks, failed releases and leaked locks.
-// It also gets one warning for each grace period, and for each time that replicas
-// go missing. The latter may not appear if every call's deadline is under 400 ms.
-// A lost lock that is first detected by Release or at the end of Do is returned
-// instead of logged. The default, nil, uses slog.Default().
+// It also gets a warning when a call finds that a grace period has begun or that
+// replicas are missing. A lost lock that is first detected by Release or at the
+// end of Do is returned instead of logged. The default, nil, uses slog.Default().
 func WithLogger(logger *slog.Logger) Option {
 	return func(o *options) { o.logger = logger }
 }
 
 // WithMaxWait limits how long Acquire and Do wait for the lock. Unlike a
 // context deadline, it does not limit the work. The default, zero, sets no
-// limit.
+// limit, and a negative d is invalid. So if you compute d from a deadline, keep
+// it positive.
 //
 // A call gets a free lock however short d is, because d does not interrupt the
 // first attempt, or the one that confirms a grant. Such an attempt can exceed d by
-// up to a second if Redis does not reply. For an exact limit, use a context
+// up to a second if Redis does not reply. For a tighter limit, use a context
 // deadline.
 func WithMaxWait(d time.Duration) Option {
 	return func(o *options) { o.maxWait = d }
@@ -237,11 +240,6 @@ func WithMaxHandoffs(n int) Option {
 // in the background. A caller thus waits for one round trip instead of two, or
 // for none if the lease was lingering.
 //
-// Once the Locker knows that other processes are waiting for the lock, the lease
-// lingers for at most 20 ms, and only if its last holder had itself arrived
-// within d, and 20 ms at most, of a release. A process that rarely reuses the
-// lease therefore passes it on at once while there is a queue.
-//
 // The default, zero, disables lingering. A few milliseconds are usually enough.
 // With one nanosecond, the option only moves the release to the background. On
 // a semaphore or a read-write lock, acquiring with this option fails with
@@ -249,10 +247,10 @@ func WithMaxHandoffs(n int) Option {
 //
 // Lingering has three costs:
 //
-//   - Other processes find the lock held for up to d after the release, plus
-//     the round trip that frees it. A process that starts to wait during that
-//     time does not shorten it. A client that only polls may never find the
-//     lock free unless you set [WithPollers].
+//   - Other processes find the lock held for up to d after the release, even if
+//     they start to wait meanwhile. If they were already known to be waiting,
+//     the limit is 20 ms. A client that only polls may never find the lock free
+//     unless you set [WithPollers].
 //   - If the process exits or closes its client without calling [Locker.Wait],
 //     the key stays until its TTL expires.
 //   - Redis does not verify the release, so a nil result means only that the
@@ -260,21 +258,10 @@ func WithMaxHandoffs(n int) Option {
 //     loss that is found between two holders is logged, and reported to the
 //     observer as [LostAfterRelease].
 //
-// The limits of WithMaxHandoffs apply, so a lease can linger only during its
-// first second. If you also use [WithClockFencing], the number of handoffs is
-// capped at its default of 16. A call that cannot use the lingering lease, for
-// example because it has another TTL, first waits for that lease to be
-// released, which adds up to two seconds if Redis does not reply.
-//
-// Release still waits for Redis in these cases:
-//
-//   - The lease is lost, was extended with [Lock.Extend], or is close to its
-//     deadline.
-//   - The key must stay in Redis, for [Locker.Once] or [WithMinHold].
-//   - 1024 other leases are already lingering.
-//   - The lock is being left free for other clients: see [WithPollers].
-//   - The holder got the lock with TryAcquire or TryDo, ahead of goroutines
-//     that were waiting.
+// The limits of WithMaxHandoffs apply, so a lease that is over a second old is
+// released in the background at once. With [WithClockFencing], a limit above 16
+// handoffs is reduced to 16. Release still waits for Redis in some cases, such as
+// after [Lock.Extend], or with [Locker.Once] or [WithMinHold].
 func WithLinger(d time.Duration) Option {
 	return func(o *options) { o.linger = d }
 }
