@@ -15,7 +15,7 @@ import (
 
 const rolloutPeriod = 2 * time.Second
 
-// The steps are those of docs/migration.md. Each runs beside the one before it.
+// The steps are those of docs/operations.md. Each runs beside the one before it.
 func TestMajorityRollout(t *testing.T) {
 	final := config{GracePeriod: rolloutPeriod, Majority: 3}
 	for from, steps := range map[string][]config{
