@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/lock/lock/bench/internal/report"
 )
 
 // config sets the size of the measurements. Flags override some fields.
@@ -62,7 +64,7 @@ func parse(c config, args []string) (config, []string, error) {
 		fmt.Fprint(f.Output(), "Usage: go run . [flags] [scenario ...]\n\n"+
 			"Prints Markdown tables. Starts its own Redis unless REDIS_URL is set;\n"+
 			"some scenarios always start their own.\n")
-		fmt.Fprint(f.Output(), "\nScenarios (default: all):\n")
+		fmt.Fprint(f.Output(), "\nScenarios (default: all, or with -doc those in the file):\n")
 		for _, s := range scenarios {
 			fmt.Fprintf(f.Output(), "  %-12s %s\n", s.name, s.about)
 		}
@@ -87,7 +89,10 @@ func parse(c config, args []string) (config, []string, error) {
 	if f.NArg() > 0 {
 		all = f.Args()
 	} else if c.doc != "" {
-		all = slices.DeleteFunc(all, func(name string) bool { return name == "release" })
+		all = slices.DeleteFunc(all, func(name string) bool { return report.CheckBlocks(c.doc, []string{name}) != nil })
+		if len(all) == 0 {
+			return c, nil, report.CheckBlocks(c.doc, []string{"setup"})
+		}
 	}
 	return c, all, nil
 }

@@ -29,7 +29,7 @@ type scenario struct {
 }
 
 // scenarios are run in this order. Each fills the block of its name in
-// docs/performance.md, except "release", which is a check for maintainers.
+// docs/performance.md or README.md, except "release", which is a check for maintainers.
 var scenarios = []scenario{
 	{"setup", "date, commit, versions and hardware", func(s *env) { s.Text = s.introduction() }},
 	{"arrivals", "tail latency under random arrivals, and its chart", arrivals},

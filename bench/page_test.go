@@ -12,26 +12,39 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRunRegeneratesEveryBlockOfPage(t *testing.T) {
+func TestRunRegeneratesEveryBlockOfPages(t *testing.T) {
 	t.Setenv("REDIS_URL", "")
-	page, err := os.ReadFile("../docs/performance.md")
-	require.NoError(t, err)
 	block := regexp.MustCompile(`(?s)(<!--\w+-->).*?(<!--/\w+-->)`)
 	outdate := func(text []byte) []byte { return block.ReplaceAll(text, []byte("${1}OUTDATED${2}")) }
-	c, dir := tiny(), t.TempDir()
-	c.doc = filepath.Join(dir, "performance.md")
-	require.NoError(t, os.WriteFile(c.doc, outdate(page), 0o600))
-	c, names, err := parse(c, []string{"-doc", c.doc})
-	require.NoError(t, err)
+	dir, published := t.TempDir(), []string{"release"}
+	for _, path := range []string{"../docs/performance.md", "README.md"} {
+		page, err := os.ReadFile(path)
+		require.NoError(t, err)
+		doc := filepath.Join(dir, filepath.Base(path))
+		require.NoError(t, os.WriteFile(doc, outdate(page), 0o600))
+		c, names, err := parse(tiny(), []string{"-doc", doc})
+		require.NoError(t, err)
+		published = append(published, names...)
 
-	require.NoError(t, run(t.Context(), c, names))
+		require.NoError(t, run(t.Context(), c, names))
 
-	got, err := os.ReadFile(c.doc)
-	require.NoError(t, err)
-	require.NotContains(t, string(got), "OUTDATED")
-	require.Equal(t, string(outdate(page)), string(outdate(got)), "the prose changed")
+		got, err := os.ReadFile(doc)
+		require.NoError(t, err)
+		require.NotContains(t, string(got), "OUTDATED")
+		require.Equal(t, string(outdate(page)), string(outdate(got)), "the prose changed")
+	}
 	require.FileExists(t, filepath.Join(dir, "performance", "arrivals.svg"))
 	require.FileExists(t, filepath.Join(dir, "performance", "overload.svg"))
+	for _, s := range scenarios {
+		require.Contains(t, published, s.name)
+	}
+}
+
+func TestPageWithoutBlocksIsRefused(t *testing.T) {
+	_, _, err := parse(tiny(), []string{"-doc", "go.mod"})
+	require.ErrorContains(t, err, "has no block")
+	_, _, err = parse(tiny(), []string{"-doc", "missing.md"})
+	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
 func TestReleaseIsComparedOutsideThePage(t *testing.T) {
