@@ -89,10 +89,8 @@ func parse(c config, args []string) (config, []string, error) {
 	if f.NArg() > 0 {
 		all = f.Args()
 	} else if c.doc != "" {
-		all = slices.DeleteFunc(all, func(name string) bool { return report.CheckBlocks(c.doc, []string{name}) != nil })
-		if len(all) == 0 {
-			return c, nil, report.CheckBlocks(c.doc, []string{"setup"})
-		}
+		names, err := report.BlocksIn(c.doc, all)
+		return c, names, err
 	}
 	return c, all, nil
 }

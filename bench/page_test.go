@@ -40,11 +40,16 @@ func TestRunRegeneratesEveryBlockOfPages(t *testing.T) {
 	}
 }
 
-func TestPageWithoutBlocksIsRefused(t *testing.T) {
-	_, _, err := parse(tiny(), []string{"-doc", "go.mod"})
-	require.ErrorContains(t, err, "has no block")
-	_, _, err = parse(tiny(), []string{"-doc", "missing.md"})
+func TestPageWithoutWholeBlocksIsRefused(t *testing.T) {
+	const setup = "<!--setup--><!--/setup-->"
+	doc := filepath.Join(t.TempDir(), "page.md")
+	_, _, err := parse(tiny(), []string{"-doc", doc})
 	require.ErrorIs(t, err, os.ErrNotExist)
+	for _, page := range []string{"prose", setup + "<!--burst-->", setup + "<!--/burst-->"} {
+		require.NoError(t, os.WriteFile(doc, []byte(page), 0o600))
+		_, _, err = parse(tiny(), []string{"-doc", doc})
+		require.ErrorContains(t, err, "has no block", page)
+	}
 }
 
 func TestReleaseIsComparedOutsideThePage(t *testing.T) {

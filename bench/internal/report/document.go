@@ -16,6 +16,27 @@ func CheckBlocks(path string, names []string) error {
 	return nil
 }
 
+// BlocksIn returns the names for which the file has a block. It fails if there is
+// none, or if a block lacks one of its markers.
+func BlocksIn(path string, names []string) ([]string, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	var found []string
+	for _, name := range names {
+		if start, end := markers(name); strings.Contains(string(text), start) || strings.Contains(string(text), end) {
+			found = append(found, name)
+		}
+	}
+	if len(found) == 0 {
+		return nil, fmt.Errorf("%s has no block", path)
+	}
+	return found, CheckBlocks(path, found)
+}
+
+func markers(name string) (start, end string) { return "<!--" + name + "-->", "<!--/" + name + "-->" }
+
 // ReplaceBlock replaces the text between <!--name--> and <!--/name--> in a
 // Markdown file.
 func ReplaceBlock(path, name, text string) error {
@@ -32,7 +53,7 @@ func cutBlock(path, name string) (before, after string, err error) {
 	if err != nil {
 		return "", "", err
 	}
-	start, end := "<!--"+name+"-->", "<!--/"+name+"-->"
+	start, end := markers(name)
 	before, rest, _ := strings.Cut(string(text), start)
 	_, after, found := strings.Cut(rest, end)
 	if !found {
