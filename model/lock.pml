@@ -57,9 +57,9 @@
 /* replies; "own" means that the key already had the token */
 mtype = { none, granted, own, held }; /* "held" is never delivered: a client may retry at any time */
 
-typedef Client {      /* a process with its Locker: attempt, lease, grant */
+typedef Client {      /* a process with its Locker: series, lease, grant */
 	byte at;
-	byte token;       /* of the attempt or lease; never reused */
+	byte token;       /* of the series or lease; never reused */
 	byte sends;
 	byte awaits;
 	byte age;         /* since the send, which is timed before the request can arrive */
@@ -126,7 +126,7 @@ inline ended(x) {
 }
 
 /*
- * Ends an attempt or lease; the next one uses a new token. From now on, any command for
+ * Ends a series or lease; the next one uses a new token. From now on, any command for
  * the old token may arrive, even one that was never sent. That only adds behaviors, and
  * saves states.
  */
@@ -179,7 +179,7 @@ inline arrive(x, n) {
 proctype client(byte x; byte last) {
 	do
 	/*
-	 * attempt.try: a first try, or a retry with the same token after "held" or an outcome
+	 * ownedSeries.try: a first try, or a retry with the same token after "held" or an outcome
 	 * in doubt
 	 */
 	:: d_step { c[x].at < HOLD && c[x].token <= last && c[x].sends < SENDS ->
@@ -192,7 +192,7 @@ proctype client(byte x; byte last) {
 
 	/*
 	 * decode: a grant counts only before its deadline (the code requires a quarter of the
-	 * TTL); otherwise errLate
+	 * TTL); otherwise errUnusable
 	 */
 	:: d_step { c[x].awaits == ACQUIRE && (c[x].reply == granted || c[x].reply == own) ->
 		c[x].left = rest(x); f = c[x].replyFence; i = (c[x].reply == granted && x == A -> f + 1 : 0);
@@ -211,7 +211,7 @@ proctype client(byte x; byte last) {
 			printf("%d  %c: granted too late\n", instant, NAME(x))
 		fi; f = 0; i = 0 }
 
-	/* attempt.close, attempt.rollBack: give up, send a delete and retire the token */
+	/* attemptSeries.close, attemptSeries.rollBack: give up, send a delete and retire the token */
 	:: d_step { c[x].at == TRY ->
 		printf("%d  %c: gives up, sends delete, token %d\n", instant, NAME(x), c[x].token);
 		over(x) }
