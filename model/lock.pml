@@ -57,7 +57,7 @@
 /* replies; "own" means that the key already had the token */
 mtype = { none, granted, own, held }; /* "held" is never delivered: a client may retry at any time */
 
-typedef Client {      /* a process with its Locker: series, lease, grant */
+typedef Client {      /* a process with its Locker: series of attempts, lease, grant */
 	byte at;
 	byte token;       /* of the series or lease; never reused */
 	byte sends;
