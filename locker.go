@@ -46,9 +46,9 @@ type core struct {
 // locks.
 //
 // rdb must be a *redis.Client, a *redis.ClusterClient or a struct that embeds
-// one. New panics on any other go-redis client, or if an option is invalid. If you
-// use such a struct, or hooks that do more than log or trace, read the
-// [rules for clients] first: one that rewrites keys can give a lock two holders.
+// one. New panics on any other go-redis client, and if rdb is nil or an option is
+// invalid. If you use such a struct, or hooks that do more than log or trace, read
+// the [rules for clients] first: one that rewrites keys can give a lock two holders.
 //
 // [production guide]: https://github.com/lock/lock/blob/main/docs/production.md
 // [rules for clients]: https://github.com/lock/lock/blob/main/docs/clients.md#supported-clients
