@@ -14,7 +14,7 @@ import (
 	"github.com/lock/lock"
 )
 
-const previousRelease = "4eb97de"
+const previousRelease = "50f00d9"
 
 // previousOn returns a session of the previous release. It is nil unless the program
 // was built with release_previous.go.

@@ -18,7 +18,7 @@ import (
 // older lists the commits whose processes must interoperate with this version.
 // One is removed when the changelog says that it may no longer run beside it.
 var older = []string{
-	"677ee71", "aeeb604", "ffd54d9", "2b1aab1", "d1903a6", "b0aec6b", "6becaa9", "e93081a", "4eb97de",
+	"677ee71", "aeeb604", "ffd54d9", "2b1aab1", "d1903a6", "b0aec6b", "6becaa9", "e93081a", "4eb97de", "50f00d9",
 }
 
 var onlyLast = flag.Bool("last-release", false, "run beside only the last release, since each costs a build")

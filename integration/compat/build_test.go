@@ -25,12 +25,13 @@ const (
 	majorityRelease = "6becaa9" // the majority key
 	strictRelease   = "e93081a" // grace periods and majorities for semaphores and read-write locks
 	overloadRelease = "4eb97de" // waiters that move to the back of the queue
+	estimateRelease = "50f00d9" // waiters that estimate how long a hold takes
 	current         = "current"
 )
 
 var releases = []string{
 	basicRelease, extendedRelease, durableRelease, claimsRelease, progressRelease, clockRelease, majorityRelease,
-	strictRelease, overloadRelease,
+	strictRelease, overloadRelease, estimateRelease,
 }
 
 var onlyLast = flag.Bool("last-release", false, "skip the tests that need an earlier release than the last")
