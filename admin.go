@@ -26,6 +26,7 @@ type Info = driver.Info
 // On a read-write lock with tens of thousands of readers, Inspect is slow and
 // can fail: see package rwlock.
 func (l *Locker) Inspect(ctx context.Context, name string) (Info, error) {
+	name = strings.Clone(name)
 	in, err := l.inspector()
 	if err == nil {
 		_, err = l.checkedKey(name)
@@ -46,6 +47,7 @@ func (l *Locker) Inspect(ctx context.Context, name string) (Info, error) {
 // keys but does not block Redis. It may miss locks that are acquired or
 // released meanwhile, and finds none if a client hook rewrites keys.
 func (l *Locker) List(ctx context.Context, pattern string) iter.Seq2[Info, error] {
+	pattern = strings.Clone(pattern)
 	return func(yield func(Info, error) bool) {
 		in, err := l.inspector()
 		if err == nil {
@@ -102,7 +104,7 @@ func (l *Locker) breakLock(ctx context.Context, name, reason string, now bool) e
 	if err = cmp.Or(err, invalid, schema.CheckText(reason)); err != nil {
 		return opError("break", name, err)
 	}
-	if l.opts.owner != "" {
+	if reason = strings.Clone(reason); l.opts.owner != "" {
 		reason = strings.TrimSuffix("by "+l.opts.owner+": "+reason, ": ")
 	}
 	key := l.allKeys(name)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/lock/lock/driver"
@@ -52,7 +53,7 @@ func (l *Locker) newClaimer(ctx context.Context, name, token string, ttl time.Du
 			errors.ErrUnsupported)
 	}
 	req.Terms.Handoffs = 0
-	return &claimer{core: l.core, req: req, token: token, ttl: ttl, from: Free}, nil
+	return &claimer{core: l.core, req: req, token: strings.Clone(token), ttl: ttl, from: Free}, nil
 }
 
 // checkOwnToken returns an error unless the store can claim with a caller's token.
@@ -79,7 +80,7 @@ func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duratio
 	if err != nil {
 		return Claim{}, opError("acquire", name, err)
 	}
-	c.req.Try = try
+	c.req.Try, name = try, c.req.Terms.Name // the request's copy
 	if c.req.MaxWait > 0 {
 		c.end = time.Now().Add(c.req.MaxWait)
 	}

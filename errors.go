@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/errwrap"
@@ -110,17 +111,18 @@ var (
 	errNoTicket = errors.New("invalid handover ticket")
 )
 
-// opError wraps a non-nil err in an *Error. If err carries a client hook's
-// panic, opError panics instead.
+// opError wraps a non-nil err in an *Error, with a copy of name. If err carries a
+// client hook's panic, opError panics instead.
 func opError(op, name string, err error) error {
 	repanic(err)
 	if err == nil {
 		return nil
 	}
-	return &Error{Op: op, Name: name, Err: err}
+	return &Error{Op: op, Name: strings.Clone(name), Err: err}
 }
 
 // acquireError wraps the error of an acquisition and adds the holder, if known.
+// name must be the request's copy.
 func acquireError(name string, err error) *Error {
 	e := &Error{Op: "acquire", Name: name, Err: err}
 	if held, ok := errors.AsType[*schema.HeldError](err); ok {

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -46,6 +47,7 @@ import (
 //
 // [fencing guide]: https://github.com/lock/lock/blob/main/docs/fencing.md
 func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, value any) error {
+	key = strings.Clone(key)
 	if f <= 0 {
 		return &Error{Op: "write", Name: key, Err: ErrNoFence}
 	}
@@ -81,13 +83,19 @@ func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, v
 // The cases are in the order in which go-redis tests them.
 func copyValue(value any) (any, error) {
 	switch v := value.(type) {
+	case string:
+		return strings.Clone(v), nil
+	case *string:
+		if v != nil {
+			return new(strings.Clone(*v)), nil
+		}
 	case []byte:
 		return slices.Clone(v), nil
 	case time.Time, *time.Time: // go-redis formats these, although they are marshalers
 	case encoding.BinaryMarshaler:
 		data, err := v.MarshalBinary()
 		if err != nil {
-			return nil, fmt.Errorf("marshaling the value: %w", err)
+			return nil, fmt.Errorf("marshaling the value: %w", errwrap.Wrap(err))
 		}
 		return slices.Clone(data), nil // data may be the marshaler's own buffer
 	case net.IP:

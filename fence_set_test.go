@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"testing"
 	"testing/synctest"
 	"time"
+	"unsafe"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
@@ -36,7 +38,10 @@ func pointerTo[T any](v T) reusable { return reusable{&v, func() { v = *new(T) }
 // reusables returns a value of each type that go-redis accepts and that refers to memory.
 func reusables() []reusable {
 	data, ip, r := []byte("data"), net.IPv4(192, 0, 2, 1), &record{data: []byte("record")}
+	text, pointed := []byte("text"), []byte("text")
 	return []reusable{
+		{unsafe.String(&text[0], len(text)), func() { clear(text) }},
+		{new(unsafe.String(&pointed[0], len(pointed))), func() { clear(pointed) }},
 		{data, func() { clear(data) }}, {ip, func() { clear(ip) }}, {r, func() { clear(r.data) }},
 		pointerTo("text"), pointerTo(true), pointerTo(time.Unix(1, 2)), pointerTo(time.Hour),
 		pointerTo(1), pointerTo[int8](1), pointerTo[int16](1), pointerTo[int32](1), pointerTo[int64](1),
@@ -93,15 +98,20 @@ func TestFenceSetStoresWholeValueAfterStall(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	rdb := server.Client(t)
 	require.NoError(t, lock.Fence(1).Set(t.Context(), rdb, "other", "loads the script"))
-	value := bytes.Repeat([]byte("a"), 32<<20)
-	server.Pause()
-	err := lock.Fence(1).Set(t.Context(), rdb, "k", value)
-	clear(value)
-	server.Resume()
-	require.ErrorIs(t, err, lock.ErrUnknown)
-	require.Eventually(t, func() bool { return rdb.Exists(t.Context(), "k").Val() == 1 }, time.Minute, time.Millisecond)
-	stored := testenv.Must(rdb.Get(t.Context(), "k").Bytes())
-	require.Equal(t, len(value), bytes.Count(stored, []byte("a")))
+	const size = 32 << 20
+	slice, text := bytes.Repeat([]byte("a"), size), bytes.Repeat([]byte("a"), size)
+	for key, r := range map[string]reusable{
+		"slice": {slice, func() { clear(slice) }}, "string": {unsafe.String(&text[0], size), func() { clear(text) }},
+	} {
+		server.Pause()
+		err := lock.Fence(1).Set(t.Context(), rdb, key, r.value)
+		r.overwrite()
+		server.Resume()
+		require.ErrorIs(t, err, lock.ErrUnknown)
+		exists := func() bool { return rdb.Exists(t.Context(), key).Val() == 1 }
+		require.Eventually(t, exists, time.Minute, time.Millisecond)
+		require.Equal(t, size, bytes.Count(testenv.Must(rdb.Get(t.Context(), key).Bytes()), []byte("a")), key)
+	}
 }
 
 func TestFenceSetSendsNothingIfMarshalingFails(t *testing.T) {
@@ -112,4 +122,14 @@ func TestFenceSetSendsNothingIfMarshalingFails(t *testing.T) {
 		require.NotErrorIs(t, err, lock.ErrUnknown)
 		require.Zero(t, w.Proxy.Connections())
 	})
+}
+
+// A marshaler's error about another lock says nothing about this write.
+func TestFenceSetHidesSentinelsOfMarshaler(t *testing.T) {
+	rdb := redistest.MiniClient(t, redistest.Mini(t))
+	for _, sentinel := range []error{lock.ErrStale, lock.ErrLost, lock.ErrHeld, lock.ErrUnknown, lock.ErrNoFence} {
+		err := lock.Fence(1).Set(t.Context(), rdb, "k", &record{err: fmt.Errorf("nested: %w", sentinel)})
+		require.ErrorContains(t, err, sentinel.Error())
+		require.NotErrorIs(t, err, sentinel)
+	}
 }

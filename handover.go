@@ -73,7 +73,7 @@ func (lk *Lock) Handover(ctx context.Context) (ticket string, err error) {
 // have forgotten that the ticket was used. A ticket from before the period
 // expires by the end of the period.
 func (l *Locker) Resume(ctx context.Context, ticket string) (*Lock, error) {
-	token, name, ok := strings.Cut(ticket, ":")
+	token, name, ok := strings.Cut(strings.Clone(ticket), ":")
 	if !ok || token == "" {
 		return nil, &Error{Op: "resume", Name: name, Err: errNoTicket}
 	}

@@ -3,6 +3,7 @@ package lock
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/schema"
@@ -40,8 +41,17 @@ func checkLength(what, text string, limit int) error {
 	return nil
 }
 
+// copyName returns name without the caller's memory, which the caller may reuse. A
+// lock key usually ends with its name, and the copy then costs no allocation.
+func copyName(name string, k *driver.Key) string {
+	if strings.HasSuffix(k.Lock, name) {
+		return k.Lock[len(k.Lock)-len(name):]
+	}
+	return strings.Clone(name)
+}
+
 // key returns the keys needed to lock name. It may omit the fence key, which
-// costs an allocation.
+// costs an allocation. No key shares memory with name.
 func (l *Locker) key(name string) (k driver.Key) {
 	if l.opts.key != nil {
 		k = l.allKeys(name)
@@ -58,7 +68,7 @@ func (l *Locker) key(name string) (k driver.Key) {
 // allKeys returns the lock, queue and fence keys of name.
 func (l *Locker) allKeys(name string) (k driver.Key) {
 	if l.opts.key != nil {
-		k.Lock = l.opts.key(name)
+		k.Lock = strings.Clone(l.opts.key(name))
 		k.Queue, k.Fence = schema.DerivedKeys(k.Lock)
 		// Separate queues keep a lock's release from granting the key to a
 		// semaphore's waiter, and vice versa.

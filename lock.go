@@ -84,7 +84,7 @@ func (l *Locker) acquire(
 ) (*Lock, error) {
 	var req coordinator.Request
 	if err := l.initRequest(ctx, &req, name); err != nil {
-		return nil, &Error{Op: "acquire", Name: name, Err: err}
+		return nil, opError("acquire", name, err)
 	}
 	work := coordinator.LimitOf(parent)
 	req.Try, req.LimitsWork = try, work.IsSet()
@@ -98,8 +98,8 @@ func (l *Locker) acquire(
 	return lk, nil
 }
 
-// initRequest makes req the request for name. It fails if the acquisition cannot
-// succeed whatever the state of Redis.
+// initRequest makes req the request for name, which it copies. It fails if the
+// acquisition cannot succeed whatever the state of Redis.
 func (l *Locker) initRequest(ctx context.Context, req *coordinator.Request, name string) error {
 	key, err := l.checkedKey(name)
 	if err != nil {
@@ -129,7 +129,7 @@ func (l *Locker) initRequest(ctx context.Context, req *coordinator.Request, name
 		Key: key, Once: o.once, Exclusive: o.exclusive, From: o.resumeToken, MaxWait: o.maxWait,
 		Hold: lease.HoldOptions{Max: o.maxHold, Min: o.minHold, Linger: o.linger, Logger: o.logger},
 		Terms: lease.Terms{
-			Name: name, TTL: o.ttl, Handoffs: o.leaseHandoffs(), Fence: o.fence, Owner: o.owner,
+			Name: copyName(name, &key), TTL: o.ttl, Handoffs: o.leaseHandoffs(), Fence: o.fence, Owner: o.owner,
 			Permits: l.core.permits,
 		},
 	}
@@ -337,7 +337,7 @@ func (l *Locker) do(
 	ctx context.Context, name string, fn func(context.Context) error, try bool,
 ) (err error) {
 	if fn == nil {
-		return &Error{Op: "do", Name: name, Err: errNoFunction}
+		return opError("do", name, errNoFunction)
 	}
 	lk, err := l.acquire(ctx, name, try, ctx)
 	if err != nil {

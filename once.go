@@ -50,12 +50,12 @@ func (l *Locker) once(
 ) (err error) {
 	switch {
 	case fn == nil:
-		return &Error{Op: "once", Name: name, Err: errNoFunction}
+		return opError("once", name, errNoFunction)
 	case l.core.permits > 1:
-		return &Error{Op: "once", Name: name, Err: l.core.checkSharing(&options{exclusive: true})}
+		return opError("once", name, l.core.checkSharing(&options{exclusive: true}))
 	case keep < minTTL || keep > maxTTL:
-		return &Error{Op: "once", Name: name, Err: fmt.Errorf(
-			"the time to keep the done mark, %v, is not between %v and %v", keep, minTTL, maxTTL)}
+		return opError("once", name, fmt.Errorf(
+			"the time to keep the done mark, %v, is not between %v and %v", keep, minTTL, maxTTL))
 	}
 	v := &Locker{core: l.core, opts: l.opts}
 	v.opts.once, v.opts.exclusive, v.opts.minHold = true, true, 0

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/lock/lock/driver"
@@ -148,6 +149,7 @@ func WithTTL(d time.Duration) Option {
 // A prefix with a hash tag, such as "{app}:", puts all its locks in one cluster
 // slot. A prefix that contains a brace but no complete hash tag is invalid.
 func WithPrefix(prefix string) Option {
+	prefix = strings.Clone(prefix)
 	return func(o *options) { o.prefix = prefix }
 }
 
@@ -314,6 +316,7 @@ func WithObserver(f func(Event)) Option {
 // one to identify the holder. A Locker without this option may skip that command,
 // so set the option in every process.
 func WithOwner(text string) Option {
+	text = strings.Clone(text)
 	return func(o *options) { o.owner = text }
 }
 

@@ -73,6 +73,10 @@ var (
 
 // A Store stores leases. Each call makes one attempt, and returns no later than
 // when ctx ends. A Store must be comparable and safe for concurrent use.
+//
+// A Store may keep the strings that it receives, because the Locker passes it
+// copies. The Locker keeps the strings in a reply. So a Store or a wrapper must not
+// return or pass on a string that points into a reused buffer.
 type Store interface {
 	// Acquire writes r.Token to the key with the TTL r.TTL, if the key is free.
 	// If the key is taken, Acquire returns ErrHeld. If the key contains a done

@@ -24,6 +24,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"strings"
 	"time"
 
 	"github.com/lock/lock"
@@ -48,6 +49,7 @@ func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context
 	if lead == nil {
 		return l.Do(ctx, name, nil) // reports the nil function without locking
 	}
+	name = strings.Clone(name)
 	l = l.With(lock.WithMaxWait(0), lock.WithLinger(0), lock.WithExclusive())
 	// This marker keeps lockprom and lockotel from reporting the lock as stuck.
 	// The key's type is unnamed so that modules can share it without an import.
@@ -87,6 +89,7 @@ const pollInterval = time.Second
 // process uses lock.WithOwner. If polling fails several times in a row, Watch
 // yields only the first error, and it keeps polling.
 func Watch(ctx context.Context, l *lock.Locker, name string) iter.Seq2[lock.Info, error] {
+	name = strings.Clone(name)
 	return func(yield func(lock.Info, error) bool) {
 		var last lock.Info
 		failed, first := false, true

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -57,6 +58,7 @@ type Elector struct {
 //  2. Cancel ctx.
 //  3. Call l.Wait, so that the lock is released before the process exits.
 func Campaign(ctx context.Context, l *lock.Locker, name string) *Elector {
+	name = strings.Clone(name)
 	ctx = context.WithValue(ctx, electionKey{name}, true)
 	e := &Elector{startup: make(chan struct{})}
 	go func() {

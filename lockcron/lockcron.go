@@ -34,6 +34,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 
 	"github.com/go-co-op/gocron/v2"
 
@@ -69,7 +70,7 @@ type locker struct {
 
 // Lock returns an error if another process runs the job or locking fails.
 func (l locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
-	l.names.warnIfShared(ctx, job)
+	l.names.warnIfShared(ctx, strings.Clone(job))
 	lk, err := l.TryAcquire(ctx, job)
 	if err != nil {
 		logSkip(ctx, err)

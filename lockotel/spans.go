@@ -3,6 +3,7 @@ package lockotel
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
@@ -66,7 +67,7 @@ func (t *Telemetry) span(
 		return trace.SpanContext{}
 	}
 	opts = append(opts, trace.WithTimestamp(e.At.Add(-e.Took)),
-		trace.WithAttributes(attribute.String("lock.name", e.Name)))
+		trace.WithAttributes(attribute.String("lock.name", strings.Clone(e.Name))))
 	_, span := t.tracer.Start(trace.ContextWithSpanContext(context.Background(), parent), name, opts...)
 	if e.Err != nil && !errors.Is(e.Err, lock.ErrHeld) { // contention is not a failure
 		span.SetStatus(codes.Error, e.Err.Error())

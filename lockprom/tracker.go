@@ -47,10 +47,10 @@ type tracker struct {
 	longLived func(name string) bool   // optional
 	maxGroups int
 
-	mu     sync.Mutex      // guards the fields below
-	groups map[string]bool // all but the default group
-	waits  map[uint64]wait // by Event.ID
-	holds  map[uint64]hold // by Event.ID
+	mu     sync.Mutex        // guards the fields below
+	groups map[string]string // all but the default group; the value is our copy of the key
+	waits  map[uint64]wait   // by Event.ID
+	holds  map[uint64]hold   // by Event.ID
 }
 
 // The library drops events if the observer falls behind, so waits and holds
@@ -76,7 +76,7 @@ type ages struct{ wait, hold time.Duration }
 func newTracker() *tracker {
 	return &tracker{
 		maxGroups: defaultMaxGroups,
-		groups:    map[string]bool{},
+		groups:    map[string]string{},
 		waits:     map[uint64]wait{},
 		holds:     map[uint64]hold{},
 	}
@@ -98,13 +98,14 @@ func (t *tracker) group(name string) (group string, first bool) {
 	group = strings.ToValidUTF8(t.groupOf(name), "\uFFFD") // names may be binary, labels not
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.groups[group] {
-		return group, false
+	if copied, ok := t.groups[group]; ok {
+		return copied, false
 	}
 	if len(t.groups) >= t.maxGroups {
 		return overflowGroup, false
 	}
-	t.groups[group] = true
+	group = strings.Clone(group) // labels keep it, but groupOf may reuse its memory
+	t.groups[group] = group
 	return group, true
 }
 

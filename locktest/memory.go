@@ -127,6 +127,7 @@ func (m *Memory) noteIfFaulty(key, token string, note func(*lease)) {
 // Lose deletes a lock without notifying its holder, as a flush or a failover
 // does. The holder finds out at its next renewal.
 func (m *Memory) Lose(name string) {
+	name = strings.Clone(name)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.targets[target{"Lose", name}] = true
@@ -139,6 +140,7 @@ func (m *Memory) Lose(name string) {
 // for the duration d. Any current holder loses the lock, and finds out at its
 // next renewal.
 func (m *Memory) Take(name string, d time.Duration) {
+	name = strings.Clone(name)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.targets[target{"Take", name}] = true

@@ -44,6 +44,7 @@ func Resize(ctx context.Context, rdb redis.UniversalClient, key string, n int) e
 	if key == "" {
 		return errors.New("semaphore: resize: empty key")
 	}
+	key = strings.Clone(key)
 	if err := resize(ctx, transport.NewBatcher(transport.New(rdb)), loadResize(rdb), key, n); err != nil {
 		return fmt.Errorf("semaphore: resize %s: %w", key, err)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"strings"
 
 	"github.com/lock/lock"
 )
@@ -47,7 +48,7 @@ type querier interface {
 // Row returns a holder's access to an account. Keep it for as long as you hold
 // the lock: a second Row with the same fence counts as another holder.
 func (a *Accounts) Row(id string, fence lock.Fence) *Row {
-	return &Row{db: a.db, sql: a.sql, limitIdle: a.limitIdle, id: id, fence: int64(fence)}
+	return &Row{db: a.db, sql: a.sql, limitIdle: a.limitIdle, id: strings.Clone(id), fence: int64(fence)}
 }
 
 // Read returns the balance for a read-modify-write. It first stores the fence,

@@ -55,4 +55,12 @@ var acquireMutants = []Mutant{
 
 		Package: schema, Run: "TestReservedFindsDerivedKeys",
 	},
+	{
+		Name: "key shares the caller's memory",
+		File: "keys.go",
+		Old:  "strings.Clone(l.opts.key(name))",
+		New:  "l.opts.key(name)",
+
+		Package: root, Run: "TestCallsKeepNoCallerMemory/names_as_keys/healthy/lock.Locker.Acquire",
+	},
 }
