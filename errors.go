@@ -13,6 +13,7 @@ import (
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/transport"
 )
 
 // Sentinel errors, for errors.Is. They are returned wrapped in an [*Error]. Any
@@ -220,6 +221,8 @@ func hideStepTimeout(ctx, step context.Context, err error) error {
 		return err
 	case errors.Is(err, ErrUnknown):
 		return fmt.Errorf("%w: %w", ErrUnknown, errwrap.Timeoutf("no reply within %v", sched.Timeout))
+	case errors.Is(err, transport.ErrPoolFull):
+		return errwrap.Timeoutf("nothing was sent within %v (%v)", sched.Timeout, transport.ErrPoolFull)
 	default:
 		return errwrap.Timeoutf("nothing was sent within %v", sched.Timeout)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -83,6 +84,73 @@ func TestRenewWhileCallerBlocksOnlyConnection(t *testing.T) {
 			require.NoError(t, err, "renewed meanwhile")
 		})
 	}
+}
+
+// exhaust blocks all connections of rdb's pool until the test ends, as consumers in BRPOP do.
+func exhaust(t *testing.T, rdb *redis.Client) {
+	t.Helper()
+	for range rdb.Options().PoolSize {
+		go rdb.BRPop(context.Background(), 0, "nothing")
+	}
+	require.Eventually(t, func() bool {
+		s := rdb.PoolStats()
+		return int(s.TotalConns) == rdb.Options().PoolSize && s.IdleConns == 0
+	}, time.Minute, time.Millisecond)
+}
+
+func TestErrorNamesFullPool(t *testing.T) {
+	t.Parallel()
+	server := redistest.StartTLS(t, redistest.Redis7)
+	for _, secure := range []bool{false, true} {
+		for _, inline := range []bool{false, true} {
+			t.Run(fmt.Sprintf("TLS=%v,ContextTimeoutEnabled=%v", secure, inline), func(t *testing.T) {
+				t.Parallel()
+				rdb := server.Client(t, func(o *redis.Options) {
+					if o.PoolSize, o.ContextTimeoutEnabled = 4, inline; secure {
+						server.UseTLS(o)
+					}
+				})
+				exhaust(t, rdb)
+				all := calls(rdb)
+				for name, timeout := range map[string]time.Duration{
+					"TryDo": time.Minute, "Fence.Set": time.Minute, "Inspect": time.Minute,
+					"Do": 300 * time.Millisecond, "RaiseFence": 300 * time.Millisecond,
+				} {
+					ctx, cancel := context.WithTimeout(t.Context(), timeout)
+					err := all[name](ctx)
+					cancel()
+					require.ErrorContains(t, err, "the client's pool is full; its size is 4", name)
+					require.NotContains(t, err.Error(), "TLS", name)
+					require.True(t, os.IsTimeout(err), "%s: %v", name, err)
+					require.NotErrorIs(t, err, lock.ErrUnknown, name)
+				}
+			})
+		}
+	}
+}
+
+func TestExtendNamesFullPool(t *testing.T) {
+	t.Parallel()
+	rdb := redistest.Start(t, redistest.Redis7).Client(t, func(o *redis.Options) { o.PoolSize = 4 })
+	lk := testenv.Acquire(t, lock.New(rdb, lock.WithTTL(time.Minute)), "n")
+	exhaust(t, rdb)
+	require.ErrorContains(t, lk.Extend(t.Context(), time.Minute), "the client's pool is full")
+	require.NoError(t, rdb.Close())
+	require.ErrorIs(t, lk.Release(t.Context()), redis.ErrClosed)
+}
+
+// The server freezes with the pool's only connection in use by one of our commands.
+func TestErrorDoesNotBlamePoolForFrozenServer(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Redis7)
+	tryDo := calls(server.Client(t, func(o *redis.Options) { o.PoolSize, o.MinIdleConns = 1, 1 }))["TryDo"]
+	require.NoError(t, tryDo(t.Context()))
+	server.Pause()
+	defer server.Resume()
+	require.ErrorIs(t, tryDo(t.Context()), lock.ErrUnknown)
+	err := tryDo(t.Context())
+	require.ErrorContains(t, err, "not sent to Redis")
+	require.NotContains(t, err.Error(), "pool")
 }
 
 // The pool is exhausted for 600 ms. Callers time out after 100 ms, before their

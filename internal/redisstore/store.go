@@ -190,6 +190,7 @@ func withHint(client *transport.Batcher, err error) error {
 	case errors.Is(err, redis.Nil) && strings.Contains(err.Error(), "sentinel"):
 		return fmt.Errorf("a Sentinel does not know the client's MasterName: %w", err)
 	case errors.Is(err, context.Canceled), errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, redis.ErrPoolTimeout):
+	case errors.Is(err, transport.ErrPoolFull):
 	case client.TLSUnproven():
 		return fmt.Errorf("%w (the client uses TLS; check that the server does too)", err)
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):

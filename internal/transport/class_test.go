@@ -281,7 +281,7 @@ func TestClassifyIgnoresContextCause(t *testing.T) {
 	} {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(cause)
-		e, m := new(Client).newBudget(ctx, nil, 0), new(Message)
+		e, m := new(Client).newBudget(ctx, &pool{primary: new(primary)}, 0), new(Message)
 		m.Marker("k")
 		err := e.commandError(ctx, m, result{err: cause}, true)
 		require.Equal(t, Retryable, ClassOf(err), "%v", cause)
