@@ -29,9 +29,10 @@ import (
 //
 // A renewal without a reply is resent after a ninth of the TTL, which allows
 // six attempts per lease. Earlier attempts stay in flight, so each uses a
-// different connection. The first two use the client's main pool where go-redis
-// allows that, the third its pipeline pool, and the fourth probes for a working
-// connection: see transport.RenewalRoutes.
+// different connection. The first uses the client's main pool where go-redis
+// allows that, and the third its pipeline pool. The fourth probes for a working
+// connection, and so does the second if the TTL is long enough: see
+// transport.Client.RenewalRoute.
 //
 // Cancelling the caller's context does not stop the renewals. The caller may still be
 // working, and if the key expired meanwhile, a second holder could start beside it.

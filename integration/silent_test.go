@@ -95,12 +95,23 @@ func replicatedSentinel(t *testing.T) *replicated {
 	}
 }
 
+// An outage is a way in which a machine stops replying.
+type outage func(*redistest.Server, testing.TB)
+
+var outages = map[string]outage{
+	"silent": (*redistest.Server).Silence,
+	"hung":   func(s *redistest.Server, _ testing.TB) { s.Pause() }, // its kernel still accepts connections
+}
+
 // silence silences the primary's machine, and returns a function that resumes it.
-func (r *replicated) silence(t *testing.T) (resume func()) {
+func (r *replicated) silence(t *testing.T) (resume func()) { return r.stop(t, outages["silent"]) }
+
+// stop begins an outage of the primary's machine, and returns a function that ends it.
+func (r *replicated) stop(t *testing.T, begin outage) (resume func()) {
 	machine := append([]*redistest.Server{r.primary}, r.colocated...)
 	var all sync.WaitGroup
 	for _, s := range machine {
-		all.Go(func() { s.Silence(t) })
+		all.Go(func() { begin(s, t) })
 	}
 	all.Wait()
 	return func() {
@@ -134,59 +145,76 @@ func (r *replicated) interrupt(t *testing.T, d time.Duration) (failedOver bool) 
 // untilFailover is a little less than the silence after which a failover may begin.
 const untilFailover = 800 * time.Millisecond
 
-// Thirty processes hold a lock each, at all phases of their renewal cycles.
-func TestHoldersSurviveSilentMachine(t *testing.T) {
-	const holders, ttl = 30, 10 * time.Second
-	for name, start := range topologies {
-		t.Run(name, func(t *testing.T) {
-			r := start(t)
-			var held []*lock.Lock
-			var lockers []*lock.Locker
-			for i := range holders {
-				rdb := r.client(t)
-				var busy sync.WaitGroup
-				for range i % 5 { // some have idle connections
-					busy.Go(func() { _ = rdb.Do(t.Context(), "blpop", "{k}none", 0.02).Err() })
-				}
-				busy.Wait()
-				l := lock.New(rdb, lock.WithTTL(ttl))
-				lk, err := l.Acquire(t.Context(), fmt.Sprint("{k}", i))
-				require.NoError(t, err)
-				held, lockers = append(held, lk), append(lockers, l)
-				sleep(ttl / 3 / holders)
-			}
-			awaitSync(t, r.primary, r.replica)
-			began := time.Now()
-			defer r.silence(t)()
-
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
-			var waiters sync.WaitGroup
-			var longest atomic.Int64
-			for i, l := range lockers[:holders/3] { // the others send only renewals
-				waiters.Go(func() {
-					assert.NoError(t, l.Do(ctx, fmt.Sprint("{k}free", i), func(context.Context) error { return nil }))
-					longest.Store(int64(time.Since(began)))
-				})
-			}
-			awaitField(t, r.replica, "role", "master")
-			failover := time.Since(began)
-			waiters.Wait()
-			sleep(ttl - time.Since(began))
-
-			lost := 0
-			for _, lk := range held {
-				if lk.Release(t.Context()) != nil {
-					lost++
-				}
-			}
-			wait := time.Duration(longest.Load())
-			t.Logf("failover after %.1f s; %d of %d locks lost; free locks acquired within %.1f s",
-				failover.Seconds(), lost, holders, wait.Seconds())
-			require.Zero(t, lost)
-			require.Less(t, wait, failover+5*time.Second)
+// openIdle leaves up to n idle connections in the client's main pool, and a third as
+// many in its pipeline pool.
+func openIdle(t *testing.T, rdb redis.UniversalClient, n int) {
+	block := []any{"blpop", "{k}none", 0.02}
+	var busy sync.WaitGroup
+	for range n {
+		busy.Go(func() { _ = rdb.Do(t.Context(), block...).Err() })
+	}
+	for range n / 3 {
+		busy.Go(func() {
+			pipe := rdb.Pipeline()
+			pipe.Do(t.Context(), block...)
+			_, _ = pipe.Exec(t.Context())
 		})
 	}
+	busy.Wait()
+}
+
+func TestHoldersSurviveSilentMachine(t *testing.T) {
+	for name, start := range topologies {
+		for state, begin := range outages {
+			t.Run(name+"/"+state, func(t *testing.T) { holdThroughOutage(t, start(t), begin) })
+		}
+	}
+}
+
+// Thirty processes hold a lock each, at all phases of their renewal cycles.
+func holdThroughOutage(t *testing.T, r *replicated, begin outage) {
+	const holders, ttl = 30, 10 * time.Second
+	var held []*lock.Lock
+	var lockers []*lock.Locker
+	for i := range holders {
+		rdb := r.client(t)
+		openIdle(t, rdb, []int{0, 2, 10, 10}[i%4])
+		l := lock.New(rdb, lock.WithTTL(ttl))
+		lk, err := l.Acquire(t.Context(), fmt.Sprint("{k}", i))
+		require.NoError(t, err)
+		held, lockers = append(held, lk), append(lockers, l)
+		sleep(ttl / 3 / holders)
+	}
+	awaitSync(t, r.primary, r.replica)
+	began := time.Now()
+	defer r.stop(t, begin)()
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var waiters sync.WaitGroup
+	var longest atomic.Int64
+	for i, l := range lockers[:holders/3] { // the others send only renewals
+		waiters.Go(func() {
+			assert.NoError(t, l.Do(ctx, fmt.Sprint("{k}free", i), func(context.Context) error { return nil }))
+			longest.Store(int64(time.Since(began)))
+		})
+	}
+	awaitField(t, r.replica, "role", "master")
+	failover := time.Since(began)
+	waiters.Wait()
+	sleep(ttl - time.Since(began))
+
+	lost := 0
+	for _, lk := range held {
+		if lk.Release(t.Context()) != nil {
+			lost++
+		}
+	}
+	wait := time.Duration(longest.Load())
+	t.Logf("failover after %.1f s; %d of %d locks lost; free locks acquired within %.1f s",
+		failover.Seconds(), lost, holders, wait.Seconds())
+	require.Zero(t, lost)
+	require.Less(t, wait, failover+5*time.Second)
 }
 
 // silentWorld starts a topology and returns a world around it. All names are on

@@ -20,13 +20,15 @@ import (
 func (s *Store) Renew(
 	ctx context.Context, rs []driver.RenewRequest, done func(int, driver.RenewReply, error),
 ) {
-	routes, alone := transport.RenewalRoutes, isSingle(ctx, rs)
-	if alone {
-		routes = transport.CommandRoutes
-	}
+	alone := isSingle(ctx, rs)
 	groups := map[renewalPipeline][]int{}
 	for i, r := range rs {
-		p := renewalPipeline{route: routes.After(r.Unanswered), alone: alone, replicas: replicasOf(&r.Key)}
+		p := renewalPipeline{alone: alone, replicas: replicasOf(&r.Key)}
+		if alone {
+			p.route = transport.CommandRoutes.After(r.Unanswered)
+		} else {
+			p.route = s.client.RenewalRoute(r.TTL, r.Unanswered)
+		}
 		if len(rs) > 1 { // a caller may wait for a single renewal, and loading a slot map can outlast ctx
 			p.node = s.client.Node(ctx, r.Key.Lock)
 		}

@@ -33,10 +33,32 @@ var (
 	// which may hang on a dial, or behind a proxy on another server's key.
 	CommandRoutes = RouteCycle{Pooled, Probed, Probed, Probed, Probed, Probed}
 
-	// RenewalRoutes has the pipeline pool in case the main pool is exhausted, and
-	// then a probe in case all connections are half-open.
-	RenewalRoutes = RouteCycle{Pooled, Pooled, Piped, Probed}
+	// renewalRoutes has the pipeline pool in case the main pool is exhausted, and
+	// then a probe in case all connections are half-open. See also RenewalRoute.
+	renewalRoutes = RouteCycle{Pooled, Pooled, Piped, Probed}
 )
+
+// earlyProbeTTL is the shortest TTL whose renewals are resent only after a second of
+// silence. The watchdog resends after a ninth of the TTL.
+const earlyProbeTTL = 9 * sched.Timeout
+
+// RenewalRoute returns the route of the watchdog's renewal after that many unanswered
+// attempts.
+//
+// The second attempt already probes. Otherwise each idle connection to a lost machine
+// would use up one attempt before the client looked for a new primary. But probes take
+// the application's idle connections, and close them if the server stalls. So two kinds
+// of renewal wait for the fourth attempt:
+//
+//   - Below earlyProbeTTL, the first reply may only be late. On a slow link, every
+//     renewal would probe, and the extra round trip could outlast the lease.
+//   - A cluster client finds the new primary in its slot map, whatever is in the pool.
+func (c *Client) RenewalRoute(ttl time.Duration, unanswered int) Route {
+	if unanswered == 1 && ttl >= earlyProbeTTL && !c.IsCluster() {
+		return Probed
+	}
+	return renewalRoutes.After(unanswered)
+}
 
 // After returns the route that follows that many unanswered attempts.
 func (c RouteCycle) After(unanswered int) Route { return c[uint(unanswered)%uint(len(c))] }
