@@ -6,7 +6,9 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -130,17 +132,56 @@ func TestConnectSkipsDeadSeeds(t *testing.T) {
 	}
 }
 
-// The Sentinel in the URL is on the primary's machine.
-func TestRunSurvivesSilentMachine(t *testing.T) {
+func TestTimeoutsFollowTTL(t *testing.T) {
+	const s = time.Second
+	for ttl, want := range map[time.Duration]struct{ sentinel, other time.Duration }{
+		5 * s: {s, s}, 10 * s: {s, s}, 20 * s: {s, 2 * s}, 30 * s: {3 * s / 2, 3 * s}, 200 * s: {5 * s, 5 * s},
+	} {
+		sentinel := endpoint{sentinel: new(redis.FailoverOptions)}
+		sentinel.allowFailover(ttl)
+		require.Equal(t, want.sentinel, sentinel.sentinel.ReadTimeout, ttl)
+		require.Equal(t, want.other, sentinel.sentinelHandshake.ReadTimeout, ttl)
+		cluster := endpoint{cluster: new(redis.ClusterOptions)}
+		cluster.allowFailover(ttl)
+		require.Equal(t, want.other, cluster.cluster.ReadTimeout, ttl)
+	}
+}
+
+// The stall is longer than the timeouts that apply to a held lock.
+func TestRunOutlastsStallInSentinelHandshake(t *testing.T) {
 	s := newShell(t)
-	sentinels := redistest.StartSentinels(t, 3)
-	primary, used := sentinels.Primary(t), sentinels.All[1]
-	quorum := []any{"SENTINEL", "SET", redistest.SentinelName, "quorum", 3} // one candidate, so no split vote
-	require.NoError(t, sentinels.All[2].Client(t).Do(t.Context(), quorum...).Err())
-	job := s.start("lock -u " + used.Addr() + "?master_name=main run j sh -c 'echo ready > started; sleep 11'")
-	s.await("started", "ready")
-	primary.AwaitReplica(t)
-	used.Silence(t)
-	primary.Silence(t)
-	job.exits(0)
+	sentinels := redistest.StartSentinel(t)
+	s.use(sentinels.Sentinel)
+	s.proxy().On(redistest.Cmd("SENTINEL"), redistest.DelayReply(3*time.Second)).Times(1)
+	s.expect(`lock -u $REDIS_URL?master_name=main run -n --ttl 50s j true`, 0)
+}
+
+// The Sentinel in the URL is on the primary's machine. The TTL and the Sentinels' settings
+// are those of docs/production.md, and the jobs are at different points of their renewal
+// cycles. One has a --grace that is 2 s above the default, which shows the margin.
+func TestRunSurvivesSilentMachine(t *testing.T) {
+	for name, begin := range outages {
+		t.Run(name, func(t *testing.T) {
+			s := newShell(t)
+			sentinels := redistest.StartSentinels(t, 3)
+			primary, used := sentinels.Primary(t), sentinels.All[1]
+			set := func(sentinel *redistest.Server, args ...any) {
+				args = append([]any{"SENTINEL", "SET", redistest.SentinelName}, args...)
+				require.NoError(t, sentinel.Client(t).Do(t.Context(), args...).Err())
+			}
+			for _, sentinel := range sentinels.All {
+				set(sentinel, "down-after-milliseconds", 5000, "failover-timeout", 10000)
+			}
+			set(sentinels.All[2], "quorum", 3) // one candidate, so no split vote
+			jobs := s.start(`run() { lock -u ` + used.Addr() + `?master_name=main run --ttl 30s "$@"; }
+				run a sleep 31 & a=$!
+				sleep 7
+				run --grace 9.5s b sh -c 'echo ready > started; sleep 24' && wait $a`)
+			s.await("started", "ready")
+			primary.AwaitReplica(t)
+			begin(used, t)
+			begin(primary, t)
+			jobs.exits(0)
+		})
+	}
 }

@@ -16,12 +16,14 @@ import (
 
 const defaultAddress = "localhost:6379"
 
-// endpoint is a parsed URL. Exactly one of its pointers is set.
+// endpoint is a parsed URL. Exactly one of single, cluster and sentinel is set.
 type endpoint struct {
 	single   *redis.Options
 	cluster  *redis.ClusterOptions
 	sentinel *redis.FailoverOptions
 	implicit bool // no URL was given
+
+	sentinelHandshake *redis.FailoverOptions // sentinel with longer timeouts: see allowFailover
 }
 
 // urlTexts returns the URLs as they were typed, or the default address.

@@ -6,22 +6,33 @@ import (
 	"crypto/tls"
 	"net"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 )
 
 // allowFailover gives e the settings with which go-redis leaves a silent machine
 // before a lease of ttl expires, unless the URL has its own. docs/clients.md
 // explains them.
-func (e endpoint) allowFailover(ttl time.Duration) {
-	timeout := min(max(ttl/10, time.Second), 5*time.Second)
+func (e *endpoint) allowFailover(ttl time.Duration) {
 	if o := e.cluster; o != nil {
+		timeout := clampTimeout(ttl / 10) // with less, renewals back off sooner and can miss the new primary
 		o.Dialer, o.DialTimeout = nodeDialer(cmp.Or(o.DialTimeout, timeout), o.TLSConfig)
 		o.ReadTimeout, o.DialerRetries = cmp.Or(o.ReadTimeout, timeout), cmp.Or(o.DialerRetries, 1)
 	}
 	if o := e.sentinel; o != nil {
-		o.Dialer, o.DialTimeout = nodeDialer(cmp.Or(o.DialTimeout, timeout), o.TLSConfig)
-		o.ReadTimeout, o.DialerRetries = cmp.Or(o.ReadTimeout, timeout), cmp.Or(o.DialerRetries, 1)
-		o.MaxRetries = cmp.Or(o.MaxRetries, -1)
+		// Finding the new primary can take four timeouts, and must end before the job
+		// gets SIGTERM. The handshake has no lease to lose, so it can outlast a longer stall.
+		e.sentinel, e.sentinelHandshake = withTimeout(*o, clampTimeout(ttl/20)), withTimeout(*o, clampTimeout(ttl/10))
 	}
+}
+
+func clampTimeout(d time.Duration) time.Duration { return min(max(d, time.Second), 5*time.Second) }
+
+func withTimeout(o redis.FailoverOptions, timeout time.Duration) *redis.FailoverOptions {
+	o.Dialer, o.DialTimeout = nodeDialer(cmp.Or(o.DialTimeout, timeout), o.TLSConfig)
+	o.ReadTimeout, o.DialerRetries = cmp.Or(o.ReadTimeout, timeout), cmp.Or(o.DialerRetries, 1)
+	o.MaxRetries = cmp.Or(o.MaxRetries, -1)
+	return &o
 }
 
 type dialer = func(ctx context.Context, network, addr string) (net.Conn, error)

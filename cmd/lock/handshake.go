@@ -48,7 +48,7 @@ func (e endpoint) serverMode(ctx context.Context) (string, error) {
 		_, err := cluster.MasterForKey(ctx, "lock")
 		return "cluster", err
 	case e.sentinel != nil:
-		o := *e.sentinel
+		o := *e.sentinelHandshake
 		o.Protocol, o.MaxRetries, o.DialerRetries, o.ContextTimeoutEnabled = 2, -1, 1, true
 		c = redis.NewFailoverClient(&o)
 	default:
