@@ -80,7 +80,10 @@ func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duratio
 	if err != nil {
 		return Claim{}, opError("acquire", name, err)
 	}
-	c.req.Try, name = try, c.req.Terms.Name // the request's copy
+	name = c.req.Terms.Name // the request's copy
+	if try {
+		c.req.SetTry(l.opts.retryWindow)
+	}
 	if c.req.MaxWait > 0 {
 		c.end = time.Now().Add(c.req.MaxWait)
 	}
@@ -136,7 +139,7 @@ func (c *claimer) withRandomToken(ctx context.Context) (Claim, error) {
 			return c.claimOf(g, err)
 		}
 		claim, err := c.extendGrant(ctx, g)
-		if c.req.Try || c.final(ctx, err) {
+		if c.final(ctx, err) || (c.req.Try && !c.req.InRetryWindow()) {
 			return claim, err
 		}
 	}
@@ -159,13 +162,18 @@ func (c *claimer) extendGrant(ctx context.Context, g *lease.Grant) (claim Claim,
 			c.coordinator.RollBackDetached(g.Lease, c.ttl, c.req.Hold.Observer)
 		}
 	}()
-	if c.moves {
-		claim, err = c.send(ctx, schema.NoToken)
-	} else {
-		if quorum, ok := c.store.(voteAwaiter); ok {
-			quorum.AwaitVote(ctx, c.token, time.Until(g.Deadline()))
+	if quorum, ok := c.store.(voteAwaiter); ok {
+		quorum.AwaitVote(ctx, c.token, time.Until(g.Deadline()))
+	}
+	extend := func() (Claim, error) {
+		if c.moves {
+			return c.send(ctx, schema.NoToken)
 		}
-		claim, err = c.renew(ctx, driver.FenceOff)
+		return c.renew(ctx, driver.FenceOff)
+	}
+	claim, err = extend()
+	for backoff := new(sched.Backoff); time.Now().Before(g.Deadline()) && c.awaitRetry(ctx, backoff, err); {
+		claim, err = extend() // under a new token, the call would take this key for another holder's
 	}
 	switch {
 	case err == nil && time.Now().Before(g.Deadline()): // later, another holder may have had a higher fence
@@ -181,6 +189,15 @@ func (c *claimer) final(ctx context.Context, err error) bool {
 	_, panicked := errwrap.Panicked(err)
 	late := c.req.MaxWait > 0 && !time.Now().Before(c.end)
 	return err == nil || panicked || driver.IsPermanent(err) || late || ctx.Err() != nil
+}
+
+// awaitRetry reports whether the retry window allows another attempt after err, and
+// waits until that is due.
+func (c *claimer) awaitRetry(ctx context.Context, backoff *sched.Backoff, err error) bool {
+	if !c.req.InRetryWindow() || c.final(ctx, err) || errors.Is(err, ErrHeld) || errors.Is(err, ErrLost) {
+		return false
+	}
+	return sched.Sleep(ctx, min(backoff.Next(0), time.Until(c.req.RetryUntil)))
 }
 
 // withTimeLeft returns req with what remains of WithMaxWait.
@@ -202,6 +219,9 @@ func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
 		sent := time.Now()
 		claim, err := c.send(ctx, "")
 		if c.req.Try && redisstore.MayResend(err) && !c.final(ctx, err) {
+			claim, err = c.send(ctx, "")
+		}
+		for c.awaitRetry(ctx, &backoff, err) {
 			claim, err = c.send(ctx, "")
 		}
 		if c.req.Try || c.final(ctx, err) {

@@ -19,8 +19,8 @@ import (
 //
 // During the period, Acquire and Do wait. Resume and the calls that do not
 // wait, such as TryDo, fail with [ErrGracePeriod]. The period starts when a
-// command notices the event, which may be hours later, so a scheduled job
-// should wait for the Remaining time of the [GracePeriodError] and try again.
+// command notices the event, which may be hours later, so a scheduled Try call
+// needs a [WithRetryWindow] that is longer than d.
 // The first use of a prefix on a server also starts a period. A lease that is
 // still valid can pass to another goroutine by handoff during the period.
 //
@@ -55,8 +55,8 @@ func WithGracePeriod(d time.Duration) Option {
 // No lock is available while a replica is down, so prefer [WithMajority] if
 // there are three or more servers. If fewer than n replicas acknowledge an
 // acquire within half a second, the library deletes the key again. Acquire and
-// Do then keep trying. Resume and the calls that do not wait, such as TryDo,
-// fail with [ErrNotReplicated].
+// Do then keep trying. Resume fails with [ErrNotReplicated], and so do the Try
+// calls once any [WithRetryWindow] has passed.
 //
 // Replicas copy a flush or an empty restart of the primary, so only
 // [WithGracePeriod] covers those events. The [manual] explains how to roll the
@@ -88,10 +88,9 @@ const minServers = 3
 // value of servers, also starts a period.
 //
 // Without a majority, Acquire and Do keep trying, and holders lose their locks
-// at their deadlines. Resume and the calls that do not wait, such as TryDo, fail
-// with [ErrNotReplicated], unless a grace period is already running. If
-// [WithReplicas] asks for more replicas than a majority needs, its number
-// applies.
+// at their deadlines. Resume and the Try calls fail as with [WithReplicas], unless
+// a grace period is already running. If WithReplicas asks for more replicas than a
+// majority needs, its number applies.
 //
 // Replicas that INFO replication lists with the same address and port count as
 // one. With four or more servers behind NAT, give each its own

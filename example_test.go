@@ -152,14 +152,13 @@ func ExampleLocker_Acquire() {
 
 // A job is scheduled on every machine and should run on one. TryDo alone
 // prevents only overlapping runs. For one run per period, add a WithMinHold
-// that is longer than the clock skew and shorter than the period. A run is
-// skipped if Redis is down, so use Once and retry if it must happen.
+// of most of the period. WithRetryWindow keeps a short outage from skipping the run.
 func ExampleLocker_TryDo() {
 	rdb, stop := newClient()
 	defer stop()
 
 	run := func(machine string) {
-		locker := lock.New(rdb, lock.WithMinHold(30*time.Second))
+		locker := lock.New(rdb, lock.WithMinHold(20*time.Hour), lock.WithRetryWindow(time.Minute))
 		ran := false
 		err := locker.TryDo(context.Background(), "nightly", func(ctx context.Context) error {
 			ran = true
@@ -170,7 +169,7 @@ func ExampleLocker_TryDo() {
 		case !ran && errors.Is(err, lock.ErrHeld):
 			fmt.Println("nothing to do on", machine)
 		case err != nil:
-			fmt.Println("alarm:", err) // Redis is down, or the job failed
+			fmt.Println("alarm:", err) // Redis stayed down, or the job failed
 		}
 	}
 	run("a")

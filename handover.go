@@ -84,7 +84,7 @@ func (l *Locker) Resume(ctx context.Context, ticket string) (*Lock, error) {
 		return nil, &Error{Op: "resume", Name: name, Err: errwrap.Context(ctx)}
 	}
 	v := &Locker{core: l.core, opts: l.opts}
-	v.opts.resumeToken, v.opts.maxWait = token, 0 // Resume never waits
+	v.opts.resumeToken, v.opts.maxWait, v.opts.retryWindow = token, 0, 0 // Resume never waits
 	lk, err := v.TryAcquire(ctx, name)
 	switch {
 	case errors.Is(err, ErrHeld):

@@ -60,7 +60,7 @@ func (l *Locker) Acquire(ctx context.Context, name string) (*Lock, error) {
 // TryAcquire is like [Locker.Acquire] but does not wait: if the lock is held,
 // the error matches [ErrHeld]. It makes a single attempt, and takes a free lock
 // even if other callers are waiting for it. If the outcome of that attempt is
-// unknown, TryAcquire retries once.
+// unknown, TryAcquire retries once. [WithRetryWindow] makes it retry for longer.
 func (l *Locker) TryAcquire(ctx context.Context, name string) (*Lock, error) {
 	return l.acquire(ctx, name, true, context.Background())
 }
@@ -86,8 +86,11 @@ func (l *Locker) acquire(
 	if err := l.initRequest(ctx, &req, name); err != nil {
 		return nil, opError("acquire", name, err)
 	}
+	if try {
+		req.SetTry(l.opts.retryWindow)
+	}
 	work := coordinator.LimitOf(parent)
-	req.Try, req.LimitsWork = try, work.IsSet()
+	req.LimitsWork = work.IsSet()
 	g, err := l.requestGrant(ctx, &req)
 	if err != nil {
 		return nil, err

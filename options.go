@@ -37,6 +37,8 @@ type options struct {
 	minHold time.Duration
 	linger  time.Duration
 
+	retryWindow time.Duration
+
 	handoffs    int
 	polled      bool
 	exclusive   bool
@@ -57,7 +59,10 @@ func (o *options) check() error {
 	for _, d := range []struct {
 		option string
 		value  time.Duration
-	}{{"WithMaxWait", o.maxWait}, {"WithMaxHold", o.maxHold}, {"WithMinHold", o.minHold}, {"WithLinger", o.linger}} {
+	}{
+		{"WithMaxWait", o.maxWait}, {"WithMaxHold", o.maxHold}, {"WithMinHold", o.minHold}, {"WithLinger", o.linger},
+		{"WithRetryWindow", o.retryWindow},
+	} {
 		if d.value < 0 || d.value > maxTTL {
 			return fmt.Errorf("%s: %v is not between 0 and %v", d.option, d.value, maxTTL)
 		}
@@ -205,8 +210,9 @@ func WithMaxHold(d time.Duration) Option {
 
 // WithMinHold keeps the name locked for at least d after the lock was acquired,
 // even if the holder releases it earlier. A short job that is scheduled on many
-// machines then runs only once per period, provided that d exceeds the
-// difference between their clocks. The default is zero.
+// machines then runs only once per period. Choose most of the time between two
+// runs, because d must cover the difference between the machines' clocks, any
+// delay of their schedulers, and [WithRetryWindow]. The default is zero.
 //
 // A lock that is lost does not stay locked. So if Redis is unreachable for
 // longer than the TTL, others can acquire the name before d has elapsed, and
@@ -214,6 +220,24 @@ func WithMaxHold(d time.Duration) Option {
 // the recipient.
 func WithMinHold(d time.Duration) Option {
 	return func(o *options) { o.minHold = d }
+}
+
+// WithRetryWindow makes the Try calls, such as [Locker.TryDo], retry for up to d
+// during an outage or a grace period, so that a scheduled job is not skipped.
+// They still return at once if the lock is held or the failure is permanent. The
+// default, zero, suits a request handler, which should fail quickly. The option
+// does not affect the calls that wait, or [Locker.Resume].
+//
+// An attempt that is under way when d elapses is completed. The context can end
+// the call sooner, but [WithMaxWait] does not shorten the window. The time that
+// the call takes counts towards [WithMinHold], so that a late run does not block
+// the next one, but it shortens that hold by at most half.
+//
+// Keep d well below WithMinHold, or a late retry repeats a job that another
+// process has run. The job can also run twice if its key expires or is lost
+// within d, as when an outage outlasts the holder's TTL.
+func WithRetryWindow(d time.Duration) Option {
+	return func(o *options) { o.retryWindow = d }
 }
 
 // WithMaxHandoffs limits how many handoffs can follow each other while other

@@ -69,8 +69,8 @@ var claimMutants = []Mutant{
 	{
 		Name: "claim extended after its grant has expired",
 		File: "claimer.go",
-		Old:  "time.Now().Before(g.Deadline())",
-		New:  "ctx.Err() == nil",
+		Old:  "err == nil && time.Now().Before(g.Deadline())",
+		New:  "err == nil && ctx.Err() == nil",
 
 		Package: redlock, Run: "TestClaimExtendedTooLateReturnsNoStaleFence",
 	},

@@ -65,6 +65,7 @@ type cell struct {
 	store   routeStore
 	route   lockRoute
 	servers []*miniredis.Miniredis
+	memory  *locktest.Memory
 
 	holder, waiter *actor
 	rival          *actor // another process, which probes the lock
@@ -107,6 +108,7 @@ func newCell(t *testing.T, store routeStore, route lockRoute, mix optionMix) *ce
 		}))
 	}
 	memory := locktest.New(t)
+	c.memory = memory
 	base, name := store.newLocker(clients, memory), "first"
 	c.holder = newActor(name, base, mix.holder)
 	// A ticket stays on its side.

@@ -87,6 +87,9 @@ var routeOptions = []routeOption{
 	{"MaxWait", "maxWait", func(a *actor) lock.Option {
 		return lock.WithMaxWait(expect(&a.maxWait, 1800*time.Millisecond))
 	}},
+	{"RetryWindow", "retryWindow", func(*actor) lock.Option {
+		return lock.WithRetryWindow(time.Minute)
+	}},
 	{"Fencing", "fence", func(a *actor) lock.Option { a.fenced = true; return lock.WithFencing() }},
 	{"ClockFencing", "fence", func(a *actor) lock.Option {
 		a.fenced, a.clockFenced = true, true

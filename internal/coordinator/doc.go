@@ -33,6 +33,8 @@
 // deadline lets others go first (late.go), and a try outlives a head
 // that gives up (flight.go). errors.go says which error a failed wait returns.
 //
+// A caller that does not wait for a holder may still retry an outage (window.go).
+//
 // # The token
 //
 // Each reply is decoded once into an outcome (outcome.go, and package driver for

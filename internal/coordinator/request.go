@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -23,6 +24,9 @@ type Request struct {
 	OnWait    func()            // optional; called at least once if the caller has to wait
 
 	LimitsWork bool // the deadline of the caller's context also covers its work: see late.go
+
+	RetryUntil time.Time     // with Try, the end of the retry window, or zero: see window.go
+	window     time.Duration // its length
 
 	MaxWait time.Duration   // see lock.WithMaxWait
 	Caller  context.Context // with MaxWait, the caller's own context; else nil
@@ -53,6 +57,9 @@ func (req *Request) withFreeTTL() *Request {
 	free.FreeTTL = 0
 	return &free
 }
+
+// rollbackTTL returns how long a rollback waits for a delayed acquire.
+func (req *Request) rollbackTTL() time.Duration { return cmp.Or(req.maxDelay, req.Terms.TTL) }
 
 // waitContext returns ctx, bounded by MaxWait if that is set.
 func (req *Request) waitContext(ctx context.Context) (context.Context, context.CancelFunc) {

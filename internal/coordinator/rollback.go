@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -40,7 +39,7 @@ func (a *attemptSeries) rollBack(t *token) {
 	p := &a.request
 	a.startRollback(&rollback{
 		req: driver.ReleaseRequest{
-			Key: p.Key, TTL: cmp.Or(p.maxDelay, p.Terms.TTL), Unanswered: a.unanswered, Token: t.value, Place: t.entry,
+			Key: p.Key, TTL: p.rollbackTTL(), Unanswered: a.unanswered, Token: t.value, Place: t.entry,
 		},
 		ttl: p.Terms.TTL, inDoubt: t.inDoubt, onlySend: t.doubt, written: !t.checked.Time.IsZero(),
 		observer: p.Hold.Observer,

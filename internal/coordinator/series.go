@@ -34,6 +34,7 @@ type attemptSeries struct {
 	failingSince time.Time // zero if the last try found the lock held
 	flight       *flight   // the try whose reply is outstanding, or nil
 	inherited    bool      // a head has left this series to another
+	abandoned    []string  // see noteAbandoned
 }
 
 // An ownedSeries adds the state of the caller that is using a series. It stays on
@@ -140,6 +141,7 @@ func (a *attemptSeries) handleReply(ctx context.Context, cmd *command) *lease.Le
 func (a *attemptSeries) decodeReply(ctx context.Context, cmd *command) result {
 	a.panics.Record(a.request.Hold.Logger, cmd.req.Key.Lock, cmd.reply.Partial)
 	a.unanswered = driver.Unanswered(a.unanswered, cmd.err)
+	a.deleteOwnKey(cmd)
 	return decode(ctx, &a.request, &cmd.req, cmd.sent, &cmd.reply, cmd.err)
 }
 
@@ -192,6 +194,7 @@ func (a *attemptSeries) contentionAfter(r *result) contention {
 // advance steps the token, and starts the rollback that this calls for.
 func (a *attemptSeries) advance(r *result) {
 	old := a.token.step(r)
+	a.noteAbandoned(&old)
 	a.rollBack(&old)
 }
 

@@ -13,6 +13,9 @@ import (
 // NoGrants begins the warnings about a grace period and missing replicas.
 const NoGrants = "lock: no lock is granted"
 
+// StillTrying is the warning of a call whose attempts keep failing.
+const StillTrying = "lock: cannot acquire, still trying"
+
 var handlerPanicked sync.Once // limits the report to one per process
 
 // Warn logs a warning to logger, or to slog.Default() if logger is nil. A panic
