@@ -26,7 +26,7 @@ type options struct {
 	replicas, majority                        int
 	shell, reason, user                       string
 	noWait, fence, semaphore, yes, now, probe bool
-	shared, exclusive, readWrite              bool
+	shared, exclusive, readWrite, singleChild bool
 }
 
 // subcommand describes a subcommand for parsing, help and completion. The zero
@@ -64,11 +64,16 @@ const runDetails = `lock run waits for the lock, runs the command, and then rele
 lock expires after its time to live (TTL) unless lock run keeps renewing it.
 The command gets LOCK_NAME, LOCK_OWNER and, with --fence, LOCK_FENCE.
 
-When the command exits, or the lock is broken or cannot be renewed, the
-command's remaining processes get SIGTERM. SIGKILL follows after --grace, and
-before the lock expires. On Linux this covers all descendants, and elsewhere the
-process group. Signals are forwarded, and the command cannot be suspended. If
-lock run itself gets SIGKILL, the command's processes can outlive the lock.
+With -n and --min-hold, lock run retries during an outage or a grace period, for
+half of --min-hold. It retries for at most a minute, and no longer than --wait.
+
+If the lock is broken or cannot be renewed, the command's processes get SIGTERM.
+SIGKILL follows after --grace, and before the lock expires. Processes that the
+command leaves behind get --grace to finish, and are then stopped in that way.
+On Linux this covers all descendants, and elsewhere the process group. Forwarded
+signals reach the same processes, or only the command with --single-child. The
+command cannot be suspended. If lock run itself gets SIGKILL, the command's
+processes can outlive the lock.
 
 --shared and --exclusive take a read-write lock, which admits many shared runs
 or one exclusive run. It is separate from the plain lock of that name, so unlike
@@ -80,8 +85,8 @@ works with --permits, --keys or a Redlock.
 
 --grace is the command's time to exit. --grace-period protects the lock: after
 a flush, restart or failover of Redis, and at first use, no lock is granted for
-that long. The period starts when a client notices the event, so a run with -n
-can fail hours after a restart. The status is then 76, regardless of -E.
+that long. The period starts when a client notices the event, which can be hours
+after a restart. A run that gives up during it exits with 76, regardless of -E.
 
 --majority and --replicas also cover an old primary that stays reachable after
 a failover. With three or more servers, add --majority to --grace-period:
@@ -143,6 +148,7 @@ func (o *options) runFlags() []flagSpec {
 		{"max-hold", "", "TIME", "stop the command after this time", setDuration(&o.maxHold)},
 		{"min-hold", "", "TIME", "keep the name locked at least this long", setDuration(&o.minHold)},
 		{"grace", "", "TIME", "time to exit (default TTL/4, at most TTL/2)", setDuration(&o.grace)},
+		{"single-child", "", "", "forward signals only to the command itself", setBool(&o.singleChild)},
 		{"grace-period", "", "TIME", "pause grants after Redis loses data; caps --ttl",
 			setDuration(&o.gracePeriod)},
 		{"majority", "", "N", "wait for a majority of N servers to have the lock", setServers(&o.majority)},

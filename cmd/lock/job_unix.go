@@ -97,6 +97,14 @@ func (j *job) signal(signals ...syscall.Signal) {
 	}
 }
 
+// signalCommand sends a signal to the command alone. After its exit, its ID may
+// belong to another process.
+func (j *job) signalCommand(s syscall.Signal) {
+	if !j.exited {
+		_ = syscall.Kill(j.pid, s)
+	}
+}
+
 // reap collects the state changes of all children, including adopted orphans.
 func (j *job) reap() {
 	for {

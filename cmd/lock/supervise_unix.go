@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -23,14 +24,17 @@ type supervisor struct {
 	lock           *lock.Lock
 	grace, maxHold time.Duration
 	margin         time.Duration // time for SIGKILL to act before the lease ends
+	singleChild    bool          // forward signals only to the command
 	started        time.Time
 
-	lastSignal syscall.Signal // the latest signal that asked the job to exit
-	signalled  time.Time      // when it arrived
-	graceEnd   time.Time      // zero until the job is being terminated
-	killed     time.Time      // when SIGKILL was first sent
-	reason     error          // why the command was stopped, if it was
-	leftovers  bool           // it exited by itself, and left processes that had to be stopped
+	interrupted bool      // this process has received SIGINT
+	cancelled   bool      // Ctrl-C ended the wait for helpers
+	terminated  time.Time // when this process last received SIGTERM, or zero
+	helpersEnd  time.Time // until when processes may outlast the command; zero until that is decided
+	graceEnd    time.Time // zero until the job is being terminated
+	killed      time.Time // when SIGKILL was first sent
+	reason      error     // why the command was stopped, if it was
+	leftovers   bool      // it exited by itself, and left processes that had to be stopped
 }
 
 // supervise runs a command, and returns its exit status once all its processes
@@ -51,13 +55,16 @@ func supervise(ctx context.Context, lk *lock.Lock, o *options, argv []string) (s
 		return 0, false, err
 	}
 	s := &supervisor{
-		job: j, lock: lk, grace: o.grace, maxHold: o.maxHold,
+		job: j, lock: lk, grace: o.grace, maxHold: o.maxHold, singleChild: o.singleChild,
 		margin: min(o.ttl/20, time.Second), started: time.Now(),
 	}
 	s.wait(signals, children)
 	j.returnTerminal()
 	if s.reason != nil {
 		return 0, false, exitf(exitLost, "command stopped: %v", s.reason)
+	}
+	if s.cancelled { // so that a calling script stops too
+		return 0, s.leftovers, errInterrupt
 	}
 	return j.exitStatus(), s.leftovers, nil
 }
@@ -119,13 +126,24 @@ func (s *supervisor) forward(received os.Signal) {
 			s.job.noteStop(sig)
 		}
 		return
-	case syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGHUP:
-		s.lastSignal, s.signalled = sig, time.Now()
+	case syscall.SIGTERM:
+		s.terminated, s.helpersEnd = time.Now(), time.Now()
+	case syscall.SIGINT:
+		// Background processes ignore Ctrl-C, so it ends the wait for them. But after an
+		// earlier one, a worker may still be cleaning up.
+		if waiting := s.job.exited && !s.helpersEnd.IsZero(); waiting && !s.interrupted {
+			s.helpersEnd, s.cancelled = time.Now(), inForeground()
+		}
+		s.interrupted = true
 	}
 	// Go does not reveal a signal's sender, so assume the keyboard. Then this
 	// group has the signal already, and a second makes many programs skip cleanup.
 	keyboard := (sig == syscall.SIGINT || sig == syscall.SIGQUIT) && inForeground()
-	if !keyboard || !s.job.sharesGroup() {
+	switch {
+	case keyboard && s.job.sharesGroup():
+	case s.singleChild:
+		s.job.signalCommand(sig)
+	default:
 		s.job.signal(sig)
 	}
 	if s.job.stopped {
@@ -144,9 +162,9 @@ func (s *supervisor) enforce() time.Duration {
 		if !s.job.exited {
 			s.reason = reason
 		}
-		s.leftovers = s.job.exited && !s.cleaningUp()
 		s.graceEnd = time.Now().Add(s.grace)
-		if !s.cleaningUp() || s.lastSignal != syscall.SIGTERM {
+		if !s.cleaningUp() {
+			s.leftovers = s.job.exited
 			s.job.signal(syscall.SIGTERM, syscall.SIGCONT)
 		}
 	}
@@ -163,21 +181,23 @@ func (s *supervisor) enforce() time.Duration {
 	return min(time.Since(s.killed), time.Second)
 }
 
-// cleaningUp reports whether the job was asked to exit within the grace time.
-func (s *supervisor) cleaningUp() bool { return time.Since(s.signalled) < s.grace }
+// cleaningUp reports whether all processes of the job have received SIGTERM within the
+// grace time. A second one makes many programs skip their cleanup.
+func (s *supervisor) cleaningUp() bool { return !s.singleChild && time.Since(s.terminated) < s.grace }
 
 // timeLeft returns how long the job may run before it is terminated, and why.
 func (s *supervisor) timeLeft() (time.Duration, error) {
 	if cause := context.Cause(s.lock.Context()); cause != nil {
 		return 0, cause
 	}
-	// SIGTERM would cut short a worker that is still handling SIGINT or SIGHUP.
-	if s.job.exited && (!s.cleaningUp() || s.lastSignal == syscall.SIGTERM) {
-		return 0, nil
+	left := time.Until(s.lock.Deadline()) - max(s.grace, s.margin)
+	reason := errors.New("the lock could not be renewed in time")
+	if hold := s.maxHold - time.Since(s.started); s.maxHold > 0 && hold < left {
+		left, reason = hold, errors.New("--max-hold exceeded")
 	}
-	lease := time.Until(s.lock.Deadline()) - max(s.grace, s.margin)
-	if hold := s.maxHold - time.Since(s.started); s.maxHold > 0 && hold < lease {
-		return hold, errors.New("--max-hold exceeded")
+	if s.job.exited { // a helper may still be writing, such as the tee of "exec > >(tee log)"
+		s.helpersEnd = cmp.Or(s.helpersEnd, time.Now().Add(s.grace))
+		left = min(left, time.Until(s.helpersEnd))
 	}
-	return lease, errors.New("the lock could not be renewed in time")
+	return left, reason
 }
