@@ -54,7 +54,7 @@ func (o *options) newLocker(
 	}()
 	opts := []lock.Option{
 		lock.WithOwner(lock.ProcessOwner()), lock.WithPrefix(o.prefix), lock.WithTTL(o.ttl),
-		lock.WithLogger(slog.New(slog.NewTextHandler(logWriter{}, nil))),
+		lock.WithLogger(slog.New(slog.NewTextHandler(logWriter{o.noWait}, nil))),
 	}
 	if o.keys {
 		opts = append(opts, namesAreKeys)

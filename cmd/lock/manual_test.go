@@ -43,5 +43,14 @@ func TestCrontabReportsFailures(t *testing.T) {
 	down := s.proxy()
 	addr := down.Listen(t)
 	down.RefuseAll()
-	require.NotEmpty(t, s.expect(s.crontab(addr), 69))
+	script := s.crontab(addr)
+	s.write("line", strings.Replace(s.read("line"), "--min-hold 5m", "--min-hold 2s", 1)) // retries for a second
+	require.Equal(t, 1, strings.Count(s.expect(script, 69), "\n"))
+}
+
+// A reload sends SIGHUP on every machine. It ends a standby with a status that counts as a success.
+func TestUnitRestartsStandby(t *testing.T) {
+	_, unit, _ := strings.Cut(string(testenv.Must(os.ReadFile("../../docs/command.md"))), "[Service]")
+	require.Contains(t, unit, "\nRestart=always\n")
+	require.Regexp(t, `ExecStart=\S+ run --single-child `, unit)
 }

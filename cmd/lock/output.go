@@ -64,10 +64,13 @@ func warnf(format string, args ...any) {
 
 // logWriter writes the library's log lines to standard error, except those about
 // an outage that the command reports itself.
-type logWriter struct{}
+type logWriter struct {
+	noWait bool // the command reports an outage only if it gives up
+}
 
-func (logWriter) Write(line []byte) (int, error) {
-	if strings.Contains(string(line), `msg="`+observe.NoGrants) {
+func (w logWriter) Write(line []byte) (int, error) {
+	has := func(message string) bool { return strings.Contains(string(line), `msg="`+message) }
+	if has(observe.NoGrants) || (w.noWait && has(observe.StillTrying)) {
 		return len(line), nil
 	}
 	_, err := os.Stderr.WriteString(redact(string(line)))

@@ -39,15 +39,16 @@ func run(ctx context.Context, o *options) error {
 	if err := o.checkRunMistakes(); err != nil {
 		return err
 	}
+	interrupts := make(chan os.Signal, 1) // ctx has only the first signal, which the command may survive
+	notify(interrupts, os.Interrupt)
 	stopReaping := reapOrphans()
 	defer stopReaping()
 	began := time.Now()
-	deadline := began.Add(o.wait)
-	clients, err := o.awaitRedis(ctx, deadline)
+	clients, err := o.awaitRedis(ctx, began)
 	if err != nil {
 		return err
 	}
-	l, err := o.runLocker(clients, deadline)
+	l, err := o.runLocker(clients, began)
 	if err != nil {
 		return err
 	}
@@ -72,26 +73,22 @@ func run(ctx context.Context, o *options) error {
 		return exitf(o.conflictStatus, "%v", err)
 	}
 	o.warnOfMixing(ctx, clients[0], name)
-	stopReaping()                                   // the supervisor needs the command's status
-	if time.Until(lk.Deadline()) < o.ttl-o.ttl/10 { // a queued grant counts from an earlier check
-		if err = lk.Extend(ctx, o.ttl); err != nil {
-			err = fmt.Errorf("command not started: %v", err)
-		}
-	}
+	stopReaping() // the supervisor needs the command's status
 	status, leftovers := 0, false
-	if err == nil {
+	if err = o.refreshLease(ctx, lk, began); err == nil {
 		status, leftovers, err = supervise(ctx, lk, o, argv)
 	}
-	released := lk.Release(context.Background())
+	released := o.release(ctx, l, lk, began)
 	if leftovers { // only now, because the write may block
 		warnf("stopped the processes that the command left running, so that none outlives the lock")
 	}
+	awaitedRelease := released != nil && o.retryWindow() > 0
 	switch {
 	case err != nil:
 		return err
 	case errors.Is(released, lock.ErrLost):
 		return exitf(exitLost, "%v", released)
-	case status == exitStopped, status != 0 && pressedCtrlC(ctx):
+	case status == exitStopped, (status != 0 || awaitedRelease) && pressedCtrlC(interrupts):
 		return errInterrupt
 	case status != 0:
 		return exitf(status, "")
@@ -136,15 +133,16 @@ func (o *options) resolveRunFlags() error {
 // pressedCtrlC reports whether the terminal has interrupted this process. It
 // waits briefly: on a busy machine, the command can handle the signal and exit
 // before the handler here has run.
-func pressedCtrlC(ctx context.Context) bool {
+func pressedCtrlC(interrupts <-chan os.Signal) bool {
 	if !inForeground() {
 		return false
 	}
 	select {
-	case <-ctx.Done():
+	case <-interrupts:
+		return true
 	case <-time.After(250 * time.Millisecond):
+		return false
 	}
-	return context.Cause(ctx) == errInterrupt
 }
 
 // commandLine returns the program to run and its arguments.
@@ -166,20 +164,22 @@ func (o *options) commandLine() ([]string, error) {
 	return argv, nil
 }
 
-// runLocker returns a Locker that waits until deadline, if --wait is given.
-func (o *options) runLocker(clients []redis.UniversalClient, deadline time.Time) (*lock.Locker, error) {
+// runLocker returns a Locker whose time limits count from began.
+func (o *options) runLocker(clients []redis.UniversalClient, began time.Time) (*lock.Locker, error) {
 	if o.gracePeriod > 0 && o.cluster && !hasHashTag(o.prefix) {
 		return nil, usagef("on a cluster, --grace-period needs a hash tag, as in --prefix '{app}:'")
 	}
+	spent := min(time.Since(began), o.retryWindow()) // as in the library, it counts towards --min-hold
+	window := o.retryWindow() - spent
 	opts := []lock.Option{
-		lock.WithMinHold(o.minHold), lock.WithObserver(o.explainWait),
+		lock.WithMinHold(o.minHold - spent), lock.WithRetryWindow(window), lock.WithObserver(o.explainWait),
 		lock.WithGracePeriod(o.gracePeriod), lock.WithMajority(o.majority), lock.WithReplicas(o.replicas),
 	}
 	if o.fence {
 		opts = append(opts, lock.WithClockFencing())
 	}
-	if o.wait > 0 {
-		opts = append(opts, lock.WithMaxWait(max(time.Until(deadline), time.Millisecond)))
+	if o.wait > 0 { // WithMaxWait counts from the end of the window
+		opts = append(opts, lock.WithMaxWait(max(o.wait-time.Since(began)-window, time.Millisecond)))
 	}
 	return o.newLocker(clients, o.kind(), opts...)
 }
@@ -191,31 +191,6 @@ func (o *options) explainWait(e lock.Event) {
 		warnf("waiting: --wait 0 means no limit; use -n not to wait") // flock would not wait
 	case e.Kind == lock.GracePeriod && !o.noWait && !o.nested(e.Name):
 		warnf("waiting: %v", e.Err)
-	}
-}
-
-// awaitRedis retries connect during an outage. The deadline applies only with
-// --wait, and the last attempt may exceed it by a second, as in WithMaxWait.
-func (o *options) awaitRedis(ctx context.Context, deadline time.Time) ([]redis.UniversalClient, error) {
-	if o.wait > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, deadline.Add(time.Second))
-		defer cancel()
-	}
-	for attempt := 0; ; attempt++ {
-		clients, err := o.connect(ctx)
-		expired := o.noWait || (o.wait > 0 && time.Now().After(deadline))
-		if err == nil || isExit(err) || expired || ctx.Err() != nil {
-			return clients, err
-		}
-		if attempt == 0 {
-			warnf("%v; retrying", err)
-		}
-		select {
-		case <-time.After(250 * time.Millisecond):
-		case <-ctx.Done():
-			return nil, err
-		}
 	}
 }
 

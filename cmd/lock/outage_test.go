@@ -1,0 +1,141 @@
+//go:build linux
+
+package main
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+)
+
+var loading = redistest.ReplyError("LOADING Redis is loading the dataset in memory")
+
+func TestRetryWindowFollowsMinHold(t *testing.T) {
+	for _, c := range []struct {
+		options
+		want time.Duration
+	}{
+		{options{minHold: time.Hour}, 0},
+		{options{noWait: true}, 0},
+		{options{noWait: true, wait: time.Second}, 0},
+		{options{noWait: true, minHold: 118 * time.Second}, 59 * time.Second},
+		{options{noWait: true, minHold: 122 * time.Second}, time.Minute},
+		{options{noWait: true, minHold: time.Hour, wait: 5 * time.Second}, 5 * time.Second},
+		{options{noWait: true, minHold: time.Hour, wait: time.Hour}, time.Minute},
+	} {
+		require.Equal(t, c.want, c.retryWindow(), "%+v", c.options)
+	}
+}
+
+// requireOneRun runs the manual's crontab on three machines, and calls meanwhile.
+func (s *shell) requireOneRun(addr string, meanwhile func()) {
+	s.script("billing", "echo ran >>runs")
+	machines := s.start(fmt.Sprintf(`for i in 1 2 3; do { %s; echo "<$?>"; } >>log 2>&1 & done; wait`, s.crontab(addr)))
+	meanwhile()
+	machines.exits(0)
+	require.Equal(s.t, "<0>\n<0>\n<0>\n", s.read("log"), "cron would mail any other output")
+	require.Equal(s.t, "ran\n", s.read("runs"))
+}
+
+func TestCrontabRunsOnceThroughRestart(t *testing.T) {
+	s := newUnconnectedShell(t)
+	s.use(redistest.Start(t, redistest.Redis7, "--appendonly", "yes"))
+	s.server.Kill()
+	s.requireOneRun(s.addr, func() {
+		time.Sleep(4 * time.Second) // the length of the outage
+		s.server.Restart(t)
+	})
+}
+
+func TestCrontabRunsOnceThroughPause(t *testing.T) {
+	s := newUnconnectedShell(t)
+	s.use(redistest.Start(t, redistest.Redis7))
+	s.server.Pause()
+	s.requireOneRun(s.addr, func() {
+		time.Sleep(12 * time.Second) // the length of the outage
+		s.server.Resume()
+	})
+}
+
+func TestCrontabRunsOnceThroughFailover(t *testing.T) {
+	s := newUnconnectedShell(t)
+	sentinels := redistest.StartSentinel(t)
+	sentinels.Primary(t).Kill()
+	s.requireOneRun(sentinels.Sentinel.Addr()+"?master_name="+redistest.SentinelName, func() {})
+}
+
+// The outage begins after the handshake, and lasts until the library would warn of it.
+func TestCrontabIsSilentWhileRedisLoads(t *testing.T) {
+	s := newShell(t)
+	proxy := s.proxy()
+	refusals := proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), loading)
+	s.requireOneRun(proxy.Listen(t), func() {
+		refusals.Wait(t, 1)
+		time.Sleep(12 * time.Second) // the length of the outage
+		refusals.Off()
+	})
+}
+
+func TestScheduledRunOutlastsGracePeriod(t *testing.T) {
+	s := newShell(t)
+	require.Equal(t, "ran\n", s.expect(`lock run -n --min-hold 1m --grace-period 3s j echo ran`, 0))
+}
+
+func TestScheduledRunReportsLongOutage(t *testing.T) {
+	s := newShell(t)
+	s.expect(`lock run -n -E 0 --min-hold 2s --grace-period 1h j true`, exitGracePeriod, "grace period")
+	s.proxy().On(redistest.Cmd("SET", "EVAL", "EVALSHA"), loading)
+	s.expect(`lock run -n -E 0 --min-hold 2s j true`, exitUnreachable, "LOADING")
+}
+
+// The other machines have found the lock held by then.
+func TestScheduledRunStartsAfterOutageThatFollowsGrant(t *testing.T) {
+	s := newShell(t)
+	proxy := s.proxy()
+	proxy.On(redistest.Arg(readableKeys), redistest.SwallowReply())
+	renewals := proxy.On(testenv.Renewals, loading)
+	p := s.start(`lock run -n --min-hold 1m --ttl 15s j touch ran`)
+	renewals.Wait(t, 1)
+	time.Sleep(3 * time.Second) // longer than one Extend retries
+	renewals.Off()
+	p.exits(0)
+	require.FileExists(t, s.path("ran"))
+}
+
+func TestScheduledRunAppliesMinHoldAfterOutage(t *testing.T) {
+	s := newShell(t)
+	releases := s.proxy().On(testenv.Runs("hold"), loading)
+	p := s.start(`lock run -n --min-hold 1h --ttl 1m j true`)
+	releases.Wait(t, 1)
+	time.Sleep(5 * time.Second) // longer than any other run waits before it exits
+	releases.Off()
+	p.exits(0)
+	s.expect(`lock show j`, 0, "j is kept")
+
+	s.proxy().On(testenv.Runs("pass"), loading) // --min-hold has passed by then
+	s.expect(`lock run -n --min-hold 1s --ttl 1h k sleep 1`, 0)
+}
+
+func TestCtrlCEndsWaitForRelease(t *testing.T) {
+	s := newShell(t)
+	releases := s.proxy().On(testenv.Runs("hold"), loading)
+	p := s.start(`lock run -n --min-hold 1h --ttl 1h j true; touch next`)
+	releases.Wait(t, 1)
+	p.press("\x03")
+	p.exits(exitStopped)
+	require.NoFileExists(t, s.path("next"))
+}
+
+func TestLateRunDoesNotBlockNextOne(t *testing.T) {
+	s := newShell(t)
+	proxy := s.proxy()
+	proxy.On(redistest.Cmd("HELLO"), redistest.DelayReply(time.Second)).Times(1)
+	proxy.On(redistest.Cmd("SET"), redistest.DelayRequest(500*time.Millisecond))
+	s.expect(`lock run -n --min-hold 1h j true`, 0)
+	require.Less(t, testenv.Must(s.locker().Inspect(t.Context(), "j")).Remaining, time.Hour-1400*time.Millisecond)
+}
