@@ -62,8 +62,9 @@ func TestRunInterruptedWhileWaiting(t *testing.T) {
 	s.hold(l, "j")
 	queued := func() bool { return testenv.Must(l.Inspect(t.Context(), "j")).Waiting > 0 }
 	for script, interrupt := range map[string]func(*session){
-		`exec lock run j touch next`:  func(p *session) { _ = p.cmd.Process.Signal(syscall.SIGTERM) },
-		`lock run j true; touch next`: func(p *session) { p.press("\x03") },
+		`exec lock run j touch next`:    func(p *session) { _ = p.cmd.Process.Signal(syscall.SIGTERM) },
+		`exec lock run j -- touch next`: func(p *session) { _ = p.cmd.Process.Signal(syscall.SIGQUIT) },
+		`lock run j true; touch next`:   func(p *session) { p.press("\x03") },
 	} {
 		p := s.start(script)
 		require.Eventually(t, queued, patience, 10*time.Millisecond)
