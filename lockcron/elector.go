@@ -88,8 +88,8 @@ func (e *Elector) campaign(ctx context.Context, l *lock.Locker, name string) (er
 			err = driver.Permanent(fmt.Errorf("panic: %v", p))
 		}
 	}()
-	// leader.Run does not report that the lock is held, so try once first.
-	err = l.With(lock.WithExclusive(), lock.WithLinger(0)).TryDo(ctx, name, e.lead)
+	// leader.Run reports neither a holder nor an outage, so try once first.
+	err = l.With(lock.WithExclusive(), lock.WithLinger(0), lock.WithRetryWindow(0)).TryDo(ctx, name, e.lead)
 	if !errors.Is(err, lock.ErrHeld) && !errors.Is(err, lock.ErrLost) {
 		return err
 	}

@@ -21,14 +21,21 @@ func ExampleLocker() {
 	defer stop()
 	locker := lock.New(redis.NewClient(&redis.Options{Addr: "localhost:6379"}))
 	bill := func(customer string) { fmt.Println("billed", customer) }
-	if err := billHourly(ctx, locker, []string{"acme", "globex"}, bill); err != nil {
+	hourly := gocron.CronJob("0 * * * *", false)
+	if err := runBilling(ctx, locker, hourly, []string{"acme", "globex"}, bill); err != nil {
 		log.Print(err)
 	}
 }
 
-// billHourly bills each customer on the hour, in one process, until ctx ends.
-func billHourly(ctx context.Context, locker *lock.Locker, customers []string, bill func(string)) error {
-	locker = locker.With(lock.WithMinHold(5 * time.Minute)) // longer than the clocks differ
+// runBilling bills each customer when due, in one process, until ctx ends.
+func runBilling(
+	ctx context.Context, locker *lock.Locker, due gocron.JobDefinition, customers []string, bill func(string),
+) error {
+	locker = locker.With(
+		lock.WithMinHold(50*time.Minute),  // most of the time between two runs
+		lock.WithRetryWindow(time.Minute), // retry during an outage instead of skipping the run
+		lock.WithTTL(2*time.Minute),       // so that a holder survives such an outage
+	)
 	scheduler, err := gocron.NewScheduler(
 		gocron.WithDistributedLocker(lockcron.Locker(locker)),
 		gocron.WithLocation(time.UTC),       // the same in all processes
@@ -38,7 +45,7 @@ func billHourly(ctx context.Context, locker *lock.Locker, customers []string, bi
 		return err
 	}
 	for _, customer := range customers {
-		_, err := scheduler.NewJob(gocron.CronJob("0 * * * *", false), gocron.NewTask(bill, customer),
+		_, err := scheduler.NewJob(due, gocron.NewTask(bill, customer),
 			gocron.WithName("bill:"+customer)) // a lock for each customer
 		if err != nil {
 			return errors.Join(err, scheduler.Shutdown())

@@ -8,19 +8,12 @@
 //
 // # Missed runs
 //
-// gocron skips a run that it cannot lock, and does not retry that run. A run is
-// therefore missed if it is due while Redis is unreachable, before the lease of
-// a crashed holder has expired, or while the leader is shutting down. For work
-// that must happen, schedule the job more often and use [lock.Locker.Once] in
-// the job.
-//
-// A run is also missed while too few replicas reply (see [lock.WithReplicas]),
-// and during a grace period (see [lock.WithGracePeriod]). A grace period starts
-// only when a command notices that Redis has lost data. So if you use a grace
-// period with [Locker] and nothing else uses locks, the first run after a
-// restart of Redis is missed, however long after the restart that run is due.
-// [Campaign] notices the restart at its next renewal, so it is the better
-// choice for infrequent jobs.
+// gocron skips a run that it cannot lock, and does not retry that run. With
+// [Locker], set [lock.WithRetryWindow] to retry during an outage or a grace period,
+// and note that option's limits. A run is still missed if it is due before the
+// lease of a crashed holder has expired or, with [Campaign], while no process
+// leads. For work that must happen, schedule the job more often and use
+// [lock.Locker.Once] in the job.
 //
 // gocron skips a run after any error, as if the lock were held. This package
 // therefore logs the error to slog.Default(), once for each skipped run, unless

@@ -29,7 +29,8 @@ func TestLockerExampleRunsEachJobOncePerHour(t *testing.T) {
 		for range 3 {
 			time.Sleep(17 * time.Minute)
 			all.Go(func() {
-				assert.NoError(t, billHourly(ctx, lock.NewWithStore(store), []string{"a", "b", "c"}, bill))
+				hourly := gocron.CronJob("0 * * * *", false)
+				assert.NoError(t, runBilling(ctx, lock.NewWithStore(store), hourly, []string{"a", "b", "c"}, bill))
 			})
 		}
 		all.Wait()
