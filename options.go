@@ -212,7 +212,8 @@ func WithMaxHold(d time.Duration) Option {
 // even if the holder releases it earlier. A short job that is scheduled on many
 // machines then runs only once per period. Choose most of the time between two
 // runs, because d must cover the difference between the machines' clocks, any
-// delay of their schedulers, and [WithRetryWindow]. The default is zero.
+// delay of their schedulers, and [WithRetryWindow]. With such a window, d counts
+// from the start of a Try call. The default is zero.
 //
 // A lock that is lost does not stay locked. So if Redis is unreachable for
 // longer than the TTL, others can acquire the name before d has elapsed, and
