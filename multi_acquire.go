@@ -10,6 +10,7 @@ import (
 
 	"github.com/lock/lock/internal/coordinator"
 	"github.com/lock/lock/internal/lease"
+	"github.com/lock/lock/internal/localqueue"
 )
 
 // At first, a stall may last patientRoundTrips before a call releases its locks, but no
@@ -41,7 +42,7 @@ type multiAcquisition struct {
 
 	patience time.Duration // how long a stall may last
 	start    time.Time
-	lastHeld coordinator.LastHeld // when a wait for a holder last ended
+	lastHeld localqueue.LastHeld // when a wait for a holder last ended
 }
 
 // run acquires all locks. After an error or a panic, it holds none.

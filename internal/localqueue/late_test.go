@@ -1,4 +1,4 @@
-package coordinator
+package localqueue
 
 import (
 	"testing"
@@ -24,7 +24,7 @@ func TestCallerBecomesLate(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			limit := limitFromNow(time.Second)
-			limit.waitOnly = c.waitOnly
+			limit.WaitOnly = c.waitOnly
 			e := holdEstimate{expected: c.hold, confirmed: time.Now()}
 			time.Sleep(c.at - 1)
 			require.False(t, limit.isLate(e), "%+v", c)
