@@ -69,8 +69,8 @@ func (c *claimer) checkOwnToken() error {
 	return nil
 }
 
-// claim implements Claim or, if try is set, TryClaim.
-func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duration, try bool) (Claim, error) {
+// claim implements Claim or, if noWait is set, TryClaim.
+func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duration, noWait bool) (Claim, error) {
 	l.core.watchdog.Busy.Add(1)
 	defer l.core.watchdog.Busy.Add(-1)
 	c, err := l.newClaimer(ctx, name, token, ttl)
@@ -81,8 +81,8 @@ func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duratio
 		return Claim{}, opError("acquire", name, err)
 	}
 	name = c.req.Terms.Name // the request's copy
-	if try {
-		c.req.SetTry(l.opts.retryWindow)
+	if noWait {
+		c.req.SetNoWait(l.opts.retryWindow)
 	}
 	if c.req.MaxWait > 0 {
 		c.end = time.Now().Add(c.req.MaxWait)
@@ -100,7 +100,7 @@ func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duratio
 	if err != nil {
 		err = c.explain(ctx, err)
 		if events != nil {
-			if !try {
+			if !noWait {
 				events.waitEnded(ctx, err)
 			}
 			events.refused(ctx, err)
@@ -139,7 +139,7 @@ func (c *claimer) withRandomToken(ctx context.Context) (Claim, error) {
 			return c.claimOf(g, err)
 		}
 		claim, err := c.extendGrant(ctx, g)
-		if c.final(ctx, err) || (c.req.Try && !c.req.InRetryWindow()) {
+		if c.final(ctx, err) || (c.req.NoWait && !c.req.InRetryWindow()) {
 			return claim, err
 		}
 	}
@@ -218,13 +218,13 @@ func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
 	for backoff := (sched.Backoff{}); ; sched.Sleep(ctx, backoff.Next(0)) {
 		sent := time.Now()
 		claim, err := c.send(ctx, "")
-		if c.req.Try && redisstore.MayResend(err) && !c.final(ctx, err) {
+		if c.req.NoWait && redisstore.MayResend(err) && !c.final(ctx, err) {
 			claim, err = c.send(ctx, "")
 		}
 		for c.awaitRetry(ctx, &backoff, err) {
 			claim, err = c.send(ctx, "")
 		}
-		if c.req.Try || c.final(ctx, err) {
+		if c.req.NoWait || c.final(ctx, err) {
 			return claim, err
 		}
 		wait.LastHeld = coordinator.RefusedAt(sent, err)

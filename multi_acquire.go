@@ -11,6 +11,7 @@ import (
 	"github.com/lock/lock/internal/coordinator"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/localqueue"
+	"github.com/lock/lock/internal/sched"
 )
 
 // At first, a stall may last patientRoundTrips before a call releases its locks, but no
@@ -53,13 +54,13 @@ func (m *multiAcquisition) run(ctx context.Context) error {
 			m.rollBackFrom(ctx, 0, true)
 		}
 	}()
-	for next, batchSize := 0, coordinator.MaxConcurrent; next < n; {
+	for next, batchSize := 0, sched.MaxConcurrent; next < n; {
 		end := min(next+batchSize, n)
 		if end-next > 1 { // a wait begins with a try anyway
 			m.try(ctx, next, end)
 		}
 		missing := slices.Index(m.grants[:end], nil)
-		next, batchSize = end, min(2*batchSize, coordinator.MaxConcurrent)
+		next, batchSize = end, min(2*batchSize, sched.MaxConcurrent)
 		for ; missing >= 0; missing = slices.Index(m.grants[:missing], nil) {
 			if err := m.wait(ctx, missing); err != nil {
 				return err
@@ -74,7 +75,7 @@ func (m *multiAcquisition) run(ctx context.Context) error {
 				return m.lossError()
 			}
 			m.rollBackFrom(ctx, 0, false)
-			next, batchSize = 0, coordinator.MaxConcurrent
+			next, batchSize = 0, sched.MaxConcurrent
 		}
 	}
 	completed = true
@@ -127,10 +128,10 @@ func (m *multiAcquisition) try(ctx context.Context, first, end int) {
 // tryAgain tries the locks before end that were released in a stall. It does not
 // use AcquireFree, which would admit only one of the readers that return together.
 func (m *multiAcquisition) tryAgain(ctx context.Context, end int) {
-	coordinator.Concurrently(end, func(i int) {
+	sched.Concurrently(end, func(i int) {
 		if m.grants[i] == nil {
 			req := m.reqs[i]
-			req.Try, req.MaxWait = true, m.maxWait()
+			req.NoWait, req.MaxWait = true, m.maxWait()
 			m.grants[i], _ = m.locker.requestGrant(ctx, &req) // a wait follows, and reports an error that lasts
 		}
 	})
@@ -143,7 +144,7 @@ func (m *multiAcquisition) wait(ctx context.Context, i int) (err error) {
 		m.rollBackFrom(ctx, i, false)
 	}
 	req := m.reqs[i] // a copy, because it gets the observer of this wait
-	req.Try, req.MaxWait, req.LastHeld = false, m.maxWait(), m.lastHeld
+	req.NoWait, req.MaxWait, req.LastHeld = false, m.maxWait(), m.lastHeld
 	if i == 0 {
 		m.grants[i], err = m.locker.requestGrant(ctx, &req)
 		return err
@@ -203,7 +204,7 @@ func (m *multiAcquisition) waitHolding(ctx context.Context, req *coordinator.Req
 	}
 	// Indexing a slice literal here makes Go 1.26's collector crash if acquire panics:
 	// it scans the dead array on this stack frame.
-	coordinator.Concurrently(2, func(k int) {
+	sched.Concurrently(2, func(k int) {
 		if k == 0 {
 			acquire()
 		} else {

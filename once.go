@@ -46,7 +46,7 @@ func (l *Locker) TryOnce(
 }
 
 func (l *Locker) once(
-	ctx context.Context, name string, keep time.Duration, fn func(context.Context) error, try bool,
+	ctx context.Context, name string, keep time.Duration, fn func(context.Context) error, noWait bool,
 ) (err error) {
 	switch {
 	case fn == nil:
@@ -59,7 +59,7 @@ func (l *Locker) once(
 	}
 	v := &Locker{core: l.core, opts: l.opts}
 	v.opts.once, v.opts.exclusive, v.opts.minHold = true, true, 0
-	lk, err := v.acquire(ctx, name, try, ctx)
+	lk, err := v.acquire(ctx, name, noWait, ctx)
 	if err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 //
 // An attemptSeries is large, so normally none is on the stack while the command is in flight.
 func (c *Coordinator) tryFirst(ctx context.Context, p *Request, head *headState) (l *lease.Lease) {
-	if !p.Try && c.queuedRecently() {
+	if !p.NoWait && c.queuedRecently() {
 		return c.tryFirstSubscribed(ctx, p, head)
 	}
 	ctx, cancel := p.firstTryContext(ctx)
@@ -78,7 +78,7 @@ func (c *Coordinator) tryFirstSubscribed(ctx context.Context, p *Request, head *
 // leaves a series in q.head that goes on with the usual TTL. That needs a new
 // token, because a delayed command could still give the old one FreeTTL.
 func (q *acquisition) tryWithFreeTTL() *lease.Lease {
-	l := q.tryFirst(q.waiting, q.req.withFreeTTL(), &q.head)
+	l := q.coordinator.tryFirst(q.waiting, q.req.withFreeTTL(), &q.head)
 	a := ownedSeries{attemptSeries: q.head.series}
 	if l == nil && a.last.unknown {
 		l = a.retry(q.waiting)

@@ -69,7 +69,7 @@ func decode(
 		r.outcome = r.failure(req.Place != "")
 		noQueue := r.outcome == outcomeAbandoned && !r.final && r.grace == nil &&
 			!errors.Is(err, driver.ErrNotReplicated)
-		r.incidental = (noQueue || p.Try) && !r.held && !r.unknown
+		r.incidental = (noQueue || p.NoWait) && !r.held && !r.unknown
 	case ctx.Err() != nil:
 		r.outcome = outcomeUnusable
 		r.setError(ctx, p, errwrap.Context(ctx))

@@ -22,10 +22,10 @@ const maxBusy = time.Second
 // Locker that never loses the lock subscribes only while it yields, and on a
 // slow link that ends before the reply.
 func (a *attemptSeries) probeSubscription() {
-	probe := &attemptSeries{Coordinator: a.Coordinator, request: a.request}
+	probe := &attemptSeries{coordinator: a.coordinator, request: a.request}
 	probe.request.Hold.Observer = nil // the call may have ended by then
 	probe.sub.inbox = newInbox()
-	a.schedule.Busy.Go(func() {
+	a.coordinator.schedule.Busy.Go(func() {
 		ctx, cancel := context.WithTimeout(observe.SubscriptionContext, sched.Timeout)
 		defer cancel()
 		probe.subscribe(ctx)

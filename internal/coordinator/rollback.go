@@ -37,7 +37,7 @@ func (a *attemptSeries) rollBack(t *token) {
 		t.inDoubt.Last = time.Now() // the token can be granted until it leaves the queue
 	}
 	p := &a.request
-	a.startRollback(&rollback{
+	a.coordinator.startRollback(&rollback{
 		req: driver.ReleaseRequest{
 			Key: p.Key, TTL: p.rollbackTTL(), Unanswered: a.unanswered, Token: t.value, Place: t.entry,
 		},

@@ -113,9 +113,9 @@ func (a *attemptSeries) subscribe(ctx context.Context) bool {
 		a.replaceToken() // its version may say that it ignores the queue
 	}
 	var queueErr error
-	if a.queuer != nil && s.requeueAt.IsZero() {
+	if a.coordinator.queuer != nil && s.requeueAt.IsZero() {
 		if queueErr = a.subscribeGrants(ctx, false); queueErr == nil {
-			a.noPubSub.Delete(a.request.Key.Lock)
+			a.coordinator.noPubSub.Delete(a.request.Key.Lock)
 			return true
 		}
 		if !errors.Is(queueErr, errors.ErrUnsupported) { // the failure may be temporary
@@ -123,25 +123,25 @@ func (a *attemptSeries) subscribe(ctx context.Context) bool {
 			return false
 		}
 		ttl := refusal.Remaining(queueErr)
-		a.noQueue.Add(a.request.Key.Lock, queueErr, ttl)
+		a.coordinator.noQueue.Add(a.request.Key.Lock, queueErr, ttl)
 		s.requeueAt = time.Now().Add(ttl)
 	}
-	stop, err := a.store.Listen(ctx, a.request.Key, func(from string) {
-		if from != a.id { // the local queue handles this Coordinator's releases
+	stop, err := a.coordinator.store.Listen(ctx, a.request.Key, func(from string) {
+		if from != a.coordinator.id { // the local queue handles this Coordinator's releases
 			s.wake()
 		}
 	})
 	if err == nil {
 		s.stop = stop
-		a.noPubSub.Delete(a.request.Key.Lock)
-		a.queueDenied.report(queueErr, a.request.Hold.Observer, a.request.Hold.Logger, a.request.Terms.Name,
+		a.coordinator.noPubSub.Delete(a.request.Key.Lock)
+		a.coordinator.queueDenied.report(queueErr, a.request.Hold.Observer, a.request.Hold.Logger, a.request.Terms.Name,
 			"lock: cannot use the wait queue; processes acquire in arbitrary order")
 		return true
 	}
 	s.backOff(ctx)
 	if errors.Is(err, errors.ErrUnsupported) {
-		a.noPubSub.Add(a.request.Key.Lock, err, refusal.Long)
-		a.subscribeDenied.report(err, a.request.Hold.Observer, a.request.Hold.Logger, a.request.Terms.Name,
+		a.coordinator.noPubSub.Add(a.request.Key.Lock, err, refusal.Long)
+		a.coordinator.subscribeDenied.report(err, a.request.Hold.Observer, a.request.Hold.Logger, a.request.Terms.Name,
 			"lock: cannot subscribe to releases; polling a few times a second")
 	}
 	return false
@@ -150,7 +150,7 @@ func (a *attemptSeries) subscribe(ctx context.Context) bool {
 // subscribeGrants subscribes to the wait queue's grant messages. With ready, it
 // succeeds only if that needs no command.
 func (a *attemptSeries) subscribeGrants(ctx context.Context, ready bool) error {
-	stop, err := a.queuer.Attend(ctx, a.request.Key, ready, a.sub.receive)
+	stop, err := a.coordinator.queuer.Attend(ctx, a.request.Key, ready, a.sub.receive)
 	if err == nil {
 		a.sub.stop, a.sub.toGrants = stop, true
 	}
@@ -164,7 +164,7 @@ func (a *attemptSeries) subscribeExtra(ctx context.Context) {
 	if s.stopExtra != nil || time.Now().Before(s.retryAt) {
 		return
 	}
-	stop, err := a.store.Listen(ctx, a.request.Key, func(string) { s.wake() })
+	stop, err := a.coordinator.store.Listen(ctx, a.request.Key, func(string) { s.wake() })
 	if err != nil {
 		s.backOff(ctx)
 		return

@@ -19,10 +19,10 @@ import (
 // errOwnKey replaces ErrHeld if the key has a token that the series is rolling back.
 var errOwnKey = fmt.Errorf("%w: the key of an earlier attempt has not been deleted yet", driver.ErrNotReplicated)
 
-// SetTry makes req a request that does not wait for a holder, and starts its retry
+// SetNoWait makes req a request that does not wait for a holder, and starts its retry
 // window, which may be zero. MaxWait then counts from the end of the window.
-func (req *Request) SetTry(window time.Duration) {
-	req.Try = true
+func (req *Request) SetNoWait(window time.Duration) {
+	req.NoWait = true
 	if window == 0 {
 		return
 	}
@@ -83,6 +83,7 @@ func (a *attemptSeries) deleteOwnKey(cmd *command) {
 		return
 	}
 	req := driver.ReleaseRequest{Key: a.request.Key, Token: a.abandoned[i], TTL: a.request.rollbackTTL()}
-	a.startRollback(&rollback{req: req, ttl: req.TTL, inDoubt: lease.InDoubt{Last: time.Now()}, written: true})
+	inDoubt := lease.InDoubt{Last: time.Now()}
+	a.coordinator.startRollback(&rollback{req: req, ttl: req.TTL, inDoubt: inDoubt, written: true})
 	cmd.reply, cmd.err = driver.AcquireReply{}, errOwnKey
 }

@@ -3,7 +3,7 @@
 // [Backoff] computes the delay between attempts, [TimerQueue] serves many
 // deadlines with one timer, and [Counter] waits for work in progress. [Sweeper]
 // uses the last two to retry cleanup tasks. None of them keeps a goroutine
-// while idle.
+// while idle. [Concurrently] runs a bounded number of calls in parallel.
 package sched
 
 import (

@@ -1,4 +1,4 @@
-package coordinator
+package sched
 
 import (
 	"runtime"
@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// MaxConcurrent is the limit of Concurrently and the largest batch of
-// AcquireFree.
+// MaxConcurrent is the limit of Concurrently.
 const MaxConcurrent = 256
 
 // stallTimeout is how long Concurrently waits for any call to return before it
