@@ -32,7 +32,14 @@ var (
 )
 
 func init() {
-	capture.ServesHTTP = func(ctx context.Context) bool { return ctx.Value(http.ServerContextKey) != nil }
+	capture.ServesHTTP = mayHaveLostHTTPClient
+}
+
+// mayHaveLostHTTPClient reports whether ctx was cancelled in the way that net/http
+// cancels a request whose client has left: without a cause. errors.Is would not do,
+// because the cause from signal.NotifyContext matches context.Canceled too.
+func mayHaveLostHTTPClient(ctx context.Context) bool {
+	return ctx.Value(http.ServerContextKey) != nil && context.Cause(ctx) == context.Canceled
 }
 
 // callerOf returns what the Locker copied from e.Context during the call.

@@ -2,9 +2,14 @@ package lockprom_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"os/signal"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -201,22 +206,61 @@ func TestTimeoutsCountCancellationCausedByDeadline(t *testing.T) {
 	})
 }
 
-func TestTimeoutsCountHTTPClientThatLeaves(t *testing.T) {
-	m, store := lockprom.New(), locktest.New(t)
-	request, leave := context.WithCancel(t.Context())
-	defer leave()
-	l := lock.NewWithStore(store, lock.WithObserver(func(e lock.Event) {
-		if m.Observe(e); e.Kind == lock.Waiting {
-			leave()
-		}
-	}))
-	store.Take("n", time.Hour)
-	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		assert.ErrorIs(t, l.Do(r.Context(), "n", noop), context.Canceled)
-	}))
-	_, err := server.Client().Do(testenv.Must(http.NewRequestWithContext(request, http.MethodGet, server.URL, nil)))
-	require.ErrorIs(t, err, context.Canceled)
-	server.Close() // waits for the handler
-	require.NoError(t, l.Wait(t.Context()))
-	require.EqualValues(t, 1, scrape(t, m)["lock_timeouts_total/"])
+func TestTimeoutsInHTTPHandler(t *testing.T) {
+	// request has the means to end a handler's wait.
+	type request struct {
+		leave     context.CancelFunc      // the client disconnects
+		failGroup context.CancelCauseFunc // what errgroup calls when a member fails
+	}
+	for name, c := range map[string]struct {
+		end  func(*testing.T, request)
+		want float64
+	}{
+		"client leaves": {func(_ *testing.T, r request) { r.leave() }, 1},
+		"member of a group fails": {func(_ *testing.T, r request) {
+			r.failGroup(errors.New("no such account"))
+		}, 0},
+		"member of a group is cancelled": {func(_ *testing.T, r request) {
+			r.failGroup(fmt.Errorf("query: %w", context.Canceled))
+		}, 0},
+		"member of a group times out": {func(_ *testing.T, r request) {
+			r.failGroup(fmt.Errorf("query: %w", context.DeadlineExceeded))
+		}, 1},
+		"signal ends BaseContext": {func(t *testing.T, _ request) {
+			assert.NoError(t, testenv.Must(os.FindProcess(os.Getpid())).Signal(os.Interrupt))
+		}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if runtime.GOOS == "windows" && strings.HasPrefix(name, "signal") {
+				t.Skip("a process cannot interrupt itself on Windows")
+			}
+			base, stop := signal.NotifyContext(t.Context(), os.Interrupt)
+			defer stop()
+			client, leave := context.WithCancel(t.Context())
+			defer leave()
+			m, store := lockprom.New(), locktest.New(t)
+			store.Take("n", time.Hour)
+			server := httptest.NewUnstartedServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+				group, failGroup := context.WithCancelCause(r.Context())
+				defer failGroup(nil)
+				l := lock.NewWithStore(store, lock.WithObserver(func(e lock.Event) {
+					if m.Observe(e); e.Kind == lock.Waiting {
+						c.end(t, request{leave, failGroup})
+					}
+				}))
+				assert.ErrorIs(t, l.Do(group, "n", noop), context.Canceled)
+				assert.NoError(t, l.Wait(t.Context()))
+			}))
+			server.Config.BaseContext = func(net.Listener) context.Context { return base }
+			server.Start()
+			get := testenv.Must(http.NewRequestWithContext(client, http.MethodGet, server.URL, nil))
+			if response, err := server.Client().Do(get); err == nil {
+				assert.NoError(t, response.Body.Close())
+			}
+			server.Close() // waits for the handler
+			metrics := scrape(t, m)
+			require.EqualValues(t, 1, metrics["lock_refusals_total//held"])
+			require.Equal(t, c.want, metrics["lock_timeouts_total/"])
+		})
+	}
 }

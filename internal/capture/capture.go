@@ -24,15 +24,16 @@ type Caller struct {
 
 	// These are set only if the context has been cancelled.
 	Deadline time.Time // zero if it has none
-	HTTP     bool      // from ServesHTTP
+	HTTP     bool      // an HTTP client may have left: see ServesHTTP
 }
 
 // ReadSpan returns the span context in ctx, or nil. lockotel replaces it during
 // initialization. The result must not reference ctx.
 var ReadSpan = func(context.Context) any { return nil }
 
-// ServesHTTP reports whether ctx is that of a request to a net/http server. The
-// exporters replace it during initialization, so that this module need not link net/http.
+// ServesHTTP reports whether a cancelled ctx is that of a net/http request whose client
+// may have left. The exporters replace it during initialization, so that this module
+// need not link net/http.
 var ServesHTTP = func(context.Context) bool { return false }
 
 // electionKey is the context key that marks the named lock as a leader election.
