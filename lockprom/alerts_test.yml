@@ -163,6 +163,48 @@ tests:
     promql_expr_test:
       - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
 
+  # In these four, every call times out. The samples in a range of two minutes span one scrape interval less.
+  - name: LockWaitsLong, broken, a timeout every 105 s, scraped every 15 s
+    interval: 15s
+    input_series:
+      - series: 'lock_timeouts_total{job="app"}'
+        values: &every105s 0x6 1x6 2x6 3x6 4x6 5x6 6x6 7x6 8x6 9x6 10x6 11x6 12x6 13x6 14x6 15x6 16x6 17x6
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: *every105s}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
+
+  - name: LockWaitsLong, known limit, a timeout every 135 s, scraped every 15 s
+    interval: 15s
+    input_series:
+      - series: 'lock_timeouts_total{job="app"}'
+        values: &every135s 0x8 1x8 2x8 3x8 4x8 5x8 6x8 7x8 8x8 9x8 10x8 11x8 12x8 13x8
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: *every135s}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
+  # The scrapes fall between the evaluations. Otherwise a range would have a third sample before Prometheus 3.
+  - name: LockWaitsLong, broken, a timeout every minute, scraped every minute
+    interval: 30s
+    input_series:
+      - series: 'lock_timeouts_total{job="app"}'
+        values: &everyMinute >-
+          _ 0 _ 1 _ 2 _ 3 _ 4 _ 5 _ 6 _ 7 _ 8 _ 9 _ 10 _ 11 _ 12 _ 13 _ 14
+          _ 15 _ 16 _ 17 _ 18 _ 19 _ 20 _ 21 _ 22 _ 23 _ 24 _ 25 _ 26 _ 27 _ 28 _ 29
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: *everyMinute}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: [{labels: '{alertname="LockWaitsLong"}', value: 1}]}
+
+  - name: LockWaitsLong, known limit, a timeout every two minutes, scraped every minute
+    interval: 30s
+    input_series:
+      - series: 'lock_timeouts_total{job="app"}'
+        values: &everyTwoMinutes >-
+          _ 0 _ 0 _ 1 _ 1 _ 2 _ 2 _ 3 _ 3 _ 4 _ 4 _ 5 _ 5 _ 6 _ 6 _ 7
+          _ 7 _ 8 _ 8 _ 9 _ 9 _ 10 _ 10 _ 11 _ 11 _ 12 _ 12 _ 13 _ 13 _ 14 _ 14
+      - {series: 'lock_refusals_total{job="app",reason="held"}', values: *everyTwoMinutes}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 30m, exp_samples: []}
+
   - name: LockStuck, healthy, a leader and its standby
     interval: 1m
     input_series:
