@@ -161,17 +161,26 @@ func requireQuery(t *testing.T, names map[string]bool, query string) {
 	require.Positive(t, found, query)
 }
 
-// queries returns the dashboard's queries.
-func queries(t *testing.T) (all []string) {
+// panel is a panel of the dashboard. Grafana calls its Interval "Min interval", and that of a target "Min step".
+type panel struct {
+	Title, Interval string
+	Targets         []struct{ Expr, Interval string }
+}
+
+func panels(t *testing.T) []panel {
 	t.Helper()
 	text, err := os.ReadFile("dashboard.json")
 	require.NoError(t, err)
-	var dashboard struct {
-		Panels []struct{ Targets []struct{ Expr string } }
-	}
+	var dashboard struct{ Panels []panel }
 	require.NoError(t, json.Unmarshal(text, &dashboard))
 	require.Len(t, dashboard.Panels, 10)
-	for _, p := range dashboard.Panels {
+	return dashboard.Panels
+}
+
+// queries returns the dashboard's queries.
+func queries(t *testing.T) (all []string) {
+	t.Helper()
+	for _, p := range panels(t) {
 		for _, target := range p.Targets {
 			all = append(all, target.Expr)
 		}

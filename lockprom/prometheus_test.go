@@ -3,6 +3,7 @@ package lockprom_test
 // This file runs the alerts and the dashboard's queries on a real Prometheus.
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -115,6 +116,40 @@ func TestQueriesAgreeOnClassicAndNativeHistograms(t *testing.T) {
 			assert.InDelta(t, value, got[labels], value*tolerance, "%s: %s", query, labels)
 		}
 	}
+}
+
+func TestDashboardHasDataWithScrapeEveryMinute(t *testing.T) {
+	if testing.Short() {
+		t.Skip("needs a real server, which -short excludes")
+	}
+	last := time.Now().Truncate(time.Second).Add(-time.Minute)
+	server, _ := scrapeWorkloads(t, last.Add(-2*time.Minute), last.Add(-time.Minute), last)
+	for _, p := range panels(t) {
+		for _, target := range p.Targets {
+			window := rateInterval(t, p.Interval, target.Interval).String()
+			fill := strings.NewReplacer("$__rate_interval", window, "$job", "healthy", "$group", ".*")
+			for _, age := range []time.Duration{time.Second, 30 * time.Second, 59 * time.Second} {
+				values := server.query(t, last.Add(age), fill.Replace(target.Expr))
+				assert.NotEmpty(t, values, "%s over %s, %v after a scrape", p.Title, window, age)
+				for labels, value := range values {
+					assert.False(t, math.IsNaN(value), "%s: %s", p.Title, labels)
+				}
+			}
+		}
+	}
+}
+
+// rateInterval returns the least value that Grafana gives $__rate_interval if its data
+// source has the default settings. Only a query's minimum step replaces the scrape
+// interval that Grafana assumes, so a minimum interval on the panel is not enough.
+func rateInterval(t *testing.T, minInterval, minStep string) time.Duration {
+	t.Helper()
+	const assumedScrapeInterval = "15s"
+	interval, err := time.ParseDuration(cmp.Or(minInterval, assumedScrapeInterval))
+	require.NoError(t, err)
+	scrapeInterval, err := time.ParseDuration(cmp.Or(minStep, assumedScrapeInterval))
+	require.NoError(t, err)
+	return max(interval+scrapeInterval, 4*scrapeInterval)
 }
 
 // scrapeWorkloads runs the workloads once for each of the times, and has two
