@@ -38,6 +38,7 @@ type Memory struct {
 	wakes     map[string]map[*func(string)]bool
 	waiters   map[string][]waiter // in order of arrival
 	healed    chan struct{}       // closed by Heal; nil unless silenced
+	leaks     *leakWatch          // nil until the test has ended
 	failures  []error             // returned by the next calls
 	requested map[string]bool     // the keys that Lockers have tried to acquire
 	targets   map[target]bool     // the calls of Take and Lose
@@ -66,10 +67,11 @@ var (
 	_ driver.Queuer      = (*Memory)(nil)
 )
 
-// New returns an empty Memory. The test fails if a Locker still holds a lock,
-// other than a claim, when the test ends. If you use lock.WithLinger, call
-// lock.Locker.Wait before the test ends, because a lingering lease counts as
-// held. A lock that was released or lost during a simulated outage does not
+// New returns an empty Memory. The test fails if a Locker holds a lock, other than
+// a claim, when the test ends, and does not release it within a second. That gives a
+// goroutine time to stop when the test's context is cancelled. If you use lock.WithLinger,
+// call lock.Locker.Wait before the test ends, because a lease is not released while it
+// lingers. A lock that was released or lost during a simulated outage does not
 // count, and the outage ends with the test.
 func New(tb testing.TB) *Memory {
 	tb.Helper()
@@ -83,11 +85,12 @@ func New(tb testing.TB) *Memory {
 	}
 	tb.Cleanup(func() {
 		tb.Helper()
-		if names := m.held(false); len(names) > 0 {
+		leaks := m.watchLeaks()
+		m.Heal() // synctest panics if a background command is still blocked
+		if names := leaks.wait(); len(names) > 0 {
 			tb.Errorf("locks are still held: %q; release them, and call Locker.Wait before the test ends", names)
 		}
 		m.reportUnmatched(tb)
-		m.Heal() // synctest panics if a background command is still blocked
 	})
 	return m
 }
@@ -96,16 +99,28 @@ func New(tb testing.TB) *Memory {
 // sorted order. It omits the locks that [Memory.Take] has assigned. For a
 // Locker that uses lock.WithPrefix or lock.WithKey, Held returns the lock's key
 // instead of its name, without any leading "lock:".
-func (m *Memory) Held() (names []string) { return m.held(true) }
-
-// held lists the held locks: all, or only those that a test must not leave behind.
-func (m *Memory) held(all bool) (names []string) {
+func (m *Memory) Held() (names []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	return namesOf(m.heldLocked(true))
+}
+
+// heldLocked returns the token of each held key: of all, or only of those that a test
+// must not leave behind.
+func (m *Memory) heldLocked(all bool) map[string]string {
+	tokens := map[string]string{}
 	for key := range m.leases {
 		if l := m.liveLocked(key); l != nil && !l.done && l.token != foreignToken && (all || l.leaked()) {
-			names = append(names, strings.TrimPrefix(key, "lock:"))
+			tokens[key] = l.token
 		}
+	}
+	return tokens
+}
+
+// namesOf returns the names of the keys in a result of heldLocked, in sorted order.
+func namesOf(tokens map[string]string) (names []string) {
+	for key := range tokens {
+		names = append(names, strings.TrimPrefix(key, "lock:"))
 	}
 	slices.Sort(names)
 	return names
@@ -332,6 +347,9 @@ func (m *Memory) Release(ctx context.Context, r driver.ReleaseRequest) (reply dr
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.leaks != nil {
+		m.leaks.releasedLocked(r.Key.Lock, r.Token)
+	}
 	l := m.liveLocked(r.Key.Lock)
 	switch {
 	case l == nil || l.token != r.Token || l.done && r.Keep <= 0:

@@ -7,9 +7,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/leader"
 	"github.com/lock/lock/locktest"
 )
 
@@ -59,6 +61,58 @@ func TestNewReportsLeakDuringOutage(t *testing.T) {
 	})
 }
 
+func TestNewWaitsForLeaderToStop(t *testing.T) {
+	test := func(t *testing.T) {
+		l, leading := lock.NewWithStore(locktest.New(t)), make(chan struct{})
+		go leader.Run(t.Context(), l, "n", func(ctx context.Context) error {
+			close(leading)
+			<-ctx.Done()
+			return nil
+		})
+		<-leading
+	}
+	t.Run("real time", test)
+	t.Run("virtual time", func(t *testing.T) { synctest.Test(t, test) })
+}
+
+func TestNewWaitsOnlyWhileLockIsHeld(t *testing.T) {
+	for _, c := range []struct {
+		hold, wait time.Duration
+		fails      bool
+	}{
+		{0, 0, false},
+		{999 * time.Millisecond, 999 * time.Millisecond, false},
+		{1001 * time.Millisecond, time.Second, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			tb := &recordingTB{TB: t}
+			l, done := lock.NewWithStore(locktest.New(tb)), make(chan error, 1)
+			go func() {
+				done <- l.Do(t.Context(), "n", func(context.Context) error { time.Sleep(c.hold); return nil })
+			}()
+			synctest.Wait()
+			start := time.Now()
+			tb.cleanup()
+			assert.Equal(t, c.wait, time.Since(start), "hold of %v", c.hold)
+			assert.Equal(t, c.fails, tb.failed, "hold of %v", c.hold)
+			require.NoError(t, <-done)
+		})
+	}
+}
+
+func TestNewReportsLeakThatOutageWouldEndDuringItsWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tb := &recordingTB{TB: t}
+		m := locktest.New(tb)
+		lk, err := lock.NewWithStore(m, lock.WithTTL(500*time.Millisecond)).Acquire(t.Context(), "n")
+		require.NoError(t, err)
+		m.Silence()
+		tb.cleanup()
+		assert.Contains(t, tb.output, `locks are still held: ["n"]`)
+		require.NoError(t, lk.Release(t.Context()))
+	})
+}
+
 func TestTakeAndLoseLogNameInPlaceOfKey(t *testing.T) {
 	for _, opt := range []lock.Option{
 		lock.WithPrefix("app:"), lock.WithKey(func(name string) string { return "mutex/" + name }),
@@ -85,4 +139,18 @@ func TestTakeAndLoseSpareOtherPrefixes(t *testing.T) {
 		m.Lose("n")
 		return nil
 	}))
+}
+
+func TestNewReportsLeakThatExpiresDuringItsWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tb := &recordingTB{TB: t}
+		m := locktest.New(tb)
+		l := lock.NewWithStore(m, lock.WithTTL(300*time.Millisecond), lock.WithMaxHold(500*time.Millisecond))
+		lk, err := l.Acquire(t.Context(), "n")
+		require.NoError(t, err)
+		tb.cleanup()
+		require.Empty(t, m.Held())
+		require.Contains(t, tb.output, `locks are still held: ["n"]`)
+		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
+	})
 }
