@@ -141,6 +141,9 @@ func (m *Memory) noteIfFaulty(key, token string, note func(*lease)) {
 
 // Lose deletes a lock without notifying its holder, as a flush or a failover
 // does. The holder finds out at its next renewal.
+//
+// Lose starts no grace period, even if the Locker uses lock.WithGracePeriod. So
+// another Locker can acquire the lock at once, while the holder is still working.
 func (m *Memory) Lose(name string) {
 	name = strings.Clone(name)
 	m.mu.Lock()
