@@ -232,11 +232,16 @@ func judge(info map[string]string, cluster bool) (all []finding) {
 			"Redis evicts any key when memory is short: "+policy,
 			"Eviction loses locks and resets fence counters.",
 			stopEviction)
-	default:
+	case strings.HasPrefix(policy, "volatile"):
 		add("warn",
 			"Redis evicts keys with a TTL when memory is short: "+policy,
 			"Lock keys have a TTL, so they can be evicted.",
 			stopEviction)
+	default:
+		add("warn",
+			strings.TrimSuffix("the eviction policy is unknown: "+policy, ": "),
+			"If the server evicts keys when memory is short, it can lose locks.",
+			"Check in the server's documentation and configuration that it evicts nothing.")
 	}
 	if isFull(info) {
 		add("bad", "the server is full: it has reached maxmemory and can evict nothing",

@@ -53,6 +53,32 @@ func TestJudgeOffersAnotherServerForCache(t *testing.T) {
 	}
 }
 
+func TestJudgeEvictionPolicy(t *testing.T) {
+	for text, want := range map[string]string{
+		"":                                     "{warn the eviction policy is unknown",
+		"maxmemory:1":                          "{warn the eviction policy is unknown",
+		"maxmemory:1 maxmemory_policy:another": "{warn the eviction policy is unknown: another",
+		"maxmemory:0":                          "{ok Redis evicts nothing",
+		"maxmemory_policy:noeviction":          "{ok Redis evicts nothing",
+		"maxmemory_policy:volatile-ttl":        "{warn Redis evicts keys with a TTL",
+		"maxmemory_policy:allkeys-lfu":         "{bad Redis evicts any key",
+	} {
+		findings := judge(parseInfo(strings.ReplaceAll(text, " ", "\r\n")), false)
+		require.Len(t, findings, 2, "the version and the policy")
+		assert.Contains(t, fmt.Sprint(findings[1]), want, text)
+	}
+}
+
+func TestIsFullWithoutExpiringKeys(t *testing.T) {
+	for policy, want := range map[string]bool{
+		"noeviction": true, "volatile-lru": true, "allkeys-lru": false, "": true,
+	} {
+		assert.Equal(t, want, isFull(map[string]string{
+			"maxmemory": "100", "used_memory": "100", "maxmemory_policy": policy, "db0": "keys=5,expires=0,avg_ttl=0",
+		}), policy)
+	}
+}
+
 func TestJudgeEnablesAppendOnlyFileBeforeRestart(t *testing.T) {
 	advice := fmt.Sprint(judge(map[string]string{"aof_enabled": "0"}, false))
 	require.Regexp(t, `CONFIG SET appendonly yes.*INFO persistence.*configuration file`, advice)
