@@ -57,7 +57,7 @@ func (t *Telemetry) createInstruments() error {
 		timeouts: counter("lock.wait.timeouts", "{caller}",
 			"Calls whose wait for a held lock ran out, excluding long-lived locks."),
 		losses:   counter("lock.losses", "{lock}", "Locks lost while held."),
-		cleanups: counter("lock.cleanups", "{caller}", "Background cleanups."),
+		cleanups: counter("lock.cleanups", "{cleanup}", "Background cleanups."),
 		fallbacks: counter("lock.fallbacks", "{caller}",
 			"Acquisitions for which Redis refused queueing or pub/sub."),
 		renewalFailures: counter("lock.renewal.failures", "{renewal}", "Failed renewal attempts."),

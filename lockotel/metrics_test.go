@@ -45,6 +45,27 @@ func TestNewExportsZeros(t *testing.T) {
 	require.Len(t, collect()["lock.losses"].(metricdata.Sum[int64]).DataPoints, 3)
 }
 
+// A Prometheus exporter appends a unit to the metric's name, unless the unit is in braces.
+func TestUnitsNameWhatIsCounted(t *testing.T) {
+	reader := sdkmetric.NewManualReader()
+	_, err := lockotel.New(lockotel.WithMeterProvider(sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))))
+	require.NoError(t, err)
+	var all metricdata.ResourceMetrics
+	require.NoError(t, reader.Collect(t.Context(), &all))
+	names := map[string][]string{}
+	for _, m := range all.ScopeMetrics[0].Metrics {
+		names[m.Unit] = append(names[m.Unit], m.Name)
+		slices.Sort(names[m.Unit])
+	}
+	require.Equal(t, map[string][]string{
+		"s":         {"lock.oldest_hold", "lock.oldest_wait"},
+		"{caller}":  {"lock.fallbacks", "lock.grace_period.hits", "lock.wait.timeouts", "lock.waiting"},
+		"{cleanup}": {"lock.cleanups"},
+		"{lock}":    {"lock.held", "lock.losses", "lock.refusals", "lock.release.failures", "lock.restores"},
+		"{renewal}": {"lock.renewal.failures"},
+	}, names)
+}
+
 func TestObserveDataLoss(t *testing.T) {
 	telemetry, collect := newTelemetry(t)
 	for _, kind := range []lock.EventKind{lock.Waiting, lock.GracePeriod, lock.Restored, lock.Restored} {
