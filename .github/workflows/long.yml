@@ -24,7 +24,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3 # Redis 6.2 comes from conda-forge
         with:
           init-shell: none
-      - uses: actions/cache@v4
+      - uses: actions/cache@v5
         with:
           path: |
             /go/pkg/mod
