@@ -6,10 +6,16 @@
 // If the caller's context is part of a trace, each acquisition adds a span
 // called "lock wait" to that trace. If the acquisition succeeds, a "lock hold"
 // span follows when the lock is released or lost, with a link to the wait span.
-// [Telemetry.Hook] adds spans for background commands, such as renewals.
+// A span is recorded when it ends. [Telemetry.Hook] adds spans for background
+// commands, such as renewals.
 //
 // The [monitoring guide] lists the metrics, and the [glossary] defines the
 // terms that they use.
+//
+// The metrics do not distinguish the readers of a read-write lock from its
+// writers. One call of DoAll or AcquireAll can add several grants and refusals
+// for a name, but only one timeout. The oldest hold counts from a lock's last
+// Resume, and omits a lock that only [lock.Lock.Extend] keeps.
 //
 // [monitoring guide]: https://github.com/lock/lock/blob/main/docs/monitoring.md
 // [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md

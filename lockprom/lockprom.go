@@ -8,6 +8,15 @@
 // alerts.yml. The [monitoring guide] describes both, and lists the metrics. The
 // [glossary] defines the terms that the metrics use.
 //
+// The metrics do not distinguish the readers of a read-write lock from its
+// writers. One call of DoAll or AcquireAll can add several grants and refusals
+// for a name, but only one timeout. The oldest hold counts from a lock's last
+// Resume, and omits a lock that only [lock.Lock.Extend] keeps.
+//
+// If some of the jobs that you select in the dashboard have classic histograms and
+// others have only native ones, its percentiles cover the classic ones. Select the
+// other jobs separately.
+//
 // [monitoring guide]: https://github.com/lock/lock/blob/main/docs/monitoring.md
 // [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 package lockprom
