@@ -129,13 +129,10 @@ func TestResumeCancelledReportsUnknownOutcome(t *testing.T) {
 		s.after = cancel
 		_, err = l.Resume(ctx, ticket)
 		require.ErrorIs(t, err, context.Canceled)
-		unknown := errors.Is(err, lock.ErrUnknown)
+		require.ErrorIs(t, err, lock.ErrUnknown)
 		s.after = nil
-		next, err := l.Resume(t.Context(), ticket)
-		if next != nil {
-			_ = next.Release(t.Context())
-		}
-		require.True(t, unknown || err == nil, "a ticket may be spent only with ErrUnknown")
+		_, err = l.Resume(t.Context(), ticket)
+		require.ErrorIs(t, err, lock.ErrLost, "the cancelled call has spent the ticket")
 		require.NoError(t, l.Wait(t.Context()))
 	})
 }
