@@ -12,9 +12,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/releases"
 )
-
-const previousRelease = "50f00d9"
 
 // previousOn returns a session of the previous release. It is nil unless the program
 // was built with release_previous.go.
@@ -40,6 +39,10 @@ GOWORK=$dir/go.work go build -o "$dir/bench" "$@"
 // versusRelease compares this tree with the previous release, within one process. It
 // shows the sum of changes that were each too small to notice.
 func versusRelease(s *env) {
+	previousRelease, err := releases.Last("..")
+	if err != nil {
+		s.Fatalf("finding the previous release (run this in bench): %v", err)
+	}
 	dir := s.TempDir()
 	// Files that are named on the command line are built whatever their constraints.
 	isTest := func(file string) bool { return strings.HasSuffix(file, "_test.go") }

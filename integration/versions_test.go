@@ -13,13 +13,11 @@ import (
 	"github.com/lock/lock/integration/history"
 	"github.com/lock/lock/integration/worker"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/releases"
 )
 
-// older lists the commits whose processes must interoperate with this version.
-// One is removed when the changelog says that it may no longer run beside it.
-var older = []string{
-	"677ee71", "aeeb604", "ffd54d9", "2b1aab1", "d1903a6", "b0aec6b", "6becaa9", "e93081a", "4eb97de", "50f00d9",
-}
+// oldest runs in place of the first release, and precedes the second.
+const oldest = "677ee71"
 
 var onlyLast = flag.Bool("last-release", false, "run beside only the last release, since each costs a build")
 
@@ -43,9 +41,11 @@ func buildAt(t *testing.T, commit string) string {
 
 // During a rolling deployment, both versions acquire the same locks.
 func TestAcquireWithMixedVersions(t *testing.T) {
-	commits := older
+	released, err := releases.Read("..")
+	require.NoError(t, err)
+	commits := append([]string{oldest}, released[1:]...)
 	if *onlyLast {
-		commits = older[len(older)-1:]
+		commits = released[len(released)-1:]
 	}
 	for _, commit := range commits {
 		t.Run(commit, func(t *testing.T) { runBeside(t, commit) })

@@ -5,36 +5,40 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/releases"
 )
 
 const (
 	modulePath = "github.com/lock/lock"
 	repoRoot   = "../.."
-
-	basicRelease    = "9b5a38d" // locks, fences, MinHold and Redlock
-	extendedRelease = "aeeb604" // queues, done marks, semaphores and tickets
-	durableRelease  = "ffd54d9" // epochs, kept marks and final grants
-	claimsRelease   = "2b1aab1" // claims and read-write locks
-	progressRelease = "d1903a6" // queues that keep their order after an expiry
-	clockRelease    = "b0aec6b" // clock fences that keep rising after a flush
-	majorityRelease = "6becaa9" // the majority key
-	strictRelease   = "e93081a" // grace periods and majorities for semaphores and read-write locks
-	overloadRelease = "4eb97de" // waiters that move to the back of the queue
-	estimateRelease = "50f00d9" // waiters that estimate how long a hold takes
-	current         = "current"
+	current    = "current"
 )
 
-var releases = []string{
-	basicRelease, extendedRelease, durableRelease, claimsRelease, progressRelease, clockRelease, majorityRelease,
-	strictRelease, overloadRelease, estimateRelease,
-}
+// The releases that tests single out. .ci/releases says what each one added.
+const (
+	basicRelease    = "9b5a38d"
+	extendedRelease = "aeeb604"
+	durableRelease  = "ffd54d9"
+	clockRelease    = "b0aec6b"
+	majorityRelease = "6becaa9"
+)
 
 var onlyLast = flag.Bool("last-release", false, "skip the tests that need an earlier release than the last")
+
+// releasesFrom returns the commits of the release first and of all later ones.
+func releasesFrom(t *testing.T, first string) []string {
+	t.Helper()
+	commits, err := releases.Read(repoRoot)
+	require.NoError(t, err)
+	require.Contains(t, commits, first, ".ci/releases lacks a release")
+	return commits[slices.Index(commits, first):]
+}
 
 // run runs a command in dir, requires it to succeed, and returns its output.
 func run(t *testing.T, dir, name string, args ...string) string {
@@ -51,7 +55,9 @@ func run(t *testing.T, dir, name string, args ...string) string {
 // every run, because the path is part of the build cache's key.
 func extract(t *testing.T, commit string) string {
 	t.Helper()
-	if *onlyLast && commit != releases[len(releases)-1] {
+	last, err := releases.Last(repoRoot)
+	require.NoError(t, err)
+	if *onlyLast && commit != last {
 		t.Skip("not the last release")
 	}
 	cache, err := os.UserCacheDir()

@@ -12,7 +12,7 @@ import (
 
 // Older releases have no claims, so this process makes them.
 func TestClaimsShareLocksWithReleases(t *testing.T) {
-	for _, commit := range releases {
+	for _, commit := range releasesFrom(t, basicRelease) {
 		old := version{name: commit, program: buildPeer(t, commit)}
 		for _, c := range []struct{ token, owner string }{{"", ""}, {"mine", ""}, {"mine", "host 1"}} {
 			t.Run(commit+"/"+c.token+","+c.owner, func(t *testing.T) {

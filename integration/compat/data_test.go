@@ -62,7 +62,7 @@ var scenarios = []struct {
 func TestStoredDataSharedWithReleases(t *testing.T) {
 	self, err := os.Executable()
 	require.NoError(t, err)
-	for _, commit := range releases {
+	for _, commit := range releasesFrom(t, basicRelease) {
 		t.Run(commit, func(t *testing.T) {
 			this := version{name: current, program: self}
 			old := version{name: commit, program: buildPeer(t, commit)}

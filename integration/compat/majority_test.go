@@ -3,7 +3,6 @@ package compat
 import (
 	"net"
 	"os"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -102,7 +101,7 @@ func TestReleaseDoesNotStartMajorityPeriod(t *testing.T) {
 
 // One version starts the period and waits it out, so the other has no period of its own.
 func TestMajoritySharedWithRelease(t *testing.T) {
-	for _, commit := range releases[slices.Index(releases, majorityRelease):] {
+	for _, commit := range releasesFrom(t, majorityRelease) {
 		t.Run(commit, func(t *testing.T) {
 			t.Run("Lock", func(t *testing.T) { shareMajority(t, commit, config{}) })
 			if commit != majorityRelease {
