@@ -20,7 +20,7 @@ import (
 	"github.com/lock/lock/redlock"
 )
 
-// internal/clienttest crosses the retry window with every store and option, and
+// internal/routetest crosses the retry window with every store and option, and
 // integration/jobs checks that each tick of a job runs once.
 
 const retryWindow = 20 * time.Second
