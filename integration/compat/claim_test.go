@@ -13,15 +13,17 @@ import (
 // Older releases have no claims, so this process makes them.
 func TestClaimsShareLocksWithReleases(t *testing.T) {
 	for _, commit := range releasesFrom(t, basicRelease) {
-		old := version{name: commit, program: buildPeer(t, commit)}
-		for _, c := range []struct{ token, owner string }{{"", ""}, {"mine", ""}, {"mine", "host 1"}} {
-			t.Run(commit+"/"+c.token+","+c.owner, func(t *testing.T) {
-				old.servers = []*redistest.Server{redistest.Start(t, redistest.Redis7)}
-				l := lock.New(old.servers[0].Client(t),
-					lock.WithFencing(), lock.WithOwner(c.owner), lock.WithMaxWait(timeout))
-				claimBesideRelease(t, l, c.token, old)
-			})
-		}
+		t.Run(commit, func(t *testing.T) {
+			old := version{name: commit, program: buildPeer(t, commit)}
+			for _, c := range []struct{ token, owner string }{{"", ""}, {"mine", ""}, {"mine", "host 1"}} {
+				t.Run(c.token+","+c.owner, func(t *testing.T) {
+					old.servers = []*redistest.Server{redistest.Start(t, redistest.Redis7)}
+					l := lock.New(old.servers[0].Client(t),
+						lock.WithFencing(), lock.WithOwner(c.owner), lock.WithMaxWait(timeout))
+					claimBesideRelease(t, l, c.token, old)
+				})
+			}
+		})
 	}
 }
 
