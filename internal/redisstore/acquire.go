@@ -22,9 +22,9 @@ type setMessage struct {
 	args [6]any
 }
 
-// Acquire makes one attempt to acquire a key. A request that may wait runs
-// Scripts.Enter. Any other is a plain SET NX, or Scripts.Acquire if it needs
-// more than a yes or no.
+// Acquire makes one attempt to acquire a key. It is a plain SET NX, or
+// Scripts.Acquire if it needs more than a yes or no. A request with Wait runs
+// Scripts.Enter instead. Wait needs a subscription, so a first attempt normally lacks it.
 func (s *Store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.AcquireReply, error) {
 	res := new(acquireResult)
 	switch {
