@@ -90,9 +90,11 @@ func rollbackBudget(
 	}
 }
 
-// outlastWait returns a context for commands that run during a wait. Its deadline is
-// the wait's limit, which is the earlier of ctx's deadline and maxWait, plus lateRollback.
-// It needs a deadline, because cancellation does not interrupt an inline command.
+// outlastWait returns a context for the commands that release and retry a call's
+// other locks while it waits for one. The wait ends at ctx's deadline or after
+// maxWait, and the returned context expires lateRollback later. Cancelling the
+// context at that time would not do, because only a deadline interrupts a command
+// that is reading its reply in the calling goroutine.
 func outlastWait(ctx context.Context, maxWait time.Duration) (context.Context, context.CancelFunc) {
 	end, limited := ctx.Deadline()
 	if maxWait > 0 && (!limited || maxWait < time.Until(end)) {
