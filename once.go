@@ -30,9 +30,12 @@ import (
 //     from a nested Once, the result keeps the text but matches neither.
 //
 // The mark keeps the name locked, so give each job its own name. [Locker.Break]
-// removes the mark. A job also runs again if its process crashes before the
-// mark is stored, or if Redis loses the mark. Make the job idempotent where
-// that matters. Fencing does not help, because the second run has a new fence.
+// removes the mark. A job whose lock is lost gets no mark, even if it succeeds.
+// A job also runs again if its process crashes before the mark is stored, or if
+// Redis loses the mark. Make the job idempotent where that matters.
+//
+// Fencing does not prevent a second run, which has a new fence. It also leaves a
+// counter for each name, so use a Locker without fencing if each run has a new name.
 func (l *Locker) Once(ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error) error {
 	return l.once(ctx, name, keep, fn, false)
 }

@@ -49,6 +49,10 @@ type Elector struct {
 // leader moves the next run. If deployments can be more frequent than runs, use
 // a cron expression, or the job may never become due.
 //
+// A change of leader can also repeat a run. If the new leader's clock is behind,
+// a job that the old leader has just run becomes due there too. Make the job
+// idempotent, or call [lock.Locker.Once] in it with a name for each run.
+//
 // Canceling ctx lets another process lead at once, even if a job is still
 // running here. So do not pass a context that a signal cancels, and shut down
 // in this order, as the example does:

@@ -4,7 +4,9 @@
 // jobs. The [glossary] defines the terms that this package uses.
 //
 // gocron does not cancel a job whose lock is lost. If that matters, call
-// [lock.Locker.Do] in the job.
+// [lock.Locker.TryDo] in the job, with the options that [Locker] needs. That call
+// must replace the adapter. Otherwise the adapter already holds the job's name, so
+// TryDo skips every run, and a call that waits, such as Do, waits for its own job.
 //
 // # Missed runs
 //
@@ -12,8 +14,8 @@
 // [Locker], set [lock.WithRetryWindow] to retry during an outage or a grace period,
 // and note that option's limits. A run is still missed if it is due before the
 // lease of a crashed holder has expired or, with [Campaign], while no process
-// leads. For work that must happen, schedule the job more often and use
-// [lock.Locker.Once] in the job.
+// leads. For work that must happen, schedule the job more often and call
+// [lock.Locker.Once] in the job instead of using the adapter.
 //
 // gocron skips a run after any error, as if the lock were held. This package
 // therefore logs the error to slog.Default(), once for each skipped run, unless
