@@ -41,9 +41,12 @@ type Claim struct {
 // The errors are those of Acquire. After [ErrUnknown], a token of your own may
 // hold the lock, and the library does not delete it in the background. Call
 // Claim again, or call [Locker.ReleaseClaim]. Otherwise the name may stay
-// locked for ttl. With any token, the name can also stay locked for ttl if the
-// process exits before the background delete succeeds, or if the network delays
-// a command until after its retry and the release.
+// locked for ttl. Test for ErrUnknown first, because the error can also match
+// [ErrHeld] or [ErrNotReplicated].
+//
+// With any token, the name can also stay locked for ttl if the process exits
+// before the background delete succeeds, or if the network delays a command until
+// after its retry and the release.
 //
 // The error matches [errors.ErrUnsupported] if the Locker has [WithMinHold], if
 // you pass a token on Redlock, or if you pass a token on a semaphore that is

@@ -272,4 +272,15 @@ func deliverTo(observer func(Event)) func(Event) {
 // Purpose tells a client hook, such as lockotel's, why the library sent a
 // command on its own: "renewal", "clean-up", "subscription", or "batch" for a
 // pipeline shared by several callers. It returns "" for all other commands.
+//
+// If a call's context ends before its command is sent, the command may become a
+// no-op: a SET with PXAT 1, or an empty script. MONITOR shows the no-op, and so does
+// a hook that prints the command after it has run. A hook that prints it first, as
+// redisotel does, usually shows the original. On Redis up to 8.0, the SET also causes
+// keyspace events, although it leaves no key.
+//
+// A hook must not rewrite keys. If a cluster client's hook does so anyway, it must
+// leave their hash tags alone, or one frozen shard can delay the renewals of the
+// others. With [WithReplicas] or [WithMajority], such a hook or a wrapper that
+// rewrites keys makes acquiring fail with [errors.ErrUnsupported].
 func Purpose(ctx context.Context) string { return observe.PurposeOf(ctx) }

@@ -15,7 +15,12 @@ import (
 // Handover returns a ticket with which [Locker.Resume] takes over the lock, in
 // this or another process, without the lock becoming free in between. The
 // ticket is valid for one Resume within the TTL, or longer after [Lock.Extend].
-// Anyone who has it can take the lock, so keep it secret.
+// Anyone who has it can take the lock, so keep it secret. Both Lockers must have
+// the same [WithPrefix] and [WithKey].
+//
+// Prefer a handover to a [Claim] if one recipient continues the work for an unknown
+// time: its lock is renewed, and its context reports a loss. Prefer a claim if
+// several requests share the lock, or if no process works in between.
 //
 // After a successful Handover, lk counts as released and its Release does
 // nothing. After an error the lock is still held, unless the error matches
