@@ -30,9 +30,9 @@ import (
 //     from a nested Once, the result keeps the text but matches neither.
 //
 // The mark keeps the name locked, so give each job its own name. [Locker.Break]
-// removes the mark. A job whose lock is lost gets no mark, even if it succeeds.
-// A job also runs again if its process crashes before the mark is stored, or if
-// Redis loses the mark. Make the job idempotent where that matters.
+// removes the mark. A job whose lock is lost gets no mark, even if it succeeds,
+// so it runs again. So does a job whose process crashes before the mark is stored,
+// or whose mark Redis loses. Make the job idempotent where that matters.
 //
 // Fencing does not prevent a second run, which has a new fence. It also leaves a
 // counter for each name, so use a Locker without fencing if each run has a new name.

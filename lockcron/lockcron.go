@@ -4,9 +4,9 @@
 // jobs. The [glossary] defines the terms that this package uses.
 //
 // gocron does not cancel a job whose lock is lost. If that matters, call
-// [lock.Locker.TryDo] in the job, with the options that [Locker] needs. That call
-// must replace the adapter. Otherwise the adapter already holds the job's name, so
-// TryDo skips every run, and a call that waits, such as Do, waits for its own job.
+// [lock.Locker.TryDo] in the job, with [lock.WithMinHold], instead of using [Locker].
+// With both, the job finds its own name held: TryDo skips every run, and Do waits
+// for itself.
 //
 // # Missed runs
 //
@@ -15,7 +15,7 @@
 // and note that option's limits. A run is still missed if it is due before the
 // lease of a crashed holder has expired or, with [Campaign], while no process
 // leads. For work that must happen, schedule the job more often and call
-// [lock.Locker.Once] in the job instead of using the adapter.
+// [lock.Locker.Once] in the job instead of using [Locker].
 //
 // gocron skips a run after any error, as if the lock were held. This package
 // therefore logs the error to slog.Default(), once for each skipped run, unless
