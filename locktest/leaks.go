@@ -24,6 +24,13 @@ func (m *Memory) watchLeaks() *leakWatch {
 	return m.leaks
 }
 
+// resumedLocked follows a lock to the token of its new holder.
+func (w *leakWatch) resumedLocked(key, from, to string) {
+	if w.tokens[key] == from {
+		w.tokens[key] = to
+	}
+}
+
 // releasedLocked records a release.
 func (w *leakWatch) releasedLocked(key, token string) {
 	if held, ok := w.tokens[key]; !ok || held != token {

@@ -289,6 +289,9 @@ func (m *Memory) Acquire(ctx context.Context, r driver.AcquireRequest) (reply dr
 		}
 		return reply, driver.ErrHeld
 	}
+	if m.leaks != nil && r.From != "" {
+		m.leaks.resumedLocked(r.Key.Lock, r.From, r.Token)
+	}
 	m.dequeueLocked(r.Key.Lock, r.Token)
 	m.leases[r.Key.Lock] = &lease{token: r.Token, owner: r.Owner, since: now, ends: now.Add(r.TTL), claim: r.Claim}
 	reply.Fence = m.countLocked(r.Key.Fence, r.Fence, 1+r.Reserve, 0)

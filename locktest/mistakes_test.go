@@ -154,3 +154,28 @@ func TestNewReportsLeakThatExpiresDuringItsWait(t *testing.T) {
 		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
 	})
 }
+
+func TestNewFollowsLockThatIsResumedDuringItsWait(t *testing.T) {
+	for _, releases := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			tb := &recordingTB{TB: t}
+			l := lock.NewWithStore(locktest.New(tb))
+			lk, err := l.Acquire(t.Context(), "n")
+			require.NoError(t, err)
+			ticket, err := lk.Handover(t.Context())
+			require.NoError(t, err)
+			done := make(chan struct{})
+			go func() { defer close(done); tb.cleanup() }()
+			synctest.Wait()
+
+			lk, err = l.Resume(t.Context(), ticket)
+			require.NoError(t, err)
+			if releases {
+				require.NoError(t, lk.Release(t.Context()))
+			}
+			<-done
+			assert.Equal(t, !releases, tb.failed)
+			require.NoError(t, lk.Release(t.Context()))
+		})
+	}
+}
