@@ -5,8 +5,8 @@
 //
 // gocron does not cancel a job whose lock is lost. If that matters, call
 // [lock.Locker.TryDo] in the job, with [lock.WithMinHold], instead of using [Locker].
-// With both, the job finds its own name held: TryDo skips every run, and Do waits
-// for itself.
+// If you keep Locker too, the job finds its own name held: TryDo skips every run,
+// and Do waits for itself.
 //
 // # Missed runs
 //
