@@ -56,7 +56,9 @@ func TestRandomWorkloads(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			w := newWorkload(seed)
-			w.measure(t)
+			for range w.measurements() {
+				w.measure(t)
+			}
 			problems := w.check(t, recoveryDeadlines, hardlyAny)
 			if len(problems) > 0 && w.wasUnderestimated(t) {
 				problems = w.check(t, recoveryDeadlines, hardlyAny)
@@ -66,6 +68,18 @@ func TestRandomWorkloads(t *testing.T) {
 			}
 		})
 	}
+}
+
+// measurements returns how many runs are needed to find the longest calls. With uneven
+// work, one run can miss them by 4%. But at minSlack, a call that takes 1% longer than
+// was measured is in the last tenth of its time, and is meant to let others go first.
+func (w *workload) measurements() int {
+	uneven := slices.ContainsFunc(w.classes, func(c class) bool { return c.variation > 0 })
+	tight := slices.ContainsFunc(w.classes, func(c class) bool { return c.slack == minSlack })
+	if uneven && tight {
+		return 6
+	}
+	return 1
 }
 
 // hardlyAny allows 5% of the calls to fail, or one, since timing varies between runs.
