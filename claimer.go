@@ -197,7 +197,7 @@ func (c *claimer) awaitRetry(ctx context.Context, backoff *sched.Backoff, err er
 	if !c.req.InRetryWindow() || c.final(ctx, err) || errors.Is(err, ErrHeld) || errors.Is(err, ErrLost) {
 		return false
 	}
-	return sched.Sleep(ctx, min(backoff.Next(0), time.Until(c.req.RetryUntil)))
+	return sched.Sleep(ctx, c.req.WithinWindow(backoff.Next(0)))
 }
 
 // withTimeLeft returns req with what remains of WithMaxWait.

@@ -26,24 +26,30 @@ func (req *Request) SetNoWait(window time.Duration) {
 	if window == 0 {
 		return
 	}
-	req.RetryUntil, req.window = time.Now().Add(window), window
+	req.window, req.windowStart = window, time.Now()
 	if req.MaxWait > 0 {
 		req.MaxWait += window
 	}
 }
 
-// InRetryWindow reports whether req has a retry window that has not ended.
-func (req *Request) InRetryWindow() bool {
-	return !req.RetryUntil.IsZero() && time.Now().Before(req.RetryUntil)
+// windowLeft returns what remains of the retry window, which is zero if there is none.
+func (req *Request) windowLeft() time.Duration {
+	if req.window == 0 {
+		return 0
+	}
+	return max(req.window-time.Since(req.windowStart), 0)
 }
 
-// withinWindow shortens the delay before a retry, so that the last one is at the end
+// InRetryWindow reports whether req has a retry window that has not ended.
+func (req *Request) InRetryWindow() bool { return req.windowLeft() > 0 }
+
+// WithinWindow shortens the delay before a retry, so that the last one is at the end
 // of the window.
-func (req *Request) withinWindow(delay time.Duration) time.Duration {
-	if !req.InRetryWindow() {
-		return delay
+func (req *Request) WithinWindow(delay time.Duration) time.Duration {
+	if left := req.windowLeft(); left > 0 {
+		return min(delay, left)
 	}
-	return min(delay, time.Until(req.RetryUntil))
+	return delay
 }
 
 // holdOptions returns the options for a grant. The time since the window began counts
@@ -52,7 +58,7 @@ func (req *Request) withinWindow(delay time.Duration) time.Duration {
 func (req *Request) holdOptions() lease.HoldOptions {
 	hold := req.Hold
 	if req.window > 0 {
-		hold.Min -= min(req.window-time.Until(req.RetryUntil), hold.Min/2)
+		hold.Min -= min(time.Since(req.windowStart), hold.Min/2)
 	}
 	return hold
 }
