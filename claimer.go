@@ -82,7 +82,7 @@ func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duratio
 	}
 	name = c.req.Terms.Name // the request's copy
 	if noWait {
-		c.req.SetNoWait(l.opts.retryWindow)
+		c.req.SetNoWait(ctx, l.opts.retryWindow)
 	}
 	if c.req.MaxWait > 0 {
 		c.end = time.Now().Add(c.req.MaxWait)

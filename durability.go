@@ -20,8 +20,7 @@ import (
 // During the period, Acquire and Do wait. Resume and the calls that do not
 // wait, such as TryDo, fail with [ErrGracePeriod]. The period starts when a
 // command notices the event, which may be hours later, so a scheduled Try call
-// needs a [WithRetryWindow] that is longer than d. That is also longer than the
-// TTL, so an outage can repeat the job: make it idempotent.
+// needs a [WithRetryWindow] that is longer than d.
 //
 // The first use of a prefix on a server also starts a period. A lease that is
 // still valid can pass to another goroutine by handoff during the period.

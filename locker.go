@@ -34,6 +34,7 @@ type core struct {
 	kind        schema.Kind
 	permits     int          // see lease.Terms
 	roundTrip   atomic.Int64 // how long the last try of several locks took, in nanoseconds
+	warned      atomic.Bool  // see warnOfLongWindow
 }
 
 // New returns a Locker on one Redis: a single server, a Sentinel-managed
@@ -110,15 +111,24 @@ func (l *Locker) With(opts ...Option) *Locker {
 	return v
 }
 
+// warnOfLongWindow warns once if a Try call may still retry when another caller's minimum
+// hold has ended. With cannot check that, because a later With may change either option.
+func (l *Locker) warnOfLongWindow(name string) {
+	if o := &l.opts; o.minHold > 0 && o.retryWindow >= o.minHold && !l.core.warned.Swap(true) {
+		observe.Warn(o.logger, "lock: a retry can repeat a job; keep WithRetryWindow well below WithMinHold",
+			"name", name, "window", o.retryWindow, "min_hold", o.minHold)
+	}
+}
+
 // Wait blocks until l and its variants are idle: they have no held locks,
 // waiting callers, background deletes, subscriptions or undelivered events. It
 // returns ctx's error if ctx ends first. Call Wait before the process exits, so
 // that background deletes can finish, and at the end of a test.
 //
 // After the last call and the last release, Wait returns within a second plus
-// the TTL, or plus the longer time given to [Lock.Extend] or to a claim that
-// got no reply. Without Wait, the pub/sub connection stays open for two more
-// seconds.
+// the TTL. If Redis does not reply and a key was written for longer, that time
+// applies instead: see [Lock.Extend], [Locker.Claim] and [WithRetryWindow].
+// Without Wait, the pub/sub connection stays open for two more seconds.
 //
 // Wait releases at once any lease that [WithLinger] is keeping, and no lease
 // lingers while Wait is running.

@@ -215,8 +215,8 @@ func WithMaxHold(d time.Duration) Option {
 // delay of their schedulers, and [WithRetryWindow]. With such a window, d counts
 // from the start of a Try call. The default is zero.
 //
-// A lock that is lost does not stay locked. So if Redis is unreachable for
-// longer than the TTL, others can acquire the name before d has elapsed, and
+// A lock that is lost does not stay locked. So if Redis is unreachable until
+// the key expires, others can acquire the name before d has elapsed, and
 // the library logs a warning. A ticket from [Lock.Handover] does not carry d to
 // the recipient.
 func WithMinHold(d time.Duration) Option {
@@ -230,13 +230,22 @@ func WithMinHold(d time.Duration) Option {
 // does not affect the calls that wait, or [Locker.Resume].
 //
 // An attempt that is under way when d elapses is completed. The context can end
-// the call sooner, but [WithMaxWait] does not shorten the window. The time that
-// the call takes counts towards [WithMinHold], so that a late run does not block
+// the call sooner, but [WithMaxWait] counts from the end of the window. The time
+// that the call takes counts towards [WithMinHold], so that a late run does not block
 // the next one, but it shortens that hold by at most half.
 //
-// Keep d well below WithMinHold, or a late retry repeats a job that another
-// process has run. The job can also run twice if its key expires or is lost
-// within d, as when an outage outlasts the holder's TTL.
+// With WithMinHold, TryAcquire and TryDo write a key that outlasts the retries of
+// the other callers, so that an outage cannot make a job start twice. The key lasts
+// for twice d, but no longer than the rest of the minimum hold, and at least for the
+// TTL. That covers callers that start up to d apart. It is also how long a holder that
+// crashes at once blocks the name. The first lease lasts as long as the key, as after
+// [Lock.Extend], but not beyond [WithMaxHold]. With [WithGracePeriod], [WithReplicas] or
+// [WithMajority], it lasts only for the TTL, so a longer outage stops the job.
+//
+// Keep d below half of WithMinHold, or a late retry can repeat a job that another
+// process has run. The Locker logs one warning if d is not below WithMinHold at all.
+// Give every caller of the name a window: in an outage, the command of a caller that
+// has given up can still take the key, and the others then skip the run.
 func WithRetryWindow(d time.Duration) Option {
 	return func(o *options) { o.retryWindow = d }
 }

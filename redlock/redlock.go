@@ -24,7 +24,8 @@
 // between its last check and its write, or against a node's clock jumping. It
 // also assumes that a node does not forget a grant: if a node loses its data
 // and returns within a TTL, that node can grant the same lock to a second
-// client. So enable persistence, or delay restarts by the longest TTL in use.
+// client. So enable persistence, or delay restarts by the longest lease in use,
+// which for a scheduled job can be twice its [lock.WithRetryWindow].
 // Nodes must not be replicas of each other or members of one cluster.
 //
 // To enable persistence, run CONFIG SET appendonly yes and CONFIG SET

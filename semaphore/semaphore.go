@@ -54,7 +54,8 @@
 //
 // Among permits with the same status, the call chooses the one that expires
 // first. If all holders use the same TTL, that is the permit of a dead holder,
-// once the dead holder has missed a renewal. So to evict a dead holder, check
+// once the dead holder has missed a renewal, unless that permit was extended or is
+// a scheduled job's (see lock.WithRetryWindow). So to evict a dead holder, check
 // that Inspect shows it, and then call Break followed by BreakNow.
 //
 // A holder cannot be selected by name, and BreakNow is not idempotent: when the

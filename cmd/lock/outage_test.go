@@ -4,6 +4,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -93,18 +94,46 @@ func TestScheduledRunReportsLongOutage(t *testing.T) {
 	s.expect(`lock run -n -E 0 --min-hold 2s j true`, exitUnreachable, "LOADING")
 }
 
-// The other machines have found the lock held by then.
+// The other machines have found the lock held by then. With a TTL as long as the
+// minimum hold, the key is no longer than the TTL, and needs a renewal before the start.
 func TestScheduledRunStartsAfterOutageThatFollowsGrant(t *testing.T) {
 	s := newShell(t)
 	proxy := s.proxy()
 	proxy.On(redistest.Arg(readableKeys), redistest.SwallowReply())
 	renewals := proxy.On(testenv.Renewals, loading)
-	p := s.start(`lock run -n --min-hold 1m --ttl 15s j touch ran`)
+	p := s.start(`lock run -n --min-hold 15s --ttl 15s j touch ran`)
 	renewals.Wait(t, 1)
 	time.Sleep(3 * time.Second) // longer than one Extend retries
 	renewals.Off()
 	p.exits(0)
 	require.FileExists(t, s.path("ran"))
+}
+
+func TestScheduledRunStartsOnceThroughOutageLongerThanTTL(t *testing.T) {
+	s := newShell(t)
+	s.script("billing", "echo started >>runs; read line; echo done >>runs")
+	const run = `lock run -n -E 0 --min-hold 5m --ttl 1s j ./billing`
+	first := s.start(run)
+	s.await("runs", "started")
+	s.server.Pause()
+	second := s.start(run)
+	time.Sleep(3 * time.Second) // the length of the outage
+	s.server.Resume()
+	second.exits(0)
+	first.press("\n")
+	first.exits(0)
+	require.Equal(t, "started\ndone\n", s.read("runs"))
+}
+
+// The other machines may have started later, or have connected sooner.
+func TestTimeToConnectDoesNotShortenKey(t *testing.T) {
+	s := newShell(t)
+	proxy := s.proxy()
+	proxy.On(redistest.Cmd("HELLO"), redistest.DelayReply(time.Second)).Times(1)
+	s.expect(`lock run -n --min-hold 1h j true`, 0)
+	require.Positive(t, proxy.Count(func(args []string) bool {
+		return slices.Contains(args, "lock:j") && slices.Contains(args, "120000")
+	}))
 }
 
 func TestScheduledRunAppliesMinHoldAfterOutage(t *testing.T) {

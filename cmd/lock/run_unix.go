@@ -15,6 +15,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/coordinator"
 )
 
 // heldVariable lists the locks of enclosing runs, each after a newline.
@@ -44,6 +45,7 @@ func run(ctx context.Context, o *options) error {
 	stopReaping := reapOrphans()
 	defer stopReaping()
 	began := time.Now()
+	ctx = coordinator.WithWindowStart(ctx, began)
 	clients, err := o.awaitRedis(ctx, began)
 	if err != nil {
 		return err
@@ -169,17 +171,15 @@ func (o *options) runLocker(clients []redis.UniversalClient, began time.Time) (*
 	if o.gracePeriod > 0 && o.cluster && !hasHashTag(o.prefix) {
 		return nil, usagef("on a cluster, --grace-period needs a hash tag, as in --prefix '{app}:'")
 	}
-	spent := min(time.Since(began), o.retryWindow()) // as in the library, it counts towards --min-hold
-	window := o.retryWindow() - spent
 	opts := []lock.Option{
-		lock.WithMinHold(o.minHold - spent), lock.WithRetryWindow(window), lock.WithObserver(o.explainWait),
+		lock.WithMinHold(o.minHold), lock.WithRetryWindow(o.retryWindow()), lock.WithObserver(o.explainWait),
 		lock.WithGracePeriod(o.gracePeriod), lock.WithMajority(o.majority), lock.WithReplicas(o.replicas),
 	}
 	if o.fence {
 		opts = append(opts, lock.WithClockFencing())
 	}
 	if o.wait > 0 { // WithMaxWait counts from the end of the window
-		opts = append(opts, lock.WithMaxWait(max(o.wait-time.Since(began)-window, time.Millisecond)))
+		opts = append(opts, lock.WithMaxWait(max(o.wait-max(time.Since(began), o.retryWindow()), time.Millisecond)))
 	}
 	return o.newLocker(clients, o.kind(), opts...)
 }

@@ -11,6 +11,22 @@ var leaseMutants = []Mutant{
 		Package: lease, Run: "TestTryDoFailsUnderExpiredLock",
 	},
 	{
+		Name: "lease of a scheduled job outlasts the grace period",
+		File: "internal/coordinator/window.go",
+		Old:  "return min(keyTTL, req.Terms.TTL)",
+		New:  "return keyTTL",
+
+		Package: root, Run: "TestScheduledKeyAndLease/a_period_that_caps_a_TTL",
+	},
+	{
+		Name: "lease of a scheduled job outlasts its key",
+		File: "internal/coordinator/window.go",
+		Old:  "return min(keyTTL, max(req.Hold.Max, req.Terms.TTL))",
+		New:  "return max(req.Hold.Max, req.Terms.TTL)",
+
+		Package: root, Run: "TestScheduledKeyAndLease/MaxHold_beyond_the_key",
+	},
+	{
 		Name: "deadline counted from the acquire reply",
 		File: "internal/coordinator/outcome.go",
 		Old:  "sent: sent.OrAt(reply.Sent),",

@@ -36,6 +36,7 @@ type result struct {
 	err      error         // nil with outcomeOffered and outcomeGranted
 	sent     lease.Instant // no later than when the server ran the command
 	received time.Time
+	ttl      time.Duration            // for which the try or the grant has written the key
 	limit    time.Time                // the end of the caller's wait, if that may have caused err
 	reserved int                      // fences that the grant or the entry reserves for handoffs
 	offer    driver.Grant             // with outcomeOffered
@@ -62,7 +63,9 @@ func decode(
 	ctx context.Context, p *Request, req *driver.AcquireRequest,
 	sent lease.Instant, reply *driver.AcquireReply, err error,
 ) result {
-	r := result{AcquireReply: *reply, sent: sent.OrAt(reply.Sent), received: time.Now(), reserved: req.Reserve}
+	r := result{
+		AcquireReply: *reply, sent: sent.OrAt(reply.Sent), received: time.Now(), ttl: req.TTL, reserved: req.Reserve,
+	}
 	switch {
 	case err != nil:
 		r.setError(ctx, p, schema.WithHolder(err, reply))
@@ -73,7 +76,7 @@ func decode(
 	case ctx.Err() != nil:
 		r.outcome = outcomeUnusable
 		r.setError(ctx, p, errwrap.Context(ctx))
-	case !r.sent.Usable(req.TTL, r.received):
+	case !r.sent.Usable(p.leaseTTL(r.ttl), r.received):
 		r.outcome = outcomeUnusable
 		r.setError(ctx, p, errUnusable)
 	default:

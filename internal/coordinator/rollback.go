@@ -17,8 +17,8 @@ import (
 // since the last, or an error is permanent. Each deleted key accounts for one
 // send, and a delayed reply for an only send.
 //
-// If ttl is longer than req.TTL, as for a claim, an outage does not end the
-// rollback: it goes on until it gets one definite reply.
+// If ttl is longer than req.TTL, as for a claim or a scheduled job, an outage does
+// not end the rollback: it goes on until it gets one definite reply.
 type rollback struct {
 	req      driver.ReleaseRequest
 	ttl      time.Duration // how long the key may last
@@ -41,7 +41,7 @@ func (a *attemptSeries) rollBack(t *token) {
 		req: driver.ReleaseRequest{
 			Key: p.Key, TTL: p.rollbackTTL(), Unanswered: a.unanswered, Token: t.value, Place: t.entry,
 		},
-		ttl: p.Terms.TTL, inDoubt: t.inDoubt, onlySend: t.doubt, written: !t.checked.Time.IsZero(),
+		ttl: p.keyTTL(), inDoubt: t.inDoubt, onlySend: t.doubt, written: !t.checked.Time.IsZero(),
 		observer: p.Hold.Observer,
 	})
 }

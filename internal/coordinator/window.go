@@ -4,8 +4,13 @@ package coordinator
 // failures. Every caller that finds the lock held gives up, so the one whose attempt
 // took the key must not mistake that key for another holder's, or nobody would run.
 // The retries therefore stay in one series, which resends its token.
+//
+// An outage that makes the other callers retry also keeps the holder from renewing, and
+// from storing its minimum hold. If the key expired meanwhile, a retry would repeat the
+// job. So with a minimum hold, the acquire itself writes a key that outlasts the retries.
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -19,16 +24,27 @@ import (
 // errOwnKey replaces ErrHeld if the key has a token that the series is rolling back.
 var errOwnKey = fmt.Errorf("%w: the key of an earlier attempt has not been deleted yet", driver.ErrNotReplicated)
 
+type windowStartKey struct{}
+
+// WithWindowStart returns a context whose calls count their retry window from start. It
+// is for the lock command, which spends a part of the window on connecting.
+func WithWindowStart(ctx context.Context, start time.Time) context.Context {
+	return context.WithValue(ctx, windowStartKey{}, start)
+}
+
 // SetNoWait makes req a request that does not wait for a holder, and starts its retry
 // window, which may be zero. MaxWait then counts from the end of the window.
-func (req *Request) SetNoWait(window time.Duration) {
+func (req *Request) SetNoWait(ctx context.Context, window time.Duration) {
 	req.NoWait = true
 	if window == 0 {
 		return
 	}
 	req.window, req.windowStart = window, time.Now()
+	if start, ok := ctx.Value(windowStartKey{}).(time.Time); ok {
+		req.windowStart = start
+	}
 	if req.MaxWait > 0 {
-		req.MaxWait += window
+		req.MaxWait += req.windowLeft()
 	}
 }
 
@@ -63,6 +79,29 @@ func (req *Request) holdOptions() lease.HoldOptions {
 	return hold
 }
 
+// keyTTL returns the expiry with which an acquire writes the key now. Twice the window
+// outlasts the retries of a caller that starts up to one window later. A key that lasted for
+// the whole minimum hold would block the next run if Redis ran the command late.
+func (req *Request) keyTTL() time.Duration {
+	if req.window == 0 {
+		return req.Terms.TTL
+	}
+	return max(req.Terms.TTL, min(2*req.window, req.holdOptions().Min).Truncate(time.Millisecond))
+}
+
+// leaseTTL returns how long the first lease on a key of keyTTL lasts. That is as long as
+// the key, so that the job survives the outage too, unless the request has a limit. With
+// replicas or a grace period, a holder that Redis may have lost must stop within the TTL.
+func (req *Request) leaseTTL(keyTTL time.Duration) time.Duration {
+	switch {
+	case req.Key.Durability != nil:
+		return min(keyTTL, req.Terms.TTL)
+	case req.Hold.Max > 0:
+		return min(keyTTL, max(req.Hold.Max, req.Terms.TTL))
+	}
+	return keyTTL
+}
+
 // retriesInWindow reports whether the window calls for a retry after the last failure.
 func (a *attemptSeries) retriesInWindow() bool {
 	return a.request.InRetryWindow() && !errors.Is(a.errs.own, driver.ErrHeld)
@@ -90,6 +129,6 @@ func (a *attemptSeries) deleteOwnKey(cmd *command) {
 	}
 	req := driver.ReleaseRequest{Key: a.request.Key, Token: a.abandoned[i], TTL: a.request.rollbackTTL()}
 	inDoubt := lease.InDoubt{Last: time.Now()}
-	a.coordinator.startRollback(&rollback{req: req, ttl: req.TTL, inDoubt: inDoubt, written: true})
+	a.coordinator.startRollback(&rollback{req: req, ttl: a.request.keyTTL(), inDoubt: inDoubt, written: true})
 	cmd.reply, cmd.err = driver.AcquireReply{}, errOwnKey
 }

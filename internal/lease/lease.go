@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -88,6 +89,10 @@ type Acquired struct {
 	Reserved  int64   // how many of the fences are for later grants
 	InDoubt   InDoubt // earlier sends of the token
 
+	// These two may exceed Terms.TTL, for which renewals are sent. Zero means Terms.TTL.
+	KeyTTL time.Duration // for which the key was written
+	TTL    time.Duration // for which it may be trusted; at most KeyTTL
+
 	StreakLimit int           // handoffs allowed, if above Terms.Handoffs
 	Yields      int           // see Lease.Yields
 	Busy        time.Duration // of the previous lease: see Lease.Busy
@@ -121,7 +126,7 @@ type Lease struct {
 	deadline     time.Time     // the lease must not be trusted from this time on
 	suspended    time.Duration // Instant.Suspended of the command that set deadline
 	latestExpiry time.Time     // when the key expires if all commands took effect
-	extended     bool          // Extend was called: the key may outlast Terms.TTL
+	extended     bool          // the key may outlast Terms.TTL, as after Extend
 	unreported   bool          // lost, and TakeLoss has not returned the loss yet
 
 	failures   uint8 // consecutive failed renewals
@@ -139,8 +144,10 @@ func New(schedule *Schedule, t *Acquired) *Lease {
 	}
 	l.renewal.Value, l.alarm.Value = l, l
 	l.confirmed, l.suspended = t.Sent.Time, t.Sent.Suspended
-	l.deadline = t.Sent.Time.Add(t.Terms.TTL - Drift(t.Terms.TTL))
-	l.latestExpiry = time.Now().Add(t.Terms.TTL) // the network may have delayed the command
+	ttl, keyTTL := cmp.Or(t.TTL, t.Terms.TTL), cmp.Or(t.KeyTTL, t.Terms.TTL)
+	l.deadline = t.Sent.Time.Add(ttl - Drift(ttl))
+	l.latestExpiry = time.Now().Add(keyTTL) // the network may have delayed the command
+	l.extended = keyTTL > t.Terms.TTL
 	l.first = Grant{Lease: l, Fence: t.Fence - t.Reserved}
 	l.holder = &l.first
 	l.streak = newStreak(t)
