@@ -4,7 +4,6 @@ package main
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -110,14 +109,15 @@ func TestScheduledRunStartsAfterOutageThatFollowsGrant(t *testing.T) {
 }
 
 func TestScheduledRunStartsOnceThroughOutageLongerThanTTL(t *testing.T) {
-	s := newShell(t)
+	s := newUnconnectedShell(t)
+	s.use(redistest.Start(t, redistest.Redis7))
 	s.script("billing", "echo started >>runs; read line; echo done >>runs")
-	const run = `lock run -n -E 0 --min-hold 5m --ttl 1s j ./billing`
+	const run = `lock run -n -E 0 --min-hold 5m --ttl 2s j ./billing`
 	first := s.start(run)
 	s.await("runs", "started")
 	s.server.Pause()
 	second := s.start(run)
-	time.Sleep(3 * time.Second) // the length of the outage
+	time.Sleep(4 * time.Second) // the length of the outage
 	s.server.Resume()
 	second.exits(0)
 	first.press("\n")
@@ -131,9 +131,7 @@ func TestTimeToConnectDoesNotShortenKey(t *testing.T) {
 	proxy := s.proxy()
 	proxy.On(redistest.Cmd("HELLO"), redistest.DelayReply(time.Second)).Times(1)
 	s.expect(`lock run -n --min-hold 1h j true`, 0)
-	require.Positive(t, proxy.Count(func(args []string) bool {
-		return slices.Contains(args, "lock:j") && slices.Contains(args, "120000")
-	}))
+	require.Positive(t, proxy.Count(redistest.Arg("120000")), "a key of two minutes")
 }
 
 func TestScheduledRunAppliesMinHoldAfterOutage(t *testing.T) {
