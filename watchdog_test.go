@@ -129,6 +129,27 @@ func TestRenewSlowReplyDelaysNoOther(t *testing.T) {
 	})
 }
 
+// lock run stops its command when a quarter of the TTL is left. The outage begins just
+// before a renewal. The retries have jitter, so many locks take part.
+func TestRenewLeavesQuarterOfTTLAfterOutageOfThird(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		var locks []*lock.Lock
+		for i := range 50 {
+			locks = append(locks, testenv.Acquire(t, l, fmt.Sprint("job:", i)))
+		}
+		time.Sleep(testenv.TTL / 4)
+		failing := w.Proxy.On(redistest.Any(), loadingReply)
+		time.Sleep(2*testenv.TTL/3 - w.Elapsed())
+		failing.Off()
+		time.Sleep(time.Until(locks[0].Deadline()) - testenv.TTL/4)
+		for _, lk := range locks {
+			require.Greater(t, time.Until(lk.Deadline()), testenv.TTL/2)
+			testenv.Release(t, lk)
+		}
+	})
+}
+
 func TestRenewBacksOffUntilDeadline(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
@@ -142,7 +163,7 @@ func TestRenewBacksOffUntilDeadline(t *testing.T) {
 		require.ErrorIs(t, cause, lock.ErrUnknown)
 		require.ErrorContains(t, cause, "READONLY", "the last renewal's error is included")
 		require.Greater(t, failing.Hits(), 3)
-		require.Less(t, failing.Hits(), 30)
+		require.Less(t, failing.Hits(), 40)
 		failing.Off()
 		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
 	})

@@ -138,7 +138,8 @@ func (l *Lease) scheduleNextRenewal(sent time.Time) {
 }
 
 // renewalFailed schedules a retry. The delay grows exponentially, but shrinks
-// again near the deadline.
+// again near the deadline. Its cap lets a holder recover from an outage of a third
+// of the TTL before the last quarter, in which the lock command stops its job.
 func (l *Lease) renewalFailed(sent Instant, err error) {
 	l.mu.Lock()
 	defer l.unlock()
@@ -150,7 +151,7 @@ func (l *Lease) renewalFailed(sent Instant, err error) {
 	}
 	l.failure = errwrap.Background(err)
 	least := l.Terms.TTL / 60
-	pause := min(least<<l.failures, l.Terms.TTL/6, max(time.Until(l.deadline)/3, least))
+	pause := min(least<<l.failures, l.Terms.TTL/20, max(time.Until(l.deadline)/3, least))
 	l.failures = min(l.failures+1, 8) // the cap keeps the shift from overflowing
 	l.scheduleRenewalLocked(time.Now().Add(pause/2 + rand.N(pause/2)))
 }
