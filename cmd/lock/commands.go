@@ -70,10 +70,14 @@ half of --min-hold. It retries for at most a minute, and no longer than --wait.
 If the lock is broken or cannot be renewed, the command's processes get SIGTERM.
 SIGKILL follows after --grace, and before the lock expires. Processes that the
 command leaves behind get --grace to finish, and are then stopped in that way.
-On Linux this covers all descendants, and elsewhere the process group. Forwarded
-signals reach the same processes, or only the command with --single-child. The
+On Linux this covers all descendants, and elsewhere the process group. The
 command cannot be suspended. If lock run itself gets SIGKILL, the command's
 processes can outlive the lock.
+
+SIGTERM, SIGHUP, SIGINT, SIGQUIT, SIGABRT, SIGUSR1, SIGUSR2 and SIGWINCH are
+forwarded to the same processes, or only to the command with --single-child.
+Ctrl-C and a terminal's resize arrive once. In the foreground of a terminal,
+pass --single-child if you send SIGINT, SIGQUIT or SIGWINCH to lock run alone.
 
 --shared and --exclusive take a read-write lock, which admits many shared runs
 or one exclusive run. It is separate from the plain lock of that name, so unlike

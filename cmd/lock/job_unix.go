@@ -105,6 +105,13 @@ func (j *job) signalCommand(s syscall.Signal) {
 	}
 }
 
+// wake lets a stopped job act on a signal.
+func (j *job) wake() {
+	if j.stopped {
+		j.signal(syscall.SIGCONT)
+	}
+}
+
 // reap collects the state changes of all children, including adopted orphans.
 func (j *job) reap() {
 	for {

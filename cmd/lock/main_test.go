@@ -38,6 +38,10 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
+	if filepath.Base(os.Args[0]) == "log-signals" {
+		logSignals()
+		return
+	}
 	for _, s := range []os.Signal{syscall.SIGINT, syscall.SIGHUP} {
 		if signal.Ignored(s) { // the scripts would inherit that
 			signal.Notify(make(chan os.Signal, 1), s)
@@ -76,7 +80,7 @@ func newShortShell(t *testing.T) *shell {
 func newUnconnectedShell(t *testing.T) *shell {
 	t.Parallel()
 	s := &shell{t: t, dir: t.TempDir(), prefix: rand.Text() + ":"}
-	for _, name := range []string{"lock", "lock-group"} {
+	for _, name := range []string{"lock", "lock-group", "log-signals"} {
 		require.NoError(t, os.Symlink(testenv.Must(os.Executable()), s.path(name)))
 	}
 	s.env = []string{"PATH=" + s.dir + ":" + os.Getenv("PATH"), "LOCK_PREFIX=" + s.prefix}

@@ -54,3 +54,9 @@ func TestUnitRestartsStandby(t *testing.T) {
 	require.Contains(t, unit, "\nRestart=always\n")
 	require.Regexp(t, `ExecStart=\S+ run --single-child `, unit)
 }
+
+// systemd stops units in the reverse order, and the release needs the network.
+func TestUnitStopsBeforeNetwork(t *testing.T) {
+	page := string(testenv.Must(os.ReadFile("../../docs/command.md")))
+	require.Contains(t, page, "[Unit]\nAfter=network.target\n")
+}

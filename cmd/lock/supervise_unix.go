@@ -8,6 +8,7 @@ import (
 	"errors"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
@@ -25,6 +26,7 @@ type supervisor struct {
 	grace, maxHold time.Duration
 	margin         time.Duration // time for SIGKILL to act before the lease ends
 	singleChild    bool          // forward signals only to the command
+	filter         signalFilter  // runs only with singleChild and a terminal
 	started        time.Time
 
 	interrupted bool      // this process has received SIGINT
@@ -45,17 +47,22 @@ func supervise(ctx context.Context, lk *lock.Lock, o *options, argv []string) (s
 	signals, children := make(chan os.Signal, 16), make(chan os.Signal, 1)
 	signal.Notify(children, syscall.SIGCHLD)
 	notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGABRT,
-		syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
+		syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
 	defer signal.Ignore(syscall.SIGTTOU) // or a write under "stty tostop" would spin
 	if ctx.Err() != nil {
 		return 0, false, context.Cause(ctx)
+	}
+	var filter signalFilter
+	if o.singleChild && foregroundGroup() != -1 {
+		filter.start()
+		defer filter.stop()
 	}
 	j, err := startJob(argv, o.environment(lk))
 	if err != nil {
 		return 0, false, err
 	}
 	s := &supervisor{
-		job: j, lock: lk, grace: o.grace, maxHold: o.maxHold, singleChild: o.singleChild,
+		job: j, lock: lk, grace: o.grace, maxHold: o.maxHold, singleChild: o.singleChild, filter: filter,
 		margin: min(o.ttl/20, time.Second), started: time.Now(),
 	}
 	s.wait(signals, children)
@@ -92,6 +99,9 @@ func (s *supervisor) wait(signals, children <-chan os.Signal) {
 		select {
 		case sig := <-signals:
 			s.forward(sig)
+		case sig := <-s.filter.direct:
+			s.job.signalCommand(sig)
+			s.job.wake()
 		case <-children:
 		case <-lost:
 			lost = nil
@@ -136,19 +146,18 @@ func (s *supervisor) forward(received os.Signal) {
 		}
 		s.interrupted = true
 	}
-	// Go does not reveal a signal's sender, so assume the keyboard. Then this
-	// group has the signal already, and a second makes many programs skip cleanup.
-	keyboard := (sig == syscall.SIGINT || sig == syscall.SIGQUIT) && inForeground()
+	// If the terminal sent the signal, this group has it already, and a second
+	// makes many programs skip cleanup.
+	mayHaveIt := slices.Contains(terminalSignals, received) && s.job.sharesGroup()
 	switch {
-	case keyboard && s.job.sharesGroup():
+	case mayHaveIt && s.filter.submit(sig):
+	case mayHaveIt && inForeground(): // the sender is unknown, so assume the terminal
 	case s.singleChild:
 		s.job.signalCommand(sig)
 	default:
 		s.job.signal(sig)
 	}
-	if s.job.stopped {
-		s.job.signal(syscall.SIGCONT) // let it act on the signal
-	}
+	s.job.wake()
 }
 
 // enforce sends SIGTERM or SIGKILL if one is due, and returns when to check
