@@ -106,8 +106,9 @@ holder's code ignores its context, stop its process first. A claim is a lock
 that nothing renews, so a break does not stop its work. --now frees the name at
 once, and a live holder then overlaps with the next one.
 
-On a semaphore, each call breaks the held permit that expires first. On a
-read-write lock, one call breaks the writer or all readers, and --now frees all.
+On a semaphore, each call breaks the held permit that expires first, which may
+be a live holder's even if another holder is dead. On a read-write lock, one
+call breaks the writer or all readers, and --now frees all.
 
 ` + kindDetails
 

@@ -204,6 +204,19 @@ func TestBreakConfirmation(t *testing.T) {
 	require.ErrorIs(t, lk.Extend(t.Context(), 2*time.Hour), lock.ErrBroken)
 }
 
+func TestShowAndBreakExtendedLock(t *testing.T) {
+	s := newShortShell(t)
+	lk := s.hold(s.locker(), "j")
+	require.NoError(t, lk.Extend(t.Context(), 12*time.Hour))
+	require.NoError(t, lk.Extend(t.Context(), time.Hour)) // as a renewal does
+	require.Greater(t, testenv.Must(s.locker().Inspect(t.Context(), "j")).Remaining, 11*time.Hour)
+	for _, line := range []string{`lock show j`, `lock break -y j`} {
+		s.expect(line, 0, "held by api 7", "does not show that the holder is dead", "exceeds the holder's TTL")
+	}
+	s.expect(`lock run -n j true`, exitHeld)
+	require.ErrorIs(t, lk.Extend(t.Context(), time.Hour), lock.ErrBroken)
+}
+
 func TestShowAndBreakLiveClaim(t *testing.T) {
 	s := newShell(t)
 	l := s.locker()

@@ -52,16 +52,19 @@ func (in *inspector) resolve(ctx context.Context, name string) (entry, error) {
 const freeHint = " If you expected a holder, check the URL and its database, the prefix and --keys."
 
 // breakAdvice explains the kinds of break if e has a holder that is not broken.
-// Redis does not record whether a holder renews, so any holder may be a claim.
+// Redis records neither a holder's TTL nor whether it renews, and a renewal never
+// shortens a key, so nothing here shows that a holder is dead.
 func breakAdvice(e entry) string {
 	if !slices.ContainsFunc(e.leases(), func(i lock.Info) bool { return state(i) == "held" && i.Remaining >= 0 }) {
 		return ""
 	}
 	return `
-If the time left only falls, the holder is either dead or has a live claim,
-which is a lock that nothing renews. "lock break" keeps the name locked until it
-is released or expires, and does not stop a claim's work. "lock break --now"
-frees the name at once, so a live holder would overlap with the next one.
+A time left that only falls does not show that the holder is dead. It also falls
+while it exceeds the holder's TTL, as at the start of a scheduled job or after
+an extension, and for a live claim, which is a lock that nothing renews.
+"lock break" keeps the name locked until it is released or expires, and does not
+stop a claim's work. "lock break --now" frees the name at once, so a live holder
+would overlap with the next one.
 `
 }
 
