@@ -34,7 +34,6 @@ func runBilling(
 	locker = locker.With(
 		lock.WithMinHold(50*time.Minute),  // most of the time between two runs
 		lock.WithRetryWindow(time.Minute), // retry during an outage instead of skipping the run
-		lock.WithTTL(2*time.Minute),       // so that a holder survives such an outage
 	)
 	scheduler, err := gocron.NewScheduler(
 		gocron.WithDistributedLocker(lockcron.Locker(locker)),
