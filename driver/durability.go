@@ -14,7 +14,9 @@ type Durability struct {
 	// Grace is the length of the grace period, or zero if there is none. The
 	// period starts when the Store notices that the server may have lost keys.
 	// During the period, Acquire fails with a [*GracePeriodError], and Renew
-	// may write a lost key again. No request has a TTL longer than Grace.
+	// may write a lost key again. No lease is trusted for longer than Grace, and no
+	// renewal has a longer TTL. The acquire and the release of a scheduled job may: see
+	// lock.WithRetryWindow.
 	Grace time.Duration
 
 	// Epoch is the name of the epoch key, which the Store uses to notice that

@@ -14,6 +14,7 @@
  *   FAILOVER         a lagging replica replaces it
  *   SPLIT            the same, and the old primary stays reachable
  *   TICKETS          token 1 may hand the lock over
+ *   LONG_KEYS        token 1 writes its key for twice the TTL, as a scheduled job does
  *   FENCES=n         grants and handoffs use fences, up to n
  */
 #ifndef TOKENS
@@ -179,7 +180,7 @@ inline raiseTTL() {
 #else
 	wrote = true;
 #endif
-	here.ttl = TTL; ok = true;
+	here.ttl = (here.ttl > TTL -> here.ttl : TTL); ok = true;
 	logServer(); printf("finds token %d, and resets its TTL\n", here.key)
 }
 
@@ -207,6 +208,12 @@ inline acquireScript(t, resume) {
 		:: queues(t) && !resume && here.key != 0 && here.key != t ->
 			here.queue = here.queue | mask(t);
 			logServer(); printf("queues token %d\n", t)
+		:: else
+		fi;
+		if
+#if LONG_KEYS
+		:: ok && t == 1 -> here.ttl = 2 * TTL
+#endif
 		:: else
 		fi
 	fi
@@ -275,6 +282,8 @@ inline acquire(t, resume) {
 	:: ok ->
 #if CONFIRMS_BY_RENEWAL
 		phase[t] = CONFIRMING; left[t] = TTL; pending[t] = here.counter
+#elif TRUSTS_LONG_KEY
+		hold(t, here.ttl, here.counter);
 #else
 		hold(t, TTL, here.counter);
 #endif

@@ -119,10 +119,13 @@ durability|-|-DREPLICAS -DFAILOVER -DTICKETS -DFENCES=4|nothing
 durability|-|-DREPLICAS -DSPLIT -DTOKENS=2 -DFENCES=3|nothing
 durability|-|$both -DRESTART -DFAILOVER|nothing
 durability|-|$both -DSPLIT -DTOKENS=2|nothing
+durability|-|-DGRACE -DFLUSH -DRESTART -DLONG_KEYS|nothing
+durability|-|$both -DSPLIT -DTOKENS=2 -DLONG_KEYS|nothing
 durability|NO_OPTION|-DFLUSH|error
 durability|GRACE_ALONE|-DGRACE -DSPLIT|error
 durability|REPLICAS_ALONE|-DREPLICAS -DFLUSH|error
 durability|LEASE_TOO_LONG|-DGRACE -DFLUSH|error
+durability|TRUSTS_LONG_KEY|-DGRACE -DFLUSH -DLONG_KEYS|error
 durability|IGNORES_ID|-DGRACE -DRESTART|error
 durability|PERIOD_NOT_RESTARTED|-DGRACE -DRESTART|error
 durability|TRUSTS_MESSAGE|-DGRACE -DRESTART|error
