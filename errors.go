@@ -74,8 +74,8 @@ var (
 	// so waiting would deadlock.
 	ErrReentrant = errwrap.Sentinel("lock already held by the caller")
 
-	// ErrStale means that a write was refused because a holder with a higher
-	// fence has already written.
+	// ErrStale means that a read or write was refused because a holder with a
+	// higher fence has already read or written.
 	ErrStale = errwrap.Sentinel("stale fence")
 
 	// ErrNoFence means that the lock was acquired without fencing.
@@ -88,9 +88,9 @@ var (
 // Error is the error of an operation on a lock, in the shape of fs.PathError.
 type Error struct {
 	// Op is "acquire", "hold", "extend", "release", "do", "once", "hand over",
-	// "resume", "write", "raise fence", "inspect", "list" or "break".
+	// "resume", "read", "write", "raise fence", "inspect", "list" or "break".
 	Op     string
-	Name   string  // the lock's name; the key for "write"; the pattern for "list"
+	Name   string  // the lock's name; the key for "read" and "write"; the pattern for "list"
 	Err    error   // the cause
 	Holder *Holder // with ErrHeld, the holder if known (see WithOwner); otherwise nil
 }

@@ -179,34 +179,37 @@ func ExampleLocker_TryDo() {
 	// nothing to do on b
 }
 
-// A fence rejects the writes of a holder that resumes after its lease ended.
+// A fence protects a balance from a holder that resumes after its lease ended.
 func Example_fencing() {
 	rdb, stop := newClient()
 	defer stop()
 	ctx := context.Background()
 	locker := lock.New(rdb, lock.WithClockFencing())
 
-	old, err := locker.Acquire(ctx, "config")
+	old, err := locker.Acquire(ctx, "account")
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	rdb.Del(ctx, "lock:config") // old's lease has ended, but old does not know
+	rdb.Del(ctx, "lock:account") // old's lease has ended, but old does not know
 
-	current, err := locker.Acquire(ctx, "config")
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	defer current.Release(ctx)
+	err = locker.Do(ctx, "account", func(ctx context.Context) error {
+		held, _ := lock.FromContext(ctx)
+		balance, err := held.Fence().Get(ctx, rdb, "balance").Int()
+		if err != nil && err != redis.Nil { // a missing key counts as 0
+			return err
+		}
 
-	fmt.Println(current.Fence().Set(ctx, rdb, "settings", "new"))
-	err = old.Fence().Set(ctx, rdb, "settings", "old")
-	fmt.Println(errors.Is(err, lock.ErrStale), rdb.Get(ctx, "settings").Val())
+		// If old could write now, the write below would erase its update.
+		fmt.Println(old.Fence().Set(ctx, rdb, "balance", 5))
+
+		return held.Fence().Set(ctx, rdb, "balance", balance+10)
+	})
+	fmt.Println(err, rdb.Get(ctx, "balance").Val())
 	_ = old.Release(ctx) // returns ErrLost
 	// Output:
-	// <nil>
-	// true new
+	// lock: write "balance": stale fence
+	// <nil> 10
 }
 
 // An operator inspects and breaks the lock of a job that hangs. The job's

@@ -103,6 +103,7 @@ func TestLimitsRefusedBeforeSending(t *testing.T) {
 		requireNameRefused(t, l.With(lock.WithPrefix(huge)), "n", over)
 		requireNameRefused(t, l.With(lock.WithKey(func(string) string { return huge })), "n", over)
 		require.ErrorContains(t, lock.Fence(1).Set(t.Context(), w.Client, huge, 1), over)
+		require.ErrorContains(t, lock.Fence(1).Get(t.Context(), w.Client, huge).Err(), over)
 		var listed error
 		for _, listed = range l.List(t.Context(), huge) {
 		}

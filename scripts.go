@@ -41,6 +41,7 @@ func NewStore(rdb redis.UniversalClient) Store {
 //	inspect.lua    reads a lock's state
 //	break.lua      ends a lease without its holder
 //	raise.lua      raises a fence counter
+//	get.lua        reads a value and records its fence, unless that is stale
 //	set.lua        writes a value unless its fence is stale
 //
 //go:embed lua
@@ -48,5 +49,6 @@ var luaFiles embed.FS
 
 var (
 	scripts   = redisstore.LoadScripts(luaFiles) // run by a Store
-	setScript = script.Load("set", luaFiles)     // run by Fence.Set, which needs no Store
+	getScript = script.Load("get", luaFiles)     // run by Fence.Get, which needs no Store
+	setScript = script.Load("set", luaFiles)     // run by Fence.Set, likewise
 )

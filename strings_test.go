@@ -87,6 +87,11 @@ var stringCalls = map[string]func(h *handler){
 
 	"lock.Locker.RaiseFence": func(h *handler) { h.err = h.l.RaiseFence(h.ctx, h.param("job"), 7) },
 	"lock.Fence.Set":         func(h *handler) { h.err = lock.Fence(1).Set(h.ctx, h.rdb, h.param("k"), h.param("v")) },
+	"lock.Fence.Get": func(h *handler) {
+		if err := lock.Fence(1).Get(h.ctx, h.rdb, h.param("k")).Err(); err != redis.Nil {
+			h.err = err
+		}
+	},
 
 	"lock.WithPrefix": func(h *handler) { h.useLater(lock.WithPrefix(h.param("tenant:"))) },
 	"lock.WithOwner":  func(h *handler) { h.useLater(lock.WithOwner(h.param("request 7"))) },

@@ -73,7 +73,7 @@ func TestQueuedCallsFollowClusterFailover(t *testing.T) {
 // client from connect.
 func singleCalls(t *testing.T, connect func() (*redis.ClusterClient, *lock.Locker)) map[string]func() error {
 	ctx, calls := t.Context(), map[string]func() error{}
-	for _, call := range []string{"TryDo", "TryOnce", "TryClaim", "Inspect", "Fence.Set", "DoAll"} {
+	for _, call := range []string{"TryDo", "TryOnce", "TryClaim", "Inspect", "Fence.Get", "Fence.Set", "DoAll"} {
 		rdb, l := connect()
 		name := t.Name() + call
 		calls[call] = func() (err error) {
@@ -86,6 +86,10 @@ func singleCalls(t *testing.T, connect func() (*redis.ClusterClient, *lock.Locke
 				_, err = l.TryClaim(ctx, name, "", period)
 			case "Inspect":
 				_, err = l.Inspect(ctx, name)
+			case "Fence.Get":
+				if err = lock.Fence(1).Get(ctx, rdb, prefix+name).Err(); err == redis.Nil {
+					err = nil
+				}
 			case "Fence.Set":
 				err = lock.Fence(1).Set(ctx, rdb, prefix+name, "value")
 			case "DoAll":

@@ -14,7 +14,7 @@ func TestAnalyzersMatchTestdata(t *testing.T) {
 	download(t)
 	for _, a := range Analyzers {
 		t.Run(a.Name, func(t *testing.T) {
-			analysistest.Run(t, analysistest.TestData(), a, "./"+strings.TrimPrefix(a.Name, "lock"))
+			analysistest.Run(t, analysistest.TestData(), a, "./"+strings.TrimPrefix(a.Name, "lock"), "./balance")
 		})
 	}
 }

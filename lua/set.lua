@@ -15,10 +15,9 @@
 local value_key, highest_key = KEYS[1], KEYS[2]
 local fence, value = ARGV[1], ARGV[2]
 
---@include lib/fence.lua
+--@include lib/stale.lua
 
-local highest = redis.call('GET', highest_key)
-if highest and fence_less(fence, highest) then
+if is_stale(fence, highest_key) then
   return 0
 end
 redis.call('SET', highest_key, fence)

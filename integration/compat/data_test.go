@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -68,6 +69,7 @@ func TestStoredDataSharedWithReleases(t *testing.T) {
 			old := version{name: commit, program: buildPeer(t, commit)}
 			t.Run("OldToNew", func(t *testing.T) { runScenarios(t, old, this) })
 			t.Run("NewToOld", func(t *testing.T) { runScenarios(t, this, old) })
+			t.Run("GetAndOldSet", func(t *testing.T) { getAndOldSet(t, old) })
 		})
 	}
 }
@@ -281,6 +283,20 @@ func setStale(t *testing.T, a, b version) {
 	other := b.start(t, config{})
 	other.call(request{Op: "Set", Fence: 9}, "ErrStale")
 	other.call(request{Op: "Set", Fence: 10})
+}
+
+// The test itself calls Fence.Get, because the peer must build against releases that lack it.
+func getAndOldSet(t *testing.T, old version) {
+	server := redistest.Start(t, redistest.Redis7)
+	old.servers = []*redistest.Server{server}
+	ctx, rdb, writer := t.Context(), server.Client(t), old.start(t, config{})
+	require.Equal(t, redis.Nil, lock.Fence(10).Get(ctx, rdb, dataKey).Err())
+	writer.call(request{Op: "Set", Fence: 9}, "ErrStale")
+	writer.call(request{Op: "Set", Fence: 11})
+	require.ErrorIs(t, lock.Fence(10).Get(ctx, rdb, dataKey).Err(), lock.ErrStale)
+	require.Equal(t, "value", lock.Fence(12).Get(ctx, rdb, dataKey).Val())
+	writer.call(request{Op: "Set", Fence: 11}, "ErrStale")
+	writer.call(request{Op: "Set", Fence: 12})
 }
 
 func breakHeld(t *testing.T, a, b version) {

@@ -136,4 +136,20 @@ var fenceMutants = []Mutant{
 
 		Package: root, Run: "TestAcquireFailsIfCounterCannotIncrease/miniredis",
 	},
+	{
+		Name: "read records no fence",
+		File: "lua/get.lua",
+		Old:  "redis.call('SET', highest_key, fence)\n",
+		New:  "",
+
+		Package: root, Run: "TestFenceGetAndSetLoseNoUpdate",
+	},
+	{
+		Name: "stale read lowers the recorded fence",
+		File: "lua/get.lua",
+		Old:  "if is_stale(fence, highest_key) then",
+		New:  "if false then",
+
+		Package: root, Run: "TestFenceGetRefusesOlderHolders/miniredis",
+	},
 }

@@ -224,7 +224,8 @@ func TestDocumentedACLNeedsOnlyPrefix(t *testing.T) {
 		go func() {
 			done <- waiter.Do(t.Context(), name, func(ctx context.Context) error {
 				lk, _ := lock.FromContext(ctx)
-				return lk.Fence().Set(ctx, rdb, "app1:value"+name, "v")
+				key := "app1:value" + name
+				return errors.Join(lk.Fence().Set(ctx, rdb, key, "v"), lk.Fence().Get(ctx, rdb, key).Err())
 			})
 		}()
 		_, queue := schema.LockAndQueueKeys("app1:", name)

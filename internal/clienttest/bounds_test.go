@@ -43,6 +43,14 @@ func manyNames(n int) []string {
 	return names
 }
 
+// fencedRead returns the error of Fence.Get, or nil if the key does not exist.
+func fencedRead(ctx context.Context, rdb redis.UniversalClient, key string) error {
+	if err := lock.Fence(1).Get(ctx, rdb, key).Err(); !errors.Is(err, redis.Nil) {
+		return err
+	}
+	return nil
+}
+
 // calls returns the calls that a new process may begin with.
 func calls(rdb redis.UniversalClient) map[string]func(context.Context) error {
 	l := lock.New(rdb)
@@ -51,6 +59,7 @@ func calls(rdb redis.UniversalClient) map[string]func(context.Context) error {
 		"Do":         func(ctx context.Context) error { return l.Do(ctx, "b", noWork) },
 		"DoAll":      func(ctx context.Context) error { return l.DoAll(ctx, []string{"c", "d"}, noWork) },
 		"RaiseFence": func(ctx context.Context) error { return l.RaiseFence(ctx, "e", 1) },
+		"Fence.Get":  func(ctx context.Context) error { return fencedRead(ctx, rdb, "f") },
 		"Fence.Set":  func(ctx context.Context) error { return lock.Fence(1).Set(ctx, rdb, "f", "v") },
 		"Resize":     func(ctx context.Context) error { return semaphore.Resize(ctx, rdb, "g", 2) },
 		"Inspect": func(ctx context.Context) error {

@@ -124,6 +124,7 @@ func TestNewRefusesMultiDBClient(t *testing.T) {
 			"semaphore.New":    func() { semaphore.New(rdb, 2) },
 			"semaphore.Resize": func() { _ = semaphore.Resize(t.Context(), rdb, "semaphore:lock:n", 2) },
 			"redlock.New":      func() { redlock.New([]redis.UniversalClient{a, b, rdb}) },
+			"Fence.Get":        func() { lock.Fence(1).Get(t.Context(), rdb, "key") },
 			"Fence.Set":        func() { _ = lock.Fence(1).Set(t.Context(), rdb, "key", "value") },
 		} {
 			require.PanicsWithValue(t, want, use, "%s on %T", name, rdb)

@@ -404,6 +404,7 @@ func TestHookRewritesArgumentsOnce(t *testing.T) {
 			}
 			require.NoError(t, w.Client.ScriptFlush(t.Context()).Err())
 			require.NoError(t, lock.Fence(1).Set(t.Context(), rdb, "value", "x"))
+			require.Equal(t, "x", lock.Fence(1).Get(t.Context(), rdb, "value").Val())
 			var many sync.WaitGroup
 			for i := range 60 {
 				many.Go(func() {

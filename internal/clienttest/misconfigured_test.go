@@ -54,6 +54,7 @@ func everyCall(rdb redis.UniversalClient) map[string]func(context.Context) error
 		"Inspect":       func(c ctx) error { return errorOf(l().Inspect(c, "n")) },
 		"Break":         func(c ctx) error { return l().Break(c, "n", "") },
 		"RaiseFence":    func(c ctx) error { return l().RaiseFence(c, "n", 1) },
+		"Fence.Get":     func(c ctx) error { return fencedRead(c, rdb, "{lock:n}") },
 		"Fence.Set":     func(c ctx) error { return lock.Fence(1).Set(c, rdb, "{lock:n}", "v") },
 		"semaphore":     func(c ctx) error { return semaphore.New(rdb, 2).TryDo(c, "n", noWork) },
 		"reader":        func(c ctx) error { return read.TryDo(c, "n", noWork) },

@@ -193,6 +193,9 @@ var otherCalls = map[string]burstCall{
 			})
 		}
 	},
+	"Fence.Get": func(o *overload) func(context.Context, string) error {
+		return func(ctx context.Context, name string) error { return fencedRead(ctx, o.clients[0], name) }
+	},
 	"Fence.Set": func(o *overload) func(context.Context, string) error {
 		return func(ctx context.Context, name string) error { return lock.Fence(1).Set(ctx, o.clients[0], name, "v") }
 	},

@@ -346,6 +346,8 @@ func TestHookPanicDuringFencedWrite(t *testing.T) {
 		w.Client.AddHook(fu)
 		fu.left.Store(1)
 		require.PanicsWithValue(t, fu.value, func() { _ = lock.Fence(1).Set(t.Context(), w.Client, "value", "x") })
+		fu.left.Store(1)
+		require.PanicsWithValue(t, fu.value, func() { lock.Fence(1).Get(t.Context(), w.Client, "value") })
 	})
 }
 

@@ -113,7 +113,7 @@ func TestErrorNamesFullPool(t *testing.T) {
 				exhaust(t, rdb)
 				all := calls(rdb)
 				for name, timeout := range map[string]time.Duration{
-					"TryDo": time.Minute, "Fence.Set": time.Minute, "Inspect": time.Minute,
+					"TryDo": time.Minute, "Fence.Get": time.Minute, "Fence.Set": time.Minute, "Inspect": time.Minute,
 					"Do": 300 * time.Millisecond, "RaiseFence": 300 * time.Millisecond,
 				} {
 					ctx, cancel := context.WithTimeout(t.Context(), timeout)

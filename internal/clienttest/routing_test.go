@@ -154,6 +154,8 @@ func TestCallsFollowClusterSwitchover(t *testing.T) {
 			add("TryDo", func(l *lock.Locker) func() error {
 				return func() error { return l.With(lock.WithFencing()).TryDo(ctx, "n", noWork) }
 			})
+			reader := s.client(t, r.apply)
+			calls = append(calls, func() { assert.NoError(t, fencedRead(ctx, reader, shardTag+r.name), r.name) })
 			add("Inspect", func(l *lock.Locker) func() error {
 				return func() error { _, err := l.Inspect(ctx, "n"); return err }
 			})
@@ -184,6 +186,8 @@ func TestLaggingFormerPrimaryGivesNoVerdict(t *testing.T) {
 		stale := func() *lock.Locker { return onShard(s.client(t, readOnly), "") }
 		releases, extends, tries, inspects := stale(), stale(), stale(), stale()
 		testenv.Must(stale().Claim(ctx, "freed", "token", time.Hour))
+		reads := s.client(t, readOnly)
+		require.NoError(t, lock.Fence(1).Set(ctx, reads, shardTag+"value", "old"))
 		s.replica.Switchover(t)
 		require.NoError(t, s.primary.Client(t).ConfigSet(ctx, "masterauth", "wrong").Err())
 		require.NoError(t, s.replica.Client(t).ClientKillByFilter(ctx, "TYPE", "replica").Err())
@@ -202,6 +206,8 @@ func TestLaggingFormerPrimaryGivesNoVerdict(t *testing.T) {
 		info, err := inspects.Inspect(ctx, "extended")
 		assert.NoError(t, err)
 		assert.True(t, info.Held)
+		require.NoError(t, lock.Fence(1).Set(ctx, s.client(t), shardTag+"value", "new"))
+		assert.Equal(t, "new", testenv.Must(lock.Fence(1).Get(ctx, reads, shardTag+"value").Result()))
 	})
 }
 
@@ -277,6 +283,7 @@ func TestReadsReachPrimary(t *testing.T) {
 				assert.NoError(t, err, r.name)
 				assert.NoError(t, semaphore.Resize(ctx, rdb, "{c}", 2), r.name)
 				assert.NoError(t, rdb.Del(ctx, "{c}").Err())
+				assert.NoError(t, fencedRead(ctx, rdb, "{c}value"), r.name)
 			}
 		}
 		for stray := range strays.Range {
@@ -313,8 +320,11 @@ func TestReplicaOnlySentinelClientGivesNoVerdict(t *testing.T) {
 	t.Parallel()
 	s, ctx := redistest.StartSentinel(t), t.Context()
 	testenv.Must(lock.New(s.Client(t)).Claim(ctx, "held", "token", time.Hour))
+	require.NoError(t, lock.Fence(1).Set(ctx, s.Client(t), "value", "v"))
 	s.Primary(t).AwaitReplica(t)
-	l := lock.New(s.Client(t, func(o *redis.FailoverOptions) { o.ReplicaOnly = true }))
+	replica := s.Client(t, func(o *redis.FailoverOptions) { o.ReplicaOnly = true })
+	assert.ErrorContains(t, fencedRead(ctx, replica, "value"), "READONLY", "although it has this fence")
+	l := lock.New(replica)
 	for _, name := range []string{"held", "free"} {
 		_, claimErr := l.TryClaim(ctx, name, "other", time.Hour)
 		_, inspectErr := l.Inspect(ctx, name)

@@ -18,7 +18,8 @@ import (
 
 func TestFrozenServerCausesTimeoutErrors(t *testing.T) {
 	for _, name := range []string{
-		"TryDo", "RaiseFence", "Fence.Set", "Resize", "Inspect", "List", "Extend", "Release", "WithMaxWait", "Redlock",
+		"TryDo", "RaiseFence", "Fence.Get", "Fence.Set", "Resize", "Inspect", "List", "Extend", "Release",
+		"WithMaxWait", "Redlock",
 	} {
 		t.Run(name, func(t *testing.T) {
 			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {

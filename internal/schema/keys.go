@@ -84,8 +84,8 @@ func EpochKey(prefix string) string { return prefix + "queue:epoch" }
 // has its own key, so that a lower one cannot start the period of a higher one.
 func MajorityKey(epochKey string, servers int) string { return epochKey + ":" + strconv.Itoa(servers) }
 
-// FenceMarkKey returns the key that records the highest fence used to write
-// key.
+// FenceMarkKey returns the key that records the highest fence used to read
+// or write key.
 func FenceMarkKey(key string) string { return siblingKey(key, "fenced") }
 
 // SemaphoreQueueKey returns the key of a semaphore's wait queue, given the
