@@ -183,14 +183,16 @@ func WithLogger(logger *slog.Logger) Option {
 
 // WithMaxWait limits how long Acquire and Do wait for the lock. Unlike a
 // context deadline, it does not limit the work. The default, zero, sets no
-// limit, and a negative d is invalid. So if you compute d from a deadline, keep
-// it positive.
+// limit. A negative d allows no wait, like a deadline that has passed.
 //
 // A call gets a free lock however short d is, because d does not interrupt the
 // first attempt, or the one that confirms a grant. Such an attempt can exceed d by
 // up to a second if Redis does not reply. For a tighter limit, use a context
 // deadline.
 func WithMaxWait(d time.Duration) Option {
+	if d < 0 {
+		d = time.Nanosecond // the shortest limit, because zero means none
+	}
 	return func(o *options) { o.maxWait = d }
 }
 
