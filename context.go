@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/transport"
 )
 
 // FromContext returns the innermost lock that ctx belongs to, such as the lock
@@ -121,10 +122,15 @@ func (c *lockContext) Done() <-chan struct{} {
 	return c.Context.Done()
 }
 
-// Value returns the Lock for ownerKey, and otherwise the value in outer.
+// Value returns the Lock or the mark of redis.WithoutCache for their
+// keys, and otherwise the value in outer.
 func (c *lockContext) Value(key any) any {
 	if key == (ownerKey{}) {
 		return c.owner
+	}
+	// The client's cache may still have a value that the previous holder has replaced.
+	if v := transport.UncachedValue(key); v != nil {
+		return v
 	}
 	// Searching outer twice would double the work at each level of nesting.
 	if v := c.Context.Value(key); v != nil || c.derived {

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"reflect"
 	"slices"
@@ -104,6 +105,14 @@ func (c *Client) ReadArgs(command, key string, args ...any) []any {
 	}
 	return append([]any{command, key}, args...)
 }
+
+// uncached has no value but the mark of redis.WithoutCache, whose key is private.
+var uncached = redis.WithoutCache(context.Background())
+
+// UncachedValue returns the value that redis.WithoutCache stores under key, or nil.
+// A context that returns it bypasses the client-side cache, without the allocation
+// that a call of WithoutCache costs.
+func UncachedValue(key any) any { return uncached.Value(key) }
 
 // PipelinePoolDisabled reports whether the client has no separate pool for
 // pipelines, so that renewals have no fallback when the main pool is exhausted.
