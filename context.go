@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -122,11 +123,14 @@ func (c *lockContext) Done() <-chan struct{} {
 	return c.Context.Done()
 }
 
-// Value returns the Lock or the mark of redis.WithoutCache for their
+// Value returns the Lock, its logger or the mark of redis.WithoutCache for their
 // keys, and otherwise the value in outer.
 func (c *lockContext) Value(key any) any {
-	if key == (ownerKey{}) {
+	switch key.(type) {
+	case ownerKey:
 		return c.owner
+	case observe.LoggerKey:
+		return c.owner.grant.Logger
 	}
 	// The client's cache may still have a value that the previous holder has replaced.
 	if v := transport.UncachedValue(key); v != nil {

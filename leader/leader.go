@@ -24,6 +24,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"log/slog"
 	"strings"
 	"time"
 
@@ -41,8 +42,8 @@ import (
 // [lock.WithReplicas]).
 //
 // The context passed to lead is cancelled when ctx ends or leadership is lost,
-// and lead should then return promptly. Run logs errors from lead to
-// slog.Default(), at most once a minute. It ignores WithMaxWait and WithLinger.
+// and lead should then return promptly. Run logs errors from lead to the
+// logger of l, at most once a minute. It ignores WithMaxWait and WithLinger.
 // It returns an error if l is the read side of a read-write lock or a semaphore
 // with several permits, because those allow several holders.
 func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context.Context) error) error {
@@ -56,10 +57,11 @@ func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context
 	ctx = context.WithValue(ctx, struct{ LockElection string }{name}, true)
 	var pause sched.Backoff
 	var failures observe.Throttle
+	var logger *slog.Logger
 	for {
 		led := time.Time{}
 		err := l.Do(ctx, name, func(ctx context.Context) error {
-			led = time.Now()
+			led, logger = time.Now(), observe.LoggerOf(ctx)
 			return lead(ctx)
 		})
 		switch {
@@ -71,7 +73,8 @@ func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context
 		if ctx.Err() == nil && !led.IsZero() {
 			failures.Add()
 			if n, due := failures.Due(); due {
-				observe.Warn(nil, "lock: leader failed; rejoining the election", "name", name, "error", err, "times", n)
+				observe.Warn(logger, "lock: leader failed; rejoining the election",
+					"name", name, "error", err, "times", n)
 			}
 		}
 		if !sched.Sleep(ctx, pause.Next(0)) {

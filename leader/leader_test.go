@@ -3,6 +3,7 @@ package leader_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -65,6 +66,31 @@ func TestRunResignsAtOnceDespiteLinger(t *testing.T) {
 		l := w.Locker(t, lock.WithLinger(time.Second))
 		require.NoError(t, leader.Run(t.Context(), l, "n", func(context.Context) error { return nil }))
 		require.False(t, w.Mini.Exists("lock:n"))
+	})
+}
+
+func TestRunLogsToLoggerOfLocker(t *testing.T) {
+	defer slog.SetDefault(slog.Default())
+	synctest.Test(t, func(t *testing.T) {
+		var own, standard testenv.LogBuffer
+		slog.SetDefault(slog.New(slog.NewTextHandler(&standard, nil)))
+		plain := lock.NewWithStore(locktest.New(t))
+		logging := plain.With(lock.WithLogger(slog.New(slog.NewTextHandler(&own, nil))))
+		failOnce := func(ctx context.Context, l *lock.Locker, failure error) error {
+			return leader.Run(ctx, l, "n", func(context.Context) (err error) {
+				err, failure = failure, nil
+				return err
+			})
+		}
+		require.NoError(t, failOnce(t.Context(), logging, errors.New("first")))
+		require.Contains(t, own.String(), `leader failed; rejoining the election" name=n error=first`)
+		require.Empty(t, standard.String())
+
+		require.NoError(t, logging.Do(t.Context(), "outer", func(ctx context.Context) error {
+			return failOnce(ctx, plain, errors.New("second"))
+		}))
+		require.Contains(t, standard.String(), "error=second")
+		require.NotContains(t, own.String(), "second", "an outer lock's logger is not the leader's")
 	})
 }
 
