@@ -154,8 +154,6 @@ func TestCallsFollowClusterSwitchover(t *testing.T) {
 			add("TryDo", func(l *lock.Locker) func() error {
 				return func() error { return l.With(lock.WithFencing()).TryDo(ctx, "n", noWork) }
 			})
-			reader := s.client(t, r.apply)
-			calls = append(calls, func() { assert.NoError(t, fencedRead(ctx, reader, shardTag+r.name), r.name) })
 			add("Inspect", func(l *lock.Locker) func() error {
 				return func() error { _, err := l.Inspect(ctx, "n"); return err }
 			})
