@@ -1,5 +1,12 @@
 // Package jobs checks that a scheduled job runs exactly once per tick, although Redis
-// fails near the tick. It runs random scenarios on miniredis, in virtual time.
+// fails near the tick. It runs random scenarios on miniredis, in virtual time, with the
+// default TTL. The processes start within a TTL of each other, and Redis keeps its data.
+//
+//   - No tick starts twice.
+//   - No tick is skipped and no job is stopped by a short fault, by an outage of one of
+//     Redlock's nodes, or, on a basic Locker, by an outage that ends within the window.
+//   - A process that has exited blocks the name for twice the window, or for the TTL
+//     if that is longer.
 //
 // A seed decides the scenario. The library's jitter and the order of simultaneous
 // events differ between runs, so repeat a seed to reproduce a failure:
@@ -12,6 +19,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"sync"
 	"testing"
 	"time"
 
@@ -28,9 +36,6 @@ var (
 	seeds     = flag.Uint64("seeds", 100, "how many seeds to run")
 )
 
-// window outlasts a fault and the grace period that may follow it.
-const window = 20 * time.Second
-
 func TestMain(m *testing.M) {
 	redis.SetLogger(&logging.VoidLogger{})
 	slog.SetDefault(slog.New(slog.DiscardHandler))
@@ -39,31 +44,100 @@ func TestMain(m *testing.M) {
 }
 
 func TestEachTickRunsExactlyOnce(t *testing.T) {
+	var total tally
+	t.Cleanup(func() { t.Log(&total) })
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+		s := newScenario(seed)
+		t.Run(fmt.Sprint(seed, ",", s.call), func(t *testing.T) {
 			t.Parallel()
-			s := newScenario(seed)
-			for i, tick := range s.run(t, window) {
-				assert.Equal(t, 1, tick.runs, "runs at tick %d of %+v", i, s)
-				assert.Empty(t, tick.failures, "tick %d of %+v", i, s)
+			for i, tick := range s.run(t) {
+				total.add(tick, s.mustComplete(s.faults[i]))
+				s.check(t, i, tick)
 			}
 		})
 	}
 }
 
-// This shows that the scenarios can fail.
-func TestTicksAreSkippedWithoutWindow(t *testing.T) {
-	skipped, all := map[faultKind]int{}, map[faultKind]int{}
-	for seed := range uint64(30) {
-		s := newScenario(seed)
-		for i, tick := range s.run(t, 0) {
-			if all[s.faults[i].kind]++; tick.runs == 0 {
-				skipped[s.faults[i].kind]++
+func TestJobWithinMaxHoldSurvivesOutage(t *testing.T) {
+	for _, kind := range []kind{plain, onePermit, writer, quorum} {
+		t.Run(string(kind), func(t *testing.T) {
+			s := scenario{
+				kind: kind, durability: basic, call: tryDo, skews: []time.Duration{0, 2 * time.Second},
+				window: time.Minute, maxHold: 25 * time.Second, roundTrip: ms, work: 20 * time.Second,
+				faults: []fault{
+					{kind: pause, offset: time.Second, lasts: 15 * time.Second, nodes: 3},
+					{kind: refusal, offset: time.Second, lasts: 15 * time.Second, nodes: 3},
+				},
 			}
-		}
+			for i, tick := range s.run(t) {
+				s.check(t, i, tick)
+			}
+		})
 	}
-	t.Logf("skipped %v of %v", skipped, all)
-	for _, kind := range []faultKind{pause, refusal, gracePeriod} { // one retry covers the others
-		assert.Positive(t, skipped[kind], kind)
+}
+
+// This shows that the faults can skip a tick. One retry covers the other kinds.
+func TestTicksAreSkippedWithoutWindow(t *testing.T) {
+	s := scenario{kind: plain, durability: grace, call: tryDo, skews: []time.Duration{0}, roundTrip: ms}
+	for _, kind := range []faultKind{pause, refusal, gracePeriod, restart} {
+		s.faults = append(s.faults, fault{kind: kind, offset: -time.Second, lasts: shortFault, nodes: 1})
 	}
+	for i, tick := range s.run(t) {
+		assert.Zero(t, tick.starts, s.faults[i].kind)
+	}
+}
+
+// check asserts the guarantees for the i-th tick.
+func (s scenario) check(t *testing.T, i int, got tick) {
+	t.Helper()
+	switch {
+	case got.starts > 1:
+		t.Errorf("tick %d started %d times: %+v", i, got.starts, s)
+	case !s.mustComplete(s.faults[i]):
+	case got.starts == 0:
+		t.Errorf("tick %d was skipped, with the errors %v: %+v", i, got.failures, s)
+	case got.completions == 0:
+		t.Errorf("tick %d was stopped: %+v", i, s)
+	case len(got.failures) > 0:
+		t.Errorf("tick %d had the errors %v: %+v", i, got.failures, s)
+	}
+}
+
+// mustComplete reports whether the job must run to its end despite f. A strict
+// Locker's lease lasts only for the TTL, so a longer outage may stop its job.
+func (s scenario) mustComplete(f fault) bool {
+	minority := s.kind == quorum && f.nodes == 1
+	endsInWindow := f.offset+f.lasts <= s.window
+	return f.lasts <= shortFault || minority || s.durability == basic && endsInWindow
+}
+
+// A tally counts ticks by their result, for the log.
+type tally struct {
+	mu                        sync.Mutex // guards the counts
+	mustComplete, mayBeMissed counts
+}
+
+type counts struct{ ticks, startedTwice, stopped, skipped int }
+
+func (a *tally) add(got tick, mustComplete bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	c := &a.mayBeMissed
+	if mustComplete {
+		c = &a.mustComplete
+	}
+	c.ticks++
+	if got.starts > 1 {
+		c.startedTwice++
+	}
+	if got.completions < got.starts {
+		c.stopped++
+	}
+	if got.starts == 0 {
+		c.skipped++
+	}
+}
+
+func (a *tally) String() string {
+	return fmt.Sprintf("must complete: %+v; may be stopped or skipped: %+v", a.mustComplete, a.mayBeMissed)
 }

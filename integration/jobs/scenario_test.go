@@ -3,20 +3,37 @@ package jobs
 import (
 	"math/rand/v2"
 	"time"
+
+	"github.com/lock/lock/internal/testenv"
 )
 
-const ms = time.Millisecond
+const (
+	ms  = time.Millisecond
+	ttl = testenv.TTL
 
-// A kind is a kind of lock, with its options.
+	shortFault = 6 * time.Second // what any holder with the default TTL survives
+)
+
+// A kind is a kind of lock.
 type kind string
 
 const (
-	basic     kind = "basic"
-	strict    kind = "strict"
-	wrapped   kind = "strict, wrapped" // as on a cluster, WAIT takes a round trip of its own
+	plain     kind = "plain"
 	onePermit kind = "semaphore"
 	writer    kind = "writer"
 	quorum    kind = "Redlock"
+)
+
+// A durability is a set of options that protect a lock from a loss of data.
+// A Locker with any of them is strict.
+type durability string
+
+const (
+	basic            durability = "basic"
+	grace            durability = "grace period"
+	replicas         durability = "replicas"
+	graceAndReplicas durability = "grace period and replicas"
+	majority         durability = "majority"
 )
 
 // A call is how a process starts the job.
@@ -36,61 +53,99 @@ const (
 	refusal     faultKind = "refused connections"
 	reset       faultKind = "reset"
 	lostReply   faultKind = "lost reply"
-	gracePeriod faultKind = "grace period" // after a restart that keeps the data
+	gracePeriod faultKind = "grace period" // after an instant restart that keeps the data
+	restart     faultKind = "restart"      // refused connections, and then a grace period
 )
 
-// A fault hits one tick. On Redlock it affects one node, or the link to all of them.
+// A fault hits one tick. Redis keeps its data.
 type fault struct {
 	kind          faultKind
 	offset, lasts time.Duration // the offset is from the tick
-	allNodes      bool
+	nodes         int           // how many servers it affects, at most; Redlock has three
 }
 
 // A scenario is a job that several processes start at each tick.
 type scenario struct {
 	kind            kind
+	durability      durability
 	call            call
-	skews           []time.Duration // how late each process's clock is
+	skews           []time.Duration // how late each process's clock is; one of them is zero
 	busy            bool            // the processes also use other locks
+	wrapped         bool            // as on a cluster, WAIT takes a round trip of its own
 	owners, fenced  bool
+	window, maxHold time.Duration
 	roundTrip, work time.Duration
 	faults          []fault // one for each tick
 }
 
 func newScenario(seed uint64) scenario {
 	r := rand.New(rand.NewPCG(seed, 0))
-	between := func(low, high time.Duration) time.Duration { return low + time.Duration(r.Int64N(int64(high-low))) }
 	s := scenario{
-		kind: pick(r, basic, basic, strict, wrapped, onePermit, writer, quorum),
-		call: pick(r, tryDo, tryDo, tryDo, tryOnce, tryOnce, tryClaim, tryOwnClaim),
-		busy: pick(r, true, false), owners: pick(r, true, false), fenced: pick(r, true, false),
-		roundTrip: pick(r, ms, 10*ms, 40*ms), work: pick(r, 0, 100*ms, 5*time.Second),
+		kind:       pick(r, plain, plain, plain, onePermit, writer, quorum),
+		durability: basic,
+		call:       pick(r, tryDo, tryDo, tryDo, tryDo, tryOnce, tryOnce, tryClaim, tryOwnClaim),
+		busy:       pick(r, true, false, false), owners: pick(r, true, false), fenced: pick(r, true, false),
+		window:    pick(r, 20*time.Second, 20*time.Second, time.Minute), // outlasts a short fault and a grace period
+		roundTrip: pick(r, ms, 10*ms, 40*ms),
+	}
+	s.work = pick(r, 0, 100*ms, 5*time.Second, between(r, 0, s.window), s.window+ttl)
+	s.maxHold = pick(r, 0, 0, s.work+5*time.Second, 12*time.Hour)
+	if s.kind != quorum && r.IntN(5) < 2 {
+		s.durability = pick(r, grace, replicas, graceAndReplicas, majority)
+		s.wrapped = pick(r, true, false)
 	}
 	switch {
-	case s.isStrict() && (s.call == tryClaim || s.call == tryOwnClaim):
+	case s.hasGracePeriod() && (s.call == tryClaim || s.call == tryOwnClaim):
 		s.call = tryDo // a claim cannot outlast the grace period, and so not the window
 	case s.kind == quorum && s.call == tryOwnClaim:
 		s.call = tryClaim
 	}
-	maxSkew := pick(r, ms, 200*ms, 200*ms, 3*time.Second)
-	for range 1 + r.IntN(5) {
-		s.skews = append(s.skews, between(0, maxSkew))
+	maxSkew := pick(r, ms, 200*ms, 200*ms, 3*time.Second, ttl, ttl)
+	s.skews = make([]time.Duration, 1+r.IntN(5))
+	for _, i := range r.Perm(len(s.skews))[1:] {
+		s.skews[i] = between(r, 0, maxSkew)
 	}
-	kinds := []faultKind{pause, pause, refusal, reset, lostReply}
-	if s.isStrict() {
-		kinds = append(kinds, gracePeriod, gracePeriod)
-	}
-	for range 3 {
-		// A holder with the default TTL survives 6 s.
-		f := fault{kind: pick(r, kinds...), lasts: between(200*ms, 6*time.Second), allNodes: pick(r, true, false)}
-		if f.offset = between(-f.lasts, 0); r.IntN(2) == 0 || f.kind == reset { // during a call
-			f.offset = pick(r, s.skews...) + between(0, 4*s.roundTrip)
-		}
-		s.faults = append(s.faults, f)
-	}
+	s.faults = []fault{s.newShortFault(r), s.newOutage(r), pick(r, s.newShortFault, s.newOutage)(r)}
 	return s
 }
 
-func (s scenario) isStrict() bool { return s.kind == strict || s.kind == wrapped }
+// newShortFault returns a fault that begins before the tick or during a call.
+func (s scenario) newShortFault(r *rand.Rand) fault {
+	kinds := []faultKind{pause, pause, refusal, reset, lostReply}
+	if s.hasGracePeriod() {
+		kinds = append(kinds, gracePeriod, gracePeriod)
+	}
+	f := fault{kind: pick(r, kinds...), lasts: between(r, 200*ms, shortFault), nodes: pick(r, 1, 2, 3)}
+	if f.offset = between(r, -f.lasts, 0); r.IntN(2) == 0 || f.kind == reset {
+		f.offset = s.duringCall(r)
+	}
+	return f
+}
+
+// newOutage returns a fault that lasts up to the window. It may begin after the tick,
+// and so end after the first process's window.
+func (s scenario) newOutage(r *rand.Rand) fault {
+	kinds := []faultKind{pause, refusal}
+	if s.hasGracePeriod() {
+		kinds = append(kinds, restart)
+	}
+	return fault{
+		kind:   pick(r, kinds...),
+		offset: pick(r, between(r, -shortFault, 0), s.duringCall(r), between(r, 0, 3*time.Second), between(r, 0, ttl)),
+		lasts:  between(r, shortFault, s.window),
+		nodes:  pick(r, 1, 2, 2, 3, 3),
+	}
+}
+
+// duringCall returns an offset at which some process's first attempt is under way or has just ended.
+func (s scenario) duringCall(r *rand.Rand) time.Duration {
+	return pick(r, s.skews...) + between(r, 0, 4*s.roundTrip)
+}
+
+func (s scenario) hasGracePeriod() bool { return s.durability != basic && s.durability != replicas }
 
 func pick[T any](r *rand.Rand, values ...T) T { return values[r.IntN(len(values))] }
+
+func between(r *rand.Rand, low, high time.Duration) time.Duration {
+	return low + time.Duration(r.Int64N(int64(high-low)))
+}

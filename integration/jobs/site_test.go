@@ -1,0 +1,121 @@
+package jobs
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/redlock"
+	"github.com/lock/lock/rwlock"
+	"github.com/lock/lock/semaphore"
+)
+
+// A site is the servers of a scenario.
+type site struct {
+	scenario
+	worlds      []*testenv.World
+	replication *testenv.Replication // nil on Redlock
+}
+
+// newSite starts the servers, and outlasts any grace period.
+func newSite(t *testing.T, sc scenario) *site {
+	s := &site{scenario: sc, worlds: []*testenv.World{testenv.NewWorld(t, false)}}
+	if s.kind == quorum {
+		s.worlds = append(s.worlds, testenv.NewWorld(t, false), testenv.NewWorld(t, false))
+	} else {
+		s.replication = s.worlds[0].Replicate(t)
+	}
+	l, _ := s.connect(t, 0)
+	testenv.Release(t, testenv.Acquire(t, l.With(lock.WithMaxWait(0)), "first"))
+	for _, w := range s.worlds {
+		w.Proxy.Latency(s.roundTrip)
+	}
+	return s
+}
+
+// connect returns the Locker of a process. After exit, the process sends nothing more.
+func (s *site) connect(t *testing.T, process int) (l *lock.Locker, exit func()) {
+	var nodes []redis.UniversalClient
+	for i, w := range s.worlds {
+		var node redis.UniversalClient = w.Proxy.Client(t, func(o *redis.Options) {
+			o.Addr = fmt.Sprint("node:", i) // never dialled; Redlock compares them
+			o.ContextTimeoutEnabled = process%2 == 0
+		})
+		if s.wrapped {
+			node = &struct{ redis.UniversalClient }{node}
+		}
+		nodes = append(nodes, node)
+	}
+	opts := s.options(process)
+	switch s.kind {
+	case plain:
+		l = lock.New(nodes[0], opts...)
+	case onePermit:
+		l = semaphore.New(nodes[0], 1, opts...)
+	case writer:
+		_, l = rwlock.New(nodes[0], opts...)
+	case quorum:
+		l = redlock.New(nodes, opts...)
+	}
+	t.Cleanup(func() { testenv.Settle(t, l) })
+	return l, func() {
+		for _, node := range nodes {
+			_ = node.Close() // fails only if it is closed already
+		}
+	}
+}
+
+func (s *site) options(process int) []lock.Option {
+	opts := []lock.Option{lock.WithMaxWait(2 * time.Second)}
+	if s.owners {
+		opts = append(opts, lock.WithOwner(fmt.Sprint("process ", process)))
+	}
+	if s.fenced {
+		opts = append(opts, lock.WithFencing())
+	}
+	if s.hasGracePeriod() {
+		opts = append(opts, lock.WithGracePeriod(ttl))
+	}
+	switch s.durability {
+	case replicas, graceAndReplicas:
+		opts = append(opts, lock.WithReplicas(1))
+	case majority:
+		opts = append(opts, lock.WithMajority(3))
+	}
+	return opts
+}
+
+// inject returns when f has ended.
+func (s *site) inject(f fault) {
+	for _, w := range s.worlds[:min(f.nodes, len(s.worlds))] {
+		switch f.kind {
+		case pause:
+			w.Proxy.Silence()
+		case refusal:
+			w.Proxy.RefuseAll()
+		case reset:
+			w.Proxy.Cut()
+		case lostReply:
+			defer w.Proxy.On(usesJobKey, redistest.SwallowReply()).Times(1).Off()
+		case gracePeriod:
+			w.Proxy.Cut()
+			s.replication.ID.Add(1)
+		case restart:
+			w.Proxy.RefuseAll()
+			s.replication.ID.Add(1)
+		}
+		defer w.Proxy.Heal()
+	}
+	time.Sleep(f.lasts)
+}
+
+func usesJobKey(args []string) bool {
+	return slices.ContainsFunc(args, func(arg string) bool { return strings.Contains(arg, "lock:job") })
+}
