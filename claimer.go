@@ -82,7 +82,7 @@ func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duratio
 	}
 	name = c.req.Terms.Name // the request's copy
 	if noWait {
-		c.req.SetNoWait(l.opts.retryWindow)
+		c.req.SetNoWait(ctx, l.opts.retryWindow)
 	}
 	if c.req.MaxWait > 0 {
 		c.end = time.Now().Add(c.req.MaxWait)
@@ -197,7 +197,7 @@ func (c *claimer) awaitRetry(ctx context.Context, backoff *sched.Backoff, err er
 	if !c.req.InRetryWindow() || c.final(ctx, err) || errors.Is(err, ErrHeld) || errors.Is(err, ErrLost) {
 		return false
 	}
-	return sched.Sleep(ctx, min(backoff.Next(0), time.Until(c.req.RetryUntil)))
+	return sched.Sleep(ctx, c.req.WithinWindow(backoff.Next(0)))
 }
 
 // withTimeLeft returns req with what remains of WithMaxWait.
