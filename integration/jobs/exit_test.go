@@ -55,7 +55,8 @@ func testExpiry(t *testing.T, depart departure) {
 			{0, minHold, ttl},
 			{time.Minute, 0, ttl},
 		} {
-			name := fmt.Sprintf("%s,%s,fenced=%t,window=%v,hold=%v", sc.kind, sc.durability, sc.fenced, c.window, c.minHold)
+			name := fmt.Sprintf("%s,%s,fenced=%t,window=%v,hold=%v",
+				sc.kind, sc.durability, sc.fenced, c.window, c.minHold)
 			t.Run(name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					s := newSite(t, sc)
