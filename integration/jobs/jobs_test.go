@@ -8,6 +8,8 @@
 //   - A process that has exited blocks the name for twice the window, or for the TTL
 //     if that is longer.
 //
+// The calls whose key has only the TTL meet only short faults.
+//
 // A seed decides the scenario. The library's jitter and the order of simultaneous
 // events differ between runs, so repeat a seed to reproduce a failure:
 //

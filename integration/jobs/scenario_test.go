@@ -105,8 +105,19 @@ func newScenario(seed uint64) scenario {
 	for _, i := range r.Perm(len(s.skews))[1:] {
 		s.skews[i] = between(r, 0, maxSkew)
 	}
-	s.faults = []fault{s.newShortFault(r), s.newOutage(r), pick(r, s.newShortFault, s.newOutage)(r)}
+	longest := s.newOutage
+	if s.keyHasOnlyTTL() {
+		longest = s.newShortFault
+	}
+	s.faults = []fault{s.newShortFault(r), longest(r), pick(r, s.newShortFault, longest)(r)}
 	return s
+}
+
+// keyHasOnlyTTL reports whether the call writes its key for the TTL, and so survives only
+// the faults that the TTL covers. TryOnce has no minimum hold, and a claim on Redlock
+// begins as a lease of the TTL.
+func (s scenario) keyHasOnlyTTL() bool {
+	return s.call == tryOnce || s.call == tryClaim && s.kind == quorum
 }
 
 // newShortFault returns a fault that begins before the tick or during a call.
