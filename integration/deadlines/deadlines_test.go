@@ -25,7 +25,6 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/logging"
 	"github.com/stretchr/testify/require"
-	lua "github.com/yuin/gopher-lua"
 
 	"github.com/lock/lock/internal/redistest"
 )
@@ -47,7 +46,6 @@ const (
 func TestMain(m *testing.M) {
 	redis.SetLogger(&logging.VoidLogger{})
 	slog.SetDefault(slog.New(slog.DiscardHandler))
-	lua.RegistrySize, lua.CallStackSize = 512, 32 // miniredis allocates these for every script
 	os.Exit(redistest.Main(m))
 }
 

@@ -18,7 +18,6 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/logging"
 	"github.com/stretchr/testify/assert"
-	lua "github.com/yuin/gopher-lua"
 
 	"github.com/lock/lock/internal/redistest"
 )
@@ -34,7 +33,6 @@ const window = 20 * time.Second
 func TestMain(m *testing.M) {
 	redis.SetLogger(&logging.VoidLogger{})
 	slog.SetDefault(slog.New(slog.DiscardHandler))
-	lua.RegistrySize, lua.CallStackSize = 512, 32 // miniredis allocates these for every script
 	os.Exit(redistest.Main(m))
 }
 

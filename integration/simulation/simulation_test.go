@@ -29,7 +29,6 @@ import (
 
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/logging"
-	lua "github.com/yuin/gopher-lua"
 
 	"github.com/lock/lock/integration/history"
 	"github.com/lock/lock/internal/redistest"
@@ -43,9 +42,6 @@ var (
 
 func TestMain(m *testing.M) {
 	redis.SetLogger(&logging.VoidLogger{})
-	// miniredis allocates an interpreter for every script, and the default stacks
-	// are far larger than the scripts need.
-	lua.RegistrySize, lua.CallStackSize = 512, 32
 	os.Exit(redistest.Main(m))
 }
 

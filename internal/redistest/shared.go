@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+
+	lua "github.com/yuin/gopher-lua"
 )
 
 // shared holds the servers of the test process.
@@ -117,6 +119,9 @@ func Main(m *testing.M) int {
 		_ = flag.Set("test.parallel", strconv.Itoa(testsPerCore*runtime.NumCPU()))
 	}
 	debug.SetGCPercent(400)
+	// Each interpreter allocates both stacks in full, and the defaults are far larger than
+	// the scripts need. KEYS and ARGV are tables, so only what a script unpacks counts.
+	lua.RegistrySize, lua.CallStackSize = 512, 32
 	shared.mu.Lock()
 	shared.open, shared.servers = true, make(map[Kind]*Server)
 	shared.mu.Unlock()
