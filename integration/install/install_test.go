@@ -1,5 +1,5 @@
-// Package install tests that users can install every module without a checkout,
-// a tag or a replace directive.
+// Package install tests that users can install every module without a checkout
+// or a replace directive, whether or not the repository has tags.
 package install
 
 import (
@@ -25,6 +25,15 @@ func TestInstall(t *testing.T) {
 	serveGit(t)
 	zips := publishZips(t, cache, commit, pins)
 
+	t.Run("pins", func(t *testing.T) {
+		// A pseudo-version that ignores an earlier tag sorts below it, so a user who
+		// requires that tag would build the add-on against older code than it pins.
+		for addon, pin := range pins {
+			if pseudoVersion.MatchString(pin) {
+				require.Equal(t, resolve(t, ".", commitOf(t, ".", pin)), pin, "the pin of %s", addon)
+			}
+		}
+	})
 	t.Run("git", func(t *testing.T) {
 		evictLibrary(t, cache)
 		installAll(t, commit, pins)
@@ -40,7 +49,7 @@ func TestInstall(t *testing.T) {
 
 func installAll(t *testing.T, commit string, pins map[string]string) {
 	t.Run("library", func(t *testing.T) {
-		require.Contains(t, libraryVersion(t, get(t, library, commit)), commit[:12])
+		require.Equal(t, commit, commitOf(t, ".", libraryVersion(t, get(t, library, commit))))
 	})
 	for _, addon := range addons {
 		t.Run(path.Base(addon), func(t *testing.T) {
@@ -60,8 +69,12 @@ func installAll(t *testing.T, commit string, pins map[string]string) {
 	})
 	t.Run("latest", func(t *testing.T) {
 		for _, module := range modules {
-			out := run(t, t.TempDir(), "go", "list", "-m", path.Join(library, module)+"@latest")
-			require.Contains(t, out, commit[:12])
+			latest := resolve(t, module, "latest")
+			if tagged := taggedVersions(t, module); len(tagged) > 0 {
+				require.Contains(t, tagged, latest, "module %s", module)
+			} else {
+				require.Equal(t, commit, commitOf(t, module, latest), "module %s", module)
+			}
 		}
 	})
 	t.Run("quickstart", func(t *testing.T) {
@@ -69,6 +82,12 @@ func installAll(t *testing.T, commit string, pins map[string]string) {
 		out := run(t, t.TempDir(), "go", "run", library+"/examples/quickstart@"+commit, "-workers=2")
 		require.Contains(t, out, "Redis")
 	})
+}
+
+// resolve returns the version that the go command selects for a query, such as a commit.
+func resolve(t *testing.T, module, query string) string {
+	t.Helper()
+	return run(t, t.TempDir(), "go", "list", "-m", "-f", "{{.Version}}", path.Join(library, module)+"@"+query)
 }
 
 // get builds a new module that imports only pkg, and returns its directory.

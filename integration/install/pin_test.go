@@ -53,11 +53,8 @@ func TestAddonsBuildAgainstPin(t *testing.T) {
 	for _, addon := range addons {
 		t.Run(addon, func(t *testing.T) {
 			dir, temp := filepath.Join(repoRoot, addon), t.TempDir()
-			pin := libraryVersion(t, dir)
-			commit := pin[strings.LastIndex(pin, "-")+1:]
+			commit := commitOf(t, ".", libraryVersion(t, dir))
 			run(t, dir, "git", "merge-base", "--is-ancestor", commit, "HEAD")
-			require.Equal(t, run(t, dir, "git", "show", "-s", "--abbrev=12",
-				"--date=format-local:%Y%m%d%H%M%S", "--format=v0.0.0-%cd-%h", commit), pin)
 
 			archive := filepath.Join(temp, "source.tar")
 			run(t, repoRoot, "git", "archive", "--prefix="+commit+"/", "-o", archive, commit)

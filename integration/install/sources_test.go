@@ -56,13 +56,20 @@ func evictLibrary(t *testing.T, cache string) {
 }
 
 // serveGit redirects the library's URL to a bare repository that has HEAD as
-// its only branch, and no tags.
+// its only branch, and the modules' tags in the history of HEAD.
 func serveGit(t *testing.T) {
 	t.Helper()
 	bare := t.TempDir()
 	source := run(t, ".", "git", "rev-parse", "--show-toplevel")
 	run(t, bare, "git", "init", "--bare", "--initial-branch=main")
-	run(t, bare, "git", "fetch", "--no-tags", source, "HEAD:refs/heads/main")
+	fetch := []string{"fetch", "--no-tags", source, "HEAD:refs/heads/main"}
+	for _, module := range modules {
+		for _, version := range taggedVersions(t, module) {
+			ref := tagRef(module, version)
+			fetch = append(fetch, ref+":"+ref)
+		}
+	}
+	run(t, bare, "git", fetch...)
 	t.Setenv("GIT_CONFIG_COUNT", "1")
 	t.Setenv("GIT_CONFIG_KEY_0", "url.file://"+bare+".insteadOf")
 	t.Setenv("GIT_CONFIG_VALUE_0", "https://"+library)
@@ -70,7 +77,7 @@ func serveGit(t *testing.T) {
 }
 
 // publishZips returns the directory of a file proxy that has every module at
-// commit, and the pinned versions of the library.
+// commit and at its tags, and the pinned versions of the library.
 func publishZips(t *testing.T, cache, commit string, pins map[string]string) string {
 	t.Helper()
 	evictLibrary(t, cache)
@@ -79,10 +86,13 @@ func publishZips(t *testing.T, cache, commit string, pins map[string]string) str
 		run(t, proxy, "go", "mod", "download", library+"@"+pin)
 	}
 	for _, module := range modules {
+		for _, version := range taggedVersions(t, module) {
+			run(t, proxy, "go", "mod", "download", path.Join(library, module)+"@"+version)
+		}
 		out := run(t, proxy, "go", "mod", "download", "-json", path.Join(library, module)+"@"+commit)
 		var files struct{ Info string }
 		require.NoError(t, json.Unmarshal([]byte(out), &files))
-		// A proxy also resolves these two queries to a pseudo-version.
+		// A proxy also resolves these two queries. Go sends the second only if the module has no tag.
 		for _, query := range []string{commit + ".info", "../@latest"} {
 			run(t, filepath.Dir(files.Info), "cp", files.Info, query)
 		}
