@@ -1,6 +1,7 @@
 package redlock_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -61,15 +62,17 @@ func TestInFlightLimitInBurst(t *testing.T) {
 					isolate(links, 0)
 				}
 				var wg sync.WaitGroup
-				for i := range 5000 {
+				errs := make([]error, 5000)
+				for i := range errs {
 					if slow && i%50 == 0 {
 						time.Sleep(5 * time.Millisecond)
 					}
 					wg.Go(func() {
 						lk, err := l.Acquire(context.Background(), fmt.Sprint(i))
 						if err == nil {
-							_ = lk.Release(context.Background())
+							err = lk.Release(context.Background())
 						}
+						errs[i] = err
 					})
 				}
 				wg.Wait()
@@ -77,6 +80,12 @@ func TestInFlightLimitInBurst(t *testing.T) {
 				most := links[0].maxInFlight
 				links[0].mu.Unlock()
 				heal(links)
+				require.NoError(t, cmp.Or(errs...), "the healthy nodes are a quorum")
+				if slow {
+					require.Greater(t, most, redlock.MaxUnresponsive+8, "a slow node is not treated as unresponsive")
+				} else {
+					require.GreaterOrEqual(t, most, redlock.MaxInFlight, "the load must reach the limit")
+				}
 				require.LessOrEqual(t, most, redlock.MaxInFlight+8)
 			})
 		})
@@ -96,15 +105,17 @@ func TestInFlightLimitCoversSubscriptions(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		var wg sync.WaitGroup
-		for i := range 1500 {
+		errs := make([]error, len(held))
+		for i := range errs {
 			if i%100 == 0 {
 				time.Sleep(50 * time.Millisecond)
 			}
 			wg.Go(func() {
 				lk, err := l.Acquire(context.Background(), fmt.Sprint(i))
 				if err == nil {
-					_ = lk.Release(context.Background())
+					err = lk.Release(context.Background())
 				}
+				errs[i] = err
 			})
 		}
 		time.Sleep(20 * time.Millisecond)
@@ -116,6 +127,7 @@ func TestInFlightLimitCoversSubscriptions(t *testing.T) {
 		}
 		wg.Wait()
 		heal(links)
+		require.NoError(t, cmp.Or(errs...), "the healthy nodes are a quorum")
 		require.LessOrEqual(t, most, redlock.MaxUnresponsive+8)
 	})
 }
