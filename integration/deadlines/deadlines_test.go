@@ -37,10 +37,16 @@ var (
 const (
 	ms = time.Millisecond
 
-	minSlack          = 1.12 // a deadline, divided by the longest call of its class
-	recoveryDeadlines = 40   // how many of the longest deadline a recovery may take
-	backlogRounds     = 3    // how long a recovery takes without deadlines
-	measuredRounds    = 20   // the length of each period that counts: see workload.round
+	// minSlack is the lowest ratio of a deadline to the longest call of its class. A caller
+	// is late in the last tenth of its time, and then lets others go first by design (see
+	// internal/localqueue/late.go). With jitter, that fails calls whose usual wait is 88% of
+	// their deadline or more. The longest call may also be 5% longer than was measured
+	// before wasUnderestimated corrects it, so the ratio must exceed 1.05 / 0.88.
+	minSlack = 1.2
+
+	recoveryDeadlines = 40 // how many of the longest deadline a recovery may take
+	backlogRounds     = 3  // how long a recovery takes without deadlines
+	measuredRounds    = 20 // the length of each period that counts: see workload.round
 )
 
 func TestMain(m *testing.M) {
@@ -69,8 +75,7 @@ func TestRandomWorkloads(t *testing.T) {
 }
 
 // measurements returns how many runs are needed to find the longest calls. With uneven
-// work, one run can miss them by 4%. But at minSlack, a call that takes 1% longer than
-// was measured is in the last tenth of its time, and is meant to let others go first.
+// work, one run can miss them by over 10%, and minSlack allows for only 5%.
 func (w *workload) measurements() int {
 	uneven := slices.ContainsFunc(w.classes, func(c class) bool { return c.variation > 0 })
 	tight := slices.ContainsFunc(w.classes, func(c class) bool { return c.slack == minSlack })

@@ -91,7 +91,7 @@ func newWorkload(seed uint64) workload {
 			work:      between(r, 100*ms, 400*ms),
 			pause:     pick(r, 0, 0, 0, between(r, 0, 500*ms)),
 			variation: pick(r, 0, 0, 0, 0.1, 0.8),
-			slack:     pick(r, minSlack, minSlack, 1.2, 1.5),
+			slack:     pick(r, minSlack, minSlack, minSlack, 1.5),
 		}
 		if r.IntN(2) == 0 {
 			c.firstLocker = lockers // otherwise it shares Lockers with the earlier classes
