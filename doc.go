@@ -72,12 +72,20 @@
 // first of them joins a wait queue in Redis. A release grants the lock to the
 // first Locker in that queue and notifies it by pub/sub. Waiters also check
 // periodically, because an expiry sends no notification, and other libraries
-// send none either.
+// send none either. If a notification is lost, the next waiter checks within a
+// second. A waiter that freezes or loses its network can delay the others by its TTL.
 //
-// The order is not first come, first served, because Lockers take turns, and a
-// caller that is close to its context's deadline lets later callers go first. A
+// The order is not first come, first served, because Lockers take turns. A
 // release may also pass the lease to another goroutine of the same Locker without
 // contacting Redis, which is called a handoff: see [WithMaxHandoffs].
+//
+// Within a Locker, the oldest caller that is not late goes next, or else the oldest
+// of all. A caller is late if its context's deadline is close or leaves too little
+// time for its function, but never in the first half of its time. [WithMaxWait] does
+// not affect the order. The Locker estimates a function's time from its recent holds.
+// So after an overload, a stall or work that hangs, calls can keep failing although
+// the name could serve them. Once the cause is gone, they recover within 40 times
+// their timeout.
 //
 // # Limits
 //

@@ -28,7 +28,8 @@ import (
 // No lease may last longer than d. A longer TTL is reduced to d, and a longer
 // [Lock.Extend] or claim fails. So set d to the longest of these that you use.
 // All processes that share a name need the same d and the same [WithPrefix],
-// even if they use [WithKey]. On a cluster, the prefix needs a hash tag.
+// even if they use [WithKey]. On a cluster, the prefix needs a hash tag, and the
+// keys from WithKey need the same tag.
 //
 // If an old primary can stay reachable after a failover, add [WithMajority], or
 // [WithReplicas] if there are only two servers. Fence counters are not restored,

@@ -19,14 +19,22 @@ import (
 // Sentinel errors, for errors.Is. They are returned wrapped in an [*Error]. Any
 // other error comes from your function, an invalid argument, the Redis client
 // or a time limit: see [Error.Timeout]. If an acquisition returns an error, the
-// caller does not hold the lock.
+// caller does not hold the lock, except as described at [Locker.Claim].
+//
+// A call that waits, or has [WithRetryWindow], retries through temporary failures,
+// such as an unreachable or full server, a failover, a grace period or missing
+// replicas. It returns at once after a permanent failure, such as an invalid name,
+// a wrong password, a missing permission, a key of another Redis type, or an option
+// that the server does not support. With a credentials provider, a wrong password
+// counts as temporary.
 //
 // If your context ends with a custom cause, errors.Is finds that cause too. The
 // exception is a cause that matches one of these sentinels, such as the loss of
 // an outer lock. Such a cause says nothing about this lock, so the error keeps
 // only its text.
 var (
-	// ErrHeld means that someone else holds the lock.
+	// ErrHeld means that someone else holds the lock. A reader of a read-write
+	// lock also gets it if a writer is waiting.
 	ErrHeld = driver.ErrHeld
 
 	// ErrDone means that a Locker.Once job has already succeeded under this
@@ -41,7 +49,8 @@ var (
 
 	// ErrNotReplicated means that too few replicas acknowledged a grant or a
 	// renewal: see WithReplicas and WithMajority. It is also the error if the
-	// server refuses a write because of its min-replicas-to-write.
+	// server refuses a write because of its min-replicas-to-write. The lock may
+	// be free or held.
 	ErrNotReplicated = driver.ErrNotReplicated
 
 	// ErrNotMarked means that a Locker.Once job succeeded but Redis has not
@@ -65,7 +74,8 @@ var (
 	// cause of a released lock's context.
 	ErrReleased = lease.ErrReleased
 
-	// ErrUnknown means that a command got no reply, so it may have taken effect
+	// ErrUnknown means that a command got no reply, or one that the library does
+	// not recognize, such as a proxy's error. The command may have taken effect
 	// or may do so later. Any key that such an acquire leaves behind is deleted
 	// in the background, unless the caller chose its token: see Locker.Claim.
 	ErrUnknown = driver.ErrUnknown
@@ -85,7 +95,12 @@ var (
 	ErrNoDefault = errwrap.Sentinel("no default Locker; call SetDefault first")
 )
 
-// Error is the error of an operation on a lock, in the shape of fs.PathError.
+// Error is the error of an operation on a lock, in the shape of fs.PathError. With
+// [WithOwner], it can identify the holder of a lock that you did not get:
+//
+//	if e, ok := errors.AsType[*lock.Error](err); ok && e.Holder != nil {
+//		log.Print("held by ", e.Holder.Owner)
+//	}
 type Error struct {
 	// Op is "acquire", "hold", "extend", "release", "do", "once", "hand over",
 	// "resume", "read", "write", "raise fence", "inspect", "list" or "break".

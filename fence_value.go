@@ -73,6 +73,9 @@ func (f Fence) Get(ctx context.Context, rdb redis.UniversalClient, key string) *
 // that form no tag, the second key starts with "fenced:" or has a numeric tag.
 // It has no TTL, and deleting it lets stale holders write again.
 //
+// Calls that exceed the library's share of a busy pool queue inside the process,
+// where they can miss their deadlines and delay lock calls on the same client.
+//
 // The error is an [*Error]. It matches [ErrStale] if the write was refused,
 // [ErrNoFence] if f is zero, and [ErrUnknown] if no reply came. After
 // ErrUnknown it is safe to retry with the same value. The unanswered write may

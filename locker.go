@@ -17,7 +17,8 @@ import (
 
 // A Locker acquires locks. Create one with [New] for each Redis and share it;
 // it is safe for concurrent use. An idle Locker runs nothing, so there is
-// nothing to close.
+// nothing to close. With a new Locker for each request, every renewal needs its
+// own connection, and thousands of holders on a slow link can lose their locks.
 type Locker struct {
 	core *core
 	opts options
@@ -47,9 +48,22 @@ type core struct {
 // locks.
 //
 // rdb must be a *redis.Client, a *redis.ClusterClient or a struct that embeds
-// one. New panics on any other go-redis client, and if rdb is nil or an option is
-// invalid. If you use such a struct, or hooks that do more than log or trace, read
-// the [rules for clients] first: one that rewrites keys can give a lock two holders.
+// one. The embedded field must be exported if it is a cluster client, or with
+// [WithReplicas] or [WithMajority]. If the struct overrides PoolStats, that method
+// must not block. If you use such a struct, or hooks that do more than log or trace,
+// read the [rules for clients] first: one that rewrites keys can give a lock two holders.
+//
+// New panics on any other go-redis client, and if rdb is nil or an option is
+// invalid. A Ring or a MultiDBClient moves keys when a server seems to be down, so a
+// lock could have two holders: use a client of one database, or package redlock. In
+// place of an AutoPipeliner, pass the client from which it was made.
+//
+// The Locker uses rdb's connection pools. While callers wait, it also keeps one
+// pub/sub connection per client and primary. An attempt that needs a new connection
+// waits up to 1 s for the DNS lookup and the dial, or 3 s with a TLSConfig. It waits
+// up to 6 s for the handshake or a cluster's primary, and 30 s while a Sentinel or
+// cluster client searches for a node. The dial continues until DialTimeout, so a call
+// that waits or has [WithRetryWindow] can still use the connection.
 //
 // [production guide]: https://github.com/lock/lock/blob/main/docs/production.md
 // [rules for clients]: https://github.com/lock/lock/blob/main/docs/clients.md#supported-clients

@@ -21,7 +21,7 @@ import (
 )
 
 // These tests follow the advice in docs/usage.md, docs/guarantees.md and
-// docs/testing.md.
+// the package comment of locktest.
 
 func succeed(context.Context) error { return nil }
 
