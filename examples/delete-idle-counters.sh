@@ -1,11 +1,32 @@
 #!/usr/bin/env bash
 # Deletes the idle fence counters under a prefix, on one server or on every
-# primary of a cluster. Every fenced lock under the prefix must use
-# WithClockFencing: see "Deleting idle counters" in docs/fencing.md.
+# primary of a cluster. It needs bash and redis-cli. docs/fencing.md has a
+# crontab line.
 #
-# It checks and deletes each counter atomically, and keeps the counter of a lock
-# that is held or claimed. It skips custom keys that lack the default form, and
-# may skip names with a "}" that closes no hash tag.
+#   delete-idle-counters.sh PREFIX IDLE_SECONDS [redis-cli options]
+#
+# PREFIX is the value of WithPrefix, or '' if there is none. For semaphores, add
+# "semaphore:" to the end of it, and for read-write locks add "readwrite:".
+# Choose an idle time that is far longer than any error in your servers' clocks.
+#
+# redis-cli reads a password from REDISCLI_AUTH. On a cluster, name any node. With
+# Sentinel, name the current primary. With Redlock, run the script for each node.
+#
+# An ACL user needs `~PREFIXfence:* ~PREFIXlock:* +info +eval +scan +get +time +exists +del`.
+# Add +cluster|nodes and +cluster|myid on a cluster, or +select for a database
+# other than 0.
+#
+# Every fenced lock under the prefix must use WithClockFencing, whose fences keep
+# rising after a deletion. The script recognizes a counter of WithFencing by its
+# low value, and keeps it. But that check fails if the name has ever had a clock
+# fence, from WithClockFencing, "lock run --fence" or RaiseFence. The name's fences
+# would then restart at 1.
+#
+# The script is safe to run while the locks are in use. It checks and deletes each
+# counter atomically, and keeps the counter of a lock that is held or claimed. It
+# skips custom keys that lack the default form, and may skip names with a "}" that
+# closes no hash tag. If a node is down or a slot is being migrated, it cleans the
+# rest and exits with status 1.
 set -uo pipefail
 
 if (($# < 2)) || [[ ! $2 =~ ^[1-9][0-9]*$ ]]; then

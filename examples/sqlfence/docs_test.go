@@ -37,7 +37,7 @@ func TestGuideStatements(t *testing.T) {
 		if s == postgresStatements {
 			limitIdle = NewPostgreSQL(nil, 10*time.Second).limitIdle
 		}
-		tested := []string{Migration, s.firstMark, s.read, s.laterWrite, limitIdle, s.firstMark, s.laterMark, s.create}
+		tested := []string{Migration, s.firstMark, s.read, s.laterWrite, limitIdle, s.firstMark, s.laterMark}
 		tested = slices.DeleteFunc(tested, func(statement string) bool { return statement == "" })
 		require.Equal(t, normalize(tested), normalize(shown), name)
 	}

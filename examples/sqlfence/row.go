@@ -46,7 +46,8 @@ type querier interface {
 }
 
 // Row returns a holder's access to an account. Keep it for as long as you hold
-// the lock: a second Row with the same fence counts as another holder.
+// the lock: a second Row with the same fence counts as another holder, and is
+// refused. So requests that share a claim cannot each create their own Row.
 func (a *Accounts) Row(id string, fence lock.Fence) *Row {
 	return &Row{db: a.db, sql: a.sql, limitIdle: a.limitIdle, id: strings.Clone(id), fence: int64(fence)}
 }
@@ -74,7 +75,11 @@ func (r *Row) Write(ctx context.Context, balance int64) error {
 	return wrap("write", r.id, err)
 }
 
-// Put sets the balance, and creates the account if there is none.
+// Put sets the balance, and creates the account if there is none. A new row gets
+// the default fence of 0, so it accepts any holder's first statement.
+//
+// Only the row count of the write is checked. With clientFoundRows=true, MySQL's
+// count for an upsert is the same whether it inserted a row or left one unchanged.
 func (r *Row) Put(ctx context.Context, balance int64) error {
 	return wrap("put", r.id, r.inTransaction(ctx, func(tx *sql.Tx) error {
 		if _, err := tx.ExecContext(ctx, r.sql.create, r.id); err != nil {

@@ -44,7 +44,8 @@ var postgresStatements = &statements{
 	fence:      `SELECT fence FROM account WHERE id = $1`,
 }
 
-// MySQL returns the accounts in a MySQL or MariaDB database.
+// MySQL returns the accounts in a MySQL or MariaDB database. [Row] works with or without
+// clientFoundRows=true in the data source name.
 func MySQL(db *sql.DB) *Accounts { return &Accounts{db: db, sql: mysqlStatements} }
 
 var mysqlStatements = &statements{

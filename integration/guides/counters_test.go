@@ -60,27 +60,28 @@ func orderCounters(n int) (keys []string) {
 	return keys
 }
 
-func fromFencingGuide(t *testing.T, pattern string) string {
+// fromFile returns what pattern captures in its only match in a file of the repository.
+func fromFile(t *testing.T, path, pattern string) string {
 	t.Helper()
-	page, err := fs.ReadFile(repository, "docs/fencing.md")
+	text, err := fs.ReadFile(repository, path)
 	require.NoError(t, err)
-	found := captures(regexp.MustCompile(pattern), string(page))
+	found := captures(regexp.MustCompile(pattern), string(text))
 	require.Len(t, found, 1)
 	return found[0]
 }
 
-// requireCrontabLineWorks runs the guide's line with the guide's permissions, on
+// requireCrontabLineWorks runs the guide's line with the script's permissions, on
 // more counters than one step of SCAN returns.
 func requireCrontabLineWorks(t *testing.T, rdb redis.UniversalClient, servers ...*redistest.Server) {
 	t.Helper()
-	rules := strings.ReplaceAll(fromFencingGuide(t, "`(~PREFIX[^`]+)`"), "PREFIX", "app:")
+	rules := strings.ReplaceAll(fromFile(t, "examples/delete-idle-counters.sh", "`(~PREFIX[^`]+)`"), "PREFIX", "app:")
 	rules += " +cluster|nodes +cluster|myid on >secret"
 	for _, server := range servers {
 		require.NoError(t, server.Client(t).ACLSetUser(t.Context(), "cron", strings.Fields(rules)...).Err())
 	}
 	setIdle(t, rdb, orderCounters(1200)...)
 	line := strings.NewReplacer("/usr/local/bin", "../../examples", "127.0.0.1:6379", servers[0].Addr()).
-		Replace(fromFencingGuide(t, `(?m)^\d+ \d+ \* \* \* (.+)$`))
+		Replace(fromFile(t, "docs/fencing.md", `(?m)^\d+ \d+ \* \* \* (.+)$`))
 	require.Contains(t, line, servers[0].Addr())
 	out := runCleanup(t, 0, "sh", "-c", "REDISCLI_AUTH=secret "+line+" --user cron")
 	require.Equal(t, "counters deleted: 1200\n", out)
