@@ -18,10 +18,16 @@ import (
 type Info = driver.Info
 
 // Inspect returns who holds a lock, for how long, and who is waiting for it. A
-// free lock is not an error. The result is meant for operators: it may already
-// be stale, so do not use it to decide whether to proceed. The waiters are the
-// Lockers that have queued in Redis, and do not include goroutines that wait
-// within the holder's Locker. The error is an [*Error].
+// free lock is not an error. The error is an [*Error].
+//
+// Use Inspect to monitor a lock, or to route a request to its holder (see
+// [WithOwner]). Unlike the Holder of an [Error], it also names the holder during
+// a grace period. The result may already be stale, so it is no substitute for
+// holding the lock.
+//
+// The waiters are the Lockers that have queued in Redis, and do not include
+// goroutines that wait within the holder's Locker. A waiter that has crashed can
+// stay listed until the next grant.
 //
 // On a read-write lock with tens of thousands of readers, Inspect is slow and
 // can fail: see package rwlock.

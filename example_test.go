@@ -403,6 +403,29 @@ func ExampleLock_Handover() {
 	// <nil>
 }
 
+// A caller that is refused reports who holds the lock. Both Lockers need
+// WithOwner. To route requests to the holder, use Inspect instead, which also
+// works during a grace period.
+func ExampleError_holder() {
+	rdb, stop := newClient()
+	defer stop()
+	ctx := context.Background()
+	one, other := lock.New(rdb, lock.WithOwner("worker-7")), lock.New(rdb, lock.WithOwner("worker-8"))
+
+	held, err := one.Acquire(ctx, "export")
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer held.Release(ctx)
+
+	err = other.TryDo(ctx, "export", func(context.Context) error { return nil })
+	if refusal, ok := errors.AsType[*lock.Error](err); ok && refusal.Holder != nil {
+		fmt.Println(refusal.Name, "is held by", refusal.Holder.Owner)
+	}
+	// Output: export is held by worker-7
+}
+
 // List the held locks and their owners, as for an admin page.
 func ExampleLocker_List() {
 	rdb, stop := newClient()

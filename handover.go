@@ -26,6 +26,9 @@ import (
 // nothing. After an error the lock is still held, unless the error matches
 // [ErrLost] or [ErrReleased].
 //
+// Handover also succeeds during a grace period, although Resume then refuses the
+// ticket. Release the lock instead if the recipient can simply acquire it.
+//
 // Inside [Locker.Do], get the Lock with [FromContext]. Handover cancels the
 // function's context, so send the ticket after Do has returned. Do does not
 // report the handover as a loss. If you cannot deliver the ticket, call
