@@ -14,7 +14,8 @@ import (
 // A Claim is a lock with a fixed TTL. Any process that knows the claim's token
 // can extend or release it. The library does not renew a claim, and does not
 // notify the holder if the claim expires or is lost, so the work must end by
-// Deadline.
+// Deadline. If the holder crashes, the name stays locked for the whole TTL.
+// Claims and other locks of the same name exclude each other.
 //
 // Prefer [Locker.Do], unless the lock is meant to expire at a fixed time, or a
 // different request or process has to release it.
@@ -30,9 +31,15 @@ type Claim struct {
 // the same token count as one holder: if the token already holds name, Claim
 // succeeds with the same fence, and never shortens the TTL.
 //
+// Choose the token yourself if you must store it before the call, or if another
+// process may repeat the call. If a second caller must be refused, give each
+// caller a different token.
+//
 // ttl must be between 10 ms and ten years, and no longer than the grace period
-// if there is one. [WithMaxHold] does not apply. [WithTTL] only limits how long
-// the name stays blocked if the caller dies while waiting.
+// if there is one. For a longer claim, use a variant with WithGracePeriod(0) and
+// WithMajority(0), whose claims are not protected if Redis loses its data.
+// [WithMaxHold] does not apply. [WithTTL] only limits how long the name stays
+// blocked if the caller dies while waiting.
 //
 // A token of your own has up to 256 bytes. It must not be "-", and must not
 // contain a space, a control character, ":broken", ":done" or ":kept". Without

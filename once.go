@@ -29,10 +29,15 @@ import (
 //   - An error of [Locker.Do]. If fn itself returns ErrDone or ErrNotMarked, as
 //     from a nested Once, the result keeps the text but matches neither.
 //
-// The mark keeps the name locked, so give each job its own name. [Locker.Break]
-// removes the mark. A job whose lock is lost gets no mark, even if it succeeds,
-// so it runs again. So does a job whose process crashes before the mark is stored,
-// or whose mark Redis loses. Make the job idempotent where that matters.
+// Let the callers wait for longer than the job takes, or none is left to take
+// over if it fails. Keep the mark for longer than any caller can be delayed. If
+// the name contains a date, use the date in the schedule's time zone.
+//
+// The mark keeps the name locked, so give each job its own name: Do would wait
+// for the mark to expire. [Locker.Break] removes the mark. A job whose lock is
+// lost gets no mark, even if it succeeds, so it runs again. So does a job whose
+// process crashes before the mark is stored, or whose mark Redis loses. Make the
+// job idempotent where that matters.
 //
 // Fencing does not prevent a second run, which has a new fence. It also leaves a
 // counter for each name, so use a Locker without fencing if each run has a new name.

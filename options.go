@@ -128,6 +128,16 @@ func checkTTL(ttl time.Duration) error {
 }
 
 // An Option configures a Locker in [New] or [Locker.With].
+// Most services need only [WithMaxWait]. The other options cover:
+//
+//   - how long a lock lasts: [WithTTL] and [WithMaxHold];
+//   - scheduled jobs: [WithMinHold] and [WithRetryWindow];
+//   - flushes, restarts and failovers: [WithGracePeriod], [WithMajority] and [WithReplicas];
+//   - fencing tokens: [WithClockFencing] and [WithFencing];
+//   - keys and other libraries: [WithPrefix], [WithKey] and [WithPollers];
+//   - monitoring: [WithOwner], [WithObserver] and [WithLogger];
+//   - busy names: [WithMaxHandoffs] and [WithLinger];
+//   - code that must run alone: [WithExclusive].
 type Option func(*options)
 
 // WithTTL sets how long a lease lasts without renewal, which is also how long a
@@ -221,6 +231,9 @@ func WithMaxHold(d time.Duration) Option {
 // the key expires, others can acquire the name before d has elapsed, and
 // the library logs a warning. A ticket from [Lock.Handover] does not carry d to
 // the recipient.
+//
+// In a time zone with daylight saving time, a day can have 23 hours, so give a
+// daily job a shorter hold than that.
 func WithMinHold(d time.Duration) Option {
 	return func(o *options) { o.minHold = d }
 }

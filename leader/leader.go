@@ -46,6 +46,9 @@ import (
 // logger of l, at most once a minute. It ignores WithMaxWait and WithLinger.
 // It returns an error if l is the read side of a read-write lock or a semaphore
 // with several permits, because those allow several holders.
+//
+// Leaders are not balanced: if every process calls Run for many names, such as
+// shards, the first process to start leads them all.
 func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context.Context) error) error {
 	if lead == nil {
 		return l.Do(ctx, name, nil) // reports the nil function without locking

@@ -34,14 +34,23 @@
 // queue again, and new readers can then get ahead of a live writer. A client
 // that is not allowed to use pub/sub polls outside the queue, and can starve.
 //
+// # Writing after a read
+//
+// If a reader finds that it must write, return from the reader's function, and
+// then acquire the write lock with the outer context. Another writer may run
+// between the two calls, so check again whether the write is still needed.
+//
 // # Differences from a lock
 //
 //   - A holder that acquires either side of the same name again gets
 //     lock.ErrReentrant. A lock cannot be upgraded or downgraded: a handover
 //     ticket or a claim's token works only on the side that issued it, except
 //     in ReleaseClaim.
+//   - If a reader acquires a second read lock with an unrelated context, the
+//     library cannot detect the mistake. The call usually succeeds, so tests may
+//     pass, but it deadlocks whenever a writer is waiting.
 //   - Only writers get fences, whichever fencing option you use. A reader's
-//     fence is zero.
+//     fence is zero, so nothing protects a reader whose process is paused.
 //   - An error that matches ErrHeld names only one holder. If a reader is
 //     refused because a writer is waiting, the error names one of the current
 //     readers.

@@ -39,7 +39,13 @@
 //     the server must allow HGET, HSET, HDEL, HLEN, HKEYS, HRANDFIELD, DEL,
 //     PTTL, PEXPIRE and TIME.
 //
-// All processes must use the same n. [Resize] changes it.
+// If Redis loses its data, the limit of n holds only with the options that keep a
+// lock exclusive: see lock.WithGracePeriod. If a job needs several permits,
+// acquire them under a plain lock, or else jobs that each have some can block
+// each other.
+//
+// All processes must use the same n. While a name has holders, a caller with
+// another n gets [ErrPlaces]. [Resize] changes n without those errors.
 //
 // # Inspecting and breaking
 //
