@@ -124,6 +124,9 @@ var lossyCases = func() (all []kindCase) {
 
 // TestLossyFaults checks that WithGracePeriod, WithReplicas and WithMajority
 // keep locks exclusive under faults that give two holders without them.
+//
+// Four Lockers contend, and a trial counts only if its fault hits a valid holder and
+// loses a write. Half of the trials with the options use fencing, and fences must rise.
 func TestLossyFaults(t *testing.T) {
 	protected := 0
 	for _, c := range lossyCases {

@@ -316,7 +316,8 @@ func TestNemesis(t *testing.T) { runNemesis(t, *nemesisTime, 0) }
 func TestNemesisOfASemaphore(t *testing.T) { runNemesis(t, *nemesisTime/2, 3) }
 
 // runNemesis injects random faults for the given time while workers acquire and claim
-// locks and read-write locks or, if permits is positive, semaphores.
+// locks and read-write locks or, if permits is positive, semaphores. The workers also use
+// WithLinger, and send bursts of calls with deadlines and other limits of 1 ms to 1 s.
 func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	seed := *nemesisSeed
 	if seed == 0 {

@@ -117,10 +117,22 @@ func (r *Report) String() string {
 		r.Overdue, r.MaxLate.Round(time.Microsecond), len(r.Violations))
 }
 
-// Check verifies a complete history: an exclusive hold overlaps no other hold of its name,
-// fences rise, losses are reported on time, deadlines are accurate, no lease is lost
-// without a fault, no valid holder is refused, no valid writer changes a register under a
-// reader, and the registers are linearizable. With c.Progress, it also checks progress.
+// Check verifies these rules on a complete history. A register is a value in Redis or
+// SQLite that holders update under their fence.
+//
+//  1. An exclusive hold overlaps no other hold of its name. A hold ends at its release,
+//     its loss or its deadline, whichever comes first.
+//  2. Fences rise with each exclusive grant.
+//  3. The registers are linearizable, according to Porcupine, and no increment is lost.
+//     No valid holder is refused, and no valid writer changes a register under a reader.
+//  4. A loss is reported promptly after the deadline, not counting the holder's pauses.
+//  5. Deadlines follow the formula of the guarantee.
+//  6. No lease is lost without a fault.
+//
+// Rules 4 to 6 do not apply to claims, and rule 5 does not apply to readers. Rules 1 and 2
+// may be broken only if a fault in c.Lossy explains it: a flush, an eviction, a failover to
+// a stale replica or a forward jump of the server's clock. With c.Progress, Check also
+// checks progress.
 func Check(events []Event, c Conditions) *Report {
 	r := &Report{}
 	c.Frozen = withStalls(c.Frozen, events)

@@ -15,6 +15,20 @@
 // Rules of progress, order, errors, logs, cost, time limits, cleanup and
 // availability need only their tests.
 //
+// These tests check further safety rules, whether or not a mutant names them:
+//
+//   - An inherited reply counts from the send: TestNextHeadGetsReplyUnderLeaseFromSend
+//   - A command is sent at most once: TestProcessSendsAtMostOnce
+//   - A context's cause is never taken for a reply: TestContextCauseNotMistakenForReply
+//   - An acquire with an unknown outcome is rolled back, for up to a TTL: TestCleanupStopsAfterTTL
+//   - A missing key after an unanswered delete is no loss: TestReleaseOutcome
+//   - Reentry fails at once: TestAcquireRejectsReentry
+//   - A leaked lock is not renewed: TestRenewStopsForLeakedLock
+//   - Fences rise across handoffs: TestHandoffFencesRiseDespiteLostReplies
+//   - An unreplicated grant is not used: TestReplicasGuardEveryWayToTheNextHolder
+//   - A semaphore has no more holders than permits: TestAcquireUnderContentionInVirtualTime
+//   - The keys of a name share a hash slot: FuzzKeysShareSlotAndAreReversible
+//
 // To try only the mutants that edit certain files or directories:
 //
 //	go -C integration test -count=1 -timeout 0 ./mutants -files lock.go,internal/lease

@@ -79,7 +79,7 @@ func New(rdb redis.UniversalClient) *Hub {
 // Subscribe returns once the server has confirmed the subscription. Until stop
 // is called, wake is then called for each message, and with "" whenever
 // messages may have been missed. wake runs under the Hub's mutex and must not
-// block.
+// block or subscribe.
 //
 // Subscribe fails if ctx ends first, or if the server is unreachable or
 // refuses. While a refusal is remembered, the error matches

@@ -16,7 +16,9 @@ import (
 )
 
 // Renew sends one pipeline per primary and route, concurrently. A pipeline that
-// spanned primaries would wait for the slowest.
+// spanned primaries would wait for the slowest. With a pipeline for each lease,
+// renewals on a slow link would queue up and leases would expire, because a
+// client can run only a few pipelines at a time.
 func (s *Store) Renew(
 	ctx context.Context, rs []driver.RenewRequest, done func(int, driver.RenewReply, error),
 ) {

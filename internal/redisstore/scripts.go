@@ -9,7 +9,10 @@ import (
 )
 
 // Scripts holds the Lua scripts that package lock embeds. The header of each
-// file in lua/ lists its keys, arguments and replies.
+// file in lua/ lists its keys, arguments and replies, and says why a retry is safe.
+//
+// A script includes shared functions from lua/lib with --@include, and reaches the
+// lock key through lua/storage. Check it with "bash .ci/lint lua".
 type Scripts struct {
 	Acquire, Enter *script.Script
 	Renew, Prolong *script.Script

@@ -13,6 +13,11 @@ local NO_FENCE = '0'
 -- than MAX_LEAD_US. So a missing counter starts that far ahead, above any that
 -- was lost. An existing one lets the clock catch up, which restores the margin
 -- for the next loss. See "Clock fences" in docs/protocol.md.
+--
+-- No script delays a grant, so clients must keep within that lead. The clock
+-- supplies a million fences a second. A lock's grants must use at most 20 on
+-- average, including unused reservations for handoffs. A semaphore's grant uses up
+-- to 1,000, because its fence ends in the permit's index.
 local function reserve_fences(lock, counter_key, count, mode, floor)
   local MAX_LEAD_US = 20000
 

@@ -5,8 +5,13 @@
 -- Returns the ms that remain of the current window, or 0 outside a window.
 -- Without TIME there are no windows.
 --
--- unaware is what the caller knows of queue-unaware clients: "poll" if they
--- poll, "listen" if they subscribe to releases, "" if it has seen none.
+-- unaware is what the caller knows of queue-unaware clients:
+--
+--   ""        It has seen none. The window is 40 ms in every 2 s.
+--   "poll"    They poll: WithPollers is set, or the key had another library's value
+--             within the last minute. The window is 300 ms in every 5 s.
+--   "listen"  They subscribe to releases: the key had a version 4 token within the
+--             last minute. The windows are that of "poll", and 3 ms in every 50 ms.
 local function fairness_window_ms(unaware)
   local DEFAULT_PERIOD_US, DEFAULT_WINDOW_US = 2000000, 40000
   local POLL_PERIOD_US, POLL_WINDOW_US = 5000000, 300000

@@ -6,7 +6,9 @@
 --   "no majority"      the period has not begun; see majority.lua
 --   the error NOEPOCH  see epoch.lua
 --
--- That also refuses a token which holds the key, and a handover: the key may
+-- Each client compares the epoch's age with its own period.
+--
+-- The period also refuses a token which holds the key, and a handover: the key may
 -- come from an old snapshot, or from a release that knows nothing of the period.
 local function grace_period_refusal(epoch_key, grace_ms, majority)
   local epoch, failure = current_epoch(epoch_key, majority)

@@ -5,7 +5,8 @@
 -- A published grant is never revoked. Subscriber counts cover one node, while
 -- replicas deliver messages too, so a count of 0 does not prove that nobody
 -- received the grant. The count is only used beforehand, to skip dead waiters.
--- The "+" marks the grant as final: see readGrant in package redisstore.
+-- The "+" marks the grant as final: see readGrant in package redisstore. Up to
+-- release aeeb604, a grant has no "+" and may have been revoked.
 --
 -- A waiter that has just joined is as surely alive as a new holder, and is
 -- granted its whole TTL. An older one may have gone silent, so its grant is

@@ -3,7 +3,7 @@
 -- replicas to confirm a lease, so one period outlasts all of its leases.
 --
 -- Any client may begin the epoch sooner, so that time has a key of its own. Its
--- value is valid for one epoch:
+-- value is written once for each epoch, and clients without the option ignore it:
 --
 --   <the epoch key's value> <when the majority was seen, in ms since 1970>
 

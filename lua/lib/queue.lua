@@ -3,11 +3,14 @@
 --   <token> <ttl> <fence count> <fence mode> <since> <length> <owner><channel>
 --
 --   ttl          the waiter's, in ms; a grant may be shorter (see grant.lua)
---   fence count  how many fences to reserve; 0 without fencing
---   fence mode   "counter", "clock" or ""
+--   fence count  how many fences to reserve, normally 1; 0 without fencing
+--   fence mode   "counter" or "clock"; empty without fencing, which leaves two
+--                spaces in a row
 --   since        when the entry was made, in seconds since 1970
---   length       of owner, which is the text of WithOwner
+--   length       of owner, in bytes; owner is the text of WithOwner
 --   channel      where the waiter receives messages
+--
+-- A malformed entry is dropped, without an error, when it reaches the front.
 
 -- The queue's TTL starts again whenever its first waiter checks or leaves, or a
 -- release reaches it. So it tells how long the front has been silent. A grant by

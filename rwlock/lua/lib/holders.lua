@@ -10,6 +10,10 @@
 -- A writer is added only to an empty hash, and nobody is added beside a writer.
 -- So any one holder tells which side has the lock.
 --
+-- As the number of permits, a writer passes 1 and a reader 100000. A waiter ends
+-- the name of its grant channel with ":write" or ":read". There are no fairness
+-- windows, and pass_each.lua is not supported.
+--
 -- The parameter rw is the table that load_rwlock returns.
 
 --@include time.lua

@@ -17,6 +17,10 @@
 --   used           how many indexes have ever been assigned
 --   free           those of them that are free now, three digits each; any order is valid
 --
+-- Every token must have exactly 36 bytes, and pass_each.lua is not supported. With
+-- a custom key, the queue is the sibling of kind "places" of the usual queue key:
+-- see docs/protocol.md.
+--
 -- The parameter sem is the table that load_semaphore returns.
 
 --@include time.lua
