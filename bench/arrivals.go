@@ -26,7 +26,13 @@ type sweepPoint struct {
 }
 
 // arrivals measures the latency of a service whose requests keep arriving, while a
-// growing share of them needs the same lock.
+// growing share of them needs the same lock. Every peer gets the same requests. Each step
+// lasts for s.run, 4.5 s by default, after a warm-up. A latency counts from the moment at which
+// the request was due until its release has returned, and a failure counts as the whole deadline.
+// See also sweeps, sweep.add and undisturbed.
+//
+// It needs a quiet machine: if the hypervisor keeps stealing CPU time, the highest rates can
+// be much lower.
 func arrivals(s *env) {
 	var nodes []string
 	for _, url := range s.threeNodes() {
@@ -36,12 +42,10 @@ func arrivals(s *env) {
 	quorum := s.sweeps(strings.Join(nodes, ","), us, byRedsync, byFastRedsync)
 
 	s.Text = fmt.Sprintf("%d processes with default clients receive %d requests a second in all, at random times. "+
-		"Each request has a deadline of %v, and holds a lock for %v. A proxy adds %v to each round trip, half in "+
-		"each direction. Some requests lock one busy name, and the others lock a new name each. The busy name's rate "+
-		"rises in steps of %d a second. Each step lasts %v after a warm-up, and every library gets the same requests. "+
-		"The first rate at which a library's 99th percentile exceeds %v is run three times, and the median counts. "+
-		"A run from which the hypervisor stole over 1%% of the CPU time is repeated, at most twice.",
-		serviceProcesses, serviceRate, serviceDeadline, serviceWork, serviceRoundTrip, s.rateStep, s.run, goodTail)
+		"Each request has a deadline of %v, and holds a lock for %v. A proxy adds %v to each round trip. "+
+		"Some requests lock one busy name, and the others lock a new name each. The busy name's rate "+
+		"rises in steps of %d a second.",
+		serviceProcesses, serviceRate, serviceDeadline, serviceWork, serviceRoundTrip, s.rateStep)
 	const shown = 100 // the rate of the last column
 	t := s.Table("", "Servers", "Library", fmt.Sprintf("Highest rate with a 99th percentile under %v", goodTail),
 		"Median and 99th percentile without a busy name", fmt.Sprintf("The same at %d a second", shown))

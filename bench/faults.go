@@ -35,6 +35,9 @@ var faults = []fault{
 	{name: "Replica promoted, primary still reachable", failover: true, inject: (*trial).promote},
 }
 
+// lostLocks measures for how long each fault gives a lock two holders. The second client tries
+// every 10 ms, and only it uses the new primary after a promotion. holders.go says how each
+// library renews its lock.
 func lostLocks(s *env) {
 	libraries, head := holders(s.faultTTL), []string{"Library"}
 	var columns [][]outcome

@@ -29,6 +29,8 @@ type offeredLoad struct {
 type workRates struct{ completed, interrupted float64 }
 
 // overload measures how much work completes when requests with deadlines outrun one name.
+// Every peer gets the same requests, waits or retries until the deadline, and releases under a
+// context without one. The work is a sleep, which stops at the deadline.
 func overload(s *env) {
 	peers := []string{us, byMediumPolls, byRedsync, byRueidis}
 	w := offeredLoad{warmUp: s.run * 2 / 3, length: s.run * 4 / 3} // 3 s and 6 s by default
@@ -42,8 +44,8 @@ func overload(s *env) {
 	}
 	s.Text = fmt.Sprintf("%d default clients with %v round trips receive requests for one name at random times. "+
 		"Each request has a deadline of %v and needs the lock for %v, so the capacity is at most %v requests a second "+
-		"(the dashed line). Each rate is measured for %v, after a warm-up of %v.",
-		overloadClients, overloadRoundTrip, overloadDeadline, overloadWork, overloadCapacity, w.length, w.warmUp)
+		"(the dashed line).",
+		overloadClients, overloadRoundTrip, overloadDeadline, overloadWork, overloadCapacity)
 	t := s.Table("Completed requests per second, with the interrupted ones in parentheses:", head...)
 	server := s.delayed(s.url, overloadRoundTrip)
 	for _, multiple := range []float64{0.5, 1, 2, 3, 5, 10} {
