@@ -1,6 +1,22 @@
 #!/usr/bin/env bash
 # Replaces a Redis or Valkey primary with a replica, without losing a write.
-# See "Planned switchover" in operations.md.
+# See "Planned switchover" in operations.md. Without arguments, the script prints
+# how to pass passwords and TLS options.
+#
+# It needs bash 4.4 and redis-cli 6.2, or later versions, and the date and timeout
+# of GNU coreutils or uutils. Run it close to the servers, because it opens a
+# connection for each command. On the servers, an ACL user needs these rules:
+#
+#   +info +config +client +failover +replicaof +pubsub +multi +exec
+#
+# Write the replica's address as INFO replication on the primary shows it, usually
+# an IP address. The script refuses to switch if any replica or Sentinel does not
+# reply, or if a replica is behind. Repair that server, or remove it as in
+# "Replacing a server" in operations.md.
+#
+# Under Sentinel, the script pauses writes until the old primary is a replica. It
+# also changes three timing settings, which it prints and later restores. After a
+# successful run, follow any warning that it has printed.
 set -uo pipefail
 
 usage() {

@@ -44,10 +44,10 @@ func TestSwitchoverRefusesSecondRun(t *testing.T) {
 }
 
 func TestSwitchoverAsACLUser(t *testing.T) {
-	page, err := os.ReadFile("../../docs/operations.md")
+	script, err := os.ReadFile("../../docs/switchover.sh")
 	require.NoError(t, err)
-	documented := regexp.MustCompile("`([^`\n]*[+]replicaof[^`\n]*)`").FindStringSubmatch(string(page))
-	require.NotNil(t, documented, "the page lists no ACL rules with +replicaof")
+	documented := regexp.MustCompile(`(?m)^# +(.*[+]replicaof.*)$`).FindStringSubmatch(string(script))
+	require.NotNil(t, documented, "the script's comment lists no ACL rules with +replicaof")
 	for _, p := range []procedure{standalone, sentinel} {
 		p.each(t, []redistest.Kind{redistest.Redis7}, func(s *site) {
 			s.env = []string{"REDIS_CLI=redis-cli --user operator", "REDISCLI_AUTH=secret"}
