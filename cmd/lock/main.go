@@ -1,11 +1,3 @@
-// Command lock runs commands under Redis locks, and inspects or breaks locks.
-//
-//	lock run migrate -- ./migrate   run a command on one machine at a time
-//	lock ls 'job:*'                 list the locks in use
-//	lock show migrate               show a lock's holder and waiters
-//	lock break migrate              revoke a lock whose holder is stuck
-//
-// It connects to --url or REDIS_URL. Run "lock help" for details.
 package main
 
 import (

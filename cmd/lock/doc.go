@@ -1,0 +1,68 @@
+// Command lock runs commands under Redis locks, and inspects or breaks locks.
+//
+//	lock run migrate -- ./migrate   run a command on one machine at a time
+//	lock ls 'job:*'                 list the locks in use
+//	lock show migrate               show a lock's holder and waiters
+//	lock break migrate              revoke a lock whose holder is stuck
+//
+// It connects to --url or REDIS_URL. Run "lock help" for the options, and see the [guide] for cron, systemd and
+// containers. The sections below cover what those two leave out.
+//
+// # Connecting
+//
+// With Cluster or Sentinel, the dial and read timeouts depend on --ttl, so that the command can leave a dead server
+// before its lease expires. They are a tenth of the TTL. With Sentinel, they drop to a twentieth once the command has
+// connected. Each is at least 1 s and at most 5 s. The URL options dial_timeout and read_timeout override them.
+//
+// A renewed --cert takes effect without a restart.
+//
+// # Running a command
+//
+// A crash leaves the name locked for the TTL. With -n and --min-hold, the key is first written for up to two minutes,
+// so that it outlasts the retries of other machines. A crash near the start blocks the name for that long.
+//
+// A run that is nested in another of the same name tries once and never waits, because it could be waiting for the
+// outer one. It therefore exits with 75 on a plain lock, and with -s or --permits whenever a writer is waiting or no
+// permit is free. If only the outer of two nested runs has --fence, the command inherits the outer LOCK_FENCE.
+//
+// All runs of a semaphore must pass the same --permits. Change the number while no run holds a permit, or call
+// semaphore.Resize from Go.
+//
+// # Signals
+//
+// If renewals keep failing, SIGTERM comes --grace before the lease would expire. After a SIGTERM, processes that the
+// command leaves behind are stopped without the usual wait. The lock is released once all processes are gone. On
+// Linux without /proc, signals reach only the command's process group.
+//
+// With --single-child and a terminal, ps shows a second process, signal-filter. It detects the signals that were sent
+// to the whole process group, such as Ctrl-C, so that lock run does not repeat them.
+//
+// On Linux the command stays in the caller's process group, as under flock. If it uses "kill 0" or "kill -- -$$", give
+// it a group of its own: "lock run NAME setsid ./job". A signal sent to the shared group, other than by the terminal,
+// can reach the command twice: once directly and once forwarded.
+//
+// # Inspecting and breaking
+//
+// Without --json, lock show also reports a missing majority, or a recent grace period if the lock is free. lock doctor
+// reports the replicas that are up and when the last grace period began, if the Redis user may run INFO and TIME and
+// read the prefix's queue:epoch* keys. It does not mark a missing majority as bad.
+//
+// After a claim is broken, ExtendClaim fails, but the name can stay locked for all of the remaining time. If several
+// permits of a semaphore are held, lock break --now refuses to free one until it has been broken without --now.
+// Breaking a read-write lock does not keep new readers out.
+//
+// # Exit status
+//
+// "lock help" lists the usual statuses. These cases also occur:
+//
+//	69       the lock could not be renewed just before the command was to start
+//	75       the lock became free or got another holder while lock break asked for confirmation
+//	126      the command is not executable
+//	127      the command was not found
+//	128 + N  signal N killed the command
+//	130      the command failed after Ctrl-C
+//
+// With --verbose, -E 0 does not suppress the message that the lock is held.
+//
+// [guide]: https://github.com/lock/lock/blob/main/docs/command.md
+package main
