@@ -9,15 +9,21 @@
 // A span is recorded when it ends. [Telemetry.Hook] adds spans for background
 // commands, such as renewals.
 //
-// The [monitoring guide] lists the metrics, and the [glossary] defines the
-// terms that they use.
+// # Metrics
 //
-// The metrics do not distinguish the readers of a read-write lock from its
-// writers. One call of DoAll or AcquireAll can add several grants and refusals
-// for a name, but only one timeout. The oldest hold counts from a lock's last
-// Resume, and omits a lock that only [lock.Lock.Extend] keeps.
+// The metrics have the same meanings and limits as those of [lockprom], and the
+// [glossary] defines the terms that they use. Their names are:
 //
-// [monitoring guide]: https://github.com/lock/lock/blob/main/docs/monitoring.md
+//	histograms       lock.wait.duration, lock.hold.duration, lock.renewal.slack
+//	current values   lock.held, lock.waiting, lock.oldest_hold, lock.oldest_wait
+//	counters         lock.refusals, lock.wait.timeouts, lock.losses, lock.renewal.failures,
+//	                 lock.release.failures, lock.cleanups, lock.fallbacks, lock.grace_period.hits,
+//	                 lock.restores
+//
+// The label "from" of lockprom is the attribute "lock.from" here, and both "reason"
+// and "cause" are "error.type". The label "result" has no counterpart.
+//
+// [lockprom]: https://pkg.go.dev/github.com/lock/lock/lockprom
 // [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 package lockotel
 

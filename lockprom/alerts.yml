@@ -11,6 +11,7 @@
 # A condition stays true for one range after its cause has ended, so a brief fault
 # could fire an alert long afterwards. An alert with a long range therefore also needs
 # its cause in the last two minutes or, to show that it recurs, ten minutes earlier.
+# A single brief fault thus fires no warning, but faults that recur every few minutes can.
 groups:
   - name: lock
     rules:
@@ -80,6 +81,12 @@ groups:
       - alert: LockWaitsLong
         # The first half fires if more than one call a second, or more than 0.1% of all calls,
         # time out, and there is at least one timeout per 100 grants from a queue or a handoff.
+        # Timeouts must recur at least once a minute: the alert can miss rarer ones, even if
+        # every call times out.
+        #
+        # A very busy or lingering name adds many such grants, and can hide an overloaded name
+        # in its group. Read locks and calls of Once rarely produce such grants, so for them
+        # the threshold of 0.1% alone can fire the alert.
         #
         # The second half finds long waits that succeed. It uses the oldest wait to ignore
         # standby leaders, and waits that are over.

@@ -5,8 +5,43 @@
 //	locker := lock.New(rdb, lock.WithObserver(metrics.Observe))
 //
 // The module includes a Grafana dashboard, dashboard.json, and alerting rules,
-// alerts.yml. The [monitoring guide] describes both, and lists the metrics. The
-// [glossary] defines the terms that the metrics use.
+// alerts.yml. The [monitoring guide] describes both. The [glossary] defines the
+// terms that the metrics use.
+//
+// # Metrics
+//
+//   - lock_wait_seconds is how long a successful acquire took. Its label "from" is a [lock.Origin].
+//   - lock_hold_seconds is how long a lock was held. A claim counts as zero, because the process does not track it.
+//   - lock_held counts the locks that are held now, other than claims, and lock_waiting the callers that wait.
+//   - lock_oldest_hold_seconds and lock_oldest_wait_seconds are how long the oldest current hold and wait have lasted.
+//   - lock_renewal_slack_ratio is the fraction of the TTL that was left when Redis confirmed a renewal. It is normally
+//     two thirds.
+//   - lock_refusals_total counts failed acquires. Its label "reason" is "held" for [lock.ErrHeld], "unknown" for
+//     [lock.ErrUnknown], and "error" for anything else, including a grace period or too few replicas.
+//   - lock_timeouts_total counts calls whose wait for a held lock ran out, as described below.
+//   - lock_losses_total counts lost locks, including losses found while a lease lingered. Its label "cause" is "broken"
+//     after Break, and "deadline" if no renewal was confirmed in time, which includes having too few replicas. It is
+//     "gone" if the key was deleted or replaced, WithMaxHold ended the lock, or the Lock was garbage-collected.
+//   - lock_renewal_failures_total and lock_release_failures_total count the renewals and releases that Redis did not
+//     confirm.
+//   - lock_cleanups_total counts [lock.CleanedUp] events. Its label "result" is "deleted" if Redis confirmed the
+//     delete, and otherwise "expired".
+//   - lock_fallbacks_total, lock_grace_period_hits_total and lock_restores_total count the events [lock.FellBack],
+//     [lock.GracePeriod] and [lock.Restored].
+//
+// # Timeouts
+//
+// A timeout is a call that waits until its deadline or [lock.WithMaxWait], and then fails with ErrHeld but not ErrDone.
+// A cancelled call, as in a shutdown, counts only in these cases:
+//
+//   - Its context belongs to a net/http request and is cancelled without a cause, as when the client disconnects.
+//   - It is cancelled just before its deadline, as when a gRPC client times out.
+//   - The cause is context.DeadlineExceeded, even if another member of an errgroup returned that error.
+//
+// # Limits
+//
+// If the observer falls 10,000 events behind, the library drops events and logs a
+// warning. lock_held and lock_waiting can then be wrong until the process restarts.
 //
 // The metrics do not distinguish the readers of a read-write lock from its
 // writers. One call of DoAll or AcquireAll can add several grants and refusals
@@ -47,7 +82,7 @@ type Option func(*Metrics)
 
 // WithGroup sets a function that maps a lock's name to the "group" label of
 // every metric. For example, f might map "account:42" to "account". Each group
-// has its own time series, so f should return few distinct values: see
+// has up to 116 time series, so f should return few distinct values: see
 // [WithMaxGroups]. By default the label is empty.
 func WithGroup(f func(name string) string) Option {
 	return func(m *Metrics) { m.tracker.groupOf = f }
