@@ -14,17 +14,53 @@
 //		})
 //	}
 //
-// See [Memory] for the faults that a test can simulate. The [glossary] defines
-// the terms that this package uses.
+// Do returns ErrLost even if the job ignores its context, so only the time limit
+// shows that the job stopped. The holder notices the loss at its next renewal, and
+// renewals are about 3 s apart.
+//
+// Run go mod tidy after you import this package. Pass the Locker to your code, or
+// call [lock.SetDefault] if your code uses [lock.Do]. You can keep your production
+// options. See [Memory] for the faults that a test can simulate. The [glossary]
+// defines the terms that this package uses.
+//
+// Under synctest, create the Locker inside the function that you pass to
+// synctest.Test, because its timers belong to that test. Real network connections
+// do not work there. If a test uses a server or [lock.WithLinger], end it with
+// [lock.Locker.Wait], so that no goroutine outlives the test.
+//
+// To find misuse without running your code, use the static checker [lockcheck].
+//
+// # Testing on miniredis
+//
+// This package has no semaphore or read-write lock, so test those on miniredis,
+// where plain locks work too. To simulate a crashed holder of any kind of lock,
+// make a claim and never release it, as the example does. An abandoned Acquire
+// would not do, because the library keeps renewing its lock.
+//
+// miniredis differs from Redis in four ways that affect locks:
+//
+//   - With WithGracePeriod, acquiring fails with [errors.ErrUnsupported]. Add
+//     WithGracePeriod(0) and WithMajority(0) after your production options.
+//   - There are no replicas, so with WithReplicas, Do keeps waiting and the Try
+//     calls return ErrNotReplicated. Add WithReplicas(0).
+//   - FastForward expires keys, but does not move the server's clock, by which
+//     semaphores and read-write locks expire one holder among several. Also call
+//     SetTime with a time that is later by the same amount.
+//   - SetTime stops the server's clock. If it stops inside a fairness window (see
+//     [lock.WithPollers]), as at 23:59:59.999, queued waiters never get the free
+//     lock. Pass SetTime a whole second, which lies in no window.
 //
 // # Testing a Store of your own
 //
-// The package also provides a conformance suite for Store implementations, in
+// To add a back end, implement driver.Store and pass it to [lock.NewWithStore].
+// This package provides a conformance suite for Store implementations, in
 // the manner of testing/slogtest. Describe the Store with a [Backend], and the
 // suite checks that a Locker keeps its guarantees on that Store. [Run] uses
 // real time with generous timeouts. [RunInBubbles] uses the virtual time of
-// testing/synctest.
+// testing/synctest. Run go test -v to see which tests are skipped because the
+// Store lacks an optional feature.
 //
+// [lockcheck]: https://pkg.go.dev/github.com/lock/lock/lockcheck
 // [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 package locktest
 
