@@ -31,12 +31,12 @@ func ExampleLocker() {
 func runBilling(
 	ctx context.Context, locker *lock.Locker, due gocron.JobDefinition, customers []string, bill func(string),
 ) error {
-	locker = locker.With(
+	// A job with another interval needs a variant with another minimum hold.
+	hourly := lockcron.Locker(locker.With(
 		lock.WithMinHold(50*time.Minute),  // most of the time between two runs
 		lock.WithRetryWindow(time.Minute), // retry during an outage instead of skipping the run
-	)
+	))
 	scheduler, err := gocron.NewScheduler(
-		gocron.WithDistributedLocker(lockcron.Locker(locker)),
 		gocron.WithLocation(time.UTC),       // the same in all processes
 		gocron.WithStopTimeout(time.Minute), // longer than any job
 	)
@@ -45,6 +45,7 @@ func runBilling(
 	}
 	for _, customer := range customers {
 		_, err := scheduler.NewJob(due, gocron.NewTask(bill, customer),
+			gocron.WithDistributedJobLocker(hourly),
 			gocron.WithName("bill:"+customer)) // a lock for each customer
 		if err != nil {
 			return errors.Join(err, scheduler.Shutdown())

@@ -15,7 +15,11 @@
 // and note that option's limits. A run is still missed if it is due before the
 // lease of a crashed holder has expired or, with [Campaign], while no process
 // leads. For work that must happen, schedule the job more often and call
-// [lock.Locker.Once] in the job instead of using [Locker].
+// [lock.Locker.Once] in the job instead of using [Locker]. If you name its runs
+// by date, use the date in the schedule's time zone.
+//
+// Under [gocron.WithLimitConcurrentJobs], a run that is retrying counts towards
+// the limit, although its job has not started.
 //
 // gocron skips a run after any error, as if the lock were held. This package
 // therefore logs the error to slog.Default(), once for each skipped run, unless
@@ -36,7 +40,7 @@ import (
 	"github.com/lock/lock"
 )
 
-// Locker adapts l for [gocron.WithDistributedLocker].
+// Locker adapts l for [gocron.WithDistributedJobLocker] or [gocron.WithDistributedLocker].
 //
 // The name of a job is also the name of its lock, so give each job its own with
 // [gocron.WithName]. By default, gocron names a job after its function. Jobs
@@ -51,6 +55,12 @@ import (
 // that, configure l with a [lock.WithMinHold] of most of the time between two
 // runs. The difference between the clocks is too little, because a scheduler can
 // also delay a job, as [gocron.WithLimitConcurrentJobs] does.
+//
+// The minimum hold applies to every job that uses l, so a more frequent job would
+// miss runs. If your jobs have different intervals, give each its own variant of l
+// with WithDistributedJobLocker, as the example does. For a daily job in local
+// time, keep the hold well below 23 hours, which is the length of the day on which
+// the clocks go forward.
 //
 // A job must be due at the same moment in all processes, as a cron expression
 // in one time zone is. An interval job, such as [gocron.DurationJob] or "@every
