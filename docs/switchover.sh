@@ -1,11 +1,10 @@
 #!/usr/bin/env bash
 # Replaces a Redis or Valkey primary with a replica, without losing a write.
-# See "Planned switchover" in operations.md. Without arguments, the script prints
-# how to pass passwords and TLS options.
+# See "Planned switchover" in operations.md.
 #
-# It needs bash 4.4 and redis-cli 6.2, or later versions, and the date and timeout
-# of GNU coreutils or uutils. Run it close to the servers, because it opens a
-# connection for each command. On the servers, an ACL user needs these rules:
+# The script needs bash 4.4 and redis-cli 6.2, or later versions, and the date and timeout
+# of GNU coreutils or uutils. It opens a connection for each command. On the
+# servers, an ACL user needs these rules:
 #
 #   +info +config +client +failover +replicaof +pubsub +multi +exec
 #

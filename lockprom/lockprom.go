@@ -24,8 +24,7 @@
 //     "gone" if the key was deleted or replaced, WithMaxHold ended the lock, or the Lock was garbage-collected.
 //   - lock_renewal_failures_total and lock_release_failures_total count the renewals and releases that Redis did not
 //     confirm.
-//   - lock_cleanups_total counts [lock.CleanedUp] events. Its label "result" is "deleted" if Redis confirmed the
-//     delete, and otherwise "expired".
+//   - lock_cleanups_total counts [lock.CleanedUp] events. Its label "result" is "deleted" or "expired".
 //   - lock_fallbacks_total, lock_grace_period_hits_total and lock_restores_total count the events [lock.FellBack],
 //     [lock.GracePeriod] and [lock.Restored].
 //

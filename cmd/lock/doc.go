@@ -6,20 +6,20 @@
 //	lock break migrate              revoke a lock whose holder is stuck
 //
 // It connects to --url or REDIS_URL. Run "lock help" for the options, and see the [guide] for cron, systemd and
-// containers. The sections below cover what those two leave out.
+// containers.
 //
 // # Connecting
 //
-// With Cluster or Sentinel, the dial and read timeouts depend on --ttl, so that the command can leave a dead server
-// before its lease expires. They are a tenth of the TTL. With Sentinel, they drop to a twentieth once the command has
-// connected. Each is at least 1 s and at most 5 s. The URL options dial_timeout and read_timeout override them.
+// With Cluster or Sentinel, the dial and read timeouts are a tenth of the TTL. With Sentinel, they drop to a
+// twentieth once the command has connected. Each is at least 1 s and at most 5 s. The URL options dial_timeout and
+// read_timeout override them.
 //
 // A renewed --cert takes effect without a restart.
 //
 // # Running a command
 //
-// A crash leaves the name locked for the TTL. With -n and --min-hold, the key is first written for up to two minutes,
-// so that it outlasts the retries of other machines. A crash near the start blocks the name for that long.
+// With -n and --min-hold, the key is first written for up to two minutes, so that it outlasts the retries of other
+// machines. A crash near the start blocks the name for that long.
 //
 // A run that is nested in another of the same name tries once and never waits, because it could be waiting for the
 // outer one. It therefore exits with 75 on a plain lock, and with -s or --permits whenever a writer is waiting or no
@@ -34,8 +34,8 @@
 // command leaves behind are stopped without the usual wait. The lock is released once all processes are gone. On
 // Linux without /proc, signals reach only the command's process group.
 //
-// With --single-child and a terminal, ps shows a second process, signal-filter. It detects the signals that were sent
-// to the whole process group, such as Ctrl-C, so that lock run does not repeat them.
+// With --single-child and a terminal, ps shows a second process, signal-filter, which detects the signals that were
+// sent to the whole process group.
 //
 // On Linux the command stays in the caller's process group, as under flock. If it uses "kill 0" or "kill -- -$$", give
 // it a group of its own: "lock run NAME setsid ./job". A signal sent to the shared group, other than by the terminal,
