@@ -15,7 +15,7 @@ import (
 // can extend or release it. The library does not renew a claim, and does not
 // notify the holder if the claim expires or is lost, so the work must end by
 // Deadline. If the holder crashes, the name stays locked for the whole TTL.
-// Claims and other locks of the same name exclude each other.
+// A claim and [Locker.Do] on the same name exclude each other.
 //
 // Prefer [Locker.Do], unless the lock is meant to expire at a fixed time, or a
 // different request or process has to release it.

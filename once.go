@@ -47,6 +47,9 @@ func (l *Locker) Once(ctx context.Context, name string, keep time.Duration, fn f
 
 // TryOnce is like Once but does not wait. While another caller runs the job,
 // the error matches [ErrHeld] and not [ErrDone].
+//
+// Even with [WithRetryWindow] and [WithMinHold], TryOnce writes its key only for
+// the TTL. An outage that outlasts the key can therefore make the job start twice.
 func (l *Locker) TryOnce(
 	ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error,
 ) error {

@@ -34,7 +34,7 @@
 //   - With lock.WithClockFencing, fences keep increasing after data loss if the
 //     name was granted at most 20 times in any 20 ms. That option's other
 //     limits apply too.
-//   - A semaphore shares no keys with a lock of the same name: its keys start
+//   - A semaphore does not exclude a lock of the same name: its keys start
 //     with the prefix and "semaphore:". In addition to the commands of a lock,
 //     the server must allow HGET, HSET, HDEL, HLEN, HKEYS, HRANDFIELD, DEL,
 //     PTTL, PEXPIRE and TIME.
