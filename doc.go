@@ -81,11 +81,11 @@
 //
 // Within a Locker, the oldest caller that is not late goes next, or else the oldest
 // of all. A caller is late if its context's deadline is close or leaves too little
-// time for its function, but never in the first half of its time. [WithMaxWait] does
-// not affect the order. The Locker estimates a function's time from its recent holds.
-// So after an overload, a stall or work that hangs, calls can keep failing although
-// the name could serve them. Once the cause is gone, they recover within 40 times
-// their timeout.
+// time for its function, but never in the first half of the time that its deadline
+// gave it. [WithMaxWait] does not affect the order. The Locker uses its recent holds
+// to estimate how long a function takes. So after an overload, a stall or work that
+// hangs, calls such as Do can keep failing although the name could serve them. Once
+// the cause is gone, they recover within 40 times their timeout.
 //
 // # Limits
 //

@@ -62,8 +62,9 @@ type core struct {
 // pub/sub connection per client and primary. An attempt that needs a new connection
 // waits up to 1 s for the DNS lookup and the dial, or 3 s with a TLSConfig. It waits
 // up to 6 s for the handshake or a cluster's primary, and 30 s while a Sentinel or
-// cluster client searches for a node. The dial continues until DialTimeout, so a call
-// that waits or has [WithRetryWindow] can still use the connection.
+// cluster client searches for a node. A context deadline can shorten these limits.
+// The dial continues until DialTimeout, so where a plain Try call fails, a call that
+// waits or has [WithRetryWindow] can still use the connection.
 //
 // [production guide]: https://github.com/lock/lock/blob/main/docs/production.md
 // [rules for clients]: https://github.com/lock/lock/blob/main/docs/clients.md#supported-clients
