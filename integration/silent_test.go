@@ -172,7 +172,7 @@ func TestHoldersSurviveSilentMachine(t *testing.T) {
 }
 
 // Thirty processes hold a lock each, at all phases of their renewal cycles, and each has up to ten
-// idle connections in its main pool. With Sentinel, the one that they use fails with the primary.
+// idle connections in its main pool.
 func holdThroughOutage(t *testing.T, r *replicated, begin outage) {
 	const holders, ttl = 30, 10 * time.Second
 	var held []*lock.Lock

@@ -121,7 +121,11 @@ func TestDocumentedTestsExist(t *testing.T) {
 			tests = append(tests, name)
 		}
 	}
-	for file, page := range readFiles(t, ".md") {
+	const mutants = "integration/mutants/mutants.go" // its package comment names tests
+	pages := readFiles(t, ".md")
+	pages[mutants] = readFiles(t, ".go")[mutants]
+	require.NotEmpty(t, pages[mutants])
+	for file, page := range pages {
 		page = blocks.ReplaceAllString(page, "") // Go examples declare their own tests
 		for _, name := range captures(testName, runFlag.ReplaceAllString(page, "")) {
 			if !slices.Contains(tests, name) {

@@ -17,17 +17,20 @@
 //
 // These tests check further safety rules, whether or not a mutant names them:
 //
-//   - An inherited reply counts from the send: TestNextHeadGetsReplyUnderLeaseFromSend
-//   - A command is sent at most once: TestProcessSendsAtMostOnce
-//   - A context's cause is never taken for a reply: TestContextCauseNotMistakenForReply
-//   - An acquire with an unknown outcome is rolled back, for up to a TTL: TestCleanupStopsAfterTTL
-//   - A missing key after an unanswered delete is no loss: TestReleaseOutcome
-//   - Reentry fails at once: TestAcquireRejectsReentry
-//   - A leaked lock is not renewed: TestRenewStopsForLeakedLock
-//   - Fences rise across handoffs: TestHandoffFencesRiseDespiteLostReplies
-//   - An unreplicated grant is not used: TestReplicasGuardEveryWayToTheNextHolder
-//   - A semaphore has no more holders than permits: TestAcquireUnderContentionInVirtualTime
-//   - The keys of a name share a hash slot: FuzzKeysShareSlotAndAreReversible
+//   - A reply that another caller inherits counts from the send (ownedSeries.awaitFlight):
+//     TestNextHeadGetsReplyUnderLeaseFromSend
+//   - A command is sent at most once (Message.NoRetry): TestProcessSendsAtMostOnce
+//   - A context's cause is never taken for a reply (isContextCause): TestContextCauseNotMistakenForReply
+//   - An acquire with an unknown outcome is rolled back, for up to a TTL (attemptSeries.rollBack):
+//     TestCleanupStopsAfterTTL
+//   - A missing key after an unanswered delete is no loss (releaseOutcome): TestReleaseOutcome
+//   - Reentry fails at once (Locker.isHeldBy): TestAcquireRejectsReentry
+//   - A leaked lock is not renewed (lease.Handle): TestRenewStopsForLeakedLock
+//   - Fences rise across handoffs (Grant.HandOff): TestHandoffFencesRiseDespiteLostReplies
+//   - An unreplicated grant is not used (Store.requireReplicas): TestReplicasGuardEveryWayToTheNextHolder
+//   - A semaphore has no more holders than permits (semaphore/lua/storage/lock.lua):
+//     TestAcquireUnderContentionInVirtualTime
+//   - The keys of a name share a hash slot (internal/schema): FuzzKeysShareSlotAndAreReversible
 //
 // To try only the mutants that edit certain files or directories:
 //

@@ -41,10 +41,12 @@ import (
 // Store implements driver.Store.
 //
 // Its commands use only go-redis's public API, and go through the application's
-// own client. A hook may rewrite keys, so a copy of the client without that hook
-// could lock a different key. They are batched by a [transport.Batcher] instead of
-// go-redis's auto-pipelining, so that each keeps its own time limit, and an unsent
-// command can be distinguished from a lost reply.
+// own pools and hooks. A hook may rewrite keys, so a copy of the client without that
+// hook could lock a different key.
+//
+// A [transport.Batcher] is used instead of go-redis's auto-pipelining, so that each
+// command keeps its own time limit, and an unsent command can be distinguished from
+// a lost reply.
 type Store struct {
 	client      *transport.Batcher
 	scripts     *Scripts

@@ -13,8 +13,8 @@
 -- Stored data has no version field. The token shows what wrote a value:
 --
 --   version 8 UUID  a client whose release grants the lock to the next waiter
---   version 4 UUID  an older release, or a client that cannot use the queue; it
---                   only publishes on the release channel
+--   version 4 UUID  an older version, or a client that cannot use the queue; its
+--                   release only publishes on the release channel
 --   anything else   with an owner suffix, a claim, whose release serves the queue;
 --                   without one, a claim or another library, so waiters must poll
 --
