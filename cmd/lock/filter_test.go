@@ -118,6 +118,18 @@ func TestSingleChildGetsEachSignalOnceOnTerminal(t *testing.T) {
 	}
 }
 
+// The command signals its whole group at once, as an early Ctrl-C would. The filter
+// knows a signal for the group's only if it was a member by then.
+func TestSingleChildGetsEarlySignalOnce(t *testing.T) {
+	s := newShortShell(t)
+	s.script("job", `trap 'echo INT >>log' INT; trap 'exit 0' QUIT; kill -INT 0; echo $PPID >parent; `+idle)
+	p := s.start(`exec lock run --single-child j ./job`)
+	require.NoError(t, syscall.Kill(s.pid("parent"), syscall.SIGQUIT))
+	s.await("log", "INT")
+	p.exits(0)
+	require.Equal(t, "INT\n", s.read("log"))
+}
+
 func TestSingleChildCtrlCStopsScript(t *testing.T) {
 	for _, trap := range []string{"-", "'exit 1'"} {
 		t.Run(trap, func(t *testing.T) {

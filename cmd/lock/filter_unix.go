@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"syscall"
+	"time"
 )
 
 // terminalSignals are the forwarded signals that a terminal sends to its whole
@@ -17,6 +18,9 @@ var terminalSignals = []os.Signal{syscall.SIGINT, syscall.SIGQUIT, syscall.SIGWI
 // filterName is the argv[0] that makes this program act as a signalFilter.
 const filterName = "signal-filter"
 
+// filterStartTimeout is how long a job waits for its signalFilter before it runs without one.
+const filterStartTimeout = 5 * time.Second
+
 // signalFilter finds out which terminalSignals were sent to this process alone,
 // which Go does not reveal. It is a second process in the same group: a signal
 // that it has received too was sent to the group.
@@ -25,12 +29,13 @@ const filterName = "signal-filter"
 // terminal from the rest of a pipeline, and hide Ctrl-C from a calling script.
 type signalFilter struct {
 	cmd     *exec.Cmd
-	queries io.Writer           // nil unless the process was started
+	queries io.Writer           // nil unless the process is ready
 	direct  chan syscall.Signal // the submitted signals that the group has not received
 }
 
-// start starts the process, if Linux's /proc is available. Call it before
-// startJob, so that the process does not count as a part of the job.
+// start starts the process, if Linux's /proc is available, and waits until it has joined
+// the group. Call it before startJob, so that the process does not count as a part of
+// the job, and sees every signal that the job gets from the terminal.
 func (f *signalFilter) start() {
 	c := &exec.Cmd{Path: "/proc/self/exe", Args: []string{filterName}, Env: []string{}}
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // until it can survive this group's signals
@@ -38,11 +43,23 @@ func (f *signalFilter) start() {
 	if err != nil {
 		return
 	}
-	replies, err := c.StdoutPipe()
-	if err != nil || c.Start() != nil {
+	replies, stdout, err := os.Pipe()
+	if err != nil {
 		return
 	}
-	f.cmd, f.queries, f.direct = c, queries, make(chan syscall.Signal)
+	c.Stdout = stdout
+	err = c.Start()
+	_ = stdout.Close()
+	if err != nil {
+		return
+	}
+	f.cmd = c
+	_ = replies.SetReadDeadline(time.Now().Add(filterStartTimeout))
+	if _, err := replies.Read(make([]byte, 1)); err != nil {
+		return
+	}
+	_ = replies.SetReadDeadline(time.Time{})
+	f.queries, f.direct = queries, make(chan syscall.Signal)
 	go eachSignal(replies, func(sig syscall.Signal) { f.direct <- sig })
 }
 
@@ -79,6 +96,7 @@ func init() {
 	if group, err := syscall.Getpgid(os.Getppid()); err != nil || group == 0 || syscall.Setpgid(0, group) != nil {
 		os.Exit(exitFailure)
 	}
+	_, _ = os.Stdout.Write([]byte{0}) // ready
 	eachSignal(os.Stdin, func(sig syscall.Signal) {
 		flushSignals()
 		select {

@@ -49,13 +49,16 @@ func supervise(ctx context.Context, lk *lock.Lock, o *options, argv []string) (s
 	notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGABRT,
 		syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
 	defer signal.Ignore(syscall.SIGTTOU) // or a write under "stty tostop" would spin
-	if ctx.Err() != nil {
-		return 0, false, context.Cause(ctx)
-	}
 	var filter signalFilter
 	if o.singleChild && foregroundGroup() != -1 {
 		filter.start()
 		defer filter.stop()
+	}
+	switch {
+	case ctx.Err() != nil:
+		return 0, false, context.Cause(ctx)
+	case !lk.Valid():
+		return 0, false, exitf(exitLost, "command not started: %v", context.Cause(lk.Context()))
 	}
 	j, err := startJob(argv, o.environment(lk))
 	if err != nil {
