@@ -2,12 +2,14 @@ package lock_test
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -15,6 +17,7 @@ import (
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/redlock"
 )
 
 // These tests cover the key and the first lease of a Try call that has a retry window
@@ -192,4 +195,21 @@ func TestScheduledJobWarnsOnceOfWindowThatReachesMinHold(t *testing.T) {
 			require.Equal(t, want, strings.Count(log.String(), "keep WithRetryWindow well below WithMinHold"))
 		})
 	}
+}
+
+func TestScheduledJobDoesNotDelayWaitForRedlockNodeThatIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var nodes []redis.UniversalClient
+		for i := range 3 {
+			w := testenv.NewWorld(t, true)
+			nodes = append(nodes, w.Proxy.Client(t, func(o *redis.Options) { o.Addr = fmt.Sprint("node:", i) }))
+			if i == 0 {
+				w.Proxy.RefuseAll()
+			}
+		}
+		l, began := scheduled(redlock.New(nodes)), time.Now()
+		testenv.Release(t, tryJob(t, l))
+		require.NoError(t, l.Wait(t.Context()))
+		require.Less(t, time.Since(began), testenv.TTL+2*time.Second)
+	})
 }

@@ -15,7 +15,7 @@ type Durability struct {
 	// period starts when the Store notices that the server may have lost keys.
 	// During the period, Acquire fails with a [*GracePeriodError], and Renew
 	// may write a lost key again. No lease is trusted for longer than Grace, and no
-	// renewal has a longer TTL. The acquire and the release of a scheduled job may: see
+	// renewal has a longer TTL. The acquire of a scheduled job may: see
 	// lock.WithRetryWindow.
 	Grace time.Duration
 

@@ -126,7 +126,7 @@ type Lease struct {
 	deadline     time.Time     // the lease must not be trusted from this time on
 	suspended    time.Duration // Instant.Suspended of the command that set deadline
 	latestExpiry time.Time     // when the key expires if all commands took effect
-	extended     bool          // the key may outlast Terms.TTL, as after Extend
+	extended     bool          // Extend was called: the key may outlast Terms.TTL
 	unreported   bool          // lost, and TakeLoss has not returned the loss yet
 
 	failures   uint8 // consecutive failed renewals
@@ -147,7 +147,6 @@ func New(schedule *Schedule, t *Acquired) *Lease {
 	ttl, keyTTL := cmp.Or(t.TTL, t.Terms.TTL), cmp.Or(t.KeyTTL, t.Terms.TTL)
 	l.deadline = t.Sent.Time.Add(ttl - Drift(ttl))
 	l.latestExpiry = time.Now().Add(keyTTL) // the network may have delayed the command
-	l.extended = keyTTL > t.Terms.TTL
 	l.first = Grant{Lease: l, Fence: t.Fence - t.Reserved}
 	l.holder = &l.first
 	l.streak = newStreak(t)
@@ -341,7 +340,9 @@ func (l *Lease) LatestExpiry() time.Time {
 	return l.latestExpiry
 }
 
-// MaxRemaining returns how long the key may last from now.
+// MaxRemaining returns how long the key may last from now. It ignores Acquired.KeyTTL,
+// which ends within the minimum hold: such a key blocks nobody on a minority of Redlock's
+// nodes, so the release need not wait that long for a node that is down.
 func (l *Lease) MaxRemaining() time.Duration {
 	l.mu.Lock()
 	defer l.unlock()
