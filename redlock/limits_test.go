@@ -128,6 +128,7 @@ func TestInFlightLimitCoversSubscriptions(t *testing.T) {
 		wg.Wait()
 		heal(links)
 		require.NoError(t, cmp.Or(errs...), "the healthy nodes are a quorum")
+		require.Positive(t, most)
 		require.LessOrEqual(t, most, redlock.MaxUnresponsive+8)
 	})
 }

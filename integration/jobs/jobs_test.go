@@ -8,7 +8,7 @@
 //   - A process that has exited blocks the name for twice the window, or for the TTL
 //     if that is longer.
 //
-// The calls whose key has only the TTL meet only short faults.
+// TryOnce, whose key has only the TTL, meets only short faults.
 //
 // A seed decides the scenario. The library's jitter and the order of simultaneous
 // events differ between runs, so repeat a seed to reproduce a failure:
@@ -93,9 +93,9 @@ func (s scenario) check(t *testing.T, i int, got tick) {
 	switch {
 	case got.starts > 1:
 		t.Errorf("tick %d started %d times: %+v", i, got.starts, s)
-	case !s.mustComplete(s.faults[i]):
-	case got.starts == 0:
+	case got.starts == 0 && s.mustStart(s.faults[i]):
 		t.Errorf("tick %d was skipped, with the errors %v: %+v", i, got.failures, s)
+	case !s.mustComplete(s.faults[i]):
 	case got.completions == 0:
 		t.Errorf("tick %d was stopped: %+v", i, s)
 	case len(got.failures) > 0:
@@ -103,12 +103,24 @@ func (s scenario) check(t *testing.T, i int, got tick) {
 	}
 }
 
-// mustComplete reports whether the job must run to its end despite f. A strict
-// Locker's lease lasts only for the TTL, so a longer outage may stop its job.
+// mustStart reports whether some process must start the job despite f.
+func (s scenario) mustStart(f fault) bool {
+	end := f.offset + f.lasts
+	switch {
+	case f.lasts <= shortFault, s.kind == quorum && f.nodes == 1:
+		return true
+	case s.kind == quorum && s.call == tryClaim:
+		return false // it begins as a lease of the TTL, and afterwards takes its own key for another's
+	case f.kind == restart:
+		end += ttl + 2*time.Second // the grace period begins at the next retry
+	}
+	return end <= s.window
+}
+
+// mustComplete reports whether the job must also run to its end. A strict Locker's
+// lease lasts only for the TTL, so a longer outage may stop its job.
 func (s scenario) mustComplete(f fault) bool {
-	minority := s.kind == quorum && f.nodes == 1
-	endsInWindow := f.offset+f.lasts <= s.window
-	return f.lasts <= shortFault || minority || s.durability == basic && endsInWindow
+	return s.mustStart(f) && (s.durability == basic || f.lasts <= shortFault)
 }
 
 // A tally counts ticks by their result, for the log.

@@ -106,18 +106,11 @@ func newScenario(seed uint64) scenario {
 		s.skews[i] = between(r, 0, maxSkew)
 	}
 	longest := s.newOutage
-	if s.keyHasOnlyTTL() {
+	if s.call == tryOnce { // it has no minimum hold, so its key lasts only for the TTL
 		longest = s.newShortFault
 	}
 	s.faults = []fault{s.newShortFault(r), longest(r), pick(r, s.newShortFault, longest)(r)}
 	return s
-}
-
-// keyHasOnlyTTL reports whether the call writes its key for the TTL, and so survives only
-// the faults that the TTL covers. TryOnce has no minimum hold, and a claim on Redlock
-// begins as a lease of the TTL.
-func (s scenario) keyHasOnlyTTL() bool {
-	return s.call == tryOnce || s.call == tryClaim && s.kind == quorum
 }
 
 // newShortFault returns a fault that begins before the tick or during a call.
