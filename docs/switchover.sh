@@ -3,8 +3,8 @@
 # See "Planned switchover" in operations.md.
 #
 # The script needs bash 4.4 and redis-cli 6.2, or later versions, and the date and timeout
-# of GNU coreutils or uutils. It opens a connection for each command. On the
-# servers, an ACL user needs these rules:
+# of GNU coreutils or uutils. Run it close to the servers, because it opens a
+# connection for each command. On the servers, an ACL user needs these rules:
 #
 #   +info +config +client +failover +replicaof +pubsub +multi +exec
 #

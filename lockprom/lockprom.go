@@ -21,7 +21,8 @@
 //   - lock_timeouts_total counts calls whose wait for a held lock ran out, as described below.
 //   - lock_losses_total counts lost locks, including losses found while a lease lingered. Its label "cause" is "broken"
 //     after Break, and "deadline" if no renewal was confirmed in time, which includes having too few replicas. It is
-//     "gone" if the key was deleted or replaced, WithMaxHold ended the lock, or the Lock was garbage-collected.
+//     "gone" if the key was deleted or replaced, WithMaxHold ended the lock, or the Lock was garbage-collected without
+//     a release.
 //   - lock_renewal_failures_total and lock_release_failures_total count the renewals and releases that Redis did not
 //     confirm.
 //   - lock_cleanups_total counts [lock.CleanedUp] events. Its label "result" is "deleted" or "expired".
@@ -30,8 +31,8 @@
 //
 // # Timeouts
 //
-// A timeout is a call that waits until its deadline or [lock.WithMaxWait], and then fails with ErrHeld but not ErrDone.
-// A cancelled call, as in a shutdown, counts only in these cases:
+// A timeout is a call that waits for a held lock until its deadline or [lock.WithMaxWait], and then fails with ErrHeld
+// but not ErrDone. A cancelled call, as in a shutdown, counts only in these cases:
 //
 //   - Its context belongs to a net/http request and is cancelled without a cause, as when the client disconnects.
 //   - It is cancelled just before its deadline, as when a gRPC client times out.

@@ -18,8 +18,8 @@
 //
 // # Running a command
 //
-// With -n and --min-hold, the key is first written for up to two minutes, so that it outlasts the retries of other
-// machines. A crash near the start blocks the name for that long.
+// With -n and --min-hold, the key is first written for up to two minutes, or for --ttl if that is longer, so that
+// it outlasts the retries of other machines. A crash near the start blocks the name for that long.
 //
 // A run that is nested in another of the same name tries once and never waits, because it could be waiting for the
 // outer one. It therefore exits with 75 on a plain lock, and with -s or --permits whenever a writer is waiting or no
@@ -30,9 +30,12 @@
 //
 // # Signals
 //
-// If renewals keep failing, SIGTERM comes --grace before the lease would expire. After a SIGTERM, processes that the
-// command leaves behind are stopped without the usual wait. The lock is released once all processes are gone. On
-// Linux without /proc, signals reach only the command's process group.
+// The command's processes get SIGTERM when --max-hold passes, or when the lock is broken or cannot be renewed. If
+// renewals keep failing, it comes --grace before the lease would expire. SIGKILL follows after --grace, or sooner if
+// the lease would expire.
+//
+// After a SIGTERM, processes that the command leaves behind are stopped without the usual wait. The lock is released
+// once all processes are gone. On Linux without /proc, signals reach only the command's process group.
 //
 // With --single-child and a terminal, ps shows a second process, signal-filter, which detects the signals that were
 // sent to the whole process group.
@@ -44,12 +47,10 @@
 // # Inspecting and breaking
 //
 // Without --json, lock show also reports a missing majority, or a recent grace period if the lock is free. lock doctor
-// reports the replicas that are up and when the last grace period began, if the Redis user may run INFO and TIME and
-// read the prefix's queue:epoch* keys. It does not mark a missing majority as bad.
+// does not mark a missing majority as bad.
 //
 // After a claim is broken, ExtendClaim fails, but the name can stay locked for all of the remaining time. If several
 // permits of a semaphore are held, lock break --now refuses to free one until it has been broken without --now.
-// Breaking a read-write lock does not keep new readers out.
 //
 // # Exit status
 //
@@ -62,7 +63,8 @@
 //	128 + N  signal N killed the command
 //	130      the command failed after Ctrl-C
 //
-// With --verbose, -E 0 does not suppress the message that the lock is held.
+// -E does not replace 76, because during a grace period the job may not be running anywhere. With --verbose, -E 0 does
+// not suppress the message that the lock is held.
 //
 // [guide]: https://github.com/lock/lock/blob/main/docs/command.md
 package main
