@@ -78,8 +78,8 @@ func (f Fence) Get(ctx context.Context, rdb redis.UniversalClient, key string) *
 //
 // The error is an [*Error]. It matches [ErrStale] if the write was refused,
 // [ErrNoFence] if f is zero, and [ErrUnknown] if no reply came. After
-// ErrUnknown it is safe to retry with the same value. The unanswered write may
-// still happen later, but never after a read or write with a higher fence. Set
+// ErrUnknown it is safe to retry, but only with the same value. The unanswered write
+// may still happen later, though never after a read or write with a higher fence. Set
 // panics on the clients that [New] refuses.
 //
 // [fencing guide]: https://github.com/lock/lock/blob/main/docs/fencing.md

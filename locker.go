@@ -141,7 +141,7 @@ func (l *Locker) warnOfLongWindow(name string) {
 // that background deletes can finish, and at the end of a test.
 //
 // After the last call and the last release, Wait returns within a second plus
-// the TTL. If Redis does not reply and a key was written for longer, that time
+// the TTL. If a command for a longer key got no reply, that key's time
 // applies instead: see [Lock.Extend], [Locker.Claim] and [WithRetryWindow].
 // Without Wait, the pub/sub connection stays open for two more seconds.
 //

@@ -214,8 +214,9 @@ func WithMaxWait(d time.Duration) Option {
 // The first lease lasts for the TTL even if d is shorter. The limit does not
 // apply to [Lock.Extend].
 //
-// The next holder can start almost as soon as the context is cancelled. So also
-// give the work a shorter timeout, which leaves it time to stop.
+// The next holder can start almost as soon as the context is cancelled, unless
+// [WithMinHold] keeps the name locked. So also give the work a shorter timeout,
+// which leaves it time to stop.
 func WithMaxHold(d time.Duration) Option {
 	return func(o *options) { o.maxHold = d }
 }
