@@ -34,8 +34,8 @@ func newDocServer(rdb *redis.Client, addr string) *docServer {
 }
 
 // open returns either the document or the address of the server that owns it.
-// Forwarded requests call it too, because that address may be stale. After an
-// error, the client should retry.
+// Forwarded requests call it too, because that address may be stale, but must
+// not be forwarded again. After an error, the client should retry.
 func (s *docServer) open(ctx context.Context, name string) (doc *document, owner string, err error) {
 	s.mu.Lock()
 	doc = s.docs[name]
