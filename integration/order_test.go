@@ -23,6 +23,9 @@ var (
 	orderServerFaults = []string{"server stopped, for less than a TTL", "SCRIPT FLUSH"}
 )
 
+// For a much longer run than in the check "faults":
+//
+//	go -C integration test -v -timeout 0 . -run TestQueueOrderUnderFaults -order 30m
 func TestQueueOrderUnderFaults(t *testing.T) {
 	const processes = 8
 	w := newWorld(t, worker.Config{

@@ -163,6 +163,12 @@ func openIdle(t *testing.T, rdb redis.UniversalClient, n int) {
 	busy.Wait()
 }
 
+// With Sentinel, the Sentinel that the clients are using fails with the primary. Ten
+// clients then ask for a free lock. The figures of docs/reliability.md come from:
+//
+//	go -C integration test . -v -run HoldersSurviveSilentMachine
+//
+// For the default settings, add -default-clients, which makes the test fail.
 func TestHoldersSurviveSilentMachine(t *testing.T) {
 	for name, start := range topologies {
 		for state, begin := range outages {

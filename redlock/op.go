@@ -8,6 +8,12 @@ import (
 	"github.com/lock/lock/driver"
 )
 
+// To audit this package, read the voting in op.go, vote.go and count.go, and then
+// acquire.go, renew.go, release.go and fence.go. token.go restores a lost token, and
+// identity.go detects a server that is listed twice. survey.go chooses the node on
+// which waiters queue, queue.go waits in that node's queue, and subscribe.go listens
+// for releases on all nodes.
+
 // request holds the arguments of any operation, so that all share the voting
 // code. Each uses only some fields. Package driver documents them.
 type request struct {

@@ -21,10 +21,11 @@
 // With -n and --min-hold, the key is first written for up to two minutes, or for --ttl if that is longer, so that
 // it outlasts the retries of other machines. A crash near the start blocks the name for that long.
 //
-// A run that is nested in another of the same name tries once and never waits, because it could be waiting for the
+// Do not nest runs of one name. The inner run tries once and never waits, because it could be waiting for the
 // outer one. It therefore exits with 75 on a plain lock, and with -s or --permits whenever a writer is waiting or no
 // permit is free. If only the outer of two nested runs has --fence, the command inherits the outer LOCK_FENCE.
 //
+// A semaphore does not exclude a plain lock or a read-write lock of the same name.
 // All runs of a semaphore must pass the same --permits. Change the number while no run holds a permit, or call
 // semaphore.Resize from Go.
 //
@@ -43,6 +44,29 @@
 // On Linux the command stays in the caller's process group, as under flock. If it uses "kill 0" or "kill -- -$$", give
 // it a group of its own: "lock run NAME setsid ./job". A signal sent to the shared group, other than by the terminal,
 // can reach the command twice: once directly and once forwarded.
+//
+// # Under systemd
+//
+// The unit in the [guide] has these reasons for its settings:
+//
+//   - After systemctl stop, the status is 130 if lock run was still waiting, and 143 if SIGTERM killed the command.
+//   - lock run exits if it loses the lock, or gets SIGHUP while it waits. Without Restart=always, each such exit could
+//     leave one machine fewer to run the service.
+//   - After=network.target keeps the network up during a shutdown, so that lock run can renew the lock while the
+//     service stops, and then release it.
+//
+// systemd starts a service with SIGPIPE ignored, but the command does not inherit that from lock run.
+//
+// # Differences from flock
+//
+//   - Leftover processes keep the lock only for --grace, and are then stopped.
+//   - SIGTERM and SIGHUP would kill only flock itself. lock run forwards them, and holds the lock until the command
+//     exits.
+//   - The command resumes after Ctrl-Z.
+//   - -c runs /bin/sh instead of $SHELL, so bash's syntax, such as "&>log", may not work.
+//   - --wait 0 waits without a limit. To give up at once, use -n.
+//   - There is no form that locks a file descriptor, as "flock 9" does for the rest of the calling script. Move those
+//     lines into a script of their own, or pass them to -c.
 //
 // # Inspecting and breaking
 //

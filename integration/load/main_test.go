@@ -1,6 +1,8 @@
 // Package load_test tests many held locks, many waiters and many cycles against a real
-// server with faults. The default sizes suit every test run; -full selects the documented
-// ones.
+// server with faults. The default sizes suit every test run; -full selects 100,000 locks,
+// 10,000 waiters and a million cycles, and takes hours:
+//
+//	go -C integration test -v -timeout 0 ./load -full
 package load_test
 
 import (

@@ -3,6 +3,28 @@
 //
 // Two rules hold for every possible lock name. All keys that one script uses
 // are in the same cluster slot (slot.go), and two names never share a key.
+//
+// # Keys with braces and custom keys
+//
+// docs/protocol.md lists the usual keys for the prefix P, the name N and the lock
+// key K. If K contains braces that do not come from a hash tag in the prefix, the
+// queue is <P>queue:{<T>}:<N> and the fence counter is <P>fence:{<T>}:<N>. T is the
+// first of these that applies:
+//
+//  1. the hash tag of K, if it has one;
+//  2. K itself, if it contains no "}";
+//  3. the smallest decimal number that hashes to the same slot as K.
+//
+// The name of the grant channel is stored in the queue entry, so any unique name in
+// that slot works.
+//
+// If a key from WithKey has the default form, it is split at its first "lock:" into
+// a prefix and a name, and the usual rules apply. For any other such key, the queue
+// and the counter are its siblings of kind "queue" and "fence". A sibling of K is:
+//
+//	<K>:<kind>         if K has a hash tag
+//	<K>:<kind>:{<T>}   if K has no "{"
+//	<kind>:{<T>}:<K>:  if K has a "{", but no hash tag
 package schema
 
 import (

@@ -1,3 +1,23 @@
+-- A client with a grace period follows these rules:
+--
+--   - Pass the epoch key and the period to every call of acquire.lua and enter.lua.
+--     Never acquire with SET NX.
+--   - If a renewal or a release replies 0 before your deadline, repeat it with the
+--     optional key and arguments that restore the lock key. Semaphores and
+--     read-write locks restore nothing, so there the lease is lost.
+--   - Never rely on a lease for longer than the period. An acquire may write its
+--     key for longer, but a renewal must not.
+--
+-- A client that requires replicas sends WAIT after each acquire and each renewal, on
+-- the same connection. If WAIT reports too few replicas, it ignores that renewal, or
+-- releases the token that it has just acquired.
+--
+-- A client that requires a majority does both, and waits for half the number of
+-- servers, rounded down. It also passes the majority key and the number of servers.
+--
+-- A release checks neither the epoch nor the replicas. So a client with any of these
+-- features must confirm every grant message with enter.lua.
+
 --@include epoch.lua
 
 -- Returns the reply that refuses an acquire during a grace period, or nil:

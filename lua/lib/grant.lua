@@ -12,6 +12,17 @@
 -- granted its whole TTL. An older one may have gone silent, so its grant is
 -- short, and it confirms the grant with enter.lua before it runs. The age comes
 -- from two clocks, but their skew only chooses between these two safe paths.
+--
+-- A client that trusts a grant message counts the deadline from the time at which
+-- it sent the last command that found its entry in the queue. It must never count
+-- from the arrival of the message, which may have been delayed. It must still
+-- confirm the grant with enter.lua in each of these cases:
+--
+--   - The grant is for less than its TTL.
+--   - The message lacks the "+".
+--   - A quarter of the grant or less remains.
+--   - So much time has passed between two checks that a whole grant could have
+--     begun and expired.
 
 --@include counter.lua
 --@include publish.lua
