@@ -22,7 +22,8 @@ import (
 // A caller's token may be used again, so a delayed delete could end a
 // later claim. The wait queue and the rollbacks rely on such deletes, and so never
 // see that token. The caller waits under a random one, and then transfers the key
-// as Resume does. model/claim.pml shows what fails without each rule.
+// as Resume does, with lua/acquire.lua. model/claim.pml shows what fails without
+// each rule.
 type claimer struct {
 	*core
 	req        coordinator.Request // for the wait under a random token

@@ -23,7 +23,7 @@
 -- Replies:
 --   fence           acquired; the last fence reserved, "0" without fencing
 --   {fence}         the token already held the lock; the holder's last fence
---   "need counter"  repeat with key 3 (see lib/grant.lua)
+--   "need counter"  not acquired; repeat with key 3 (see lib/grant.lua)
 --   {"grace", ms}   refused; see lib/grace.lua
 --   "no majority"   refused; see lib/grace.lua
 --   {ms, holder, position, kind, subscription}  not acquired:

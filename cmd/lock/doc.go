@@ -47,9 +47,10 @@
 //
 // # Under systemd
 //
-// The unit in the [guide] has these reasons for its settings:
+// These are the reasons for the settings of the unit in the [guide]:
 //
 //   - After systemctl stop, the status is 130 if lock run was still waiting, and 143 if SIGTERM killed the command.
+//     SuccessExitStatus makes both count as a clean stop.
 //   - lock run exits if it loses the lock, or gets SIGHUP while it waits. Without Restart=always, each such exit could
 //     leave one machine fewer to run the service.
 //   - After=network.target keeps the network up during a shutdown, so that lock run can renew the lock while the

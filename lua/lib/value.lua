@@ -3,7 +3,7 @@
 --   <token>[<mark>][ <acquired> <owner>][\n<reason>]
 --
 --   mark      ":broken" (Break), ":done" (Once) or ":kept" (WithMinHold)
---   acquired  seconds since 1970
+--   acquired  the time of the grant, in seconds since 1970
 --   owner     the text of WithOwner
 --   reason    why the lock was broken
 --

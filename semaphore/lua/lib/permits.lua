@@ -19,8 +19,8 @@
 --
 -- Every token must have exactly 36 bytes, and pass_each.lua is not supported. With
 -- a custom key, the queue is the sibling of kind "places" of the usual queue key:
--- see internal/schema/keys.go. A holder finds its index, which renew.lua may need, in the
--- last three digits of its fence.
+-- see internal/schema/keys.go. A holder finds its index, which renew.lua may need,
+-- in the last three digits of its fence.
 --
 -- The parameter sem is the table that load_semaphore returns.
 
