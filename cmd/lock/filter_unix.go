@@ -34,7 +34,7 @@ type signalFilter struct {
 }
 
 // start starts the process, if Linux's /proc is available, and waits until it has joined
-// the group. Call it before startJob, so that the process does not count as a part of
+// the group. Call it before newJob, so that the process does not count as a part of
 // the job, and sees every signal that the job gets from the terminal.
 func (f *signalFilter) start() {
 	c := &exec.Cmd{Path: "/proc/self/exe", Args: []string{filterName}, Env: []string{}}

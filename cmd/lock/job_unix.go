@@ -41,14 +41,20 @@ type processTree interface {
 // trackDescendants is false only in tests of the process group fallback.
 var trackDescendants = true
 
-// startJob starts a command the way a shell does.
-func startJob(argv, env []string) (*job, error) {
-	j, attr := new(job), new(syscall.SysProcAttr)
+// newJob returns a job that excludes the current children of this process. Finding
+// those takes time, so check for an interruption between newJob and start.
+func newJob() *job {
+	if !trackDescendants {
+		return new(job)
+	}
+	return &job{tree: newProcessTree()}
+}
+
+// start starts a command the way a shell does.
+func (j *job) start(argv, env []string) error {
+	attr := new(syscall.SysProcAttr)
 	runtime.LockOSThread() // the parent-death signal is tied to the thread
 	killWithParent(attr)
-	if trackDescendants {
-		j.tree = newProcessTree()
-	}
 	if j.tree == nil {
 		attr.Setpgid = true
 		// In a pipeline, another command may need the terminal.
@@ -68,19 +74,19 @@ func startJob(argv, env []string) (*job, error) {
 	}
 	if err == nil {
 		j.pid = c.Process.Pid
-		return j, nil
+		return nil
 	}
 	if attr.Foreground {
 		setForegroundGroup(syscall.Getpgrp())
 	}
 	if errors.Is(err, os.ErrPermission) {
-		return nil, exitf(exitNotExecutable, "%v", err)
+		return exitf(exitNotExecutable, "%v", err)
 	}
 	if _, missing := os.Stat(c.Path); c.Err == nil && missing == nil && errors.Is(err, os.ErrNotExist) {
-		return nil, exitf(exitNotFound,
+		return exitf(exitNotFound,
 			"%s exists, but its interpreter does not; check its #! line, also for a carriage return", c.Path)
 	}
-	return nil, exitf(exitNotFound, "%v", err)
+	return exitf(exitNotFound, "%v", err)
 }
 
 // signal sends signals to all processes of the job. Errors are ignored: a

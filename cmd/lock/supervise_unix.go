@@ -54,14 +54,14 @@ func supervise(ctx context.Context, lk *lock.Lock, o *options, argv []string) (s
 		filter.start()
 		defer filter.stop()
 	}
+	j := newJob()
 	switch {
 	case ctx.Err() != nil:
 		return 0, false, context.Cause(ctx)
 	case !lk.Valid():
 		return 0, false, exitf(exitLost, "command not started: %v", context.Cause(lk.Context()))
 	}
-	j, err := startJob(argv, o.environment(lk))
-	if err != nil {
+	if err := j.start(argv, o.environment(lk)); err != nil {
 		return 0, false, err
 	}
 	s := &supervisor{
