@@ -42,6 +42,8 @@ func isolate(t *testing.T) string {
 	t.Setenv("GOMODCACHE", cache)
 	t.Setenv("GOFLAGS", "-modcacherw "+os.Getenv("GOFLAGS"))
 	t.Setenv("GOSUMDB", "off")
+	// Go's index of packages assumes that a version never changes, but an unpublished tag can move.
+	t.Setenv("GODEBUG", "goindex=0")
 	t.Setenv("GIT_ALLOW_PROTOCOL", "file")
 	return cache
 }
