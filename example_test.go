@@ -267,24 +267,25 @@ func ExampleLocker_Once() {
 	defer stop()
 	locker := lock.New(rdb, lock.WithMaxWait(5*time.Second))
 
-	// A message that was delivered twice, maybe to two processes.
+	// Two requests, maybe in two processes, need the same PDF. After a fault it may
+	// be rendered twice, which only wastes work.
 	for range 2 {
 		err := locker.Once(context.Background(), "invoice:42", 24*time.Hour, func(ctx context.Context) error {
-			fmt.Println("sending the invoice")
+			fmt.Println("rendering the invoice")
 			return nil
 		})
 		switch {
 		case errors.Is(err, lock.ErrDone):
-			fmt.Println("it was sent before")
+			fmt.Println("it was rendered before")
 		case errors.Is(err, lock.ErrNotMarked):
-			fmt.Println("it was sent, but may be sent again:", err)
+			fmt.Println("it was rendered, but may be rendered again:", err)
 		case err != nil: // Once does not retry
-			fmt.Println("have the message delivered again:", err)
+			fmt.Println("try again later:", err)
 		}
 	}
 	// Output:
-	// sending the invoice
-	// it was sent before
+	// rendering the invoice
+	// it was rendered before
 }
 
 // Many callers miss a cache at once, and one of them rebuilds the entry. With Do

@@ -25,15 +25,16 @@ import (
 // both refuse older holders. So a holder can read a value, change it and write
 // it back without losing an update, as long as every writer uses Get and Set:
 //
-//	balance, err := fence.Get(ctx, rdb, "balance").Int()
+//	n, err := fence.Get(ctx, rdb, "counter").Int()
 //	if err != nil && err != redis.Nil {
 //		return err
 //	}
-//	return fence.Set(ctx, rdb, "balance", balance+10)
+//	return fence.Set(ctx, rdb, "counter", n+1)
 //
-// Get records f at the same second key as Set, even if key does not exist, and
-// the limits of Set apply. Because it writes, Get never reads from a replica or
-// a client-side cache, and it fails on a server that is out of memory.
+// Get records f at the same second key as Set, even if key does not exist. Set's
+// comment says which data the two calls suit, and gives their limits. Because it
+// writes, Get never reads from a replica or a client-side cache, and it fails on a
+// server that is out of memory.
 //
 // If key does not exist, the result's error is [redis.Nil] itself. Any other
 // error is as for Set, and does not match redis.Nil. A key that holds another
@@ -61,6 +62,10 @@ func (f Fence) Get(ctx context.Context, rdb redis.UniversalClient, key string) *
 // also concurrently. value can be of any type that go-redis accepts. Set copies
 // it, so the caller may reuse it after any result.
 //
+// Get and Set are for a bounded set of keys that do not expire, where each update
+// writes one key. A crash between two writes leaves only the first. For other data,
+// such as the two balances of a transfer, use a [transaction].
+//
 // If value depends on the key's previous value, read that with Get. Both have
 // two limits:
 //
@@ -71,17 +76,24 @@ func (f Fence) Get(ctx context.Context, rdb redis.UniversalClient, key string) *
 // The highest fence seen is stored at a second key in the same cluster slot:
 // key+":fenced", followed by ":{key}" if key has no hash tag. If key has braces
 // that form no tag, the second key starts with "fenced:" or has a numeric tag.
-// It has no TTL, and deleting it lets stale holders write again.
+// It has no TTL, so it outlives key, and deleting it lets stale holders write again.
+// A pattern for your own keys, such as "balance:*", matches their second keys too.
 //
 // Calls that exceed the library's share of a busy pool queue inside the process,
 // where they can miss their deadlines and delay lock calls on the same client.
 //
 // The error is an [*Error]. It matches [ErrStale] if the write was refused,
-// [ErrNoFence] if f is zero, and [ErrUnknown] if no reply came. After
-// ErrUnknown it is safe to retry, but only with the same value. The unanswered write
-// may still happen later, though never after a read or write with a higher fence. Set
-// panics on the clients that [New] refuses.
+// [ErrNoFence] if f is zero, and [ErrUnknown] if no reply came. Set panics on the
+// clients that [New] refuses.
 //
+// After ErrUnknown, the write may have happened. It may also happen later, though
+// never after a read or write with a higher fence. It is safe to repeat the call, but
+// only with the same value, and only a nil result settles the outcome. Any other
+// result describes only the repeat, even if it is ErrStale or says that nothing was
+// sent. The lock may be lost by then, so give the repeats a context from
+// [context.WithoutCancel], with a timeout. The [fencing guide] shows the loop.
+//
+// [transaction]: https://github.com/lock/lock/blob/main/docs/usage.md#data-in-redis
 // [fencing guide]: https://github.com/lock/lock/blob/main/docs/fencing.md
 func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, value any) error {
 	reply, err := f.run(ctx, rdb, setScript, key, value)

@@ -10,10 +10,13 @@ import (
 )
 
 // Once runs fn unless a job with this name has already succeeded in any
-// process. Use it for work that a message, schedule or request may trigger
-// twice. While fn runs, other callers wait. If fn fails, the next caller runs
+// process. While fn runs, other callers wait. If fn fails, the next caller runs
 // its own fn. If fn succeeds, Once records that in the lock's key, as a done
 // mark that lasts for the duration keep, between 10 ms and ten years.
+//
+// Once saves repeated work, but after a fault a job can still run twice. An effect
+// that must happen only once, such as a payment that a message asks for, needs its
+// ID stored in the same transaction as the effect, in SQL or [in Redis].
 //
 // Once calls fn at most once and does not retry it. A brief fault can fail all
 // waiting callers in turn, so if the job must happen, call Once again after a
@@ -41,6 +44,8 @@ import (
 //
 // Fencing does not prevent a second run, which has a new fence. It also leaves a
 // counter for each name, so use a Locker without fencing if each run has a new name.
+//
+// [in Redis]: https://github.com/lock/lock/blob/main/docs/usage.md#data-in-redis
 func (l *Locker) Once(ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error) error {
 	return l.once(ctx, name, keep, fn, false)
 }

@@ -30,11 +30,13 @@ var packages = map[string]string{
 	"fmt":       "fmt",
 	"http":      "net/http",
 	"log":       "log",
+	"math":      "math",
 	"net":       "net",
 	"os":        "os",
 	"signal":    "os/signal",
 	"slog":      "log/slog",
 	"sql":       "database/sql",
+	"strconv":   "strconv",
 	"synctest":  "testing/synctest",
 	"syscall":   "syscall",
 	"testing":   "testing",
@@ -180,7 +182,7 @@ func (m module) goCommand(args ...string) *exec.Cmd {
 }
 
 func TestDocumentedCodeRuns(t *testing.T) {
-	m := newModule(t, "frame.go")
+	m := newModule(t, "frame.go", "functions.go")
 	server := redistest.Start(t, redistest.Redis7)
 	guideOf := map[string]string{}
 	for i, b := range read(t) {

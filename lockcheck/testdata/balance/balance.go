@@ -1,23 +1,80 @@
-// Package balance has correct code, which no analyzer may report.
+// Package balance has correct code from the manual, which no analyzer may report.
 package balance
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strconv"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
 )
 
-// deposit is the example of "A value in Redis" in docs/fencing.md.
-func deposit(ctx context.Context, locker *lock.Locker, rdb *redis.Client) error {
-	fenced := locker.With(lock.WithClockFencing())
-	return fenced.Do(ctx, "account:alice", func(ctx context.Context) error {
+var (
+	locker *lock.Locker
+	rdb    *redis.Client
+)
+
+// The example of "Data in Redis" in docs/usage.md.
+func move(ctx context.Context, id, from, to string, amount int64) (outcome string, err error) {
+	keys := []string{"{bank}:outcome:" + id, "{bank}:balance:" + from, "{bank}:balance:" + to}
+	err = locker.DoAll(ctx, []string{"account:" + from, "account:" + to}, func(ctx context.Context) error {
+		return rdb.Watch(ctx, func(tx *redis.Tx) error {
+			values, err := tx.MGet(ctx, keys...).Result() // read only watched keys, and only through tx
+			if err != nil {
+				return err
+			}
+			if outcome, _ = values[0].(string); outcome != "" {
+				return nil // a repeat
+			}
+			a, errA := strconv.ParseInt(fmt.Sprint(values[1]), 10, 64)
+			b, errB := strconv.ParseInt(fmt.Sprint(values[2]), 10, 64)
+			_, err = tx.TxPipelined(ctx, func(p redis.Pipeliner) error {
+				outcome = "refused" // stored too, or a repeat could succeed later
+				if errA == nil && errB == nil && from != to && amount > 0 && a >= amount && b <= math.MaxInt64-amount {
+					outcome = "applied"
+					p.Set(ctx, keys[1], a-amount, redis.KeepTTL)
+					p.Set(ctx, keys[2], b+amount, redis.KeepTTL)
+				}
+				return p.Set(ctx, keys[0], outcome, 7*24*time.Hour).Err()
+			})
+			return err
+		}, keys...)
+	})
+	if err != nil {
+		return "", err
+	}
+	return outcome, nil
+}
+
+// The example of "A value in Redis" in docs/fencing.md.
+func increment(ctx context.Context, key string) error {
+	stored := false
+	err := locker.With(lock.WithClockFencing()).Do(ctx, key, func(ctx context.Context) error {
 		held, _ := lock.FromContext(ctx)
-		balance, err := held.Fence().Get(ctx, rdb, "balance:alice").Int()
+		n, err := held.Fence().Get(ctx, rdb, key).Int()
 		if err != nil && err != redis.Nil { // a missing key counts as 0
 			return err
 		}
-		return held.Fence().Set(ctx, rdb, "balance:alice", balance+10)
+		first := held.Fence().Set(ctx, rdb, key, n+1)
+		retry, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute) // outlasts the lock and ctx
+		defer cancel()
+		last := first
+		for errors.Is(first, lock.ErrUnknown) && last != nil && !errors.Is(last, lock.ErrStale) && retry.Err() == nil {
+			time.Sleep(100 * time.Millisecond)
+			last = held.Fence().Set(retry, rdb, key, n+1)
+		}
+		if stored = last == nil; stored {
+			return nil
+		}
+		return first
 	})
+	if stored {
+		return nil // even if the lock was lost
+	}
+	return err
 }

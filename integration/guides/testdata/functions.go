@@ -1,0 +1,128 @@
+package guides
+
+// These tests call the functions that the guides declare.
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+)
+
+// use gives the guides' code another client and Locker until the test ends.
+func use(t *testing.T, client *redis.Client, opts ...lock.Option) {
+	oldClient, oldLocker := rdb, locker
+	rdb, locker = client, lock.New(client, opts...)
+	t.Cleanup(func() {
+		testenv.Settle(t, locker)
+		rdb, locker = oldClient, oldLocker
+	})
+}
+
+func balance(account string) string { return "{bank}:balance:" + account }
+
+func TestMoveAppliesEachIDOnce(t *testing.T) {
+	ctx, direct, proxy := t.Context(), rdb, redistest.ProxyTo(t, rdb.Options().Addr)
+	use(t, proxy.Client(t, func(o *redis.Options) { o.PoolSize = 1 })) // a read that bypasses tx gets no connection
+	require.NoError(t, direct.Set(ctx, balance("alice"), 100, time.Hour).Err())
+	require.NoError(t, direct.Set(ctx, balance("bob"), 0, time.Hour).Err())
+
+	proxy.On(redistest.Cmd("EXEC"), redistest.DropReply()).Times(1)
+	outcome, err := move(ctx, "lost reply", "alice", "bob", 10)
+	require.Error(t, err)
+	require.Empty(t, outcome)
+	require.Equal(t, "applied", testenv.Must(move(ctx, "lost reply", "alice", "bob", 10)))
+
+	require.Positive(t, direct.TTL(ctx, "{bank}:outcome:lost reply").Val())
+
+	// Someone else changes a key just before the write.
+	for id, key := range map[string]string{"x": "{bank}:outcome:x", "y": balance("alice"), "z": balance("bob")} {
+		write := proxy.On(redistest.Cmd("MULTI"), redistest.HoldRequest()).Times(1)
+		var first sync.WaitGroup
+		first.Go(func() {
+			_, err := move(ctx, id, "alice", "bob", 20)
+			assert.ErrorIs(t, err, redis.TxFailedErr, key)
+		})
+		write.Wait(t, 1)
+		require.NoError(t, direct.IncrBy(ctx, key, 0).Err())
+		require.NoError(t, direct.Del(ctx, "{bank}:outcome:"+id).Err())
+		write.Release()
+		first.Wait()
+		require.Equal(t, "applied", testenv.Must(move(ctx, id, "alice", "bob", 20)))
+	}
+
+	for account, want := range map[string]string{"alice": "30", "bob": "70"} {
+		require.Equal(t, want, direct.Get(ctx, balance(account)).Val())
+		require.Positive(t, direct.TTL(ctx, balance(account)).Val())
+	}
+}
+
+func TestMoveRefusesForGood(t *testing.T) {
+	ctx := t.Context()
+	for i, c := range []struct {
+		from, to string
+		amount   int64
+	}{
+		{"a", "b", 11}, {"a", "a", 1}, {"a", "b", 0}, {"a", "b", -1},
+		{"a", "full", 1}, {"a", "none", 1}, {"none", "a", 1},
+	} {
+		require.NoError(t, rdb.Del(ctx, balance("none")).Err())
+		require.NoError(t, rdb.MSet(ctx, balance("a"), 10, balance("b"), 10, balance("full"), math.MaxInt64).Err())
+		require.Equal(t, "refused", testenv.Must(move(ctx, fmt.Sprint(i), c.from, c.to, c.amount)), c)
+		require.Equal(t, "10", rdb.Get(ctx, balance("a")).Val())
+		require.NoError(t, rdb.MSet(ctx, balance("a"), 20, balance("full"), 20, balance("none"), 20).Err())
+		require.Equal(t, "refused", testenv.Must(move(ctx, fmt.Sprint(i), c.from, c.to, c.amount)), c)
+	}
+}
+
+// Redis stops replying just after it has stored the value. The result must be nil, or
+// else the first ErrUnknown, and never an error that denies the write.
+func TestIncrementSettlesUnknownWrite(t *testing.T) {
+	for _, c := range []struct {
+		outage    time.Duration
+		successor bool // a later holder reads the key before the outage ends
+		settled   bool
+	}{
+		{5 * time.Second, false, true},
+		{30 * time.Second, false, true},
+		{30 * time.Second, true, false},
+		{2 * time.Minute, false, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := testenv.NewWorld(t, true)
+			use(t, w.Client)
+			require.NoError(t, increment(t.Context(), "n")) // loads the scripts
+			write := w.Proxy.On(redistest.All(redistest.Arg("n"), redistest.Arg("2")), redistest.SwallowReply()).
+				Skip(1).Times(1) // the first is the read, which also has two keys
+			result := make(chan error, 1)
+			go func() { result <- increment(context.Background(), "n") }()
+			write.Wait(t, 1)
+			w.Proxy.RefuseAll()
+			time.Sleep(c.outage)
+			if c.successor {
+				direct := redistest.MiniClient(t, w.Mini)
+				require.NoError(t, lock.Fence(math.MaxInt64/2).Get(t.Context(), direct, "n").Err())
+			}
+			w.Proxy.Heal()
+			err := <-result
+			require.Equal(t, "2", testenv.Must(w.Mini.Get("n")))
+			require.NotErrorIs(t, err, lock.ErrStale)
+			if c.settled {
+				require.NoError(t, err, c)
+			} else {
+				require.ErrorContains(t, err, `write "n": `+lock.ErrUnknown.Error(), c)
+			}
+		})
+	}
+}
