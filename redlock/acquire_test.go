@@ -238,6 +238,43 @@ func TestTryAcquireReportsHeldForStableMinorityToken(t *testing.T) {
 	})
 }
 
+// Node 2 is down. A token on node 1 alone may belong to a holder, or to a contender that
+// gives up on the caller's vote. The caller's second vote is rolled back after four round
+// trips, so only a token that is still there then may make the caller give up.
+func TestTryAcquireGivesUpOnlyOnTokenThatOutlastsItsVote(t *testing.T) {
+	const roundTrip = 120 * time.Millisecond
+	for name, tc := range map[string]struct {
+		held        []int
+		lasts, took time.Duration
+		want        error
+	}{
+		"gone by the rollback": {[]int{1}, 4 * roundTrip, 7 * roundTrip, nil},
+		"still there":          {[]int{1}, 5 * roundTrip, 5 * roundTrip, lock.ErrHeld},
+		"on a majority":        {[]int{0, 1}, time.Hour, roundTrip, lock.ErrHeld},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(3)
+				l, links := c.process(t)
+				for _, k := range links {
+					k.delay, k.jitter = roundTrip/2, 0
+				}
+				c.nodes[2].crash()
+				c.hold("other", tc.lasts, tc.held...)
+				start := time.Now()
+				lk, err := l.TryAcquire(t.Context(), "n")
+				took := time.Since(start)
+				if err == nil {
+					testenv.Release(t, lk)
+				}
+				require.ErrorIs(t, err, tc.want)
+				require.InDelta(t, tc.took, took, float64(5*time.Millisecond))
+				require.Subset(t, []string{"", "other"}, c.holders(), "a key of the caller is left")
+			})
+		})
+	}
+}
+
 // Node 1 reports the same token through several split votes. Then node 0 falls silent,
 // and node 1 alone is no quorum.
 func TestAcquireReportsNoQuorumDespiteStableToken(t *testing.T) {

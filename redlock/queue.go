@@ -228,11 +228,7 @@ func (q *quorum) acquireQueued(
 
 // enqueue acquires node i's key or joins its queue.
 func (q *quorum) enqueue(ctx context.Context, r request, i int) (driver.AcquireReply, error) {
-	q.beginAcquire(r.token, 1<<i)
-	v := q.prepare(ctx, opEnqueue, r, 1<<i)
-	v.need = 1
-	v.start(1 << i)
-	v.wait(ctx)
+	v := q.acquireAt(ctx, opEnqueue, r, i)
 	if v.pending != 0 {
 		return driver.AcquireReply{}, v.undecided(ctx)
 	}

@@ -69,6 +69,11 @@
 // timeout. So a lock is not refused just because a node on which it is free is
 // far away.
 //
+// If the token that blocks a vote is on less than a quorum, as when the holder's
+// other nodes are down, it may belong to a slow vote. The contender returns
+// ErrHeld only if it has seen that token for 100 ms, and still finds it after rolling
+// back its own vote. So contenders cannot all mistake each other for holders.
+//
 // A server listed under two addresses would vote twice. To detect that, votes
 // use a script instead of SET until all nodes are known to be distinct. Up to
 // three of these votes also wait for consistently slow nodes.
@@ -82,9 +87,10 @@
 // A failed acquire can match several errors, so test for ErrNoQuorum before
 // lock.ErrUnknown:
 //
-//   - [lock.ErrHeld]: another holder has a quorum.
+//   - [lock.ErrHeld]: another token has a quorum, or keeps blocking the vote.
 //   - [ErrNoQuorum]: too few nodes replied.
-//   - [ErrSplit]: the votes stayed split.
+//   - [ErrSplit]: the votes stayed split for about a second, so the lock may be
+//     free. With [lock.WithRetryWindow], a Try call goes on voting.
 //   - [lock.ErrUnknown]: the outcome is unknown. Either the context ended
 //     first, or so many replies are missing that a quorum may have the token,
 //     or the replies came too late to use the lease, or an earlier vote of this

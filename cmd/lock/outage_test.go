@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/testenv"
 )
 
@@ -165,4 +166,34 @@ func TestLateRunDoesNotBlockNextOne(t *testing.T) {
 	proxy.On(redistest.Cmd("SET"), redistest.DelayRequest(500*time.Millisecond))
 	s.expect(`lock run -n --min-hold 1h j true`, 0)
 	require.Less(t, testenv.Must(s.locker().Inspect(t.Context(), "j")).Remaining, time.Hour-1400*time.Millisecond)
+}
+
+// One node is down, and another has the token of a slow vote. That vote ends while the
+// run's second vote is being rolled back, because its owner took that for a holder.
+func TestRunOnRedlockIsNotSkippedForSlowVote(t *testing.T) {
+	for _, flags := range []string{"--min-hold 5m", ""} {
+		t.Run(flags, func(t *testing.T) {
+			s := newShell(t)
+			free := redistest.ProxyTo(t, redistest.Start(t, redistest.Redis7).Addr())
+			down := redistest.Start(t, redistest.Redis7)
+			down.Kill()
+			rdb, key := s.server.Client(t), s.prefix+"lock:j"
+			run := fmt.Sprintf("lock -u $ADDR -u %s -u %s run -n -E 0 --ttl 2m", free.Listen(t), down.Addr())
+			s.expect(run+" first true", 0) // loads the scripts
+			require.NoError(t, rdb.Set(t.Context(), key, schema.NewToken(), 2*time.Minute).Err())
+
+			rollback := free.On(testenv.Runs("pass"), redistest.HoldRequest()).Skip(1).Times(1)
+			p := s.start(fmt.Sprintf(`%s %s j echo ran >log; echo "<$?>" >>log`, run, flags))
+			rollback.Wait(t, 1)
+			require.NoError(t, rdb.Del(t.Context(), key).Err())
+			time.Sleep(200 * time.Millisecond) // makes the run's vote a slow one too
+			rollback.Release()
+			p.exits(0)
+			want := []string{"ran\n<0>\n"}
+			if flags == "" { // without a window, the time for votes may have run out
+				want = append(want, fmt.Sprintf("<%d>\n", exitUnreachable))
+			}
+			require.Contains(t, want, s.read("log"))
+		})
+	}
 }

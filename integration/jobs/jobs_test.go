@@ -3,8 +3,9 @@
 // default TTL. The processes start within a TTL of each other, and Redis keeps its data.
 //
 //   - No tick starts twice.
-//   - No tick is skipped and no job is stopped by a short fault, by an outage of one of
-//     Redlock's nodes, or, on a basic Locker, by an outage that ends within the window.
+//   - No tick is skipped and no job is stopped by a short fault, by an outage of a minority
+//     of Redlock's nodes, or, on a basic Locker, by an outage that ends within the window.
+//   - Without a window, a tick that such an outage of Redlock skips has an error other than ErrHeld.
 //   - A process that has exited blocks the name for twice the window, or for the TTL
 //     if that is longer.
 //
@@ -43,11 +44,15 @@ func TestMain(m *testing.M) {
 	os.Exit(redistest.Main(m))
 }
 
-func TestEachTickRunsExactlyOnce(t *testing.T) {
+func TestEachTickRunsExactlyOnce(t *testing.T) { testSeeds(t, newScenario) }
+
+func TestContestOnRedlockHasOneWinner(t *testing.T) { testSeeds(t, newContest) }
+
+func testSeeds(t *testing.T, generate func(seed uint64) scenario) {
 	var total tally
 	t.Cleanup(func() { t.Log(&total) })
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
-		s := newScenario(seed)
+		s := generate(seed)
 		t.Run(fmt.Sprint(seed, ",", s.call), func(t *testing.T) {
 			t.Parallel()
 			for i, tick := range s.run(t) {
@@ -93,6 +98,8 @@ func (s scenario) check(t *testing.T, i int, got tick) {
 	switch {
 	case got.starts > 1:
 		t.Errorf("tick %d started %d times: %+v", i, got.starts, s)
+	case got.starts == 0 && s.window == 0 && len(got.failures) == 0:
+		t.Errorf("tick %d was skipped, and every call got ErrHeld: %+v", i, s)
 	case got.starts == 0 && s.mustStart(s.faults[i]):
 		t.Errorf("tick %d was skipped, with the errors %v: %+v", i, got.failures, s)
 	case !s.mustComplete(s.faults[i]):
@@ -107,7 +114,9 @@ func (s scenario) check(t *testing.T, i int, got tick) {
 func (s scenario) mustStart(f fault) bool {
 	end := f.offset + f.lasts
 	switch {
-	case f.lasts <= shortFault, s.kind == quorum && f.nodes == 1:
+	case s.window == 0:
+		return false
+	case f.lasts <= shortFault, f.nodes <= s.nodes()/2:
 		return true
 	case s.kind == quorum && s.call == tryClaim:
 		return false // it begins as a lease of the TTL, and afterwards takes its own key for another's

@@ -36,18 +36,26 @@ type run struct {
 func (s scenario) run(t *testing.T) (ticks []tick) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &run{scenario: s, site: newSite(t, s)}
-		for i := range s.skews {
-			l, _ := r.site.connect(t, i)
-			r.lockers = append(r.lockers, l.With(lock.WithRetryWindow(s.window), lock.WithMaxHold(s.maxHold)))
-		}
 		due := time.Now().Add(interval)
-		for _, f := range s.faults {
+		for i, f := range s.faults {
+			if i == 0 || s.restarted {
+				r.connect(t)
+			}
 			ticks = append(ticks, r.tick(due, f))
 			due = due.Add(interval)
 		}
 		time.Sleep(time.Until(due)) // a rollback may go on for as long as its key could last
 	})
 	return ticks
+}
+
+// connect gives each process a new Locker.
+func (r *run) connect(t *testing.T) {
+	r.lockers = nil
+	for i := range r.skews {
+		l, _ := r.site.connect(t, i)
+		r.lockers = append(r.lockers, l.With(lock.WithRetryWindow(r.window), lock.WithMaxHold(r.maxHold)))
+	}
 }
 
 // tick has every process start the job by its own clock, and injects f.
@@ -98,6 +106,11 @@ func (r *run) start(l *lock.Locker, token string, due time.Time) (started, compl
 	switch r.call {
 	case tryDo:
 		err = l.With(lock.WithMinHold(minHold)).TryDo(ctx, "job", job)
+	case tryAcquire:
+		var lk *lock.Lock
+		if lk, err = l.With(lock.WithMinHold(minHold)).TryAcquire(ctx, "job"); err == nil {
+			err = errors.Join(job(lk.Context()), lk.Release(ctx))
+		}
 	case tryOnce:
 		err = l.TryOnce(ctx, fmt.Sprint("job:", due.Unix()), time.Hour, job)
 	case tryClaim:

@@ -41,6 +41,7 @@ type call string
 
 const (
 	tryDo       call = "TryDo"
+	tryAcquire  call = "TryAcquire"
 	tryOnce     call = "TryOnce"
 	tryClaim    call = "TryClaim"
 	tryOwnClaim call = "TryClaim with a token"
@@ -61,7 +62,7 @@ const (
 type fault struct {
 	kind          faultKind
 	offset, lasts time.Duration // the offset is from the tick
-	nodes         int           // how many servers it affects, at most; Redlock has three
+	nodes         int           // how many servers it affects, at most
 }
 
 // A scenario is a job that several processes start at each tick.
@@ -69,9 +70,12 @@ type scenario struct {
 	kind            kind
 	durability      durability
 	call            call
-	skews           []time.Duration // how late each process's clock is; one of them is zero
-	busy            bool            // the processes also use other locks
-	wrapped         bool            // as on a cluster, WAIT takes a round trip of its own
+	skews           []time.Duration   // how late each process's clock is; one of them is zero
+	fiveNodes       bool              // Redlock has five nodes instead of three
+	distances       [][]time.Duration // if set, what each process adds to the round trip to each node
+	restarted       bool              // each tick has new Lockers and clients, as under cron
+	busy            bool              // the processes also use other locks
+	wrapped         bool              // as on a cluster, WAIT takes a round trip of its own
 	owners, fenced  bool
 	window, maxHold time.Duration
 	roundTrip, work time.Duration
@@ -105,12 +109,56 @@ func newScenario(seed uint64) scenario {
 	for _, i := range r.Perm(len(s.skews))[1:] {
 		s.skews[i] = between(r, 0, maxSkew)
 	}
+	s.restarted = r.IntN(4) == 0
+	if s.kind == quorum {
+		s.fiveNodes = r.IntN(3) == 0
+		s.distances = s.newDistances(r, pick(r, ms, 40*ms))
+	}
 	longest := s.newOutage
 	if s.call == tryOnce { // it has no minimum hold, so its key lasts only for the TTL
 		longest = s.newShortFault
 	}
 	s.faults = []fault{s.newShortFault(r), longest(r), pick(r, s.newShortFault, longest)(r)}
 	return s
+}
+
+// newContest returns a scenario in which new processes call together, while a minority
+// of Redlock's nodes is out. Their votes are slow, and split the other nodes.
+func newContest(seed uint64) scenario {
+	r := rand.New(rand.NewPCG(seed, 0))
+	s := scenario{
+		kind: quorum, durability: basic, call: pick(r, tryDo, tryAcquire, tryOnce, tryClaim),
+		skews: make([]time.Duration, pick(r, 2, 3, 3, 4)), fiveNodes: pick(r, true, false), restarted: true,
+		owners: pick(r, true, false), fenced: pick(r, true, false), window: pick(r, 0, time.Minute, time.Minute),
+	}
+	s.distances = s.newDistances(r, pick(r, 40*ms, 80*ms))
+	for range 3 {
+		s.faults = append(s.faults, fault{
+			kind: pick(r, pause, refusal), offset: -time.Second, lasts: 20 * time.Second, nodes: pick(r, 1, s.nodes()/2),
+		})
+	}
+	return s
+}
+
+// nodes returns the number of servers.
+func (s scenario) nodes() int {
+	switch {
+	case s.kind != quorum:
+		return 1
+	case s.fiveNodes:
+		return 5
+	}
+	return 3
+}
+
+func (s scenario) newDistances(r *rand.Rand, limit time.Duration) [][]time.Duration {
+	distances := make([][]time.Duration, len(s.skews))
+	for process := range distances {
+		for range s.nodes() {
+			distances[process] = append(distances[process], between(r, 0, limit))
+		}
+	}
+	return distances
 }
 
 // newShortFault returns a fault that begins before the tick or during a call.

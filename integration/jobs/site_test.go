@@ -1,7 +1,9 @@
 package jobs
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -26,10 +28,11 @@ type site struct {
 
 // newSite starts the servers, and outlasts any grace period.
 func newSite(t *testing.T, sc scenario) *site {
-	s := &site{scenario: sc, worlds: []*testenv.World{testenv.NewWorld(t, false)}}
-	if s.kind == quorum {
-		s.worlds = append(s.worlds, testenv.NewWorld(t, false), testenv.NewWorld(t, false))
-	} else {
+	s := &site{scenario: sc}
+	for range s.nodes() {
+		s.worlds = append(s.worlds, testenv.NewWorld(t, false))
+	}
+	if s.kind != quorum {
 		s.replication = s.worlds[0].Replicate(t)
 	}
 	l, _ := s.connect(t, 0)
@@ -44,7 +47,12 @@ func newSite(t *testing.T, sc scenario) *site {
 func (s *site) connect(t *testing.T, process int) (l *lock.Locker, exit func()) {
 	var nodes []redis.UniversalClient
 	for i, w := range s.worlds {
-		var node redis.UniversalClient = w.Proxy.Client(t, func(o *redis.Options) {
+		proxy := w.Proxy
+		if s.distances != nil {
+			proxy = redistest.NewProxy(t, func(ctx context.Context) (net.Conn, error) { return w.Proxy.Dial(ctx, "tcp", "") })
+			proxy.Latency(s.distances[process][i])
+		}
+		var node redis.UniversalClient = proxy.Client(t, func(o *redis.Options) {
 			o.Addr = fmt.Sprint("node:", i) // never dialled; Redlock compares them
 			o.ContextTimeoutEnabled = process%2 == 0
 		})
