@@ -76,7 +76,7 @@ func decode(
 	case ctx.Err() != nil:
 		r.outcome = outcomeUnusable
 		r.setError(ctx, p, errwrap.Context(ctx))
-	case !r.sent.Usable(p.leaseTTL(r.ttl), r.received):
+	case !r.sent.Usable(p.firstLeaseTTL(r.ttl), r.received):
 		r.outcome = outcomeUnusable
 		r.setError(ctx, p, errUnusable)
 	default:

@@ -89,10 +89,10 @@ func (req *Request) keyTTL() time.Duration {
 	return max(req.Terms.TTL, min(2*req.window, req.holdOptions().Min).Truncate(time.Millisecond))
 }
 
-// leaseTTL returns how long the first lease on a key of keyTTL lasts. That is as long as
+// firstLeaseTTL returns how long the first lease on a key of keyTTL lasts. That is as long as
 // the key, so that the job survives the outage too, unless the request has a limit. With
 // replicas or a grace period, a holder that Redis may have lost must stop within the TTL.
-func (req *Request) leaseTTL(keyTTL time.Duration) time.Duration {
+func (req *Request) firstLeaseTTL(keyTTL time.Duration) time.Duration {
 	switch {
 	case req.Key.Durability != nil:
 		return min(keyTTL, req.Terms.TTL)
