@@ -95,19 +95,27 @@ func TestTicksAreSkippedWithoutWindow(t *testing.T) {
 // check asserts the guarantees for the i-th tick.
 func (s scenario) check(t *testing.T, i int, got tick) {
 	t.Helper()
+	if problem := s.problem(s.faults[i], got); problem != "" {
+		t.Errorf("tick %d %s\n  result: %v\n  fault: %+v\n  scenario: %+v", i, problem, got, s.faults[i], s)
+	}
+}
+
+// problem returns the guarantee that a tick has broken, or "".
+func (s scenario) problem(f fault, got tick) string {
 	switch {
 	case got.starts > 1:
-		t.Errorf("tick %d started %d times: %+v", i, got.starts, s)
+		return "started more than once"
 	case got.starts == 0 && s.window == 0 && len(got.failures) == 0:
-		t.Errorf("tick %d was skipped, and every call got ErrHeld: %+v", i, s)
-	case got.starts == 0 && s.mustStart(s.faults[i]):
-		t.Errorf("tick %d was skipped, with the errors %v: %+v", i, got.failures, s)
-	case !s.mustComplete(s.faults[i]):
+		return "was skipped, and every call got ErrHeld"
+	case got.starts == 0 && s.mustStart(f):
+		return "was skipped"
+	case !s.mustComplete(f):
 	case got.completions == 0:
-		t.Errorf("tick %d was stopped: %+v", i, s)
+		return "was stopped"
 	case len(got.failures) > 0:
-		t.Errorf("tick %d had the errors %v: %+v", i, got.failures, s)
+		return "had errors"
 	}
+	return ""
 }
 
 // mustStart reports whether some process must start the job despite f.

@@ -23,6 +23,15 @@ const (
 type tick struct {
 	starts, completions int
 	failures            []error // of the calls that neither started the job nor found it taken
+	earlierRestart      bool    // no call had noticed an earlier tick's restart, so its grace period begins only now
+}
+
+func (k tick) String() string {
+	text := fmt.Sprintf("%d starts, %d completions, errors %q", k.starts, k.completions, k.failures)
+	if k.earlierRestart {
+		text += "; an earlier tick's restart was noticed only now"
+	}
+	return text
 }
 
 // A run is one execution of a scenario.
@@ -63,6 +72,7 @@ func (r *run) tick(due time.Time, f fault) (result tick) {
 	var mu sync.Mutex // guards result
 	var calls, others sync.WaitGroup
 	time.Sleep(time.Until(due) - lead)
+	result.earlierRestart = r.site.restartIsUnnoticed()
 	running, stop := context.WithCancel(context.Background())
 	others.Go(func() {
 		defer stop()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/redlock"
 	"github.com/lock/lock/rwlock"
@@ -122,6 +123,12 @@ func (s *site) inject(f fault) {
 		defer w.Proxy.Heal()
 	}
 	time.Sleep(f.lasts)
+}
+
+// restartIsUnnoticed reports whether the next call will begin a grace period.
+func (s *site) restartIsUnnoticed() bool {
+	epoch, err := s.worlds[0].Mini.Get(schema.EpochKey(""))
+	return err == nil && !strings.HasPrefix(epoch, fmt.Sprintf("%040x", s.replication.ID.Load()))
 }
 
 func usesJobKey(args []string) bool {
