@@ -42,6 +42,8 @@ import (
 // process crashes before the mark is stored, or whose mark Redis loses. Make the
 // job idempotent where that matters.
 //
+// Once and TryOnce ignore [WithMinHold].
+//
 // Fencing does not prevent a second run, which has a new fence. It also leaves a
 // counter for each name, so use a Locker without fencing if each run has a new name.
 //
@@ -53,8 +55,9 @@ func (l *Locker) Once(ctx context.Context, name string, keep time.Duration, fn f
 // TryOnce is like Once but does not wait. While another caller runs the job,
 // the error matches [ErrHeld] and not [ErrDone].
 //
-// Even with [WithRetryWindow] and [WithMinHold], TryOnce writes its key only for
-// the TTL. An outage that outlasts the key can therefore make the job start twice.
+// For a scheduled job, set [WithRetryWindow]. TryOnce then writes the longer key
+// that the option describes, with keep in place of the minimum hold. If fn fails,
+// the name is free at once, so a caller that is still retrying runs the job again.
 func (l *Locker) TryOnce(
 	ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error,
 ) error {
@@ -74,7 +77,7 @@ func (l *Locker) once(
 			"the time to keep the done mark, %v, is not between %v and %v", keep, minTTL, maxTTL))
 	}
 	v := &Locker{core: l.core, opts: l.opts}
-	v.opts.once, v.opts.exclusive, v.opts.minHold = true, true, 0
+	v.opts.doneFor, v.opts.exclusive, v.opts.minHold = keep, true, 0
 	lk, err := v.acquire(ctx, name, noWait, ctx)
 	if err != nil {
 		return err

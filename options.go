@@ -42,8 +42,8 @@ type options struct {
 	handoffs    int
 	polled      bool
 	exclusive   bool
-	once        bool   // see Once
-	resumeToken string // the token of a ticket: see Resume
+	doneFor     time.Duration // for Once, how long to keep the done mark; else zero
+	resumeToken string        // the token of a ticket: see Resume
 	owner       string
 	observer    *observe.Dispatcher[Event] // nil without WithObserver
 	grace       time.Duration
@@ -235,6 +235,8 @@ func WithMaxHold(d time.Duration) Option {
 //
 // In a time zone with daylight saving time, a day can have 23 hours, so give a
 // daily job a shorter hold than that.
+//
+// [Locker.Once] and [Locker.TryOnce] ignore this option.
 func WithMinHold(d time.Duration) Option {
 	return func(o *options) { o.minHold = d }
 }
@@ -251,12 +253,14 @@ func WithMinHold(d time.Duration) Option {
 // the next one, but it shortens that hold by at most half.
 //
 // With WithMinHold, TryAcquire and TryDo write a key that outlasts the retries of
-// the other callers, so that an outage cannot make a job start twice. The key lasts
+// the other callers, so that an outage cannot make a job start twice. So does
+// [Locker.TryOnce], whose done mark takes the place of the minimum hold. The key lasts
 // for twice d, but no longer than the rest of the minimum hold, and at least for the
-// TTL. That covers callers that start up to d apart. It is also how long a holder that
-// crashes at once blocks the name. The first lease lasts as long as the key, as after
-// [Lock.Extend], but not beyond [WithMaxHold]. With [WithGracePeriod], [WithReplicas] or
-// [WithMajority], it lasts only for the TTL, so a longer outage stops the job.
+// TTL. That covers callers that start up to d apart. It is also how long the name is
+// blocked if the holder crashes at once, or if a failover loses its release. The first
+// lease lasts as long as the key, as after [Lock.Extend], but not beyond [WithMaxHold].
+// With [WithGracePeriod], [WithReplicas] or [WithMajority], it lasts only for the TTL, so
+// a longer outage stops the job.
 //
 // Keep d below half of WithMinHold, or a late retry can repeat a job that another
 // process has run. The Locker logs one warning if d is not below WithMinHold at all.

@@ -2,6 +2,7 @@ package lock_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -21,7 +22,7 @@ import (
 )
 
 // These tests cover the key and the first lease of a Try call that has a retry window
-// and a minimum hold. internal/routetest repeats that on every store.
+// and a minimum hold or a done mark. internal/routetest repeats that on every store.
 
 // scheduled returns a Locker for a job, whose key lasts for twice retryWindow.
 func scheduled(l *lock.Locker, opts ...lock.Option) *lock.Locker {
@@ -67,7 +68,7 @@ func TestScheduledKeyAndLease(t *testing.T) {
 	}
 }
 
-func TestScheduledKeyIsOnlyForTryCallsWithMinHold(t *testing.T) {
+func TestScheduledKeyIsOnlyForTryCalls(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := scheduled(w.Locker(t))
 		check := func(ctx context.Context) error {
@@ -76,8 +77,58 @@ func TestScheduledKeyIsOnlyForTryCallsWithMinHold(t *testing.T) {
 			return nil
 		}
 		require.NoError(t, l.Do(t.Context(), "waits", check))
-		require.NoError(t, l.TryOnce(t.Context(), "once", time.Hour, check))
+		require.NoError(t, l.Once(t.Context(), "once", time.Hour, check))
+		require.NoError(t, l.With(lock.WithRetryWindow(0)).TryOnce(t.Context(), "no window", time.Hour, check))
 	})
+}
+
+// The Locker's minimum hold of an hour must not count.
+func TestScheduledKeyOfTryOnceIsLimitedByDoneMark(t *testing.T) {
+	const s = time.Second
+	for keep, want := range map[time.Duration]time.Duration{
+		testenv.TTL - s: testenv.TTL, testenv.TTL + s: testenv.TTL + s, 39 * s: 39 * s, 41 * s: 40 * s,
+	} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			require.NoError(t, scheduled(w.Locker(t)).TryOnce(t.Context(), "job", keep, func(context.Context) error {
+				require.Equal(t, want, w.Mini.TTL("lock:job"))
+				return nil
+			}))
+			require.InDelta(t, keep, w.Mini.TTL("lock:job"), float64(time.Millisecond))
+		})
+	}
+}
+
+var errJobFailed = errors.New("the job failed")
+
+func TestFailedTryOnceFreesScheduledKeyAtOnce(t *testing.T) {
+	for _, linger := range []time.Duration{0, time.Second} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := scheduled(w.Locker(t), lock.WithLinger(linger))
+			err := l.TryOnce(t.Context(), "job", time.Hour, func(context.Context) error { return errJobFailed })
+			require.ErrorIs(t, err, errJobFailed)
+			require.False(t, w.Mini.Exists("lock:job"))
+		})
+	}
+}
+
+// If the waiter got the longer key and crashed, it would block the name for that long.
+func TestFailedTryOnceHandsOffOnlyKeyOfTTL(t *testing.T) {
+	for keep, handoff := range map[time.Duration]bool{testenv.TTL: true, testenv.TTL + time.Millisecond: false} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := w.Locker(t, lock.WithRetryWindow(retryWindow))
+			var first *lock.Lock
+			var waiter *testenv.Waiter
+			require.ErrorIs(t, l.TryOnce(t.Context(), "job", keep, func(ctx context.Context) error {
+				first, _ = lock.FromContext(ctx)
+				waiter = testenv.Wait(t, l, "job")
+				return errJobFailed
+			}), errJobFailed)
+			next := waiter.Lock(t)
+			defer testenv.Release(t, next)
+			require.Equal(t, handoff, testenv.SameLease(first, next))
+			require.Equal(t, testenv.TTL, w.Mini.TTL("lock:job"))
+		})
+	}
 }
 
 // If the holder crashes, its key must not block the next run.
@@ -197,19 +248,58 @@ func TestScheduledJobWarnsOnceOfWindowThatReachesMinHold(t *testing.T) {
 	}
 }
 
+// scheduledRedlock returns a Locker for a job on three nodes, and the first of them.
+func scheduledRedlock(t *testing.T) (*lock.Locker, *testenv.World) {
+	worlds := []*testenv.World{testenv.NewWorld(t, true), testenv.NewWorld(t, true), testenv.NewWorld(t, true)}
+	var nodes []redis.UniversalClient
+	for i, w := range worlds {
+		nodes = append(nodes, w.Proxy.Client(t, func(o *redis.Options) { o.Addr = fmt.Sprint("node:", i) }))
+	}
+	return scheduled(redlock.New(nodes)), worlds[0]
+}
+
 func TestScheduledJobDoesNotDelayWaitForRedlockNodeThatIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var nodes []redis.UniversalClient
-		for i := range 3 {
-			w := testenv.NewWorld(t, true)
-			nodes = append(nodes, w.Proxy.Client(t, func(o *redis.Options) { o.Addr = fmt.Sprint("node:", i) }))
-			if i == 0 {
-				w.Proxy.RefuseAll()
-			}
-		}
-		l, began := scheduled(redlock.New(nodes)), time.Now()
+		l, first := scheduledRedlock(t)
+		first.Proxy.RefuseAll()
 		testenv.Release(t, tryJob(t, l))
+		for _, result := range []error{errJobFailed, nil} {
+			require.ErrorIs(t, l.TryOnce(t.Context(), "once", time.Hour, func(context.Context) error { return result }), result)
+		}
 		require.NoError(t, l.Wait(t.Context()))
-		require.Less(t, time.Since(began), testenv.TTL+2*time.Second)
+		require.Less(t, first.Elapsed(), testenv.TTL+2*time.Second)
+	})
+}
+
+// The node is down for longer than the release tries it, and returns with the key.
+func TestFailedTryOnceFreesNameDespiteKeyOnOneRedlockNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, first := scheduledRedlock(t)
+		require.ErrorIs(t, l.TryOnce(t.Context(), "job", time.Hour, func(context.Context) error {
+			synctest.Wait()
+			first.Proxy.RefuseAll()
+			return errJobFailed
+		}), errJobFailed)
+		require.NoError(t, l.Wait(t.Context()))
+		require.True(t, first.Mini.Exists("lock:job"))
+		first.Proxy.Heal()
+		began := time.Now()
+		require.NoError(t, l.TryOnce(t.Context(), "job", time.Hour, func(context.Context) error { return nil }))
+		require.Less(t, time.Since(began), 100*time.Millisecond)
+		testenv.Settle(t, l)
+	})
+}
+
+// During a grace period, the release overlooks only a token that expires within the TTL.
+func TestFailedStrictTryOnceReportsAnotherHolder(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		replication := w.Replicate(t)
+		l := scheduled(w.Locker(t), lock.WithGracePeriod(testenv.TTL), lock.WithMajority(3))
+		err := l.TryOnce(t.Context(), "job", time.Hour, func(ctx context.Context) error {
+			replication.ID.Add(1)
+			require.NoError(t, w.Client.Set(ctx, "lock:job", "another token", 2*testenv.TTL).Err())
+			return errJobFailed
+		})
+		require.ErrorIs(t, err, lock.ErrLost)
 	})
 }

@@ -2,14 +2,12 @@
 // fails near the tick. It runs random scenarios on miniredis, in virtual time, with the
 // default TTL. The processes start within a TTL of each other, and Redis keeps its data.
 //
-//   - No tick starts twice.
+//   - No tick starts twice, except that TryOnce repeats a strict job that an outage has stopped.
 //   - No tick is skipped and no job is stopped by a short fault, by an outage of a minority
 //     of Redlock's nodes, or, on a basic Locker, by an outage that ends within the window.
 //   - Without a window, a tick that such an outage of Redlock skips has an error other than ErrHeld.
 //   - A process that has exited blocks the name for twice the window, or for the TTL
 //     if that is longer.
-//
-// TryOnce, whose key has only the TTL, meets only short faults.
 //
 // A seed decides the scenario. The library's jitter and the order of simultaneous
 // events differ between runs, so repeat a seed to reproduce a failure:
@@ -56,7 +54,7 @@ func testSeeds(t *testing.T, generate func(seed uint64) scenario) {
 		t.Run(fmt.Sprint(seed, ",", s.call), func(t *testing.T) {
 			t.Parallel()
 			for i, tick := range s.run(t) {
-				total.add(tick, s.mustComplete(s.faults[i]))
+				total.add(tick, s.mustComplete(s.faults[i], tick))
 				s.check(t, i, tick)
 			}
 		})
@@ -103,13 +101,15 @@ func (s scenario) check(t *testing.T, i int, got tick) {
 // problem returns the guarantee that a tick has broken, or "".
 func (s scenario) problem(f fault, got tick) string {
 	switch {
+	case s.call == tryOnce && s.mayBeStopped(f) && got.starts == 2 && got.completions == 1:
+		// The stopped run has failed, and so has freed the name for a process that was still retrying.
 	case got.starts > 1:
 		return "started more than once"
 	case got.starts == 0 && s.window == 0 && len(got.failures) == 0:
 		return "was skipped, and every call got ErrHeld"
-	case got.starts == 0 && s.mustStart(f):
+	case got.starts == 0 && s.mustStart(f, got):
 		return "was skipped"
-	case !s.mustComplete(f):
+	case !s.mustComplete(f, got):
 	case got.completions == 0:
 		return "was stopped"
 	case len(got.failures) > 0:
@@ -119,7 +119,7 @@ func (s scenario) problem(f fault, got tick) string {
 }
 
 // mustStart reports whether some process must start the job despite f.
-func (s scenario) mustStart(f fault) bool {
+func (s scenario) mustStart(f fault, got tick) bool {
 	end := f.offset + f.lasts
 	switch {
 	case s.window == 0:
@@ -128,17 +128,20 @@ func (s scenario) mustStart(f fault) bool {
 		return true
 	case s.kind == quorum && s.call == tryClaim:
 		return false // it begins as a lease of the TTL, and afterwards takes its own key for another's
-	case f.kind == restart:
+	case f.kind == restart, got.earlierRestart:
 		end += ttl + 2*time.Second // the grace period begins at the next retry
 	}
 	return end <= s.window
 }
 
-// mustComplete reports whether the job must also run to its end. A strict Locker's
-// lease lasts only for the TTL, so a longer outage may stop its job.
-func (s scenario) mustComplete(f fault) bool {
-	return s.mustStart(f) && (s.durability == basic || f.lasts <= shortFault)
+// mustComplete reports whether the job must also run to its end.
+func (s scenario) mustComplete(f fault, got tick) bool {
+	return s.mustStart(f, got) && !s.mayBeStopped(f)
 }
+
+// mayBeStopped reports whether f may outlast the job's lease, which on a strict Locker
+// lasts only for the TTL.
+func (s scenario) mayBeStopped(f fault) bool { return s.durability != basic && f.lasts > shortFault }
 
 // A tally counts ticks by their result, for the log.
 type tally struct {

@@ -114,11 +114,7 @@ func newScenario(seed uint64) scenario {
 		s.fiveNodes = r.IntN(3) == 0
 		s.distances = s.newDistances(r, pick(r, ms, 40*ms))
 	}
-	longest := s.newOutage
-	if s.call == tryOnce { // it has no minimum hold, so its key lasts only for the TTL
-		longest = s.newShortFault
-	}
-	s.faults = []fault{s.newShortFault(r), longest(r), pick(r, s.newShortFault, longest)(r)}
+	s.faults = []fault{s.newShortFault(r), s.newOutage(r), pick(r, s.newShortFault, s.newOutage)(r)}
 	return s
 }
 

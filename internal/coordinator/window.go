@@ -6,8 +6,8 @@ package coordinator
 // The retries therefore stay in one series, which resends its token.
 //
 // An outage that makes the other callers retry also keeps the holder from renewing, and
-// from storing its minimum hold. If the key expired meanwhile, a retry would repeat the
-// job. So with a minimum hold, the acquire itself writes a key that outlasts the retries.
+// from storing its minimum hold or done mark. If the key expired meanwhile, a retry would
+// repeat the job. So with either, the acquire itself writes a key that outlasts the retries.
 
 import (
 	"context"
@@ -86,7 +86,8 @@ func (req *Request) keyTTL() time.Duration {
 	if req.window == 0 {
 		return req.Terms.TTL
 	}
-	return max(req.Terms.TTL, min(2*req.window, req.holdOptions().Min).Truncate(time.Millisecond))
+	kept := max(req.holdOptions().Min, req.DoneFor) // a request has at most one of them
+	return max(req.Terms.TTL, min(2*req.window, kept).Truncate(time.Millisecond))
 }
 
 // firstLeaseTTL returns how long the first lease on a key of keyTTL lasts. That is as long as

@@ -159,10 +159,11 @@ func (l *Lease) AwaitedReservation() <-chan struct{} {
 	return nil
 }
 
-// passableLocked reports whether g is held, with enough time left for another grant.
+// passableLocked reports whether g is held, with enough time left for another grant. A key
+// that outlasts the TTL is not passed on, or a crash of the next holder would block others longer.
 func (g *Grant) passableLocked(now time.Time) bool {
 	l := g.Lease
-	return g.ended == nil && !l.extended && !now.Add(l.Terms.TTL/3).After(l.deadline)
+	return g.ended == nil && !l.extended && !l.longKey && !now.Add(l.Terms.TTL/3).After(l.deadline)
 }
 
 // exhaustedLocked reports whether the streak has no handoff or no fence left.

@@ -127,6 +127,7 @@ type Lease struct {
 	suspended    time.Duration // Instant.Suspended of the command that set deadline
 	latestExpiry time.Time     // when the key expires if all commands took effect
 	extended     bool          // Extend was called: the key may outlast Terms.TTL
+	longKey      bool          // Acquired.KeyTTL exceeds Terms.TTL
 	unreported   bool          // lost, and TakeLoss has not returned the loss yet
 
 	failures   uint8 // consecutive failed renewals
@@ -147,6 +148,7 @@ func New(schedule *Schedule, t *Acquired) *Lease {
 	ttl, keyTTL := cmp.Or(t.TTL, t.Terms.TTL), cmp.Or(t.KeyTTL, t.Terms.TTL)
 	l.deadline = t.Sent.Time.Add(ttl - Drift(ttl))
 	l.latestExpiry = time.Now().Add(keyTTL) // the network may have delayed the command
+	l.longKey = keyTTL > t.Terms.TTL
 	l.first = Grant{Lease: l, Fence: t.Fence - t.Reserved}
 	l.holder = &l.first
 	l.streak = newStreak(t)
@@ -341,8 +343,12 @@ func (l *Lease) LatestExpiry() time.Time {
 }
 
 // MaxRemaining returns how long the key may last from now. It ignores Acquired.KeyTTL,
-// which ends within the minimum hold: such a key blocks nobody on a minority of Redlock's
-// nodes, so the release need not wait that long for a node that is down.
+// so that a release does not keep trying one of Redlock's nodes for that long. Such
+// retries would crowd out the cleanups of other locks while the node is down.
+//
+// The key that may remain there ends within the minimum hold or the done mark. After a
+// failed run of TryOnce there is no mark, but the other nodes can still grant the lock.
+// The release of a strict Locker needs the TTL too: see is_outdated in lua/lib/restore.lua.
 func (l *Lease) MaxRemaining() time.Duration {
 	l.mu.Lock()
 	defer l.unlock()
