@@ -82,6 +82,8 @@ func (req *Request) holdOptions() lease.HoldOptions {
 // keyTTL returns the expiry with which an acquire writes the key now. Twice the window
 // outlasts the retries of a caller that starts up to one window later. A key that lasted for
 // the whole minimum hold would block the next run if Redis ran the command late.
+//
+// lease.Lease.MaxRemaining relies on the limit by the minimum hold or the done mark.
 func (req *Request) keyTTL() time.Duration {
 	if req.window == 0 {
 		return req.Terms.TTL
@@ -90,8 +92,8 @@ func (req *Request) keyTTL() time.Duration {
 	return max(req.Terms.TTL, min(2*req.window, kept).Truncate(time.Millisecond))
 }
 
-// firstLeaseTTL returns how long the first lease on a key of keyTTL lasts. That is as long as
-// the key, so that the job survives the outage too, unless the request has a limit. With
+// firstLeaseTTL returns how long the first lease on a key of keyTTL lasts. That is as long
+// as the key, so that the job survives the outage too, unless the request has a limit. With
 // replicas or a grace period, a holder that Redis may have lost must stop within the TTL.
 func (req *Request) firstLeaseTTL(keyTTL time.Duration) time.Duration {
 	switch {
