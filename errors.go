@@ -54,7 +54,10 @@ var (
 	ErrNotReplicated = driver.ErrNotReplicated
 
 	// ErrNotMarked means that a Locker.Once job succeeded but Redis has not
-	// confirmed the done mark, so a later call may run the job again.
+	// confirmed the done mark, so a later call may run the job again. Do not
+	// retry. The library keeps trying to store the mark while the key lasts, so
+	// the process must not exit before Locker.Wait has succeeded. Allow Wait
+	// a little longer than the TTL, or than the longer key of WithRetryWindow.
 	ErrNotMarked = errwrap.Sentinel("the job ran, but its done mark is not confirmed")
 
 	// ErrLost means that the lease ended while the lock was in use, so the

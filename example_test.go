@@ -7,7 +7,6 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/alicebob/miniredis/v2"
@@ -260,91 +259,6 @@ func ExampleLock_Context() {
 	// Output:
 	// true
 	// true
-}
-
-func ExampleLocker_Once() {
-	rdb, stop := newClient()
-	defer stop()
-	locker := lock.New(rdb, lock.WithMaxWait(5*time.Second))
-
-	// Two requests, maybe in two processes, need the same PDF. After a fault it may
-	// be rendered twice, which only wastes work.
-	for range 2 {
-		err := locker.Once(context.Background(), "invoice:42", 24*time.Hour, func(ctx context.Context) error {
-			fmt.Println("rendering the invoice")
-			return nil
-		})
-		switch {
-		case errors.Is(err, lock.ErrDone):
-			fmt.Println("it was rendered before")
-		case errors.Is(err, lock.ErrNotMarked):
-			fmt.Println("it was rendered, but may be rendered again:", err)
-		case err != nil: // Once does not retry
-			fmt.Println("try again later:", err)
-		}
-	}
-	// Output:
-	// rendering the invoice
-	// it was rendered before
-}
-
-// Many callers miss a cache at once, and one of them rebuilds the entry. With Do
-// and a second look at the cache, the others would take the lock one by one, and
-// the last could run out of time. Once turns them all away with ErrDone.
-//
-// Nothing is rebuilt while the done mark lasts, so keep it much shorter than the
-// cache's TTL. It only has to outlast the callers that have already missed.
-func ExampleLocker_Once_cache() {
-	rdb, stop := newClient()
-	defer stop()
-	ctx := context.Background()
-	locker := lock.New(rdb, lock.WithMaxWait(5*time.Second))
-
-	query := func(context.Context) (string, error) {
-		fmt.Println("querying the database")
-		return "42 EUR", nil
-	}
-	price := func(ctx context.Context) (string, error) {
-		value, err := rdb.Get(ctx, "cache:price").Result()
-		if !errors.Is(err, redis.Nil) {
-			return value, err
-		}
-		err = locker.Once(ctx, "rebuild:price", time.Second, func(ctx context.Context) (err error) {
-			if value, err = query(ctx); err != nil {
-				return err // the next caller tries
-			}
-			return rdb.Set(ctx, "cache:price", value, time.Hour).Err()
-		})
-		switch {
-		case errors.Is(err, lock.ErrNotMarked): // the entry was rebuilt all the same
-			return value, nil
-		case !errors.Is(err, lock.ErrDone):
-			return value, err
-		}
-		value, err = rdb.Get(ctx, "cache:price").Result()
-		if errors.Is(err, redis.Nil) {
-			// The entry was invalidated while the mark lasts. If the database
-			// cannot take every caller for that second, wait and start over.
-			return query(ctx)
-		}
-		return value, err
-	}
-
-	var callers sync.WaitGroup
-	for range 3 {
-		callers.Go(func() { fmt.Println(price(ctx)) })
-	}
-	callers.Wait()
-
-	rdb.Del(ctx, "cache:price")
-	fmt.Println(price(ctx))
-	// Output:
-	// querying the database
-	// 42 EUR <nil>
-	// 42 EUR <nil>
-	// 42 EUR <nil>
-	// querying the database
-	// 42 EUR <nil>
 }
 
 func ExampleLocker_DoAll() {

@@ -27,13 +27,14 @@ import (
 //   - nil: fn succeeded and the done mark is stored.
 //   - [ErrDone]: the job succeeded earlier, and fn did not run.
 //   - [ErrNotMarked]: fn succeeded, but the mark is not confirmed, so the job
-//     may run again. The error also matches the cause: ErrUnknown, ErrLost or
-//     ErrReleased.
+//     may run again. Call [Locker.Wait] before the process exits. The error also
+//     matches the cause: ErrUnknown, ErrLost or ErrReleased.
 //   - An error of [Locker.Do]. If fn itself returns ErrDone or ErrNotMarked, as
 //     from a nested Once, the result keeps the text but matches neither.
 //
-// Let the callers wait for longer than the job takes, or none is left to take
-// over if it fails. Keep the mark for longer than any caller can be delayed. If
+// Choose a TTL of three times the longest outage that the job should survive. Let the
+// callers wait for longer than the job plus the TTL, or none is left to take over if
+// its process crashes. Keep the mark for longer than any caller can be delayed. If
 // the name contains a date, use the date in the schedule's time zone.
 //
 // The mark keeps the name locked, so give each job its own name: Do would wait

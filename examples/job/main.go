@@ -21,6 +21,7 @@ import (
 )
 
 const (
+	ttl        = 2 * time.Minute // covers an outage of 40 s, and delays a takeover after a crash
 	retryDelay = 30 * time.Second
 	timeLimit  = time.Hour      // for all waiting and all runs together
 	keepMark   = 48 * time.Hour // longer than any machine can be delayed
@@ -48,7 +49,7 @@ func run(ctx context.Context, locker *lock.Locker, job func(ctx context.Context,
 	// Rounding gives the same day on a machine whose clock is slightly behind.
 	day := time.Now().UTC().Round(time.Hour).Format(time.DateOnly)
 	for { // Once does not retry
-		err := locker.Once(ctx, "invoices:"+day, keepMark, func(ctx context.Context) error {
+		err := locker.With(lock.WithTTL(ttl)).Once(ctx, "invoices:"+day, keepMark, func(ctx context.Context) error {
 			return job(ctx, day)
 		})
 		switch {
@@ -57,6 +58,7 @@ func run(ctx context.Context, locker *lock.Locker, job func(ctx context.Context,
 			return nil
 		case errors.Is(err, lock.ErrNotMarked): // a retry could only repeat the job
 			log.Print("done, but another machine may repeat it: ", err)
+			_ = locker.Wait(ctx) // keeps trying to store the mark, for longer than drain would
 			return nil
 		}
 		log.Print("attempt failed: ", err)
@@ -73,7 +75,7 @@ func drain(locker *lock.Locker) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	if err := locker.Wait(ctx); err != nil {
-		log.Print("a lock may stay held until its TTL expires: ", err)
+		log.Print("background cleanup did not finish: ", err)
 	}
 }
 

@@ -89,15 +89,29 @@ func TestJobRunsAfterOutage(t *testing.T) {
 	})
 }
 
-func TestExitWaitsForDoneMark(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		require.NoError(t, run(t.Context(), w.Locker(t), func(context.Context, string) error {
-			w.Proxy.RefuseAll()
-			time.AfterFunc(3*time.Second, w.Proxy.Heal)
-			return nil
-		}))
-		require.Greater(t, w.Mini.TTL(key), 24*time.Hour)
+func TestJobSurvivesOutage(t *testing.T) {
+	testenv.RequireJobSurvivesOutage(t, func(ctx context.Context, l *lock.Locker, job func(context.Context) error) error {
+		return run(ctx, l, func(ctx context.Context, _ string) error { return job(ctx) })
 	})
+}
+
+func TestOnlyUnmarkedJobDelaysExitDuringOutage(t *testing.T) {
+	const shutdown = 10 * time.Minute
+	for result, exit := range map[error]time.Duration{nil: ttl, errors.New("failed"): 7 * time.Second} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			ctx, stop := context.WithTimeout(t.Context(), shutdown)
+			defer stop()
+			err := run(ctx, lock.New(w.Client), func(context.Context, string) error {
+				if w.Proxy.RefuseAll(); result != nil {
+					stop()
+				}
+				return result
+			})
+			require.ErrorIs(t, err, result)
+			require.InDelta(t, exit, w.Elapsed(), float64(2*time.Second))
+			time.Sleep(ttl) // until the release has given up
+		})
+	}
 }
 
 func TestShutdownLeavesJobToOtherReplicas(t *testing.T) {

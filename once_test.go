@@ -1,0 +1,50 @@
+package lock_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/testenv"
+)
+
+// These tests run the examples of Once under faults.
+
+func TestOnceExampleSurvivesOutage(t *testing.T) {
+	testenv.RequireJobSurvivesOutage(t, func(ctx context.Context, l *lock.Locker, job func(context.Context) error) error {
+		return runDaily(ctx, l, "today", job)
+	})
+}
+
+func TestCacheExampleSurvivesCrashOfRebuilder(t *testing.T) {
+	const ms = time.Millisecond
+	slowQuery := func(context.Context) (string, error) {
+		time.Sleep(time.Second)
+		return "42 EUR", nil
+	}
+	for _, crashAfter := range []time.Duration{ms, 600 * ms, 700 * ms, 999 * ms} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			var requests sync.WaitGroup
+			crashing := w.Proxy.Client(t)
+			time.AfterFunc(crashAfter, func() { _ = crashing.Close() })
+			requests.Go(func() {
+				_, err := newPriceCache(crashing, slowQuery).get(t.Context())
+				assert.Error(t, err)
+			})
+			others := []*priceCache{newPriceCache(w.Client, slowQuery), newPriceCache(w.Proxy.Client(t), slowQuery)}
+			for i := range 50 {
+				time.Sleep(time.Duration(1+2*i) * ms)
+				requests.Go(func() {
+					price, err := others[i%2].get(t.Context())
+					assert.NoError(t, err)
+					assert.Equal(t, "42 EUR", price)
+				})
+			}
+			requests.Wait()
+		})
+	}
+}
