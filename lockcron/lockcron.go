@@ -62,10 +62,17 @@ import (
 // time, keep the hold well below 23 hours, which is the length of the day on which
 // the clocks go forward.
 //
+// Do not start such a job with Job.RunNow or [gocron.WithStartImmediately]. That run
+// is skipped during the minimum hold, and otherwise starts a hold that can skip the
+// next one. Instead, have the job's function take a second name with [lock.Locker.Do],
+// and call the function yourself, as in [runs by hand].
+//
 // A job must be due at the same moment in all processes, as a cron expression
 // in one time zone is. An interval job, such as [gocron.DurationJob] or "@every
 // 1h", counts from the start of its scheduler, so each process would run it once
 // per interval. Use a cron expression instead, or use [Campaign].
+//
+// [runs by hand]: https://github.com/lock/lock/blob/main/docs/usage.md#runs-by-hand
 func Locker(l *lock.Locker) gocron.Locker { return locker{l, new(jobNames)} }
 
 type locker struct {

@@ -41,6 +41,50 @@ func TestLockerExampleRunsEachJobOncePerHour(t *testing.T) {
 	})
 }
 
+// This confirms the documentation of Locker on runs by hand. The job is due at 1:00 and 2:00.
+func TestRunByHand(t *testing.T) {
+	for name, c := range map[string]struct {
+		at     time.Duration
+		runNow bool
+		want   []time.Duration
+	}{
+		"RunNow is skipped":         {90 * time.Minute, true, []time.Duration{time.Hour, 2 * time.Hour}},
+		"RunNow skips the next run": {115 * time.Minute, true, []time.Duration{time.Hour, 115 * time.Minute}},
+		"a call runs":               {90 * time.Minute, false, []time.Duration{time.Hour, 90 * time.Minute, 2 * time.Hour}},
+		"a call delays the next run": {
+			119 * time.Minute, false, []time.Duration{time.Hour, 119 * time.Minute, 121 * time.Minute},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				locker, began := lock.NewWithStore(locktest.New(t)), time.Now()
+				var starts []time.Duration
+				work := func() {
+					assert.NoError(t, locker.Do(t.Context(), "job:run", func(context.Context) error {
+						starts = append(starts, time.Since(began).Round(time.Minute))
+						time.Sleep(2 * time.Minute)
+						return nil
+					}))
+				}
+				hourly := lockcron.Locker(locker.With(lock.WithMinHold(50 * time.Minute)))
+				s, err := gocron.NewScheduler(gocron.WithDistributedLocker(hourly), gocron.WithLocation(time.UTC))
+				require.NoError(t, err)
+				job, err := s.NewJob(gocron.CronJob("0 * * * *", false), gocron.NewTask(work), gocron.WithName("job"))
+				require.NoError(t, err)
+				s.Start()
+				if time.Sleep(c.at); c.runNow {
+					require.NoError(t, job.RunNow())
+				} else {
+					work()
+				}
+				time.Sleep(150*time.Minute - time.Since(began))
+				require.NoError(t, s.Shutdown())
+				require.Equal(t, c.want, starts)
+			})
+		})
+	}
+}
+
 func TestCampaignRunsIntervalJobOncePerInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := locktest.New(t)

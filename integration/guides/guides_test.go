@@ -75,6 +75,13 @@ func read(t *testing.T) (all []block) {
 	return all
 }
 
+// fragmentTest makes a test of statements, and lets other tests call them: see testdata/frame.go.
+const fragmentTest = `func TestFragment%[1]d(t *testing.T) { run(t, fragment%[1]d) }
+func init() { fragments[%[2]q] = fragment%[1]d }
+func fragment%[1]d(ctx context.Context, locker *lock.Locker, job func(context.Context) error) error { {
+%[3]s
+return err } }`
+
 // source returns the name and text of a Go file for the block. A program stays
 // as it is, declarations get their imports, and statements become a test.
 func (b block) source(t *testing.T, i int) (name, text string) {
@@ -84,8 +91,7 @@ func (b block) source(t *testing.T, i int) (name, text string) {
 	}
 	code := b.code
 	if _, err := parser.ParseFile(token.NewFileSet(), "", "package guides\n"+code, 0); err != nil {
-		const test = "func TestFragment%d(t *testing.T) { run(t, func(ctx context.Context) error {\n%s\nreturn err }) }"
-		code = fmt.Sprintf(test, i, complete(t, code))
+		code = fmt.Sprintf(fragmentTest, i, b.code, complete(t, code))
 	}
 	file, err := parser.ParseFile(token.NewFileSet(), "", "package guides\n"+code, parser.SkipObjectResolution)
 	require.NoError(t, err, "%s:\n%s", b.guide, b.code)
@@ -182,7 +188,7 @@ func (m module) goCommand(args ...string) *exec.Cmd {
 }
 
 func TestDocumentedCodeRuns(t *testing.T) {
-	m := newModule(t, "frame.go", "functions.go")
+	m := newModule(t, "frame.go", "functions.go", "jobs.go")
 	server := redistest.Start(t, redistest.Redis7)
 	guideOf := map[string]string{}
 	for i, b := range read(t) {

@@ -12,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/lockotel"
 	"github.com/lock/lock/lockprom"
 	_ "modernc.org/sqlite"
@@ -59,7 +60,7 @@ func node() *redis.Client {
 	return redis.NewClient(&redis.Options{Addr: server.Addr()})
 }
 
-func job(ctx context.Context) error {
+var job = func(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 	case <-time.After(10 * time.Millisecond):
@@ -71,12 +72,15 @@ func transfer(ctx context.Context) error { return job(ctx) }
 func render(ctx context.Context) error   { return job(ctx) }
 func schedule(ctx context.Context) error { return job(ctx) }
 
+// fragments has the guides' statements, by their text.
+var fragments = map[string]testenv.JobProcess{}
+
 // run runs a fragment. It may end with any error that is not a mistake of the fragment's.
-func run(t *testing.T, fragment func(ctx context.Context) error) {
+func run(t *testing.T, fragment testenv.JobProcess) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	if err := fragment(ctx); err != nil {
+	if err := fragment(ctx, locker, job); err != nil {
 		t.Error(err)
 	}
 }
