@@ -89,9 +89,9 @@ func (l *Locker) List(ctx context.Context, pattern string) iter.Seq2[Info, error
 // expires. Code that ignores its context keeps running after that; if that is
 // unacceptable, stop its process first.
 //
-// The reason is up to 200 bytes of printable text, to which the text of
-// [WithOwner] is added. The error is an [*Error], and matches [ErrNotHeld] if
-// the lock is free.
+// Break refuses a reason that is longer than 200 bytes, or has characters that
+// [WithOwner] would replace. It adds the Locker's owner to the reason. The error is
+// an [*Error], and matches [ErrNotHeld] if the lock is free.
 func (l *Locker) Break(ctx context.Context, name, reason string) error {
 	return l.breakLock(ctx, name, reason, false)
 }

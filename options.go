@@ -70,9 +70,6 @@ func (o *options) check() error {
 	if o.handoffs < 0 || o.handoffs > maxHandoffs {
 		return fmt.Errorf("WithMaxHandoffs: %d is not between 0 and %d", o.handoffs, maxHandoffs)
 	}
-	if err := schema.CheckText(o.owner); err != nil {
-		return fmt.Errorf("WithOwner: %w", err)
-	}
 	if err := schema.CheckPrefix(o.prefix); err != nil {
 		return fmt.Errorf("WithPrefix: %w", err)
 	}
@@ -363,14 +360,18 @@ func WithObserver(f func(Event)) Option {
 	return func(o *options) { o.observer = observer }
 }
 
-// WithOwner sets a text that identifies the holder, such as [ProcessOwner]: up
-// to 200 printable bytes, empty by default. It is stored in the key's value,
+// WithOwner sets a text that identifies the holder, such as [ProcessOwner] or
+// a user's name. The default is empty. The text is stored in the key's value,
 // and appears in [Locker.Inspect] and in the errors of callers that find the
 // lock held. It costs no extra command, except that a refused TryAcquire sends
 // one to identify the holder. A Locker without this option may skip that command,
 // so set the option in every process.
+//
+// Any text is accepted. Invalid UTF-8 and control characters, including line breaks and
+// bidirectional overrides, are replaced with U+FFFD. The result is truncated to 200 bytes,
+// at a character boundary.
 func WithOwner(text string) Option {
-	text = strings.Clone(text)
+	text = schema.CleanText(text)
 	return func(o *options) { o.owner = text }
 }
 

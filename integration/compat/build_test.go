@@ -22,11 +22,12 @@ const (
 
 // The releases that tests single out. .ci/releases says what each one added.
 const (
-	basicRelease    = "9b5a38d"
-	extendedRelease = "aeeb604"
-	durableRelease  = "ffd54d9"
-	clockRelease    = "b0aec6b"
-	majorityRelease = "6becaa9"
+	basicRelease     = "9b5a38d"
+	extendedRelease  = "aeeb604"
+	durableRelease   = "ffd54d9"
+	clockRelease     = "b0aec6b"
+	majorityRelease  = "6becaa9"
+	printableRelease = "08a703c"
 )
 
 var onlyLast = flag.Bool("last-release", false, "skip the tests that need an earlier release than the last")

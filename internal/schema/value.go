@@ -3,33 +3,15 @@ package schema
 import (
 	"crypto/sha1" // the hash that Lua scripts can compute
 	"encoding/hex"
-	"errors"
 	"os"
 	"regexp"
 	"runtime/debug"
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/lock/lock/driver"
 )
-
-// maxTextLen is the maximum length of an owner or a reason, in bytes.
-const maxTextLen = 200
-
-// CheckText returns an error unless text is valid as an owner or a reason.
-func CheckText(text string) error {
-	switch {
-	case len(text) > maxTextLen:
-		return errors.New("text is longer than 200 bytes")
-	case !utf8.ValidString(text) ||
-		strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }):
-		return errors.New("text contains unprintable characters")
-	}
-	return nil
-}
 
 // OwnerSuffix returns the text that follows the token when owner acquires a
 // lock now, or "" if owner is empty.
