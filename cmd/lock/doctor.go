@@ -66,17 +66,24 @@ func doctor(ctx context.Context, o *options) error {
 		bad = bad || f.Level == "bad"
 		f.print(o.json)
 	}
+	nodes := nodesByRunID{}
 	for i, e := range endpoints {
 		if len(endpoints) > 1 {
 			report(finding{Level: "ok", What: fmt.Sprintf("node %d:", i)})
 		}
+		var runIDs []string
 		_, err := e.handshake(ctx)
 		if err == nil {
-			err = examinePrimaries(ctx, e, clients[i], o, report)
+			runIDs, err = examinePrimaries(ctx, e, clients[i], o, report)
 		}
 		if err != nil {
 			report(unusable(err))
 			continue
+		}
+		if len(endpoints) > 1 {
+			for _, f := range nodes.check(i, runIDs, o.probe) {
+				report(f)
+			}
 		}
 		for _, f := range o.checkPeriod(ctx, clients[i]) {
 			report(f.finding)
@@ -92,12 +99,14 @@ func doctor(ctx context.Context, o *options) error {
 }
 
 // examinePrimaries checks a server, or each primary of a cluster, because each
-// has its own configuration and ACL.
+// has its own configuration and ACL. It returns the run_id of each that replied, or "" for
+// one that reports none.
 func examinePrimaries(
 	ctx context.Context, e endpoint, c redis.UniversalClient, o *options, report func(finding),
-) error {
+) (runIDs []string, err error) {
 	check := func(c redis.UniversalClient) {
 		if info, ok := examine(ctx, c, o.ttl, o.cluster, report); ok {
+			runIDs = append(runIDs, info["run_id"])
 			durability := checkDurability(ctx, c, o, info, e.knownReplicas(ctx, c))
 			for _, f := range append(durability, checkPermissions(ctx, c, o)...) {
 				report(f)
@@ -107,14 +116,14 @@ func examinePrimaries(
 	cluster, ok := c.(*redis.ClusterClient)
 	if !ok {
 		check(c)
-		return nil
+		return runIDs, nil
 	}
 	// ForEachMaster would include dead primaries that have been replaced.
 	seen := map[*redis.Client]bool{}
 	for slot := range schema.Slots {
 		primary, err := cluster.MasterForKey(ctx, schema.InSlot(slot))
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if !seen[primary] {
 			seen[primary] = true
@@ -122,7 +131,7 @@ func examinePrimaries(
 			check(primary)
 		}
 	}
-	return nil
+	return runIDs, nil
 }
 
 // examine checks one server. It returns the fields of INFO, if that is allowed,
