@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
@@ -180,5 +181,14 @@ func TestSingleChildInBackground(t *testing.T) {
 			p.press("\n7\n")
 			p.exits(c.status)
 		})
+	}
+}
+
+func TestFilterIsReadyOnlyAfterZeroByte(t *testing.T) {
+	for output, ready := range map[string]bool{`\0`: true, `hello\n`: false} {
+		var f signalFilter
+		f.startProcess(exec.Command("sh", "-c", "printf '"+output+"'; exec cat"))
+		t.Cleanup(f.stop)
+		require.Equal(t, ready, f.queries != nil, output)
 	}
 }

@@ -18,6 +18,9 @@ var terminalSignals = []os.Signal{syscall.SIGINT, syscall.SIGQUIT, syscall.SIGWI
 // filterName is the argv[0] that makes this program act as a signalFilter.
 const filterName = "signal-filter"
 
+// filterReady is the first byte that a signalFilter writes. No signal has that number.
+const filterReady = 0
+
 // filterStartTimeout is how long a job waits for its signalFilter before it runs without one.
 const filterStartTimeout = 5 * time.Second
 
@@ -37,7 +40,10 @@ type signalFilter struct {
 // the group. Call it before newJob, so that the process does not count as a part of
 // the job, and sees every signal that the job gets from the terminal.
 func (f *signalFilter) start() {
-	c := &exec.Cmd{Path: "/proc/self/exe", Args: []string{filterName}, Env: []string{}}
+	f.startProcess(&exec.Cmd{Path: "/proc/self/exe", Args: []string{filterName}, Env: []string{}})
+}
+
+func (f *signalFilter) startProcess(c *exec.Cmd) {
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // until it can survive this group's signals
 	queries, err := c.StdinPipe()
 	if err != nil {
@@ -55,8 +61,9 @@ func (f *signalFilter) start() {
 	}
 	f.cmd = c
 	_ = replies.SetReadDeadline(time.Now().Add(filterStartTimeout))
-	if _, err := replies.Read(make([]byte, 1)); err != nil {
-		return
+	first := make([]byte, 1)
+	if _, err := replies.Read(first); err != nil || first[0] != filterReady {
+		return // other output must not be read as signals
 	}
 	_ = replies.SetReadDeadline(time.Time{})
 	f.queries, f.direct = queries, make(chan syscall.Signal)
@@ -96,7 +103,7 @@ func init() {
 	if group, err := syscall.Getpgid(os.Getppid()); err != nil || group == 0 || syscall.Setpgid(0, group) != nil {
 		os.Exit(exitFailure)
 	}
-	_, _ = os.Stdout.Write([]byte{0}) // ready
+	_, _ = os.Stdout.Write([]byte{filterReady})
 	eachSignal(os.Stdin, func(sig syscall.Signal) {
 		flushSignals()
 		select {
