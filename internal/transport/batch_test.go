@@ -476,7 +476,7 @@ func TestBatchDeadlineBeforeSlotMapLoads(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // lets the dial finish
 		p := redistest.ProxyMini(t, redistest.Mini(t))
 		p.On(func([]string) bool { return true }, redistest.HoldRequest())
-		rdb := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{"silent:1"}, Dialer: p.Dial})
+		rdb := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{"127.0.0.1:1"}, Dialer: p.Dial})
 		defer rdb.Close()
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
