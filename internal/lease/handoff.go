@@ -129,9 +129,12 @@ func (g *Grant) ContendedLinger() time.Duration {
 	return min(g.linger, maxContendedStreakTime)
 }
 
-// Linger ends g and returns an idle grant of the same lease, which has no fence
-// and no caller, and how long to keep that for a handoff. The caller must then call
-// g.EndContext. Linger returns nil if the holder must release the lease itself.
+// Linger ends g but keeps its lease, so that a later goroutine can get it by a handoff.
+// It returns a placeholder grant, which has no fence and no holder, and the time after
+// which to release that grant, possibly zero.
+//
+// If idle is nil, nothing has changed, and g's holder must release the lease as usual.
+// Otherwise the caller must call g.EndContext.
 func (g *Grant) Linger() (idle *Grant, d time.Duration) {
 	l := g.Lease
 	l.mu.Lock()
