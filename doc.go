@@ -18,6 +18,15 @@
 //   - [Locker.Claim] locks a name for a fixed time, and any process that knows
 //     the claim's token can release it.
 //
+// If passing a Locker around is impractical, call [SetDefault] at startup, and then
+// use the function [Do]:
+//
+//	lock.SetDefault(locker)
+//	err := lock.Do(ctx, "account:42", transfer)
+//
+// Every call copies the strings that it keeps. It is therefore safe to pass a request's
+// strings from a framework that reuses memory, such as Fiber.
+//
 // The packages semaphore, rwlock, leader and redlock build on this one, and
 // package locktest replaces Redis in tests. The manual has a [usage guide], a
 // [production guide] and a [glossary].

@@ -59,13 +59,9 @@ type core struct {
 // place of an AutoPipeliner, pass the client from which it was made.
 //
 // The Locker uses rdb's connection pools. While callers wait, it also keeps one
-// pub/sub connection per client and primary. An attempt that needs a new connection
-// waits up to 1 s for the DNS lookup and the dial, or 3 s with a TLSConfig. It waits
-// up to 6 s for the handshake or a cluster's primary, and 30 s while a Sentinel or
-// cluster client searches for a node. A context deadline can shorten these limits.
-// The dial continues until DialTimeout, so where a plain Try call fails, a call that
-// waits or has [WithRetryWindow] can still use the connection.
+// pub/sub connection per client and primary. Connecting has its own [time limits].
 //
+// [time limits]: https://github.com/lock/lock/blob/main/docs/guarantees.md#time-limits
 // [production guide]: https://github.com/lock/lock/blob/main/docs/production.md
 // [rules for clients]: https://github.com/lock/lock/blob/main/docs/clients.md#supported-clients
 func New(rdb redis.UniversalClient, opts ...Option) *Locker {

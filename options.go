@@ -244,9 +244,15 @@ func WithMinHold(d time.Duration) Option {
 // default, zero, suits a request handler, which should fail quickly. The option
 // does not affect the calls that wait, or [Locker.Resume].
 //
+// Choose a d that exceeds any grace period and the difference between the callers' start
+// times. Keep it below half of [WithMinHold], or a late retry can repeat a job that another
+// process has run. The Locker logs one warning if d is at least WithMinHold. Give
+// every caller of the name a window: in an outage, the command of a caller that has given
+// up can still take the key, and the others then skip the run.
+//
 // An attempt that is under way when d elapses is completed. The context can end
 // the call sooner, but [WithMaxWait] counts from the end of the window. The time
-// that the call takes counts towards [WithMinHold], so that a late run does not block
+// that the call takes counts towards WithMinHold, so that a late run does not block
 // the next one, but it shortens that hold by at most half.
 //
 // With WithMinHold, TryAcquire and TryDo write a key that outlasts the retries of
@@ -258,11 +264,6 @@ func WithMinHold(d time.Duration) Option {
 // lease lasts as long as the key, as after [Lock.Extend], but not beyond [WithMaxHold].
 // With [WithGracePeriod], [WithReplicas] or [WithMajority], it lasts only for the TTL, so
 // a longer outage stops the job.
-//
-// Keep d below half of WithMinHold, or a late retry can repeat a job that another
-// process has run. The Locker logs one warning if d is not below WithMinHold at all.
-// Give every caller of the name a window: in an outage, the command of a caller that
-// has given up can still take the key, and the others then skip the run.
 func WithRetryWindow(d time.Duration) Option {
 	return func(o *options) { o.retryWindow = d }
 }
