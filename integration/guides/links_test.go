@@ -10,7 +10,7 @@ import (
 )
 
 var (
-	link        = regexp.MustCompile(`\]\(([^)\s:]+)\)`) // a colon would mean a URL
+	link        = regexp.MustCompile(`\]\(([^)\s:]+)\)`) // a colon would mean a URL: see reference_test.go
 	pageMention = regexp.MustCompile(`\b(docs/[\w-]+\.md(?:#[\w-]+)?)`)
 	heading     = regexp.MustCompile(`(?m)^#+ (.+)$`)
 	punctuation = regexp.MustCompile(`[^\pL\pN _-]`)
