@@ -72,8 +72,11 @@
 // A command that got no reply may have taken effect, or may take effect later.
 // Unless a retry settles the outcome, the call's error matches [ErrUnknown]. If
 // such an acquire or release may have left a key behind, the library deletes
-// that key in the background, and [Locker.Wait] waits for the delete. Claims
-// behave differently: see [Locker.Claim] and [Locker.ReleaseClaim].
+// that key in the background, and [Locker.Wait] waits for the delete. The library
+// stops trying when the key would have expired, normally one TTL after it sent the
+// command. If Redis pauses for longer and then runs the acquire, the name stays locked
+// until that key expires. Claims behave differently: see [Locker.Claim] and
+// [Locker.ReleaseClaim].
 //
 // # Waiting
 //
