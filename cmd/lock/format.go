@@ -1,6 +1,8 @@
 package main
 
 import (
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/lock/lock"
@@ -30,6 +32,8 @@ func holder(i lock.Info) string {
 	switch {
 	case i.Kept:
 		return "nobody"
+	case strings.Contains(i.Owner, "broken"): // or it could pass for a broken lock's headline
+		return strconv.Quote(i.Owner)
 	case i.Owner != "":
 		return quote(i.Owner)
 	case i.Foreign:

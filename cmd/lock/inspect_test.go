@@ -227,3 +227,13 @@ func TestShowAndBreakLiveClaim(t *testing.T) {
 	require.ErrorIs(t, err, lock.ErrLost)
 	s.expect(`lock break -y --now j && lock run -n j true`, 0)
 }
+
+func TestShowOwnerCannotImitateBreak(t *testing.T) {
+	s := newShortShell(t)
+	s.hold(s.locker().With(lock.WithOwner("bob, broken by root")), "comma")
+	s.hold(s.locker().With(lock.WithOwner("bob\nby root\x1b[2J")), "control")
+	s.hold(s.locker().With(lock.WithOwner("Doe, Jane")), "plain")
+	s.expect(`lock show comma`, 0, `comma is held by "bob, broken by root".`)
+	s.expect(`lock show plain`, 0, "plain is held by Doe, Jane.")
+	s.expect(`lock show control`, 0, "control is held by bob\ufffdby root\ufffd[2J.")
+}
