@@ -192,8 +192,8 @@ func acquireBehindFrozen(t *testing.T, a, b version) {
 	if release.claims() { // its waiters ask for the whole TTL, and get that while their entries are new
 		time.Sleep(3 * time.Second)
 	}
-	require.NoError(t, frozen.os.Signal(syscall.SIGSTOP))
-	require.NoError(t, second.os.Signal(syscall.SIGSTOP))
+	frozen.freeze()
+	second.freeze()
 	holder.do("Release")
 	first.receive()
 	require.NoError(t, second.os.Signal(syscall.SIGCONT))

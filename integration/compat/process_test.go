@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -104,6 +105,17 @@ func (p *process) call(req request, wantErrs ...string) reply {
 func (p *process) do(op string, wantErrs ...string) reply {
 	p.t.Helper()
 	return p.call(request{Op: op}, wantErrs...)
+}
+
+// freeze returns once the process has stopped. Its threads can still run for a
+// moment after the signal is sent.
+func (p *process) freeze() {
+	p.t.Helper()
+	require.NoError(p.t, p.os.Signal(syscall.SIGSTOP))
+	var status syscall.WaitStatus
+	_, err := syscall.Wait4(p.os.Pid, &status, syscall.WUNTRACED, nil)
+	require.NoError(p.t, err)
+	require.True(p.t, status.Stopped())
 }
 
 // await polls a condition. Unlike require.Eventually, it stays on the test's
