@@ -8,7 +8,7 @@ import (
 )
 
 // command sends a command on a new connection. It never retries, because some
-// commands, such as CLUSTER ADDSLOTSRANGE, fail the second time.
+// commands, such as CLUSTER ADDSLOTS, fail the second time.
 func (s *Server) command(ctx context.Context, args ...any) *redis.Cmd {
 	client := redis.NewClient(&redis.Options{
 		Addr: s.addr, MaxRetries: -1, ReadTimeout: waitLimit, ContextTimeoutEnabled: true,

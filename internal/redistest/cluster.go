@@ -66,7 +66,11 @@ func (c *Cluster) form() error {
 func (c *Cluster) join(ctx context.Context, i int, s *Server) error {
 	n := len(c.Servers)
 	first, last := i*slotCount/n, (i+1)*slotCount/n-1
-	if err := s.do(ctx, "CLUSTER", "ADDSLOTSRANGE", first, last); err != nil {
+	add := []any{"CLUSTER", "ADDSLOTS"} // Redis 6.2 has no ADDSLOTSRANGE
+	for slot := first; slot <= last; slot++ {
+		add = append(add, slot)
+	}
+	if err := s.do(ctx, add...); err != nil {
 		return err
 	}
 	if err := s.do(ctx, "CLUSTER", "SET-CONFIG-EPOCH", i+1); err != nil {
@@ -93,7 +97,13 @@ func (c *Cluster) checkReady(ctx context.Context, s *Server) error {
 }
 
 // BusPort returns the cluster bus port of a server started by StartNode.
-func (s *Server) BusPort() string { return s.arg("--cluster-port") }
+func (s *Server) BusPort() string {
+	if s.Kind == Redis6 {
+		port, _ := strconv.Atoi(s.arg("--port"))
+		return strconv.Itoa(port + 10000)
+	}
+	return s.arg("--cluster-port")
+}
 
 // Addrs returns the addresses of all nodes.
 func (c *Cluster) Addrs() []string {

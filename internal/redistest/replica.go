@@ -56,15 +56,18 @@ func (s *Server) Switchover(tb testing.TB) {
 }
 
 // AwaitReplica returns once a replica has acknowledged all writes to s so far.
-// It needs Redis 7 or later.
 func (s *Server) AwaitReplica(tb testing.TB) {
 	tb.Helper()
 	client := s.Client(tb, func(o *redis.Options) { o.PoolSize = 1 })
 	await(tb, func(ctx context.Context) error { return s.checkReplication(ctx, "state=online") })
 	await(tb, func(ctx context.Context) error {
-		// WAIT needs a write on its connection. This one has no key, so it suits
+		// WAIT needs a write on its connection. These have no key, so they suit
 		// any node of a cluster.
-		if err := client.FunctionFlush(ctx).Err(); err != nil {
+		write := client.FunctionFlush
+		if s.Kind == Redis6 {
+			write = func(ctx context.Context) *redis.StringCmd { return client.ScriptLoad(ctx, "return") }
+		}
+		if err := write(ctx).Err(); err != nil {
 			return err
 		}
 		n, err := client.Wait(ctx, 1, time.Second).Result()

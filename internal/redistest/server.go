@@ -24,7 +24,7 @@ type Kind string
 
 // The servers that servers.sh installs.
 const (
-	Redis6  Kind = "redis6"  // Redis 6.2: no sharded pub/sub, and not for StartCluster
+	Redis6  Kind = "redis6"  // Redis 6.2: no sharded pub/sub
 	Redis7  Kind = "redis7"  // Redis 7.0
 	Redis8  Kind = "redis8"  // Redis 8.0
 	Redis88 Kind = "redis88" // Redis 8.8
@@ -108,7 +108,8 @@ func (s *Server) configure(conf string, args []string) error {
 		"--save", "", "--appendonly", "no", "--repl-diskless-sync-delay", "0",
 	}
 	flags := []string{"--port"}
-	if slices.Contains(args, "--cluster-enabled") {
+	node := slices.Contains(args, "--cluster-enabled")
+	if node && s.Kind != Redis6 {
 		flags = append(flags, "--cluster-port") // the default, 10000 higher, may be taken
 	}
 	if slices.Contains(args, "--tls-cert-file") {
@@ -120,6 +121,13 @@ func (s *Server) configure(conf string, args []string) error {
 			return err
 		}
 		s.ports, s.argv = append(s.ports, port), append(s.argv, flag, port.number())
+	}
+	if node && s.Kind == Redis6 { // it has only the default
+		bus, err := reservePort(net.JoinHostPort("127.0.0.1", s.BusPort()))
+		if err != nil {
+			return err
+		}
+		s.ports = append(s.ports, bus)
 	}
 	if isolated() && !slices.Contains(args, "--sentinel") {
 		s.argv = append(s.argv, "--bind-source-addr", s.Source().IP.String(),
@@ -144,15 +152,19 @@ func (s *Server) releasePorts() {
 	}
 }
 
-func (s *Server) start() error {
+func (s *Server) start() error { return s.startWith(nil, readyReplies) }
+
+// startWith runs the server with further arguments, and waits until it gives one of
+// the replies to PING.
+func (s *Server) startWith(args, replies []string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	log := filepath.Join(s.dir, "log")
-	proc, err := startProcess(log, s.argv)
+	proc, err := startProcess(log, slices.Concat(s.argv, args))
 	if err != nil {
 		return err
 	}
-	if err := awaitPing(s.addr, proc.exited); err != nil {
+	if err := awaitPing(s.addr, replies, proc.exited); err != nil {
 		proc.kill()
 		text, _ := os.ReadFile(log)
 		return fmt.Errorf("%s at %s: %w\n%s", s.Kind, s.addr, err, text)
@@ -255,9 +267,12 @@ func cacheDir() string {
 	return filepath.Join(dir, "lock-redistest")
 }
 
-// awaitPing waits until the server replies to PING, if only to ask for a
-// password.
-func awaitPing(addr string, exited <-chan struct{}) error {
+// readyReplies are the replies to PING of a server that has started, if only to ask
+// for a password.
+var readyReplies = []string{"+PONG", "-NOAUTH", "-MASTERDOWN"}
+
+// awaitPing waits until the server's reply to PING begins with one of replies.
+func awaitPing(addr string, replies []string, exited <-chan struct{}) error {
 	ctx, stop := context.WithTimeout(context.Background(), waitLimit)
 	defer stop()
 	return poll(ctx, func() error {
@@ -265,12 +280,12 @@ func awaitPing(addr string, exited <-chan struct{}) error {
 		case <-exited:
 			return permanentError{errors.New("exited at once")}
 		default:
-			return ping(ctx, addr)
+			return ping(ctx, addr, replies)
 		}
 	})
 }
 
-func ping(ctx context.Context, addr string) error {
+func ping(ctx context.Context, addr string, replies []string) error {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "tcp", addr)
 	if err != nil {
@@ -283,8 +298,8 @@ func ping(ctx context.Context, addr string) error {
 		return err
 	}
 	line, err := bufio.NewReader(conn).ReadString('\n')
-	ready := func(prefix string) bool { return strings.HasPrefix(line, prefix) }
-	if err == nil && !slices.ContainsFunc([]string{"+PONG", "-NOAUTH", "-MASTERDOWN"}, ready) {
+	begins := func(prefix string) bool { return strings.HasPrefix(line, prefix) }
+	if err == nil && !slices.ContainsFunc(replies, begins) {
 		err = errors.New(strings.TrimSpace(line))
 	}
 	return err
