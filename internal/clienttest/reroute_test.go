@@ -1,6 +1,6 @@
 package clienttest_test
 
-// This file checks that a command which has not been sent follows its slot.
+// This file checks that a command which has had no effect follows its slot.
 
 import (
 	"context"
@@ -18,6 +18,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
 )
 
 // miniShard is a cluster of one primary and its replica. The client has loaded the slot
@@ -111,4 +112,50 @@ func TestRefusedCommandsShareReloadsOfSlotMap(t *testing.T) {
 		time.Sleep(20 * time.Millisecond)
 		require.NoError(t, s.write(t), "after a second, a command waits for a reload again")
 	})
+}
+
+// These are the refusals of a primary that cannot learn that it has been replaced.
+var isolatedReplies = []string{
+	"CLUSTERDOWN The cluster is down",
+	"CLUSTERDOWN The cluster is down and only accepts read commands",
+	"LOADING Redis is loading the dataset in memory",
+	"NOREPLICAS Not enough good replicas to write. script: 6b985d08, on @user_script:1.",
+}
+
+func TestTryCallFailsOnceOnReplacedPrimary(t *testing.T) {
+	for _, reply := range isolatedReplies {
+		synctest.Test(t, func(t *testing.T) {
+			s := newMiniShard(t)
+			l := lock.New(s.rdb)
+			s.primary.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), redistest.ReplyError(reply))
+			s.promoted.Store(true)
+			require.ErrorContains(t, l.TryDo(t.Context(), "n", succeed), reply)
+			time.Sleep(2 * time.Millisecond) // the reload takes one
+			require.NoError(t, l.TryDo(t.Context(), "n", succeed), reply)
+		})
+	}
+}
+
+func TestOnlyRefusalsOfReplacedPrimaryReloadSlotMap(t *testing.T) {
+	reloads := map[string]int{
+		testenv.OutOfMemory: 0,
+		"TRYAGAIN Multiple keys request during rehashing of slot":                                0,
+		"BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.": 0,
+		"MISCONF Errors writing to the AOF file: No space left on device":                        0,
+	}
+	for _, reply := range isolatedReplies {
+		reloads[reply] = 4
+	}
+	for reply, want := range reloads {
+		synctest.Test(t, func(t *testing.T) {
+			s := newMiniShard(t)
+			s.primary.On(redistest.Cmd("EVAL", "EVALSHA"), redistest.ReplyError(reply))
+			before := s.loads.Load()
+			for range 195 { // for almost two seconds
+				require.ErrorContains(t, s.write(t), reply)
+				time.Sleep(10 * time.Millisecond)
+			}
+			require.EqualValues(t, want, s.loads.Load()-before, reply)
+		})
+	}
 }
