@@ -43,13 +43,16 @@ type failingShard struct {
 }
 
 // newFailingShard starts a cluster in which every node has the given settings.
-func newFailingShard(t *testing.T, kind redistest.Kind, replicas int, ttl time.Duration, settings string) *failingShard {
+func newFailingShard(
+	t *testing.T, kind redistest.Kind, replicas int, ttl time.Duration, settings string,
+) *failingShard {
 	cluster := redistest.StartCluster(t, kind, 3)
 	s := &failingShard{
 		t: t, cluster: cluster, primary: cluster.Servers[1], ttl: ttl,
 		failed: make(chan struct{}), replaced: make(chan struct{}),
 	}
-	require.Equal(t, s.primary.Addr(), testenv.Must(cluster.Client(t).MasterForKey(t.Context(), "{app}")).Options().Addr)
+	node := testenv.Must(cluster.Client(t).MasterForKey(t.Context(), "{app}"))
+	require.Equal(t, s.primary.Addr(), node.Options().Addr)
 	nodes := slices.Clone(cluster.Servers)
 	for range replicas {
 		s.replica = cluster.StartReplica(t, s.primary)
@@ -310,6 +313,28 @@ func TestLocksLeaveLoadingPrimary(t *testing.T) {
 		}
 		wg.Wait()
 	}
+}
+
+// Without a replica, the cluster is down until the other nodes clear the primary's FAIL
+// flag. A client that has reloaded its map meanwhile waits for that too.
+func TestLocksReturnToPrimaryWithoutReplica(t *testing.T) {
+	s := newFailingShard(t, redistest.Redis7, 0, shardTTL, "")
+	u, peer := s.newUser("basic", basicLocker), s.cluster.Servers[0].Client(t)
+	awaitState := func(state string) {
+		require.Eventually(t, func() bool {
+			return strings.Contains(peer.ClusterInfo(t.Context()).Val(), "cluster_state:"+state)
+		}, time.Minute, 10*time.Millisecond)
+	}
+	held := testenv.Must(u.locker.Acquire(t.Context(), "held"))
+	require.NoError(t, s.primary.Client(t).Save(t.Context()).Err())
+	finish := s.primary.RestartSlowly(t)
+	awaitState("fail")
+	require.Error(t, u.locker.TryDo(t.Context(), "a", succeed))
+	finish()
+	awaitState("ok")
+	require.NoError(t, u.locker.Do(t.Context(), "a", succeed))
+	require.NoError(t, held.Extend(t.Context(), shardTTL))
+	testenv.Release(t, held)
 }
 
 // The primary loses the other nodes, but not its clients.

@@ -93,7 +93,8 @@
 //   - A dial outlasts its command, and the handshake waits for the first use.
 //   - It discards an idle connection that the server has closed, but not on TLS.
 //   - A cluster client routes each command by its current slot map. ForEachMaster
-//     reloads that map, and concurrent reloads are shared.
+//     reloads that map, and concurrent reloads are shared. A reload asks a random
+//     node, so repeated ones get past a former primary that has an outdated map.
 //   - MasterForKey returns one client for each node, and waits for no I/O under a
 //     context that has ended.
 //   - A Sentinel client's address is "FailoverClient". It can return ErrClosed after
