@@ -59,6 +59,7 @@ func ExampleNew_cluster() {
 	rdb := redis.NewClusterClient(&redis.ClusterOptions{
 		Addrs:       []string{"node1:6379", "node2:6379", "node3:6379"},
 		DialTimeout: time.Second, ReadTimeout: time.Second, DialerRetries: 1,
+		ClusterStateReloadInterval: 2 * time.Second, // so that your own commands follow a failover
 	})
 	defer rdb.Close()
 	locker := lock.New(rdb, lock.WithTTL(45*time.Second)) // three times as long as a failover

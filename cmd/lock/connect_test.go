@@ -3,6 +3,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -184,4 +185,35 @@ func TestRunSurvivesSilentMachine(t *testing.T) {
 			jobs.exits(0)
 		})
 	}
+}
+
+// The TTL is that of docs/command.md. The jobs cover a whole renewal cycle, and the
+// Sentinels notice the restart as late as they can.
+func TestRunSurvivesSlowRestartUnderSentinel(t *testing.T) {
+	s := newUnconnectedShell(t)
+	sentinels := redistest.StartSentinels(t, 3)
+	for i, sentinel := range sentinels.All {
+		require.NoError(t, sentinel.Client(t).Do(t.Context(), "SENTINEL", "SET", redistest.SentinelName,
+			"down-after-milliseconds", 5000, "master-reboot-down-after-period", 2000,
+			"quorum", 2+2*i).Err()) // one candidate, so no split vote
+	}
+	sentinels.AwaitInfo(t)
+	time.Sleep(5 * time.Second) // so that an INFO is due just after the last job has started
+	var jobs []*session
+	for i, tick := 0, time.Tick(time.Second); i < 14; i++ {
+		jobs = append(jobs, s.start(fmt.Sprintf(`lock -u %s?master_name=main run --ttl 45s j%d sh -c 'read line'`,
+			sentinels.Sentinel.Addr(), i)))
+		<-tick
+	}
+	sentinels.AwaitInfo(t)
+	primary, began := sentinels.Primary(t), time.Now()
+	finish := primary.RestartSlowly(t)
+	sentinels.AwaitFailover(t, primary)
+	t.Log("the failover took", time.Since(began))
+	time.Sleep(time.Until(began.Add(20 * time.Second))) // the oldest lease would be in its last quarter
+	for _, job := range jobs {
+		job.press("\n")
+		job.exits(0)
+	}
+	finish()
 }

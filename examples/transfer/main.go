@@ -12,6 +12,8 @@
 //	redis-cli MGET '{bank}:outcome:t1' '{bank}:balance:alice' '{bank}:balance:bob'
 //
 // On a cluster, use redis.ParseClusterURL, redis.NewClusterClient and redis-cli -c.
+// Also set options.ClusterStateReloadInterval to 2 * time.Second, or the worker's own
+// commands keep going to a failed primary for up to a minute.
 package main
 
 import (

@@ -14,7 +14,7 @@ import (
 )
 
 var failover = flag.Bool("failover", false,
-	"also take the code of docs/production.md through a failover and a flush, which takes two minutes")
+	"also take the code of docs/production.md through failovers, restarts and a flush, which takes two minutes")
 
 const productionPage = "production.md"
 
@@ -69,9 +69,9 @@ func TestProductionSettings(t *testing.T) {
 		require.NotEqual(t, code[0], client, "%s does not address the test's servers", title)
 		fmt.Fprintf(&sections, sectionSource, title, commands, client, strictEdits[title].Replace(strict[0]))
 	}
-	m := newModule(t, "production.go", "sites.go")
+	m := newModule(t, "production.go", "restart.go", "sites.go")
 	m.write(block{productionPage, "var page = map[string]section{\n" + sections.String() + "}"}.source(t, 0))
-	out, err := m.goCommand("test", "-v", "-parallel=5", fmt.Sprint("-failover=", *failover)).CombinedOutput()
+	out, err := m.goCommand("test", "-v", "-parallel=8", fmt.Sprint("-failover=", *failover)).CombinedOutput()
 	t.Logf("%s", out)
 	require.NoError(t, err)
 	require.NotContains(t, string(out), "--- SKIP")

@@ -45,6 +45,7 @@ func TestShopSurvivesMaintenance(t *testing.T) {
 		require.NoError(t, err)
 		for name, test := range map[string]func(*shop){
 			"replica killed": killReplica, "rolling restart": p.restartUnderShop, "primary killed": killPrimary,
+			"primary restarts slowly": restartPrimarySlowly,
 		} {
 			wg.Go(func() {
 				t.Run(p.command+"/"+name, func(t *testing.T) {
@@ -87,10 +88,39 @@ func (p procedure) restartUnderShop(sh *shop) {
 func killPrimary(sh *shop) {
 	began := time.Now()
 	sh.servers[0].Kill()
+	sh.checkFailover("primary killed", began)
+}
+
+// restartPrimarySlowly lets the primary load its data until the job has outlived its lease.
+func restartPrimarySlowly(sh *shop) {
+	const setting = "master-reboot-down-after-period"
+	ms := find(sh.t, productionPage, setting+` (\d+)\n`)
+	for _, sentinel := range sh.sentinels {
+		sh.do(sentinel, "SENTINEL", "SET", redistest.SentinelName, setting, ms)
+	}
+	began, job := time.Now(), sh.job.Load()
+	finish := sh.servers[0].RestartSlowly(sh.t)
+	sh.checkFailover("primary restarted", began)
+	select {
+	case <-job.Context().Done():
+	case <-time.After(time.Until(began.Add(longPeriod))):
+	}
+	sh.requireNoFailure("former primary loading")
+	finish()
+	sh.awaitNewPrimary()
+	sh.requireNoFailure("former primary back")
+}
+
+// checkFailover checks how long requests pause for a failover.
+func (sh *shop) checkFailover(event string, began time.Time) {
+	sh.t.Helper()
 	sh.awaitFailover()
 	failover := time.Since(began)
-	pause, _ := sh.outcome(fmt.Sprintf("primary killed, failover %.2f s", failover.Seconds()))
+	pause, failures := sh.outcome(fmt.Sprintf("%s, failover %.2f s", event, failover.Seconds()))
 	assert.Less(sh.t, pause, failover+shortPeriod+discovery)
+	for _, err := range failures { // holders may lose their short leases
+		require.NotContains(sh.t, err.Error(), "lock: acquire", "the wait does not cover the failover")
+	}
 }
 
 // restartReplicas restarts each server, and waits for no longer than the manual says.

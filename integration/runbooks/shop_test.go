@@ -32,7 +32,7 @@ func strictLockers(rdb redis.UniversalClient) (requests, jobs, uploads, read, wr
 		lock.WithMajority(3),
 		lock.WithTTL(3 * time.Second),
 		lock.WithGracePeriod(3 * time.Second),
-		lock.WithMaxWait(15 * time.Second),
+		lock.WithMaxWait(20 * time.Second),
 	}
 	requests = lock.New(rdb, strict...)
 	jobs = requests.With(lock.WithTTL(30*time.Second), lock.WithGracePeriod(30*time.Second), lock.WithMaxWait(time.Minute))

@@ -70,6 +70,9 @@ func TestSections(t *testing.T) {
 	}
 	if *failover {
 		t.Run("A managed endpoint moves", moveEndpoint)
+		t.Run("One server restarts slowly", restartOnlyServerSlowly)
+		t.Run("Sentinel's primary restarts slowly", restartPrimarySlowly("Sentinel"))
+		t.Run("A cluster's primary restarts slowly", restartPrimarySlowly("Cluster"))
 	}
 	for title := range sites {
 		require.Contains(t, page, title)

@@ -31,6 +31,8 @@ type site struct {
 	failPrimary func() // silences its machine, after which replica takes over
 	moveAddress func() // leads new connections to replica; only for a managed primary
 	addReplica  func() // attaches one to the new primary, if there is no third server
+
+	beforeRestart func() // waits until a restart of primary would be noticed latest; may be nil
 }
 
 // sites are keyed by the headings of the page.
@@ -87,6 +89,12 @@ func sentinel(t *testing.T) site {
 		failPrimary: func() {
 			primary.Silence(t)
 			s.All[1].Silence(t) // it shares the machine
+		},
+		beforeRestart: func() {
+			for _, voter := range s.All[1:] { // again, one candidate
+				enter(t, voter, "SENTINEL SET main quorum 4")
+			}
+			s.AwaitInfo(t)
 		},
 	}
 }
