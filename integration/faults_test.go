@@ -27,7 +27,6 @@ type faultCase struct {
 	// overlap marks a fault outside the guarantee. Two holders may overlap until the
 	// first is notified, and clock fencing must protect the resource.
 	overlap     bool
-	setup       func(n *nemesis)       // runs before the workers start
 	wantErrors  []string               // errors that the workers must report
 	clock       bool                   // the server's clock is adjustable
 	pool        int                    // each worker's pool size
@@ -177,13 +176,10 @@ var faultCases = []faultCase{
 	},
 	{fault: "NOREPLICAS", wantErrors: []string{"NOREPLICAS"}, inject: withSetting("min-replicas-to-write", "1", "0")},
 	{
-		fault: "LOADING: a restart with a big AOF",
-		args: []string{
-			"--appendonly", "yes", "--appendfsync", "always",
-			"--aof-use-rdb-preamble", "no", "--enable-debug-command", "yes",
-		},
-		setup:  func(n *nemesis) { n.do("debug", "populate", "1000000"); n.do("bgrewriteaof"); n.awaitRewrite() },
-		inject: func(n *nemesis) { n.server.Restart(n.t) },
+		fault:      "LOADING: a restart that takes more than the TTL",
+		args:       []string{"--appendonly", "yes", "--appendfsync", "always"},
+		wantErrors: []string{"LOADING"},
+		inject:     func(n *nemesis) { n.restartSlowly(faultTTL * 2) },
 	},
 	{fault: "BUSY: a slow script", args: []string{"--busy-reply-threshold", "50"},
 		inject: expectErrorReply("BUSY", func(n *nemesis) { serverFaults["BUSY"](n, faultTTL) })},
@@ -335,18 +331,6 @@ func (n *nemesis) stat(section, text string) int {
 
 func (n *nemesis) names() []string { return slices.Concat(n.config.Names, n.config.Kept) }
 
-func (n *nemesis) awaitRewrite() {
-	rdb := n.server.Client(n.t)
-	for range 600 {
-		info, _ := rdb.Info(context.Background(), "persistence").Result()
-		if strings.Contains(info, "aof_rewrite_in_progress:0") && strings.Contains(info, "aof_rewrite_scheduled:0") {
-			return
-		}
-		sleep(50 * time.Millisecond)
-	}
-	n.t.Fatal("the AOF rewrite did not finish")
-}
-
 func TestFaults(t *testing.T) {
 	all := slices.Concat(faultCases, namespaceCases)
 	t.Run("parallel", func(t *testing.T) {
@@ -416,9 +400,6 @@ func runFault(t *testing.T, r faultCase) {
 func (n *nemesis) runCase(r faultCase) {
 	t, w := n.t, n.world
 	t.Helper()
-	if r.setup != nil {
-		r.setup(n)
-	}
 	for range 3 {
 		w.spawn()
 	}

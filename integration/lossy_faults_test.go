@@ -41,6 +41,8 @@ type deployment struct {
 	// inject returns once there is a primary again. It replaces a promoted
 	// replica, or WithReplicas would be safe only by granting nothing.
 	inject func()
+	// finishLoad is set by an inject that leaves the old primary loading its data.
+	finishLoad func()
 }
 
 // randomKind picks a server program, and logs it if the test fails.
@@ -165,6 +167,21 @@ func crashClusterPrimary(t *testing.T, replicas int) *deployment {
 			ask(t, old, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
 		},
 	}
+}
+
+// restartClusterPrimarySlowly is crashClusterPrimary, but the old primary returns at once,
+// and loads its data for the rest of the trial. So it cannot replace the promoted replica.
+func restartClusterPrimarySlowly(t *testing.T, replicas int) *deployment {
+	d := crashClusterPrimary(t, replicas)
+	d.inject = func() {
+		d.finishLoad = d.before.RestartSlowly(t)
+		ask(t, d.after, "CONFIG", "SET", "cluster-replica-no-failover", "no")
+		awaitField(t, d.after, "role", "master")
+		if replicas > 1 { // a majority's grace period begins only then
+			d.after.AwaitReplica(t)
+		}
+	}
+	return d
 }
 
 // partitionPrimary promotes the replica and moves all clients there, except the

@@ -134,6 +134,10 @@ func runTrial(t *testing.T, d *deployment, kind lockKind, opts []lock.Option) (r
 	// and the rivals have had time to acquire a lock that is wrongly free.
 	settled := time.Now().Add(d.ttl * 4 / 3)
 
+	if d.finishLoad != nil {
+		require.True(t, pollUntil(d.ttl+resumeLimit, func() bool { return tr.isGranted(busyName) }), "no grant")
+		defer d.finishLoad()
+	}
 	r.pause = tr.awaitGrants(rivals, busyName).Sub(injected)
 	allLost := func() bool { return !slices.ContainsFunc(held, (*lock.Lock).Valid) }
 	pollUntil(time.Until(settled), allLost)
@@ -182,6 +186,18 @@ func (tr *trial) resetGrants() {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	clear(tr.grants)
+}
+
+// isGranted reports whether any Locker has been granted name since resetGrants.
+func (tr *trial) isGranted(name string) bool {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	for c := range tr.grants {
+		if c.name == name {
+			return true
+		}
+	}
+	return false
 }
 
 // awaitGrants waits until each Locker has been granted each name, and returns

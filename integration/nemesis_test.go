@@ -121,8 +121,9 @@ var serverFaults = map[string]serverFault{
 		time.Sleep(d / 4)
 		n.server.Restart(n.t)
 	},
-	"CLIENT KILL": func(n *nemesis, _ time.Duration) { n.do("client", "kill", "type", "normal") },
-	"KILL pubsub": func(n *nemesis, _ time.Duration) { n.do("client", "kill", "type", "pubsub") },
+	"server killed, slow restart": func(n *nemesis, d time.Duration) { n.restartSlowly(500*time.Millisecond + d) },
+	"CLIENT KILL":                 func(n *nemesis, _ time.Duration) { n.do("client", "kill", "type", "normal") },
+	"KILL pubsub":                 func(n *nemesis, _ time.Duration) { n.do("client", "kill", "type", "pubsub") },
 	"CLIENT PAUSE": func(n *nemesis, d time.Duration) {
 		n.do("client", "pause", d.Milliseconds(), "all")
 		time.Sleep(d)
@@ -190,6 +191,13 @@ func (n *nemesis) stop(d time.Duration) {
 	n.server.Pause()
 	time.Sleep(d)
 	n.server.Resume()
+}
+
+// restartSlowly kills the server, which then loads its data for d.
+func (n *nemesis) restartSlowly(d time.Duration) {
+	finish := n.server.RestartSlowly(n.t)
+	time.Sleep(d)
+	finish()
 }
 
 func newNemesis(w *world) *nemesis {

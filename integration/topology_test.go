@@ -32,6 +32,8 @@ func ask(t *testing.T, s *redistest.Server, args ...any) string {
 // next renewal reveals the loss.
 const longTTL = 15 * time.Second
 
+const slowClusterRestart = "cluster: a primary restarts slowly, its replica takes over"
+
 // clusterFaults runs the cases on a cluster of three primaries.
 func clusterFaults(t *testing.T) {
 	cases := []faultCase{
@@ -41,6 +43,7 @@ func clusterFaults(t *testing.T) {
 			fault:   "cluster: the same, while leases last that the replica lacks",
 			overlap: true, mustOverlap: true, wantErrors: []string{"release lock lost"},
 		},
+		{fault: slowClusterRestart, overlap: true},
 	}
 	for _, r := range cases {
 		t.Run(r.fault, func(t *testing.T) {
@@ -54,7 +57,9 @@ func clusterFaults(t *testing.T) {
 					}
 				}
 			}
-			if r.overlap {
+			if r.fault == slowClusterRestart {
+				r.inject = takeoverDuringLoad(n, c)
+			} else if r.overlap {
 				r.inject = takeover(n, c, r.mustOverlap)
 			}
 			n.runCase(r)
@@ -67,12 +72,7 @@ func clusterFaults(t *testing.T) {
 func takeover(n *nemesis, c *redistest.Cluster, lagging bool) func(*nemesis) {
 	t := n.t
 	t.Helper()
-	n.config.Kept = []string{"{k}1", "{k}2"}
-	primary := serverOf(t, c, "lock:{k}")
-	if primary == c.Servers[0] { // the workers' seed node must survive
-		n.config.Addr = c.Servers[1].Addr()
-	}
-	replica := addReplica(t, c, primary)
+	primary, replica := replicateKept(n, c)
 	if lagging {
 		separate(t, primary, replica)
 	}
@@ -88,6 +88,39 @@ func takeover(n *nemesis, c *redistest.Cluster, lagging bool) func(*nemesis) {
 			n.awaitNotified(killed)
 		}
 	}
+}
+
+// takeoverDuringLoad returns a fault that restarts the primary of all Kept names. They
+// must be granted again while it is still loading.
+func takeoverDuringLoad(n *nemesis, c *redistest.Cluster) func(*nemesis) {
+	primary, replica := replicateKept(n, c)
+	return func(n *nemesis) {
+		finish := primary.RestartSlowly(n.t)
+		awaitInfo(n.t, replica, "role:master")
+		n.endLoss()
+		promoted := history.Now()
+		resumed := func(e history.Event) bool {
+			return e.Kind == history.Acquired && e.At > promoted && slices.Contains(n.config.Kept, e.Name)
+		}
+		require.True(n.t, pollUntil(resumeLimit, func() bool { return len(n.countByWorker(resumed)) > 0 }),
+			"no grant on the new primary")
+		sleep(faultTTL)
+		finish()
+	}
+}
+
+// resumeLimit is how soon after a promotion calls must resume, apart from a grace period.
+const resumeLimit = 2 * time.Second
+
+// replicateKept puts all Kept names on one primary, and adds a replica to it.
+func replicateKept(n *nemesis, c *redistest.Cluster) (primary, replica *redistest.Server) {
+	n.t.Helper()
+	n.config.Kept = []string{"{k}1", "{k}2"}
+	primary = serverOf(n.t, c, "lock:{k}")
+	if primary == c.Servers[0] { // the workers' seed node must survive
+		n.config.Addr = c.Servers[1].Addr()
+	}
+	return primary, addReplica(n.t, c, primary)
 }
 
 // serverOf returns the primary of a key.
