@@ -70,6 +70,13 @@ func newFailingShard(
 	return s
 }
 
+// awaitState waits until a node reports the given state of the cluster.
+func (s *failingShard) awaitState(node *redis.Client, state string) {
+	assert.Eventually(s.t, func() bool {
+		return strings.Contains(node.ClusterInfo(s.t.Context()).Val(), "cluster_state:"+state)
+	}, time.Minute, 10*time.Millisecond, state)
+}
+
 // user is one process. It has a client of its own, so no other reloads its slot map.
 type user struct {
 	*failingShard
@@ -320,24 +327,28 @@ func TestLocksLeaveLoadingPrimary(t *testing.T) {
 func TestLocksReturnToPrimaryWithoutReplica(t *testing.T) {
 	s := newFailingShard(t, redistest.Redis7, 0, shardTTL, "")
 	u, peer := s.newUser("basic", basicLocker), s.cluster.Servers[0].Client(t)
-	awaitState := func(state string) {
-		require.Eventually(t, func() bool {
-			return strings.Contains(peer.ClusterInfo(t.Context()).Val(), "cluster_state:"+state)
-		}, time.Minute, 10*time.Millisecond)
-	}
 	held := testenv.Must(u.locker.Acquire(t.Context(), "held"))
 	require.NoError(t, s.primary.Client(t).Save(t.Context()).Err())
 	finish := s.primary.RestartSlowly(t)
-	awaitState("fail")
+	s.awaitState(peer, "fail")
 	require.Error(t, u.locker.TryDo(t.Context(), "a", succeed))
 	finish()
-	awaitState("ok")
+	s.awaitState(peer, "ok")
 	require.NoError(t, u.locker.Do(t.Context(), "a", succeed))
 	require.NoError(t, held.Extend(t.Context(), shardTTL))
 	testenv.Release(t, held)
 }
 
-// The primary loses the other nodes, but not its clients.
+// partition takes the other nodes from the primary, but not its clients. It waits until the
+// primary has noticed, because an earlier promotion would make two writable primaries.
+func (s *failingShard) partition(tb testing.TB) (heal func()) {
+	dialer := net.Dialer{LocalAddr: s.primary.Source()}
+	local := s.primary.Client(tb, func(o *redis.Options) { o.Dialer = dialer.DialContext })
+	heal = s.primary.Partition(tb)
+	s.awaitState(local, "fail")
+	return heal
+}
+
 func TestLocksLeavePartitionedPrimary(t *testing.T) {
 	for _, kind := range []redistest.Kind{redistest.Redis7, redistest.Valkey9} {
 		var wg sync.WaitGroup
@@ -350,7 +361,7 @@ func TestLocksLeavePartitionedPrimary(t *testing.T) {
 					redistest.Isolate(t, func() {
 						s := newFailingShard(t, kind, 2, shardTTL, settings)
 						s.partitioned = true
-						s.run(s.primary.Partition, lockerKinds, uses)
+						s.run(s.partition, lockerKinds, uses)
 					})
 				})
 			})
