@@ -1,7 +1,8 @@
 // Command transfer moves money between balances in Redis. It reads transfers from
 // a stream, and applies each ID once, even if workers crash or messages repeat.
 // Start any number of workers. They do not keep the transfers in order. On SIGTERM
-// or Ctrl-C, a worker finishes its current transfers and exits.
+// or Ctrl-C, a worker finishes its current transfers and exits. It refuses to start
+// if Redis may evict keys.
 //
 //	REDIS_URL=redis://localhost:6379 go run ./examples/transfer
 //
@@ -57,6 +58,9 @@ func main() {
 	rdb := redis.NewClient(options)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	if err := checkEviction(ctx, rdb); err != nil {
+		log.Fatal(err)
+	}
 	run(ctx, &worker{rdb: rdb, locker: lock.New(rdb), approve: approve})
 }
 
