@@ -65,8 +65,7 @@ func readAnchors(t *testing.T, dir string) []string {
 }
 
 func declarationAnchors(pkg *doc.Package) (anchors []string) {
-	add := func(name string, examples []*doc.Example) {
-		anchors = append(anchors, name)
+	addExamples := func(name string, examples []*doc.Example) {
 		for _, e := range examples {
 			anchor := "example-" + name
 			if e.Suffix != "" {
@@ -75,6 +74,11 @@ func declarationAnchors(pkg *doc.Package) (anchors []string) {
 			anchors = append(anchors, anchor)
 		}
 	}
+	add := func(name string, examples []*doc.Example) {
+		anchors = append(anchors, name)
+		addExamples(name, examples)
+	}
+	addExamples("package", pkg.Examples)
 	funcs, values := pkg.Funcs, slices.Concat(pkg.Consts, pkg.Vars)
 	for _, typ := range pkg.Types {
 		add(typ.Name, typ.Examples)
