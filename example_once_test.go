@@ -35,6 +35,11 @@ func runDaily(ctx context.Context, locker *lock.Locker, day string, job func(con
 
 // Several machines start a daily job, and one of them runs it. The job must be
 // idempotent all the same, because a crash or a longer outage can repeat it.
+//
+// A service must also call runDaily at start-up, for the last day that was due, or
+// a deployment that replaces all its processes leaves the job unfinished. Its first
+// deployment then runs that day's job at once. Recover from a panic in the job, or
+// every restart crashes again.
 func ExampleLocker_Once() {
 	rdb, stop := newClient()
 	defer stop()

@@ -20,7 +20,8 @@ import (
 //
 // Once calls fn at most once and does not retry it. A brief fault can fail all
 // waiting callers in turn, so if the job must happen, call Once again after a
-// pause.
+// pause. A deployment can replace all of them, so also call it at start-up, for the
+// last run that was due. [Scheduled jobs] has a loop that does both.
 //
 // The result is one of:
 //
@@ -49,6 +50,7 @@ import (
 // counter for each name, so use a Locker without fencing if each run has a new name.
 //
 // [in Redis]: https://github.com/lock/lock/blob/main/docs/usage.md#data-in-redis
+// [Scheduled jobs]: https://github.com/lock/lock/blob/main/docs/usage.md#scheduled-jobs
 func (l *Locker) Once(ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error) error {
 	return l.once(ctx, name, keep, fn, false)
 }

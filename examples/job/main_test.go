@@ -114,6 +114,24 @@ func TestOnlyUnmarkedJobDelaysExitDuringOutage(t *testing.T) {
 	}
 }
 
+func TestJobIsFinishedWhenRestartedAfterDeployment(t *testing.T) {
+	for restart, day := range map[time.Duration]string{
+		23*time.Hour + 29*time.Minute: "2000-01-01", 23*time.Hour + 30*time.Minute: "2000-01-02",
+	} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			var all sync.WaitGroup
+			for i := range 3 {
+				ctx := testenv.CancelAfter(t, time.Duration(i+1)*300*time.Millisecond, nil)
+				all.Go(func() { assert.Error(t, run(ctx, lock.New(w.Proxy.Client(t)), sendInvoices)) })
+			}
+			all.Wait()
+			time.Sleep(restart - w.Elapsed())
+			require.Equal(t, 1, runReplicas(t, w, 0, sendInvoices))
+			require.Equal(t, []string{"lock:invoices:" + day}, w.Mini.Keys())
+		})
+	}
+}
+
 func TestShutdownLeavesJobToOtherReplicas(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		ctx := testenv.CancelAfter(t, 500*time.Millisecond, nil)

@@ -26,6 +26,7 @@ import (
 // packages are those that fragments may use, by name.
 var packages = map[string]string{
 	"context":   "context",
+	"debug":     "runtime/debug",
 	"errors":    "errors",
 	"fmt":       "fmt",
 	"http":      "net/http",
@@ -188,7 +189,7 @@ func (m module) goCommand(args ...string) *exec.Cmd {
 }
 
 func TestDocumentedCodeRuns(t *testing.T) {
-	m := newModule(t, "frame.go", "functions.go", "jobs.go")
+	m := newModule(t, "frame.go", "functions.go", "jobs.go", "daily.go")
 	server := redistest.Start(t, redistest.Redis7)
 	guideOf := map[string]string{}
 	for i, b := range read(t) {

@@ -1,6 +1,6 @@
 package guides
 
-// These tests run the code of "Scheduled jobs" in docs/usage.md.
+// These tests run the code of "Scheduled jobs" in docs/usage.md, except runDaily: see daily.go.
 
 import (
 	"context"
@@ -27,10 +27,6 @@ func fragmentWith(t *testing.T, part string) testenv.JobProcess {
 	}
 	require.FailNow(t, "no fragment contains "+part)
 	return nil
-}
-
-func TestOnceRecipeSurvivesOutage(t *testing.T) {
-	testenv.RequireJobSurvivesOutage(t, fragmentWith(t, ".Once("))
 }
 
 // useJob gives the guides' code a job that lasts for d, and that must run alone and to

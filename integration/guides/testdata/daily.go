@@ -1,0 +1,169 @@
+package guides
+
+// These tests run runDaily of "Scheduled jobs" in docs/usage.md. Virtual time
+// starts at midnight UTC on January 1, and days are numbered as in that month.
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/testenv"
+)
+
+func TestDailyJobSurvivesOutage(t *testing.T) {
+	process := func(ctx context.Context, l *lock.Locker, job func(context.Context) error) error {
+		running, shutDown := context.WithTimeout(ctx, 10*time.Minute)
+		defer shutDown()
+		runDaily(running, l, func(ctx context.Context, _ time.Time) error { return job(ctx) })
+		return l.Wait(ctx)
+	}
+	testenv.RequireJobSurvivesOutage(t, process)
+}
+
+func TestDailyJobIsRetriedAfterPanic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		runs := 0
+		runDaily(ctx, testenv.NewWorld(t, true).Locker(t), func(context.Context, time.Time) error {
+			if runs++; runs == 1 {
+				panic("a bad record")
+			}
+			return nil
+		})
+		require.Equal(t, 2, runs)
+	})
+}
+
+// A service is a set of processes that call runDaily. Its job takes a minute.
+type service struct {
+	t *testing.T
+	w *testenv.World
+
+	failUntil time.Time // the first day's run fails until then
+
+	mu   sync.Mutex // guards done
+	done []int      // the day of each completed run
+}
+
+type process struct {
+	proxy *redistest.Proxy
+	stop  func()
+}
+
+// inService starts three processes at noon, and calls test halfway through the next day's run.
+func inService(t *testing.T, test func(t *testing.T, s *service, processes []process)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		s := &service{t: t, w: testenv.NewWorld(t, true)}
+		time.Sleep(12 * time.Hour)
+		processes := []process{s.start(), s.start(), s.start()}
+		s.requireDoneBy(1, 13*time.Hour, 1) // the warning about the first deployment
+		s.requireDoneBy(2, 30*time.Second, 1)
+		test(t, s, processes)
+	})
+}
+
+func (s *service) start() process {
+	proxy := redistest.ProxyMini(s.t, s.w.Mini)
+	locker := lock.New(proxy.Client(s.t), lock.WithMaxWait(5*time.Second))
+	ctx, cancel := context.WithCancel(s.t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { runDaily(ctx, locker, s.job) })
+	stop := func() {
+		cancel()
+		running.Wait()
+		assert.NoError(s.t, locker.Wait(context.Background()))
+	}
+	s.t.Cleanup(stop)
+	return process{proxy, stop}
+}
+
+func (s *service) job(ctx context.Context, due time.Time) error {
+	if !sched.Sleep(ctx, time.Minute) {
+		return context.Cause(ctx)
+	}
+	if due.Day() == 1 && time.Now().Before(s.failUntil) {
+		return errors.New("the database is down")
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.done = append(s.done, due.Day())
+	return nil
+}
+
+// requireDoneBy sleeps until a time of a day, and then checks the completed runs.
+func (s *service) requireDoneBy(day int, at time.Duration, want ...int) {
+	s.t.Helper()
+	time.Sleep(time.Until(time.Date(2000, 1, day, 0, 0, 0, 0, time.UTC).Add(at)))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	require.Equal(s.t, want, s.done)
+}
+
+func TestDailyJobSurvivesRollingDeployment(t *testing.T) {
+	for _, killed := range []bool{false, true} {
+		for _, gap := range []time.Duration{0, 20 * time.Second} {
+			inService(t, func(t *testing.T, s *service, processes []process) {
+				var stopping sync.WaitGroup
+				for _, old := range processes {
+					if killed {
+						old.proxy.RefuseAll()
+					}
+					stopping.Go(old.stop)
+					s.start()
+					time.Sleep(gap)
+				}
+				stopping.Wait()
+				s.requireDoneBy(2, 10*time.Minute, 1, 2)
+				s.requireDoneBy(2, 24*time.Hour-time.Minute, 1, 2)
+				s.start() // neither repeats the day's run nor starts the next
+				s.requireDoneBy(3, time.Minute-time.Second, 1, 2)
+				s.requireDoneBy(3, time.Hour, 1, 2, 3)
+			})
+		}
+	}
+}
+
+// The run succeeds during the pause, but its mark is never stored, so it is repeated.
+func TestDailyJobContinuesAfterPauseThatOutlastsEveryTimeout(t *testing.T) {
+	inService(t, func(t *testing.T, s *service, processes []process) {
+		for _, p := range processes {
+			p.proxy.Silence()
+			time.AfterFunc(70*time.Minute, p.proxy.Heal)
+		}
+		s.requireDoneBy(2, 90*time.Minute, 1, 2, 2)
+		s.requireDoneBy(3, time.Hour, 1, 2, 2, 3)
+	})
+}
+
+func TestDailyJobIsRetriedUntilNextIsDue(t *testing.T) {
+	for recovery, want := range map[time.Duration][]int{2 * time.Minute: {1, 2}, 10 * time.Minute: {2}} {
+		synctest.Test(t, func(t *testing.T) {
+			time.Sleep(24*time.Hour - 5*time.Minute)
+			s := &service{t: t, w: testenv.NewWorld(t, true), failUntil: time.Now().Add(recovery)}
+			s.start()
+			s.requireDoneBy(2, time.Hour, want...)
+		})
+	}
+}
+
+func TestLostMarkRepeatsDailyJobOnlyAtStartUp(t *testing.T) {
+	inService(t, func(t *testing.T, s *service, _ []process) {
+		s.requireDoneBy(2, time.Hour, 1, 2)
+		s.w.Mini.FlushAll()
+		s.requireDoneBy(2, 12*time.Hour, 1, 2)
+		s.start()
+		s.requireDoneBy(2, 13*time.Hour, 1, 2, 2)
+	})
+}
