@@ -100,6 +100,12 @@ func (l *Locker) Break(ctx context.Context, name, reason string) error {
 // Use it only if the holder is known to be dead: a live holder does not notice
 // until its next renewal, and until then there are two holders. During a grace
 // period, that renewal may restore the key, so use [Locker.Break].
+//
+// BreakNow acts on whoever holds the name when the command arrives. That can be a
+// live waiter that has taken over since you called [Locker.List] or [Locker.Inspect].
+// So the safest way to recover a dead process's locks is to wait for their TTL.
+// If you cannot, let only one process at a time list and break them. Have it skip any
+// lock that could expire, and so pass to a waiter, before the call arrives.
 func (l *Locker) BreakNow(ctx context.Context, name string) error {
 	return l.breakLock(ctx, name, "", true)
 }

@@ -58,6 +58,10 @@ func (c *priceCache) get(ctx context.Context) (string, error) {
 //
 // Nothing is rebuilt while the done mark lasts, so keep it much shorter than the
 // cache's TTL. It only has to outlast the callers that have already missed.
+//
+// Cache the absence of a record too: have the query return an empty value for it,
+// and not an error. After an error, every waiting caller runs the query in turn,
+// and under load most of them get ErrHeld.
 func ExampleLocker_Once_cache() {
 	rdb, stop := newClient()
 	defer stop()

@@ -61,6 +61,10 @@ func (l *Locker) Once(ctx context.Context, name string, keep time.Duration, fn f
 // For a scheduled job, set [WithRetryWindow]. TryOnce then writes the longer key
 // that the option describes, with keep in place of the minimum hold. If fn fails,
 // the name is free at once, so a caller that is still retrying runs the job again.
+//
+// But if an outage keeps that release from reaching Redis, the longer key stays. The
+// other callers then get ErrHeld, and nobody repeats the failed run. For a job that
+// must succeed, use [Locker.Once].
 func (l *Locker) TryOnce(
 	ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error,
 ) error {

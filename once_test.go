@@ -2,8 +2,11 @@ package lock_test
 
 import (
 	"context"
+	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -45,6 +48,33 @@ func TestCacheExampleSurvivesCrashOfRebuilder(t *testing.T) {
 				})
 			}
 			requests.Wait()
+		})
+	}
+}
+
+// Forty requests a second ask for a record that does not exist.
+func TestCacheExampleNeedsAbsenceCached(t *testing.T) {
+	for _, absence := range []error{nil, errors.New("no such record")} {
+		synctest.Test(t, func(t *testing.T) {
+			cache := newPriceCache(testenv.NewWorld(t, true).Client, func(context.Context) (string, error) {
+				time.Sleep(100 * time.Millisecond)
+				return "", absence
+			})
+			var requests sync.WaitGroup
+			var timeouts atomic.Int32
+			for range 120 {
+				time.Sleep(25 * time.Millisecond)
+				requests.Go(func() {
+					if _, err := cache.get(t.Context()); errors.Is(err, lock.ErrHeld) {
+						timeouts.Add(1)
+					} else {
+						assert.ErrorIs(t, err, absence)
+					}
+				})
+			}
+			requests.Wait()
+			testenv.Settle(t, cache.locker)
+			assert.Equal(t, absence != nil, timeouts.Load() > 0, "%d timeouts", timeouts.Load())
 		})
 	}
 }

@@ -111,6 +111,24 @@ func TestFailedTryOnceFreesScheduledKeyAtOnce(t *testing.T) {
 	}
 }
 
+// This confirms the comment of TryOnce. The outage outlasts the TTL, but not the longer key.
+func TestFailedRunIsRepeatedAfterOutageOnlyByOnce(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		window, runs := lock.WithRetryWindow(time.Minute), 0
+		err := lock.New(w.Client, window).TryOnce(t.Context(), "job", time.Hour, func(context.Context) error {
+			w.Proxy.RefuseAll()
+			return errJobFailed
+		})
+		require.ErrorIs(t, err, errJobFailed)
+		time.Sleep(testenv.TTL + 5*time.Second)
+		other, job := w.Direct(t, window), func(context.Context) error { runs++; return nil }
+		require.ErrorIs(t, other.TryOnce(t.Context(), "job", time.Hour, job), lock.ErrHeld)
+		require.NoError(t, other.Once(t.Context(), "job", time.Hour, job))
+		require.Equal(t, 1, runs)
+		time.Sleep(time.Minute) // until the release has given up
+	})
+}
+
 // If the waiter got the longer key and crashed, it would block the name for that long.
 func TestFailedTryOnceHandsOffOnlyKeyOfTTL(t *testing.T) {
 	for keep, handoff := range map[time.Duration]bool{testenv.TTL: true, testenv.TTL + time.Millisecond: false} {
