@@ -19,6 +19,7 @@ import (
 type docServer struct {
 	addr   string
 	locker *lock.Locker
+	load   func(ctx context.Context, doc *document) error // reads the contents
 
 	mu   sync.Mutex
 	docs map[string]*document
@@ -30,7 +31,10 @@ type document struct {
 }
 
 func newDocServer(rdb *redis.Client, addr string) *docServer {
-	return &docServer{addr: addr, locker: lock.New(rdb, lock.WithOwner(addr)), docs: map[string]*document{}}
+	return &docServer{
+		addr: addr, locker: lock.New(rdb, lock.WithOwner(addr)), docs: map[string]*document{},
+		load: func(context.Context, *document) error { return nil },
+	}
 }
 
 // open returns either the document or the address of the server that owns it.
@@ -57,17 +61,26 @@ func (s *docServer) open(ctx context.Context, name string) (doc *document, owner
 		return nil, info.Owner, nil
 	}
 
-	// Load the contents here, under held.Context(). If that fails, release held.
 	doc = &document{held: held, unloaded: make(chan struct{})}
+	loading, cancel := context.WithTimeout(held.Context(), 30*time.Second) // a hang would keep the lock
+	defer cancel()
+	if err := s.load(loading, doc); err != nil {
+		return nil, "", errors.Join(err, held.Release(ctx))
+	}
 	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !held.Valid() { // after a pause, another request may have opened the document
+		return nil, "", lock.ErrLost
+	}
 	s.docs[name] = doc
-	s.mu.Unlock()
 	context.AfterFunc(held.Context(), func() { s.unload(name, doc) })
 	return doc, "", nil
 }
 
 // unload runs when the document's lock is lost or released. It saves nothing,
-// because another server may already own the document.
+// because another server may already own the document. So save each change before
+// you confirm it, with a write that fails if the stored version has changed.
+// After any failed write, release the lock, so that the document is loaded again.
 func (s *docServer) unload(name string, doc *document) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -86,10 +99,7 @@ func (s *docServer) drain(ctx context.Context) error {
 	errs := make([]error, len(docs))
 	var releases sync.WaitGroup
 	for i, doc := range docs {
-		releases.Go(func() {
-			// Save the contents here, under doc.held.Context().
-			errs[i] = doc.held.Release(ctx)
-		})
+		releases.Go(func() { errs[i] = doc.held.Release(ctx) })
 	}
 	releases.Wait()
 	return errors.Join(errors.Join(errs...), s.locker.Wait(ctx))
