@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/go-co-op/gocron/v2"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -23,9 +24,15 @@ func (sharedStore) Wait(context.Context) error { return nil }
 
 // start runs the example's scheduler, and returns a function that shuts it down.
 func start(t *testing.T, store *locktest.Memory, period time.Duration, job func()) (stop func()) {
+	return startSchedule(t, store, gocron.DurationJob(period), job, gocron.WithStartAt(gocron.WithStartImmediately()))
+}
+
+func startSchedule(
+	t *testing.T, store *locktest.Memory, due gocron.JobDefinition, job func(), opts ...gocron.JobOption,
+) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
-	go func() { done <- schedule(ctx, lock.NewWithStore(sharedStore{store}), period, job) }()
+	go func() { done <- schedule(ctx, lock.NewWithStore(sharedStore{store}), due, job, opts...) }()
 	return func() {
 		cancel()
 		assert.NoError(t, <-done)

@@ -98,6 +98,23 @@ func TestCampaignRunsIntervalJobOncePerInterval(t *testing.T) {
 	})
 }
 
+func TestCampaignExampleRunsThroughFrequentDeployments(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, stop := locktest.New(t), func() {}
+		var runs atomic.Int32
+		time.Sleep(time.Minute)
+		for range 6 {
+			stopNext := startSchedule(t, store, onTheHour, func() { runs.Add(1) })
+			time.Sleep(time.Minute)
+			stop()
+			stop = stopNext
+			time.Sleep(39 * time.Minute)
+		}
+		stop()
+		require.EqualValues(t, 4, runs.Load())
+	})
+}
+
 func TestLockerWarnsOnceOfSharedName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		logged := captureLog(t)
