@@ -303,7 +303,9 @@ func ExampleLock_Handover() {
 		return
 	}
 
-	// The other process receives the ticket, for example from a job queue.
+	// The other process receives the ticket, for example from a job queue. A ticket
+	// works once, so if the queue delivers the job again, as after a deployment has
+	// interrupted it, call Do, and check inside it whether the export is finished.
 	resumed, err := locker.Resume(ctx, ticket)
 	if err != nil {
 		fmt.Println("not resumed:", err) // ErrLost means that the ticket has expired or was used

@@ -28,6 +28,8 @@ func ExampleLocker() {
 }
 
 // runBilling bills each customer when due, in one process, until ctx ends.
+// A fault can skip or repeat a run, and a deployment can interrupt one, so bill
+// must charge whatever is still unbilled, and not just the last hour.
 func runBilling(
 	ctx context.Context, locker *lock.Locker, due gocron.JobDefinition, customers []string, bill func(string),
 ) error {
