@@ -208,10 +208,12 @@ switch_with_sentinel() {
   trap 'unpause; restore_settings' EXIT
   ok server "$primary" CLIENT PAUSE 60000 WRITE || give_up "cannot pause $primary"
   require_sync
+  # If this script was suspended, the pause could end during the failover.
+  (($(now_ms) - paused_at < 40000)) || give_up "too little of the pause is left"
 
   # From here on there may be two primaries, so the old one stays paused until
   # it is a replica or Sentinel has given up.
-  trap restore_settings EXIT
+  trap 'check_pause; restore_settings' EXIT
   reply=$(sentinel "$leader" FAILOVER "$name" 2>&1)
   if is_refusal "$reply"; then unpause; give_up "$reply"; fi
   within 10 sentinel_has_decided || unfinished "$leader does not report the result, and $primary is still paused"
@@ -294,6 +296,11 @@ restore_settings() {
     ok "${words[@]}" || say "warning: restore this setting yourself: $(describe "${words[@]}")"
   done
   undo=()
+}
+
+check_pause() {
+  (($(now_ms) - paused_at < 60000)) ||
+    say "warning: this script has outlasted the pause of $primary, so writes may have been lost"
 }
 
 unpause() {

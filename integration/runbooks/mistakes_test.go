@@ -131,10 +131,16 @@ func TestSwitchoverRefusesSecondRunOnNewPrimary(t *testing.T) {
 // useDate puts a date on the PATH that passes its format through a sed script.
 func (s *site) useDate(script string) {
 	s.t.Helper()
+	s.wrapDate(fmt.Sprintf(`"$(echo "$1" | sed '%s')"`, script))
+}
+
+// wrapDate puts a date on the PATH that runs the real one with args, which are shell words.
+func (s *site) wrapDate(args string) {
+	s.t.Helper()
 	date, err := exec.LookPath("date")
 	require.NoError(s.t, err)
 	dir := s.t.TempDir()
-	text := fmt.Appendf(nil, "#!/bin/sh\nexec %s \"$(echo \"$1\" | sed '%s')\"\n", date, script)
+	text := fmt.Appendf(nil, "#!/bin/sh\nexec %s %s\n", date, args)
 	syscall.ForkLock.RLock() // a concurrent fork would make exec fail with ETXTBSY
 	defer syscall.ForkLock.RUnlock()
 	require.NoError(s.t, os.WriteFile(filepath.Join(dir, "date"), text, 0o700))

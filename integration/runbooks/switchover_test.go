@@ -2,6 +2,8 @@ package runbooks
 
 import (
 	"fmt"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -153,6 +155,30 @@ func TestSwitchoverIgnoresKeyboardSignals(t *testing.T) {
 	s := sentinelSite(t, redistest.Redis7)
 	s.before("SENTINEL FAILOVER", "for signal in INT QUIT TSTP; do kill -$signal $OPERATOR; done")
 	sentinel.requireSwitch(s)
+}
+
+// The script's clock jumps as if the script had been suspended.
+func TestSwitchoverNoticesThatItWasSuspended(t *testing.T) {
+	for _, c := range []struct {
+		before          string
+		seconds, status int
+		warns           bool
+	}{
+		{"CLIENT PAUSE", 30, switched, false}, {"CLIENT PAUSE", 40, notSwitched, false},
+		{"SENTINEL FAILOVER", 45, switched, false}, {"SENTINEL FAILOVER", 60, switched, true},
+	} {
+		t.Run(fmt.Sprint(c.seconds, " s before ", c.before), func(t *testing.T) {
+			t.Parallel()
+			s, jump := sentinelSite(t, redistest.Redis7), filepath.Join(t.TempDir(), "jump")
+			s.wrapDate(fmt.Sprintf(`-d "$(cat %q 2>/dev/null || echo 0) seconds" "$1"`, jump))
+			s.before(c.before, fmt.Sprintf("echo %d >%q", c.seconds, jump))
+			out := s.run(sentinel.command, c.status)
+			require.Equal(t, c.warns, strings.Contains(out, "writes may have been lost"))
+			if c.status == notSwitched {
+				s.do(s.servers[0], "SET", "writable", "")
+			}
+		})
+	}
 }
 
 // The Sentinel may yet promote a replica, so the old primary must take no write.
