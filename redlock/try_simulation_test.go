@@ -125,4 +125,9 @@ func TestSimulationOfTryCallsHasOneWinner(t *testing.T) {
 		}
 	}
 	t.Logf("%d runs; in %d without a window, no call won, but one reported that", n, failed)
+	// About 8% of the contests end that way, and twice as many if split votes are not retried
+	// for long enough. The retries have random delays, so the constant allows for chance.
+	if limit := n/10 + 12; uint64(failed) > limit {
+		t.Errorf("%d of %d contests had no winner, want at most %d", failed, n, limit)
+	}
 }
