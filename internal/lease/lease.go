@@ -342,13 +342,17 @@ func (l *Lease) LatestExpiry() time.Time {
 	return l.latestExpiry
 }
 
-// MaxRemaining returns how long the key may last from now. It ignores Acquired.KeyTTL,
-// so that a release does not keep trying one of Redlock's nodes for that long. Such
-// retries would crowd out the cleanups of other locks while the node is down.
+// MaxRemaining returns how long the key may last from now, which is the TTL of a release request.
 //
-// The key that may remain there ends within the minimum hold or the done mark. After a
-// failed run of TryOnce there is no mark, but the other nodes can still grant the lock.
-// The release of a strict Locker needs the TTL too: see is_outdated in lua/lib/restore.lua.
+// It ignores the longer key of a scheduled job, Acquired.KeyTTL, for two reasons:
+//   - Redlock would retry the release for that long on a node that is down, and the
+//     retries would crowd out the cleanups of other locks.
+//   - A strict Locker's release passes the result to is_outdated in lua/lib/restore.lua,
+//     which needs the lease's TTL.
+//
+// So the longer key can remain on such a node. It normally blocks nobody, because it does not
+// outlast the minimum hold or the done mark. A failed run of TryOnce leaves no mark, but the
+// other nodes can then still grant the lock.
 func (l *Lease) MaxRemaining() time.Duration {
 	l.mu.Lock()
 	defer l.unlock()
