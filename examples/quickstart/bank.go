@@ -62,6 +62,9 @@ func (b bank) open(ctx context.Context) error {
 	return nil
 }
 
+// transfer makes two separate writes, so that the effect of the lock is easy to see. Do not
+// copy it for real data: a lock does not make the writes atomic, and a crash between them
+// loses money. examples/transfer shows how to apply both in one transaction.
 func (b bank) transfer(ctx context.Context, o order) error {
 	if err := b.add(ctx, accounts[o.from], -o.amount); err != nil {
 		return err
