@@ -1,6 +1,6 @@
 package guides
 
-// These tests run the code of "Scheduled jobs" in docs/usage.md, except runDaily: see daily.go.
+// These tests run the code of "Scheduled jobs" and "Runs by hand" in docs/usage.md, except runDaily: see daily.go.
 
 import (
 	"context"
@@ -64,20 +64,13 @@ func runSchedule(t *testing.T, at time.Duration, scheduled, byHand func(context.
 	calls.Wait()
 }
 
-// withSecondName returns the scheduled code, changed as "Runs by hand" says.
-func withSecondName(t *testing.T) func(context.Context) error {
-	return func(ctx context.Context) error {
-		return fragmentWith(t, `"cleanup"`)(ctx, locker.With(lock.WithTTL(2*time.Minute)), cleanUp)
-	}
-}
-
 func TestRunByHandSkipsNoScheduledRun(t *testing.T) {
 	for at := time.Duration(0); at <= time.Hour; at += time.Minute {
 		for _, work := range []time.Duration{time.Second, 150 * time.Second} {
 			synctest.Test(t, func(t *testing.T) {
 				use(t, testenv.NewWorld(t, true).Client, lock.WithMaxWait(5*time.Second))
 				runs := useJob(t, work)
-				runSchedule(t, at, withSecondName(t), cleanUp)
+				runSchedule(t, at, cleanUpHourly, cleanUp)
 				require.EqualValues(t, 4, runs.Load(), "by hand at %v, with %v of work", at, work)
 			})
 		}
@@ -125,7 +118,7 @@ func TestJobWithSecondNameSurvivesOutage(t *testing.T) {
 			})
 			all.Go(func() { _ = cleanUp(t.Context()) }) // a release may fail; useJob checks the runs
 			time.Sleep(due)
-			_ = withSecondName(t)(t.Context())
+			_ = cleanUpHourly(t.Context())
 			all.Wait()
 			require.EqualValues(t, 2, runs.Load(), "outage at %v", at)
 		})

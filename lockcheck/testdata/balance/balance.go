@@ -60,21 +60,31 @@ func increment(ctx context.Context, key string) error {
 		if err != nil && err != redis.Nil { // a missing key counts as 0
 			return err
 		}
-		first := held.Fence().Set(ctx, rdb, key, n+1)
-		retry, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute) // outlasts the lock and ctx
-		defer cancel()
-		last := first
-		for errors.Is(first, lock.ErrUnknown) && last != nil && !errors.Is(last, lock.ErrStale) && retry.Err() == nil {
-			time.Sleep(100 * time.Millisecond)
-			last = held.Fence().Set(retry, rdb, key, n+1)
+		err = held.Fence().Set(ctx, rdb, key, n+1)
+		if errors.Is(err, lock.ErrUnknown) && repeatSet(ctx, held.Fence(), key, n+1) {
+			err = nil
 		}
-		if stored = last == nil; stored {
-			return nil
-		}
-		return first
+		stored = err == nil
+		return err
 	})
 	if stored {
 		return nil // even if the lock was lost
 	}
 	return err
+}
+
+// repeatSet repeats a write whose outcome is unknown, and reports whether a repeat succeeded.
+func repeatSet(ctx context.Context, fence lock.Fence, key string, value int) bool {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute) // outlasts the lock
+	defer cancel()
+	for ctx.Err() == nil {
+		time.Sleep(100 * time.Millisecond)
+		switch err := fence.Set(ctx, rdb, key, value); {
+		case err == nil:
+			return true
+		case errors.Is(err, lock.ErrStale): // a later holder has used the key
+			return false
+		}
+	}
+	return false
 }
