@@ -16,8 +16,8 @@ func runDaily(ctx context.Context, locker *lock.Locker, day string, job func(con
 	ctx, cancel := context.WithTimeout(ctx, time.Hour) // for the wait and the job together
 	defer cancel()
 
-	// With this TTL, the job survives an outage of 40 s, and a takeover after a
-	// crash takes two minutes. A shorter grace period would limit the TTL.
+	// The job survives an outage of a third of the TTL, and a takeover after a
+	// crash takes a whole TTL. A shorter grace period would limit the TTL.
 	daily := locker.With(lock.WithTTL(2*time.Minute), lock.WithMaxWait(0))
 	err := daily.Once(ctx, "invoices:"+day, 48*time.Hour, job)
 	switch {

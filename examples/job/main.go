@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	ttl        = 2 * time.Minute // covers an outage of 40 s, and delays a takeover after a crash
+	ttl        = 2 * time.Minute // covers an outage a third as long, and delays a takeover after a crash
 	retryDelay = 30 * time.Second
 	timeLimit  = time.Hour      // for all waiting and all runs together
 	keepMark   = 48 * time.Hour // longer than any machine can be delayed

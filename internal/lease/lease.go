@@ -350,9 +350,9 @@ func (l *Lease) LatestExpiry() time.Time {
 //   - A strict Locker's release passes the result to is_outdated in lua/lib/restore.lua,
 //     which needs the lease's TTL.
 //
-// So the longer key can remain on such a node. It normally blocks nobody, because it does not
-// outlast the minimum hold or the done mark. A failed run of TryOnce leaves no mark, but the
-// other nodes can then still grant the lock.
+// So the longer key can remain on a Redlock node that was down. It normally blocks nobody,
+// because it does not outlast the minimum hold or the done mark. A failed run of TryOnce leaves
+// no mark, but the other nodes can then still grant the lock.
 func (l *Lease) MaxRemaining() time.Duration {
 	l.mu.Lock()
 	defer l.unlock()
