@@ -109,7 +109,7 @@
 //
 // Code written against a release keeps working. Data that a release stored in
 // Redis stays readable, so old and new processes can share locks. The
-// [changelog] lists the exceptions and upgrade steps.
+// [upgrade guide] lists the exceptions and upgrade steps.
 //
 // [usage guide]: https://github.com/lock/lock/blob/main/docs/usage.md
 // [production guide]: https://github.com/lock/lock/blob/main/docs/production.md
@@ -117,5 +117,5 @@
 // [guarantees page]: https://github.com/lock/lock/blob/main/docs/guarantees.md
 // [Redis keys]: https://github.com/lock/lock/blob/main/docs/protocol.md#keys-and-channels
 // [permissions]: https://github.com/lock/lock/blob/main/docs/clients.md#permissions
-// [changelog]: https://github.com/lock/lock/blob/main/CHANGELOG.md
+// [upgrade guide]: https://github.com/lock/lock/blob/main/docs/upgrading.md
 package lock
