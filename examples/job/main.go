@@ -3,8 +3,8 @@
 // exit status is 0 if the job is done, whichever machine did it.
 //
 // A deployment can stop all of them, so have your scheduler start the command again
-// after any other status. End those restarts by 23:30 UTC, because from then on the
-// command runs the next day's job.
+// after any other status. End those restarts by 23:00 UTC, or a run can overlap with
+// the next day's. From 23:30, the command itself runs the next day's job.
 //
 //	REDIS_URL=redis://localhost:6379 go run ./examples/job
 package main

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,12 +46,13 @@ func TestDailyJobIsRetriedAfterPanic(t *testing.T) {
 	})
 }
 
-// A service is a set of processes that call runDaily. Its job takes a minute.
+// A service is a set of processes that call runDaily. Its job takes a minute, and must run alone.
 type service struct {
 	t *testing.T
 	w *testenv.World
 
 	failUntil time.Time // the first day's run fails until then
+	running   atomic.Int32
 
 	mu   sync.Mutex // guards done
 	done []int      // the day of each completed run
@@ -90,6 +92,8 @@ func (s *service) start() process {
 }
 
 func (s *service) job(ctx context.Context, due time.Time) error {
+	assert.EqualValues(s.t, 1, s.running.Add(1), "runs overlap")
+	defer s.running.Add(-1)
 	if !sched.Sleep(ctx, time.Minute) {
 		return context.Cause(ctx)
 	}
@@ -156,6 +160,42 @@ func TestDailyJobIsRetriedUntilNextIsDue(t *testing.T) {
 			s.requireDoneBy(2, time.Hour, want...)
 		})
 	}
+}
+
+// The first process is still on the run of the first day when the second starts that of the next.
+func TestDailyJobWaitsForRunOfPreviousDay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(24*time.Hour - 30*time.Second)
+		s := &service{t: t, w: testenv.NewWorld(t, true)}
+		s.start()
+		time.Sleep(40 * time.Second)
+		s.start()
+		s.requireDoneBy(2, 2*time.Minute, 1, 2)
+	})
+}
+
+// No other process starts the run that hangs, even after the limit of three hours.
+func TestDailyJobThatHangsBlocksOnlyItsOwnDay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(20*time.Hour + 50*time.Minute)
+		s := &service{t: t, w: testenv.NewWorld(t, true)}
+		ctx, cancel := context.WithCancel(t.Context())
+		var hung sync.WaitGroup
+		hung.Go(func() {
+			runDaily(ctx, s.w.Locker(t), func(context.Context, time.Time) error {
+				<-ctx.Done() // not the job's own context
+				return ctx.Err()
+			})
+		})
+		defer hung.Wait()
+		defer cancel()
+		s.requireDoneBy(1, 23*time.Hour+55*time.Minute)
+		waiting := s.start()
+		s.requireDoneBy(2, 0)
+		waiting.stop()
+		s.start()
+		s.requireDoneBy(2, 2*time.Minute, 2)
+	})
 }
 
 func TestLostMarkRepeatsDailyJobOnlyAtStartUp(t *testing.T) {
