@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"log/slog"
 	"net"
@@ -28,6 +29,10 @@ import (
 	"github.com/lock/lock/rwlock"
 	"github.com/lock/lock/semaphore"
 )
+
+// The tests of another package can delay a call past any limit, so the checks set this flag
+// only in runs that have the machine to themselves.
+var timed = flag.Bool("timed", false, "also check how soon calls resume after a cluster's failover")
 
 // failingShard is the part of a cluster that has a test's locks.
 type failingShard struct {
@@ -147,7 +152,7 @@ func (u *user) checkResumed(err error) {
 	<-u.replaced
 	took, stale := returned.Sub(u.promoted)-u.grace, time.Duration(u.staleMaps.Load())
 	u.t.Logf("%s: resumed after %v, with %d outdated maps", u.name, took.Round(time.Millisecond), stale)
-	if assert.NoError(u.t, err, u.name) {
+	if assert.NoError(u.t, err, u.name) && *timed {
 		assert.Less(u.t, took, 2*time.Second+stale*reloadPeriod, u.name)
 	}
 }

@@ -1,6 +1,7 @@
 package redistest
 
 import (
+	"flag"
 	"fmt"
 	"net"
 	"os"
@@ -45,10 +46,16 @@ func Isolate(t *testing.T, test func()) {
 	}
 	only := "^" + strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^") + "$"
 	log := filepath.Join(t.TempDir(), "log")
-	proc, err := startProcess(log, []string{
+	args := []string{
 		"unshare", "--net", "sh", "-ec", networkSetup + `exec "$@"`, "sh",
 		"env", isolatedEnv + "=1", os.Args[0], "-test.v", "-test.run", only,
+	}
+	flag.Visit(func(f *flag.Flag) { // the package's own flags apply in that process too
+		if !strings.HasPrefix(f.Name, "test.") {
+			args = append(args, "-"+f.Name+"="+f.Value.String())
+		}
 	})
+	proc, err := startProcess(log, args)
 	if err != nil {
 		t.Fatal("redistest:", err)
 	}
