@@ -39,9 +39,8 @@ func runDaily(ctx context.Context, locker *lock.Locker, day string, job func(con
 // A service must also call runDaily at start-up, for the last day that was due, or
 // a deployment that replaces all its processes leaves the job unfinished. Its first
 // deployment then runs that day's job at once. Recover from a panic in the job, or
-// every restart crashes again. The run at start-up can overlap with the next day's. To
-// prevent that, wrap the call of Once, but not Wait, in a Do with a fixed name and
-// WithMaxHold, as the usage guide does.
+// every restart crashes again. Skip the call at start-up if the next run is due
+// within two hours, or the two can overlap, because each day has its own lock.
 func ExampleLocker_Once() {
 	rdb, stop := newClient()
 	defer stop()

@@ -151,10 +151,10 @@ func TestDailyJobContinuesAfterPauseThatOutlastsEveryTimeout(t *testing.T) {
 	})
 }
 
-func TestDailyJobIsRetriedUntilNextIsDue(t *testing.T) {
+func TestDailyJobIsRetriedUntilTwoHoursBeforeNext(t *testing.T) {
 	for recovery, want := range map[time.Duration][]int{2 * time.Minute: {1, 2}, 10 * time.Minute: {2}} {
 		synctest.Test(t, func(t *testing.T) {
-			time.Sleep(24*time.Hour - 5*time.Minute)
+			time.Sleep(22*time.Hour - 5*time.Minute)
 			s := &service{t: t, w: testenv.NewWorld(t, true), failUntil: time.Now().Add(recovery)}
 			s.start()
 			s.requireDoneBy(2, time.Hour, want...)
@@ -162,19 +162,18 @@ func TestDailyJobIsRetriedUntilNextIsDue(t *testing.T) {
 	}
 }
 
-// The first process is still on the run of the first day when the second starts that of the next.
-func TestDailyJobWaitsForRunOfPreviousDay(t *testing.T) {
+// The first process would still be on the run of the first day when the second starts that of the next.
+func TestDailyJobDoesNotOverlapWithNextDay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(24*time.Hour - 30*time.Second)
 		s := &service{t: t, w: testenv.NewWorld(t, true)}
 		s.start()
 		time.Sleep(40 * time.Second)
 		s.start()
-		s.requireDoneBy(2, 2*time.Minute, 1, 2)
+		s.requireDoneBy(2, 2*time.Minute, 2)
 	})
 }
 
-// No other process starts the run that hangs, even after the limit of three hours.
 func TestDailyJobThatHangsBlocksOnlyItsOwnDay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(20*time.Hour + 50*time.Minute)
@@ -189,12 +188,10 @@ func TestDailyJobThatHangsBlocksOnlyItsOwnDay(t *testing.T) {
 		})
 		defer hung.Wait()
 		defer cancel()
-		s.requireDoneBy(1, 23*time.Hour+55*time.Minute)
-		waiting := s.start()
-		s.requireDoneBy(2, 0)
-		waiting.stop()
+		s.requireDoneBy(1, 21*time.Hour)
 		s.start()
-		s.requireDoneBy(2, 2*time.Minute, 2)
+		s.requireDoneBy(2, 0)
+		s.requireDoneBy(2, time.Hour, 2)
 	})
 }
 
