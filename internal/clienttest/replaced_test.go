@@ -31,7 +31,8 @@ import (
 )
 
 // The tests of another package can delay a call past any limit, so the checks set this flag
-// only in runs that have the machine to themselves.
+// only in runs that have the machine to themselves. A test that depends on it must match
+// timed_tests in .ci/checks.
 var timed = flag.Bool("timed", false, "also check how soon calls resume after a cluster's failover")
 
 // failingShard is the part of a cluster that has a test's locks.
