@@ -6,6 +6,8 @@ package guides
 import (
 	"context"
 	"errors"
+	"log"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -171,6 +173,20 @@ func TestDailyJobDoesNotOverlapWithNextDay(t *testing.T) {
 		time.Sleep(40 * time.Second)
 		s.start()
 		s.requireDoneBy(2, 2*time.Minute, 2)
+	})
+}
+
+func TestDailyJobThatIsTooLateIsLoggedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var logged strings.Builder
+		defer log.SetOutput(log.Writer())
+		log.SetOutput(&logged)
+		time.Sleep(22*time.Hour + 30*time.Minute)
+		s := &service{t: t, w: testenv.NewWorld(t, true)}
+		late := s.start()
+		s.requireDoneBy(2, 2*time.Minute, 2)
+		late.stop()
+		require.Equal(t, 1, strings.Count(logged.String(), "too late to start"))
 	})
 }
 
