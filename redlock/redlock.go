@@ -162,8 +162,9 @@ import (
 //
 // New panics if the number of nodes is not an odd number from 3 to 15, if a
 // node is nil, not comparable or listed twice, or if lock.New would. Two
-// addresses for one server are detected only on first use. From then on, every
-// acquire fails at once with an error that names both.
+// addresses for one server are detected only in use, normally by the first
+// acquire that would count both. From then on, every acquire fails at once with
+// an error that names both.
 //
 // Use the same database number on all nodes. One server under two addresses and
 // with two database numbers is never detected, because the databases share no

@@ -28,6 +28,12 @@ func startServers(t *testing.T, n int) (servers []*redistest.Server, addrs []str
 	return servers, addrs
 }
 
+// threeAddresses returns three addresses of one server, so that every majority counts it twice. With an
+// independent server among them, a lock can rightly be granted before the second address has replied.
+func threeAddresses(t *testing.T, addr string) []string {
+	return []string{addr, redistest.ProxyTo(t, addr).Listen(t), redistest.ProxyTo(t, addr).Listen(t)}
+}
+
 func TestDoctorAndRunRefuseOneServerAsSeveralNodes(t *testing.T) {
 	for name, start := range map[string]func(t *testing.T) (flags string){
 		"Sentinels": func(t *testing.T) string {
@@ -36,9 +42,8 @@ func TestDoctorAndRunRefuseOneServerAsSeveralNodes(t *testing.T) {
 		"cluster nodes": func(t *testing.T) string {
 			return " --cluster" + urlFlags("", "", redistest.SharedCluster(t).Addrs()[:3]...)
 		},
-		"two addresses": func(t *testing.T) string {
-			_, addrs := startServers(t, 2)
-			return urlFlags("", "", addrs[0], addrs[1], redistest.ProxyTo(t, addrs[0]).Listen(t))
+		"proxies": func(t *testing.T) string {
+			return urlFlags("", "", threeAddresses(t, redistest.Start(t, redistest.Redis7).Addr())...)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -48,6 +53,14 @@ func TestDoctorAndRunRefuseOneServerAsSeveralNodes(t *testing.T) {
 			s.expect("lock"+flags+" run -n j true", exitUnreachable, "are the same server")
 		})
 	}
+}
+
+func TestDoctorNamesOnlyNodesThatAreOneServer(t *testing.T) {
+	s := newShell(t)
+	_, addrs := startServers(t, 2)
+	flags := urlFlags("", "", addrs[0], addrs[1], redistest.ProxyTo(t, addrs[0]).Listen(t))
+	out := s.expect("lock"+flags+" doctor", exitFailure, "node 0 and node 2 are the same server")
+	require.Equal(t, 1, strings.Count(out, "are the same server"))
 }
 
 func TestDoctorAcceptsIndependentNodesAndWritesNothing(t *testing.T) {
@@ -70,11 +83,10 @@ func TestDoctorRefusesDatabasesOfOneServer(t *testing.T) {
 
 func TestDoctorWithoutInfoNeedsProbeToCompareNodes(t *testing.T) {
 	s := newShell(t)
-	servers, addrs := startServers(t, 2)
-	for _, server := range servers {
-		testenv.User(t, server, "noinfo", "+@all", "~*", "&*", "-info")
-	}
-	flags := urlFlags("noinfo:secret@", "", addrs[0], addrs[1], redistest.ProxyTo(t, addrs[0]).Listen(t))
+	server := redistest.Start(t, redistest.Redis7)
+	testenv.User(t, server, "noinfo", "+@all", "~*", "&*", "-info")
+	addrs := threeAddresses(t, server.Addr())
+	flags := urlFlags("noinfo:secret@", "", addrs...)
 	s.expect("lock"+flags+" doctor", 0, "also another node", "Pass --probe")
 	out := s.expect("lock"+flags+" doctor --probe", exitFailure, "are the same server")
 	require.NotContains(t, out, "Pass --probe")
