@@ -293,6 +293,9 @@ func (q *quorum) stalled(key driver.Key, holder string) bool {
 // alone would stall the queue while the lock is free. If the vote fails, the
 // waiter stays queued and gets reply and held, or ErrDone if a quorum has a
 // done mark.
+//
+// If the holder releases the lock just then, this vote can win ahead of the
+// queue head. That is one reason why the order is only best effort.
 func (q *quorum) bypassQueue(
 	ctx context.Context, r request, reply driver.AcquireReply, held error,
 ) (driver.AcquireReply, bool, error) {
