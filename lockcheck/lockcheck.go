@@ -73,12 +73,22 @@
 //
 // A busy process may not renew a short lease in time, and a long lease delays
 // recovery from a crash. The TTL need not cover the work, because a held lock
-// is renewed. This rule reports a constant TTL of less than one second or more
-// than ten minutes.
+// is renewed. This rule reports a constant of less than one second or more than
+// ten minutes in WithTTL.
 //
 //	lock.WithTTL(100*time.Millisecond) // wrong
 //	lock.WithTTL(time.Hour)            // wrong
 //	lock.WithTTL(10*time.Second)       // right
+//
+// A number without a unit counts nanoseconds. The rule also reports such a
+// constant wherever a function or method of the library or its add-ons takes a
+// time.Duration. It follows named constants to their declarations, even in
+// other packages. It does not ask for a unit on zero, a negative number, or one
+// that means more than ten years, such as math.MaxInt64.
+//
+//	lock.WithMinHold(3000)                // wrong: 3µs
+//	lock.WithMinHold(time.Duration(3000)) // wrong
+//	lock.WithMinHold(3*time.Second)       // right
 //
 // [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 package lockcheck

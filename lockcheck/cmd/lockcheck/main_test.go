@@ -23,6 +23,10 @@ func TestCommandReportsMistakeButNotExamples(t *testing.T) {
 		if err == nil || !strings.Contains(output, "ttl.go:15:16: a busy process can lose locks") {
 			t.Errorf("%v does not report the short TTL: %v\n%s", command, err, output)
 		}
+		// The two drivers carry facts between packages in different ways.
+		if !strings.Contains(output, "config.Bare has no unit") || strings.Contains(output, "config.Short") {
+			t.Errorf("%v misjudges the constants of another package:\n%s", command, output)
+		}
 	}
 }
 

@@ -1,0 +1,3 @@
+module github.com/lock/lock/addon
+
+go 1.26.0
