@@ -6,9 +6,14 @@ import (
 	"time"
 )
 
+// redlockTurns is how often each Locker may overtake a waiter on Redlock. Its order is
+// only best effort, so this is a bound on starvation and not a rule of the protocol.
+const redlockTurns = 6
+
 // checkOvertaken looks at the times when c was first in its Locker and no fault
 // could have cost it its position. A later call of each Locker may then get one
-// turn, if its Locker may have queued before c. The check ends when c may be late.
+// turn, if its Locker may have queued before c, or redlockTurns on Redlock. The
+// check ends when c may be late.
 func (p *progress) checkOvertaken(c *call, others []*call) {
 	for _, queued := range p.undisturbedAsHead(c, others) {
 		turns, windows := map[int]int{}, map[int]int{} // that each worker has used
@@ -24,7 +29,8 @@ func (p *progress) checkOvertaken(c *call, others []*call) {
 			case free && windows[g.Worker] <= int((g.At-queued.From)/fairnessPeriod):
 				windows[g.Worker]++
 				windowEnd[g.Worker] = g.At + p.window
-			case turns[g.Worker] == 0 && (p.Redlock || wasWaiting(g.Worker, inQueue, others)):
+			case p.Redlock && turns[g.Worker] < redlockTurns,
+				turns[g.Worker] == 0 && wasWaiting(g.Worker, inQueue, others):
 				turns[g.Worker]++
 			default:
 				p.violated(Overtaken, c.Event, Window{queued.From, g.At},

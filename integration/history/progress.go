@@ -40,10 +40,10 @@ type Rule string
 // adds to it after an expiry or a fault.
 //
 // Overtaken counts only calls that began after the waiter's and had to queue.
-// It allows one turn to a Locker that was already waiting, and on Redlock, where
-// it applies only from requeueLimit after the lock first changes hands. The
-// order is not checked during a fault or shortly after one, during a grace
-// period, or across a done mark, which empties the queue.
+// It allows one turn to a Locker that was already waiting. On Redlock it allows
+// redlockTurns to every Locker, and applies only from requeueLimit after the lock
+// first changes hands. The order is not checked during a fault or shortly after
+// one, during a grace period, or across a done mark, which empties the queue.
 //
 // A call whose context has a deadline may be overtaken in the second half of its
 // time. Idle and Blocked still apply to it.

@@ -73,6 +73,11 @@ func TestProgress(t *testing.T) {
 		return []Event{{Kind: Leased, Name: "n", At: at(seen), Deadline: at(set) + ttl}}
 	}
 	active := func(when int, what string) []Event { return []Event{{Kind: Active, At: at(when), Outcome: what}} }
+	// Two workers alternate. On Redlock, their turns count from the one at 1600.
+	overtakenUntil := func(end int) events {
+		turn := func(t int) []Event { return served(2+t/100%2, max(0, t-90), t, t+100) }
+		return events{series(0, end, 100, turn), served(1, 10, end, end+100)}
+	}
 	turns := func(edits ...func(*Event)) []Event {
 		return series(0, 1000, 100, func(t int) []Event { return served(2, t, t, t+100, edits...) })
 	}
@@ -188,9 +193,8 @@ func TestProgress(t *testing.T) {
 			history: events{reacquired(5), served(1, 10, 1000, 1100)}},
 		{name: "overtaken while outside Redlock's queue", redlock: true,
 			history: events{turns(), served(1, 10, 1000, 1100)}},
-		{name: "overtaken for longer on Redlock", want: Overtaken, redlock: true, history: events{
-			series(0, 2000, 100, func(t int) []Event { return served(2, t, t, t+100) }), served(1, 10, 2000, 2100),
-		}},
+		{name: "overtaken six times on Redlock", redlock: true, history: overtakenUntil(2800)},
+		{name: "overtaken seven times on Redlock", want: Overtaken, redlock: true, history: overtakenUntil(2900)},
 		{name: "overtaken by claims that expire", want: Overtaken, history: events{
 			series(0, 1000, 100, func(t int) []Event { return unreleased(2, max(0, t-100), t, claimFor(100*ms)) }),
 			served(1, 10, 1000, 1100),
