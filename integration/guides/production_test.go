@@ -18,7 +18,10 @@ var failover = flag.Bool("failover", false,
 
 const productionPage = "production.md"
 
-var commandBlocks = regexp.MustCompile("(?ms)^```text\n(.*?)^```")
+var (
+	commandBlocks = regexp.MustCompile("(?ms)^```text\n(.*?)^```")
+	unitBlocks    = regexp.MustCompile("(?ms)^```ini\n(.*?)^```")
+)
 
 // testAddresses points the page's clients at the servers of the test.
 var testAddresses = strings.NewReplacer(
@@ -29,7 +32,7 @@ var testAddresses = strings.NewReplacer(
 
 const strictSection = "The strict Locker"
 
-// strictEdits follow the comments in that section's code, for each kind of Redis.
+// strictEdits follow that section's table and the comments in its code, for each kind of Redis.
 var strictEdits = map[string]*strings.Replacer{
 	"One server":                       strings.NewReplacer("lock.WithMajority(3),", ""),
 	"A managed primary with a replica": strings.NewReplacer("lock.WithMajority(3)", "lock.WithReplicas(1)"),
@@ -38,7 +41,7 @@ var strictEdits = map[string]*strings.Replacer{
 }
 
 // sectionSource is a value of the type section in testdata/production.go.
-const sectionSource = `%q: {commands: %q, connect: func(addrs []string, p *process) error {
+const sectionSource = `%q: {commands: %q, unit: %q, connect: func(addrs []string, p *process) error {
 %s
 %s
 p.client, p.basic, p.jobs, p.short = rdb, locker, jobs, []*lock.Locker{requests, uploads, read, write}
@@ -67,11 +70,12 @@ func TestProductionSettings(t *testing.T) {
 		require.Contains(t, strictEdits, title)
 		client := testAddresses.Replace(code[0])
 		require.NotEqual(t, code[0], client, "%s does not address the test's servers", title)
-		fmt.Fprintf(&sections, sectionSource, title, commands, client, strictEdits[title].Replace(strict[0]))
+		unit := strings.Join(captures(unitBlocks, section), "")
+		fmt.Fprintf(&sections, sectionSource, title, commands, unit, client, strictEdits[title].Replace(strict[0]))
 	}
-	m := newModule(t, "production.go", "restart.go", "sites.go")
+	m := newModule(t, "production.go", "restart.go", "settings.go", "sites.go")
 	m.write(block{productionPage, "var page = map[string]section{\n" + sections.String() + "}"}.source(t, 0))
-	out, err := m.goCommand("test", "-v", "-parallel=8", fmt.Sprint("-failover=", *failover)).CombinedOutput()
+	out, err := m.goCommand("test", "-v", "-parallel=16", fmt.Sprint("-failover=", *failover)).CombinedOutput()
 	t.Logf("%s", out)
 	require.NoError(t, err)
 	require.NotContains(t, string(out), "--- SKIP")

@@ -24,6 +24,7 @@ var failover = flag.Bool("failover", false, "also run the steps that wait for wh
 // section is the code under one heading of the page.
 type section struct {
 	commands string                                 // for redis-cli
+	unit     string                                 // for systemd
 	connect  func(addrs []string, p *process) error // nil if there is no Go code
 }
 
@@ -73,6 +74,11 @@ func TestSections(t *testing.T) {
 		t.Run("One server restarts slowly", restartOnlyServerSlowly)
 		t.Run("Sentinel's primary restarts slowly", restartPrimarySlowly("Sentinel"))
 		t.Run("A cluster's primary restarts slowly", restartPrimarySlowly("Cluster"))
+		t.Run("Keys expire in a failover", expireKeysInFailover(true))
+		t.Run("Keys expire in a failover with the default backlog", expireKeysInFailover(false))
+		t.Run("A load ends in a failover", endLoadInFailover(true))
+		t.Run("A load ends in a failover without the supervisor's wait", endLoadInFailover(false))
+		t.Run("One of two servers stays down", loseOneOfTwoServers)
 	}
 	for title := range sites {
 		require.Contains(t, page, title)

@@ -98,13 +98,15 @@ func (r *trial) holdInEveryPhase() (held []*lock.Lock) {
 
 // awaitPromotion returns when the replica became the primary, and any Sentinels said so.
 func (r *trial) awaitPromotion() time.Time {
-	info := func(server *redistest.Server, section, want string) {
-		admin := server.Client(r.t)
-		r.await(want, func() bool { return strings.Contains(admin.Info(r.t.Context(), section).Val(), want) })
-	}
-	info(r.replica, "replication", "role:master")
+	r.awaitInfo(r.replica, "replication", "role:master")
 	for _, sentinel := range r.sentinels {
-		info(sentinel, "sentinel", r.replica.Addr())
+		r.awaitInfo(sentinel, "sentinel", r.replica.Addr())
 	}
 	return time.Now()
+}
+
+// awaitInfo waits until a section of a server's INFO contains want.
+func (r *trial) awaitInfo(server *redistest.Server, section, want string) {
+	admin := server.Client(r.t)
+	r.await(want, func() bool { return strings.Contains(admin.Info(r.t.Context(), section).Val(), want) })
 }

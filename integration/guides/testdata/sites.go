@@ -91,11 +91,16 @@ func sentinel(t *testing.T) site {
 			s.All[1].Silence(t) // it shares the machine
 		},
 		beforeRestart: func() {
-			for _, voter := range s.All[1:] { // again, one candidate
-				enter(t, voter, "SENTINEL SET main quorum 4")
-			}
+			leaveOneCandidate(t, s.All)
 			s.AwaitInfo(t)
 		},
+	}
+}
+
+// leaveOneCandidate lets only the first Sentinel start a failover, so that no split vote delays it.
+func leaveOneCandidate(t *testing.T, sentinels []*redistest.Server) {
+	for _, voter := range sentinels[1:] {
+		enter(t, voter, "SENTINEL SET main quorum 4")
 	}
 }
 
