@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
@@ -63,8 +64,13 @@ func (c *priceCache) get(ctx context.Context) (string, error) {
 // and not an error. After an error, every waiting caller runs the query in turn,
 // and under load most of them get ErrHeld.
 func ExampleLocker_Once_cache() {
-	rdb, stop := newClient()
-	defer stop()
+	server, err := miniredis.Run() // an in-memory Redis, for the example
+	if err != nil {
+		panic(err)
+	}
+	defer server.Close()
+	rdb := redis.NewClient(&redis.Options{Addr: server.Addr(), ContextTimeoutEnabled: true})
+	defer rdb.Close()
 	ctx := context.Background()
 	cache := newPriceCache(rdb, func(context.Context) (string, error) {
 		fmt.Println("querying the database")

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
@@ -108,8 +109,13 @@ func (s *docServer) drain(ctx context.Context) error {
 // Each document lives in the memory of the server that holds its lock, and the
 // other servers forward requests to that owner.
 func Example_oneOwner() {
-	rdb, stop := newClient()
-	defer stop()
+	server, err := miniredis.Run() // an in-memory Redis, for the example
+	if err != nil {
+		panic(err)
+	}
+	defer server.Close()
+	rdb := redis.NewClient(&redis.Options{Addr: server.Addr(), ContextTimeoutEnabled: true})
+	defer rdb.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	a, b := newDocServer(rdb, "a:8080"), newDocServer(rdb, "b:8080")

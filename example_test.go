@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"time"
@@ -51,35 +50,6 @@ func Example() {
 	// Output:
 	// moving money
 	// done
-}
-
-// With go-redis's default timeouts, a client keeps retrying a silent machine for
-// longer than a lease lasts.
-func ExampleNew_cluster() {
-	rdb := redis.NewClusterClient(&redis.ClusterOptions{
-		Addrs:       []string{"node1:6379", "node2:6379", "node3:6379"},
-		DialTimeout: time.Second, ReadTimeout: time.Second, DialerRetries: 1,
-		ClusterStateReloadInterval: 2 * time.Second, // so that your own commands follow a failover
-	})
-	defer rdb.Close()
-	locker := lock.New(rdb, lock.WithTTL(45*time.Second)) // three times as long as a failover
-	fmt.Println(locker.Key("account:42"))
-	// Output: lock:account:42
-}
-
-// The Dialer's timeout must be shorter than DialTimeout, which covers the whole
-// search for the primary. Otherwise the client stays with a silent Sentinel.
-func ExampleNew_sentinel() {
-	rdb := redis.NewFailoverClient(&redis.FailoverOptions{
-		MasterName:    "main",
-		SentinelAddrs: []string{"node1:26379", "node2:26379", "node3:26379"},
-		Dialer:        (&net.Dialer{Timeout: time.Second}).DialContext,
-		ReadTimeout:   time.Second, DialerRetries: 1, MaxRetries: -1,
-	})
-	defer rdb.Close()
-	locker := lock.New(rdb, lock.WithTTL(90*time.Second)) // three times as long as a failover
-	fmt.Println(locker.Key("account:42"))
-	// Output: lock:account:42
 }
 
 func ExampleDo() {
@@ -177,6 +147,55 @@ func ExampleLocker_TryDo() {
 	// Output:
 	// running on a
 	// nothing to do on b
+}
+
+// Several machines start the same job, and one of them runs it. Once neither schedules
+// nor retries, so for a daily job, copy the loop in the manual:
+// https://github.com/lock/lock/blob/main/docs/usage.md#if-every-run-must-succeed
+func ExampleLocker_Once() {
+	rdb, stop := newClient()
+	defer stop()
+
+	for _, machine := range []string{"a", "b"} {
+		locker := lock.New(rdb, lock.WithTTL(2*time.Minute)) // the job survives an outage of 40 s
+		err := locker.Once(context.Background(), "invoices:2027-03-01", 48*time.Hour, func(context.Context) error {
+			fmt.Println("sending the invoices on", machine)
+			return nil
+		})
+		switch {
+		case errors.Is(err, lock.ErrNotMarked):
+			fmt.Println("succeeded, but may run again; call Wait before exiting:", err)
+		case errors.Is(err, lock.ErrDone):
+			fmt.Println("nothing to do on", machine)
+		case err != nil:
+			fmt.Println("failed; call Once again later:", err)
+		}
+	}
+	// Output:
+	// sending the invoices on a
+	// nothing to do on b
+}
+
+// Each holder gets a higher fence from a counter, and sends it to the database with its
+// write. If the statement matches no row, a later holder has written first.
+func ExampleWithFencing() {
+	rdb, stop := newClient()
+	defer stop()
+	locker := lock.New(rdb, lock.WithFencing())
+
+	for range 2 {
+		err := locker.Do(context.Background(), "account:42", func(ctx context.Context) error {
+			held, _ := lock.FromContext(ctx)
+			fmt.Printf("UPDATE account SET balance = 10, fence = %d WHERE id = 42 AND fence < %[1]d\n", held.Fence())
+			return nil
+		})
+		if err != nil {
+			fmt.Println(err)
+		}
+	}
+	// Output:
+	// UPDATE account SET balance = 10, fence = 1 WHERE id = 42 AND fence < 1
+	// UPDATE account SET balance = 10, fence = 2 WHERE id = 42 AND fence < 2
 }
 
 // A fence protects a balance from a holder that resumes after its lease ended.

@@ -15,13 +15,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// These tests run the examples of Once under faults.
-
-func TestOnceExampleSurvivesOutage(t *testing.T) {
-	testenv.RequireJobSurvivesOutage(t, func(ctx context.Context, l *lock.Locker, job func(context.Context) error) error {
-		return runDaily(ctx, l, "today", job)
-	})
-}
+// These tests run the example of a cache under faults.
 
 func TestCacheExampleSurvivesCrashOfRebuilder(t *testing.T) {
 	const ms = time.Millisecond

@@ -82,3 +82,32 @@ func TestTimeoutBeforeMaxHoldLeavesTimeToStop(t *testing.T) {
 		})
 	}
 }
+
+// A holder relays an outbox, and is shut down while it sends the first message.
+func TestResultMustBeRecordedWithoutCancel(t *testing.T) {
+	for withoutCancel, want := range map[bool]int{true: 1, false: 2} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			require.NoError(t, w.Client.RPush(t.Context(), "outbox", "message").Err())
+			running, shutDown := context.WithCancel(t.Context())
+			defer shutDown()
+			sent := 0
+			relay := func(ctx context.Context) error {
+				for ctx.Err() == nil && w.Client.LLen(ctx, "outbox").Val() > 0 {
+					step, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+					defer cancel()
+					sent++
+					if shutDown(); !withoutCancel {
+						step = ctx
+					}
+					if err := w.Client.LPop(step, "outbox").Err(); err != nil {
+						return err
+					}
+				}
+				return nil
+			}
+			require.Equal(t, withoutCancel, w.Locker(t).Do(running, "n", relay) == nil)
+			require.NoError(t, w.Direct(t).Do(t.Context(), "n", relay))
+			require.Equal(t, want, sent)
+		})
+	}
+}

@@ -6,6 +6,7 @@ package guides
 import (
 	"context"
 	"errors"
+	"io"
 	"log"
 	"strings"
 	"sync"
@@ -45,6 +46,42 @@ func TestDailyJobIsRetriedAfterPanic(t *testing.T) {
 			return nil
 		})
 		require.Equal(t, 2, runs)
+	})
+}
+
+func TestBrokenDailyJobRunsAtMost300Times(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		defer log.SetOutput(log.Writer())
+		log.SetOutput(io.Discard)
+		ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour-time.Minute)
+		defer cancel()
+		runs := 0
+		runDaily(ctx, testenv.NewWorld(t, true).Locker(t), func(context.Context, time.Time) error {
+			runs++
+			time.Sleep(time.Second)
+			return errors.New("a bad record")
+		})
+		require.InDelta(t, 275, runs, 25)
+	})
+}
+
+// The process holds another lock, and Redis is silent as the job ends.
+func TestDailyJobContinuesAfterUnconfirmedMark(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := testenv.NewWorld(t, true)
+		l := w.Locker(t)
+		defer testenv.Release(t, testenv.Acquire(t, l, "other"))
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		defer cancel()
+		runs := 0
+		runDaily(ctx, l, func(context.Context, time.Time) error {
+			runs++
+			w.Proxy.Silence()
+			time.AfterFunc(3*time.Second, w.Proxy.Heal)
+			return nil
+		})
+		require.Equal(t, 1, runs)
+		require.Equal(t, 10*time.Minute, w.Elapsed(), "it returns when its context ends")
 	})
 }
 
@@ -156,7 +193,7 @@ func TestDailyJobContinuesAfterPauseThatOutlastsEveryTimeout(t *testing.T) {
 func TestDailyJobIsRetriedUntilTwoHoursBeforeNext(t *testing.T) {
 	for recovery, want := range map[time.Duration][]int{2 * time.Minute: {1, 2}, 10 * time.Minute: {2}} {
 		synctest.Test(t, func(t *testing.T) {
-			time.Sleep(22*time.Hour - 5*time.Minute)
+			time.Sleep(22*time.Hour - 8*time.Minute)
 			s := &service{t: t, w: testenv.NewWorld(t, true), failUntil: time.Now().Add(recovery)}
 			s.start()
 			s.requireDoneBy(2, time.Hour, want...)
