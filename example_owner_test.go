@@ -53,8 +53,9 @@ func (s *docServer) open(ctx context.Context, name string) (doc *document, owner
 	held, err := s.locker.TryAcquire(context.Background(), name)
 	if err != nil {
 		// Look for an owner after any error: in a grace period, TryAcquire
-		// fails with ErrGracePeriod even if the lock is held. If the owner is
-		// this server, it is still loading the document or has just lost it.
+		// fails with ErrGracePeriod even if the lock is held, and Error.Holder is
+		// nil. If the owner is this server, it is still loading the document or
+		// has just lost it.
 		info, inspectErr := s.locker.Inspect(ctx, name)
 		if inspectErr != nil || !info.Held || info.Owner == s.addr {
 			return nil, "", errors.Join(err, inspectErr)
@@ -92,6 +93,8 @@ func (s *docServer) unload(name string, doc *document) {
 }
 
 // drain releases all documents. Call it after the last request has ended.
+// The releases run concurrently, because each can take two seconds if Redis hangs.
+// Prefer them to Lock.Handover, whose ticket cannot be used during a grace period.
 func (s *docServer) drain(ctx context.Context) error {
 	s.mu.Lock()
 	docs := slices.Collect(maps.Values(s.docs))
@@ -107,7 +110,8 @@ func (s *docServer) drain(ctx context.Context) error {
 }
 
 // Each document lives in the memory of the server that holds its lock, and the
-// other servers forward requests to that owner.
+// other servers forward requests to that owner. A strict service should use the
+// manual's variant jobs.
 func Example_oneOwner() {
 	server, err := miniredis.Run() // an in-memory Redis, for the example
 	if err != nil {

@@ -136,6 +136,15 @@ func (l *Locker) warnOfLongWindow(name string) {
 // returns ctx's error if ctx ends first. Call Wait before the process exits, so
 // that background deletes can finish, and at the end of a test.
 //
+// Wait cancels nothing. So first stop taking new work, and cancel the running work or
+// let it finish. Each semaphore, and each side of a read-write lock, needs its own call.
+//
+// On a serverless platform that freezes the process between requests, call Wait before
+// each handler returns, even if Do failed. A caller that gives up leaves the wait queue
+// in the background. If the process is frozen first, it can still be granted the lock,
+// and then blocks the name for a TTL. Keep the timeout of that call short, because Wait
+// also waits for the locks of concurrent requests.
+//
 // After the last call and the last release, Wait returns within a second plus
 // the TTL. If a command for a longer key got no reply, that key's time
 // applies instead: see [Lock.Extend], [Locker.Claim] and [WithRetryWindow].

@@ -34,24 +34,6 @@ func TestFailedCommandLeavesHalfOfTransaction(t *testing.T) {
 	require.Equal(t, "-1", rdb.Get(ctx, "from").Val())
 }
 
-// WAIT covers only the writes of its own connection, and the first attempt may have used another.
-func TestRepeatMustWriteBeforeWait(t *testing.T) {
-	t.Parallel()
-	ctx, primary := t.Context(), redistest.Start(t, redistest.Redis88)
-	replica := primary.StartReplica(t)
-	primary.AwaitReplica(t)
-	replica.Pause()
-	require.NoError(t, primary.Client(t).Set(ctx, "outcome", "applied", time.Hour).Err())
-	require.NoError(t, primary.Client(t).Watch(ctx, func(tx *redis.Tx) error {
-		require.Equal(t, "applied", tx.Get(ctx, "outcome").Val())
-		require.EqualValues(t, 1, tx.Wait(ctx, 1, 50*time.Millisecond).Val(), "although the replica lacks it")
-		require.True(t, tx.Expire(ctx, "outcome", time.Hour).Val())
-		replicas, err := tx.Wait(ctx, 1, 50*time.Millisecond).Result()
-		require.Zero(t, replicas)
-		return err
-	}, "outcome"))
-}
-
 func TestWatchKeepsConnection(t *testing.T) {
 	ctx := t.Context()
 	rdb := redistest.Start(t, redistest.Redis7).Client(t, func(o *redis.Options) {

@@ -86,6 +86,23 @@ func TestMoveRefusesForGood(t *testing.T) {
 	}
 }
 
+// The first attempt has used another connection, whose writes WAIT does not cover.
+func TestAwaitReplicasCoversRepeat(t *testing.T) {
+	t.Parallel()
+	ctx, primary := t.Context(), redistest.Start(t, redistest.Redis88)
+	replica := primary.StartReplica(t)
+	replica.Pause()
+	require.NoError(t, primary.Client(t).Set(ctx, "outcome", "applied", time.Hour).Err())
+	require.NoError(t, primary.Client(t).Watch(ctx, func(tx *redis.Tx) error {
+		require.EqualValues(t, 1, tx.Wait(ctx, 1, 50*time.Millisecond).Val(), "although the replica lacks it")
+		require.ErrorContains(t, awaitReplicas(ctx, tx, "outcome", 1), "only 0 of 1")
+		replica.Resume()
+		confirmed := func() bool { return awaitReplicas(ctx, tx, "outcome", 1) == nil }
+		require.Eventually(t, confirmed, time.Minute, time.Millisecond)
+		return nil
+	}, "outcome"))
+}
+
 // Redis stops replying just after it has stored the value. The result must be nil, or
 // else the first ErrUnknown, and never an error that denies the write.
 func TestIncrementSettlesUnknownWrite(t *testing.T) {
