@@ -199,6 +199,8 @@ func ExampleWithFencing() {
 }
 
 // A fence protects a balance from a holder that resumes after its lease ended.
+// If the primary can fail over, Get and Set also need the manual's strict Locker,
+// because two primaries can issue the same fence.
 func Example_fencing() {
 	rdb, stop := newClient()
 	defer stop()

@@ -255,15 +255,21 @@ func WithMinHold(d time.Duration) Option {
 // that the call takes counts towards WithMinHold, so that a late run does not block
 // the next one, but it shortens that hold by at most half.
 //
-// With WithMinHold, TryAcquire and TryDo write a key that outlasts the retries of
-// the other callers, so that an outage cannot make a job start twice. So does
-// [Locker.TryOnce], whose done mark takes the place of the minimum hold. The key lasts
-// for twice d, but no longer than the rest of the minimum hold, and at least for the
-// TTL. That covers callers that start up to d apart. It is also how long the name is
-// blocked if the holder crashes at once, or if a failover loses its release. The first
-// lease lasts as long as the key, as after [Lock.Extend], but not beyond [WithMaxHold].
-// With [WithGracePeriod], [WithReplicas] or [WithMajority], it lasts only for the TTL, so
-// a longer outage stops the job.
+// With WithMinHold, TryAcquire and TryDo write a key that outlasts the retries of the
+// other callers, so that an outage cannot make a job start twice. The key lasts for
+// twice d, which covers callers that start up to d apart. It lasts at least for the TTL,
+// and otherwise no longer than the rest of the minimum hold. [Locker.TryOnce] writes
+// such a key too, with the time of its done mark in place of the minimum hold.
+//
+// The longer key has these effects:
+//
+//   - The job survives an outage that ends before the key expires, as after
+//     [Lock.Extend]. After that, it survives only the outages that the TTL covers.
+//     [WithMaxHold] still applies.
+//   - With [WithGracePeriod], [WithReplicas] or [WithMajority], the job does not get
+//     that extra time, so an outage that outlasts the TTL stops it.
+//   - If the holder crashes at once, or a failover loses its release, the name is
+//     blocked until the key expires.
 func WithRetryWindow(d time.Duration) Option {
 	return func(o *options) { o.retryWindow = d }
 }

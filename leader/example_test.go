@@ -12,7 +12,8 @@ import (
 )
 
 // A control loop runs in one process at a time. Its writes are fenced, so a
-// leader that resumes after a long pause changes nothing.
+// leader that resumes after a long pause changes nothing. If the primary can fail
+// over, Fence.Set also needs the manual's strict Locker.
 func ExampleRun() {
 	server := miniredis.NewMiniRedis() // in memory, for the example
 	if err := server.Start(); err != nil {

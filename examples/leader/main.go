@@ -3,6 +3,9 @@
 // pause cannot overwrite its successor's value. Start several processes, and
 // stop the leader with Ctrl-C: another one takes over immediately.
 //
+// If the primary can fail over, use the variant jobs of the strict Locker in
+// docs/production.md, because two primaries can issue the same fence.
+//
 //	REDIS_URL=redis://localhost:6379 go run ./examples/leader
 package main
 
