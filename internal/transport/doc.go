@@ -2,6 +2,46 @@
 // application's go-redis client. A command is sent at most once, and the [Class]
 // of a failure states whether it may have taken effect.
 //
+// # Terms
+//
+// These words describe how a command is sent:
+//
+//   - A command's setup is all that go-redis does to get it a usable connection: the
+//     wait for the pool, the dial and the handshake.
+//   - A command is patient if its caller passed a time limit of zero. It then gets
+//     extra time for its setup, and one second for the round trip. It stops being
+//     patient if a setup is not needed or not worth waiting for.
+//   - A command is persistent if its priority is [sched.Persistent], which means that
+//     its caller will retry until its context ends.
+//   - A command that goes alone, and not in a batch, is admitted when this package
+//     lets it ask go-redis for a connection. Until then it waits in a queue.
+//   - A command runs inline, in its caller's goroutine, or on a worker, which is
+//     another goroutine. A caller abandons a command when it stops waiting for the
+//     worker. If the command has not been written yet, it is also withdrawn, which
+//     ensures that it never takes effect (see [WriteMarker]).
+//   - A pool is full if it has opened all the connections that it may. It is
+//     exhausted if all of them are also in use.
+//   - A wrapper is a type of the application that stands in for a go-redis client,
+//     usually by embedding it. A plain client is a *redis.Client without one.
+//
+// These describe failures, and the recovery from them:
+//
+//   - Silence is time in which commands wait and get neither a reply nor an error. A
+//     frozen server is silent, but one that refuses connections is not.
+//   - A connection is broken if a read or write on it fails with an error such as a
+//     reset. It is half-open if its other end has gone without notice, so that it is
+//     silent. A dead connection is one or the other.
+//   - A command is overdue once it has waited for nine tenths of its time limit, or
+//     of one second if that is shorter.
+//   - A failed command is unanswered if its connection broke, or if it was overdue
+//     and had no reply. The other connections of the pool may then be dead too.
+//   - A command is blocked if dead connections kept it from being sent. Either its
+//     own broke in the handshake or refused the write, or it was queued behind
+//     commands that met silence until they were overdue.
+//   - A probe is a PTTL that is sent only to find a working connection, usually
+//     before the retry of an unanswered command. A round of probes tries all the idle
+//     connections of a pool, and one new one, at the same time.
+//
 // # A command's timeline
 //
 //	call            dequeued              written            reply
@@ -10,18 +50,18 @@
 //	  <--- ending the wait here: not sent --><-- here: unknown ->
 //
 // The caller's context ends the wait at any point. So does a time limit, which
-// wait.left applies. A release or a Redlock vote passes a limit that covers the
-// whole timeline. Other commands pass zero, and get one second for the round trip.
+// wait.left applies. A release or a Redlock vote passes a limit that covers the whole
+// timeline. Other commands are patient.
 //
 //   - Queue. Every reply from the server restarts the limit, so overload only
 //     delays a command. Its caller sleeps without a timer: queue.watch notices
 //     silence for the whole queue. See [sched.Priority] for the order.
-//   - Setup. A command that passed zero waits while a connection may still come:
-//     1 s for a dial, 3 s with TLS, 6 s for a handshake or a cluster's primary, and
-//     30 s for a Sentinel or cluster client to find a node. If the pool is full or
-//     the server has just timed out, it gets no extra time (but see reconnectTime).
-//   - Round trip. The limit counts from the write if the command passed zero, or if
-//     it was queued and the server keeps replying to others.
+//   - Setup. A patient command waits while a connection may still come: 1 s for a
+//     dial, 3 s with TLS, 6 s for a handshake or a cluster's primary, and 30 s for a
+//     Sentinel or cluster client to find a node. If the pool is full or the server
+//     has just been silent, it gets no extra time (but see reconnectTime).
+//   - Round trip. The limit counts from the write if the command is patient, or if it
+//     was queued and the server keeps replying to others.
 //
 // Time in which the process itself is short of CPU does not count (see
 // cpuDelay), except in the wait for a probe (see budget.probe).
