@@ -17,9 +17,9 @@ type queue struct {
 
 	mu       sync.Mutex // guards the fields below, and all requests and batches
 	waiting  sched.Queue[*request]
-	inFlight []*batch      // those that a caller waits for, oldest first
+	inFlight []*batch      // the batches that a caller still waits for, oldest first
 	watching bool          // a call of watch is scheduled
-	shortest time.Duration // of the limits since watching began
+	shortest time.Duration // the shortest time limit of any request since watching was set
 }
 
 // request is a message that goes through a queue.
@@ -29,10 +29,12 @@ type request struct {
 	m        *Message
 	dequeued bool
 	batch    *batch     // set when a Batcher dequeues it
-	told     bool       // it was sent errOverdue
-	done     chan error // receives the result, errOverdue, or both
+	told     bool       // watch has sent errOverdue on done
+	done     chan error // receives errOverdue, the result (from a pool, nil on admission), or both
 
-	borrowed *borrow.Context // set if it is alone in its batch
+	// The batch of an abandoned request goes on without its caller, and must then stop
+	// reading the caller's context. See request.detach.
+	borrowed *borrow.Context // the caller's context as the batch uses it; set only in a batch of one
 	detachMu sync.Mutex      // guards detached; held while the batch reads ctx
 	detached bool
 }
@@ -55,8 +57,11 @@ func (q *queue) pushLocked(r *request) {
 	q.shortest = min(q.shortest, r.limit)
 }
 
-// popLocked removes the next request. Its wait counts against its limit only
-// since the server's last reply.
+// popLocked removes and returns the next request. Of its time in the queue, only the
+// part since the server's last reply counts against its limit. For a persistent
+// request none counts, because it may have been queued for a whole outage. A blocked
+// request is no longer patient, since a connection to a silent server is not worth
+// waiting for.
 func (q *queue) popLocked() *request {
 	r := q.waiting.Pop()
 	r.dequeued = true
@@ -75,8 +80,10 @@ func (q *queue) watchAfterLocked(d time.Duration) {
 	time.AfterFunc(d, func() { q.watch(due) })
 }
 
-// watch tells the callers whose time limit has passed, and schedules itself again
-// while any are left. It looks at the queue only if the server has gone quiet.
+// watch sends errOverdue to the requests whose time has run out, and schedules itself
+// again while any are queued or in flight. Each reply restarts the limits of queued
+// requests, so it checks those only if there has been no reply for the shortest of
+// their limits.
 func (q *queue) watch(due time.Time) {
 	server := q.pool.state(due)
 	q.mu.Lock()
@@ -105,6 +112,8 @@ func (q *queue) watch(due time.Time) {
 		q.watching = false
 		return
 	}
-	// Reviewing a long queue for each caller's limit in turn would take all the CPU.
+	// Each request runs out of time at a different moment, and scanning a long queue at
+	// every one of them would take all the CPU. So the pause between two scans is at
+	// least a microsecond for each queued request, up to quick.
 	q.watchAfterLocked(max(next, min(time.Duration(q.waiting.Len())*time.Microsecond, quick)))
 }

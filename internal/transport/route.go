@@ -17,29 +17,37 @@ type Route int
 const (
 	// Pooled uses the main pool, which the application's commands may exhaust.
 	Pooled Route = iota
-	// Piped uses the pipeline pool. Process treats it as Pooled.
+	// Piped uses the pipeline pool. Only [Client.Pipeline] honors it: Process treats it
+	// as Pooled.
 	Piped
 	// Probed first probes the pool for a working connection, which costs at
 	// least one more round trip.
 	Probed
 )
 
-// A RouteCycle lists the routes that a command and its retries take in turn while
-// none gets a reply. The count of driver.Unanswered is the position in the cycle.
+// A RouteCycle lists the routes of a command's successive attempts, for as long as
+// all of them are unanswered. It is indexed by the count that driver.Unanswered
+// returns, and starts over after its last route.
 type RouteCycle []Route
 
 var (
-	// CommandRoutes is for single commands. Every sixth skips the shared probe,
-	// which may hang on a dial, or behind a proxy on another server's key.
+	// CommandRoutes is for single commands. A retry probes the pool first, but every
+	// sixth does not, so that a command never depends on probes alone. All callers
+	// share a round of probes, and it can hang although this command would succeed: on
+	// one slow dial, or because it uses another caller's key, which a proxy forwards to
+	// a frozen server.
 	CommandRoutes = RouteCycle{Pooled, Probed, Probed, Probed, Probed, Probed}
 
-	// renewalRoutes has the pipeline pool in case the main pool is exhausted, and
-	// then a probe in case all connections are half-open. See also RenewalRoute.
+	// renewalRoutes is for the watchdog's renewals. The third attempt uses the pipeline
+	// pool, in case the main pool is exhausted. The fourth probes, in case all
+	// connections are half-open. RenewalRoute can also select a probe for the second
+	// attempt.
 	renewalRoutes = RouteCycle{Pooled, Pooled, Piped, Probed}
 )
 
-// earlyProbeTTL is the shortest TTL whose renewals are resent only after a second of
-// silence. The watchdog resends after a ninth of the TTL.
+// earlyProbeTTL is the shortest TTL with which a renewal probes at its second
+// attempt. The watchdog resends a renewal after a ninth of the TTL, so from this TTL
+// on, the first attempt has met a whole second of silence by then.
 const earlyProbeTTL = 9 * sched.Timeout
 
 // RenewalRoute returns the route of the watchdog's renewal after that many unanswered
@@ -63,48 +71,59 @@ func (c *Client) RenewalRoute(ttl time.Duration, unanswered int) Route {
 // After returns the route that follows that many unanswered attempts.
 func (c RouteCycle) After(unanswered int) Route { return c[uint(unanswered)%uint(len(c))] }
 
-// needsProbe reports whether m must wait for a probe, because the connections in
-// the pool may be dead. After a failover, go-redis sends it through another pool.
+// needsProbe reports whether m must wait for a probe, because the connections in the
+// pool may be dead. It need not if its slot has moved to another primary of a
+// cluster, because go-redis will then send it through that primary's pool.
 func (b *budget) needsProbe(m *Message) bool {
 	return !b.probed && (m.Route == Probed || b.isBlocked()) && !b.client.hasLostSlot(b.key)
 }
 
-// isBlocked reports whether the command has queued behind others that got no
-// reply for a whole time limit. It is then treated as one of them.
+// isBlocked reports whether the command was queued, and the pool's commands have met
+// silence for about a whole time limit. It would probably meet the same silence, so
+// it is treated like the retry of an unanswered command, and probes first.
 func (b *budget) isBlocked() bool {
 	since := b.pool.silentSince.Load()
 	return b.queued && since != 0 && b.overdue(time.Unix(0, since))
 }
 
-// checkPool takes away the extra time for a setup if the pool is full, because no
-// setup is then due.
+// checkPool makes the command no longer patient if the pool is full. It will then get
+// a connection that is already open, so it needs no time to dial or for a handshake.
 func (b *budget) checkPool() { b.patient = b.patient && !b.pool.orFallback().isFull() }
 
-// forWorker returns the context and the socket timeout for a worker. Normally it
-// may outlast its caller, so that a slow handshake or reply does not cost the
-// connection. But an idle connection may be dead, and in a full pool it then has
-// to make room.
+// forWorker returns the context and the socket timeout for a worker. A timeout closes
+// the connection, so normally the worker may go on after its caller has given up, and
+// a slow handshake or reply does not cost the connection.
+//
+// The exception is a command that will get an idle connection of a full pool. That
+// connection may be half-open, and go-redis cannot open another until it is closed.
+// So this worker gets only the command's own time limit.
 func (b *budget) forWorker() (context.Context, context.CancelFunc, time.Duration) {
 	if pool := b.pool.orFallback(); !pool.isFull() || !pool.hasSpareConn() {
 		ctx, cancel := b.client.workerContext(b.ctx)
 		return ctx, cancel, setupLimit
 	}
 	limit := b.limit
-	if b.queued { // the process may be short of CPU, which a socket cannot allow for
+	if b.queued {
+		// A queue suggests that the process is short of CPU. A socket timeout cannot
+		// leave out the time spent waiting for a processor, so add an estimate of it.
 		limit += cpuDelay(time.Now())
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(b.ctx), limit)
 	return ctx, cancel, limit
 }
 
-// cpuDelay estimates how long a command waits for processors, from how late a
-// goroutine runs that was due at the given time.
+// cpuDelay estimates how long a command waits for processors in all. The current
+// goroutine was due to run at the given time, so its delay is one such wait, and a
+// command has commandTurns of them.
 func cpuDelay(due time.Time) time.Duration {
-	runtime.Gosched() // a goroutine that was just woken runs ahead of the others
+	// A goroutine that was just woken runs ahead of the others. Yield, so that the
+	// result includes the wait that they have.
+	runtime.Gosched()
 	return commandTurns * time.Since(due)
 }
 
-// pool returns the pool for a single command. With a WAIT, it is a pipeline.
+// pool returns the pool for a single command. If the Client waits for replicas, that
+// is the pipeline pool, because the command and its WAIT form a pipeline.
 func (c *Client) pool() *pool {
 	if c.replicas > 0 {
 		return &c.primary.pools[pipelinePool]
@@ -112,8 +131,10 @@ func (c *Client) pool() *pool {
 	return &c.primary.pools[mainPool]
 }
 
-// canRunInline reports whether a command stays within b without a worker, and is
-// unlikely to be cut off, which would close its connection.
+// canRunInline reports whether a command can run in its caller's goroutine. Nobody
+// can abandon it there, so a context deadline or a socket timeout must keep it within
+// b. Either closes the connection if it expires, so the command must also be likely
+// to get a prompt reply, which is assumed if another command has just had one.
 func (c *Client) canRunInline(b *budget) bool {
 	left := b.untilDeadline()
 	switch {
@@ -140,13 +161,15 @@ func (b *budget) untilDeadline() time.Duration {
 	return noLimit
 }
 
-// workerContext returns a context with only the values of ctx. Cancelling it ends
-// a wait for the pool, but unlike a deadline it does not interrupt a handshake or
-// the reading of a reply.
+// workerContext returns a context with the values of ctx, but without its deadline or
+// cancellation. Cancelling the result ends a wait for the pool, but unlike a deadline
+// it does not interrupt a handshake or the reading of a reply.
 func (c *Client) workerContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	if c.readTimeout <= setupLimit {
 		return context.WithCancel(context.WithoutCancel(ctx))
 	}
-	// Only a deadline can close a half-open connection in good time.
+	// The client's ReadTimeout is long or absent, so only a deadline can close a
+	// half-open connection in good time. This one leaves room for a setup and a round
+	// trip.
 	return context.WithTimeout(context.WithoutCancel(ctx), max(c.primary.dialLimit, setupLimit)+sched.Timeout)
 }
