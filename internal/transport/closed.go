@@ -11,11 +11,13 @@ import (
 
 var errConnClosed = errors.New("go-redis closed the connection, as it does after a failover")
 
-// finish marks those of ms that got a reply, and returns res, the result of
-// sending them, without a misleading redis.ErrClosed. That error is permanent,
-// but an open client also returns it if a Sentinel failover interrupts a
-// handshake. A probe tells the two apart, because a closed client refuses every
-// command.
+// finish processes res, the result of sending ms. If the server replied, it ends the
+// pool's silence, and marks the commands that were executed (see Failure.Executed).
+//
+// It returns res, but replaces a misleading redis.ErrClosed. That error is classified
+// as permanent, yet an open client also returns it if a Sentinel failover interrupts
+// a handshake. One more command distinguishes the two cases, because a closed client
+// refuses every command.
 func (c *Client) finish(ctx context.Context, res result, ms ...*Message) result {
 	if since := ms[0].marker.silentSince; since != nil && ms[0].marker.used && res.isReply() {
 		since.Store(0)

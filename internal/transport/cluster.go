@@ -13,12 +13,13 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-// maxPrimaries bounds byNode, which each failover may add to.
+// maxPrimaries bounds primaries.byNode, to which each failover may add an entry. At
+// this size the map is discarded and filled again.
 const maxPrimaries = 1024
 
 // primaries holds the Batcher of each primary of a cluster.
 type primaries struct {
-	loading atomic.Bool // see loadSlots
+	loading atomic.Bool // loadSlots is loading the slot map, or has loaded it
 
 	mu     sync.Mutex // guards byNode
 	byNode map[*redis.Client]*Batcher
@@ -55,8 +56,9 @@ func (b *Batcher) Primary(key string) *Batcher {
 	return ps.byNode[node]
 }
 
-// loadSlots moves the commands that have queued before a cluster's slot map was
-// loaded to their primaries, as soon as it is. Those ahead of them may be waiting
+// loadSlots loads a cluster's slot map in the background, and then moves the queued
+// commands to the Batchers of their primaries. Until the map is known, all commands
+// share one queue, in which those for healthy primaries could be stuck behind those
 // for a frozen one.
 func (b *Batcher) loadSlots(key string) {
 	if b.primaries == nil || b.keys.hidePrimary() || !b.primaries.loading.CompareAndSwap(false, true) {
@@ -67,7 +69,9 @@ func (b *Batcher) loadSlots(key string) {
 			b.primaries.loading.Store(false)
 			return
 		}
-		b.pool().leave() // admits one more command, which moves and so admits the next
+		// This admits one more command. It finds its primary in processUnbatched and
+		// leaves this pool, which admits the next, and so on until the queue is empty.
+		b.pool().leave()
 	}()
 }
 
@@ -113,7 +117,10 @@ func (c *Client) Primaries(ctx context.Context) ([]*Client, error) {
 	borrowed := c.borrow(context.WithoutCancel(ctx))
 	reload := func() result { return result{err: cluster.ForEachMaster(borrowed, add)} }
 	b, m := c.newBudget(ctx, c.pool(), noLimit), &Message{marker: WriteMarker{used: true}}
-	res, ok := b.await(m, startWorker(reload)) // it may wait for a silent node
+	// The reload runs on a worker, so that the caller can leave while it waits for a
+	// silent node. m is a placeholder that is never written, so a failure counts as not
+	// sent.
+	res, ok := b.await(m, startWorker(reload))
 	if !ok {
 		borrowed.Detach()
 		return nil, b.notSent()
@@ -131,7 +138,8 @@ func (c *Client) Node(ctx context.Context, key string) (node *redis.Client) {
 	return node
 }
 
-// reloadSlots makes a cluster client reload its slot map in the background.
+// reloadSlots makes a cluster client reload its slot map in the background. It does
+// so at most once per reloadInterval for each primary.
 func (c *Client) reloadSlots() {
 	cluster, ok := c.inner.(interface{ ReloadState(context.Context) })
 	if ok && c.primary.reloaded.CompareAndSwap(false, true) {

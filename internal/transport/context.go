@@ -9,7 +9,8 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-// borrow returns ctx for a goroutine that the caller may leave behind.
+// borrow returns a stand-in for ctx, for a goroutine that may outlive the caller. The
+// caller must call Detach on it before leaving that goroutine behind.
 func (c *Client) borrow(ctx context.Context) *borrow.Context {
 	return borrow.New(ctx, &c.primary.contextKeys)
 }
@@ -51,8 +52,8 @@ func (v *mergedContext) Value(key any) any {
 	return v.values.Value(key)
 }
 
-// shareWindow is how long a shared context is handed out. A command loses at
-// most this much of its limit.
+// shareWindow is how long sharedDeadline hands out the same context. Its deadline is
+// fixed, so a command loses at most this much of its limit.
 const shareWindow = sched.Timeout / 20
 
 // shareAfter is the number of commands before sharing starts, so that a

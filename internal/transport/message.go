@@ -19,7 +19,7 @@ import (
 type Message struct {
 	redis.Cmder
 	Route    Route
-	Priority sched.Priority // in a queue; see also budget.probe
+	Priority sched.Priority // orders the message in a queue; budget.probe also reads it
 	marker   WriteMarker
 	ctx      mergedContext // storage for inlineContext, which saves an allocation
 	wait     *replicaWait  // see Client.WithReplicas
@@ -64,10 +64,12 @@ func (m *Message) Key() (key string) {
 // replaced the write marker, the write cannot be observed and the message
 // counts as written from here on.
 //
-// A message that is withdrawn after go-redis has taken its arguments for the write
-// can only fail that write, and with it the whole batch. So once go-redis is writing
-// a batch, this call counts as the start of the write. Only the first message can still be
-// withdrawn that late. Nothing has been sent then, so a [Resender] repeats the others.
+// If a message is withdrawn after go-redis has taken its arguments for the write, it
+// is too late for the no-op. Its marker can only fail the write, and with it the
+// whole batch. To keep that rare, this call counts as the start of the write once
+// go-redis has begun to write the batch, and the message can then no longer be
+// withdrawn. Only the first message of a batch can still fail the write. Nothing has
+// been sent at that point, so a [Resender] resends the others.
 func (m *Message) Args() []any {
 	args := m.Cmder.Args()
 	if m.marker.used && !slices.Contains(args, any(&m.marker)) {
@@ -93,8 +95,9 @@ func (m *Message) String() string {
 	return format(m.noOp()) + strings.TrimPrefix(text, format(m.Cmder.Args()))
 }
 
-// noOp returns a copy of the arguments that leaves no live key and changes no other.
-// For a command that has no such form, the copy fails the write.
+// noOp returns the arguments that are sent in place of a withdrawn command. They form
+// a command that leaves no live key and changes no existing one. If the command has
+// no such form, they include its withdrawn marker, which fails the write.
 //
 // A message can be withdrawn between any two calls of Args, and go-redis indexes
 // one result by the length or the key count of another. It also routes by the
@@ -152,8 +155,13 @@ type WriteMarker struct {
 	writtenAt time.Time    // set by beginWrite
 	buf       [36]byte     // holds a UUID without allocating
 
-	silentSince *atomic.Int64 // of the pool, if that is known
-	batchBegun  *atomic.Bool  // a marker of the same batch has been written; nil outside a batch
+	// silentSince points to that field of the pool that the command is sent on. It is
+	// nil unless pool.observe has set it.
+	silentSince *atomic.Int64
+
+	// batchBegun is shared by the messages of a batch, and becomes true when go-redis
+	// writes the first of their markers. It is nil outside a batch.
+	batchBegun *atomic.Bool
 }
 
 const (

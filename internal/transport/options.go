@@ -20,8 +20,9 @@ type (
 	clusterClient interface{ Options() *redis.ClusterOptions }
 )
 
-// clonesKeepHooks is false only if a replace directive downgrades go-redis. A
-// clone without the application's hooks could lock a different key.
+// clonesKeepHooks reports whether a WithTimeout clone has its client's hooks in this
+// version of go-redis. A clone without them could lock a different key. It is false
+// only if a replace directive downgrades go-redis.
 var clonesKeepHooks = versionKeepsHooks(redis.Version())
 
 func versionKeepsHooks(version string) bool {
@@ -44,18 +45,18 @@ func asCloneable(rdb redis.UniversalClient) *redis.Client {
 	return client
 }
 
-// settings is what matters here of a client's options.
+// settings holds what this package needs to know of a go-redis client's options.
 type settings struct {
 	obeysDeadlines      bool // socket deadlines follow the context
 	rotatingCredentials bool // a provider may return new credentials on a retry
-	blockingCredentials bool // the provider takes no context
+	blockingCredentials bool // the provider takes no context, so cancellation cannot interrupt it
 	noPipelinePool      bool
 	tls                 bool
-	divertsReads        bool          // to a replica or a client-side cache
+	divertsReads        bool          // a read may go to a replica or a client-side cache
 	poolSizes           [2]int        // by poolKind; zero if unknown
-	dialsAhead          bool          // so an idle connection may have its handshake ahead
-	readTimeout         time.Duration // noLimit if there is none
-	dialLimit           time.Duration // how long a dial that succeeds may take
+	dialsAhead          bool          // go-redis dials in advance, so an idle connection may still need its handshake
+	readTimeout         time.Duration // noLimit if there is none; negative if socket deadlines are disabled
+	dialLimit           time.Duration // how long a patient command waits for a dial
 }
 
 // settingsOf reads the options of rdb, which must be unwrapped.
@@ -106,7 +107,8 @@ func (c *Client) ReadArgs(command, key string, args ...any) []any {
 	return append([]any{command, key}, args...)
 }
 
-// uncached has no value but the mark of redis.WithoutCache, whose key is private.
+// uncached is a context whose only value is the one that redis.WithoutCache adds.
+// go-redis does not export the key of that value.
 var uncached = redis.WithoutCache(context.Background())
 
 // UncachedValue returns the value that redis.WithoutCache stores under key, or nil.

@@ -11,18 +11,26 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-// maxParallel is the number of concurrent retries up to which each is handled on
-// its own.
+// maxParallel is the number of concurrent commands up to which each retry is handled
+// on its own: it waits for its probe outside the queue, stays out of batches, and
+// sends its script's text. Renewals that probe may likewise be sent as separate
+// commands. All of that speeds up a few retries, but would cost too much for
+// thousands.
 const maxParallel = 64
 
 // Pipeline sends ms together, by the Route of the first, and waits until ctx
 // ends. It returns for each message what Process would. The watchdog uses it:
 // there is no time limit, because a delayed reply still extends a lease.
 func (c *Client) Pipeline(ctx context.Context, ms []*Message) []error {
-	defer time.AfterFunc(sched.Timeout, c.reloadSlots).Stop() // the resend may need a new primary
+	// After a second without a reply, reload a cluster's slot map, because the
+	// watchdog's next attempt may need a new primary. record does so too, but only once
+	// this wait has ended.
+	defer time.AfterFunc(sched.Timeout, c.reloadSlots).Stop()
 	sendCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	pool := &c.primary.pools[pipelinePool]
+	// Unless the route is Piped, use the pool for single commands if sendOn has a way
+	// to: as one command, as a pipeline on a Conn, or as a few commands in parallel.
 	switch route := ms[0].Route; {
 	case route == Piped:
 	case len(ms) == 1, c.cloneable != nil, route == Probed && len(ms) <= maxParallel:
@@ -73,7 +81,9 @@ func (c *Client) processPipeline(b *budget, ms []*Message) []error {
 	b.checkPool()
 	ctx, cancel, limit := b.forWorker()
 	defer cancel()
-	if deadline, ok := b.ctx.Deadline(); ok && c.replicas > 0 { // WAIT has to end before it
+	if deadline, ok := b.ctx.Deadline(); ok && c.replicas > 0 {
+		// The worker's context lacks the caller's deadline, which sendAndWait needs in
+		// order to end WAIT before it.
 		ctx, cancel = context.WithDeadline(ctx, deadline)
 		defer cancel()
 	}
@@ -106,14 +116,17 @@ func mapErrors(ms []*Message, errorOf func(*Message) error) []error {
 	return errs
 }
 
-// sendOn sends ms on a pool without a time limit, after a probe if the first asks
-// for that. It runs on a worker.
+// sendOn sends ms on the given pool without a time limit. If the route of the first
+// message is Probed, it waits for a probe first, but sends ms whatever the result. It
+// runs on a worker.
 func (c *Client) sendOn(ctx context.Context, pool *pool, ms []*Message) result {
 	if b := c.newBudget(ctx, pool, 0); b.needsProbe(ms[0]) {
 		b.probe(ms[0])
 	}
 	if ms[0].Route == Piped && c.primary.pools[mainPool].isExhausted() {
-		select { // go-redis would pass further pipelines on to the exhausted pool
+		// go-redis passes the pipelines that do not fit into the pipeline pool on to the
+		// main pool, where they would be stuck. So wait here until this one fits.
+		select {
 		case c.primary.piped <- struct{}{}:
 			defer func() { <-c.primary.piped }()
 		case <-ctx.Done():

@@ -58,8 +58,9 @@ func (c *Client) sendAndWait(ctx context.Context, ms []*Message, limit time.Dura
 		target, server = primary, primary
 	}
 
-	// WAIT must give up before the client does, or the outcome is unknown. With
-	// under about 150 ms, the server may be too late to do so.
+	// WAIT must time out before the client does, or the outcome is unknown. If the
+	// client has less than about 150 ms, the server may notice WAIT's timeout too late
+	// for that.
 	patience := sched.Timeout
 	if read := server.(singleClient).Options().ReadTimeout; read > 0 {
 		patience = min(patience, read)

@@ -9,18 +9,20 @@ import (
 	"github.com/lock/lock/internal/sched"
 )
 
-// A Resender gets one command from a former primary to the current one, or past a
-// batch that another caller's withdrawal has failed (see [Message.Args]). It resends
-// only a command that had no effect. The zero value is ready to use.
+// A Resender decides whether to resend a failed command at once. It does so if the
+// command went to a former primary, or if its batch failed because another caller
+// withdrew a command (see [Message.Args]). Only a command that had no effect is
+// resent. Use one Resender for each command. The zero value is ready to use.
 type Resender struct {
-	left  int       // resends after READONLY
-	began time.Time // of the resends
+	left  int       // how many more resends may follow a READONLY reply
+	began time.Time // when it first tried to reach a new primary, or zero
 
-	rebatched bool // it has resent after a withdrawal, which it does once
+	rebatched bool // it has resent the command after a failed batch, which it does only once
 }
 
-// Again reports whether to resend at once after c returned err, for up to limit if
-// that is set.
+// Again reports whether to resend the command at once, after c returned err for it.
+// In a cluster it may first wait for a new slot map. If limit is not zero, it bounds
+// that wait, or outside a cluster the time for which resends go on.
 func (r *Resender) Again(ctx context.Context, c *Client, err error, limit time.Duration) bool {
 	f := failureOf(err)
 	switch {
@@ -35,15 +37,19 @@ func (r *Resender) Again(ctx context.Context, c *Client, err error, limit time.D
 		return false
 	}
 	r.began = time.Now()
-	if IsWrongNode(err) { // in place of a redirect
+	if IsWrongNode(err) {
+		// The node refused the command instead of redirecting it, so go-redis would
+		// send it there again until the slot map is reloaded.
 		return c.awaitSlots(ctx, limit)
 	}
 	return f.unsent != nil && f.unsent.findsNewPrimary(ctx)
 }
 
-// findsNewPrimary reports whether the slot of an unsent command has moved. If the
-// command has time left, it waits for a new slot map. If that shows no change,
-// nobody waits for another for 1 s.
+// findsNewPrimary reports whether the slot of an unsent command has moved to another
+// primary. If the current slot map does not show that, and the command is not
+// overdue, it waits for a new map. For a second after such a wait, the primary's
+// other commands check only the current map, so that an outage does not make each
+// wait for a reload.
 func (b *budget) findsNewPrimary(ctx context.Context) bool {
 	c, p := b.client, b.client.primary
 	if moved := c.hasLostSlot(b.key); moved || b.key == "" || !c.isShard() {
@@ -62,9 +68,11 @@ func (b *budget) findsNewPrimary(ctx context.Context) bool {
 	return c.hasLostSlot(b.key)
 }
 
-// afterReadOnly handles a connection that still leads to a former primary. go-redis
-// closes each of them, so one resend per idle connection reaches a new one. If even
-// that leads to a replica, nobody resends for 1 s.
+// afterReadOnly reports whether to resend a command that got READONLY, because its
+// connection still leads to a former primary. All idle connections may do so.
+// go-redis closes each after that reply, so one resend for each of them, and one
+// more, is enough to reach a new connection. If even that leads to a replica, no
+// command is resent for a second.
 func (r *Resender) afterReadOnly(c *Client, limit time.Duration) bool {
 	if r.began.IsZero() {
 		r.left = c.primary.pools[mainPool].idleConns() + c.primary.pools[pipelinePool].idleConns() + 1

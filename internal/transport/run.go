@@ -36,7 +36,9 @@ func (b *Batcher) Run(
 		m := new(scriptCall)
 		m.cmd = *redis.NewCmd(ctx, fill(&m.Message, s.AppendCommand(m.args[:0], byText))...)
 		m.Cmder, m.Route = &m.cmd, CommandRoutes.After(unanswered)
-		if again { // or every queued command would meet the same refusal first
+		if again {
+			// A resend goes to the front of the queue. At the back, it would load a
+			// missing script only after every queued command had got NOSCRIPT too.
 			m.Priority = sched.Urgent
 		}
 		err = b.Process(ctx, &m.Message, limit)
