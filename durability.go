@@ -32,9 +32,10 @@ import (
 // keys from WithKey need the same tag.
 //
 // If an old primary can stay reachable after a failover, add [WithMajority], or
-// [WithReplicas] if there are only two servers. Fence counters are not restored,
-// so use [WithClockFencing] if you need fences. The [manual] explains how to
-// roll the option out, and what it does not cover.
+// [WithReplicas] if there are only two servers per shard. With WithReplicas, no lock
+// is granted while either of them is down. Fence counters are not restored, so use
+// [WithClockFencing] if you need fences. The [manual] explains how to roll the
+// option out, and what it does not cover.
 //
 // Acquiring fails with [errors.ErrUnsupported] on Redlock, and if the server
 // refuses INFO or TIME in scripts.
@@ -55,8 +56,8 @@ func WithGracePeriod(d time.Duration) Option {
 // processes that share a name need the option.
 //
 // No lock is available while a replica is down, so prefer [WithMajority] if
-// there are three or more servers. If fewer than n replicas acknowledge an
-// acquire within half a second, the library deletes the key again. Acquire and
+// there are three or more servers per shard. If fewer than n replicas acknowledge
+// an acquire within half a second, the library deletes the key again. Acquire and
 // Do then keep trying. Resume fails with [ErrNotReplicated], and so do the Try
 // calls once any [WithRetryWindow] has passed.
 //

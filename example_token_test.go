@@ -25,7 +25,7 @@ func (t oauthToken) fresh() bool                        { return time.Until(t.Ex
 
 type tokenStore struct {
 	rdb      redis.UniversalClient
-	locker   *lock.Locker
+	locker   *lock.Locker                                                  // without a grace period, which would reduce the TTL
 	exchange func(ctx context.Context, refresh string) (oauthToken, error) // calls the provider
 }
 
@@ -35,7 +35,6 @@ func (s *tokenStore) access(ctx context.Context, tenant string) (string, error) 
 	if err := s.rdb.Get(ctx, key).Scan(&t); err != nil || t.fresh() {
 		return t.Access, err
 	}
-	// With the strict Locker, also add lock.WithGracePeriod(3*time.Minute), or the TTL is reduced.
 	err := s.locker.With(lock.WithTTL(3*time.Minute)).Do(ctx, key, func(ctx context.Context) error {
 		old := s.rdb.Get(ctx, key)
 		if err := old.Scan(&t); err != nil || t.fresh() {
@@ -71,6 +70,9 @@ func (s *tokenStore) access(ctx context.Context, tenant string) (string, error) 
 // If a refresh fails, the next call sends the same token again. That succeeds if the
 // provider has not used the token, or allows reuse for a short time. Otherwise the new
 // token is lost anyway, so have the tenant authorize again, and overwrite the key.
+//
+// Use the basic Locker. A strict one would need a grace period as long as the TTL, and
+// would then refresh no token for three minutes after each restart or failover.
 //
 // Redis must persist its data and must not evict. A failover can still discard the
 // lock or the new token. If you cannot accept that, keep the token in SQL.

@@ -78,6 +78,7 @@ func TestSections(t *testing.T) {
 		t.Run("Keys expire in a failover with the default backlog", expireKeysInFailover(false))
 		t.Run("A load ends in a failover", endLoadInFailover(true))
 		t.Run("A load ends in a failover without the supervisor's wait", endLoadInFailover(false))
+		t.Run("Sentinel's primary restarts beside its only replica", restartOneOfTwoServers)
 		t.Run("One of two servers stays down", loseOneOfTwoServers)
 	}
 	for title := range sites {

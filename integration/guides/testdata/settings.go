@@ -117,6 +117,28 @@ func runExecStartPre(t *testing.T, unit string) {
 	}
 }
 
+// restartOneOfTwoServers checks the price of the wait under WithReplicas. The page says to count
+// an outage of 20 s, and so to choose a TTL of a minute.
+func restartOneOfTwoServers(t *testing.T) {
+	t.Parallel()
+	const ttl = time.Minute
+	r := newTrial(t, "Sentinel")
+	leaveOneCandidate(t, r.sentinels)
+	r.third.Kill()
+	// A grace period would only delay the test, as it does not stop renewals.
+	l := r.holder.jobs.With(lock.WithMajority(0), lock.WithGracePeriod(0), lock.WithReplicas(1), lock.WithTTL(ttl))
+	held := r.acquire(l, strictName)
+	time.Sleep(ttl * 3 / 10) // the outage begins just before the first renewal
+
+	began := time.Now()
+	r.primary.Kill()
+	runExecStartPre(t, page["Sentinel"].unit)
+	r.primary.Restart(t)
+	require.NoError(t, r.acquire(l, freeName).Release(t.Context()))
+	t.Logf("locking resumed after %v", time.Since(began))
+	r.requireKept(held)
+}
+
 // loseOneOfTwoServers compares the page's two choices for two servers per shard.
 func loseOneOfTwoServers(t *testing.T) {
 	t.Parallel()
