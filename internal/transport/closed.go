@@ -11,8 +11,9 @@ import (
 
 var errConnClosed = errors.New("go-redis closed the connection, as it does after a failover")
 
-// finish processes res, the result of sending ms. If the server replied, it ends the
-// pool's silence, and marks the commands that were executed (see Failure.Executed).
+// finish processes res, the result of sending ms. If the server replied to a command
+// with a write marker, which a probe lacks, it ends the pool's silence. It also marks
+// the commands that were executed (see Failure.Executed).
 //
 // It returns res, but replaces a misleading redis.ErrClosed. That error is classified
 // as permanent, yet an open client also returns it if a Sentinel failover interrupts

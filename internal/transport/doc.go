@@ -12,7 +12,7 @@
 //     extra time for its setup, and one second for the round trip. It stops being
 //     patient if a setup is not needed or not worth waiting for.
 //   - A command is persistent if its priority is [sched.Persistent], which means that
-//     its caller will retry until its context ends.
+//     its caller will retry until its context ends. It never times out in a queue.
 //   - A command that goes alone, and not in a batch, is admitted when this package
 //     lets it ask go-redis for a connection. Until then it waits in a queue.
 //   - A command runs inline, in its caller's goroutine, or on a worker, which is
@@ -26,15 +26,17 @@
 //
 // These describe failures, and the recovery from them:
 //
-//   - Silence is time in which commands wait and get neither a reply nor an error. A
-//     frozen server is silent, but one that refuses connections is not.
+//   - Silence is time in which commands get no reply. A pool's silence begins with a
+//     write, and an error such as a reset does not end it.
 //   - A connection is broken if a read or write on it fails with an error such as a
 //     reset. It is half-open if its other end has gone without notice, so that it is
 //     silent. A dead connection is one or the other.
 //   - A command is overdue once it has waited for nine tenths of its time limit, or
 //     of one second if that is shorter.
 //   - A failed command is unanswered if its connection broke, or if it was overdue
-//     and had no reply. The other connections of the pool may then be dead too.
+//     and had no reply. The other connections of the pool may then be dead too. A
+//     command that only waited for a connection while others got replies is not
+//     unanswered.
 //   - A command is blocked if dead connections kept it from being sent. Either its
 //     own broke in the handshake or refused the write, or it was queued behind
 //     commands that met silence until they were overdue.

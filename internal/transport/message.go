@@ -19,7 +19,7 @@ import (
 type Message struct {
 	redis.Cmder
 	Route    Route
-	Priority sched.Priority // orders the message in a queue; budget.probe also reads it
+	Priority sched.Priority // orders the message in a queue, and can make it persistent
 	marker   WriteMarker
 	ctx      mergedContext // storage for inlineContext, which saves an allocation
 	wait     *replicaWait  // see Client.WithReplicas
@@ -155,8 +155,8 @@ type WriteMarker struct {
 	writtenAt time.Time    // set by beginWrite
 	buf       [36]byte     // holds a UUID without allocating
 
-	// silentSince points to that field of the pool that the command is sent on. It is
-	// nil unless pool.observe has set it.
+	// silentSince points to that field of the pool that the command is sent on. See
+	// pool.observe.
 	silentSince *atomic.Int64
 
 	// batchBegun is shared by the messages of a batch, and becomes true when go-redis

@@ -125,7 +125,8 @@ func (c *Client) sendOn(ctx context.Context, pool *pool, ms []*Message) result {
 	}
 	if ms[0].Route == Piped && c.primary.pools[mainPool].isExhausted() {
 		// go-redis passes the pipelines that do not fit into the pipeline pool on to the
-		// main pool, where they would be stuck. So wait here until this one fits.
+		// main pool, where they would be stuck. So send no more Piped renewals at once
+		// than the pipeline pool has connections.
 		select {
 		case c.primary.piped <- struct{}{}:
 			defer func() { <-c.primary.piped }()

@@ -39,6 +39,7 @@ type request struct {
 	detached bool
 }
 
+// errOverdue means that budget.left has run out, which can be long after budget.overdue.
 var errOverdue = errors.New("the time limit has passed")
 
 func newRequest(b budget, m *Message) *request {

@@ -37,8 +37,8 @@ func (b *Batcher) Run(
 		m.cmd = *redis.NewCmd(ctx, fill(&m.Message, s.AppendCommand(m.args[:0], byText))...)
 		m.Cmder, m.Route = &m.cmd, CommandRoutes.After(unanswered)
 		if again {
-			// A resend goes to the front of the queue. At the back, it would load a
-			// missing script only after every queued command had got NOSCRIPT too.
+			// A resend goes to the front of the queue. At the back, every queued
+			// command would first meet the same refusal, such as NOSCRIPT.
 			m.Priority = sched.Urgent
 		}
 		err = b.Process(ctx, &m.Message, limit)
