@@ -177,9 +177,9 @@ func ExampleLocker_Once() {
 }
 
 // Each holder gets a higher fence from a counter, and sends it to the database with its
-// only write. If that matches no row, stop and acquire the lock again. The counter restarts
-// at 1 if Redis loses its data, and the row then refuses every holder, so prefer
-// WithClockFencing. For more than one statement, follow the manual:
+// only write. If the statement matches no row, stop and acquire the lock again. The counter
+// restarts at 1 if Redis loses its data, and the row then refuses holders until you call
+// RaiseFence, so prefer WithClockFencing. For more than one statement, follow the manual:
 // https://github.com/lock/lock/blob/main/docs/fencing.md#a-row-in-sql
 func ExampleWithFencing() {
 	rdb, stop := newClient()

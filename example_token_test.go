@@ -25,7 +25,7 @@ func (t oauthToken) fresh() bool                        { return time.Until(t.Ex
 
 type tokenStore struct {
 	rdb      redis.UniversalClient
-	locker   *lock.Locker                                                  // without a grace period, which would reduce the TTL
+	locker   *lock.Locker
 	exchange func(ctx context.Context, refresh string) (oauthToken, error) // calls the provider
 }
 
@@ -75,7 +75,8 @@ func (s *tokenStore) access(ctx context.Context, tenant string) (string, error) 
 // would then refresh no token for three minutes after each restart or failover.
 //
 // Redis must persist its data and must not evict. A failover can still discard the
-// lock or the new token. If you cannot accept that, keep the token in SQL.
+// lock or the new token, and so get the grant revoked. If you cannot accept that, keep
+// the token in SQL.
 func Example_tokenRefresh() {
 	server, err := miniredis.Run() // an in-memory Redis, for the example
 	if err != nil {

@@ -257,9 +257,9 @@ func WithMinHold(d time.Duration) Option {
 //
 // With WithMinHold, TryAcquire and TryDo write a key that outlasts the retries of the
 // other callers, so that an outage cannot make a job start twice. The key lasts for
-// twice d, which covers callers that start up to d apart. It lasts at least for the TTL,
-// and otherwise no longer than the rest of the minimum hold. [Locker.TryOnce] writes
-// such a key too, with the time of its done mark in place of the minimum hold.
+// twice d, which covers callers that start up to d apart. That time is limited to the
+// rest of the minimum hold, but is never shorter than the TTL. [Locker.TryOnce] writes
+// such a key too, with its argument keep in place of the minimum hold.
 //
 // The longer key has these effects:
 //
@@ -267,7 +267,7 @@ func WithMinHold(d time.Duration) Option {
 //     [Lock.Extend]. After that, it survives only the outages that the TTL covers.
 //     [WithMaxHold] still applies.
 //   - With [WithGracePeriod], [WithReplicas] or [WithMajority], the job does not get
-//     that extra time, so an outage that outlasts the TTL stops it.
+//     that extra time, so it survives only the outages that the TTL covers.
 //   - If the holder crashes at once, or a failover loses its release, the name is
 //     blocked until the key expires.
 func WithRetryWindow(d time.Duration) Option {
