@@ -11,6 +11,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/leader"
 )
 
 // These tests run each piece of advice in docs/usage.md beside the mistake that
@@ -79,6 +80,31 @@ func TestTimeoutBeforeMaxHoldLeavesTimeToStop(t *testing.T) {
 				return nil
 			}))
 			require.Equal(t, overlaps, errors.Is(<-done, lock.ErrLost))
+		})
+	}
+}
+
+// The leader's own command fails in a restart of Redis, which its lock survives.
+func TestStrictLeaderMustRetryItsOwnCommands(t *testing.T) {
+	const period = 30 * time.Second
+	for _, retries := range []bool{true, false} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			server, l := w.Replicate(t), w.Locker(t, lock.WithTTL(period), lock.WithGracePeriod(period))
+			var restarted time.Time
+			require.NoError(t, leader.Run(t.Context(), l, "n", func(ctx context.Context) error {
+				if restarted.IsZero() {
+					restarted = time.Now()
+					w.Proxy.RefuseAll()
+					server.ID.Add(1)
+					time.AfterFunc(7*time.Second, w.Proxy.Heal)
+				}
+				for ; ; time.Sleep(time.Second) {
+					if err := w.Client.Incr(ctx, "counter").Err(); err == nil || !retries || ctx.Err() != nil {
+						return err
+					}
+				}
+			}))
+			require.Equal(t, retries, time.Since(restarted) < period, "work resumed after %v", time.Since(restarted))
 		})
 	}
 }
