@@ -46,10 +46,10 @@ func withTimeToStop(d time.Duration, fn func(context.Context) error) func(contex
 // so count from the shorter of the two. A time of about two thirds of the TTL or more stops
 // the function although Redis is healthy.
 //
-// The function then survives only outages that are shorter by that time. To make up for
-// that, add twice the time to your TTL, and to any grace period: with 3 s to stop, a TTL
-// of 30 s becomes 36 s. If you keep the default TTL and take 2.5 s to stop, the longest
-// outage that the function survives falls from almost 6 s to about 3 s.
+// The longest outage that the function survives becomes shorter by that time. With a quarter
+// of the TTL to stop, it is only just the third of the TTL that the manual allows for. To keep
+// your margin, add twice the time to the TTL, and to any grace period: with 3 s to stop, a TTL
+// of 30 s becomes 36 s.
 //
 // The wrapper does not work with DoAll, where it would watch only one of the locks.
 func Example_timeToStop() {
