@@ -38,6 +38,9 @@ type claimer struct {
 
 // newClaimer validates a call, except for the token.
 func (l *Locker) newClaimer(ctx context.Context, name, token string, ttl time.Duration) (*claimer, error) {
+	if l.opts.timeToStop > 0 {
+		l = l.With(WithTimeToStop(0)) // a claim has no context to cancel
+	}
 	var req coordinator.Request
 	err := l.initRequest(ctx, &req, name)
 	if err = cmp.Or(err, checkTTL(ttl)); err != nil {
@@ -341,7 +344,7 @@ func (c *claimer) result(sent lease.Instant, fence int64, err error) (Claim, err
 	if c.record(err) != nil {
 		return Claim{}, err
 	}
-	if !sent.Usable(c.ttl, time.Now()) {
+	if !c.req.Terms.Usable(sent, c.ttl, time.Now()) {
 		c.inDoubt = fmt.Errorf("%w: the reply came too late for the claim's TTL; use a longer TTL", ErrUnknown)
 		return Claim{}, c.inDoubt
 	}

@@ -45,6 +45,7 @@
 // or renewal that Redis confirmed. The term drift allows for clocks that run at
 // different speeds, and is 1% of the TTL plus 2 ms. At the deadline, a local
 // timer cancels the lock's context with a cause that matches [ErrLost].
+// [WithTimeToStop] moves the deadline earlier.
 //
 // # Guarantee
 //

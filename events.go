@@ -30,7 +30,7 @@ type Event struct {
 	// (Released, Lost), awaiting the reply (Renewed, NotRenewed) or cleaning up
 	// (CleanedUp).
 	Took   time.Duration
-	Left   time.Duration // time left of the lease (Renewed, NotRenewed) or GracePeriod
+	Left   time.Duration // until the key could expire (Renewed, NotRenewed) or the GracePeriod ends
 	TTL    time.Duration // the Locker's TTL
 	Waited bool          // Granted, Refused: a Waiting event came first
 	From   Origin        // Granted: where the lock came from

@@ -19,11 +19,12 @@ import (
 // [Lock.Handover] more time.
 //
 // Extend never shortens the lease, and later renewals use the Locker's TTL
-// again. The key's TTL becomes ttl plus the allowance for clock drift, rounded
-// up to whole milliseconds. ttl must be between 10 ms and ten years.
+// again. The key's TTL becomes ttl plus any [WithTimeToStop] and the allowance
+// for clock drift, rounded up to whole milliseconds. ttl must be between 10 ms
+// and ten years.
 //
 // With [WithGracePeriod], ttl must not exceed the period. The key's TTL is
-// capped at the period, so the deadline may fall short by that allowance.
+// capped at the period, so the deadline may fall short by those two additions.
 //
 // Extend retries until ctx ends, for about a second at most, or two if Redis
 // does not reply. The error is an [*Error]. It matches [ErrLost] or
@@ -31,10 +32,11 @@ import (
 // reply came, and the previous deadline then stands. An invalid ttl changes
 // nothing.
 func (lk *Lock) Extend(ctx context.Context, ttl time.Duration) error {
-	return opError("extend", lk.Name(), lk.extend(ctx, ttl))
+	return opError("extend", lk.Name(), lk.extend(ctx, ttl, lk.grant.Lease.Terms.TimeToStop))
 }
 
-func (lk *Lock) extend(ctx context.Context, ttl time.Duration) error {
+// extend makes the key last for ttl plus timeToStop.
+func (lk *Lock) extend(ctx context.Context, ttl, timeToStop time.Duration) error {
 	if err := lk.grant.Check(); err != nil {
 		return err
 	}
@@ -48,7 +50,7 @@ func (lk *Lock) extend(ctx context.Context, ttl time.Duration) error {
 	if limit := leaseTTL(ttl, l.Key.Durability); limit < ttl {
 		return fmt.Errorf("a TTL of %v is longer than the grace period of %v", ttl, limit)
 	}
-	r := l.RenewRequest(leaseTTL(lease.WithDrift(ttl), l.Key.Durability))
+	r := l.RenewRequest(leaseTTL(lease.WithDrift(ttl+timeToStop), l.Key.Durability))
 	err := coordinator.Retry(ctx, func(unanswered int) error {
 		r.Unanswered = unanswered
 		if err := lk.grant.Extend(r.TTL); err != nil {

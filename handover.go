@@ -52,8 +52,8 @@ func (lk *Lock) Handover(ctx context.Context) (ticket string, err error) {
 	if !lk.core.moves {
 		return "", &Error{Op: "hand over", Name: lk.Name(), Err: errNoMover}
 	}
-	if err := lk.Extend(ctx, l.Terms.TTL); err != nil {
-		return "", err
+	if err := lk.extend(ctx, l.Terms.TTL, 0); err != nil { // a ticket has no work to stop
+		return "", opError("extend", lk.Name(), err)
 	}
 	if err := lk.releaser.Detach(); err != nil {
 		return "", &Error{Op: "hand over", Name: lk.Name(), Err: err}
@@ -130,7 +130,7 @@ func (l *Locker) discard(ctx context.Context, name, token string) error {
 // locked until the ticket expires. The error matches [ErrLost] if the ticket
 // has expired or was already used.
 func (l *Locker) ReleaseTicket(ctx context.Context, ticket string) error {
-	v := l.With(WithLinger(0))
+	v := l.With(WithLinger(0), WithTimeToStop(0))
 	v.opts.fence = driver.FenceOff // during a slot migration, the counter may be on another node
 	lk, err := v.Resume(ctx, ticket)
 	if errors.Is(err, ErrBroken) {

@@ -37,6 +37,7 @@ type options struct {
 	minHold time.Duration
 	linger  time.Duration
 
+	timeToStop  time.Duration
 	retryWindow time.Duration
 
 	handoffs    int
@@ -61,7 +62,7 @@ func (o *options) check() error {
 		value  time.Duration
 	}{
 		{"WithMaxWait", o.maxWait}, {"WithMaxHold", o.maxHold}, {"WithMinHold", o.minHold}, {"WithLinger", o.linger},
-		{"WithRetryWindow", o.retryWindow},
+		{"WithRetryWindow", o.retryWindow}, {"WithTimeToStop", o.timeToStop},
 	} {
 		if d.value < 0 || d.value > maxTTL {
 			return fmt.Errorf("%s: %v is not between 0 and %v", d.option, d.value, maxTTL)
@@ -116,6 +117,21 @@ func (c *core) checkSharing(o *options) error {
 	return nil
 }
 
+// checkTimeToStop returns an error if the time to stop leaves renewals too little of the TTL.
+// With cannot check that, because a later With may change either option.
+func (o *options) checkTimeToStop() error {
+	need := 4 * o.timeToStop
+	if need <= o.ttl {
+		return nil
+	}
+	need = (need + time.Millisecond - 1).Truncate(time.Millisecond) // a TTL has whole milliseconds
+	if o.grace > 0 && o.grace < need {
+		return fmt.Errorf("WithTimeToStop: %v needs a TTL and a grace period of at least %v, but they are %v and %v",
+			o.timeToStop, need, o.wantTTL, o.grace)
+	}
+	return fmt.Errorf("WithTimeToStop: %v needs a TTL of at least %v, but it is %v", o.timeToStop, need, o.ttl)
+}
+
 // checkTTL is the one place where a TTL is checked.
 func checkTTL(ttl time.Duration) error {
 	if ttl < minTTL || ttl > maxTTL {
@@ -127,7 +143,7 @@ func checkTTL(ttl time.Duration) error {
 // An Option configures a Locker in [New] or [Locker.With].
 // Most services need only [WithMaxWait]. The other options cover:
 //
-//   - how long a lock lasts: [WithTTL] and [WithMaxHold];
+//   - how long a lock lasts: [WithTTL], [WithTimeToStop] and [WithMaxHold];
 //   - scheduled jobs: [WithMinHold] and [WithRetryWindow];
 //   - flushes, restarts and failovers: [WithGracePeriod], [WithMajority] and [WithReplicas];
 //   - fencing tokens: [WithClockFencing] and [WithFencing];
@@ -148,6 +164,26 @@ type Option func(*options)
 // 10 ms time slices.
 func WithTTL(d time.Duration) Option {
 	return func(o *options) { o.wantTTL = d }
+}
+
+// WithTimeToStop gives a holder d to stop its work. If renewals fail, or if
+// [WithMaxHold] or [Locker.Break] ends the lock, nobody else is granted it for d
+// after its context is cancelled, unless the holder releases it first. Other
+// processes need not have the option. The default, zero, leaves a holder 1% of the TTL.
+//
+// The lease ends d earlier, while its key lasts as long as without the option.
+// The result is an ordinary loss, which matches [ErrLost]. The option does not help
+// if the process is paused, or if Redis loses the key and no [WithGracePeriod] covers that.
+//
+// d may be at most a quarter of the TTL, and of any grace period. Otherwise acquiring
+// fails at once, also on a variant that inherits d and has a shorter TTL. The longest
+// outage that a holder survives becomes shorter by d. To make up for that, add twice d
+// to the TTL and to any grace period: with 3 s to stop, a TTL of 30 s becomes 36 s.
+//
+// The option applies to every kind of lock that is renewed, but claims ignore it.
+// If you nest locks, such as a semaphore inside a lock, set it on each Locker.
+func WithTimeToStop(d time.Duration) Option {
+	return func(o *options) { o.timeToStop = d }
 }
 
 // WithPrefix sets a prefix for all keys, for example the name of a service.
@@ -211,9 +247,8 @@ func WithMaxWait(d time.Duration) Option {
 // The first lease lasts for the TTL even if d is shorter. The limit does not
 // apply to [Lock.Extend].
 //
-// The next holder can start almost as soon as the context is cancelled, unless
-// [WithMinHold] keeps the name locked. So also give the work a shorter timeout,
-// which leaves it time to stop.
+// To cancel the context some time before the next holder can start, set
+// [WithTimeToStop]. That time is part of d.
 func WithMaxHold(d time.Duration) Option {
 	return func(o *options) { o.maxHold = d }
 }

@@ -26,7 +26,7 @@ func TestOptionsPanicIfInvalid(t *testing.T) {
 	for _, opt := range []lock.Option{
 		lock.WithTTL(0), lock.WithTTL(9 * time.Millisecond), lock.WithTTL(1<<63 - 1), lock.WithPrefix("{"),
 		lock.WithMaxWait(math.MaxInt64), lock.WithMaxHold(-1), lock.WithMinHold(-1), lock.WithLinger(-1),
-		lock.WithRetryWindow(-1),
+		lock.WithRetryWindow(-1), lock.WithTimeToStop(-1), lock.WithTimeToStop(math.MaxInt64),
 	} {
 		require.Panics(t, func() { lock.New(rdb, opt) })
 		require.Panics(t, func() { lock.New(rdb).With(opt) })

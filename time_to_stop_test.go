@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -19,11 +21,14 @@ import (
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/leader"
+	"github.com/lock/lock/redlock"
+	"github.com/lock/lock/rwlock"
+	"github.com/lock/lock/semaphore"
 )
 
-// These tests run withTimeToStop, from the example of that name.
-
 const timeToStop = testenv.TTL / 4
+
+var withTimeToStop = lock.WithTimeToStop(timeToStop)
 
 // A slowStopper is work that needs some time to stop, and then returns nil.
 type slowStopper struct {
@@ -52,8 +57,13 @@ func (s *slowStopper) overlaps(t *testing.T, successor *lock.Locker, name string
 
 // goDo starts a call of Do, and returns once it is blocked.
 func goDo(t *testing.T, l *lock.Locker, fn func(context.Context) error) <-chan error {
+	return goCall(func() error { return l.Do(t.Context(), "n", fn) })
+}
+
+// goCall starts call, and returns once it is blocked.
+func goCall(call func() error) <-chan error {
 	result := make(chan error, 1)
-	go func() { result <- l.Do(t.Context(), "n", fn) }()
+	go func() { result <- call() }()
 	synctest.Wait()
 	return result
 }
@@ -65,37 +75,113 @@ var outages = map[string]func(*redistest.Proxy){
 
 func TestTimeToStopPreventsOverlap(t *testing.T) {
 	for name, begin := range outages {
-		for _, wrapped := range []bool{true, false} {
+		for d, overlaps := range map[time.Duration]bool{timeToStop: false, 0: true} {
 			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 				s := &slowStopper{needs: timeToStop}
-				fn := s.work
-				if wrapped {
-					fn = withTimeToStop(timeToStop, fn)
-				}
-				result := goDo(t, w.Locker(t), fn)
+				result := goDo(t, w.Locker(t, lock.WithTimeToStop(d)), s.work)
 				time.Sleep(time.Minute)
 				begin(w.Proxy)
 				defer w.Proxy.Heal()
-				require.Equal(t, !wrapped, s.overlaps(t, w.Direct(t), "n"), name)
+				require.Equal(t, overlaps, s.overlaps(t, w.Direct(t), "n"), name)
 				require.ErrorIs(t, <-result, lock.ErrLost, name)
 			})
 		}
 	}
 }
 
+// lockKinds return a holder's Locker, and one of the same process that it excludes.
+var lockKinds = map[string]func(servers []redis.UniversalClient) (holder, rival *lock.Locker){
+	"lock": func(c []redis.UniversalClient) (holder, rival *lock.Locker) {
+		l := lock.New(c[0])
+		return l, l
+	},
+	"lingering": func(c []redis.UniversalClient) (holder, rival *lock.Locker) {
+		l := lock.New(c[0], lock.WithLinger(time.Millisecond))
+		return l, l
+	},
+	"semaphore": func(c []redis.UniversalClient) (holder, rival *lock.Locker) {
+		l := semaphore.New(c[0], 1)
+		return l, l
+	},
+	"reader": func(c []redis.UniversalClient) (holder, rival *lock.Locker) { return rwlock.New(c[0]) },
+	"writer": func(c []redis.UniversalClient) (holder, rival *lock.Locker) {
+		read, write := rwlock.New(c[0])
+		return write, read
+	},
+	"Redlock": func(c []redis.UniversalClient) (holder, rival *lock.Locker) {
+		l := redlock.New(c)
+		return l, l
+	},
+}
+
+// Only renewals fail, so the process could delete its key too soon, or grant it to its own waiter.
+func TestTimeToStopOnEveryKindOfLock(t *testing.T) {
+	for kind, newLockers := range lockKinds {
+		for end, outage := range map[string]time.Duration{
+			"expired":     8 * time.Second, // it ends while the holder is stopping
+			"broken":      7 * time.Second, // the holder learns of that shortly before its deadline
+			"WithMaxHold": 0,
+		} {
+			t.Run(kind+"/"+end, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					var clients []redis.UniversalClient
+					for i := range 3 {
+						proxy := testenv.NewWorld(t, true).Proxy
+						time.AfterFunc(outage, proxy.On(testenv.Renewals, redistest.ReplyError("LOADING")).Off)
+						address := func(o *redis.Options) { o.Addr = fmt.Sprint("127.0.0.1:", 7000+i) } // never dialled
+						clients = append(clients, proxy.Client(t, address))
+					}
+					holder, rival := newLockers(clients)
+					defer testenv.Settle(t, holder)
+					defer testenv.Settle(t, rival)
+					s := &slowStopper{needs: timeToStop}
+					result := goDo(t, holder.With(withTimeToStop, lock.WithMaxHold(15*time.Second)), s.work)
+					if end == "broken" {
+						require.NoError(t, holder.Break(t.Context(), "n", "stuck"))
+					}
+					require.False(t, s.overlaps(t, rival, "n"))
+					require.ErrorContains(t, <-result, end)
+				})
+			})
+		}
+	}
+}
+
+func TestTimeToStopOnRealSocket(t *testing.T) {
+	t.Parallel()
+	const ttl, d = 8 * time.Second, 2 * time.Second
+	server := redistest.Start(t, redistest.Redis7)
+	proxy := redistest.ProxyTo(t, server.Addr())
+	rdb := redis.NewClient(&redis.Options{Addr: proxy.Listen(t), ContextTimeoutEnabled: true})
+	defer rdb.Close()
+	holder, successor := lock.New(rdb, lock.WithTTL(ttl), lock.WithTimeToStop(d)), lock.New(server.Client(t))
+	defer testenv.Settle(t, holder)
+	defer testenv.Settle(t, successor)
+
+	held := testenv.Acquire(t, holder, "n")
+	proxy.Silence()
+	defer proxy.Heal()
+	require.NoError(t, successor.Do(testenv.Within(t), "n", func(context.Context) error {
+		assert.GreaterOrEqual(t, time.Since(held.Deadline()), d)
+		assert.ErrorIs(t, context.Cause(held.Context()), lock.ErrLost)
+		return nil
+	}))
+	require.ErrorIs(t, held.Release(t.Context()), lock.ErrLost)
+}
+
 func TestTimeToStopPassesOnResult(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, want := range []error{nil, io.EOF} {
-			require.Equal(t, want, w.Locker(t).Do(t.Context(), "n", withTimeToStop(timeToStop, func(context.Context) error {
+			require.Equal(t, want, w.Locker(t, withTimeToStop).Do(t.Context(), "n", func(context.Context) error {
 				time.Sleep(time.Minute)
 				return want
-			})))
+			}))
 		}
 	})
 }
 
 // stoppedByOutage returns work that causes an outage, ends it when it is stopped, and returns nil.
-// So the lock is never lost, and only the wrapper knows that the work is unfinished.
+// So the key never expires, although the work is unfinished.
 func stoppedByOutage(w *testenv.World) func(context.Context) error {
 	return func(ctx context.Context) error {
 		w.Proxy.Silence()
@@ -107,38 +193,51 @@ func stoppedByOutage(w *testenv.World) func(context.Context) error {
 
 func TestTimeToStopNeverReportsStoppedWorkAsSuccess(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		ctx, l := t.Context(), w.Locker(t)
-		stoppedByDeletion := func(ctx context.Context) error {
-			w.Mini.Del("lock:n")
-			<-ctx.Done()
-			return nil
-		}
-		for _, fn := range []func(context.Context) error{stoppedByOutage(w), stoppedByDeletion} {
-			require.ErrorIs(t, l.Do(ctx, "n", withTimeToStop(timeToStop, fn)), lock.ErrLost)
+		ctx, l := t.Context(), w.Locker(t, withTimeToStop)
+		require.ErrorIs(t, l.Do(ctx, "n", stoppedByOutage(w)), lock.ErrLost)
 
-			err := l.Once(ctx, "n", time.Hour, withTimeToStop(timeToStop, fn))
-			require.ErrorIs(t, err, lock.ErrLost)
-			require.NotErrorIs(t, err, lock.ErrNotMarked)
-			require.False(t, w.Mini.Exists("lock:n"), "a done mark is stored")
-		}
-		err := l.Do(ctx, "n", withTimeToStop(timeToStop, func(ctx context.Context) error {
-			return errors.Join(stoppedByOutage(w)(ctx), io.EOF)
-		}))
+		require.ErrorIs(t, l.Once(ctx, "n", time.Hour, stoppedByOutage(w)), lock.ErrLost)
+		testenv.Settle(t, l)
+		require.False(t, w.Mini.Exists("lock:n"), "a done mark is stored")
+
+		err := l.Do(ctx, "n", func(ctx context.Context) error { return errors.Join(stoppedByOutage(w)(ctx), io.EOF) })
 		require.ErrorIs(t, err, lock.ErrLost)
 		require.ErrorIs(t, err, io.EOF)
+	})
+}
+
+func TestTimeToStopBeginsWithOrdinaryLoss(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		var logs testenv.LogBuffer
+		var losses []time.Time
+		logged := lock.WithLogger(slog.New(slog.NewTextHandler(&logs, nil)))
+		l := w.Locker(t, withTimeToStop, logged, lock.WithObserver(func(e lock.Event) {
+			if e.Kind == lock.Lost {
+				losses = append(losses, e.At)
+			}
+		}))
+		held := testenv.Acquire(t, l, "n")
+		require.NoError(t, stoppedByOutage(w)(held.Context()))
+		require.Equal(t, testenv.TTL-testenv.Drift(testenv.TTL)-timeToStop, w.Elapsed())
+		time.Sleep(time.Second) // the delayed renewals succeed
+		require.False(t, held.Valid())
+		require.ErrorIs(t, context.Cause(held.Context()), lock.ErrLost)
+		require.ErrorIs(t, held.Release(t.Context()), lock.ErrLost)
+		testenv.Settle(t, l)
+		require.Equal(t, []time.Time{held.Deadline()}, losses)
+		require.Contains(t, logs.String(), "lock: lost")
 	})
 }
 
 func TestTimeToStopLetsLeaderRejoin(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		terms := 0
-		require.NoError(t, leader.Run(t.Context(), w.Locker(t), "n", withTimeToStop(timeToStop,
-			func(ctx context.Context) error {
-				if terms++; terms == 1 {
-					return stoppedByOutage(w)(ctx)
-				}
-				return nil
-			})))
+		require.NoError(t, leader.Run(t.Context(), w.Locker(t, withTimeToStop), "n", func(ctx context.Context) error {
+			if terms++; terms == 1 {
+				return stoppedByOutage(w)(ctx)
+			}
+			return nil
+		}))
 		require.Equal(t, 2, terms)
 	})
 }
@@ -147,8 +246,8 @@ func TestTimeToStopKeepsLeadersApart(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		s := &slowStopper{needs: timeToStop}
 		ctx, shutDown := context.WithCancel(t.Context())
-		result, l := make(chan error), w.Locker(t)
-		go func() { result <- leader.Run(ctx, l, "n", withTimeToStop(timeToStop, s.work)) }()
+		result, l := make(chan error), w.Locker(t, withTimeToStop)
+		go func() { result <- leader.Run(ctx, l, "n", s.work) }()
 		time.Sleep(time.Minute)
 		w.Proxy.Silence()
 		require.False(t, s.overlaps(t, w.Direct(t), "n"))
@@ -163,7 +262,7 @@ func TestTimeToStopKeepsLeadersApart(t *testing.T) {
 func TestTimeToStopComesBeforeMaxHold(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		s := &slowStopper{needs: timeToStop}
-		result := goDo(t, w.Locker(t, lock.WithMaxHold(time.Minute)), withTimeToStop(timeToStop, s.work))
+		result := goDo(t, w.Locker(t, lock.WithMaxHold(time.Minute), withTimeToStop), s.work)
 		require.False(t, s.overlaps(t, w.Direct(t), "n"))
 		require.InDelta(t, 60, w.Elapsed().Seconds(), 1)
 		require.ErrorIs(t, <-result, lock.ErrLost)
@@ -173,14 +272,14 @@ func TestTimeToStopComesBeforeMaxHold(t *testing.T) {
 // The last caller inherits a lease that was acquired, and last renewed, before its own grant.
 func TestTimeToStopAfterHandoffs(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l, s := w.Locker(t), &slowStopper{needs: timeToStop}
+		l, s := w.Locker(t, withTimeToStop), &slowStopper{needs: timeToStop}
 		first := testenv.Acquire(t, l, "n")
 		inherit := func(fn func(context.Context) error) <-chan error {
-			return goDo(t, l, withTimeToStop(timeToStop, func(ctx context.Context) error {
+			return goDo(t, l, func(ctx context.Context) error {
 				held, _ := lock.FromContext(ctx)
 				assert.True(t, testenv.SameLease(first, held), "no handoff")
 				return fn(ctx)
-			}))
+			})
 		}
 		quick := inherit(func(ctx context.Context) error {
 			time.Sleep(400 * time.Millisecond)
@@ -198,21 +297,40 @@ func TestTimeToStopAfterHandoffs(t *testing.T) {
 	})
 }
 
+// A strict semaphore cannot restore its key, so the grace period has to cover the time to stop.
 func TestTimeToStopWithReducedTTL(t *testing.T) {
 	const period = 3 * time.Second
-	strict := []lock.Option{lock.WithTTL(testenv.TTL), lock.WithGracePeriod(period)}
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		w.Replicate(t)
-		l := w.Locker(t, strict...)
-		require.ErrorIs(t, l.Do(t.Context(), "n", withTimeToStop(timeToStop, workFor(time.Minute))), lock.ErrLost,
-			"a quarter of the TTL before its reduction is too long")
+	for _, flushed := range []bool{false, true} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			w.Replicate(t)
+			l := semaphore.New(w.Client, 1, lock.WithGracePeriod(period), lock.WithTimeToStop(period/4))
+			successor := semaphore.New(redistest.MiniClient(t, w.Mini), 1, lock.WithGracePeriod(period))
+			defer testenv.Settle(t, l)
+			defer testenv.Settle(t, successor)
+			s := &slowStopper{needs: period / 4}
+			result := goDo(t, l, s.work)
+			time.Sleep(period + 100*time.Millisecond)
+			w.Proxy.Silence()
+			defer w.Proxy.Heal()
+			if flushed {
+				w.Mini.FlushAll()
+			}
+			require.False(t, s.overlaps(t, successor, "n"))
+			require.ErrorIs(t, <-result, lock.ErrLost)
+		})
+	}
+}
 
-		s := &slowStopper{needs: period / 4}
-		result := goDo(t, l, withTimeToStop(period/4, s.work))
-		time.Sleep(time.Minute)
-		w.Proxy.Silence()
+func TestTimeToStopBeforeLongerKeyExpires(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		s := &slowStopper{needs: timeToStop}
+		l := w.Locker(t, withTimeToStop, lock.WithMinHold(time.Hour), lock.WithRetryWindow(20*time.Second))
+		result := goCall(func() error { return l.TryDo(t.Context(), "n", s.work) })
+		w.Proxy.RefuseAll()
 		defer w.Proxy.Heal()
-		require.False(t, s.overlaps(t, w.Direct(t, strict...), "n"))
+		time.Sleep(37 * time.Second)
+		require.False(t, s.overlaps(t, w.Direct(t), "n"))
+		require.InDelta(t, 40, w.Elapsed().Seconds(), 1)
 		require.ErrorIs(t, <-result, lock.ErrLost)
 	})
 }
@@ -222,17 +340,6 @@ func workFor(d time.Duration) func(context.Context) error {
 	return func(ctx context.Context) error {
 		sched.Sleep(ctx, d)
 		return nil
-	}
-}
-
-func TestTimeToStopOfTwoThirdsOfTTLStopsHealthyWork(t *testing.T) {
-	for d, stopped := range map[time.Duration]bool{
-		testenv.TTL * 6 / 10: false, testenv.TTL * 7 / 10: true, 2 * testenv.TTL: true,
-	} {
-		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-			err := w.Locker(t).Do(t.Context(), "n", withTimeToStop(d, workFor(time.Minute)))
-			require.Equal(t, stopped, errors.Is(err, lock.ErrLost), "%v: %v", d, err)
-		})
 	}
 }
 
@@ -255,11 +362,11 @@ func TestTimeToStopShortensOutageSurvived(t *testing.T) {
 					var stopped atomic.Int32
 					for phase := range time.Duration(phases) {
 						w := testenv.NewWorld(t, true)
-						l, at := w.Locker(t, lock.WithTTL(c.ttl)), c.ttl/3*(phase+1)/phases
+						l, at := w.Locker(t, lock.WithTTL(c.ttl), lock.WithTimeToStop(c.d)), c.ttl/3*(phase+1)/phases
 						time.AfterFunc(at, func() { begin(w.Proxy) })
 						time.AfterFunc(at+c.outage, w.Proxy.Heal)
 						holders.Go(func() {
-							if l.Do(t.Context(), "n", withTimeToStop(c.d, workFor(2*c.ttl))) != nil {
+							if l.Do(t.Context(), "n", workFor(2*c.ttl)) != nil {
 								stopped.Add(1)
 							}
 						})
@@ -273,15 +380,31 @@ func TestTimeToStopShortensOutageSurvived(t *testing.T) {
 }
 
 // Only the renewals of one name fail, as when its shard is unreachable.
-func TestTimeToStopWatchesOnlyOneLockOfDoAll(t *testing.T) {
-	for name, overlaps := range map[string]bool{"a": true, "b": false} {
+func TestTimeToStopCoversEveryLockOfDoAll(t *testing.T) {
+	for _, name := range []string{"a", "b"} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-			s, result, l := &slowStopper{needs: timeToStop}, make(chan error), w.Locker(t)
-			go func() { result <- l.DoAll(t.Context(), []string{"a", "b"}, withTimeToStop(timeToStop, s.work)) }()
-			synctest.Wait()
+			s, l := &slowStopper{needs: timeToStop}, w.Locker(t, withTimeToStop)
+			result := goCall(func() error { return l.DoAll(t.Context(), []string{"a", "b"}, s.work) })
 			w.Proxy.On(redistest.All(testenv.Renewals, redistest.Arg("lock:"+name)), redistest.ReplyError("LOADING"))
-			require.Equal(t, overlaps, s.overlaps(t, w.Direct(t), name))
+			require.False(t, s.overlaps(t, w.Direct(t), name))
 			require.ErrorIs(t, <-result, lock.ErrLost)
 		})
 	}
+}
+
+// The permit is acquired after the lock's last renewal, so the outer lease ends first.
+func TestTimeToStopCoversNestedLocks(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		s, permits := &slowStopper{needs: timeToStop}, semaphore.New(w.Client, 2, withTimeToStop)
+		defer testenv.Settle(t, permits)
+		result := goDo(t, w.Locker(t, withTimeToStop), func(ctx context.Context) error {
+			time.Sleep(5 * time.Second)
+			return permits.Do(ctx, "pool", s.work)
+		})
+		time.Sleep(5500 * time.Millisecond)
+		w.Proxy.Silence()
+		defer w.Proxy.Heal()
+		require.False(t, s.overlaps(t, w.Direct(t), "n"))
+		require.ErrorIs(t, <-result, lock.ErrLost)
+	})
 }

@@ -27,7 +27,7 @@ import (
 //     calls expire. The timer can be late under CPU starvation, which is why
 //     Lock.Valid reads the clock.
 //
-// A renewal without a reply is resent after a ninth of the TTL, which allows
+// A renewal without a reply is resent after a ninth of the TTL, which allows up to
 // six attempts per lease. Earlier attempts stay in flight, so each uses a
 // different connection. The first uses the client's main pool where go-redis
 // allows that, and the third its pipeline pool. The fourth probes for a working

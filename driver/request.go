@@ -300,7 +300,7 @@ type ReleaseRequest struct {
 	// if it has stored the mark.
 	MinHold bool
 
-	// Restore means that the holder's deadline has not passed. If the key is
+	// Restore means that the key cannot have expired yet. If the key is
 	// missing during a grace period, the Store then treats the key as if it
 	// still contained the token, and the release succeeds. The Store must never
 	// replace another token for this purpose. With Durability.Servers, it may

@@ -8,6 +8,10 @@
 // If you keep Locker too, the job finds its own name held: TryDo skips every run,
 // and Do waits for itself.
 //
+// For the same reason, [lock.WithTimeToStop] stops no job under Locker or Campaign.
+// It only makes them give up a lock sooner in an outage, so set it only for locks
+// that the job takes itself.
+//
 // # Missed runs
 //
 // gocron skips a run that it cannot lock, and does not retry that run. With

@@ -55,16 +55,14 @@ func TestWaitBeforeFreezeLeavesNameFree(t *testing.T) {
 	}
 }
 
-func TestTimeoutBeforeMaxHoldLeavesTimeToStop(t *testing.T) {
-	for timeout, overlaps := range map[time.Duration]bool{time.Hour: true, 50 * time.Second: false} {
+func TestMaxHoldNeedsTimeToStop(t *testing.T) {
+	for d, overlaps := range map[time.Duration]bool{0: true, 2 * time.Second: false} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-			held := testenv.Acquire(t, w.Locker(t, lock.WithMaxHold(time.Minute)), "n")
+			held := testenv.Acquire(t, w.Locker(t, lock.WithMaxHold(time.Minute), lock.WithTimeToStop(d)), "n")
 			stopped, done := make(chan struct{}), make(chan error)
 			go func() {
 				done <- held.Do(func(ctx context.Context) error {
 					defer close(stopped)
-					ctx, cancel := context.WithTimeout(ctx, timeout)
-					defer cancel()
 					<-ctx.Done()
 					time.Sleep(500 * time.Millisecond) // the job is slow to stop
 					return nil
@@ -79,7 +77,7 @@ func TestTimeoutBeforeMaxHoldLeavesTimeToStop(t *testing.T) {
 				}
 				return nil
 			}))
-			require.Equal(t, overlaps, errors.Is(<-done, lock.ErrLost))
+			require.ErrorIs(t, <-done, lock.ErrLost)
 		})
 	}
 }

@@ -37,7 +37,7 @@ var claimMutants = []Mutant{
 	{
 		Name: "late claim accepted",
 		File: "claimer.go",
-		Old:  "!sent.Usable(c.ttl, time.Now())",
+		Old:  "!c.req.Terms.Usable(sent, c.ttl, time.Now())",
 		New:  "false",
 
 		Package: root, Run: "TestClaimNeverDeletesCallersToken",

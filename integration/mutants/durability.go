@@ -21,8 +21,8 @@ var durabilityMutants = []Mutant{
 	{
 		Name: "Extend outlasts the grace period",
 		File: "extend.go",
-		Old:  "leaseTTL(lease.WithDrift(ttl), l.Key.Durability)",
-		New:  "lease.WithDrift(ttl)",
+		Old:  "leaseTTL(lease.WithDrift(ttl+timeToStop), l.Key.Durability)",
+		New:  "lease.WithDrift(ttl+timeToStop)",
 
 		Package: redisstore, Run: "TestGracePeriodOutlastsEveryLease",
 	},

@@ -59,6 +59,14 @@ var leaseMutants = []Mutant{
 		Package: coordinator, Run: "TestDeadlinePrecedesKeyExpiryAfterLateRetry",
 	},
 	{
+		Name: "no time to stop",
+		File: "internal/lease/lease.go",
+		Old:  "ttl - Drift(ttl) - t.TimeToStop",
+		New:  "ttl - Drift(ttl)",
+
+		Package: root, Run: "TestTimeToStopPreventsOverlap",
+	},
+	{
 		Name: "no drift allowance",
 		File: "internal/lease/instant.go",
 		Old:  "return ttl/100 + 2*time.Millisecond",

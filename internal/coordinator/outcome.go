@@ -76,7 +76,7 @@ func decode(
 	case ctx.Err() != nil:
 		r.outcome = outcomeUnusable
 		r.setError(ctx, p, errwrap.Context(ctx))
-	case !r.sent.Usable(p.firstLeaseTTL(r.ttl), r.received):
+	case !p.Terms.Usable(r.sent, p.firstLeaseTTL(r.ttl), r.received):
 		r.outcome = outcomeUnusable
 		r.setError(ctx, p, errUnusable)
 	default:

@@ -110,13 +110,14 @@ func (t *token) recordGrant(r *result) {
 	}
 }
 
-// trustsOffer reports whether the offer is a lease of ttl that counts from
+// trustsOffer reports whether the offer is a lease on these terms that counts from
 // checked. The release ran after the command that last found the token queued,
 // so the key's TTL started after that command was sent.
 //
 // A hook or proxy that repeats a command can queue a token twice, and the offer
 // may then be of an older grant. That goes unnoticed only if the grant began and
 // expired between two checks, so no offer is trusted after a gap that long.
-func (t *token) trustsOffer(ttl time.Duration, now time.Time) bool {
-	return t.offer.Lasts >= ttl && t.maxGap < ttl-lease.Drift(ttl) && t.checked.Usable(ttl, now)
+func (t *token) trustsOffer(terms *lease.Terms, now time.Time) bool {
+	ttl := terms.TTL
+	return t.offer.Lasts >= ttl && t.maxGap < ttl-lease.Drift(ttl) && terms.Usable(t.checked, ttl, now)
 }

@@ -126,7 +126,7 @@ func TestTrustsOffer(t *testing.T) {
 			tok, _ = stepped(tok, r)
 		}
 		tok, _ = stepped(tok, &result{outcome: outcomeOffered, offer: driver.Grant{Lasts: c.lasts}})
-		require.Equal(t, c.want, tok.trustsOffer(ttl, at(c.now).Time), name)
+		require.Equal(t, c.want, tok.trustsOffer(&lease.Terms{TTL: ttl}, at(c.now).Time), name)
 	}
 }
 

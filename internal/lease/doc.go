@@ -15,7 +15,7 @@
 //
 // A lease is trusted until
 //
-//	deadline = sent + ttl - Drift(ttl)
+//	deadline = sent + ttl - Drift(ttl) - TimeToStop
 //
 // where sent is read from the monotonic clock before the command that set the
 // TTL is written. Redis starts counting later, so the deadline precedes the
@@ -26,6 +26,11 @@
 // [New] sets the first deadline, and [Lease.Confirm] advances it by the same
 // formula after each successful renewal. Once the deadline passes, the lease is
 // lost for good and the holder's context is canceled.
+//
+// The deadline says when the holder must stop. The key cannot expire until
+// TimeToStop later, and that time decides whatever concerns the key: what the
+// reply to a delete means, whether renewals have reached the limit of
+// WithMaxHold, and the time left that observers and refused callers see.
 //
 // On Linux the monotonic clock stops while the machine is suspended, but the
 // TTL in Redis does not. [Lease.Check] therefore subtracts the time suspended

@@ -21,8 +21,8 @@ type streak struct {
 	retryAt              time.Time     // earliest reservation after a failed one
 	reserving            chan struct{} // closed when the reservation in flight ends; nil if there is none
 	lingered             bool          // the lease was kept for a caller that had not arrived yet
-	checkedAt            time.Time     // when contended was last updated
 	contended            bool          // other processes wait, or the server could not tell
+	checkedAt            time.Time     // when contended was last updated
 	contendedSince       time.Time     // when contended was last set
 }
 

@@ -38,12 +38,6 @@ func (m Instant) OrAt(sent time.Time) Instant {
 	return m
 }
 
-// Usable reports whether a lease of ttl that counts from m has over a quarter of
-// that left at the given time.
-func (m Instant) Usable(ttl time.Duration, now time.Time) bool {
-	return m.Time.Add(ttl-Drift(ttl)).Sub(now) > ttl/4
-}
-
 // InDoubt counts a token's acquire commands whose outcome is unknown. Each may
 // have taken the key, or may still do so.
 type InDoubt struct {

@@ -38,16 +38,31 @@ func (expiredError) Unwrap() error { return driver.ErrUnknown }
 
 // Terms are the settings that a lease and a waiter must share for a handoff.
 type Terms struct {
-	Name     string // the lock's name; two names may map to one key
-	TTL      time.Duration
-	Handoffs int32 // limit on consecutive handoffs while other processes wait
-	Fence    driver.FenceMode
-	Owner    string // optional description of the holder, shown to others
-	Permits  int    // of a semaphore; zero for a lock
+	Name       string // the lock's name; two names may map to one key
+	TTL        time.Duration
+	TimeToStop time.Duration // see lock.WithTimeToStop
+	Handoffs   int32         // limit on consecutive handoffs while other processes wait
+	Fence      driver.FenceMode
+	Owner      string // optional description of the holder, shown to others
+	Permits    int    // of a semaphore; zero for a lock
 }
 
 // Shared reports whether the key may have several holders, also in one process.
 func (t *Terms) Shared() bool { return t.Permits > 0 }
+
+// deadline returns when the holder must stop, given a command that set the key's TTL.
+func (t *Terms) deadline(sent Instant, ttl time.Duration) time.Time {
+	return sent.Time.Add(ttl - Drift(ttl) - t.TimeToStop)
+}
+
+// earliestExpiry returns from when the key of a lease with that deadline may have expired.
+func (t *Terms) earliestExpiry(deadline time.Time) time.Time { return deadline.Add(t.TimeToStop) }
+
+// Usable reports whether a lease of ttl that counts from sent has over a quarter of
+// that left at the given time.
+func (t *Terms) Usable(sent Instant, ttl time.Duration, now time.Time) bool {
+	return t.deadline(sent, ttl).Sub(now) > ttl/4
+}
 
 // Schedule holds the timers for the leases of a Locker and of the Lockers
 // derived from it. The watchdog in package lock owns and serves it.
@@ -60,8 +75,8 @@ type Schedule struct {
 // Observer receives the events of one acquisition that happen outside the
 // acquiring call. It must not block, or refer to the caller's context.
 type Observer interface {
-	// Renewed reports the result of a renewal, and how much of the lease was
-	// left.
+	// Renewed reports the result of a renewal, and the time that was left
+	// until the key could expire.
 	Renewed(sent time.Time, left time.Duration, err error)
 	// Ended reports the release or the loss. Only the first call counts.
 	Ended(ctx context.Context, err error)
@@ -146,7 +161,7 @@ func New(schedule *Schedule, t *Acquired) *Lease {
 	l.renewal.Value, l.alarm.Value = l, l
 	l.confirmed, l.suspended = t.Sent.Time, t.Sent.Suspended
 	ttl, keyTTL := cmp.Or(t.TTL, t.Terms.TTL), cmp.Or(t.KeyTTL, t.Terms.TTL)
-	l.deadline = t.Sent.Time.Add(ttl - Drift(ttl))
+	l.deadline = t.Terms.deadline(t.Sent, ttl)
 	l.latestExpiry = time.Now().Add(keyTTL) // the network may have delayed the command
 	l.longKey = keyTTL > t.Terms.TTL
 	l.first = Grant{Lease: l, Fence: t.Fence - t.Reserved}
@@ -181,12 +196,12 @@ func (l *Lease) Logger() *slog.Logger {
 }
 
 // Observer returns the current holder's observer and the time left until the
-// deadline, or nil and zero if there is no observer.
+// key can expire, or nil and zero if there is no observer.
 func (l *Lease) Observer() (by Observer, left time.Duration) {
 	l.mu.Lock()
 	defer l.unlock()
 	if l.holder.Observer != nil {
-		left = time.Until(l.deadline)
+		left = time.Until(l.Terms.earliestExpiry(l.deadline))
 	}
 	return l.holder.Observer, left
 }
@@ -205,7 +220,7 @@ func (l *Lease) HeldError() error {
 	l.mu.Lock()
 	defer l.unlock()
 	return schema.WithHolder(driver.ErrHeld, &driver.AcquireReply{
-		Owner: l.Terms.Owner, Since: l.streak.began, Remaining: time.Until(l.deadline),
+		Owner: l.Terms.Owner, Since: l.streak.began, Remaining: time.Until(l.Terms.earliestExpiry(l.deadline)),
 	})
 }
 

@@ -18,7 +18,7 @@ type deleteState struct {
 	inDoubt   bool          // a delete got no reply and may have succeeded
 	confirmed bool          // the store has reported success
 	done      bool          // the release is complete; nothing is left to delete
-	late      bool          // the key was found gone only after the deadline
+	late      bool          // the key was found gone only when it may have expired
 }
 
 // ReleasedAt returns when the last holder released l, or zero if l is held or
@@ -103,7 +103,7 @@ func (g *Grant) recordDelete(err error) (result error, final bool) {
 	l := g.Lease
 	l.mu.Lock()
 	defer l.unlock()
-	expired := err != nil && time.Until(g.deadline) <= suspended-l.suspended
+	expired := err != nil && g.mayHaveExpiredLocked(suspended)
 	if expired && g.ended == ErrReleased && suspended-l.deletes.suspended > Drift(l.Terms.TTL) {
 		// The lease may have expired before the release, during a suspension
 		// that End missed.
@@ -130,17 +130,24 @@ func (g *Grant) recordDelete(err error) (result error, final bool) {
 	return result, final
 }
 
-// Restorable reports whether the holder released the grant and its deadline has
-// still not passed. See driver.ReleaseRequest.Restore.
+// mayHaveExpiredLocked reports whether the key of an ended grant may have expired.
+// suspended is the result of [SuspendedAtMost].
+func (g *Grant) mayHaveExpiredLocked(suspended time.Duration) bool {
+	l := g.Lease
+	return time.Until(l.Terms.earliestExpiry(g.deadline)) <= suspended-l.suspended
+}
+
+// Restorable reports whether the holder released the grant and its key cannot
+// have expired yet. See driver.ReleaseRequest.Restore.
 func (g *Grant) Restorable() bool {
 	l, suspended := g.Lease, SuspendedAtMost()
 	l.mu.Lock()
 	defer l.unlock()
-	return g.ended == ErrReleased && time.Until(g.deadline) > suspended-l.suspended
+	return g.ended == ErrReleased && !g.mayHaveExpiredLocked(suspended)
 }
 
-// Overran reports whether the holder released the grant, but the deadline
-// passed before the key was known to be gone. If the holder kept working, it
+// Overran reports whether the holder released the grant, but the key may have
+// expired before it was known to be gone. If the holder kept working, it
 // may have overlapped with another holder.
 func (g *Grant) Overran() bool {
 	l := g.Lease
@@ -150,7 +157,7 @@ func (g *Grant) Overran() bool {
 	if g != l.holder || g.ended != ErrReleased || goneInTime {
 		return false // the common case needs no system call
 	}
-	return time.Until(g.deadline) <= SuspendedAtMost()-l.suspended
+	return g.mayHaveExpiredLocked(SuspendedAtMost())
 }
 
 // BeginBackgroundDelete must be called before deletes start in the background.

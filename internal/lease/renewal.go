@@ -11,7 +11,8 @@ import (
 
 const (
 	// A lease is renewed after a third of its TTL. While no reply arrives, the
-	// renewal is resent every ninth of the TTL, for six tries in all.
+	// renewal is resent every ninth of the TTL, for six tries in all. The longest
+	// TimeToStop leaves four.
 	renewDivisor  = 3
 	resendDivisor = 9
 )
@@ -77,7 +78,7 @@ func (l *Lease) ttlLocked(at time.Time) time.Duration {
 // allows.
 func (l *Lease) atMaxHoldLocked() bool {
 	until := l.holder.maxHoldEnd
-	return !until.IsZero() && !l.deadline.Before(until.Add(-Drift(l.Terms.TTL)))
+	return !until.IsZero() && !l.Terms.earliestExpiry(l.deadline).Before(until.Add(-Drift(l.Terms.TTL)))
 }
 
 // Renewed records the result of a renewal. Results may arrive late or out of
@@ -120,7 +121,7 @@ func (l *Lease) Confirm(sent Instant, ttl time.Duration) error {
 		l.confirmed = sent.Time
 		l.failures, l.failure = 0, nil
 	}
-	if d := sent.Time.Add(ttl - Drift(ttl)); d.After(l.deadline) {
+	if d := l.Terms.deadline(sent, ttl); d.After(l.deadline) {
 		l.deadline, l.suspended = d, sent.Suspended
 		l.schedule.Alarms.Put(&l.alarm, d)
 	}
@@ -139,7 +140,7 @@ func (l *Lease) scheduleNextRenewal(sent time.Time) {
 
 // renewalFailed schedules a retry. The delay grows exponentially, but shrinks
 // again near the deadline. Its cap lets a holder recover from an outage of a third
-// of the TTL before the last quarter, in which the lock command stops its job.
+// of the TTL before the last quarter, which may be its time to stop.
 func (l *Lease) renewalFailed(sent Instant, err error) {
 	l.mu.Lock()
 	defer l.unlock()
