@@ -111,7 +111,8 @@ func (c *caller) handOver(ctx context.Context, g history.Event, lk *lock.Lock, t
 
 	to := pick(c.dice, c.processes...)
 	e := history.Event{Worker: to.id, Name: name, Called: c.now(), TTL: ttl, Shared: g.Shared, Try: true}
-	resumed, err := to.locker(c.reads).With(lock.WithTTL(e.TTL)).Resume(context.Background(), ticket)
+	recipient := to.locker(c.reads).With(lock.WithTTL(e.TTL), lock.WithTimeToStop(c.timeToStop))
+	resumed, err := recipient.Resume(context.Background(), ticket)
 	c.record(c.later(g, history.Released, lk.Deadline(), err))
 	if err != nil {
 		c.failed(e, errors.Join(errHandover, err))

@@ -56,6 +56,7 @@ type group struct {
 	abandons            bool          // leaves its claims to expire
 	tries               float64       // the share of calls that do not wait
 	ttl                 time.Duration // of its claims or its variant; 0 for the Locker's
+	timeToStop          time.Duration // which its work needs after a loss; claims ignore it
 	patience            time.Duration // how long it waits
 	maxWait             bool          // it limits the wait with WithMaxWait, not with its context
 	short               history.Limit // if set, each call waits between a round trip and patience
@@ -231,6 +232,7 @@ func (g group) String() string {
 	add(g.short != "", "short limits")
 	add(g.tries > 0, fmt.Sprintf("%.0f%% try", 100*g.tries))
 	add(g.ttl > 0, fmt.Sprint("TTL ", g.ttl))
+	add(g.timeToStop > 0, fmt.Sprint("time to stop ", g.timeToStop))
 	return text
 }
 

@@ -100,6 +100,16 @@ func TestFlushAfterGrant(t *testing.T) {
 	}
 }
 
+// The first tenth of the seeds also runs with a holder that is slow to stop after an
+// outage. In other plans, few leases expire while another process waits.
+func TestSlowToStop(t *testing.T) {
+	for seed := *firstSeed; seed < *firstSeed+(*seeds+9)/10; seed++ {
+		p := newPlan(seed)
+		p.isolateSlowHolder(seed)
+		runSeed(t, seed, p)
+	}
+}
+
 // These seeds found faults that few others show. They mean something only while
 // newPlan draws the same values for them.
 func TestSeedsThatFoundFaults(t *testing.T) {

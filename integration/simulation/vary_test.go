@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -50,7 +51,21 @@ func (p *plan) vary(seed uint64) *plan {
 	if p.grace > 0 {
 		p.majority = pick(d, 0, 3)
 	}
+	if d.oneIn(3) {
+		p.addTimesToStop(d)
+	}
 	return p
+}
+
+// addTimesToStop gives most groups a time to stop, often the longest that is allowed.
+func (p *plan) addTimesToStop(d dice) {
+	for _, ph := range p.phases {
+		for i := range ph.groups {
+			g := &ph.groups[i]
+			longest := cmp.Or(g.ttl, p.ttls[g.process-1]) / 4
+			g.timeToStop = pick(d, 0, d.upTo(longest), longest, longest)
+		}
+	}
 }
 
 func (p *plan) supports(g *group, method string) bool {
@@ -99,6 +114,22 @@ func (p *plan) addShortLimits(limit history.Limit) {
 		g.short, g.maxWait, g.patience = limit, limit == history.ByMaxWait, 3*p.pace
 		ph.groups = append(ph.groups, g)
 	}
+}
+
+// isolateSlowHolder replaces the workload with one in which a process with long holds and
+// a time to stop cannot reach Redis, while a process without that option waits.
+func (p *plan) isolateSlowHolder(seed uint64) {
+	d, ttl := dice{rand.New(rand.NewPCG(seed, math.MaxUint64))}, p.ttls[0]
+	p.ttls, p.pace, p.faulty = []time.Duration{ttl, ttl}, ttl/4, true
+	holder := group{
+		process: 1, goroutines: 2, method: pick(d, "", doAll), reads: p.kind == readWrite && d.oneIn(2),
+		timeToStop: ttl / 4, patience: 10 * ttl, hold: 10 * ttl,
+	}
+	p.phases = []phase{{
+		lasts:  3 * ttl,
+		groups: []group{holder, {process: 2, goroutines: 1, patience: 10 * ttl, pause: ttl}},
+		faults: []fault{{kind: pick(d, silence, loss, outage), process: 1, after: 0.2, lasts: ttl/2 + d.upTo(2*ttl)}},
+	}}
 }
 
 // releaseInWindows replaces the workload with one in which every release meets a

@@ -92,7 +92,7 @@ type caller struct {
 func (c *caller) callOnce(ctx context.Context) {
 	c.spent.Add(callCost)
 	pr := c.processes[c.process-1]
-	locker := pr.locker(c.reads)
+	locker := pr.locker(c.reads).With(lock.WithTimeToStop(c.timeToStop))
 	e := history.Event{
 		Worker: pr.id, Name: name, Called: c.now(), TTL: cmp.Or(c.ttl, pr.ttl),
 		Shared: c.reads, Claim: c.claims, OwnToken: c.ownToken, Try: c.Float64() < c.tries,
@@ -142,10 +142,18 @@ func (c *caller) failed(e history.Event, err error) {
 	c.recordResult(result{call: history.Window{From: e.Called, To: e.At}, err: err})
 }
 
+// reliesUntil returns the deadline for the history, in which a hold includes its time to stop.
+func (c *caller) reliesUntil(deadline time.Time) time.Duration {
+	if c.claims {
+		return deadline.Sub(c.start)
+	}
+	return deadline.Sub(c.start) + c.timeToStop
+}
+
 // acquired records a grant, and returns its event.
 func (c *caller) acquired(e history.Event, fence lock.Fence, deadline time.Time) history.Event {
 	e.Kind, e.Grant, e.At = history.Acquired, int(c.id(&e)), c.now()
-	e.Fence, e.Deadline = int64(fence), deadline.Sub(c.start)
+	e.Fence, e.Deadline = int64(fence), c.reliesUntil(deadline)
 	if c.kind == counting { // without a fence, the permit is unknown
 		e.Name += fmt.Sprint(history.PermitSeparator, cmp.Or(e.Fence, -int64(e.Grant))%1000)
 	}
@@ -162,7 +170,7 @@ func (c *caller) locked(e history.Event, lk *lock.Lock) history.Event {
 // later returns a later event of the grant g.
 func (c *caller) later(g history.Event, kind history.Kind, deadline time.Time, err error) history.Event {
 	e := history.Event{
-		Kind: kind, Worker: g.Worker, Grant: g.Grant, Name: g.Name, At: c.now(), Deadline: deadline.Sub(c.start),
+		Kind: kind, Worker: g.Worker, Grant: g.Grant, Name: g.Name, At: c.now(), Deadline: c.reliesUntil(deadline),
 	}
 	if err != nil {
 		e.Outcome = err.Error()
@@ -170,13 +178,14 @@ func (c *caller) later(g history.Event, kind history.Kind, deadline time.Time, e
 	return e
 }
 
-// work returns when the hold is over, or when the lock's context held has ended.
+// work returns when the hold is over, or the time to stop after the lock's context held has ended.
 func (c *caller) work(ctx, held context.Context, hold time.Duration) {
 	if c.intoWindow {
 		hold = time.Until(testenv.NextFairnessWindow(time.Now().Add(100*ms))) + c.upTo(30*ms)
 	}
 	select {
 	case <-held.Done():
+		sleep(ctx, c.timeToStop)
 	case <-time.After(hold):
 	case <-ctx.Done():
 	}

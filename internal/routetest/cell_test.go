@@ -26,7 +26,7 @@ const routeSlack = 25 * time.Millisecond
 
 // leaseTerms must be equal on both sides for a local handoff.
 type leaseTerms struct {
-	ttl, grace                      time.Duration
+	ttl, grace, timeToStop          time.Duration
 	replicas, majority              int
 	fenced, clockFenced, noHandoffs bool
 	owner                           string
@@ -316,9 +316,9 @@ func (c *cell) checkGrant(ctx context.Context) {
 		c.locks = append(c.locks, lk)
 		info, err := c.rival.Inspect(t.Context(), name)
 		require.NoError(t, err)
-		left := time.Until(lk.Deadline())
+		left := time.Until(lk.Deadline()) + w.timeToStop
 		require.Greater(t, left, w.ttl*6/10, "a lease is renewed after a third of the TTL")
-		require.GreaterOrEqual(t, info.Remaining, left, "the key outlasts the deadline")
+		require.GreaterOrEqual(t, info.Remaining, left, "the key outlasts the deadline and the time to stop")
 		require.LessOrEqual(t, info.Remaining, w.ttl, "a crash blocks others for one TTL at most")
 		require.Equal(t, w.owner, info.Owner, "owner")
 		require.Equal(t, w.fenced, lk.Fence() > 0, "has a fence")
@@ -349,13 +349,18 @@ func (c *cell) checkLifetime(ctx context.Context) {
 		return
 	}
 	end := c.granted.Add(max(w.maxHold, w.ttl))
-	advanceTo(end.Add(-testenv.Drift(w.ttl) - routeSlack))
+	advanceTo(end.Add(-w.timeToStop - testenv.Drift(w.ttl) - routeSlack))
 	require.NoError(t, context.Cause(ctx), "lost before MaxHold")
 	c.checkExcluded()
-	advanceTo(end.Add(routeSlack))
+	advanceTo(end.Add(routeSlack - w.timeToStop))
 	for _, lk := range c.locks {
 		require.ErrorIs(t, context.Cause(lk.Context()), lock.ErrLost, "held beyond MaxHold")
 		require.ErrorContains(t, context.Cause(lk.Context()), "WithMaxHold")
+	}
+	if w.timeToStop > 0 {
+		advanceTo(c.locks[0].Deadline().Add(w.timeToStop))
+		c.checkExcluded()
+		advanceTo(end.Add(routeSlack))
 	}
 	c.checkFree() // although the section has not returned
 }

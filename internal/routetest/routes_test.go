@@ -75,6 +75,9 @@ var routeOptions = []routeOption{
 	{"Replicas", "replicas", func(a *actor) lock.Option {
 		return lock.WithReplicas(expect(&a.replicas, 1))
 	}},
+	{"TimeToStop", "timeToStop", func(a *actor) lock.Option {
+		return lock.WithTimeToStop(expect(&a.timeToStop, a.ttl/4))
+	}},
 	{"MaxHoldBelowTTL", "maxHold", func(a *actor) lock.Option {
 		return lock.WithMaxHold(expect(&a.maxHold, a.ttl/10))
 	}},
