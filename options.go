@@ -171,14 +171,16 @@ func WithTTL(d time.Duration) Option {
 // after its context is cancelled, unless the holder releases it first. Other
 // processes need not have the option. The default, zero, leaves a holder 1% of the TTL.
 //
-// The lease ends d earlier, while its key lasts as long as without the option.
-// The result is an ordinary loss, which matches [ErrLost]. The option does not help
-// if the process is paused, or if Redis loses the key and no [WithGracePeriod] covers that.
+// The lease ends d earlier, while its key lasts as long as without the option. The
+// result is an ordinary loss, which matches [ErrLost], so renewals do not resume if
+// Redis returns. The option does not help if the process is paused, if the key is
+// deleted, or if Redis loses the key and no [WithGracePeriod] covers that.
 //
 // d may be at most a quarter of the TTL, and of any grace period. Otherwise acquiring
-// fails at once, also on a variant that inherits d and has a shorter TTL. The longest
-// outage that a holder survives becomes shorter by d. To make up for that, add twice d
-// to the TTL and to any grace period: with 3 s to stop, a TTL of 30 s becomes 36 s.
+// fails at once, also if [Locker.With] shortens the TTL later.
+//
+// The longest outage that a holder survives becomes shorter by d. To make up for that, add
+// twice d to the TTL and to any grace period: with 3 s to stop, a TTL of 30 s becomes 36 s.
 //
 // The option applies to every kind of lock that is renewed, but claims ignore it.
 // If you nest locks, such as a semaphore inside a lock, set it on each Locker.
@@ -244,11 +246,10 @@ func WithMaxWait(d time.Duration) Option {
 // the lock was acquired. The lock is then lost, and its context is cancelled.
 // The default, zero, sets no limit.
 //
-// The first lease lasts for the TTL even if d is shorter. The limit does not
-// apply to [Lock.Extend].
+// A d below the TTL counts as the TTL. The limit does not apply to [Lock.Extend].
 //
 // To cancel the context some time before the next holder can start, set
-// [WithTimeToStop]. That time is part of d.
+// [WithTimeToStop]. The context then ends that much before the limit.
 func WithMaxHold(d time.Duration) Option {
 	return func(o *options) { o.maxHold = d }
 }
@@ -260,7 +261,7 @@ func WithMaxHold(d time.Duration) Option {
 // delay of their schedulers, and [WithRetryWindow]. With such a window, d counts
 // from the start of a Try call. The default is zero.
 //
-// A lock that is lost does not stay locked. So if Redis is unreachable until
+// A lock that is lost may not stay locked. So if Redis is unreachable until
 // the key expires, others can acquire the name before d has elapsed, and
 // the library logs a warning. A ticket from [Lock.Handover] does not carry d to
 // the recipient.

@@ -168,3 +168,19 @@ func TestTimeToStopDoesNotExplainMissingKey(t *testing.T) {
 		})
 	}
 }
+
+// Redis returns empty while the job is stopping, so only the release can store its minimum hold.
+func TestTimeToStopKeepsMinHoldThroughRestart(t *testing.T) {
+	for needs, kept := range map[time.Duration]bool{timeToStop - time.Millisecond: true, timeToStop: false} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			w.Replicate(t)
+			l := w.Locker(t, withTimeToStop, lock.WithGracePeriod(testenv.TTL), lock.WithMinHold(time.Hour))
+			w.Proxy.On(testenv.Renewals, redistest.ReplyError("LOADING"))
+			held := testenv.Acquire(t, l, "n")
+			w.Mini.FlushAll()
+			require.ErrorIs(t, held.Do((&slowStopper{needs: needs}).work), lock.ErrLost)
+			testenv.Settle(t, l)
+			require.Equal(t, kept, w.Mini.TTL("lock:n") > 59*time.Minute)
+		})
+	}
+}

@@ -15,7 +15,7 @@
 //	failover on a crash    the TTL, 10 s         LeaseDuration, 15 s  the session's TTL, 60 s
 //
 // Set [lock.WithTimeToStop] to the time that a leader needs to stop, so that it
-// does not overlap with its successor.
+// does not overlap with its successor. The default leaves it almost none.
 //
 // As with any lock, a process can be paused between checking its context and
 // acting. Where that matters, have the resource that the leader writes to check

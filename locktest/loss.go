@@ -63,6 +63,14 @@ var lossTests = []test{
 		require.ErrorIs(t, err, lock.ErrLost)
 		require.ErrorIs(t, err, own)
 	}},
+	{"the key outlasts the time to stop", func(t *testing.T, b *harness) {
+		l, n := b.locker(t, lock.WithMaxHold(ttl), lock.WithTimeToStop(ttl/4)), b.name()
+		lk := acquire(t, l, n)
+		next := acquire(t, b.locker(t), n)
+		require.GreaterOrEqual(t, time.Since(lk.Deadline()), ttl/4)
+		require.ErrorIs(t, lk.Release(testContext(t)), lock.ErrLost)
+		release(t, next)
+	}},
 	{"after a loss the next lock is renewed as usual", func(t *testing.T, b *harness) {
 		l, n := b.locker(t), b.name()
 		lk := acquire(t, l, n)

@@ -137,13 +137,14 @@ func (g *Grant) mayHaveExpiredLocked(suspended time.Duration) bool {
 	return time.Until(l.Terms.earliestExpiry(g.deadline)) <= suspended-l.suspended
 }
 
-// Restorable reports whether the holder released the grant and its key cannot
-// have expired yet. See driver.ReleaseRequest.Restore.
+// Restorable reports whether the key of an ended grant should still be the holder's: it was
+// neither found gone nor broken, and cannot have expired yet. That includes the time to
+// stop, so that a job that was stopped keeps its minimum hold. See driver.ReleaseRequest.Restore.
 func (g *Grant) Restorable() bool {
 	l, suspended := g.Lease, SuspendedAtMost()
 	l.mu.Lock()
 	defer l.unlock()
-	return g.ended == ErrReleased && !g.mayHaveExpiredLocked(suspended)
+	return g.ended != errGone && !errors.Is(g.ended, driver.ErrBroken) && !g.mayHaveExpiredLocked(suspended)
 }
 
 // Overran reports whether the holder released the grant, but the key may have
