@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/internal/coordinator"
+	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/sched"
 )
 
@@ -68,6 +69,59 @@ func releaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
 			forwarding.Wait() // it must not read ctx after the release has returned
 		}
 	}
+}
+
+// afterCancel is how long releaseDespiteCancel goes on after a cancellation. The call
+// must return within a second, which includes the transport's wait for a late reply.
+const afterCancel = 950 * time.Millisecond
+
+// releaseDespiteCancel runs a release that nothing retries in the background, and
+// repeats it if the cancellation of ctx interrupts it. It does so even if a command
+// was sent, because the reply that nobody reads may be a refusal, such as NOSCRIPT.
+//
+// Delaying the cancellation instead would exceed the time limit, because only a
+// deadline interrupts a command that is reading its reply in the calling goroutine.
+func releaseDespiteCancel(ctx context.Context, release func(context.Context) error) error {
+	if ctx.Err() != nil {
+		return releaseDetached(ctx, time.Now().Add(coordinator.RetryBudget), release)
+	}
+	if ctx.Done() == nil {
+		return release(ctx)
+	}
+	cancelled := make(chan time.Time, 1) // release may notice up to a second later
+	stop := context.AfterFunc(ctx, func() { cancelled <- time.Now() })
+	defer stop()
+	err := release(ctx)
+	if _, panicked := errwrap.Panicked(err); panicked || ctx.Err() == nil || !errors.Is(err, context.Canceled) {
+		return err
+	}
+	end := (<-cancelled).Add(afterCancel)
+	if deadline, ok := ctx.Deadline(); ok && deadline.Before(end) {
+		end = deadline
+	}
+	if !time.Now().Before(end) {
+		return err
+	}
+	again := releaseDetached(ctx, end, release)
+	if _, panicked := errwrap.Panicked(again); again != nil && !panicked && errors.Is(err, ErrUnknown) {
+		return err // the first attempt may have freed the lock, or may still do so
+	}
+	return again
+}
+
+// releaseDetached runs release until end, although ctx has ended. A failure reports
+// ctx's error, and not our own timeout.
+func releaseDetached(ctx context.Context, end time.Time, release func(context.Context) error) error {
+	budget, cancel := context.WithDeadline(context.WithoutCancel(ctx), end)
+	defer cancel()
+	err := release(budget)
+	if err == nil || errors.Is(err, ErrLost) {
+		return err
+	}
+	if e, ok := err.(*Error); ok { // which must stay the outermost error
+		return &Error{Op: e.Op, Name: e.Name, Err: errwrap.WithContext(ctx, errwrap.Background(e.Err))}
+	}
+	return errwrap.WithContext(ctx, errwrap.Background(err))
 }
 
 // lateRollback is how long a caller waits for a release after its acquisition has

@@ -3,7 +3,6 @@ package lock
 import (
 	"cmp"
 	"context"
-	"errors"
 	"time"
 
 	"github.com/lock/lock/internal/coordinator"
@@ -108,8 +107,11 @@ func (l *Locker) ExtendClaim(ctx context.Context, name, token string, ttl time.D
 }
 
 // ReleaseClaim frees name, and grants the lock to the next waiter. If token
-// does not hold name, the error matches [ErrLost]. Like [Lock.Release],
-// ReleaseClaim works even if ctx has ended. Unlike Release, it does not keep
+// does not hold name, the error matches [ErrLost].
+//
+// If ctx has already ended, or is cancelled during the call, ReleaseClaim still
+// tries for about a second. But a deadline that passes during the call stops it,
+// and name may then stay locked: unlike [Lock.Release], ReleaseClaim does not keep
 // retrying in the background after it has returned.
 //
 // The error matches [ErrUnknown] if any delete got no reply, even if a retry
@@ -129,10 +131,5 @@ func (l *Locker) ReleaseClaim(ctx context.Context, name, token string) error {
 	if err = cmp.Or(err, schema.CheckToken(token)); err != nil {
 		return opError("release", name, err)
 	}
-	budget, detached, cancel := releaseBudget(ctx)
-	defer cancel()
-	if err = c.release(budget); detached && err != nil && !errors.Is(err, ErrLost) {
-		err = errwrap.WithContext(ctx, errwrap.Background(err)) // ctx's error, not our own timeout
-	}
-	return opError("release", name, err)
+	return opError("release", name, releaseDespiteCancel(ctx, c.release))
 }

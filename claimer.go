@@ -356,8 +356,8 @@ func (c *claimer) release(ctx context.Context) error {
 	// A store that cannot transfer keys never claims with a UUID twice.
 	info, _ := schema.ParseValue(c.token)
 	r := driver.ReleaseRequest{Key: c.req.Key, Token: c.token, TTL: c.ttl, Reusable: c.moves || info.Foreign}
-	err := coordinator.Retry(ctx, func(unanswered int) error {
-		r.Unanswered = unanswered
+	err := coordinator.Retry(ctx, func(int) error {
+		r.Unanswered = c.unanswered // includes the deletes before a cancellation
 		_, err := c.store.Release(ctx, r)
 		return c.record(err)
 	})

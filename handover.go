@@ -129,15 +129,23 @@ func (l *Locker) discard(ctx context.Context, name, token string) error {
 // example because the ticket could not be delivered. Otherwise the name stays
 // locked until the ticket expires. The error matches [ErrLost] if the ticket
 // has expired or was already used.
+//
+// If ctx has already ended, or is cancelled during the call, ReleaseTicket still
+// tries for about a second. But a deadline that passes during the call stops it.
 func (l *Locker) ReleaseTicket(ctx context.Context, ticket string) error {
 	v := l.With(WithLinger(0), WithTimeToStop(0))
 	v.opts.fence = driver.FenceOff // during a slot migration, the counter may be on another node
-	lk, err := v.Resume(ctx, ticket)
-	if errors.Is(err, ErrBroken) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return lk.Release(ctx)
+	var lk *Lock
+	return releaseDespiteCancel(ctx, func(ctx context.Context) (err error) {
+		if lk == nil { // a ticket can be resumed only once
+			lk, err = v.Resume(ctx, ticket)
+		}
+		if errors.Is(err, ErrBroken) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		return lk.Release(ctx)
+	})
 }

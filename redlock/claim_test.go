@@ -224,3 +224,37 @@ func TestClaimExtendedTooLateReturnsNoStaleFence(t *testing.T) {
 		time.Sleep(10 * time.Second)
 	})
 }
+
+// A vote outlives its caller, but nothing repeats one that every node has refused.
+func TestCancelledReleaseClaimFreesAllNodes(t *testing.T) {
+	for _, outage := range []time.Duration{0, 100 * time.Millisecond} {
+		for at := time.Millisecond / 2; at < 100*time.Millisecond; at = at * 3 / 2 {
+			inVirtualTime(t, 3, func(t *testing.T, w *world) {
+				token, l := w.setToken(t, "", 0, 1, 2), w.locker(t)
+				for _, p := range w.proxies {
+					p.Latency(2 * time.Millisecond)
+					time.AfterFunc(outage, p.On(redistest.Arg(token), redistest.ReplyError(oom)).Off)
+				}
+				err := l.ReleaseClaim(testenv.CancelAfter(t, at, nil), "n", token)
+				settle(t, l)
+				require.Zero(t, w.nodesHolding("n"), "cancelled after %v, in an outage of %v", at, outage)
+				if err != nil {
+					require.ErrorIs(t, err, lock.ErrUnknown)
+				}
+			})
+		}
+	}
+}
+
+func TestCancelledClaimIsRolledBackOnAllNodes(t *testing.T) {
+	for at := time.Millisecond / 2; at < 16*time.Millisecond; at += 2 * time.Millisecond {
+		inVirtualTime(t, 3, func(t *testing.T, w *world) {
+			for _, p := range w.proxies {
+				p.Latency(2 * time.Millisecond)
+			}
+			_, err := w.locker(t).Claim(testenv.CancelAfter(t, at, nil), "n", "", time.Hour)
+			time.Sleep(time.Second)
+			require.Equal(t, err == nil, w.nodesHolding("n") > 0, "cancelled after %v: %v", at, err)
+		})
+	}
+}

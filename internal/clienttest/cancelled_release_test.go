@@ -1,0 +1,193 @@
+package clienttest_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/contexttest"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+)
+
+type releaseFunc func(*lock.Locker, context.Context) error
+
+// A holdFunc locks the name "n" for an hour, and returns the call that frees it.
+type holdFunc func(*testing.T, *lock.Locker) releaseFunc
+
+func holdClaim(t *testing.T, l *lock.Locker) releaseFunc {
+	testenv.Must(l.Claim(t.Context(), "n", "mine", time.Hour))
+	return func(l *lock.Locker, ctx context.Context) error { return l.ReleaseClaim(ctx, "n", "mine") }
+}
+
+func holdTicket(t *testing.T, l *lock.Locker) releaseFunc {
+	ticket := testenv.Must(testenv.Acquire(t, l.With(lock.WithTTL(time.Hour)), "n").Handover(t.Context()))
+	return func(l *lock.Locker, ctx context.Context) error { return l.ReleaseTicket(ctx, ticket) }
+}
+
+func holdBrokenTicket(t *testing.T, l *lock.Locker) releaseFunc {
+	release := holdTicket(t, l)
+	require.NoError(t, l.Break(t.Context(), "n", ""))
+	return release
+}
+
+func forClaimsAndTickets(t *testing.T, f func(*testing.T, holdFunc)) {
+	t.Run("claim", func(t *testing.T) { f(t, holdClaim) })
+	t.Run("ticket", func(t *testing.T) { f(t, holdTicket) })
+	t.Run("broken ticket", func(t *testing.T) { f(t, holdBrokenTicket) })
+}
+
+// inEachRoundTrip runs f with a time in each of a call's first round trips, which
+// include the handshake and the loading of scripts. A cancelled command still gets
+// its reply on the faster link, but not on the slower one.
+func inEachRoundTrip(t *testing.T, f func(t *testing.T, w *testenv.World, at time.Duration)) {
+	for _, roundTrip := range []time.Duration{2 * time.Millisecond, 60 * time.Millisecond} {
+		for at := roundTrip / 4; at < 9*roundTrip; at += roundTrip {
+			t.Run(at.String(), func(t *testing.T) {
+				testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+					w.Proxy.Latency(roundTrip)
+					f(t, w, at)
+				})
+			})
+		}
+	}
+}
+
+func TestCancelledReleaseFreesName(t *testing.T) {
+	forClaimsAndTickets(t, func(t *testing.T, hold holdFunc) {
+		inEachRoundTrip(t, func(t *testing.T, w *testenv.World, at time.Duration) {
+			release, l := hold(t, w.Direct(t)), w.Locker(t)
+			if err := release(l, testenv.CancelAfter(t, at, nil)); err != nil {
+				require.ErrorIs(t, err, lock.ErrUnknown)
+				require.ErrorIs(t, err, context.Canceled)
+				require.NotErrorIs(t, err, lock.ErrLost)
+			}
+			time.Sleep(time.Second) // an interrupted Resume is rolled back in the background
+			require.False(t, w.Mini.Exists("lock:n"))
+		})
+	})
+}
+
+func TestCancelledReleaseFreesNameOnRealServer(t *testing.T) {
+	forClaimsAndTickets(t, func(t *testing.T, hold holdFunc) {
+		server := redistest.Start(t, redistest.Redis7)
+		direct := server.Client(t)
+		release := hold(t, lock.New(direct))
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		l := lock.New(server.Client(t, func(o *redis.Options) {
+			o.ContextTimeoutEnabled = true
+			o.OnConnect = func(setup context.Context, _ *redis.Conn) error {
+				if ctx.Err() == nil {
+					cancel()
+					<-setup.Done() // the first command has been withdrawn
+				}
+				return nil
+			}
+		}))
+		require.NoError(t, release(l, ctx))
+		require.Error(t, ctx.Err())
+		require.Zero(t, testenv.Must(direct.Exists(t.Context(), "lock:n").Result()))
+	})
+}
+
+func TestCancelledReleaseWorksIfContextHasAlreadyEnded(t *testing.T) {
+	forClaimsAndTickets(t, func(t *testing.T, hold holdFunc) {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			for _, timeout := range []time.Duration{0, time.Hour} {
+				release, l := hold(t, w.Direct(t)), w.Locker(t)
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
+				cancel()
+				require.NoError(t, release(l, ctx))
+				require.False(t, w.Mini.Exists("lock:n"))
+				require.ErrorIs(t, release(l, ctx), lock.ErrLost)
+			}
+		})
+	})
+}
+
+func TestCancelledReleaseKeepsTimeLimits(t *testing.T) {
+	const ms = time.Millisecond
+	for name, tc := range map[string]struct{ cancel, deadline, limit time.Duration }{
+		"early cancellation":          {2 * ms, time.Hour, 1002 * ms},
+		"late cancellation":           {500 * ms, time.Hour, 1500 * ms},
+		"deadline":                    {time.Hour, 300 * ms, 320 * ms},
+		"deadline after cancellation": {2 * ms, 300 * ms, 320 * ms},
+	} {
+		t.Run(name, func(t *testing.T) {
+			forClaimsAndTickets(t, func(t *testing.T, hold holdFunc) {
+				for _, idle := range []time.Duration{0, time.Second} { // the command runs inline, or on a worker
+					testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+						l := w.Locker(t)
+						release := hold(t, l)
+						time.Sleep(idle)
+						defer w.Proxy.On(redistest.Cmd("EVAL", "EVALSHA"), redistest.HoldRequest()).Off()
+						ctx, cancel := context.WithTimeout(testenv.CancelAfter(t, tc.cancel, nil), tc.deadline)
+						defer cancel()
+						start := time.Now()
+						var err error
+						contexttest.Call(ctx, t, func(ctx context.Context) { err = release(l, ctx) })
+						require.LessOrEqual(t, time.Since(start), tc.limit)
+						require.ErrorIs(t, err, lock.ErrUnknown)
+						<-ctx.Done()
+						require.ErrorIs(t, err, ctx.Err())
+					})
+				}
+			})
+		})
+	}
+}
+
+func TestCancelledReleaseReportsCallersContext(t *testing.T) {
+	forClaimsAndTickets(t, func(t *testing.T, hold holdFunc) {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			release, ctx := hold(t, w.Direct(t)), testenv.CancelAfter(t, time.Millisecond, nil)
+			defer w.Proxy.On(redistest.Cmd("HELLO"), redistest.HoldRequest()).Off()
+			for _, when := range []string{"cancelled during the call", "cancelled before the call"} {
+				err := release(w.Locker(t), ctx)
+				require.IsType(t, &lock.Error{}, err, when)
+				require.ErrorIs(t, err, context.Canceled, when)
+				require.NotErrorIs(t, err, context.DeadlineExceeded, when)
+			}
+		})
+	})
+}
+
+func TestCancelledReleaseClaimReportsDeleteInDoubt(t *testing.T) {
+	for _, refused := range []bool{false, true} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			release, deletes := holdClaim(t, w.Direct(t)), redistest.Arg("mine")
+			defer w.Proxy.On(deletes, redistest.HoldRequest()).Times(1).Off()
+			if refused {
+				w.Proxy.On(deletes, redistest.ReplyError(testenv.OutOfMemory))
+			}
+			require.ErrorIs(t, release(w.Locker(t), testenv.CancelAfter(t, time.Millisecond, nil)), lock.ErrUnknown)
+			require.Equal(t, refused, w.Mini.Exists("lock:n"))
+		})
+	}
+}
+
+func TestCancelledClaimIsRolledBack(t *testing.T) {
+	for _, token := range []string{"", "mine"} {
+		for _, waits := range []bool{false, true} {
+			inEachRoundTrip(t, func(t *testing.T, w *testenv.World, at time.Duration) {
+				if waits {
+					lk := testenv.Acquire(t, w.Direct(t), "n")
+					time.AfterFunc(3*time.Second, func() { testenv.Release(t, lk) })
+					at += 3 * time.Second
+				}
+				_, err := w.Locker(t).Claim(testenv.CancelAfter(t, at, nil), "n", token, time.Hour)
+				time.Sleep(time.Second)
+				if token != "" && errors.Is(err, lock.ErrUnknown) { // only the caller may delete its token
+					_ = w.Direct(t).ReleaseClaim(t.Context(), "n", token)
+				}
+				require.Equal(t, err == nil, w.Mini.Exists("lock:n"), "Claim returned %v", err)
+			})
+		}
+	}
+}
