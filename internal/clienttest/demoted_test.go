@@ -134,3 +134,79 @@ func TestReleaseOnReplicaEndsInTime(t *testing.T) {
 		refused.Off()
 	})
 }
+
+// occupy takes n connections from rdb's pool, as the application's reads do. Before
+// each command, it returns one of them.
+func occupy(t *testing.T, rdb *redis.Client, n int) {
+	busy := make(chan *redis.Conn, n)
+	for range n {
+		conn := rdb.Conn()
+		require.NoError(t, conn.Ping(t.Context()).Err())
+		t.Cleanup(func() { _ = conn.Close() })
+		busy <- conn
+	}
+	close(busy)
+	rdb.AddHook(testenv.Hook(func(_ context.Context, _ redis.Cmder, send func() error) error {
+		if conn, ok := <-busy; ok {
+			assert.NoError(t, conn.Close())
+		}
+		return send()
+	}))
+}
+
+func TestTryLeavesFormerPrimaryBesideReads(t *testing.T) {
+	const reads = 8
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		occupy(t, w.Client, reads)
+		stale := w.Proxy.On(redistest.Any(), redistest.ReplyError(readOnly)).Times(reads)
+		require.NoError(t, w.Locker(t).TryDo(t.Context(), "n", noWork))
+		require.Equal(t, reads, stale.Hits())
+	})
+}
+
+func TestTryLeavesFormerPrimaryBesideReadsOnRealServer(t *testing.T) {
+	const reads = 8
+	old, next := redistest.Start(t, redistest.Redis7), redistest.Start(t, redistest.Redis7)
+	var address atomic.Pointer[redistest.Server]
+	address.Store(old)
+	moved := old.Client(t, func(o *redis.Options) {
+		o.Dialer = func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, address.Load().Addr())
+		}
+	})
+	var dials atomic.Int32
+	stuck := old.Client(t, func(o *redis.Options) {
+		o.OnConnect = func(context.Context, *redis.Conn) error {
+			dials.Add(1)
+			return nil
+		}
+	})
+	occupy(t, moved, reads)
+	occupy(t, stuck, reads)
+	// With a wrong password it never loads next's data, so it never replies LOADING.
+	admin := old.Client(t)
+	require.NoError(t, admin.ConfigSet(t.Context(), "masterauth", "wrong").Err())
+	host, port, _ := net.SplitHostPort(next.Addr())
+	require.NoError(t, admin.Do(t.Context(), "REPLICAOF", host, port).Err())
+	address.Store(next)
+
+	require.NoError(t, lock.New(moved).TryDo(t.Context(), "n", noWork))
+	require.ErrorContains(t, lock.New(stuck).TryDo(t.Context(), "n", noWork), "READONLY")
+	require.EqualValues(t, reads+1, dials.Load(), "one new connection shows that the address has not moved")
+}
+
+func TestResendsToReplicaAreBoundedBesideReads(t *testing.T) {
+	const reads, calls = 8, 10
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		occupy(t, w.Client, reads)
+		w.Proxy.Latency(2 * time.Millisecond)
+		refused := w.Proxy.On(redistest.Any(), redistest.ReplyError(readOnly))
+		l := w.Locker(t)
+		for range calls {
+			start := time.Now()
+			require.ErrorContains(t, l.TryDo(t.Context(), "n", noWork), "READONLY")
+			require.Less(t, time.Since(start), 50*time.Millisecond)
+		}
+		require.Equal(t, calls+reads, refused.Hits(), "only the first call resends")
+	})
+}

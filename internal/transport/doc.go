@@ -130,8 +130,8 @@
 //   - It closes a connection after a timeout or a READONLY reply.
 //   - By default, pipelines have their own pool, and fall back to the main pool.
 //   - A pool serves its waiters roughly in order, and prefers an idle connection.
-//   - PoolStats has current values of PendingRequests, IdleConns and Hits. On a
-//     cluster client, it may first load the slot map.
+//   - PoolStats has current values of PendingRequests, TotalConns, IdleConns and Hits.
+//     On a cluster client, it may first load the slot map.
 //   - A dial outlasts its command, and the handshake waits for the first use.
 //   - It discards an idle connection that the server has closed, but not on TLS.
 //   - A cluster client routes each command by its current slot map. ForEachMaster

@@ -69,13 +69,13 @@ func (b *budget) findsNewPrimary(ctx context.Context) bool {
 }
 
 // afterReadOnly reports whether to resend a command that got READONLY, because its
-// connection still leads to a former primary. All idle connections may do so.
-// go-redis closes each after that reply, so one resend for each of them, and one
-// more, is enough to reach a new connection. If even that leads to a replica, no
-// command is resent for a second.
+// connection still leads to a former primary. All open connections may do so, and
+// those that are busy with reads return to the pool. go-redis closes each after that
+// reply, so one resend for each of them, and one more, is enough to reach a new
+// connection. If even that leads to a replica, no command is resent for a second.
 func (r *Resender) afterReadOnly(c *Client, limit time.Duration) bool {
 	if r.began.IsZero() {
-		r.left = c.primary.pools[mainPool].idleConns() + c.primary.pools[pipelinePool].idleConns() + 1
+		r.left = c.primary.openConns() + 1
 		r.began = time.Now()
 	}
 	c.primary.mu.Lock()
