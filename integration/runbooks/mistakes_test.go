@@ -36,8 +36,14 @@ func TestSwitchoverRefusesSecondRun(t *testing.T) {
 	t.Parallel()
 	s := sentinelSite(t, redistest.Redis7)
 	settings := s.settings()
-	s.before("CLIENT PAUSE",
-		"REDIS_CLI= bash switchover.sh sentinel "+s.sentinels[1].Addr()+" "+redistest.SentinelName)
+	// With site.before, the whole second run would have to fit into the time limit of one command.
+	const hook = `timeout() {
+		[[ $* != *"CLIENT PAUSE"* ]] || BASH_ENV= bash switchover.sh sentinel %s %s
+		command timeout "$@"
+	}`
+	file := filepath.Join(t.TempDir(), "hook")
+	require.NoError(t, os.WriteFile(file, fmt.Appendf(nil, hook, s.sentinels[1].Addr(), redistest.SentinelName), 0o600))
+	s.env = []string{"BASH_ENV=" + file}
 	require.Contains(t, s.run(sentinel.command, switched), "not switched: another run is in progress")
 	s.awaitNewPrimary()
 	require.Equal(t, settings, s.settings())
