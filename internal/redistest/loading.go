@@ -90,7 +90,8 @@ func (s *Server) finishLoading() error {
 
 // dataFile returns the first file that the server loads when it starts.
 func (s *Server) dataFile() string {
-	if !strings.Contains(strings.Join(s.argv, " "), "--appendonly yes") {
+	conf, _ := os.ReadFile(filepath.Join(s.dir, confFile))
+	if !strings.Contains(string(conf)+strings.Join(s.argv, " "), "appendonly yes") {
 		return filepath.Join(s.dir, "dump.rdb")
 	}
 	dir := filepath.Join(s.dir, "appendonlydir")

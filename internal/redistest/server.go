@@ -105,7 +105,7 @@ func launch(kind Kind, dir string, args []string) (s *Server, err error) {
 func (s *Server) configure(conf string, args []string) error {
 	s.argv = []string{
 		s.Kind.binary(), conf, "--bind", "127.0.0.1", "--dir", s.dir,
-		"--save", "", "--appendonly", "no", "--repl-diskless-sync-delay", "0",
+		"--save", "", "--repl-diskless-sync-delay", "0",
 	}
 	flags := []string{"--port"}
 	node := slices.Contains(args, "--cluster-enabled")
