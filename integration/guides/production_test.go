@@ -41,7 +41,7 @@ var strictEdits = map[string]*strings.Replacer{
 }
 
 // sectionSource is a value of the type section in testdata/production.go.
-const sectionSource = `%q: {commands: %q, unit: %q, connect: func(addrs []string, p *process) error {
+const sectionSource = `%q: {commands: %q, connect: func(addrs []string, p *process) error {
 %s
 %s
 p.client, p.basic, p.jobs, p.short = rdb, locker, jobs, []*lock.Locker{requests, uploads, read, write}
@@ -70,12 +70,14 @@ func TestProductionSettings(t *testing.T) {
 		require.Contains(t, strictEdits, title)
 		client := testAddresses.Replace(code[0])
 		require.NotEqual(t, code[0], client, "%s does not address the test's servers", title)
-		unit := strings.Join(captures(unitBlocks, section), "")
-		fmt.Fprintf(&sections, sectionSource, title, commands, unit, client, strictEdits[title].Replace(strict[0]))
+		fmt.Fprintf(&sections, sectionSource, title, commands, client, strictEdits[title].Replace(strict[0]))
 	}
 	m := newModule(t, "production.go", "restart.go", "settings.go", "sites.go")
 	m.write(block{productionPage, "var page = map[string]section{\n" + sections.String() + "}"}.source(t, 0))
-	out, err := m.goCommand("test", "-v", "-parallel=16", fmt.Sprint("-failover=", *failover)).CombinedOutput()
+	units := captures(unitBlocks, readFiles(t, ".md")["docs/operations.md"])
+	require.Len(t, units, 1)
+	m.write("unit_test.go", fmt.Sprintf("package guides\nconst systemdUnit = %q\n", units[0]))
+	out, err := m.goCommand("test", "-v", "-parallel=20", fmt.Sprint("-failover=", *failover)).CombinedOutput()
 	t.Logf("%s", out)
 	require.NoError(t, err)
 	require.NotContains(t, string(out), "--- SKIP")

@@ -93,14 +93,14 @@ func killPrimary(sh *shop) {
 
 // restartPrimarySlowly lets the primary load its data until the job has outlived its lease.
 func restartPrimarySlowly(sh *shop) {
-	const setting = "master-reboot-down-after-period"
-	ms := find(sh.t, productionPage, setting+` (\d+)\n`)
-	for _, sentinel := range sh.sentinels {
-		sh.do(sentinel, "SENTINEL", "SET", redistest.SentinelName, setting, ms)
-	}
 	began, job := time.Now(), sh.job.Load()
+	if sh.sentinels != nil { // package guides checks that the manual's start delay outlasts this failover
+		killPrimary(sh)
+	}
 	finish := sh.servers[0].RestartSlowly(sh.t)
-	sh.checkFailover("primary restarted", began)
+	if sh.sentinels == nil {
+		sh.checkFailover("primary restarted", began)
+	}
 	select {
 	case <-job.Context().Done():
 	case <-time.After(time.Until(began.Add(longPeriod))):

@@ -1,7 +1,7 @@
 package guides
 
 // This file checks what docs/production.md says about its code.
-// TestProductionSettings generates the variable page from it.
+// TestProductionSettings generates the variable page from it, and systemdUnit from docs/operations.md.
 
 import (
 	"context"
@@ -24,7 +24,6 @@ var failover = flag.Bool("failover", false, "also run the steps that wait for wh
 // section is the code under one heading of the page.
 type section struct {
 	commands string                                 // for redis-cli
-	unit     string                                 // for systemd
 	connect  func(addrs []string, p *process) error // nil if there is no Go code
 }
 
@@ -72,13 +71,15 @@ func TestSections(t *testing.T) {
 	if *failover {
 		t.Run("A managed endpoint moves", moveEndpoint)
 		t.Run("One server restarts slowly", restartOnlyServerSlowly)
-		t.Run("Sentinel's primary restarts slowly", restartPrimarySlowly("Sentinel"))
+		t.Run("A delayed start with a long load", restartPrimarySlowly("Sentinel"))
 		t.Run("A cluster's primary restarts slowly", restartPrimarySlowly("Cluster"))
 		t.Run("Keys expire in a failover", expireKeysInFailover(true))
 		t.Run("Keys expire in a failover with the default backlog", expireKeysInFailover(false))
-		t.Run("A load ends in a failover", endLoadInFailover(true))
-		t.Run("A load ends in a failover without the supervisor's wait", endLoadInFailover(false))
-		t.Run("Sentinel's primary restarts beside its only replica", restartOneOfTwoServers)
+		t.Run("Sentinel's primary crashes", crashPrimary)
+		t.Run("Two servers restart in turn", restartInTurn)
+		t.Run("A crash without the append-only file", crashWithoutFile)
+		t.Run("A delayed start without the append-only file", delayStartWithoutFile)
+		t.Run("A delayed start beside the only replica", restartOneOfTwoServers)
 		t.Run("One of two servers stays down", loseOneOfTwoServers)
 	}
 	for title := range sites {
@@ -162,6 +163,7 @@ func (r *trial) firstUse() {
 }
 
 func (r *trial) restart() {
+	r.saveSettings()
 	basic, strict := r.holdBoth()
 	r.primary.Restart(r.t)
 	require.ErrorIs(r.t, r.rival.impatient().Do(r.t.Context(), freeName, succeed), lock.ErrGracePeriod)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -27,6 +28,7 @@ const (
 func restartOnlyServerSlowly(t *testing.T) {
 	t.Parallel()
 	r := newTrial(t, "One server")
+	r.saveSettings()
 	basic, strict := r.holdBoth()
 	finish := r.primary.RestartSlowly(t)
 	require.ErrorContains(t, r.rival.basic.TryDo(t.Context(), freeName, succeed), "LOADING")
@@ -37,6 +39,7 @@ func restartOnlyServerSlowly(t *testing.T) {
 	require.NoError(t, r.rival.short[0].Do(t.Context(), requestName, succeed))
 }
 
+// A replica takes over. Under Sentinel, that needs the delayed start of docs/operations.md.
 func restartPrimarySlowly(title string) func(*testing.T) {
 	return func(t *testing.T) {
 		t.Parallel()
@@ -46,13 +49,19 @@ func restartPrimarySlowly(title string) func(*testing.T) {
 		defer application.client.Close()
 		increment := func() bool { return application.client.Incr(ctx, tag+"counter").Err() == nil }
 		held := r.holdInEveryPhase()
-		if r.beforeRestart != nil {
-			r.beforeRestart()
+		delayed := r.sentinels != nil
+		if delayed {
+			leaveOneCandidate(t, r.sentinels)
 		}
 		require.True(t, increment())
 
 		began := time.Now()
-		finish := r.primary.RestartSlowly(t)
+		var finish func()
+		if delayed {
+			r.primary.Kill()
+		} else {
+			finish = r.primary.RestartSlowly(t)
+		}
 		var calls sync.WaitGroup
 		var basic, strict, own time.Duration // until each kind of call succeeds
 		measure := func(took *time.Duration, call func() bool) {
@@ -64,7 +73,12 @@ func restartPrimarySlowly(title string) func(*testing.T) {
 		measure(&basic, func() bool { return r.rival.basic.Do(ctx, tag+freeName, succeed) == nil })
 		measure(&strict, func() bool { return r.rival.short[0].Do(ctx, requestName, succeed) == nil })
 		measure(&own, increment)
-		failover := r.awaitPromotion().Sub(began)
+		var failover time.Duration
+		measure(&failover, r.promoted())
+		if delayed {
+			runExecStartPre(t)
+			finish = r.primary.RestartSlowly(t)
+		}
 		calls.Wait()
 		t.Logf("the failover took %v; calls resumed after %v (basic), %v (strict) and %v (the application's own)",
 			failover, basic, strict, own)
@@ -96,13 +110,20 @@ func (r *trial) holdInEveryPhase() (held []*lock.Lock) {
 	return held
 }
 
-// awaitPromotion returns when the replica became the primary, and any Sentinels said so.
-func (r *trial) awaitPromotion() time.Time {
-	r.awaitInfo(r.replica, "replication", "role:master")
+// promoted returns a check of whether the replica is the primary, and any Sentinels report that.
+func (r *trial) promoted() func() bool {
+	wants := map[*redis.Client]string{r.replica.Client(r.t): "role:master"}
 	for _, sentinel := range r.sentinels {
-		r.awaitInfo(sentinel, "sentinel", r.replica.Addr())
+		wants[sentinel.Client(r.t)] = r.replica.Addr()
 	}
-	return time.Now()
+	return func() bool {
+		for admin, want := range wants {
+			if !strings.Contains(admin.Info(r.t.Context()).Val(), want) {
+				return false
+			}
+		}
+		return true
+	}
 }
 
 // awaitInfo waits until a section of a server's INFO contains want.

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
 )
 
 // expireKeysInFailover kills a primary that also has the short-lived keys of a rate limiter.
@@ -62,62 +63,144 @@ func (r *trial) write(n int, prefix string, ttl time.Duration) {
 	require.EqualValues(r.t, 2, replicas.Val())
 }
 
-// endLoadInFailover restarts Sentinel's primary, and ends its load at the worst moment:
-// as soon as it can after the replica's promotion.
-func endLoadInFailover(withSetting bool) func(*testing.T) {
-	return func(t *testing.T) {
-		t.Parallel()
-		r, ctx := newTrial(t, "Sentinel"), t.Context()
-		r.beforeRestart()
-		r.primary.Kill()
-
-		var acknowledged []string
-		var writer sync.WaitGroup
-		writing, stop := context.WithCancel(ctx)
-		defer writer.Wait()
-		defer stop()
-		writer.Go(func() {
-			for i, tick := 0, time.Tick(10*time.Millisecond); writing.Err() == nil; i++ {
-				if r.holder.client.SAdd(ctx, "orders", i).Err() == nil {
-					acknowledged = append(acknowledged, fmt.Sprint(i))
-				}
-				<-tick
-			}
-		})
-
-		if withSetting {
-			runExecStartPre(t, page["Sentinel"].unit)
+// saveSettings ends the page's procedure for the append-only file, so that a restart keeps it on.
+func (r *trial) saveSettings() {
+	for _, server := range r.servers {
+		if server != r.primary { // its first copy starts another rewrite
+			r.awaitInfo(server, "replication", "master_link_status:up")
 		}
-		finish := r.primary.RestartSlowly(t)
-		r.awaitInfo(r.replica, "replication", "role:master")
-		finish()
-		r.awaitInfo(r.primary, "replication", "role:slave")
-		stop()
-		writer.Wait()
-
-		stored, err := r.replica.Client(t).SMembersMap(ctx, "orders").Result()
-		require.NoError(t, err)
-		require.NotEmpty(t, stored)
-		lost := 0
-		for _, order := range acknowledged {
-			if _, ok := stored[order]; !ok {
-				lost++
-			}
-		}
-		t.Logf("%d of %d acknowledged writes are lost", lost, len(acknowledged))
-		require.Equal(t, withSetting, lost == 0, "whether all writes were kept")
+		r.awaitInfo(server, "persistence", "aof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0")
+		r.awaitInfo(server, "persistence", "aof_last_bgrewrite_status:ok")
+		enter(r.t, server, "CONFIG REWRITE")
 	}
 }
 
-// runExecStartPre runs the commands that systemd would run before it starts a unit's service.
-func runExecStartPre(t *testing.T, unit string) {
-	for _, line := range regexp.MustCompile(`(?m)^ExecStartPre=\+?(.+)$`).FindAllStringSubmatch(unit, -1) {
+// newCrashTrial returns a Sentinel site whose primary has a snapshot from before the test's writes.
+func newCrashTrial(t *testing.T, withFile bool) *trial {
+	r := newTrial(t, "Sentinel")
+	leaveOneCandidate(t, r.sentinels)
+	if !withFile {
+		r.configure(t, "CONFIG SET appendonly no")
+	}
+	r.saveSettings()
+	enter(t, r.primary, "SAVE")
+	return r
+}
+
+const (
+	writesBeforeCrash = 100
+	orderPrefix       = "order:"
+)
+
+// lostWrites kills the primary, and keeps writing while restart brings it back. It returns the
+// number of acknowledged writes that are missing on successor, which must end up as the primary.
+func (r *trial) lostWrites(successor *redistest.Server, restart func()) int {
+	t, ctx := r.t, r.t.Context()
+	// Any failover can lose a write that is on its way to the replicas, so none is at the crash.
+	r.write(writesBeforeCrash, orderPrefix, 0)
+	var acknowledged []string
+	for i := range writesBeforeCrash {
+		acknowledged = append(acknowledged, fmt.Sprint(orderPrefix, i))
+	}
+	r.primary.Kill()
+
+	var writer sync.WaitGroup
+	writing, stop := context.WithCancel(ctx)
+	defer writer.Wait()
+	defer stop()
+	writer.Go(func() {
+		for i, tick := writesBeforeCrash, time.Tick(10*time.Millisecond); writing.Err() == nil; i++ {
+			if key := fmt.Sprint(orderPrefix, i); r.holder.client.Set(ctx, key, 1, 0).Err() == nil {
+				acknowledged = append(acknowledged, key)
+			}
+			<-tick
+		}
+	})
+	restart()
+	for _, server := range []*redistest.Server{r.primary, r.replica} {
+		if server != successor {
+			r.awaitInfo(server, "replication", "master_link_status:up")
+		}
+	}
+	r.awaitInfo(r.sentinels[0], "sentinel", "status=ok,address="+successor.Addr())
+	r.awaitWrites(successor)
+	stop()
+	writer.Wait()
+
+	stored, err := successor.Client(t).Exists(ctx, acknowledged...).Result()
+	require.NoError(t, err)
+	lost := len(acknowledged) - int(stored)
+	t.Logf("%d of %d acknowledged writes are lost", lost, len(acknowledged))
+	return lost
+}
+
+// awaitWrites waits until a server has stored 100 more keys.
+func (r *trial) awaitWrites(server *redistest.Server) {
+	admin := server.Client(r.t)
+	before, err := admin.DBSize(r.t.Context()).Result()
+	require.NoError(r.t, err)
+	r.await("further writes", func() bool { return admin.DBSize(r.t.Context()).Val() >= before+100 })
+}
+
+// crashPrimary lets the primary load for longer than down-after-milliseconds, but within what the TTL covers.
+func crashPrimary(t *testing.T) {
+	t.Parallel()
+	const loadTime = 8 * time.Second
+	r := newCrashTrial(t, true)
+	basic, strict := r.holdBoth()
+	require.Zero(t, r.lostWrites(r.primary, func() {
+		finish := r.primary.RestartSlowly(t)
+		time.Sleep(loadTime)
+		finish()
+	}))
+	r.requireKept(basic)
+	r.requireKept(strict)
+}
+
+// restartInTurn restarts the only replica soon after the primary, whether or not it has synchronized.
+func restartInTurn(t *testing.T) {
+	t.Parallel()
+	r := newCrashTrial(t, true)
+	held := r.acquire(r.holder.basic, basicName)
+	require.Zero(t, r.lostWrites(r.primary, func() {
+		r.third.Kill()
+		r.primary.Restart(t)
+		r.awaitWrites(r.primary)
+		r.replica.Restart(t)
+	}))
+	r.requireKept(held)
+}
+
+func crashWithoutFile(t *testing.T) {
+	t.Parallel()
+	r := newCrashTrial(t, false)
+	held := r.acquire(r.holder.basic, basicName)
+	require.Equal(t, writesBeforeCrash, r.lostWrites(r.primary, func() { r.primary.Restart(t) }))
+	require.Zero(t, r.replica.Client(t).Exists(t.Context(), orderPrefix+"0").Val(), "the replica copies the loss")
+	require.NoError(t, r.rival.basic.TryDo(t.Context(), basicName, succeed), "a second holder is admitted")
+	r.requireLost(held)
+}
+
+func delayStartWithoutFile(t *testing.T) {
+	t.Parallel()
+	r := newCrashTrial(t, false)
+	held := r.acquire(r.holder.basic, basicName)
+	require.Zero(t, r.lostWrites(r.replica, func() {
+		runExecStartPre(t)
+		r.primary.Restart(t)
+	}))
+	r.requireKept(held)
+}
+
+// runExecStartPre runs the commands that systemd would run before it starts Redis.
+func runExecStartPre(t *testing.T) {
+	for _, line := range regexp.MustCompile(`(?m)^ExecStartPre=\+?(.+)$`).FindAllStringSubmatch(systemdUnit, -1) {
 		words := strings.Fields(line[1])
 		require.NoError(t, exec.CommandContext(t.Context(), words[0], words[1:]...).Run())
 	}
 }
 
-// restartOneOfTwoServers checks the price of the wait under WithReplicas. The page says to count
+// restartOneOfTwoServers checks the price of a delayed start under WithReplicas. The manual says to count
 // an outage of 20 s, and so to choose a TTL of a minute.
 func restartOneOfTwoServers(t *testing.T) {
 	t.Parallel()
@@ -132,7 +215,7 @@ func restartOneOfTwoServers(t *testing.T) {
 
 	began := time.Now()
 	r.primary.Kill()
-	runExecStartPre(t, page["Sentinel"].unit)
+	runExecStartPre(t)
 	r.primary.Restart(t)
 	require.NoError(t, r.acquire(l, freeName).Release(t.Context()))
 	t.Logf("locking resumed after %v", time.Since(began))

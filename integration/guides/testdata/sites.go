@@ -31,8 +31,6 @@ type site struct {
 	failPrimary func() // silences its machine, after which replica takes over
 	moveAddress func() // leads new connections to replica; only for a managed primary
 	addReplica  func() // attaches one to the new primary, if there is no third server
-
-	beforeRestart func() // waits until a restart of primary would be noticed latest; may be nil
 }
 
 // sites are keyed by the headings of the page.
@@ -44,8 +42,7 @@ var sites = map[string]func(*testing.T) site{
 }
 
 func oneServer(t *testing.T) site {
-	// At a restart, redistest's own flag would override the configuration file.
-	server := redistest.Start(t, redistest.Redis7, "--appendonly", "yes")
+	server := redistest.Start(t, redistest.Redis7)
 	return site{addrs: []string{server.Addr()}, primary: server, servers: []*redistest.Server{server}}
 }
 
@@ -89,10 +86,6 @@ func sentinel(t *testing.T) site {
 		failPrimary: func() {
 			primary.Silence(t)
 			s.All[1].Silence(t) // it shares the machine
-		},
-		beforeRestart: func() {
-			leaveOneCandidate(t, s.All)
-			s.AwaitInfo(t)
 		},
 	}
 }
