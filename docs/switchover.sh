@@ -192,9 +192,10 @@ failover_has_ended() {
 }
 
 switch_with_sentinel() {
-  local reply
+  local each reply
   leader=$1 name=$2
   find_monitored_servers
+  for each in $sentinels; do require_distinct_servers "$each"; done
   require_sync
   require_masterauth
   require_replicaof
@@ -230,9 +231,10 @@ switch_with_sentinel() {
   ok server "$primary" CONFIG REWRITE || say "warning: add replicaof to the configuration file of $primary"
 }
 
-# find_monitored_servers sets $primary, $replicas and $sentinels.
+# find_monitored_servers sets $primary, $replicas and $sentinels. It also sets
+# $attached to the replicas' addresses as the primary reports them.
 find_monitored_servers() {
-  local state attached
+  local state
   state=$(sentinel "$leader" MASTER "$name") || give_up "cannot query $leader about $name"
   [[ $(value flags <<<"$state") == master ]] || give_up "$name has the flags $(value flags <<<"$state")"
   primary=$(sentinel "$leader" GET-MASTER-ADDR-BY-NAME "$name" | paste -sd :) || give_up "cannot query $leader"
@@ -242,6 +244,34 @@ find_monitored_servers() {
   replicas=$(sentinel "$leader" REPLICAS "$name" | addresses) || give_up "cannot query $leader"
   (($(wc -w <<<"$replicas") >= $(wc -w <<<"$attached"))) || give_up "$leader has not found all replicas yet"
   sentinels="$leader $(sentinel "$leader" SENTINELS "$name" | addresses)" || give_up "cannot query $leader"
+}
+
+# require_distinct_servers SENTINEL
+# If a server with two addresses is promoted, any Sentinel that lists both makes
+# it a replica of itself. The servers are asked first, because Sentinel's run ID
+# is empty for a new entry, and can be outdated after a restart.
+require_distinct_servers() {
+  local entries address listed_id id
+  local -A seen=()
+  entries=$({ sentinel "$1" MASTER "$name" && sentinel "$1" REPLICAS "$name"; } | run_ids) ||
+    give_up "cannot query the Sentinel $1"
+  # A Sentinel that lists host names will soon also list each address in $attached.
+  if grep -qE '^[^:]*[[:alpha:]][^:]*:[0-9]+ ' <<<"$entries"; then entries+=$'\n'$attached; fi
+  while read -r address listed_id; do
+    id=$(server "$address" INFO server </dev/null 2>/dev/null | field run_id)
+    id=${id:-$listed_id}
+    [[ $id ]] || continue
+    [[ ${seen[$id]:-$address} == "$address" ]] ||
+      give_up "the Sentinel $1 lists one server as both ${seen[$id]} and $address;" \
+        "set replica-announce-ip and reset the Sentinels, as in \"A server with two addresses\" in operations.md"
+    seen[$id]=$address
+  done <<<"$entries"
+}
+
+# run_ids prints the address of each of Sentinel's entries, and its run ID unless it is down.
+run_ids() {
+  awk 'NR % 2 { name = $0; next } { entry[name] = $0 }
+    name == "flags" { print entry["ip"] ":" entry["port"], (/s_down/ ? "" : entry["runid"]) }'
 }
 
 change_settings() {
