@@ -210,3 +210,26 @@ func TestResendsToReplicaAreBoundedBesideReads(t *testing.T) {
 		require.Equal(t, calls+reads, refused.Hits(), "only the first call resends")
 	})
 }
+
+// With a round trip of 100 ms, ten resends take a second.
+func TestResendsForBusyConnectionsEndAfterSecond(t *testing.T) {
+	for _, c := range []struct {
+		idle, busy int
+		succeeds   bool
+	}{{0, 9, true}, {0, 11, false}, {15, 0, true}} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			warm(t, w, c.idle)
+			occupy(t, w.Client, c.busy)
+			w.Proxy.Latency(100 * time.Millisecond)
+			w.Proxy.On(redistest.Any(), redistest.ReplyError(readOnly)).Times(c.idle + c.busy)
+			start, l := time.Now(), w.Locker(t)
+			err := l.TryDo(t.Context(), "n", noWork)
+			if c.succeeds {
+				require.NoError(t, err, c)
+				return
+			}
+			require.ErrorContains(t, err, "READONLY")
+			require.Equal(t, 1100*time.Millisecond, time.Since(start))
+		})
+	}
+}

@@ -15,6 +15,7 @@ import (
 // resent. Use one Resender for each command. The zero value is ready to use.
 type Resender struct {
 	left  int       // how many more resends may follow a READONLY reply
+	busy  int       // how many of those were allowed for connections in use
 	began time.Time // when it first tried to reach a new primary, or zero
 
 	rebatched bool // it has resent the command after a failed batch, which it does only once
@@ -73,15 +74,20 @@ func (b *budget) findsNewPrimary(ctx context.Context) bool {
 // those that are busy with reads return to the pool. go-redis closes each after that
 // reply, so one resend for each of them, and one more, is enough to reach a new
 // connection. If even that leads to a replica, no command is resent for a second.
+//
+// Busy connections count only for a second. A resend may open a new connection instead
+// of reaching one of them, so with a large pool, a call would be slow to fail on a replica.
 func (r *Resender) afterReadOnly(c *Client, limit time.Duration) bool {
 	if r.began.IsZero() {
-		r.left = c.primary.openConns() + 1
+		idle := c.primary.pools[mainPool].idleConns() + c.primary.pools[pipelinePool].idleConns()
+		r.busy = max(c.primary.openConns()-idle, 0)
+		r.left = idle + r.busy + 1
 		r.began = time.Now()
 	}
 	c.primary.mu.Lock()
 	defer c.primary.mu.Unlock()
 	r.left--
-	if r.left < 0 {
+	if r.left < 0 || (r.left < r.busy && time.Since(r.began) >= sched.Timeout) {
 		c.primary.searched = time.Now()
 	}
 	return time.Since(c.primary.searched) >= sched.Timeout && time.Since(r.began) < cmp.Or(limit, noLimit)
