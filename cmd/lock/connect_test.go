@@ -187,33 +187,33 @@ func TestRunSurvivesSilentMachine(t *testing.T) {
 	}
 }
 
-// The TTL is that of docs/command.md. The jobs cover a whole renewal cycle, and the
-// Sentinels notice the restart as late as they can.
+// The TTL is that of docs/command.md. The jobs cover a whole renewal cycle.
 func TestRunSurvivesSlowRestartUnderSentinel(t *testing.T) {
+	const loadTime = 12 * time.Second
 	s := newUnconnectedShell(t)
 	sentinels := redistest.StartSentinels(t, 3)
-	for i, sentinel := range sentinels.All {
+	for _, sentinel := range sentinels.All {
 		require.NoError(t, sentinel.Client(t).Do(t.Context(), "SENTINEL", "SET", redistest.SentinelName,
-			"down-after-milliseconds", 5000, "master-reboot-down-after-period", 2000,
-			"quorum", 2+2*i).Err()) // one candidate, so no split vote
+			"down-after-milliseconds", 5000).Err())
 	}
-	sentinels.AwaitInfo(t)
-	time.Sleep(5 * time.Second) // so that an INFO is due just after the last job has started
 	var jobs []*session
 	for i, tick := 0, time.Tick(time.Second); i < 14; i++ {
 		jobs = append(jobs, s.start(fmt.Sprintf(`lock -u %s?master_name=main run --ttl 45s j%d sh -c 'read line'`,
 			sentinels.Sentinel.Addr(), i)))
 		<-tick
 	}
-	sentinels.AwaitInfo(t)
-	primary, began := sentinels.Primary(t), time.Now()
+	primary := sentinels.Primary(t)
+	rdb := primary.Client(t)
+	allHeld := func() bool { return len(rdb.Keys(t.Context(), "*lock:j*").Val()) == len(jobs) }
+	require.Eventually(t, allHeld, time.Minute, 10*time.Millisecond)
+	require.NoError(t, rdb.Save(t.Context()).Err()) // keeps the keys, as the append-only file would
+	began := time.Now()
 	finish := primary.RestartSlowly(t)
-	sentinels.AwaitFailover(t, primary)
-	t.Log("the failover took", time.Since(began))
+	time.Sleep(time.Until(began.Add(loadTime)))
+	finish()
 	time.Sleep(time.Until(began.Add(20 * time.Second))) // the oldest lease would be in its last quarter
 	for _, job := range jobs {
 		job.press("\n")
 		job.exits(0)
 	}
-	finish()
 }

@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -173,23 +172,6 @@ func (s *Sentinel) Failover(tb testing.TB) {
 	if err := s.awaitNewPrimary(ctx, old); err != nil {
 		tb.Fatal("redistest: failover:", err)
 	}
-}
-
-// AwaitInfo returns just after the sentinel has read the primary's INFO. It does so
-// every ten seconds, and only then notices a restart.
-func (s *Sentinel) AwaitInfo(tb testing.TB) {
-	tb.Helper()
-	client := s.Sentinel.Client(tb)
-	await(tb, func(ctx context.Context) error {
-		state := redis.NewMapStringStringCmd(ctx, "SENTINEL", "MASTER", SentinelName)
-		if err := client.Process(ctx, state); err != nil {
-			return err
-		}
-		if age, err := strconv.Atoi(state.Val()["info-refresh"]); err != nil || age > 200 {
-			return fmt.Errorf("the sentinel's last INFO is %q ms old", state.Val()["info-refresh"])
-		}
-		return nil
-	})
 }
 
 // AwaitFailover waits until the sentinel has replaced old, a primary that the
