@@ -44,7 +44,7 @@ func TestMoveAppliesEachIDOnce(t *testing.T) {
 	require.Empty(t, outcome)
 	require.Equal(t, "applied", testenv.Must(move(ctx, "lost reply", "alice", "bob", 10)))
 
-	require.Positive(t, direct.TTL(ctx, "{bank}:outcome:lost reply").Val())
+	require.Equal(t, idLifetime, direct.TTL(ctx, "{bank}:outcome:lost reply").Val().Round(time.Hour))
 
 	// Someone else changes a key just before the write.
 	for id, key := range map[string]string{"x": "{bank}:outcome:x", "y": balance("alice"), "z": balance("bob")} {
@@ -95,12 +95,23 @@ func TestAwaitReplicasCoversRepeat(t *testing.T) {
 	require.NoError(t, primary.Client(t).Set(ctx, "outcome", "applied", time.Hour).Err())
 	require.NoError(t, primary.Client(t).Watch(ctx, func(tx *redis.Tx) error {
 		require.EqualValues(t, 1, tx.Wait(ctx, 1, 50*time.Millisecond).Val(), "although the replica lacks it")
-		require.ErrorContains(t, awaitReplicas(ctx, tx, "outcome", 1), "only 0 of 1")
+		require.ErrorContains(t, awaitReplicas(ctx, tx, "outcome", 1, time.Hour), "only 0 of 1")
 		replica.Resume()
-		confirmed := func() bool { return awaitReplicas(ctx, tx, "outcome", 1) == nil }
+		confirmed := func() bool { return awaitReplicas(ctx, tx, "outcome", 1, time.Hour) == nil }
 		require.Eventually(t, confirmed, time.Minute, time.Millisecond)
 		return nil
 	}, "outcome"))
+}
+
+func TestAwaitReplicasKeepsLifetimeOfID(t *testing.T) {
+	const key = "outcome:kept"
+	ctx := t.Context()
+	for _, lifetime := range []time.Duration{time.Hour, 30 * 24 * time.Hour} {
+		require.NoError(t, rdb.Set(ctx, key, "applied", lifetime).Err())
+		await := func(tx *redis.Tx) error { return awaitReplicas(ctx, tx, key, 0, lifetime) }
+		require.NoError(t, rdb.Watch(ctx, await, key))
+		require.Equal(t, lifetime, rdb.TTL(ctx, key).Val().Round(time.Hour))
+	}
 }
 
 // Redis stops replying just after it has stored the value. The result must be nil, or
