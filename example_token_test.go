@@ -68,8 +68,9 @@ func (s *tokenStore) access(ctx context.Context, tenant string) (string, error) 
 // process that outlasts the Timeout loses the reply. At shutdown, wait for access to return.
 //
 // If a refresh fails, the next call sends the same token again. That succeeds if the
-// provider has not used the token, or allows reuse for a short time. Otherwise the new
-// token is lost anyway, so have the tenant authorize again, and overwrite the key.
+// provider has not used the token. Do not count on a provider's short window for reuse,
+// because a reply that hangs can outlast it. After invalid_grant, delete the key if it still
+// has that token, or every call sends it again. Then have the tenant authorize again.
 //
 // Use the basic Locker. A strict one would need a grace period as long as the TTL, and
 // would then refresh no token for three minutes after each restart or failover.

@@ -269,6 +269,10 @@ func WithMaxHold(d time.Duration) Option {
 // In a time zone with daylight saving time, a day can have 23 hours, so give a
 // daily job a shorter hold than that.
 //
+// A hold outlives a deployment, and silently skips the runs of a more frequent schedule.
+// So once every process has a new schedule, run "lock break NAME" with your prefix, while
+// the job is not running.
+//
 // [Locker.Once] and [Locker.TryOnce] ignore this option.
 func WithMinHold(d time.Duration) Option {
 	return func(o *options) { o.minHold = d }

@@ -22,7 +22,7 @@ const resizeLasts = 24 * time.Hour
 // Resize changes the number of permits of a name, which may be in use. key is
 // the result of [lock.Locker.Key]. For one day, n overrides the value that
 // processes passed to New. So call Resize first, then deploy the new n within a
-// day.
+// day. If you use [Place] as an index, follow the order that it describes instead.
 //
 // Shrinking evicts no holder. New holders are admitted once enough permits have
 // been released. If Redis loses data, it can forget the call, so repeat it then.

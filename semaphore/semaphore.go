@@ -116,6 +116,10 @@ func checkPermits(n int) error {
 // that number until the lease ends. The number is encoded in the fence, so
 // Place returns -1 unless the Locker uses [lock.WithFencing] or
 // [lock.WithClockFencing].
+//
+// If the number is an index into a list, every process needs the longer list before
+// the semaphore grows. To go from three permits to four, call [Resize] with 3, deploy
+// the new list and n = 4 within a day, and then call Resize with 4.
 func Place(lk *lock.Lock) int {
 	if lk.Fence() == 0 {
 		return -1
