@@ -180,7 +180,9 @@ func (t *tracker) slack(e lock.Event) (fraction float64, ok bool) {
 	return e.Left.Seconds() / e.TTL.Seconds(), true
 }
 
-// oldest returns the ages of every group.
+// oldest returns, for each group, how long its oldest wait and its oldest hold have lasted.
+// It leaves out long-lived locks and overdue holds, and removes the waits and holds that
+// have ended without an event.
 func (t *tracker) oldest() map[string]ages {
 	now := time.Now()
 	all := map[string]ages{t.defaultGroup(): {}}

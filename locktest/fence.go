@@ -23,7 +23,7 @@ var fenceTests = []test{
 			lk := acquire(t, x, n)
 			rise(lk.Fence())
 			release(t, lk)
-			lk = acquire(t, y, n) // is not renewed
+			lk = acquire(t, y, n) // y's WithMaxHold prevents renewals, so this lease expires
 			rise(lk.Fence())
 			requireEnd(t, lk.Context())
 			require.ErrorIs(t, lk.Release(testContext(t)), lock.ErrLost)

@@ -139,9 +139,10 @@ func (v *vote) stageLocked() stage {
 	}
 }
 
-// mayHaveHolder reports whether a vote that has no node looks split, but replies that
-// are due may reveal a holder. Otherwise contenders for the node that the holder lacks
-// would keep each other voting instead of queueing.
+// mayHaveHolder reports whether a vote that has won no node should wait for more replies:
+// so far no token has a majority, but the pending replies of healthy nodes could show one.
+// If a holder lacks one node, contenders take that node in turn. Without this wait, they
+// would mistake each other's keys for a split vote, and vote again instead of queueing.
 func (v *vote) mayHaveHolder() bool {
 	if !v.req.wantHolder || v.yes != 0 || !v.split() {
 		return false
