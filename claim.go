@@ -37,7 +37,7 @@ type Claim struct {
 // ttl must be between 10 ms and ten years, and no longer than the grace period
 // if there is one. For a longer claim, use a variant with WithGracePeriod(0) and
 // WithMajority(0), whose claims are not protected if Redis loses its data.
-// [WithMaxHold] does not apply. [WithTTL] only limits how long the name stays
+// [WithMaxHold] does not apply. [WithTTL] limits how long the name stays
 // blocked if the caller dies while waiting.
 //
 // A token of your own has up to 256 bytes. It must not be "-", and must not

@@ -161,7 +161,8 @@ type Option func(*options)
 // milliseconds.
 //
 // Prefer a second or more, because a busy process can delay a renewal by many
-// 10 ms time slices.
+// 10 ms time slices. The TTL must cover several round trips, even on a Locker that
+// makes only claims.
 func WithTTL(d time.Duration) Option {
 	return func(o *options) { o.wantTTL = d }
 }
@@ -305,7 +306,10 @@ func WithMinHold(d time.Duration) Option {
 //
 //   - The job survives an outage that ends before the key expires, as after
 //     [Lock.Extend]. After that, it survives only the outages that the TTL covers.
-//     [WithMaxHold] still applies.
+//     [WithMaxHold] still applies, but the name can then stay locked until the key
+//     expires or the minimum hold ends.
+//   - If Redis loses the key and the holder cannot reach it, the job can overlap with
+//     the next holder until the key would have expired.
 //   - With [WithGracePeriod], [WithReplicas] or [WithMajority], the job does not get
 //     that extra time, so it survives only the outages that the TTL covers.
 //   - If the holder crashes at once, or a failover loses its release, the name is

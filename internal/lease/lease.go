@@ -367,7 +367,8 @@ func (l *Lease) LatestExpiry() time.Time {
 //
 // So the longer key can remain on a Redlock node that was down. It normally blocks nobody,
 // because it does not outlast the minimum hold or the done mark. A failed run of TryOnce leaves
-// no mark, but the other nodes can then still grant the lock.
+// no mark, but the other nodes can then still grant the lock. Until that key expires, waiters
+// can be slower, and the name does not tolerate the loss of another node.
 func (l *Lease) MaxRemaining() time.Duration {
 	l.mu.Lock()
 	defer l.unlock()
