@@ -59,7 +59,7 @@ func (c *cell) runScheduled(mix optionMix, once bool) {
 	}
 	job := func(ctx context.Context) error {
 		lk, _ := lock.FromContext(ctx)
-		require.WithinDuration(t, began.Add(lease-testenv.Drift(lease)), lk.Deadline(), routeSlack)
+		require.WithinDuration(t, began.Add(lease-testenv.Drift(lease)-a.timeToStop), lk.Deadline(), routeSlack)
 		requireKeyEnds(began.Add(key))
 		advanceTo(began.Add(5 * time.Second))
 		require.True(t, lk.Valid())

@@ -19,6 +19,7 @@ func everyFunction(ctx context.Context, l *lock.Locker, lk *lock.Lock, m *lockte
 	lock.WithMaxHold(30)             // want `has no unit`
 	lock.WithMaxWait(30)             // want `has no unit`
 	lock.WithRetryWindow(30)         // want `has no unit`
+	lock.WithTimeToStop(30)          // want `has no unit`
 	l.Once(ctx, "n", 30, nil)        // want `has no unit`
 	l.TryOnce(ctx, "n", 30, nil)     // want `has no unit`
 	l.Claim(ctx, "n", "t", 30)       // want `has no unit`
