@@ -233,3 +233,22 @@ func TestResendsForBusyConnectionsEndAfterSecond(t *testing.T) {
 		})
 	}
 }
+
+// The call must report the replica's refusal, and not that it ran out of time.
+func TestResendsForBusyConnectionsLeaveHalfOfDeadline(t *testing.T) {
+	for busy, succeeds := range map[int]bool{4: true, 6: false, 15: false} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			occupy(t, w.Client, busy)
+			w.Proxy.Latency(10 * time.Millisecond)
+			w.Proxy.On(redistest.Any(), redistest.ReplyError(readOnly)).Times(busy)
+			ctx, cancel := context.WithTimeout(t.Context(), 105*time.Millisecond)
+			defer cancel()
+			if err := w.Locker(t).TryDo(ctx, "n", noWork); succeeds {
+				require.NoError(t, err)
+			} else {
+				require.ErrorContains(t, err, "READONLY")
+				require.NoError(t, ctx.Err())
+			}
+		})
+	}
+}

@@ -33,7 +33,7 @@ func (r *Resender) Again(ctx context.Context, c *Client, err error, limit time.D
 		r.rebatched = true
 		return true
 	case !c.IsCluster():
-		return HasCode(err, "READONLY") && r.afterReadOnly(c, limit)
+		return HasCode(err, "READONLY") && r.afterReadOnly(ctx, c, limit)
 	case !r.began.IsZero() || ctx.Err() != nil:
 		return false
 	}
@@ -75,19 +75,24 @@ func (b *budget) findsNewPrimary(ctx context.Context) bool {
 // reply, so one resend for each of them, and one more, is enough to reach a new
 // connection. If even that leads to a replica, no command is resent for a second.
 //
-// Busy connections count only for a second. A resend may open a new connection instead
-// of reaching one of them, so with a large pool, a call would be slow to fail on a replica.
-func (r *Resender) afterReadOnly(c *Client, limit time.Duration) bool {
+// Busy connections count only for a second, and for half of the caller's time. A resend
+// may open a new connection instead of reaching one of them. So on a replica, a call would
+// otherwise be slow to fail, or report a timeout in place of the refusal.
+func (r *Resender) afterReadOnly(ctx context.Context, c *Client, limit time.Duration) bool {
 	if r.began.IsZero() {
 		idle := c.primary.pools[mainPool].idleConns() + c.primary.pools[pipelinePool].idleConns()
 		r.busy = max(c.primary.openConns()-idle, 0)
 		r.left = idle + r.busy + 1
 		r.began = time.Now()
 	}
+	busyLimit := sched.Timeout
+	if deadline, ok := ctx.Deadline(); ok {
+		busyLimit = min(busyLimit, deadline.Sub(r.began)/2)
+	}
 	c.primary.mu.Lock()
 	defer c.primary.mu.Unlock()
 	r.left--
-	if r.left < 0 || (r.left < r.busy && time.Since(r.began) >= sched.Timeout) {
+	if r.left < 0 || (r.left < r.busy && time.Since(r.began) >= busyLimit) {
 		c.primary.searched = time.Now()
 	}
 	return time.Since(c.primary.searched) >= sched.Timeout && time.Since(r.began) < cmp.Or(limit, noLimit)
