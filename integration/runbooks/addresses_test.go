@@ -16,7 +16,7 @@ import (
 const (
 	twoAddresses = "lists one server as both"
 
-	// hostName resolves to 127.0.0.1 on every machine. localhost may resolve to ::1, where no server listens.
+	// hostName needs no DNS: glibc reads it as 127.0.0.1. localhost may resolve to ::1, where no server listens.
 	hostName = "0x7f.0.0.1"
 )
 
