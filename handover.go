@@ -132,7 +132,8 @@ func (l *Locker) discard(ctx context.Context, name, token string) error {
 //
 // If ctx has already ended, or is cancelled during the call, ReleaseTicket still
 // tries for about a second. But a deadline that passes during the call stops it.
-// After [ErrUnknown], the lock may or may not be free, and it is safe to call again.
+// After [ErrUnknown], the lock may stay held until it expires, even if a further call
+// returns ErrLost.
 func (l *Locker) ReleaseTicket(ctx context.Context, ticket string) error {
 	v := l.With(WithLinger(0), WithTimeToStop(0))
 	v.opts.fence = driver.FenceOff // during a slot migration, the counter may be on another node

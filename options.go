@@ -172,13 +172,13 @@ func WithTTL(d time.Duration) Option {
 // after its context is cancelled, unless the holder releases it first. Other
 // processes need not have the option. The default, zero, leaves a holder 1% of the TTL.
 //
-// The lease ends d earlier, while its key lasts as long as without the option. The
-// result is an ordinary loss, which matches [ErrLost], so renewals do not resume if
-// Redis returns. The option does not help if the process is paused, if the key is
-// deleted, or if Redis loses the key and no [WithGracePeriod] covers that.
+// The holder loses the lock d earlier than without the option, but its key stays in
+// Redis just as long. This is an ordinary loss, which matches [ErrLost], so renewals do
+// not resume if Redis returns. The option does not help if the process is paused, after
+// [Locker.BreakNow], or if Redis loses the key and no [WithGracePeriod] covers that.
 //
 // d may be at most a quarter of the TTL, and of any grace period. Otherwise acquiring
-// fails at once, also if [Locker.With] shortens the TTL later.
+// fails at once. That includes a variant from [Locker.With] that has a shorter TTL.
 //
 // The longest outage that a holder survives becomes shorter by d. To make up for that, add
 // twice d to the TTL and to any grace period: with 3 s to stop, a TTL of 30 s becomes 36 s.
@@ -262,7 +262,7 @@ func WithMaxHold(d time.Duration) Option {
 // delay of their schedulers, and [WithRetryWindow]. With such a window, d counts
 // from the start of a Try call. The default is zero.
 //
-// A lock that is lost may not stay locked. So if Redis is unreachable until
+// A lock that is lost might not stay locked. So if Redis is unreachable until
 // the key expires, others can acquire the name before d has elapsed, and
 // the library logs a warning. A ticket from [Lock.Handover] does not carry d to
 // the recipient.
@@ -270,8 +270,8 @@ func WithMaxHold(d time.Duration) Option {
 // In a time zone with daylight saving time, a day can have 23 hours, so give a
 // daily job a shorter hold than that.
 //
-// A hold outlives a deployment, and silently skips the runs of a more frequent schedule.
-// So once every process has a new schedule, run "lock break NAME" with your prefix, while
+// If you make a schedule more frequent, the last hold still skips its runs silently.
+// So once every process has the new schedule, run "lock break NAME" with your prefix, while
 // the job is not running.
 //
 // [Locker.Once] and [Locker.TryOnce] ignore this option.
@@ -308,7 +308,7 @@ func WithMinHold(d time.Duration) Option {
 //     [Lock.Extend]. After that, it survives only the outages that the TTL covers.
 //     [WithMaxHold] still applies, but the name can then stay locked until the key
 //     expires or the minimum hold ends.
-//   - If Redis loses the key and the holder cannot reach it, the job can overlap with
+//   - If Redis loses the key and the holder cannot reach Redis, the job can overlap with
 //     the next holder until the key would have expired.
 //   - With [WithGracePeriod], [WithReplicas] or [WithMajority], the job does not get
 //     that extra time, so it survives only the outages that the TTL covers.
