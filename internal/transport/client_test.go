@@ -17,6 +17,7 @@ import (
 
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -171,6 +172,25 @@ func TestProcessReportsNotSent(t *testing.T) {
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 			require.ErrorContains(t, err, "not sent to Redis in time")
 			require.ErrorContains(t, get(context.Background(), c), "not sent to Redis within 1s")
+		})
+	}
+}
+
+// A renewal has no limit of its own, so its error names the time that it has waited.
+func TestPipelineReportsTimeoutOfClient(t *testing.T) {
+	for sent, want := range map[bool]string{false: "not sent to Redis within 2s", true: "no reply within 2s"} {
+		synctest.Test(t, func(t *testing.T) {
+			rdb := redistest.ProxyMini(t, redistest.Mini(t)).Client(t)
+			require.NoError(t, rdb.Ping(t.Context()).Err())
+			rdb.AddHook(testenv.Hook(func(_ context.Context, _ redis.Cmder, send func() error) error {
+				if sent {
+					_ = send()
+				}
+				time.Sleep(2 * time.Second)
+				return context.DeadlineExceeded // as from a Dialer with a Timeout
+			}))
+			errs := transport.New(rdb).Pipeline(t.Context(), []*transport.Message{message(t.Context(), "get", "k")})
+			require.EqualError(t, errs[0], want)
 		})
 	}
 }
