@@ -69,8 +69,9 @@ func (s *tokenStore) access(ctx context.Context, tenant string) (string, error) 
 //
 // If a refresh fails, the next call sends the same token again. That succeeds if the
 // provider has not used the token. Do not count on a provider's short window for reuse,
-// because a reply that hangs can outlast it. After invalid_grant, delete the key if it still
-// has that token, or every call sends it again. Then have the tenant authorize again.
+// because a reply that hangs can outlast it. After invalid_grant, every call would send
+// the revoked token again, so delete the key unless it already has a newer token. Then
+// have the tenant authorize again.
 //
 // Use the basic Locker. A strict one would need a grace period as long as the TTL, and
 // would then refresh no token for three minutes after each restart or failover.

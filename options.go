@@ -170,7 +170,8 @@ func WithTTL(d time.Duration) Option {
 // WithTimeToStop gives a holder d to stop its work. If renewals fail, or if
 // [WithMaxHold] or [Locker.Break] ends the lock, nobody else is granted it for d
 // after its context is cancelled, unless the holder releases it first. Other
-// processes need not have the option. The default, zero, leaves a holder 1% of the TTL.
+// processes need not have the option. The default is zero, which leaves a holder only
+// the allowance for clock drift, 1% of the TTL.
 //
 // The holder loses the lock d earlier than without the option, but its key stays in
 // Redis just as long. This is an ordinary loss, which matches [ErrLost], so renewals do
@@ -270,9 +271,9 @@ func WithMaxHold(d time.Duration) Option {
 // In a time zone with daylight saving time, a day can have 23 hours, so give a
 // daily job a shorter hold than that.
 //
-// If you make a schedule more frequent, the last hold still skips its runs silently.
-// So once every process has the new schedule, run "lock break NAME" with your prefix, while
-// the job is not running.
+// If you make a schedule more frequent, the new runs are silently skipped until the hold
+// of the last old run ends. So once every process has the new schedule, run
+// "lock break NAME" with your prefix, while the job is not running.
 //
 // [Locker.Once] and [Locker.TryOnce] ignore this option.
 func WithMinHold(d time.Duration) Option {
@@ -308,8 +309,8 @@ func WithMinHold(d time.Duration) Option {
 //     [Lock.Extend]. After that, it survives only the outages that the TTL covers.
 //     [WithMaxHold] still applies, but the name can then stay locked until the key
 //     expires or the minimum hold ends.
-//   - If Redis loses the key and the holder cannot reach Redis, the job can overlap with
-//     the next holder until the key would have expired.
+//   - If Redis loses the key of a basic Locker and the holder cannot reach Redis, the job
+//     can overlap with the next holder until the key would have expired.
 //   - With [WithGracePeriod], [WithReplicas] or [WithMajority], the job does not get
 //     that extra time, so it survives only the outages that the TTL covers.
 //   - If the holder crashes at once, or a failover loses its release, the name is
