@@ -71,9 +71,10 @@ func releaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
-// afterCancel is how long releaseDespiteCancel goes on after a cancellation. The call
-// must return within a second, which includes the transport's wait for a late reply.
-const afterCancel = 950 * time.Millisecond
+// despiteCancel is how long after its start releaseDespiteCancel ignores a cancellation. A
+// cancelled call must return within a second, which includes the transport's wait for a late
+// reply. Counting from the cancellation would need a watcher on the context of every call.
+const despiteCancel = 950 * time.Millisecond
 
 // releaseDespiteCancel runs a release that nothing retries in the background, and
 // repeats it if the cancellation of ctx interrupts it. It does so even if a command
@@ -82,20 +83,15 @@ const afterCancel = 950 * time.Millisecond
 // Delaying the cancellation instead would exceed the time limit, because only a
 // deadline interrupts a command that is reading its reply in the calling goroutine.
 func releaseDespiteCancel(ctx context.Context, release func(context.Context) error) error {
+	began := time.Now()
 	if ctx.Err() != nil {
-		return releaseDetached(ctx, time.Now().Add(coordinator.RetryBudget), release)
+		return releaseDetached(ctx, began.Add(coordinator.RetryBudget), release)
 	}
-	if ctx.Done() == nil {
-		return release(ctx)
-	}
-	cancelled := make(chan time.Time, 1) // release may notice up to a second later
-	stop := context.AfterFunc(ctx, func() { cancelled <- time.Now() })
-	defer stop()
 	err := release(ctx)
 	if _, panicked := errwrap.Panicked(err); panicked || ctx.Err() == nil || !errors.Is(err, context.Canceled) {
 		return err
 	}
-	end := (<-cancelled).Add(afterCancel)
+	end := began.Add(despiteCancel)
 	if deadline, ok := ctx.Deadline(); ok && deadline.Before(end) {
 		end = deadline
 	}

@@ -110,8 +110,8 @@ func (l *Locker) ExtendClaim(ctx context.Context, name, token string, ttl time.D
 // does not hold name, the error matches [ErrLost].
 //
 // If ctx has already ended, or is cancelled during the call, ReleaseClaim still
-// tries for about a second. But a deadline that passes during the call stops it,
-// and name may then stay locked: unlike [Lock.Release], ReleaseClaim does not keep
+// tries for about a second in all. But a deadline that passes during the call stops
+// it, and name may then stay locked: unlike [Lock.Release], ReleaseClaim does not keep
 // retrying in the background after it has returned.
 //
 // The error matches [ErrUnknown] if any delete got no reply, even if a retry

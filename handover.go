@@ -131,7 +131,7 @@ func (l *Locker) discard(ctx context.Context, name, token string) error {
 // has expired or was already used.
 //
 // If ctx has already ended, or is cancelled during the call, ReleaseTicket still
-// tries for about a second. But a deadline that passes during the call stops it.
+// tries for about a second in all. But a deadline that passes during the call stops it.
 // After [ErrUnknown], the lock may stay held until it expires, even if a further call
 // returns ErrLost.
 func (l *Locker) ReleaseTicket(ctx context.Context, ticket string) error {

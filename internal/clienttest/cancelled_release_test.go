@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -13,6 +14,7 @@ import (
 	"github.com/lock/lock/internal/contexttest"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/locktest"
 )
 
 type releaseFunc func(*lock.Locker, context.Context) error
@@ -111,6 +113,23 @@ func TestCancelledReleaseWorksIfContextHasAlreadyEnded(t *testing.T) {
 	})
 }
 
+// The connection's handshake ends just before or after the call has used up its time.
+func TestCancelledReleaseTriesForAboutSecond(t *testing.T) {
+	const ms = time.Millisecond
+	forClaimsAndTickets(t, func(t *testing.T, hold holdFunc) {
+		for connected, freed := range map[time.Duration]bool{940 * ms: true, 960 * ms: false} {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				release := hold(t, w.Direct(t))
+				time.AfterFunc(connected, w.Proxy.On(redistest.Cmd("HELLO"), redistest.HoldRequest()).Off)
+				err := release(w.Locker(t), testenv.CancelAfter(t, 500*ms, nil))
+				time.Sleep(time.Second)
+				require.Equal(t, freed, err == nil, "the call returned %v", err)
+				require.Equal(t, !freed, w.Mini.Exists("lock:n"))
+			})
+		}
+	})
+}
+
 func TestCancelledReleaseKeepsTimeLimits(t *testing.T) {
 	const ms = time.Millisecond
 	for name, tc := range map[string]struct{ cancel, deadline, limit time.Duration }{
@@ -141,6 +160,29 @@ func TestCancelledReleaseKeepsTimeLimits(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A frameworkContext does not reveal where its Done channel comes from, so package
+// context needs a goroutine to watch it.
+type frameworkContext struct{ context.Context }
+
+func (frameworkContext) Value(any) any { return nil }
+
+// The store replies at once, so the call usually returns before another goroutine has started.
+func TestReleaseLeavesNoReaderOfCallersContext(t *testing.T) {
+	forClaimsAndTickets(t, func(t *testing.T, hold holdFunc) {
+		synctest.Test(t, func(t *testing.T) {
+			l := lock.NewWithStore(locktest.New(t))
+			for range 50 {
+				release := hold(t, l)
+				contexttest.Call(frameworkContext{t.Context()}, t, func(ctx context.Context) {
+					require.NoError(t, release(l, ctx))
+				})
+				testenv.Settle(t, l)
+				synctest.Wait()
+			}
+		})
+	})
 }
 
 func TestCancelledReleaseReportsCallersContext(t *testing.T) {
