@@ -263,7 +263,8 @@ require_distinct_servers() {
     [[ $id ]] || continue
     [[ ${seen[$id]:-$address} == "$address" ]] ||
       give_up "the Sentinel $1 lists one server as both ${seen[$id]} and $address;" \
-        "set replica-announce-ip and reset the Sentinels, as in \"A server with two addresses\" in operations.md"
+        "reset the Sentinels as in \"A server with two addresses\" in operations.md," \
+        "after setting replica-announce-ip if they use host names"
     seen[$id]=$address
   done <<<"$entries"
 }
