@@ -76,48 +76,83 @@ func releaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
 // reply. Counting from the cancellation would need a watcher on the context of every call.
 const despiteCancel = 950 * time.Millisecond
 
-// releaseDespiteCancel runs a release that nothing retries in the background, and
-// repeats it if the cancellation of ctx interrupts it. It does so even if a command
-// was sent, because the reply that nobody reads may be a refusal, such as NOSCRIPT.
-//
-// Delaying the cancellation instead would exceed the time limit, because only a
-// deadline interrupts a command that is reading its reply in the calling goroutine.
+// releaseDespiteCancel runs a release that nothing retries in the background, and delays
+// a cancellation of ctx. Repeating an interrupted release instead could end a newer claim
+// with the same token. A failure reports ctx's error, and not our own timeout.
 func releaseDespiteCancel(ctx context.Context, release func(context.Context) error) error {
-	began := time.Now()
-	if ctx.Err() != nil {
-		return releaseDetached(ctx, began.Add(coordinator.RetryBudget), release)
-	}
-	err := release(ctx)
-	if _, panicked := errwrap.Panicked(err); panicked || ctx.Err() == nil || !errors.Is(err, context.Canceled) {
-		return err
-	}
-	end := began.Add(despiteCancel)
-	if deadline, ok := ctx.Deadline(); ok && deadline.Before(end) {
-		end = deadline
-	}
-	if !time.Now().Before(end) {
-		return err
-	}
-	again := releaseDetached(ctx, end, release)
-	if _, panicked := errwrap.Panicked(again); again != nil && !panicked && errors.Is(err, ErrUnknown) {
-		return err // the first attempt may have freed the lock, or may still do so
-	}
-	return again
-}
-
-// releaseDetached runs release until end, although ctx has ended. A failure reports
-// ctx's error, and not our own timeout.
-func releaseDetached(ctx context.Context, end time.Time, release func(context.Context) error) error {
-	budget, cancel := context.WithDeadline(context.WithoutCancel(ctx), end)
+	budget, detached, cancel := releaseBudget(ctx)
 	defer cancel()
+	if !detached && ctx.Done() != nil {
+		delayed := delayCancel(ctx)
+		defer delayed.stop()
+		budget = delayed
+	}
 	err := release(budget)
-	if err == nil || errors.Is(err, ErrLost) {
+	if err != nil && sched.Expired(ctx) {
+		sched.Sleep(ctx, lateRollback) // the budget's timer can fire before ctx has its cause
+	}
+	if err == nil || errors.Is(err, ErrLost) || ctx.Err() == nil {
 		return err
 	}
 	if e, ok := err.(*Error); ok { // which must stay the outermost error
-		return &Error{Op: e.Op, Name: e.Name, Err: errwrap.WithContext(ctx, errwrap.Background(e.Err))}
+		return &Error{Op: e.Op, Name: e.Name, Err: errwrap.InPlaceOfOwn(ctx, e.Err)}
 	}
-	return errwrap.WithContext(ctx, errwrap.Background(err))
+	return errwrap.InPlaceOfOwn(ctx, err)
+}
+
+// delayedCancel has the values and the deadline of the caller's context, but passes its
+// cancellation on only at end.
+type delayedCancel struct {
+	context.Context
+	caller     context.Context // must not be read after the call
+	callerDone <-chan struct{}
+	end        time.Time
+	timer      *time.Timer
+	cancel     context.CancelFunc
+}
+
+func delayCancel(ctx context.Context) *delayedCancel {
+	d := &delayedCancel{caller: ctx, callerDone: ctx.Done(), end: time.Now().Add(despiteCancel)}
+	if deadline, ok := ctx.Deadline(); ok {
+		d.Context, d.cancel = context.WithDeadline(context.WithoutCancel(ctx), deadline)
+	} else {
+		d.Context, d.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	}
+	d.timer = time.AfterFunc(despiteCancel, func() {
+		select {
+		case <-d.callerDone:
+			d.cancel()
+		case <-d.Done():
+		}
+	})
+	return d
+}
+
+func (d *delayedCancel) stop() {
+	d.timer.Stop()
+	d.cancel()
+}
+
+// Deadline becomes end once the caller has cancelled, because only a deadline
+// interrupts a later command that reads its reply in the calling goroutine.
+func (d *delayedCancel) Deadline() (time.Time, bool) {
+	deadline, ok := d.Context.Deadline()
+	select {
+	case <-d.callerDone:
+		if !ok || deadline.After(d.end) {
+			return d.end, true
+		}
+	default:
+	}
+	return deadline, ok
+}
+
+// withoutDelay returns the caller's context if ctx is from delayCancel, and otherwise ctx.
+func withoutDelay(ctx context.Context) context.Context {
+	if d, ok := ctx.(*delayedCancel); ok {
+		return d.caller
+	}
+	return ctx
 }
 
 // lateRollback is how long a caller waits for a release after its acquisition has

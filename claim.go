@@ -32,7 +32,8 @@ type Claim struct {
 //
 // Choose the token yourself if you must store it before the call, or if another
 // process may repeat the call. If a second caller must be refused, give each
-// caller a different token.
+// caller a different token. Do not claim with a token while [Locker.ReleaseClaim] is
+// still running for it, or after that call has failed with [ErrUnknown].
 //
 // ttl must be between 10 ms and ten years, and no longer than the grace period
 // if there is one. For a longer claim, use a variant with WithGracePeriod(0) and
@@ -110,9 +111,16 @@ func (l *Locker) ExtendClaim(ctx context.Context, name, token string, ttl time.D
 // does not hold name, the error matches [ErrLost].
 //
 // If ctx has already ended, or is cancelled during the call, ReleaseClaim still
-// tries for about a second in all. But a deadline that passes during the call stops
-// it, and name may then stay locked: unlike [Lock.Release], ReleaseClaim does not keep
-// retrying in the background after it has returned.
+// tries for about a second in all.
+//
+// A token must not claim name again while its release is running, even a cancelled
+// one, because the release could end the new claim. If requests can overlap, as when
+// a customer hangs up and tries again, give each claim a token of its own.
+//
+// Unlike [Lock.Release], ReleaseClaim does not keep retrying after it has returned. So
+// name may stay locked if Redis stays unreachable, or if ctx's deadline passes during the
+// call. It may also stay locked if ctx is cancelled during the call and the connection
+// fails, because the delete is then not sent again.
 //
 // The error matches [ErrUnknown] if any delete got no reply, even if a retry
 // then freed the lock. The unanswered delete may still arrive and end a later

@@ -356,11 +356,24 @@ func (c *claimer) release(ctx context.Context) error {
 	// A store that cannot transfer keys never claims with a UUID twice.
 	info, _ := schema.ParseValue(c.token)
 	r := driver.ReleaseRequest{Key: c.req.Key, Token: c.token, TTL: c.ttl, Reusable: c.moves || info.Foreign}
-	err := coordinator.Retry(ctx, func(int) error {
-		r.Unanswered = c.unanswered // includes the deletes before a cancellation
-		_, err := c.store.Release(ctx, r)
+	gaveUp := false
+	err := coordinator.Retry(ctx, func(unanswered int) error {
+		step := ctx
+		// A caller that hangs up never sees ErrUnknown, and may claim the name again. So once
+		// a delete may have taken effect, a cancellation stops the next one without delay.
+		if r.Reusable && c.inDoubt != nil {
+			step = withoutDelay(ctx)
+			if gaveUp = step.Err() != nil; gaveUp {
+				return nil
+			}
+		}
+		r.Unanswered = unanswered
+		_, err := c.store.Release(step, r)
 		return c.record(err)
 	})
+	if gaveUp {
+		return c.inDoubt
+	}
 	if c.inDoubt != nil && (err == nil || errors.Is(err, ErrLost)) {
 		return fmt.Errorf("the token no longer holds the lock, but a delete may still arrive: %w", c.inDoubt)
 	}

@@ -19,6 +19,23 @@ var claimMutants = []Mutant{
 		Package: root, Run: "TestReleaseClaimReportsDeleteThatMayStillArrive",
 	},
 	{
+		Name: "cancelled ReleaseClaim is repeated",
+		File: "budget.go",
+		Old:  "err := release(budget)\n",
+		New: "err := release(ctx)\n" +
+			"\tif errors.Is(err, context.Canceled) {\n\t\terr = release(context.WithoutCancel(budget))\n\t}\n",
+
+		Package: clienttest, Run: "TestCancelledReleaseClaimSparesNewerClaim",
+	},
+	{
+		Name: "cancelled ReleaseClaim resends a delete in doubt",
+		File: "claimer.go",
+		Old:  "c.store.Release(step, r)",
+		New:  "c.store.Release(ctx, r)",
+
+		Package: clienttest, Run: "TestCancelledReleaseClaimSparesNewerClaim",
+	},
+	{
 		Name: "ExtendClaim takes a free key",
 		File: "claimer.go",
 		Old:  ":= c.send(ctx, schema.NoToken)",

@@ -124,6 +124,14 @@ func WithContext(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", err, Context(ctx))
 }
 
+// InPlaceOfOwn is WithContext for work that ran under a context of the library's own,
+// because ctx had ended. It hides that context's error, unless ctx has the same.
+func InPlaceOfOwn(ctx context.Context, err error) error {
+	own := slices.DeleteFunc([]error{context.Canceled, context.DeadlineExceeded},
+		func(e error) bool { return e == context.Cause(ctx) })
+	return WithContext(ctx, Hide(err, own...))
+}
+
 // CommandError is the error of a command that was passed to a Redis client.
 type CommandError interface {
 	error
