@@ -54,6 +54,7 @@ type group struct {
 	reads               bool
 	claims, ownToken    bool
 	abandons            bool          // leaves its claims to expire
+	reclaims            bool          // hangs up during a release, and claims again with the same token
 	tries               float64       // the share of calls that do not wait
 	ttl                 time.Duration // of its claims or its variant; 0 for the Locker's
 	timeToStop          time.Duration // which its work needs after a loss; claims ignore it
@@ -228,6 +229,7 @@ func (g group) String() string {
 	add(g.claims, "claim")
 	add(g.ownToken, "own token")
 	add(g.abandons, "never release")
+	add(g.reclaims, "hang up and claim again")
 	add(g.maxWait, "WithMaxWait")
 	add(g.short != "", "short limits")
 	add(g.tries > 0, fmt.Sprintf("%.0f%% try", 100*g.tries))

@@ -110,6 +110,16 @@ func TestSlowToStop(t *testing.T) {
 	}
 }
 
+// The first tenth of the seeds also runs with claims that reuse a token. In other plans,
+// each claim has a token of its own, and no release is cancelled.
+func TestReusedTokens(t *testing.T) {
+	for seed := *firstSeed; seed < *firstSeed+(*seeds+9)/10; seed++ {
+		p := newPlan(seed)
+		p.reuseTokens(seed)
+		runSeed(t, seed, p)
+	}
+}
+
 // These seeds found faults that few others show. They mean something only while
 // newPlan draws the same values for them.
 func TestSeedsThatFoundFaults(t *testing.T) {

@@ -132,6 +132,24 @@ func (p *plan) isolateSlowHolder(seed uint64) {
 	}}
 }
 
+// reuseTokens replaces the workload with one in which a token claims the name again before
+// the reply to its cancelled release has arrived. The rival does not wait, or that release
+// would grant it the name.
+func (p *plan) reuseTokens(seed uint64) {
+	d := dice{rand.New(rand.NewPCG(seed, math.MaxUint64))}
+	if p.kind == quorum { // which refuses a caller's token
+		p.kind = plainLock
+	}
+	p.permits, p.linger = min(p.permits, 1), 0
+	p.ttls, p.pace, p.roundTrip = []time.Duration{10 * time.Second, 10 * time.Second}, 500*ms, d.between(30*ms, 80*ms)
+	customer := group{
+		process: 1, goroutines: 1, claims: true, ownToken: true, reclaims: true,
+		reads: p.kind == readWrite && d.oneIn(2), ttl: day, patience: 30 * time.Second, hold: p.pace,
+	}
+	rival := group{process: 2, goroutines: 1, tries: 1, patience: 30 * time.Second, pause: p.pace}
+	p.phases = []phase{{lasts: 20 * time.Second, groups: []group{customer, rival}}}
+}
+
 // releaseInWindows replaces the workload with one in which every release meets a
 // fairness window. Its waiters arrive far apart, so their order is known, and no
 // new call makes up for a missing wake-up.

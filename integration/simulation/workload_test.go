@@ -227,24 +227,55 @@ func (c *caller) acquire(ctx, waiting context.Context, l *lock.Locker, e history
 }
 
 func (c *caller) claim(ctx, waiting context.Context, l *lock.Locker, e history.Event, hold time.Duration) error {
-	take, token := l.Claim, ""
-	if e.Try {
-		take = l.TryClaim
-	}
+	token := ""
 	if e.OwnToken {
 		token = fmt.Sprintf("token-%030d", c.id(&e))
+	}
+	release, err := c.holdClaim(ctx, waiting, l, e, token, hold)
+	if err != nil || c.abandons {
+		return err
+	}
+	if c.reclaims {
+		var first sync.WaitGroup
+		defer first.Wait()
+		hangUp, cancel := context.WithCancel(context.Background())
+		time.AfterFunc(c.upTo(c.roundTrip), cancel)
+		firstRelease := release
+		first.Go(func() { firstRelease(hangUp) })
+		for c.holds(token) && ctx.Err() == nil { // until then, even the first delete could end a new claim
+			time.Sleep(ms)
+		}
+		e.Called, e.Try = c.now(), true
+		if release, err = c.holdClaim(ctx, ctx, l, e, token, hold); err != nil {
+			c.failed(e, err)
+			return nil
+		}
+	}
+	release(context.Background())
+	return nil
+}
+
+// holdClaim claims the name and works. It returns the function that releases the claim.
+func (c *caller) holdClaim(
+	ctx, waiting context.Context, l *lock.Locker, e history.Event, token string, hold time.Duration,
+) (release func(context.Context), err error) {
+	take := l.Claim
+	if e.Try {
+		take = l.TryClaim
 	}
 	claim, err := take(waiting, name, token, e.TTL)
 	if e.OwnToken && errors.Is(err, lock.ErrUnknown) {
 		_ = l.ReleaseClaim(context.Background(), name, token) // as the manual advises; otherwise it expires
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if g := c.acquired(e, claim.Fence, claim.Deadline); !c.abandons {
+	g := c.acquired(e, claim.Fence, claim.Deadline)
+	if !c.abandons {
 		sleep(ctx, min(hold, e.TTL/2))
-		c.record(c.later(g, history.Release, claim.Deadline, nil))
-		c.record(c.later(g, history.Released, claim.Deadline, l.ReleaseClaim(context.Background(), name, claim.Token)))
 	}
-	return nil
+	return func(ctx context.Context) {
+		c.record(c.later(g, history.Release, claim.Deadline, nil))
+		c.record(c.later(g, history.Released, claim.Deadline, l.ReleaseClaim(ctx, name, claim.Token)))
+	}, nil
 }

@@ -193,6 +193,12 @@ func (w *world) inject(f fault, running *sync.WaitGroup) {
 
 func (w *world) key() string { return w.processes[0].write.Key(name) }
 
+// holds reports whether the first node has token in the key, or as a field of its hash.
+func (w *world) holds(token string) bool {
+	value, _ := w.nodes[0].Get(w.key())
+	return value == token || w.nodes[0].HGet(w.key(), token) != ""
+}
+
 func (w *world) isLockKey(key string) bool {
 	return slices.ContainsFunc(append(allNames, stuckName), func(name string) bool {
 		return key == w.processes[0].write.Key(name)
