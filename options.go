@@ -183,6 +183,7 @@ func WithTTL(d time.Duration) Option {
 //
 // The longest outage that a holder survives becomes shorter by d. To make up for that, add
 // twice d to the TTL and to any grace period: with 3 s to stop, a TTL of 30 s becomes 36 s.
+// The TTL should also be at least five times the slowest round trip that a holder must survive.
 //
 // The option applies to every kind of lock that is renewed, but claims ignore it.
 // If you nest locks, such as a semaphore inside a lock, set it on each Locker.

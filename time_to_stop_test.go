@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,10 +18,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/leader"
+	"github.com/lock/lock/locktest"
 	"github.com/lock/lock/redlock"
 	"github.com/lock/lock/rwlock"
 	"github.com/lock/lock/semaphore"
@@ -376,6 +379,128 @@ func TestTimeToStopShortensOutageSurvived(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// unansweredRenewals is a Store that replies only to the renewals that have a delay in replies.
+type unansweredRenewals struct {
+	lock.Store
+	replies chan time.Duration
+	count   atomic.Int32 // of the renewals since the last reply
+}
+
+func (s *unansweredRenewals) Renew(
+	ctx context.Context, rs []driver.RenewRequest, done func(int, driver.RenewReply, error),
+) {
+	select {
+	case delay := <-s.replies:
+		time.Sleep(delay)
+		s.count.Store(0)
+		s.Store.Renew(ctx, rs, done)
+	default:
+		s.count.Add(1)
+	}
+}
+
+func TestTimeToStopKeepsAllRenewalAttempts(t *testing.T) {
+	for _, ttl := range []time.Duration{3 * time.Second, testenv.TTL} {
+		for _, d := range []time.Duration{0, ttl / 10, ttl / 4} {
+			synctest.Test(t, func(t *testing.T) {
+				store := &unansweredRenewals{Store: locktest.New(t)}
+				l := lock.NewWithStore(store, lock.WithTTL(ttl), lock.WithTimeToStop(d))
+				lk := testenv.Acquire(t, l, "n")
+				time.Sleep(time.Until(lk.Deadline()) - ttl/30) // jitter can make room for a seventh
+				require.EqualValues(t, 6, store.count.Load(), "TTL %v, time to stop %v", ttl, d)
+				testenv.Release(t, lk)
+			})
+		}
+	}
+}
+
+// Only the latest reply decides whether the link counts as slow.
+func TestTimeToStopResendsSoonerOnlyAfterPromptReply(t *testing.T) {
+	const ttl, limit = 9 * time.Second, time.Second
+	for _, c := range []struct {
+		replies  []time.Duration
+		attempts int32
+	}{
+		{[]time.Duration{limit - 1}, 6},
+		{[]time.Duration{limit + 1}, 4},
+		{[]time.Duration{limit + 1, 0}, 6},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			store := &unansweredRenewals{Store: locktest.New(t), replies: make(chan time.Duration, 1)}
+			lk := testenv.Acquire(t, lock.NewWithStore(store, lock.WithTTL(ttl), lock.WithTimeToStop(ttl/4)), "n")
+			for _, delay := range c.replies {
+				store.replies <- delay
+				for before := lk.Deadline(); lk.Deadline().Equal(before); {
+					time.Sleep(10 * time.Millisecond)
+				}
+			}
+			time.Sleep(time.Until(lk.Deadline()) - ttl/30)
+			require.Equal(t, c.attempts, store.count.Load(), "after replies in %v", c.replies)
+			testenv.Release(t, lk)
+		})
+	}
+}
+
+func holdFor(t *testing.T, l *lock.Locker, name string, d time.Duration) {
+	t.Helper()
+	lk := testenv.Acquire(t, l, name)
+	time.AfterFunc(d, func() { assert.NoError(t, lk.Release(t.Context())) })
+}
+
+// Probes take all idle connections, so the next renewal and the application would wait for them.
+func TestTimeToStopCausesNoProbesOnSlowLink(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct{ ttl, roundTrip time.Duration }{
+		{time.Second, 110 * ms}, {time.Second, 320 * ms}, {2 * time.Second, 480 * ms}, {9 * time.Second, 700 * ms},
+	} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := w.Locker(t, lock.WithTTL(c.ttl), lock.WithTimeToStop(c.ttl/4))
+			work := func(ctx context.Context) error {
+				before := w.Proxy.Count(redistest.Cmd("PTTL"))
+				err := workFor(2 * c.ttl)(ctx)
+				assert.Equal(t, before, w.Proxy.Count(redistest.Cmd("PTTL")), "probes with %+v", c)
+				return err
+			}
+			require.NoError(t, l.Do(t.Context(), "n", work)) // connects, and loads the scripts
+			w.Proxy.Latency(c.roundTrip)
+			require.NoError(t, l.Do(t.Context(), "n", work), "%+v", c)
+			holdFor(t, w.Direct(t), "n", 3*c.ttl)
+			require.NoError(t, l.Do(t.Context(), "n", work), "after waiting: %+v", c)
+		})
+	}
+}
+
+// A NAT silently drops all connections of a full pool, so a renewal must probe, and wait
+// until a probe has closed one. go-redis keeps its pool's timers in a sync.Pool, which must be
+// emptied between bubbles, so this test cannot be parallel.
+func TestTimeToStopSurvivesDroppedConnections(t *testing.T) {
+	const ttl, poolSize = 3 * time.Second, 20
+	dropTimers := func() { runtime.GC(); runtime.GC() }
+	defer dropTimers()
+	for i := range testenv.Scale(40, 16) { // the renewals have jitter
+		dropTimers()
+		synctest.Test(t, func(t *testing.T) {
+			w := testenv.NewWorld(t, i%2 == 0)
+			w.Proxy.Latency(time.Millisecond)
+			rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled, o.PoolSize = w.Inline, poolSize })
+			var pings sync.WaitGroup
+			for range poolSize {
+				pings.Go(func() { assert.NoError(t, rdb.Ping(t.Context()).Err()) })
+			}
+			pings.Wait()
+			l := lock.New(rdb, lock.WithTTL(ttl), lock.WithTimeToStop(ttl/4))
+			defer testenv.Settle(t, l)
+			if i%4 >= 2 { // the time that a waiter sleeps must not pass for a slow reply
+				holdFor(t, w.Direct(t), "a", 400*time.Millisecond)
+			}
+			assert.NoError(t, l.DoAll(t.Context(), []string{"a", "b"}, func(ctx context.Context) error {
+				w.Proxy.HalfOpen()
+				return workFor(ttl)(ctx)
+			}))
+		})
 	}
 }
 

@@ -27,12 +27,12 @@ import (
 //     calls expire. The timer can be late under CPU starvation, which is why
 //     Lock.Valid reads the clock.
 //
-// A renewal without a reply is resent after a ninth of the TTL, which allows up to
-// six attempts per lease. Earlier attempts stay in flight, so each uses a
-// different connection. The first uses the client's main pool where go-redis
-// allows that, and the third its pipeline pool. The fourth probes for a working
-// connection, and so does the second if the TTL is long enough: see
-// transport.Client.RenewalRoute.
+// A renewal without a reply is resent every ninth of the TTL. With WithTimeToStop, the
+// later attempts come sooner, so that six still fit before the deadline, unless the last
+// reply took over a ninth of the TTL. Earlier attempts stay in flight, so each uses a
+// different connection. The first uses the client's main pool where go-redis allows that,
+// and the third its pipeline pool. The fourth probes for a working connection, and so does
+// the second if the TTL is long enough: see transport.Client.RenewalRoute.
 //
 // Cancelling the caller's context does not stop the renewals. The caller may still be
 // working, and if the key expired meanwhile, a second holder could start beside it.

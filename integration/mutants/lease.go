@@ -79,8 +79,8 @@ var leaseMutants = []Mutant{
 		Edits: []Edit{
 			{
 				File: "internal/lease/renewal.go",
-				Old:  "l.scheduleRenewalLocked(at.Add(l.Terms.TTL / resendDivisor))\n",
-				New: "l.scheduleRenewalLocked(at.Add(l.Terms.TTL / resendDivisor))\n" +
+				Old:  "l.scheduleRenewalLocked(at.Add(l.resendIntervalLocked()))\n",
+				New: "l.scheduleRenewalLocked(at.Add(l.resendIntervalLocked()))\n" +
 					"\tl.schedule.Alarms.Remove(&l.alarm)\n",
 			},
 			{

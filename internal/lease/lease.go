@@ -104,6 +104,8 @@ type Acquired struct {
 	Reserved  int64   // how many of the fences are for later grants
 	InDoubt   InDoubt // earlier sends of the token
 
+	RoundTrip time.Duration // of the command that Sent belongs to
+
 	// These two may exceed Terms.TTL, for which renewals are sent. Zero means Terms.TTL.
 	KeyTTL time.Duration // for which the key was written
 	TTL    time.Duration // for which it may be trusted; at most KeyTTL
@@ -144,6 +146,7 @@ type Lease struct {
 	extended     bool          // Extend was called: the key may outlast Terms.TTL
 	longKey      bool          // Acquired.KeyTTL exceeds Terms.TTL
 	unreported   bool          // lost, and TakeLoss has not returned the loss yet
+	slowReply    bool          // the latest reply was slow: see Terms.isSlow
 
 	failures   uint8 // consecutive failed renewals
 	failure    error // error of the last renewal, or nil
@@ -160,6 +163,7 @@ func New(schedule *Schedule, t *Acquired) *Lease {
 	}
 	l.renewal.Value, l.alarm.Value = l, l
 	l.confirmed, l.suspended = t.Sent.Time, t.Sent.Suspended
+	l.slowReply = t.Terms.isSlow(t.RoundTrip)
 	ttl, keyTTL := cmp.Or(t.TTL, t.Terms.TTL), cmp.Or(t.KeyTTL, t.Terms.TTL)
 	l.deadline = t.Terms.deadline(t.Sent, ttl)
 	l.latestExpiry = time.Now().Add(keyTTL) // the network may have delayed the command

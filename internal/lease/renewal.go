@@ -11,11 +11,28 @@ import (
 
 const (
 	// A lease is renewed after a third of its TTL. While no reply arrives, the
-	// renewal is resent every ninth of the TTL, for six tries in all. The longest
-	// TimeToStop leaves four.
-	renewDivisor  = 3
-	resendDivisor = 9
+	// renewal is resent every ninth of the TTL, or sooner: see resendIntervalLocked.
+	renewDivisor    = 3
+	resendDivisor   = 9
+	renewalAttempts = 6 // that fit before the deadline, unless the last reply was slow
 )
+
+// resendIntervalLocked returns the time from the latest attempt to the next. A time to
+// stop makes the deadline earlier, so it is deducted in equal parts from all intervals
+// but the first.
+//
+// After a slow reply, the intervals stay long. With short ones, the fourth attempt would
+// probe before a reply is due, and the next renewal would have to wait for the probes.
+func (l *Lease) resendIntervalLocked() time.Duration {
+	interval := l.Terms.TTL / resendDivisor
+	if l.unanswered > 1 && !l.slowReply {
+		interval -= l.Terms.TimeToStop / (renewalAttempts - 1)
+	}
+	return interval
+}
+
+// isSlow reports whether a renewal with that round trip would be resent before its reply.
+func (t *Terms) isSlow(roundTrip time.Duration) bool { return roundTrip > t.TTL/resendDivisor }
 
 // RenewalSlack returns how much earlier the lease may be renewed in order to
 // join a batch. Without it each lease would need its own pipeline, and a client
@@ -55,7 +72,7 @@ func (l *Lease) Renewal(at time.Time, suspended time.Duration) (r driver.RenewRe
 	r.Unanswered = l.unanswered
 	l.unanswered++
 	l.raiseLatestExpiryLocked(at, r.TTL)
-	l.scheduleRenewalLocked(at.Add(l.Terms.TTL / resendDivisor))
+	l.scheduleRenewalLocked(at.Add(l.resendIntervalLocked()))
 	return r, true
 }
 
@@ -118,7 +135,7 @@ func (l *Lease) Confirm(sent Instant, ttl time.Duration) error {
 	}
 	l.unanswered = 0
 	if sent.Time.After(l.confirmed) {
-		l.confirmed = sent.Time
+		l.confirmed, l.slowReply = sent.Time, l.Terms.isSlow(time.Since(sent.Time))
 		l.failures, l.failure = 0, nil
 	}
 	if d := l.Terms.deadline(sent, ttl); d.After(l.deadline) {
