@@ -29,6 +29,7 @@ import (
 	"errors"
 	"iter"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -47,9 +48,15 @@ import (
 //
 // The context passed to lead is cancelled when ctx ends or leadership is lost,
 // and lead should then return promptly. Run logs errors from lead to the
-// logger of l, at most once a minute. It ignores WithMaxWait and WithLinger.
-// It returns an error if l is the read side of a read-write lock or a semaphore
-// with several permits, because those allow several holders.
+// logger of l, at most once a minute. If lead fails after ctx has ended, Run
+// logs that error and returns ctx's error. An error that is or wraps the
+// context's error or cause counts as a clean stop, and is not logged. But
+// an error that directly wraps several, as [errors.Join] does, is logged if any
+// of them would be.
+//
+// Run ignores WithMaxWait and WithLinger. It returns an error if l is the read
+// side of a read-write lock or a semaphore with several permits, because those
+// allow several holders.
 //
 // Leaders are not balanced: if every process calls Run for many names, such as
 // shards, the first process to start leads them all.
@@ -66,10 +73,15 @@ func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context
 	var failures observe.Throttle
 	var logger *slog.Logger
 	for {
-		led := time.Time{}
-		err := l.Do(ctx, name, func(ctx context.Context) error {
-			led, logger = time.Now(), observe.LoggerOf(ctx)
-			return lead(ctx)
+		var led time.Time
+		var failure error // lead's error, unless it has only stopped
+		err := l.Do(ctx, name, func(held context.Context) error {
+			led, logger = time.Now(), observe.LoggerOf(held)
+			err := lead(held)
+			if !onlyStopped(err, ctx.Err(), context.Cause(ctx), held.Err(), context.Cause(held)) {
+				failure = err
+			}
+			return err
 		})
 		switch {
 		case err == nil, led.IsZero() && !errors.Is(err, lock.ErrUnknown) && !errors.Is(err, lock.ErrHeld):
@@ -77,7 +89,10 @@ func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context
 		case !led.IsZero() && time.Since(led) > time.Minute:
 			pause = sched.Backoff{} // a long term resets the backoff
 		}
-		if ctx.Err() == nil && !led.IsZero() {
+		switch stopping := ctx.Err() != nil; {
+		case stopping && failure != nil:
+			observe.Warn(logger, "lock: leader failed while stopping", "name", name, "error", failure)
+		case !stopping && !led.IsZero():
 			failures.Add()
 			if n, due := failures.Due(); due {
 				observe.Warn(logger, "lock: leader failed; rejoining the election",
@@ -88,6 +103,16 @@ func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context
 			return ctx.Err()
 		}
 	}
+}
+
+// onlyStopped reports whether err says no more than one of the reasons to stop. In
+// errors.Join(ctx.Err(), save()), each part counts.
+func onlyStopped(err error, reasons ...error) bool {
+	includesErr := func(reason error) bool { return errors.Is(reason, err) } // a cause can be joined too
+	if joined, ok := err.(interface{ Unwrap() []error }); ok && !slices.ContainsFunc(reasons, includesErr) {
+		return !slices.ContainsFunc(joined.Unwrap(), func(part error) bool { return !onlyStopped(part, reasons...) })
+	}
+	return slices.ContainsFunc(reasons, func(reason error) bool { return errors.Is(err, reason) })
 }
 
 // pollInterval is how often Watch queries Redis.

@@ -3,7 +3,9 @@ package leader_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -91,6 +93,56 @@ func TestRunLogsToLoggerOfLocker(t *testing.T) {
 		}))
 		require.Contains(t, standard.String(), "error=second")
 		require.NotContains(t, own.String(), "second", "an outer lock's logger is not the leader's")
+	})
+}
+
+func TestRunLogsFailureDuringShutdown(t *testing.T) {
+	unsaved, sigterm := errors.New("checkpoint not saved"), errors.Join(errors.New("SIGTERM"), errors.New("deployment"))
+	for name, tc := range map[string]struct {
+		result func(context.Context) error
+		logged bool
+	}{
+		"failure":        {func(context.Context) error { return unsaved }, true},
+		"joined failure": {func(ctx context.Context) error { return errors.Join(ctx.Err(), unsaved) }, true},
+		"own timeout":    {func(context.Context) error { return context.DeadlineExceeded }, true},
+		"context error":  {context.Context.Err, false},
+		"cause":          {context.Cause, false},
+		"wrapped cause":  {func(ctx context.Context) error { return fmt.Errorf("poll: %w", context.Cause(ctx)) }, false},
+		"joined stops":   {func(ctx context.Context) error { return errors.Join(ctx.Err(), context.Cause(ctx)) }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var logs testenv.LogBuffer
+				l := lock.NewWithStore(locktest.New(t), lock.WithLogger(slog.New(slog.NewTextHandler(&logs, nil))))
+				terms := 0
+				err := leader.Run(testenv.CancelAfter(t, time.Second, sigterm), l, "n", func(ctx context.Context) error {
+					if terms++; terms == 1 {
+						return errors.New("uses up the minute's log entry")
+					}
+					<-ctx.Done()
+					return tc.result(ctx)
+				})
+				require.Equal(t, context.Canceled, err)
+				require.Equal(t, tc.logged, strings.Contains(logs.String(), `failed while stopping" name=n`), &logs)
+			})
+		})
+	}
+}
+
+func TestRunDoesNotLogLossAgainDuringShutdown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var logs testenv.LogBuffer
+		store := locktest.New(t)
+		l := lock.NewWithStore(store, lock.WithLogger(slog.New(slog.NewTextHandler(&logs, nil))))
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		require.Equal(t, context.Canceled, leader.Run(ctx, l, "n", func(held context.Context) error {
+			store.Lose("n")
+			<-held.Done()
+			cancel()
+			return context.Cause(held)
+		}))
+		require.NotContains(t, logs.String(), "leader failed")
 	})
 }
 
