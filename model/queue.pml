@@ -23,6 +23,8 @@
  *   RUNS_ON_SHORT   current waiters run on a short grant too
  *   MIXED           each script run is either current or legacy
  *   REVOKES_GRANT   legacy scripts (either kind with MIXED); waiters trust unmarked grants too
+ *   WAKES           also follows which waiter has been woken for the end of a fairness window
+ *   KEEPS_WAKEUP    a first waiter that leaves does not wake the next
  */
 #ifndef TTL
 #define TTL 3
@@ -92,6 +94,7 @@ Grant published[TOKENS + 1];
 
 byte lastFence;       /* ghost: the latest grant's fence */
 bool shortKey;        /* ghost: the key has the TTL of a short grant */
+byte woken;           /* ghost, with WAKES: the token that is to try when the window ends, or 0 */
 byte i, f, h;         /* scratch within a step */
 mtype r = none;
 byte uncounted;       /* within a script run: leading waiters with a subscriber count of 0 */
@@ -282,7 +285,16 @@ inline chooseRun() {
 #endif
 }
 
-inline endRun() { uncounted = 0; legacy = false; whole = false }
+inline endRun() { uncounted = 0; legacy = false; whole = false; woken = (key == 0 -> woken : 0) }
+
+/* wake_first. It changes neither the key nor the queue, and a waiter may check at any time anyway. */
+inline wakeFirst() {
+#ifdef WAKES
+	woken = q[0]
+#else
+	skip
+#endif
+}
 
 /* Sets the key to t and publishes the grant, which can arrive whether or not t is counted. */
 inline grant(t) {
@@ -372,9 +384,17 @@ proctype server(byte x; byte t) {
 	/* the same, but the lock stays free: the queue is refused, or pollers get a chance */
 	:: d_step { ends[t] && key == t && q[0] != 0 ->
 		printf("%d      server: token %d ends, and leaves the lock free\n", instant, t);
-		key = 0; keyTTL = 0; shortKey = false }
+		key = 0; keyTTL = 0; shortKey = false; wakeFirst() }
 	/* the waiter leaves, or is dropped because it has no subscriber */
-	:: d_step { q[0] != 0 && key != t -> printf("%d      server: token %d leaves the queue\n", instant, t); leave(t) }
+	:: d_step { q[0] != 0 && key != t ->
+		printf("%d      server: token %d leaves the queue\n", instant, t);
+		h = q[0]; leave(t);
+#ifndef KEEPS_WAKEUP
+		if :: h == t && key == 0 -> wakeFirst() :: else fi;
+#endif
+		h = 0;
+		assert(woken == 0 || woken == q[0]) /* the first waiter of a free lock has been woken */
+	}
 	/* a message is lost */
 	:: d_step { published[t].lasts > 0 -> clearGrant(t) }
 	od

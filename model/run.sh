@@ -49,6 +49,8 @@ redlock|-|$left|nothing
 queue|-|$recheck|nothing
 queue|-|$recheck -DREGISTERS_AGAIN -DCHECKS_GAPS|nothing
 queue|-|$small -DRENEWS=1|nothing
+queue|-|$recheck -DWAKES|nothing
+queue|KEEPS_WAKEUP|$recheck -DWAKES|error
 queue|-|$recheck -DMIXED|nothing
 queue|-|$small -DRENEWS=1 -DMIXED|nothing
 queue|-|$recheck -DMIXED -DRELEASED=0|nothing
