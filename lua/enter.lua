@@ -141,10 +141,8 @@ if not value then
     write_lock(lock, token .. owner_suffix, ttl_ms)
     -- Several permits can become free in one fairness window, whose releases
     -- all wake the same waiter. So each waiter wakes the next.
-    local head = waiters > 0 and has_room(lock) and pop_waiter(lock, queue_key)
-    if head then
-      restore_head(queue_key, head)
-      wake_waiter(head, TRY_MESSAGE)
+    if waiters > 0 and has_room(lock) then
+      wake_first(lock, queue_key, TRY_MESSAGE)
     end
     return fence or NO_FENCE
   end

@@ -1,5 +1,6 @@
 -- Releases a lock, even a broken one, and grants it to the next waiter. If the
--- token is still waiting, it leaves the queue instead.
+-- token is still waiting, it leaves the queue instead. The first waiter of a free
+-- lock then wakes the next.
 --
 -- Keys:
 --   1     lock
@@ -73,9 +74,19 @@ if may_release then
   return release_to_queue(lock, queue_key, counter_key, queued, channel, message, unaware)
 end
 
+--@include lib/fairness.lua
 --@include lib/leave.lua
+--@include lib/waiter.lua
 
-if entry ~= '' and leave_queue(queue_key, entry) then
-  return 1
+if entry ~= '' then
+  local removed, was_first = leave_queue(queue_key, entry)
+  if was_first and not value then
+    -- A release in a fairness window has woken only this waiter. The queue may be
+    -- gone now, so the pop can be refused: see lib/pop.lua.
+    pcall(wake_first, lock, queue_key, TRY_MESSAGE .. ' ' .. fairness_window_ms(unaware))
+  end
+  if removed then
+    return 1
+  end
 end
 return replica_error(lock, value) or 0

@@ -7,7 +7,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/lock/lock"
 	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/semaphore"
 )
 
 func TestPermitsReleasedInFairnessWindowReachAllWaiters(t *testing.T) {
@@ -29,5 +31,23 @@ func TestPermitsReleasedInFairnessWindowReachAllWaiters(t *testing.T) {
 		for _, waiter := range waiters {
 			require.NoError(t, waiter.Lock(t).Release(t.Context()))
 		}
+	})
+}
+
+// The first waiter is granted a permit before it has acted on its wake-up for another.
+func TestPermitReleasedInFairnessWindowReachesWaiterAfterNextGrant(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		held := fill(t, process(t, w, 2), 2)
+		time.Sleep(time.Until(testenv.NextFairnessWindow(time.Now())) + time.Millisecond)
+		slow := semaphore.New(w.Client, 2, lock.WithFencing())
+		defer testenv.Settle(t, slow)
+		first, second := testenv.Wait(t, slow, "x"), testenv.Wait(t, process(t, w, 2), "x")
+		w.Proxy.Latency(20 * time.Millisecond)
+		require.NoError(t, held[0].Release(t.Context()))
+		start := testenv.SkipFairnessWindow()
+		require.NoError(t, held[1].Release(t.Context()))
+		defer func() { testenv.Release(t, first.Lock(t)) }()
+		defer testenv.Release(t, second.Lock(t))
+		require.Zero(t, time.Since(start))
 	})
 }

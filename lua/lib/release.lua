@@ -1,7 +1,6 @@
 --@include fairness.lua
 --@include grant.lua
 --@include publish.lua
---@include queue.lua
 --@include waiter.lua
 --@include ../storage/lock.lua
 --@include ../storage/queue.lua
@@ -16,11 +15,7 @@ local function release_to_queue(lock, queue_key, counter_key, queued, channel, m
 
   local window_ms = (queued or unaware ~= '') and fairness_window_ms(unaware) or 0
   if window_ms > 0 then
-    local head = pop_waiter(lock, queue_key)
-    if head then
-      restore_head(queue_key, head)
-      wake_waiter(head, TRY_MESSAGE .. ' ' .. window_ms)
-    end
+    wake_first(lock, queue_key, TRY_MESSAGE .. ' ' .. window_ms)
     delete_lock(lock) -- last, so that a refusal above releases nothing
     announce_release(channel, message)
     return -1 - window_ms
@@ -28,6 +23,9 @@ local function release_to_queue(lock, queue_key, counter_key, queued, channel, m
 
   local outcome = grant_next(lock, queue_key, counter_key)
   if outcome == GRANTED then
+    if has_room(lock) then -- the new holder may have been woken for the free permit
+      pcall(wake_first, lock, queue_key, TRY_MESSAGE) -- a failure must not hide the grant
+    end
     return REPLY_GRANTED
   elseif outcome == NEED_COUNTER then
     return NEED_COUNTER

@@ -1,5 +1,6 @@
 -- Reading a queue entry (see queue.lua) and sending messages to its waiter.
 
+--@include queue.lua
 --@include ../storage/queue.lua
 
 -- Asks a waiter to try again. A space and a delay in ms may follow.
@@ -58,6 +59,15 @@ end
 local function wake_waiter(entry, message)
   local channel = parse_entry(entry).channel
   redis.pcall(publish_command(channel) or 'SPUBLISH', channel, message)
+end
+
+-- Sends message to the first waiter, if there is one. It stays queued.
+local function wake_first(lock, queue_key, message)
+  local head = pop_waiter(lock, queue_key)
+  if head then
+    restore_head(queue_key, head)
+    wake_waiter(head, message)
+  end
 end
 
 -- Drops all entries, and with them any number of silent waiters. Live waiters
