@@ -19,8 +19,12 @@ require (
 )
 
 retract (
+	// A cancelled ReleaseClaim can end a newer claim with the same token, and so admit two holders.
+	[v0.0.0-20270103171516-914eee47a3ca, v0.0.0-20270104031110-87a722188cc8]
 	// Can give a lock to two holders after a switchover, slot migration or repeated command.
 	v0.0.0-20261220205427-aeeb604ee004
 	// Can give a lock to two holders: these commits have the faults of release aeeb604.
 	[v0.0.0-20261217162347-c217e08a344e, v0.0.0-20261225011713-793488af3159]
+	// Can lose locks, admit two holders, lose updates or repeat a job.
+	[v0.0.0-20261201074601-58cae9bacba6, v0.0.0-20270102225807-d27f4283f465]
 )
