@@ -39,7 +39,8 @@ type Memory struct {
 	waiters   map[string][]waiter // in order of arrival
 	healed    chan struct{}       // closed by Heal; nil unless silenced
 	leaks     *leakWatch          // nil until the test has ended
-	failures  []error             // returned by the next calls
+	failures  int                 // how many of the next commands return failure
+	failure   error               // see Fail
 	requested map[string]bool     // the keys that Lockers have tried to acquire
 	targets   map[target]bool     // the calls of Take and Lose
 }
@@ -134,7 +135,7 @@ func (l *lease) leaked() bool { return !l.claim && !l.released && (l.active == n
 func (m *Memory) noteIfFaulty(key, token string, note func(*lease)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if l := m.leases[key]; l != nil && l.token == token && (m.healed != nil || len(m.failures) > 0) {
+	if l := m.leases[key]; l != nil && l.token == token && (m.healed != nil || m.failures > 0) {
 		note(l)
 	}
 }
@@ -187,16 +188,19 @@ func (m *Memory) Heal() {
 		close(m.healed)
 		m.healed = nil
 	}
-	m.failures = nil
+	m.failures = 0
 }
 
 // Fail makes the next n commands return err and have no effect. Background
-// commands, such as renewals, count too. A Locker normally retries after an
-// error. To prevent that, wrap err with [driver.Permanent].
+// commands, such as renewals, count too. To fail all commands until [Memory.Heal],
+// pass math.MaxInt. If n is not positive, none fails.
+//
+// A Locker normally retries after an error. To prevent that, wrap err with
+// [driver.Permanent].
 func (m *Memory) Fail(n int, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.failures = slices.Repeat([]error{err}, n)
+	m.failures, m.failure = n, err
 }
 
 // injectFault applies Silence and Fail to one command.
@@ -209,12 +213,11 @@ func (m *Memory) injectFault(ctx context.Context, limit time.Duration) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.failures) == 0 {
+	if m.failures <= 0 {
 		return nil
 	}
-	err := m.failures[0]
-	m.failures = m.failures[1:]
-	return err
+	m.failures--
+	return m.failure
 }
 
 // awaitHeal blocks while m is silenced, for at most limit (zero: one second).

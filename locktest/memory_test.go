@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -54,6 +55,40 @@ func TestMemoryInjectsFaults(t *testing.T) {
 		m.Heal()
 		require.NoError(t, l.Wait(t.Context()))
 	})
+}
+
+func TestFailTakesAnyCount(t *testing.T) {
+	const calls = 5
+	refused := errors.New("refused")
+	for n, want := range map[int]int{math.MinInt: 0, -1: 0, 0: 0, 1: 1, 3: 3, math.MaxInt32: calls, math.MaxInt: calls} {
+		m := locktest.New(t)
+		l := lock.NewWithStore(m)
+		m.Fail(n, refused)
+		failed := 0
+		for range calls {
+			if errors.Is(l.TryDo(t.Context(), "n", context.Cause), refused) {
+				failed++
+			}
+		}
+		require.Equal(t, want, failed, "Fail(%d)", n)
+		m.Heal()
+		require.NoError(t, l.TryDo(t.Context(), "n", context.Cause))
+	}
+}
+
+// A retry without a delay would never let virtual time advance.
+func TestWaiterPausesBetweenFailures(t *testing.T) {
+	for _, fault := range []error{
+		lock.ErrGracePeriod, &lock.GracePeriodError{}, &lock.GracePeriodError{Remaining: time.Minute},
+		lock.ErrHeld, lock.ErrNotReplicated, lock.ErrUnknown,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := locktest.New(t)
+			m.Fail(10_000, fault)
+			l := lock.NewWithStore(m, lock.WithMaxWait(5*time.Second))
+			require.ErrorIs(t, l.Do(t.Context(), "n", context.Cause), fault)
+		})
+	}
 }
 
 func TestNewFailsTestIfLockIsHeld(t *testing.T) {
