@@ -25,6 +25,7 @@ var defaultLocker atomic.Pointer[Locker]
 func init() { defaultLocker.Store(NewWithStore(noDefault{})) }
 
 // SetDefault sets the Locker that [Do] and [TryDo] use. It panics if l is nil.
+// A test must restore the previous Locker, as package locktest shows.
 func SetDefault(l *Locker) {
 	if l == nil {
 		panic("lock: SetDefault called with a nil Locker")
