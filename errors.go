@@ -13,7 +13,6 @@ import (
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
-	"github.com/lock/lock/internal/transport"
 )
 
 // Sentinel errors, for errors.Is. They are returned wrapped in an [*Error]. Any
@@ -33,8 +32,9 @@ import (
 // an outer lock. Such a cause says nothing about this lock, so the error keeps
 // only its text.
 var (
-	// ErrHeld means that someone else holds the lock. A reader of a read-write
-	// lock also gets it if a writer is waiting.
+	// ErrHeld means that someone else holds the lock, which may be another call
+	// on the same Locker. A reader of a read-write lock also gets it if a writer
+	// is waiting.
 	ErrHeld = driver.ErrHeld
 
 	// ErrDone means that a Locker.Once job has already succeeded under this
@@ -91,8 +91,9 @@ var (
 	// higher fence has already read or written.
 	ErrStale = errwrap.Sentinel("stale fence")
 
-	// ErrNoFence means that the lock was acquired without fencing.
-	ErrNoFence = errwrap.Sentinel("no fence")
+	// ErrNoFence means that the lock was acquired without fencing: see
+	// WithClockFencing. A read lock never has a fence.
+	ErrNoFence = errwrap.Sentinel("no fence; acquire the lock with WithClockFencing, and not as a reader")
 
 	// ErrNoDefault means that SetDefault has not been called.
 	ErrNoDefault = errwrap.Sentinel("no default Locker; call SetDefault first")
@@ -124,6 +125,7 @@ type GracePeriodError = driver.GracePeriodError
 var (
 	errEmptyName    = errors.New("empty name")
 	errNoFunction   = errors.New("nil function")
+	errNoMinimum    = errwrap.Narrower("no fence; atLeast must be positive", ErrNoFence)
 	errNoMover      = fmt.Errorf("%w: this Store cannot hand over locks", errors.ErrUnsupported)
 	errNotExclusive = errwrap.Narrower("a semaphore with several permits is not exclusive",
 		driver.ErrPlaces)
@@ -239,9 +241,7 @@ func hideStepTimeout(ctx, step context.Context, err error) error {
 		return err
 	case errors.Is(err, ErrUnknown):
 		return fmt.Errorf("%w: %w", ErrUnknown, errwrap.Timeoutf("no reply within %v", sched.Timeout))
-	case errors.Is(err, transport.ErrPoolFull):
-		return errwrap.Timeoutf("nothing was sent within %v (%v)", sched.Timeout, transport.ErrPoolFull)
 	default:
-		return errwrap.Timeoutf("nothing was sent within %v", sched.Timeout)
+		return errwrap.KeepHint(errwrap.Timeoutf("nothing was sent within %v", sched.Timeout), err)
 	}
 }

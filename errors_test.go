@@ -4,12 +4,14 @@ import (
 	"context"
 	"os"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/testenv"
 )
 
 func TestErrorNamesOperationAndLock(t *testing.T) {
@@ -19,6 +21,44 @@ func TestErrorNamesOperationAndLock(t *testing.T) {
 	require.Equal(t, "acquire", e.Op)
 	require.EqualError(t, err, `lock: acquire "": empty name`)
 	require.EqualError(t, lock.Do(t.Context(), "n", nil), `lock: do "n": nil function`)
+}
+
+func TestErrorNamesOptionForFence(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		ctx, l := t.Context(), w.Locker(t)
+		lk := testenv.Acquire(t, l, "n")
+		defer testenv.Release(t, lk)
+		for _, err := range []error{lk.Fence().Set(ctx, w.Client, "k", 1), lk.Fence().Get(ctx, w.Client, "k").Err()} {
+			require.ErrorIs(t, err, lock.ErrNoFence)
+			require.Regexp(t, `"k": no fence.*WithClockFencing`, err.Error())
+		}
+		err := l.RaiseFence(ctx, "n", 0) // no option would help
+		require.ErrorIs(t, err, lock.ErrNoFence)
+		require.EqualError(t, err, `lock: raise fence "n": no fence; atLeast must be positive`)
+	})
+}
+
+func TestErrorSaysIfHolderIsOnThisLocker(t *testing.T) {
+	const local = `lock: acquire "n": lock held by another call on this Locker`
+	for owner, suffix := range map[string]string{"": "", "me": ": me, for 1s"} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			outer := t.Context()
+			opts := []lock.Option{lock.WithMaxWait(time.Second), lock.WithOwner(owner)}
+			l, far := w.Locker(t).With(opts...), w.Direct(t).With(opts...)
+			require.NoError(t, l.Do(outer, "n", func(context.Context) error {
+				for _, err := range []error{l.Do(outer, "n", context.Cause), l.TryDo(outer, "n", context.Cause)} {
+					require.EqualError(t, err, local+suffix)
+					require.ErrorIs(t, err, lock.ErrHeld)
+					require.NotErrorIs(t, err, lock.ErrReentrant)
+				}
+				for _, err := range []error{far.Do(outer, "n", context.Cause), far.TryDo(outer, "n", context.Cause)} {
+					require.ErrorIs(t, err, lock.ErrHeld)
+					require.NotContains(t, err.Error(), "this Locker")
+				}
+				return nil
+			}))
+		})
+	}
 }
 
 func TestWrongKeyTypeIsPermanentError(t *testing.T) {

@@ -64,7 +64,7 @@ func (l *Locker) raiseFence(ctx context.Context, name string, atLeast Fence) err
 	case err != nil:
 		return err
 	case atLeast <= 0:
-		return ErrNoFence
+		return errNoMinimum
 	case atLeast > maxRaise:
 		return fmt.Errorf("the fence %d is too high: the maximum is %d", atLeast, int64(maxRaise))
 	case !ok:

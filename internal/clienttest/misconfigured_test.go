@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -188,6 +189,38 @@ func TestMistakeInClientOptionsGivesNoVerdict(t *testing.T) {
 		t.Run(m.name+"/fails with the default dialer", func(t *testing.T) {
 			t.Parallel()
 			requireEveryCallFails(t, m.client(t), "")
+		})
+	}
+}
+
+// The library's own time limits replace the error of the attempt that they interrupt.
+func TestNeedlessTLSIsNamedWithinAnyMaxWait(t *testing.T) {
+	const ms = time.Millisecond
+	for _, limit := range []time.Duration{-1, 200 * ms, 2000 * ms, 5000 * ms} {
+		synctest.Test(t, func(t *testing.T) {
+			t.Cleanup(func() { time.Sleep(time.Minute) }) // background work must end before the bubble
+			rdb := redis.NewClient(&redis.Options{
+				TLSConfig: new(tls.Config), Dialer: tlsDialers["needless TLS"], PoolSize: 1000,
+				MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
+			})
+			defer rdb.Close()
+			ctx, l := t.Context(), lock.New(rdb, lock.WithMaxWait(limit))
+			var all sync.WaitGroup
+			for name, call := range map[string]func() error{
+				"Do":          func() error { return l.Do(ctx, "n", noWork) },
+				"DoAll":       func() error { return l.DoAll(ctx, []string{"a", "b"}, noWork) },
+				"Claim":       func() error { return errorOf(l.Claim(ctx, "c", "", time.Minute)) },
+				"own Claim":   func() error { return errorOf(l.Claim(ctx, "d", someToken, time.Minute)) },
+				"ExtendClaim": func() error { return errorOf(l.ExtendClaim(ctx, "e", someToken, time.Minute)) },
+			} {
+				all.Go(func() {
+					err := call()
+					assert.ErrorContains(t, err, "uses TLS", "%s within %v", name, limit)
+					assert.ErrorIs(t, err, os.ErrDeadlineExceeded, name)
+					assert.NotErrorIs(t, err, context.DeadlineExceeded, name)
+				})
+			}
+			all.Wait()
 		})
 	}
 }

@@ -112,9 +112,12 @@ func TestErrorNamesFullPool(t *testing.T) {
 				})
 				exhaust(t, rdb)
 				all := calls(rdb)
+				all["WithMaxWait"] = func(ctx context.Context) error {
+					return lock.New(rdb, lock.WithMaxWait(300*time.Millisecond)).Do(ctx, "n", noWork)
+				}
 				for name, timeout := range map[string]time.Duration{
 					"TryDo": time.Minute, "Fence.Get": time.Minute, "Fence.Set": time.Minute, "Inspect": time.Minute,
-					"Do": 300 * time.Millisecond, "RaiseFence": 300 * time.Millisecond,
+					"Do": 300 * time.Millisecond, "RaiseFence": 300 * time.Millisecond, "WithMaxWait": time.Minute,
 				} {
 					ctx, cancel := context.WithTimeout(t.Context(), timeout)
 					err := all[name](ctx)

@@ -219,11 +219,17 @@ func (l *Lease) Held() bool {
 	return l.ended == nil
 }
 
+// errHeldLocally is also what a function gets if it locks its own name under another context.
+var errHeldLocally = errwrap.Narrower("lock held by another call on this Locker", driver.ErrHeld)
+
 // HeldError returns the error for a local caller that finds the lease held.
 func (l *Lease) HeldError() error {
+	if l.Terms.Owner == "" {
+		return errHeldLocally
+	}
 	l.mu.Lock()
 	defer l.unlock()
-	return schema.WithHolder(driver.ErrHeld, &driver.AcquireReply{
+	return schema.HeldBy(errHeldLocally, driver.Holder{
 		Owner: l.Terms.Owner, Since: l.streak.began, Remaining: time.Until(l.Terms.earliestExpiry(l.deadline)),
 	})
 }

@@ -200,9 +200,10 @@ func withHint(client *transport.Batcher, err error) error {
 	case errors.Is(err, context.Canceled), errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, redis.ErrPoolTimeout):
 	case errors.Is(err, transport.ErrPoolFull):
 	case client.TLSUnproven():
-		return fmt.Errorf("%w (the client uses TLS; check that the server does too)", err)
+		hint := errors.New("the client uses TLS; check that the server does too, and that it is responding")
+		return errwrap.WithHint(err, hint)
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
-		return fmt.Errorf("%w (a server that requires TLS also closes connections)", err)
+		return errwrap.WithHint(err, errors.New("a server that requires TLS also closes connections"))
 	}
 	return err
 }

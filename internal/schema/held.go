@@ -20,7 +20,11 @@ func WithHolder(err error, r *driver.AcquireReply) error {
 	if r.Owner == "" || !errors.Is(err, driver.ErrHeld) {
 		return err
 	}
-	holder := driver.Holder{Owner: r.Owner, Since: r.Since, Remaining: r.Remaining}
+	return HeldBy(err, driver.Holder{Owner: r.Owner, Since: r.Since, Remaining: r.Remaining})
+}
+
+// HeldBy wraps err, which must match driver.ErrHeld, in a [HeldError].
+func HeldBy(err error, holder driver.Holder) error {
 	if holder.Remaining < -time.Millisecond { // unlike a PTTL of -1, this means unknown
 		holder.Remaining = 0
 	}

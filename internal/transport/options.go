@@ -120,7 +120,7 @@ func UncachedValue(key any) any { return uncached.Value(key) }
 // pipelines, so that renewals have no fallback when the main pool is exhausted.
 func (c *Client) PipelinePoolDisabled() bool { return c.noPipelinePool }
 
-// TLSUnproven reports whether the client uses TLS and has never had a reply.
+// TLSUnproven reports whether the client uses TLS, and none of our commands has had a reply.
 func (c *Client) TLSUnproven() bool {
 	return c.tls && c.primary.pools[pipelinePool].lastReply().IsZero()
 }
