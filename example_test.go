@@ -158,9 +158,9 @@ func ExampleLocker_Once() {
 
 	for _, machine := range []string{"a", "b"} {
 		locker := lock.New(rdb, lock.WithTTL(2*time.Minute)) // the job survives an outage of 40 s
-		err := locker.Once(context.Background(), "invoices:2027-03-01", 48*time.Hour, func(context.Context) error {
+		err := locker.Once(context.Background(), "invoices:2027-03-01", 48*time.Hour, func(ctx context.Context) error {
 			fmt.Println("sending the invoices on", machine)
-			return nil
+			return ctx.Err() // nil would mark even an interrupted run as done
 		})
 		switch {
 		case errors.Is(err, lock.ErrNotMarked):

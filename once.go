@@ -14,6 +14,11 @@ import (
 // its own fn. If fn succeeds, Once records that in the lock's key, as a done
 // mark that lasts for the duration keep, between 10 ms and ten years.
 //
+// A nil result from fn counts as a success even if its context has ended. So if an
+// interrupted job could return nil, as when it skips the items that fail, have fn
+// return the context's error in place of nil. A job that finishes after its context
+// has ended is then not marked as done.
+//
 // Once saves repeated work, but after a fault a job can still run twice. An effect
 // that must happen only once, such as a payment that a message asks for, needs its
 // ID stored in the same transaction as the effect, in SQL or [in Redis].

@@ -54,7 +54,10 @@ func run(ctx context.Context, locker *lock.Locker, job func(ctx context.Context,
 	day := time.Now().UTC().Round(time.Hour).Format(time.DateOnly)
 	for { // Once does not retry
 		err := locker.With(lock.WithTTL(ttl)).Once(ctx, "invoices:"+day, keepMark, func(ctx context.Context) error {
-			return job(ctx, day)
+			if err := job(ctx, day); err != nil {
+				return err
+			}
+			return ctx.Err() // an interrupted job is not done, even if it returns nil
 		})
 		switch {
 		case err == nil, errors.Is(err, lock.ErrDone):

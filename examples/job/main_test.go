@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/testenv"
 )
 
@@ -139,4 +140,26 @@ func TestShutdownLeavesJobToOtherReplicas(t *testing.T) {
 		require.False(t, w.Mini.Exists(key))
 		require.Equal(t, 1, runReplicas(t, w, 0, sendInvoices))
 	})
+}
+
+// The job skips each item that fails, so it returns nil when its context has ended.
+func TestInterruptedJobIsNotDone(t *testing.T) {
+	const items, perItem = 100, time.Minute
+	for name, shutdown := range map[string]time.Duration{"shutdown": 50 * time.Minute, "timeout": 24 * time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				billed := 0
+				bill := func(ctx context.Context, _ string) error {
+					for billed < items && sched.Sleep(ctx, perItem) {
+						billed++
+					}
+					return nil
+				}
+				require.ErrorContains(t, run(testenv.CancelAfter(t, shutdown, nil), w.Locker(t), bill), "gave up")
+				require.Less(t, billed, items)
+				require.NoError(t, run(t.Context(), w.Locker(t), bill))
+				require.Equal(t, items, billed)
+			})
+		})
+	}
 }

@@ -49,6 +49,32 @@ func TestDailyJobIsRetriedAfterPanic(t *testing.T) {
 	})
 }
 
+// The job skips each item that fails, so it returns nil when its context has ended.
+func TestInterruptedDailyJobIsNotDone(t *testing.T) {
+	const items, perItem = 100, time.Minute
+	for name, processes := range map[string][]time.Duration{ // how long each runs, one after another
+		"shutdown": {50 * time.Minute, 2 * time.Hour},
+		"timeout":  {2 * time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				billed, runs := 0, 0
+				for _, lifetime := range processes {
+					ctx := testenv.CancelAfter(t, lifetime, nil)
+					runDaily(ctx, w.Locker(t), func(ctx context.Context, _ time.Time) error {
+						for runs++; billed < items && sched.Sleep(ctx, perItem); {
+							billed++
+						}
+						return nil
+					})
+				}
+				require.Equal(t, items, billed)
+				require.Equal(t, 2, runs)
+			})
+		})
+	}
+}
+
 func TestBrokenDailyJobRunsAtMost300Times(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		defer log.SetOutput(log.Writer())
