@@ -108,6 +108,9 @@ func (l *Locker) once(
 }
 
 // markDone replaces the lock with a done mark, and returns the result of Once.
+//
+// The mark can be lost if round trips stay over a second, or over half a second with
+// the client's ConnMaxLifetime. The result is then ErrNotMarked, and the job runs again.
 func (lk *Lock) markDone(ctx context.Context, keep time.Duration) error {
 	lk.grant.MarkDone(keep)
 	early, overran := lk.grant.Ended() == ErrReleased, lk.grant.Overran()

@@ -308,8 +308,8 @@ func WithMinHold(d time.Duration) Option {
 //
 //   - The job survives an outage that ends before the key expires, as after
 //     [Lock.Extend]. After that, it survives only the outages that the TTL covers.
-//     [WithMaxHold] still applies, but the name can then stay locked until the key
-//     expires or the minimum hold ends.
+//     [WithTimeToStop] shortens both. [WithMaxHold] still applies, but the name can
+//     then stay locked until the key expires or the minimum hold ends.
 //   - If Redis loses the key of a basic Locker and the holder cannot reach Redis, the job
 //     can overlap with the next holder until the key would have expired.
 //   - With [WithGracePeriod], [WithReplicas] or [WithMajority], the job does not get
@@ -388,7 +388,8 @@ func WithExclusive() Option {
 // the lock straight to the next queued waiter, so such a client would never
 // find it free. With this option, a contended lock is left free for 0.3 s in
 // every five seconds, which is enough for a client that polls four times a
-// second. That pause is called a fairness window.
+// second. That pause is called a fairness window. Your own waits must outlast
+// it, or a call can get [ErrHeld] although the lock is free.
 //
 // Without this option, the same window applies for a minute after the Locker
 // has seen another library's value in the key. At other times, the window is
