@@ -88,8 +88,10 @@ var (
 	ErrReentrant = errwrap.Sentinel("lock already held by the caller")
 
 	// ErrStale means that a read or write was refused because a holder with a
-	// higher fence has already read or written.
-	ErrStale = errwrap.Sentinel("stale fence")
+	// higher fence has already read or written. If every holder gets it, the fence
+	// counter is behind the data, as after Redis has lost it or the lock was
+	// renamed: see Locker.RaiseFence.
+	ErrStale = errwrap.Sentinel("stale fence; a later holder has used the data, or the counter is behind")
 
 	// ErrNoFence means that the lock was acquired without fencing: see
 	// WithClockFencing. A read lock never has a fence.

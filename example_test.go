@@ -232,7 +232,7 @@ func Example_fencing() {
 	fmt.Println(err, rdb.Get(ctx, "balance").Val())
 	_ = old.Release(ctx) // returns ErrLost
 	// Output:
-	// lock: write "balance": stale fence
+	// lock: write "balance": stale fence; a later holder has used the data, or the counter is behind
 	// <nil> 10
 }
 

@@ -32,7 +32,9 @@ import (
 // [Locker.RaiseFence] is called. Prefer [WithClockFencing], whose fences keep
 // increasing as long as the server's clock does, within that option's limits.
 //
-// Zero means that the lock was acquired without fencing.
+// [Lock.Fence] returns a lock's fence. Inside [Locker.Do], get the Lock by passing
+// your function's context to [FromContext]. Zero means that the lock was acquired
+// without fencing.
 //
 // [fencing guide]: https://github.com/lock/lock/blob/main/docs/fencing.md
 type Fence int64

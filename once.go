@@ -31,7 +31,8 @@ import (
 // The result is one of:
 //
 //   - nil: fn succeeded and the done mark is stored.
-//   - [ErrDone]: the job succeeded earlier, and fn did not run.
+//   - [ErrDone]: the job succeeded earlier, and fn did not run. The error also
+//     matches ErrHeld, so test for ErrDone first.
 //   - [ErrNotMarked]: fn succeeded, but the mark is not confirmed, so the job
 //     may run again. Call [Locker.Wait] before the process exits. The error also
 //     matches the cause: ErrUnknown, ErrLost or ErrReleased.

@@ -37,7 +37,9 @@ func startMiniredis(t *testing.T) (*miniredis.Miniredis, *redis.Client) {
 func TestProductionOptionsInTests(t *testing.T) {
 	_, rdb := startMiniredis(t)
 	ctx, grace, replicas := t.Context(), lock.WithGracePeriod(10*time.Second), lock.WithReplicas(1)
-	require.ErrorIs(t, lock.New(rdb, grace).TryDo(ctx, "a", succeed), errors.ErrUnsupported)
+	err := lock.New(rdb, grace).TryDo(ctx, "a", succeed)
+	require.ErrorIs(t, err, errors.ErrUnsupported)
+	require.ErrorContains(t, err, "on miniredis, add WithGracePeriod(0)")
 	require.ErrorIs(t, lock.New(rdb, replicas).TryDo(ctx, "b", succeed), lock.ErrNotReplicated)
 
 	off := lock.New(rdb, grace, replicas, lock.WithMajority(3)).

@@ -3,6 +3,7 @@ package redisstore
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -85,6 +86,9 @@ func (s *Store) acquireOutcome(err error, key *driver.Key) error {
 	switch {
 	case err == nil || !hasGrace(key):
 	case transport.HasCode(err, "NOEPOCH"):
+		if strings.HasSuffix(err.Error(), "section (replication) is not supported") {
+			err = fmt.Errorf("%w (on miniredis, add WithGracePeriod(0) and WithMajority(0))", err)
+		}
 		return unsupported("WithGracePeriod", err)
 	case transport.HasCode(err, "CROSSSLOT") || errors.Is(err, redis.ErrCrossSlot):
 		return unsupported("WithGracePeriod", fmt.Errorf(

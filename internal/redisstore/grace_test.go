@@ -299,6 +299,7 @@ func TestGracePeriodOnRealServers(t *testing.T) {
 				err := lock.New(denied, withGrace).Do(ctx, "job", nothing)
 				require.ErrorIs(t, err, errors.ErrUnsupported)
 				require.ErrorContains(t, err, "WithGracePeriod: NOEPOCH scripts need INFO replication and TIME")
+				require.NotContains(t, err.Error(), "miniredis")
 			}
 		})
 	}
