@@ -1,6 +1,7 @@
 package lock_test
 
 import (
+	"cmp"
 	"context"
 	"runtime"
 	"slices"
@@ -93,13 +94,16 @@ func TestObserverReceivesLifecycleEvents(t *testing.T) {
 		lk = waiters[1].Lock(t)
 		require.NoError(t, other.Break(t.Context(), "n", "why not"))
 		<-lk.Context().Done()
+		synctest.Wait() // the watchdog reports the loss after it has cancelled the context
 		_ = lk.Release(t.Context())
 		events = slices.DeleteFunc(drain(t), func(e lock.Event) bool { return e.Kind == lock.Renewed })
+		// Only the events of one acquisition are ordered: see WithObserver.
+		slices.SortStableFunc(events, func(a, b lock.Event) int { return cmp.Compare(a.ID, b.ID) })
 		require.Equal(t, []lock.EventKind{
-			lock.Waiting, lock.Waiting, lock.Granted, lock.Released, lock.Granted, lock.Lost, lock.CleanedUp,
+			lock.Waiting, lock.Granted, lock.Released, lock.Waiting, lock.Granted, lock.Lost, lock.CleanedUp,
 		}, kinds(events))
-		require.Equal(t, lock.Passed, events[2].From)
-		require.GreaterOrEqual(t, events[2].Took, time.Second)
+		require.Equal(t, lock.Passed, events[1].From)
+		require.GreaterOrEqual(t, events[1].Took, time.Second)
 		require.Equal(t, lock.Handoff, events[4].From)
 		require.ErrorIs(t, events[5].Err, lock.ErrBroken)
 	})
