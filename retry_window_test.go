@@ -2,9 +2,12 @@ package lock_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -193,4 +196,305 @@ func TestRetryWindowOutlastsSlowNameServer(t *testing.T) {
 			require.Less(t, w.Elapsed(), delay+2*time.Second)
 		})
 	}
+}
+
+// These tests cover the key and the first lease of a Try call that has a retry window
+// and a minimum hold or a done mark. internal/routetest repeats that on every store.
+
+// scheduled returns a Locker for a job, whose key lasts for twice retryWindow.
+func scheduled(l *lock.Locker, opts ...lock.Option) *lock.Locker {
+	return l.With(lock.WithRetryWindow(retryWindow), lock.WithMinHold(time.Hour)).With(opts...)
+}
+
+func tryJob(t *testing.T, l *lock.Locker) *lock.Lock {
+	t.Helper()
+	lk, err := l.TryAcquire(t.Context(), "job")
+	require.NoError(t, err)
+	return lk
+}
+
+func TestScheduledKeyAndLease(t *testing.T) {
+	const s, ttl = time.Second, testenv.TTL
+	for name, c := range map[string]struct {
+		option     lock.Option
+		key, lease time.Duration
+	}{
+		"twice the window":         {lock.WithRetryWindow(6 * s), 12 * s, 12 * s},
+		"at least the TTL":         {lock.WithRetryWindow(4 * s), ttl, ttl},
+		"no window":                {lock.WithRetryWindow(0), ttl, ttl},
+		"no minimum hold":          {lock.WithMinHold(0), ttl, ttl},
+		"at most the hold":         {lock.WithMinHold(39 * s), 39 * s, 39 * s},
+		"less than the hold":       {lock.WithMinHold(41 * s), 40 * s, 40 * s},
+		"MaxHold below the TTL":    {lock.WithMaxHold(s), 40 * s, ttl},
+		"MaxHold below the key":    {lock.WithMaxHold(39 * s), 40 * s, 39 * s},
+		"MaxHold beyond the key":   {lock.WithMaxHold(41 * s), 40 * s, 40 * s},
+		"replicas":                 {lock.WithReplicas(1), 40 * s, ttl},
+		"a period that caps a TTL": {lock.WithGracePeriod(3 * s), 40 * s, 3 * s},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				w.Replicate(t)
+				l := scheduled(w.Locker(t), c.option)
+				testenv.Release(t, testenv.Acquire(t, l, "first")) // outlasts a grace period
+				lk := tryJob(t, l)
+				defer testenv.Release(t, lk)
+				require.Equal(t, c.key, w.Mini.TTL("lock:job"))
+				require.Equal(t, c.lease-testenv.Drift(c.lease), time.Until(lk.Deadline()))
+			})
+		})
+	}
+}
+
+func TestScheduledKeyIsOnlyForTryCalls(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := scheduled(w.Locker(t))
+		check := func(ctx context.Context) error {
+			lk, _ := lock.FromContext(ctx)
+			require.Equal(t, testenv.TTL, w.Mini.TTL("lock:"+lk.Name()))
+			return nil
+		}
+		require.NoError(t, l.Do(t.Context(), "waits", check))
+		require.NoError(t, l.Once(t.Context(), "once", time.Hour, check))
+		require.NoError(t, l.With(lock.WithRetryWindow(0)).TryOnce(t.Context(), "no window", time.Hour, check))
+	})
+}
+
+// The Locker's minimum hold of an hour must not count.
+func TestScheduledKeyOfTryOnceIsLimitedByDoneMark(t *testing.T) {
+	const s = time.Second
+	for keep, want := range map[time.Duration]time.Duration{
+		testenv.TTL - s: testenv.TTL, testenv.TTL + s: testenv.TTL + s, 39 * s: 39 * s, 41 * s: 40 * s,
+	} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			require.NoError(t, scheduled(w.Locker(t)).TryOnce(t.Context(), "job", keep, func(context.Context) error {
+				require.Equal(t, want, w.Mini.TTL("lock:job"))
+				return nil
+			}))
+			require.InDelta(t, keep, w.Mini.TTL("lock:job"), float64(time.Millisecond))
+		})
+	}
+}
+
+var errJobFailed = errors.New("the job failed")
+
+func TestFailedTryOnceFreesScheduledKeyAtOnce(t *testing.T) {
+	for _, linger := range []time.Duration{0, time.Second} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := scheduled(w.Locker(t), lock.WithLinger(linger))
+			err := l.TryOnce(t.Context(), "job", time.Hour, func(context.Context) error { return errJobFailed })
+			require.ErrorIs(t, err, errJobFailed)
+			require.False(t, w.Mini.Exists("lock:job"))
+		})
+	}
+}
+
+// This confirms the comment of TryOnce. The outage outlasts the TTL, but not the longer key.
+func TestFailedRunIsRepeatedAfterOutageOnlyByOnce(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		window, runs := lock.WithRetryWindow(time.Minute), 0
+		err := lock.New(w.Client, window).TryOnce(t.Context(), "job", time.Hour, func(context.Context) error {
+			w.Proxy.RefuseAll()
+			return errJobFailed
+		})
+		require.ErrorIs(t, err, errJobFailed)
+		time.Sleep(testenv.TTL + 5*time.Second)
+		other, job := w.Direct(t, window), func(context.Context) error { runs++; return nil }
+		require.ErrorIs(t, other.TryOnce(t.Context(), "job", time.Hour, job), lock.ErrHeld)
+		require.NoError(t, other.Once(t.Context(), "job", time.Hour, job))
+		require.Equal(t, 1, runs)
+		time.Sleep(time.Minute) // until the release has given up
+	})
+}
+
+// If the waiter got the longer key and crashed, it would block the name for that long.
+func TestFailedTryOnceHandsOffOnlyKeyOfTTL(t *testing.T) {
+	for keep, handoff := range map[time.Duration]bool{testenv.TTL: true, testenv.TTL + time.Millisecond: false} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := w.Locker(t, lock.WithRetryWindow(retryWindow))
+			var first *lock.Lock
+			var waiter *testenv.Waiter
+			require.ErrorIs(t, l.TryOnce(t.Context(), "job", keep, func(ctx context.Context) error {
+				first, _ = lock.FromContext(ctx)
+				waiter = testenv.Wait(t, l, "job")
+				return errJobFailed
+			}), errJobFailed)
+			next := waiter.Lock(t)
+			defer testenv.Release(t, next)
+			require.Equal(t, handoff, testenv.SameLease(first, next))
+			require.Equal(t, testenv.TTL, w.Mini.TTL("lock:job"))
+		})
+	}
+}
+
+// If the holder crashes, its key must not block the next run.
+func TestScheduledKeyOfLateGrantEndsWithMinHold(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		time.AfterFunc(15*time.Second, w.Proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), loadingReply).Off)
+		defer testenv.Release(t, tryJob(t, scheduled(w.Locker(t), lock.WithMinHold(45*time.Second))))
+		require.InDelta(t, 45*time.Second, w.Elapsed()+w.Mini.TTL("lock:job"), float64(time.Millisecond))
+	})
+}
+
+func TestScheduledJobRunsOnceThroughOutageLongerThanTTL(t *testing.T) {
+	const outage = retryWindow - time.Second
+	for _, work := range []time.Duration{time.Second, outage + time.Minute} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			other := make(chan error, 1)
+			err := scheduled(w.Locker(t)).TryDo(t.Context(), "job", func(ctx context.Context) error {
+				time.AfterFunc(outage, w.Proxy.On(redistest.Any(), loadingReply).Off)
+				l := scheduled(w.Locker(t))
+				go func() { other <- l.TryDo(t.Context(), "job", func(context.Context) error { return nil }) }()
+				sched.Sleep(ctx, work)
+				return context.Cause(ctx)
+			})
+			require.NoError(t, err)
+			require.ErrorIs(t, <-other, lock.ErrHeld)
+			time.Sleep(5 * time.Second)
+			require.InDelta(t, time.Hour, w.Elapsed()+w.Mini.TTL("lock:job"), float64(time.Millisecond))
+		})
+	}
+}
+
+// The lease ends with the TTL, but the release must be retried for as long as the key lasts.
+func TestScheduledJobThatIsStoppedKeepsMinHold(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Replicate(t)
+		l := scheduled(w.Locker(t), lock.WithReplicas(1))
+		lk := tryJob(t, l)
+		time.AfterFunc(30*time.Second, w.Proxy.On(redistest.Any(), loadingReply).Off)
+		<-lk.Context().Done()
+		require.Less(t, w.Elapsed(), testenv.TTL)
+		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
+		require.NoError(t, l.Wait(t.Context()))
+		require.InDelta(t, time.Hour, w.Elapsed()+w.Mini.TTL("lock:job"), float64(time.Millisecond))
+	})
+}
+
+func TestScheduledJobNoticesBreakAtNextRenewal(t *testing.T) {
+	for _, maxHold := range []time.Duration{0, 30 * time.Second} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			lk := tryJob(t, scheduled(w.Locker(t), lock.WithMaxHold(maxHold)))
+			time.Sleep(testenv.TTL)
+			require.NoError(t, w.Direct(t).Break(t.Context(), "job", "stuck"))
+			<-lk.Context().Done()
+			require.LessOrEqual(t, w.Elapsed(), testenv.TTL+testenv.TTL/3)
+			require.ErrorIs(t, lk.Release(t.Context()), lock.ErrBroken)
+		})
+	}
+}
+
+func TestScheduledJobEndsAtMaxHold(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := tryJob(t, scheduled(w.Locker(t), lock.WithMaxHold(30*time.Second)))
+		<-lk.Context().Done()
+		require.WithinRange(t, time.Now(), w.Start.Add(29*time.Second), w.Start.Add(30*time.Second))
+		require.ErrorContains(t, lk.Release(t.Context()), "WithMaxHold")
+	})
+}
+
+// loseGrant makes Redis write the job's key for a call that gets no reply, and then
+// fail for longer than the TTL. The call gives up after a second.
+func loseGrant(t *testing.T, w *testenv.World, l *lock.Locker) {
+	w.Proxy.On(redistest.Cmd("SET"), redistest.SwallowReply()).Times(1)
+	time.AfterFunc(25*time.Second, w.Proxy.On(redistest.Cmd("EVAL", "EVALSHA"), loadingReply).Off)
+	_, err := scheduled(l).TryAcquire(testenv.CancelAfter(t, time.Second, nil), "job")
+	assert.ErrorIs(t, err, lock.ErrUnknown)
+}
+
+func TestScheduledKeyIsRolledBackAfterOutageLongerThanTTL(t *testing.T) {
+	for _, waiter := range []bool{false, true} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := w.Locker(t)
+			go loseGrant(t, w, l)
+			if synctest.Wait(); waiter { // it takes over the attempts, and gives up too
+				_, err := l.Acquire(testenv.CancelAfter(t, 3*time.Second, nil), "job")
+				require.Error(t, err)
+			}
+			time.Sleep(24*time.Second - w.Elapsed())
+			require.True(t, w.Mini.Exists("lock:job"))
+			time.Sleep(6 * time.Second)
+			require.False(t, w.Mini.Exists("lock:job"))
+		})
+	}
+}
+
+func TestScheduledJobDoesNotTakeLingeringLease(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t, lock.WithLinger(time.Second))
+		testenv.Release(t, testenv.Acquire(t, l, "job"))
+		defer testenv.Release(t, tryJob(t, scheduled(l)))
+		require.Equal(t, 2*retryWindow, w.Mini.TTL("lock:job"))
+	})
+}
+
+func TestScheduledJobWarnsOnceOfWindowThatReachesMinHold(t *testing.T) {
+	for minHold, want := range map[time.Duration]int{0: 0, retryWindow: 1, retryWindow + 1: 0} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			var log testenv.LogBuffer
+			l := w.Locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+			testenv.Release(t, testenv.Acquire(t, scheduled(l, lock.WithMinHold(minHold)), "waits"))
+			require.Empty(t, log.String(), "the window does not apply")
+			for range 2 {
+				testenv.Release(t, tryJob(t, scheduled(l, lock.WithMinHold(minHold))))
+				time.Sleep(time.Minute)
+			}
+			require.Equal(t, want, strings.Count(log.String(), "keep WithRetryWindow well below WithMinHold"))
+		})
+	}
+}
+
+// scheduledRedlock returns a Locker for a job on three nodes, and the first of them.
+func scheduledRedlock(t *testing.T) (*lock.Locker, *testenv.World) {
+	worlds := []*testenv.World{testenv.NewWorld(t, true), testenv.NewWorld(t, true), testenv.NewWorld(t, true)}
+	var nodes []redis.UniversalClient
+	for i, w := range worlds {
+		nodes = append(nodes, w.Proxy.Client(t, func(o *redis.Options) { o.Addr = fmt.Sprint("node:", i) }))
+	}
+	return scheduled(redlock.New(nodes)), worlds[0]
+}
+
+func TestScheduledJobDoesNotDelayWaitForRedlockNodeThatIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, first := scheduledRedlock(t)
+		first.Proxy.RefuseAll()
+		testenv.Release(t, tryJob(t, l))
+		for _, result := range []error{errJobFailed, nil} {
+			require.ErrorIs(t, l.TryOnce(t.Context(), "once", time.Hour, func(context.Context) error { return result }), result)
+		}
+		require.NoError(t, l.Wait(t.Context()))
+		require.Less(t, first.Elapsed(), testenv.TTL+2*time.Second)
+	})
+}
+
+// The node is down for longer than the release tries it, and returns with the key.
+func TestFailedTryOnceFreesNameDespiteKeyOnOneRedlockNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, first := scheduledRedlock(t)
+		require.ErrorIs(t, l.TryOnce(t.Context(), "job", time.Hour, func(context.Context) error {
+			synctest.Wait()
+			first.Proxy.RefuseAll()
+			return errJobFailed
+		}), errJobFailed)
+		require.NoError(t, l.Wait(t.Context()))
+		require.True(t, first.Mini.Exists("lock:job"))
+		first.Proxy.Heal()
+		began := time.Now()
+		require.NoError(t, l.TryOnce(t.Context(), "job", time.Hour, func(context.Context) error { return nil }))
+		require.Less(t, time.Since(began), 100*time.Millisecond)
+		testenv.Settle(t, l)
+	})
+}
+
+// During a grace period, the release overlooks only a token that expires within the TTL.
+func TestFailedStrictTryOnceReportsAnotherHolder(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		replication := w.Replicate(t)
+		l := scheduled(w.Locker(t), lock.WithGracePeriod(testenv.TTL), lock.WithMajority(3))
+		err := l.TryOnce(t.Context(), "job", time.Hour, func(ctx context.Context) error {
+			replication.ID.Add(1)
+			require.NoError(t, w.Client.Set(ctx, "lock:job", "another token", 2*testenv.TTL).Err())
+			return errJobFailed
+		})
+		require.ErrorIs(t, err, lock.ErrLost)
+	})
 }

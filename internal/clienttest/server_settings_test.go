@@ -1,4 +1,4 @@
-package lock_test
+package clienttest_test
 
 import (
 	"testing"
