@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"math"
 	"runtime"
 	"slices"
 	"sync"
@@ -370,4 +371,48 @@ func TestOwnerExampleReleasesDocumentWhoseLoadHangs(t *testing.T) {
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.False(t, w.Mini.Exists("lock:plan"))
 	})
+}
+
+// This test runs the example of Fence.Set under faults.
+
+// Redis stops replying just after it has stored the value. The result must be nil, or
+// else the first ErrUnknown, and never an error that denies the write.
+func TestIncrementSettlesUnknownWrite(t *testing.T) {
+	for _, c := range []struct {
+		outage    time.Duration
+		successor bool // a later holder reads the key before the outage ends
+		settled   bool
+	}{
+		{5 * time.Second, false, true},
+		{30 * time.Second, false, true},
+		{30 * time.Second, true, false},
+		{2 * time.Minute, false, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := testenv.NewWorld(t, true)
+			l := lock.New(w.Client)
+			defer testenv.Settle(t, l)
+			require.NoError(t, increment(t.Context(), l, w.Client, "n")) // loads the scripts
+			write := w.Proxy.On(redistest.All(redistest.Arg("n"), redistest.Arg("2")), redistest.SwallowReply()).
+				Skip(1).Times(1) // the first is the read, which also has two keys
+			result := make(chan error, 1)
+			go func() { result <- increment(context.Background(), l, w.Client, "n") }()
+			write.Wait(t, 1)
+			w.Proxy.RefuseAll()
+			time.Sleep(c.outage)
+			if c.successor {
+				direct := redistest.MiniClient(t, w.Mini)
+				require.NoError(t, lock.Fence(math.MaxInt64/2).Get(t.Context(), direct, "n").Err())
+			}
+			w.Proxy.Heal()
+			err := <-result
+			require.Equal(t, "2", testenv.Must(w.Mini.Get("n")))
+			require.NotErrorIs(t, err, lock.ErrStale)
+			if c.settled {
+				require.NoError(t, err, c)
+			} else {
+				require.ErrorContains(t, err, `write "n": `+lock.ErrUnknown.Error(), c)
+			}
+		})
+	}
 }

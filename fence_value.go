@@ -91,7 +91,7 @@ func (f Fence) Get(ctx context.Context, rdb redis.UniversalClient, key string) *
 // only with the same value, and only a nil result settles the outcome. Any other
 // result describes only the repeat, even if it is ErrStale or says that nothing was
 // sent. The lock may be lost by then, so give the repeats a context from
-// [context.WithoutCancel], with a timeout. The [fencing guide] shows the loop.
+// [context.WithoutCancel], with a timeout. The example shows the loop.
 //
 // [transaction]: https://github.com/lock/lock/blob/main/docs/usage.md#data-in-redis
 // [fencing guide]: https://github.com/lock/lock/blob/main/docs/fencing.md

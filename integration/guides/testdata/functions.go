@@ -3,12 +3,10 @@ package guides
 // These tests call the functions that the guides declare.
 
 import (
-	"context"
 	"fmt"
 	"math"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -111,46 +109,5 @@ func TestAwaitReplicasKeepsLifetimeOfID(t *testing.T) {
 		await := func(tx *redis.Tx) error { return awaitReplicas(ctx, tx, key, 0, lifetime) }
 		require.NoError(t, rdb.Watch(ctx, await, key))
 		require.Equal(t, lifetime, rdb.TTL(ctx, key).Val().Round(time.Hour))
-	}
-}
-
-// Redis stops replying just after it has stored the value. The result must be nil, or
-// else the first ErrUnknown, and never an error that denies the write.
-func TestIncrementSettlesUnknownWrite(t *testing.T) {
-	for _, c := range []struct {
-		outage    time.Duration
-		successor bool // a later holder reads the key before the outage ends
-		settled   bool
-	}{
-		{5 * time.Second, false, true},
-		{30 * time.Second, false, true},
-		{30 * time.Second, true, false},
-		{2 * time.Minute, false, false},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			w := testenv.NewWorld(t, true)
-			use(t, w.Client)
-			require.NoError(t, increment(t.Context(), "n")) // loads the scripts
-			write := w.Proxy.On(redistest.All(redistest.Arg("n"), redistest.Arg("2")), redistest.SwallowReply()).
-				Skip(1).Times(1) // the first is the read, which also has two keys
-			result := make(chan error, 1)
-			go func() { result <- increment(context.Background(), "n") }()
-			write.Wait(t, 1)
-			w.Proxy.RefuseAll()
-			time.Sleep(c.outage)
-			if c.successor {
-				direct := redistest.MiniClient(t, w.Mini)
-				require.NoError(t, lock.Fence(math.MaxInt64/2).Get(t.Context(), direct, "n").Err())
-			}
-			w.Proxy.Heal()
-			err := <-result
-			require.Equal(t, "2", testenv.Must(w.Mini.Get("n")))
-			require.NotErrorIs(t, err, lock.ErrStale)
-			if c.settled {
-				require.NoError(t, err, c)
-			} else {
-				require.ErrorContains(t, err, `write "n": `+lock.ErrUnknown.Error(), c)
-			}
-		})
 	}
 }

@@ -51,7 +51,7 @@ func move(ctx context.Context, id, from, to string, amount int64) (outcome strin
 	return outcome, nil
 }
 
-// The example of "A value in Redis" in docs/fencing.md.
+// The example of Fence.Set.
 func increment(ctx context.Context, key string) error {
 	stored := false
 	err := locker.With(lock.WithClockFencing()).Do(ctx, key, func(ctx context.Context) error {
