@@ -172,8 +172,9 @@ func (v *vote) markInDoubt(i int, until time.Time) {
 	v.inDoubt[i] = until
 }
 
-// reopen preserves the in-doubt nodes of a release that every node refused, for
-// the next release of the token.
+// reopen is for a release that deleted nothing, and that the caller may retry. That
+// release took over the token's list of nodes on which a delayed command may still set
+// the key. reopen puts the list back, so that the retry also cleans up those nodes.
 func (q *quorum) reopen(v *vote) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -13,9 +13,11 @@ import (
 
 // A rollback deletes, in the background, what a token may have left in Redis.
 //
-// It repeats req until each send in doubt is accounted for, req.TTL has passed
-// since the last, or an error is permanent. Each deleted key accounts for one
-// send, and a delayed reply for an only send.
+// An acquire that got no reply is in doubt: it can still run after a delete, and set
+// the key. So the rollback repeats req until it has deleted one key for each such
+// acquire. If only one is in doubt and its reply arrives late, one more delete is
+// enough. The rollback gives up on a permanent error, or once req.TTL has passed since
+// inDoubt.Last.
 //
 // If ttl is longer than req.TTL, as for a claim or a scheduled job, an outage does
 // not end the rollback: it goes on until it gets one definite reply.

@@ -95,13 +95,14 @@ func (m *Message) String() string {
 	return format(m.noOp()) + strings.TrimPrefix(text, format(m.Cmder.Args()))
 }
 
-// noOp returns the arguments that are sent in place of a withdrawn command. They form
-// a command that leaves no live key and changes no existing one. If the command has
-// no such form, they include its withdrawn marker, which fails the write.
+// noOp returns the arguments that are sent in place of a withdrawn command. They create
+// no live key and change no existing one: a script becomes an empty one, a SET writes an
+// expired key if none exists, and GET and SCAN only read. Any other command gets the
+// withdrawn marker as an argument, which go-redis fails to encode, so it never runs.
 //
-// A message can be withdrawn between any two calls of Args, and go-redis indexes
-// one result by the length or the key count of another. It also routes by the
-// original name. So the copy keeps the length and the keys, and a SET stays a SET.
+// go-redis calls Args several times and assumes that the results have the same shape,
+// but a message can be withdrawn between two calls. It also routes by the original
+// name. So the copy has the same length and keys, and a SET stays a SET.
 func (m *Message) noOp() []any {
 	args := slices.Clone(m.Cmder.Args())
 	var rest []any // the arguments after the marker
