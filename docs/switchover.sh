@@ -16,6 +16,22 @@
 # Under Sentinel, the script pauses writes until the old primary is a replica. It
 # also changes three timing settings, which it prints and later restores. After a
 # successful run, follow any warning that it has printed.
+#
+# A server with two addresses
+#
+# If Sentinel knows a server by both its host name and its IP address, it can make that
+# server a replica of itself, so the script refuses to switch. If the Sentinels list only
+# IP addresses, just reset them as in "Replacing a server" in operations.md. If they use
+# host names, take these steps:
+#
+# 1. Check that every Sentinel has "resolve-hostnames yes", or it will find no replicas
+#    and cannot fail over.
+# 2. On every server, run "CONFIG SET replica-announce-ip HOST" with its own host name,
+#    and then "CONFIG REWRITE".
+# 3. Run "CLIENT KILL TYPE replica" on the primary, so that the replicas reconnect under
+#    those names.
+# 4. Reset the Sentinels. If they still list the primary by its IP address, run this
+#    script, and then reset them again.
 set -uo pipefail
 
 usage() {
@@ -263,7 +279,7 @@ require_distinct_servers() {
     [[ $id ]] || continue
     [[ ${seen[$id]:-$address} == "$address" ]] ||
       give_up "the Sentinel $1 lists one server as both ${seen[$id]} and $address;" \
-        "reset the Sentinels as in \"A server with two addresses\" in operations.md," \
+        "reset the Sentinels as in \"A server with two addresses\" at the top of this script," \
         "after setting replica-announce-ip if they use host names"
     seen[$id]=$address
   done <<<"$entries"

@@ -82,7 +82,7 @@ func TestSwitchoverRefusesTwoAddressesUntilReset(t *testing.T) {
 	}
 	out := s.run(sentinel.command, notSwitched)
 	require.Contains(t, out, "replica-announce-ip")
-	require.Contains(t, out, find(t, operationsPage, `### (.* two addresses)\n`))
+	require.Contains(t, out, find(t, "../../docs/switchover.sh", `\n# (A .* two addresses)\n`))
 	require.NotContains(t, out, "(was ", "a setting was changed")
 
 	s.before("-h "+hostName, "exit 1") // only the Sentinels can resolve the name
