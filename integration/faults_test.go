@@ -99,6 +99,7 @@ const (
 var faultCases = []faultCase{
 	{fault: "nothing", inject: calm},
 	{
+		// With always, the crash loses no write even on a slow disk, so no overlap is accepted.
 		fault: "kill -9 of Redis, appendonly (fsync always)",
 		args:  []string{"--appendonly", "yes", "--appendfsync", "always"},
 		inject: func(n *nemesis) {
@@ -176,6 +177,7 @@ var faultCases = []faultCase{
 	},
 	{fault: "NOREPLICAS", wantErrors: []string{"NOREPLICAS"}, inject: withSetting("min-replicas-to-write", "1", "0")},
 	{
+		// As above, always keeps the crash from losing a write.
 		fault:      "LOADING: a restart that takes more than the TTL",
 		args:       []string{"--appendonly", "yes", "--appendfsync", "always"},
 		wantErrors: []string{"LOADING"},

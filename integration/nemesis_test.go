@@ -337,6 +337,7 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	if permits > 0 {
 		names, several = names[:len(names)/permits], 0
 	}
+	// With always, a crash loses no write even on a slow disk, so it can explain no overlap.
 	args := []string{
 		"--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-min-size", "8mb",
 		"--maxmemory-policy", "noeviction", "--busy-reply-threshold", "50",

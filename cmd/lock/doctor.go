@@ -257,16 +257,20 @@ func judge(info map[string]string, cluster bool) (all []finding) {
 			"Redis refuses new locks with OOM. Holders can still renew and release theirs.",
 			"Raise maxmemory, or delete other data.")
 	}
+	const fsyncAdvice = "With replicas, appendfsync should be everysec, its default. " +
+		`Set and save "appendfsync always" only on Redlock's nodes, and on a server without replicas ` +
+		"whose done marks or WithFencing counters must survive any crash."
 	if info["aof_enabled"] == "0" {
 		add("warn", "Redis keeps no append-only file", "A restart loses held locks, done marks and fence counters.",
-			"If they must survive, run CONFIG SET appendonly yes and CONFIG SET appendfsync always, "+
+			"If they must survive, or if you use Sentinel, run CONFIG SET appendonly yes, "+
 				"and wait until INFO persistence shows that the rewrite has finished. "+
-				"Then put both settings in the configuration file. "+
-				"If you only edit the file, Redis restarts empty. With these settings, every write waits for the disk.")
+				"Then put the setting in the configuration file. If you only edit the file, Redis restarts empty. "+
+				fsyncAdvice)
 	} else if info["aof_enabled"] == "1" {
 		add("ok",
 			"Redis keeps an append-only file",
-			"With appendfsync everysec, a crash can still lose two seconds of data.", "")
+			"With appendfsync everysec, a crash of the Redis process usually loses nothing, "+
+				"but it can lose the last writes, up to two seconds of them if the disk is slow. "+fsyncAdvice, "")
 	}
 	return all
 }

@@ -84,6 +84,14 @@ func TestJudgeEnablesAppendOnlyFileBeforeRestart(t *testing.T) {
 	require.Regexp(t, `CONFIG SET appendonly yes.*INFO persistence.*configuration file`, advice)
 }
 
+func TestJudgeKeepsDefaultFsyncWithReplicas(t *testing.T) {
+	for _, enabled := range []string{"0", "1"} {
+		advice := fmt.Sprint(judge(map[string]string{"aof_enabled": enabled}, false))
+		require.NotContains(t, advice, "CONFIG SET appendfsync")
+		require.Contains(t, advice, "With replicas, appendfsync should be everysec")
+	}
+}
+
 func TestFeaturesCoverScripts(t *testing.T) {
 	var checked []string
 	for _, f := range features("", false) {

@@ -34,6 +34,7 @@ type waiting struct {
 // however long it takes.
 func TestManyWaitersThroughRestart(t *testing.T) {
 	n, names := size(1_000, 10_000), size(20, 100)
+	// The locks must survive the crash, and with the default appendfsync a slow disk could lose them.
 	server := redistest.Start(t, redistest.Redis7, "--appendonly", "yes", "--appendfsync", "always")
 	admin := server.Client(t)
 	before := runtime.NumGoroutine()

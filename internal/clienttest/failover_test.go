@@ -17,6 +17,7 @@ import (
 )
 
 func TestLockSurvivesRestartWithData(t *testing.T) {
+	// The locks must survive the crash, and with the default appendfsync a slow disk could lose them.
 	server := redistest.Start(t, redistest.Redis7, "--appendonly", "yes", "--appendfsync", "always")
 	l := lock.New(server.Client(t), lock.WithFencing(), lock.WithTTL(5*time.Second))
 	lk := testenv.Acquire(t, l, "n")

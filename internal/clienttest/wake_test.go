@@ -135,6 +135,7 @@ func move(t *testing.T, cluster *redistest.Cluster, key string, from, to *redist
 
 func TestAcquireSurvivesServerRestart(t *testing.T) {
 	t.Parallel()
+	// The locks must survive the crash, and with the default appendfsync a slow disk could lose them.
 	server := redistest.Start(t, redistest.Redis7, "--appendonly", "yes", "--appendfsync", "always")
 	there, here := lock.New(server.Client(t), lock.WithTTL(30*time.Second)), lock.New(server.Client(t))
 	lk := testenv.Acquire(t, there, "n")

@@ -12,7 +12,7 @@ import (
 )
 
 func TestRestartSlowlyKeepsWhatRestartKeeps(t *testing.T) {
-	const appendOnly = "--appendonly yes --appendfsync always"
+	const appendOnly = "--appendonly yes --appendfsync always" // so that even a slow disk has the last write
 	for name, c := range map[string]struct {
 		args string
 		save bool

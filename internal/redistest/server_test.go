@@ -36,6 +36,7 @@ func TestStartEachKind(t *testing.T) {
 }
 
 func TestStartArgsOverrideDefaults(t *testing.T) {
+	// With always, even a slow disk has the last write at the crash.
 	s := redistest.Start(t, redistest.Redis7, "--appendonly", "yes", "--appendfsync", "always")
 	client := s.Client(t)
 	require.NoError(t, client.Set(t.Context(), "k", "v", 0).Err())

@@ -165,6 +165,7 @@ func (r *trial) firstUse() {
 func (r *trial) restart() {
 	r.saveSettings()
 	basic, strict := r.holdBoth()
+	r.awaitAppend()
 	r.primary.Restart(r.t)
 	require.ErrorIs(r.t, r.rival.impatient().Do(r.t.Context(), freeName, succeed), lock.ErrGracePeriod)
 	r.requireKept(basic)

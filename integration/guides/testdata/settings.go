@@ -75,6 +75,16 @@ func (r *trial) saveSettings() {
 	}
 }
 
+// awaitAppend waits until the primary has written its buffer to any append-only file. With the default
+// appendfsync, a write that arrives during an fsync stays in memory until that ends, so a crash would lose it.
+func (r *trial) awaitAppend() {
+	admin, buffered := r.primary.Client(r.t), regexp.MustCompile(`aof_buffer_length:[^0]`)
+	r.await("an empty buffer", func() bool {
+		info, err := admin.Info(r.t.Context(), "persistence").Result()
+		return err == nil && !buffered.MatchString(info)
+	})
+}
+
 // newCrashTrial returns a Sentinel site whose primary has a snapshot from before the test's writes.
 func newCrashTrial(t *testing.T, withFile bool) *trial {
 	r := newTrial(t, "Sentinel")
@@ -102,6 +112,7 @@ func (r *trial) lostWrites(successor *redistest.Server, restart func()) int {
 	for i := range writesBeforeCrash {
 		acknowledged = append(acknowledged, fmt.Sprint(orderPrefix, i))
 	}
+	r.awaitAppend()
 	r.primary.Kill()
 
 	var writer sync.WaitGroup
