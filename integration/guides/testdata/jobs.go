@@ -64,13 +64,21 @@ func runSchedule(t *testing.T, at time.Duration, scheduled, byHand func(context.
 	calls.Wait()
 }
 
+// cleanUpHourly returns the scheduled code, with the two changes of "Runs by hand".
+func cleanUpHourly(t *testing.T) func(context.Context) error {
+	scheduled := fragmentWith(t, `"cleanup"`)
+	return func(ctx context.Context) error {
+		return scheduled(ctx, locker.With(lock.WithTTL(2*time.Minute)), cleanUp)
+	}
+}
+
 func TestRunByHandSkipsNoScheduledRun(t *testing.T) {
 	for at := time.Duration(0); at <= time.Hour; at += time.Minute {
 		for _, work := range []time.Duration{time.Second, 150 * time.Second} {
 			synctest.Test(t, func(t *testing.T) {
 				use(t, testenv.NewWorld(t, true).Client, lock.WithMaxWait(5*time.Second))
 				runs := useJob(t, work)
-				runSchedule(t, at, cleanUpHourly, cleanUp)
+				runSchedule(t, at, cleanUpHourly(t), cleanUp)
 				require.EqualValues(t, 4, runs.Load(), "by hand at %v, with %v of work", at, work)
 			})
 		}
@@ -118,7 +126,7 @@ func TestJobWithSecondNameSurvivesOutage(t *testing.T) {
 			})
 			all.Go(func() { _ = cleanUp(t.Context()) }) // a release may fail; useJob checks the runs
 			time.Sleep(due)
-			_ = cleanUpHourly(t.Context())
+			_ = cleanUpHourly(t)(t.Context())
 			all.Wait()
 			require.EqualValues(t, 2, runs.Load(), "outage at %v", at)
 		})
