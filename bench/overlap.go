@@ -44,7 +44,7 @@ type outcome struct {
 func (o outcome) String() string {
 	switch {
 	case o.overlap <= 0:
-		return "**none**, " + o.first
+		return "none, " + o.first
 	case o.ongoing:
 		return fmt.Sprintf("%.1fs, ongoing", o.overlap.Seconds())
 	case o.overlap < 100*time.Millisecond:

@@ -26,8 +26,8 @@ func validBetween(from, until time.Duration) tryHold {
 func TestMeasureOverlapReportsOutcome(t *testing.T) {
 	const s, never = time.Second, time.Hour
 	for want, c := range map[string]struct{ firstLost, secondGranted, secondLost time.Duration }{
-		"**none**, kept":   {never, 8 * s, never},
-		"**none**, lost":   {2 * s, 3 * s, never},
+		"none, kept":       {never, 8 * s, never},
+		"none, lost":       {2 * s, 3 * s, never},
 		"under 0.1s, lost": {time.Millisecond, 0, never},
 		"2.0s, lost":       {3 * s, s, never},
 		"1.0s, kept":       {never, s, 2 * s},
