@@ -25,7 +25,9 @@ import (
 func TestReplicasOnCluster(t *testing.T) {
 	t.Parallel()
 	const replicated, replicated2, unreplicated = "{b}", "{c}", "{d}"
-	cluster := redistest.StartCluster(t, redistest.Redis8, 2)
+	// Valkey's WAIT is like that of Redis 8 (see startReplicated). But after a switchover,
+	// the former primary of Redis 8 sometimes hangs in the client's CLUSTER SHARDS.
+	cluster := redistest.StartCluster(t, redistest.Valkey9, 2)
 	primary, lone := cluster.Servers[0], cluster.Servers[1]
 	require.Same(t, primary, owner(t, cluster, replicated))
 	require.Same(t, primary, owner(t, cluster, replicated2))
