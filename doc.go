@@ -75,9 +75,9 @@
 // such an acquire or release may have left a key behind, the library deletes
 // that key in the background, and [Locker.Wait] waits for the delete. The library
 // stops trying when the key would have expired, normally one TTL after it sent the
-// command. If Redis pauses for longer and then runs the acquire, the name stays locked
-// until that key expires. Claims behave differently: see [Locker.Claim] and
-// [Locker.ReleaseClaim].
+// command. If the acquire runs later than that, the name stays locked for one more
+// TTL. The library tries for longer if the key outlasts the TTL: see [Locker.Claim]
+// and [WithRetryWindow]. [Locker.ReleaseClaim] does not retry in the background.
 //
 // # Waiting
 //

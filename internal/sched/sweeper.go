@@ -29,6 +29,8 @@ type Task struct {
 	// Until is when retries stop. The last attempt is scheduled for that time,
 	// but one that the concurrency limit delays beyond it is skipped.
 	Until time.Time
+	// Overtime, if it is later, replaces Until while no call of Wait is running.
+	Overtime time.Time
 	// OnFinish, if not nil, is called when the task completes or expires.
 	OnFinish func()
 }
@@ -46,8 +48,10 @@ type Sweeper struct {
 
 	pending Counter // tasks that are not finished
 
-	mu      sync.Mutex // guards servers
-	servers map[string]*server
+	mu       sync.Mutex // guards the fields below
+	servers  map[string]*server
+	waits    int               // running calls of Wait
+	overtime *TimerQueue[*job] // like queue, for the jobs that are past Until
 }
 
 // server holds the attempts on one server. It exists while there are any.
@@ -66,7 +70,7 @@ type job struct {
 // server, with the given timeout.
 func NewSweeper(ctx context.Context, limit int, timeout time.Duration) *Sweeper {
 	s := &Sweeper{ctx: ctx, limit: limit, timeout: timeout, servers: map[string]*server{}}
-	s.queue = NewTimerQueue(s.start)
+	s.queue, s.overtime = NewTimerQueue(s.start), NewTimerQueue(s.start)
 	return s
 }
 
@@ -108,10 +112,8 @@ func (s *Sweeper) try(j *job) {
 		} else {
 			s.next(j.Server)
 		}
-		if progress == Complete || !time.Now().Before(j.Until) {
+		if progress == Complete || !s.scheduleRetry(j) {
 			s.finish(j)
-		} else {
-			s.scheduleRetry(j)
 		}
 	}()
 	progress = j.Do(ctx)
@@ -124,14 +126,27 @@ func (s *Sweeper) finish(j *job) {
 	}
 }
 
-// scheduleRetry schedules the next attempt, no later than j.Until. The delay grows
-// with the job's age, so one that waited out an outage does not start over.
-func (s *Sweeper) scheduleRetry(j *job) {
-	at := time.Now().Add(min(time.Since(j.added)+minSweepDelay, maxSweepDelay))
-	if at.After(j.Until) {
-		at = j.Until
+// expiredLocked reports whether j's time is over.
+func (s *Sweeper) expiredLocked(j *job) bool {
+	now := time.Now()
+	return !now.Before(j.Until) && (s.waits > 0 || !now.Before(j.Overtime))
+}
+
+// scheduleRetry schedules the next attempt, and reports false if j has expired. The delay
+// grows with the job's age, so one that waited out an outage does not start over.
+func (s *Sweeper) scheduleRetry(j *job) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.expiredLocked(j) {
+		return false
 	}
-	s.queue.Put(&j.TimerItem, at)
+	now := time.Now()
+	queue, end := s.queue, j.Until
+	if !now.Before(end) {
+		queue, end = s.overtime, j.Overtime
+	}
+	queue.Put(&j.TimerItem, now.Add(min(now.Sub(j.added)+minSweepDelay, maxSweepDelay, end.Sub(now))))
+	return true
 }
 
 // next starts the next queued job of a server in place of an attempt that has
@@ -144,7 +159,7 @@ func (s *Sweeper) next(name string) {
 		j := on.ready[0]
 		on.ready[0] = nil
 		on.ready = on.ready[1:]
-		if time.Now().Before(j.Until) {
+		if !s.expiredLocked(j) {
 			go s.try(j)
 			return
 		}
@@ -159,5 +174,19 @@ func (s *Sweeper) next(name string) {
 // Pending returns how many tasks are not finished.
 func (s *Sweeper) Pending() int { return s.pending.Count() }
 
-// Wait returns nil once no task is left, or ctx's error.
-func (s *Sweeper) Wait(ctx context.Context) error { return s.pending.Wait(ctx) }
+// Wait returns nil once no task is left, or ctx's error. It ends the tasks that are
+// past their Until.
+func (s *Sweeper) Wait(ctx context.Context) error {
+	s.addWaits(1)
+	defer s.addWaits(-1)
+	for _, j := range s.overtime.TakeAll() {
+		s.finish(j)
+	}
+	return s.pending.Wait(ctx)
+}
+
+func (s *Sweeper) addWaits(n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.waits += n
+}
