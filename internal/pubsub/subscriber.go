@@ -32,14 +32,14 @@ type subscriber struct {
 
 // conn is one connection of a subscriber.
 type conn struct {
-	pubsub       *redis.PubSub
-	opened       time.Time
-	sharded      bool
-	outbox       []command // to be sent
-	inFlight     []command // awaiting replies, which arrive in order
-	writing      bool      // a goroutine is draining the outbox
-	dialed       bool      // the connection is established
-	awaitingPong bool      // nothing was received since the last ping
+	pubsub      *redis.PubSub
+	opened      time.Time
+	sharded     bool
+	outbox      []command // to be sent
+	inFlight    []command // awaiting replies, which arrive in order
+	writing     bool      // a goroutine is draining the outbox
+	dialed      bool      // the connection is established
+	silentTicks int       // since anything was received
 }
 
 // command is a pub/sub command and its channel name.
@@ -134,7 +134,7 @@ func (s *subscriber) dial(c *conn) error {
 		return errClosed
 	}
 	c.dialed = true
-	time.AfterFunc(pingInterval, func() { s.ping(c) })
+	time.AfterFunc(tick, func() { s.checkSilence(c) })
 	return nil
 }
 
@@ -280,28 +280,12 @@ func (c *conn) send(ctx context.Context, cmd command) (err error) {
 	}
 }
 
-// ping closes c if nothing has arrived since the previous ping, and otherwise
-// sends another. It stops once c has been replaced.
-func (s *subscriber) ping(c *conn) {
-	s.hub.mu.Lock()
-	defer s.hub.mu.Unlock()
-	switch {
-	case s.conn != c || s.closed():
-	case c.awaitingPong:
-		go c.pubsub.Close()
-	default:
-		c.awaitingPong = true
-		s.sendLocked(command{kind: ping})
-		time.AfterFunc(pingInterval, func() { s.ping(c) })
-	}
-}
-
 // read handles incoming messages until c fails.
 func (s *subscriber) read(c *conn) error {
 	for {
 		msg, err := c.receive()
 		s.hub.mu.Lock()
-		c.awaitingPong = false
+		c.silentTicks = 0
 		if err != nil {
 			err = s.handleErrorLocked(c, err)
 		} else {
