@@ -71,8 +71,9 @@ const (
 	// lost lock has ended. If Err is set, the delete was not confirmed and the
 	// key was left to expire.
 	CleanedUp EventKind = "cleaned up"
-	// FellBack means that Redis refused queueing or pub/sub, so waiting is
-	// slower or less fair. Err is the refusal.
+	// FellBack means that Redis refused queueing or pub/sub, or that subscriptions
+	// keep failing while commands work. Waiting is then slower or less fair. Err is
+	// the cause.
 	FellBack EventKind = "fell back"
 	// GracePeriod means that a grace period delays or refuses the acquisition:
 	// see WithGracePeriod. Of the goroutines that wait for one name, only the

@@ -59,7 +59,7 @@ func (t *Telemetry) createInstruments() error {
 		losses:   counter("lock.losses", "{lock}", "Locks lost while held."),
 		cleanups: counter("lock.cleanups", "{cleanup}", "Background cleanups."),
 		fallbacks: counter("lock.fallbacks", "{caller}",
-			"Acquisitions for which Redis refused queueing or pub/sub."),
+			"Acquisitions that could not use the wait queue or pub/sub."),
 		renewalFailures: counter("lock.renewal.failures", "{renewal}", "Failed renewal attempts."),
 		releaseFailures: counter("lock.release.failures", "{lock}", "Releases that Redis did not confirm."),
 		gracePeriodHits: counter("lock.grace_period.hits", "{caller}",

@@ -162,6 +162,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Redis refuses queueing or pub/sub for {{ $labels.job }}"
-          description: Locks are safe, but waiting is slower or less fair. Run "lock doctor" to check permissions.
+          summary: "{{ $labels.job }} cannot use the wait queue or pub/sub"
+          description: Locks are safe, but waiting is slower or less fair. The service's log has the cause.
           runbook: docs/operations.md#lockfallback

@@ -143,7 +143,7 @@ func New(opts ...Option) *Metrics {
 		cleanups: counter("lock_cleanups_total",
 			"Background cleanups, by result: deleted, or expired (delete not confirmed).", "result"),
 		fallbacks: counter("lock_fallbacks_total",
-			"Acquisitions for which Redis refused queueing or pub/sub."),
+			"Acquisitions that could not use the wait queue or pub/sub."),
 		gracePeriodHits: counter("lock_grace_period_hits_total",
 			"Acquisitions that a grace period delayed or refused."),
 		restores: counter("lock_restores_total", "Keys that Redis lost and a renewal restored."),

@@ -18,11 +18,11 @@ import (
 // short, which costs far more.
 const maxBusy = time.Second
 
-// probeSubscription finds out in the background whether pub/sub is denied. A
+// probeSubscription finds out in the background whether pub/sub works. A
 // Locker that never loses the lock subscribes only while it yields, and on a
 // slow link that ends before the reply.
 func (a *attemptSeries) probeSubscription() {
-	probe := &attemptSeries{coordinator: a.coordinator, request: a.request}
+	probe := &attemptSeries{coordinator: a.coordinator, request: a.request, contention: a.contention}
 	probe.request.Hold.Observer = nil // the call may have ended by then
 	probe.sub.inbox = newInbox()
 	a.coordinator.schedule.Busy.Go(func() {

@@ -112,7 +112,7 @@ func TestSubscribeReplacesHalfOpenConnection(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, env *hubEnv) {
 		a, stop := env.listen(t, "a")
 		env.proxy.Silence()
-		time.Sleep(25 * time.Second) // two ping intervals
+		time.Sleep(25 * time.Second) // several connections get no reply
 		env.proxy.Heal()
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
@@ -127,12 +127,12 @@ func TestSubscribeReplacesHalfOpenConnection(t *testing.T) {
 func TestSubscribeFailsOnTimeoutOrRefusal(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, env *hubEnv) {
 		env.proxy.Silence()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second/2)
 		defer cancel()
 		start := time.Now()
 		_, err := env.hub.Subscribe(ctx, "a", false, func(string) {})
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.Equal(t, time.Second, time.Since(start))
+		require.Equal(t, time.Second/2, time.Since(start))
 		env.proxy.Heal()
 		time.Sleep(10 * time.Second)
 
@@ -141,14 +141,15 @@ func TestSubscribeFailsOnTimeoutOrRefusal(t *testing.T) {
 		require.Error(t, err)
 		require.NotErrorIs(t, err, errors.ErrUnsupported, "a retry may succeed")
 		env.proxy.Heal()
+		time.Sleep(3 * time.Second) // the failing subscriber is closed
 
-		env.proxy.On(redistest.Cmd("SUBSCRIBE"), redistest.ReplyError("NOPERM this user has no permissions"))
+		denial := env.proxy.On(redistest.Cmd("SUBSCRIBE"), redistest.ReplyError("NOPERM this user has no permissions"))
 		for range 2 {
 			_, err = env.hub.Subscribe(t.Context(), "a", false, func(string) {})
 			require.ErrorIs(t, err, errors.ErrUnsupported)
 			require.ErrorContains(t, err, "NOPERM")
 		}
-		require.Equal(t, 1, env.proxy.Count(redistest.Cmd("SUBSCRIBE")))
+		require.Equal(t, 1, denial.Hits())
 	})
 }
 

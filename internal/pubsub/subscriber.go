@@ -25,6 +25,7 @@ type subscriber struct {
 	node       node
 	channels   map[string]*channel
 	conn       *conn           // nil between two connections
+	failure    error           // of the last connection; nil once one has had a reply
 	emptySince time.Time       // when the last channel was removed
 	ctx        context.Context // ends when the subscriber is closed
 	cancel     context.CancelFunc
@@ -39,6 +40,7 @@ type conn struct {
 	inFlight    []command // awaiting replies, which arrive in order
 	writing     bool      // a goroutine is draining the outbox
 	dialed      bool      // the connection is established
+	replied     bool      // the server has confirmed or refused a subscription
 	silentTicks int       // since anything was received
 }
 
@@ -116,6 +118,7 @@ func (s *subscriber) open() *conn {
 	}
 	c.sharded = !h.classic.Has(s.node)
 	s.conn = c
+	time.AfterFunc(sched.Timeout, func() { s.failIfSilent(c) })
 	for name := range s.channels {
 		s.sendLocked(command{subscribe, name})
 	}
@@ -148,6 +151,12 @@ func (s *subscriber) disconnect(c *conn, err error) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s.conn = nil
+	if c.silentTicks >= closeAfter {
+		err = errNoReply
+	}
+	if err != errResubscribe && !c.replied && !s.closed() {
+		s.failLocked(err)
+	}
 	for _, ch := range s.channels {
 		ch.confirmed = false
 		if err != errResubscribe {
@@ -285,11 +294,13 @@ func (s *subscriber) read(c *conn) error {
 	for {
 		msg, err := c.receive()
 		s.hub.mu.Lock()
-		c.silentTicks = 0
 		if err != nil {
 			err = s.handleErrorLocked(c, err)
 		} else {
 			err = s.handleMessageLocked(c, msg)
+		}
+		if err == nil {
+			c.silentTicks = 0
 		}
 		s.hub.mu.Unlock()
 		if err != nil {
@@ -324,6 +335,7 @@ func (s *subscriber) handleMessageLocked(c *conn, msg any) error {
 			return errResubscribe // unsolicited: the slot has moved
 		}
 		c.inFlight = c.inFlight[1:]
+		s.repliedLocked(c)
 		if ch := s.channels[m.Channel]; ch != nil && cmd.kind == subscribe && !c.hasPending(m.Channel) {
 			ch.confirmed = true
 			ch.notify("")
@@ -356,6 +368,7 @@ func (s *subscriber) handleErrorLocked(c *conn, err error) error {
 	}
 	cmd := c.inFlight[0]
 	c.inFlight = c.inFlight[1:]
+	s.repliedLocked(c)
 	channelOnly := acl && strings.Contains(text, "channel")
 	switch {
 	case cmd.kind == unsubscribe: // the subscription ends with the connection
