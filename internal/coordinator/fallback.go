@@ -15,7 +15,12 @@ import (
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/refusal"
+	"github.com/lock/lock/internal/sched"
 )
+
+// With a longer round trip than this, a healthy connection may need over a second for
+// Sentinel, TLS and the handshake, so refusal.ErrSlow proves nothing.
+const slowRoundTrip = sched.Timeout / 16
 
 // subscriptionFailed decides when to subscribe again, and starts any fallback that err calls for.
 func (a *attemptSeries) subscriptionFailed(ctx context.Context, err error) {
@@ -46,7 +51,8 @@ func (a *attemptSeries) subscriptionWorks() {
 func (a *attemptSeries) noteConnectionError(err error) bool {
 	failure, found := errors.AsType[*refusal.ConnectionError](err)
 	replied := errors.Is(a.errs.shared, driver.ErrHeld) || (a.errs.shared == nil && a.contention.released)
-	if !found || !replied {
+	slowLink := a.errs.roundTrip > slowRoundTrip || a.contention.slowLink
+	if !found || !replied || (slowLink && errors.Is(err, refusal.ErrSlow)) {
 		return found
 	}
 	ttl := refusal.Short

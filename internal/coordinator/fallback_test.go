@@ -46,7 +46,7 @@ var pubSubFaults = map[string]pubSubFault{
 	},
 	"dial hangs": {
 		dial:  func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() },
-		cause: "no reply|deadline exceeded", threshold: 11 * time.Second,
+		cause: "deadline exceeded", threshold: 11 * time.Second,
 	},
 }
 
@@ -263,6 +263,36 @@ func TestOutageIsNoReasonToFallBack(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A connection that stays silent for a second proves a failure only where round trips are short.
+func TestSlowLinkIsNoReasonToFallBack(t *testing.T) {
+	for roundTrip, warns := range map[time.Duration]bool{62 * ms: true, 63 * ms: false, 850 * ms: false} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newFaultyWorld(t, pubSubFaults["dial hangs"])
+			w.broken.Store(true)
+			w.Proxy.Latency(roundTrip)
+			defer testenv.Release(t, testenv.Acquire(t, w.Direct(t), "n"))
+			l := w.process(t).With(lock.WithMaxWait(3 * time.Second)) // it leaves before the dial times out
+			for range 30 {
+				require.Error(t, l.Do(t.Context(), "n", workFor(0)))
+				time.Sleep(10 * time.Second)
+			}
+			require.Equal(t, warns, w.warnings() > 0, roundTrip)
+		})
+	}
+}
+
+// This Locker is never refused, so only its releases show the round trip.
+func TestBusyLockerOnSlowLinkDoesNotFallBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newFaultyWorld(t, pubSubFault{action: redistest.DelayReply(4 * time.Second)})
+		w.broken.Store(true)
+		w.Proxy.Latency(850 * ms)
+		defer keepBusy(t, w.process(t), 2)()
+		time.Sleep(2 * time.Minute)
+		require.Zero(t, w.warnings(), w.log.String())
+	})
 }
 
 // After each release, the next local waiter yields and subscribes, even if the release has failed.

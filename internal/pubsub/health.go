@@ -54,13 +54,13 @@ func (s *subscriber) failLocked(cause error) {
 	}
 }
 
-// failIfSilent records a failure unless c has had a reply. The connection stays open,
-// because it may only be slow.
+// failIfSilent records a failure unless c has had a reply, or a cause is known already.
+// The connection stays open, because it may only be slow.
 func (s *subscriber) failIfSilent(c *conn) {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
-	if s.conn == c && !c.replied && !s.closed() {
-		s.failLocked(errNoReply)
+	if s.conn == c && !c.replied && s.failure == nil && !s.closed() {
+		s.failLocked(refusal.ErrSlow)
 	}
 }
 

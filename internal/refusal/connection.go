@@ -12,6 +12,10 @@ import (
 // It is enough for a Locker that keeps a lock busy, and so subscribes about once a second.
 const maxReplyGap = 2 * time.Second
 
+// ErrSlow is the cause of a ConnectionError if the connection has been silent for a
+// second, but may still succeed.
+var ErrSlow = errors.New("a new pub/sub connection got no reply within a second")
+
 // A ConnectionError means that a new pub/sub connection ended, or stayed silent, before
 // the server had replied to any subscription.
 //
