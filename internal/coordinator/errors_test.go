@@ -88,7 +88,7 @@ func sentinelsOf(err error) (matched []error) {
 
 func TestContextCauseNotMistakenForReply(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := w.Locker(t)
+		l, failing := w.Locker(t), w.Locker(t)
 		lk := testenv.Acquire(t, l, "held")
 		require.NoError(t, lk.Extend(t.Context(), testenv.TTL))
 		unknown := []error{lock.ErrUnknown}
@@ -109,9 +109,12 @@ func TestContextCauseNotMistakenForReply(t *testing.T) {
 			silently(func() error { return lk.Extend(testenv.CancelAfter(t, 100*time.Millisecond, cause), time.Hour) })
 			require.Equal(t, deadline, lk.Deadline(), "%v", cause)
 			silently(func() error {
-				_, err := l.TryAcquire(testenv.CancelAfter(t, 100*time.Millisecond, cause), "free")
+				_, err := failing.TryAcquire(testenv.CancelAfter(t, 100*time.Millisecond, cause), "free")
 				return err
 			})
+			w.Proxy.Cut()
+			w.Proxy.Heal()
+			testenv.Settle(t, failing) // or its rollback could take the only open connection from the next call
 			silently(func() error {
 				return lock.Fence(1).Set(testenv.CancelAfter(t, 100*time.Millisecond, cause), w.Client, "value", "x")
 			})
