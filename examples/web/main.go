@@ -16,6 +16,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -52,7 +53,7 @@ func main() {
 	}
 }
 
-type transferFunc func(ctx context.Context, account string) error
+type transferFunc func(ctx context.Context, account int64) error
 
 // serve handles requests until ctx ends, and then finishes those in progress.
 func serve(ctx context.Context, listener net.Listener, locker *lock.Locker, transfer transferFunc) (err error) {
@@ -73,6 +74,15 @@ func handler(locker *lock.Locker, transfer transferFunc) http.Handler {
 	locker = locker.With(lock.WithMaxWait(maxWait))
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /accounts/{id}", func(w http.ResponseWriter, r *http.Request) {
+		// Build the name from the parsed ID. To a database, "42" and "042" are the
+		// same account, but as names they would be different locks.
+		account, err := strconv.ParseInt(r.PathValue("id"), 10, 64)
+		if err != nil {
+			http.Error(w, "the account's ID must be a number", http.StatusBadRequest)
+			return
+		}
+		name := fmt.Sprintf("account:%d", account)
+
 		// A client that disconnects must not stop a transfer halfway. The deadline
 		// lets the Locker first serve the requests that can still finish.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), requestTimeout)
@@ -80,8 +90,8 @@ func handler(locker *lock.Locker, transfer transferFunc) http.Handler {
 
 		// The error cannot tell whether transfer ran, because transfer may return
 		// any error, even the ErrHeld of another lock.
-		account, ran := r.PathValue("id"), false
-		err := locker.Do(ctx, "account:"+account, func(ctx context.Context) error {
+		ran := false
+		err = locker.Do(ctx, name, func(ctx context.Context) error {
 			ran = true
 			return transfer(ctx, account)
 		})
@@ -89,7 +99,7 @@ func handler(locker *lock.Locker, transfer transferFunc) http.Handler {
 		case err == nil:
 			fmt.Fprintln(w, "done")
 		case ran: // it failed or lost the lock, perhaps after moving money
-			log.Printf("account %q needs checking: %v", account, err)
+			log.Printf("account %d needs checking: %v", account, err)
 			http.Error(w, "check the account before retrying", http.StatusInternalServerError)
 		case errors.Is(err, lock.ErrHeld): // the account was still locked when the wait ended
 			w.Header().Set("Retry-After", "1")
@@ -103,8 +113,8 @@ func handler(locker *lock.Locker, transfer transferFunc) http.Handler {
 }
 
 // transfer stands in for real work. It stops if the lock is lost.
-func transfer(ctx context.Context, account string) error {
-	log.Printf("transferring from %q", account)
+func transfer(ctx context.Context, account int64) error {
+	log.Printf("transferring from %d", account)
 	select {
 	case <-time.After(time.Second):
 		return nil

@@ -6,6 +6,8 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -39,6 +41,39 @@ func TestReplicasWaitForEachOtherPerAccount(t *testing.T) {
 	})
 }
 
+func TestSpellingsOfOneIDShareLock(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		var balance atomic.Int64
+		deposit := func(ctx context.Context, account int64) error {
+			assert.EqualValues(t, 42, account)
+			read := balance.Load()
+			err := transfer(ctx, account)
+			balance.Store(read + 1)
+			return err
+		}
+		spellings := []string{"42", "042", "+42"}
+		var requests sync.WaitGroup
+		for _, id := range spellings {
+			replica := handler(w.Direct(t), deposit)
+			requests.Go(func() { assert.Equal(t, 200, post(t.Context(), replica, id), id) })
+		}
+		requests.Wait()
+		require.EqualValues(t, len(spellings), balance.Load())
+	})
+}
+
+func TestInvalidIDIsRefused(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		h := handler(w.Locker(t), func(_ context.Context, account int64) error {
+			t.Errorf("transferred from %d", account)
+			return nil
+		})
+		for _, id := range []string{"alice", "42%20", "42.0", "9223372036854775808"} {
+			assert.Equal(t, 400, post(t.Context(), h, id), id)
+		}
+	})
+}
+
 func TestOverloadedAccountRepliesBeforeClientsLeave(t *testing.T) {
 	const requests, clientTimeout = 60, 10 * time.Second
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
@@ -66,17 +101,17 @@ func TestNoRetryIsAdvisedAfterTransferRan(t *testing.T) {
 		locker := w.Locker(t)
 		defer testenv.Release(t, testenv.Acquire(t, w.Direct(t), "ledger"))
 		for name, failing := range map[string]transferFunc{
-			"fails": func(context.Context, string) error { return errors.New("debited, but not credited") },
-			"finds another lock held": func(ctx context.Context, _ string) error {
+			"fails": func(context.Context, int64) error { return errors.New("debited, but not credited") },
+			"finds another lock held": func(ctx context.Context, _ int64) error {
 				_, err := locker.TryAcquire(ctx, "ledger")
 				assert.ErrorIs(t, err, lock.ErrHeld)
 				return err
 			},
-			"times out": func(ctx context.Context, _ string) error {
+			"times out": func(ctx context.Context, _ int64) error {
 				<-ctx.Done()
 				return ctx.Err()
 			},
-			"loses the lock": func(ctx context.Context, _ string) error {
+			"loses the lock": func(ctx context.Context, _ int64) error {
 				w.Mini.Del("lock:account:42")
 				<-ctx.Done()
 				assert.ErrorIs(t, context.Cause(ctx), lock.ErrLost)
@@ -91,7 +126,7 @@ func TestNoRetryIsAdvisedAfterTransferRan(t *testing.T) {
 func TestRetryIsAdvisedWhileRedisIsDown(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		runs := 0
-		h := handler(w.Locker(t), func(context.Context, string) error { runs++; return nil })
+		h := handler(w.Locker(t), func(context.Context, int64) error { runs++; return nil })
 		for i, outage := range []func(){w.Proxy.RefuseAll, w.Proxy.Silence} {
 			outage()
 			assert.Equal(t, 503, post(t.Context(), h, "42"))
