@@ -162,9 +162,10 @@ func examine(
 	}
 	if cluster {
 		if state, err := c.ClusterInfo(ctx).Result(); err == nil && !strings.Contains(state, "cluster_state:ok") {
+			// Not CLUSTER SHARDS, in which a node can hang during a switchover.
 			report(finding{"bad", "the cluster does not serve all slots",
 				"Some names can't be locked.",
-				"See CLUSTER INFO and CLUSTER SHARDS."})
+				"See CLUSTER INFO and CLUSTER NODES."})
 		}
 	}
 	text, err := c.Info(ctx).Result()

@@ -179,6 +179,16 @@ func TestDoctorAdviceFitsCause(t *testing.T) {
 	}
 }
 
+// CLUSTER SHARDS can hang a node, so the advice must not name it.
+func TestDoctorSuggestsClusterNodesForMissingSlots(t *testing.T) {
+	s := newShell(t)
+	node := redistest.StartNode(t, redistest.Redis7)
+	s.use(node)
+	require.NoError(t, node.Client(t).ClusterAddSlotsRange(t.Context(), 0, 100).Err())
+	out := s.expect(`lock doctor --cluster`, exitFailure, "does not serve all slots", "CLUSTER NODES")
+	require.NotContains(t, out, "SHARDS")
+}
+
 func TestDoctorSlowReplyIsNotWrongClock(t *testing.T) {
 	s := newShell(t)
 	s.proxy().On(redistest.Cmd("TIME"), redistest.DelayReply(1100*time.Millisecond))
