@@ -25,39 +25,28 @@ type Claim struct {
 	Fence    Fence     // zero without fencing
 }
 
-// Claim waits like [Locker.Acquire], and then locks name for ttl under the
-// given token. Pass an empty token to get a random one. All callers that use
-// the same token count as one holder: if the token already holds name, Claim
-// succeeds with the same fence, and never shortens the TTL.
+// Claim waits like [Locker.Acquire], and then locks name for ttl under token. Pass
+// an empty token to get a random one. The errors are those of Acquire.
 //
-// Choose the token yourself if you must store it before the call, or if another
-// process may repeat the call. If a second caller must be refused, give each
-// caller a different token. Do not claim with a token while [Locker.ReleaseClaim] is
-// still running for it, or after that call has failed with [ErrUnknown].
+// All callers with the same token count as one holder: if the token already holds
+// name, Claim succeeds with the same fence, and never shortens the TTL. So if a second
+// caller must be refused, give it a different token. Do not claim with a token while
+// [Locker.ReleaseClaim] is running for it, or after that call has failed with [ErrUnknown].
 //
-// ttl must be between 10 ms and ten years, and no longer than the grace period
-// if there is one. For a longer claim, use a variant with WithGracePeriod(0) and
-// WithMajority(0), whose claims are not protected if Redis loses its data.
-// [WithMaxHold] does not apply. [WithTTL] limits how long the name stays
-// blocked if the caller dies while waiting.
+// If Claim fails with ErrUnknown, a token of your own may hold name for ttl, so call
+// Claim again, or ReleaseClaim. Test for ErrUnknown first, because the error can also
+// match [ErrHeld] or [ErrNotReplicated].
 //
-// A token of your own has up to 256 bytes. It must not be "-", and must not
-// contain a space, a control character, ":broken", ":done" or ":kept". Without
-// [WithOwner], the value of the Redis key is exactly the token.
+// ttl must be between 10 ms and ten years. With [WithGracePeriod], it must not exceed
+// the period: see [Claims].
 //
-// The errors are those of Acquire. After [ErrUnknown], a token of your own may
-// hold the lock, and the library does not delete it in the background. Call
-// Claim again, or call [Locker.ReleaseClaim]. Otherwise the name may stay
-// locked for ttl. Test for ErrUnknown first, because the error can also match
-// [ErrHeld] or [ErrNotReplicated].
+// A token has up to 256 bytes. It must not be "-", and must not contain a space, a
+// control character, ":broken", ":done" or ":kept".
 //
-// With any token, the name can also stay locked for ttl if the process exits
-// before the background delete succeeds, or if the network delays a command until
-// after its retry and the release.
+// The error matches [errors.ErrUnsupported] with [WithMinHold], if you pass a token on
+// Redlock, or if a token for a semaphore is not exactly 36 bytes long.
 //
-// The error matches [errors.ErrUnsupported] if the Locker has [WithMinHold], if
-// you pass a token on Redlock, or if you pass a token on a semaphore that is
-// not exactly 36 bytes long.
+// [Claims]: https://github.com/lock/lock/blob/main/docs/usage.md#claims
 func (l *Locker) Claim(ctx context.Context, name, token string, ttl time.Duration) (Claim, error) {
 	return l.claim(ctx, name, token, ttl, false)
 }
@@ -108,30 +97,19 @@ func (l *Locker) ExtendClaim(ctx context.Context, name, token string, ttl time.D
 }
 
 // ReleaseClaim frees name, and grants the lock to the next waiter. If token
-// does not hold name, the error matches [ErrLost].
+// does not hold name, the error matches [ErrLost]. It matches [ErrUnknown] if any
+// delete got no reply, even if a retry then freed the lock.
+//
+// Do not claim name with token again while this call is running, even if it is
+// cancelled, or after ErrUnknown, because its delete could end the new claim. If
+// requests can overlap, as when a customer hangs up and tries again, give each claim
+// a token of its own.
 //
 // If ctx has already ended, or is cancelled during the call, ReleaseClaim still
-// tries for about a second in all.
-//
-// A token must not claim name again while its release is running, even a cancelled
-// one, because the release could end the new claim. If requests can overlap, as when
-// a customer hangs up and tries again, give each claim a token of its own.
-//
-// Unlike [Lock.Release], ReleaseClaim does not keep retrying after it has returned. So
-// name may stay locked if Redis stays unreachable, or if ctx's deadline passes during the
-// call. It may also stay locked if ctx is cancelled during the call and the connection
-// fails, because the delete is then not sent again.
-//
-// The error matches [ErrUnknown] if any delete got no reply, even if a retry
-// then freed the lock. The unanswered delete may still arrive and end a later
-// claim, so do not claim name with this token again. It is safe to call
-// ReleaseClaim again, and that call returns ErrLost if the first one freed the
-// lock.
-//
-// On Redlock, if the token is a UUID and the delete fails on a minority of the
-// nodes, the Locker does retry on those nodes in the background, for its TTL. A
-// node that misses all retries refuses this name to everyone until the claim
-// expires.
+// tries for about a second in all. Unlike [Lock.Release], it does not keep retrying
+// after it has returned. So after any error but ErrLost, name may stay locked until the
+// claim expires. It is safe to call ReleaseClaim again, and that call returns ErrLost
+// if the first one freed the lock.
 func (l *Locker) ReleaseClaim(ctx context.Context, name, token string) error {
 	l.core.watchdog.Busy.Add(1)
 	defer l.core.watchdog.Busy.Add(-1)

@@ -73,7 +73,12 @@ func (c *claimer) checkOwnToken() error {
 	return nil
 }
 
-// claim implements Claim or, if noWait is set, TryClaim.
+// claim implements Claim or, if noWait is set, TryClaim. The Locker's TTL limits only how
+// long the name stays blocked if the caller dies while waiting, and WithMaxHold does not apply.
+//
+// After a failed call, a random token is deleted in the background, but a caller's is not.
+// With either, the name can stay locked for ttl if the process exits before a background
+// delete succeeds, or if the network delays a command until after its retry and the release.
 func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duration, noWait bool) (Claim, error) {
 	l.core.watchdog.Busy.Add(1)
 	defer l.core.watchdog.Busy.Add(-1)
@@ -351,7 +356,13 @@ func (c *claimer) result(sent lease.Instant, fence int64, err error) (Claim, err
 	return Claim{c.req.Terms.Name, c.token, sent.Time.Add(c.ttl - lease.Drift(c.ttl)), Fence(fence)}, nil
 }
 
-// release deletes the key, and reports any delete that may still arrive.
+// release deletes the key, and reports any delete that may still arrive. The name may stay
+// locked if Redis stays unreachable or the caller's deadline passes, and also if the caller
+// cancels and the connection fails, because the delete is then not sent again.
+//
+// Only Redlock retries in the background: if the token is a UUID and the delete fails on a
+// minority of the nodes, it retries there for the Locker's TTL. A node that misses all
+// retries refuses this name to everyone until the claim expires.
 func (c *claimer) release(ctx context.Context) error {
 	// A store that cannot transfer keys never claims with a UUID twice.
 	info, _ := schema.ParseValue(c.token)

@@ -24,9 +24,6 @@
 //	lock.SetDefault(locker)
 //	err := lock.Do(ctx, "account:42", transfer)
 //
-// Every call copies the strings that it keeps. It is therefore safe to pass a request's
-// strings from a framework that reuses memory, such as Fiber.
-//
 // The packages semaphore, rwlock, leader and redlock build on this one, and
 // package locktest replaces Redis in tests. The manual has a [usage guide], a
 // [production guide] and a [glossary].
@@ -76,8 +73,9 @@
 // that key in the background, and [Locker.Wait] waits for the delete. The library
 // stops trying when the key would have expired, normally one TTL after it sent the
 // command. If the acquire runs later than that, the name stays locked for one more
-// TTL. The library tries for longer if the key outlasts the TTL: see [Locker.Claim]
-// and [WithRetryWindow]. [Locker.ReleaseClaim] does not retry in the background.
+// TTL. The library tries for longer if the key outlasts the TTL, as that of a claim or
+// of [WithRetryWindow] can. It never deletes a token that the caller of [Locker.Claim]
+// has chosen, and [Locker.ReleaseClaim] does not retry in the background.
 //
 // # Waiting
 //
@@ -90,15 +88,9 @@
 //
 // The order is not first come, first served, because Lockers take turns. A
 // release may also pass the lease to another goroutine of the same Locker without
-// contacting Redis, which is called a handoff: see [WithMaxHandoffs].
-//
-// Within a Locker, the oldest caller that is not late goes next, or else the oldest
-// of all. A caller is late if its context's deadline is close or leaves too little
-// time for its function, but never in the first half of the time that its deadline
-// gave it. [WithMaxWait] does not affect the order. The Locker uses its recent holds
-// to estimate how long a function takes. So after an overload, a stall or work that
-// hangs, calls such as Do can keep failing although the name could serve them. Once
-// the cause is gone, they recover within 40 times their timeout.
+// contacting Redis, which is called a handoff: see [WithMaxHandoffs]. A caller whose
+// context's deadline is close, or leaves too little time for its function, lets the
+// others go first.
 //
 // # Limits
 //

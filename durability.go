@@ -10,32 +10,23 @@ import (
 )
 
 // WithGracePeriod keeps locks exclusive when Redis loses them in a flush, a
-// restart or a failover. Once the library detects such an event, it grants no
-// lock for the period d. Meanwhile, holders write their keys again when they
-// renew, so by the end of the period every earlier lease has either been
-// restored or has ended. Semaphores and read-write locks restore nothing, so a
-// holder that Redis has lost gets [ErrLost]. d is between 10 ms and ten years.
-// The default, zero, disables the grace period.
-//
-// During the period, Acquire and Do wait. Resume and the calls that do not
-// wait, such as TryDo, fail with [ErrGracePeriod]. The period starts when a
-// command notices the event, which may be hours later, so a scheduled Try call
-// needs a [WithRetryWindow] that is longer than d.
-//
-// The first use of a prefix on a server also starts a period. A lease that is
-// still valid can pass to another goroutine by handoff during the period.
+// restart or a failover. Once a call detects such an event, which may be hours
+// later, no lock is granted for the period d. The first use of a prefix also starts
+// a period. Meanwhile, Acquire and Do wait. Resume fails with [ErrGracePeriod], and
+// so do the Try calls, unless their [WithRetryWindow] outlasts the period. d is
+// between 10 ms and ten years. The default, zero, disables the option.
 //
 // No lease may last longer than d. A longer TTL is reduced to d, and a longer
-// [Lock.Extend] or claim fails. So set d to the longest of these that you use.
+// [Lock.Extend] or claim fails.
+//
 // All processes that share a name need the same d and the same [WithPrefix],
 // even if they use [WithKey]. On a cluster, the prefix needs a hash tag, and the
 // keys from WithKey need the same tag.
 //
 // If an old primary can stay reachable after a failover, add [WithMajority], or
-// [WithReplicas] if there are only two servers per shard. With WithReplicas, no lock
-// is granted while either of them is down. Fence counters are not restored, so use
-// [WithClockFencing] if you need fences. The [manual] explains how to roll the
-// option out, and what it does not cover.
+// [WithReplicas] if there are only two servers per shard. Fence counters are not
+// restored, so use [WithClockFencing] if you need fences. The [manual] explains
+// how to roll the option out, and what it does not cover.
 //
 // Acquiring fails with [errors.ErrUnsupported] on Redlock, and if the server
 // refuses INFO or TIME in scripts.
@@ -77,27 +68,18 @@ func WithReplicas(n int) Option {
 // majority.
 const minServers = 3
 
-// WithMajority keeps locks exclusive across a failover, and available while
-// fewer than half of the servers are down, except during the failover and its
-// grace period. servers counts the primary and all of its replicas, including any
-// that are down. On a cluster, it counts one shard. The option is invalid with
-// fewer than three servers, and without [WithGracePeriod]. The default, zero,
-// disables it.
+// WithMajority keeps locks exclusive across a failover: an acquire or a renewal
+// counts only after a majority of the servers has received it. Locking continues,
+// after any failover and grace period, while fewer than half of them are down.
 //
-// An acquire or a renewal counts only after a majority of the servers has
-// received it. A new primary's grace period counts only from when a majority
-// follows it. From then on the old primary cannot renew a lease, so the period
-// outlasts all of its leases. The first call with this option, or with a new
-// value of servers, also starts a period.
+// servers counts the primary and all of its replicas, including any that are down.
+// On a cluster, it counts one shard. The option is invalid with fewer than three
+// servers, and without [WithGracePeriod]. The default, zero, disables it.
 //
 // Without a majority, Acquire and Do keep trying, and holders lose their locks
-// at their deadlines. Resume and the Try calls fail as with [WithReplicas], unless
-// a grace period is already running. If WithReplicas asks for more replicas than a
-// majority needs, its number applies.
-//
-// Replicas that INFO replication lists with the same address and port count as
-// one. With four or more servers behind NAT, give each its own
-// replica-announce-ip.
+// at their deadlines. Resume and the Try calls fail with [ErrNotReplicated], or with
+// [ErrGracePeriod] if a period is running. The first call with each value of servers
+// starts a period.
 //
 // All processes that share a name need the option. It protects only the locks.
 // The old primary can grant them until it loses its majority, and the failover
@@ -107,7 +89,7 @@ const minServers = 3
 // cover.
 //
 // Acquiring fails with [errors.ErrUnsupported] wherever WithGracePeriod or
-// WithReplicas would.
+// [WithReplicas] would.
 //
 // [manual]: https://github.com/lock/lock/blob/main/docs/production.md
 func WithMajority(servers int) Option {
@@ -115,6 +97,10 @@ func WithMajority(servers int) Option {
 }
 
 // leaseTTL returns ttl, capped by the grace period.
+//
+// During a period, holders write their keys again when they renew, so by its end every
+// earlier lease has either been restored or has ended. A lease that is still valid can
+// therefore pass to another goroutine by handoff, even during the period.
 func leaseTTL(ttl time.Duration, d *driver.Durability) time.Duration {
 	if d != nil && d.Grace > 0 {
 		return min(ttl, d.Grace)
@@ -122,7 +108,9 @@ func leaseTTL(ttl time.Duration, d *driver.Durability) time.Duration {
 	return ttl
 }
 
-// newDurability returns what the options ask for, or nil.
+// newDurability returns what the options ask for, or nil. If WithReplicas asks for more
+// replicas than a majority needs, its number applies. lua/lib/majority.lua shows why a
+// majority and a grace period together exclude the holders of an old primary.
 func (o *options) newDurability() *driver.Durability {
 	if o.grace == 0 && o.replicas == 0 {
 		return nil

@@ -35,8 +35,9 @@ func increment(ctx context.Context, locker *lock.Locker, rdb *redis.Client, key 
 }
 
 // repeatSet repeats a write whose outcome is unknown, and reports whether a repeat succeeded.
+// The lock may be lost by then, so the repeats need a context that does not end with it.
 func repeatSet(ctx context.Context, fence lock.Fence, rdb *redis.Client, key string, value int) bool {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute) // outlasts the lock
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	for ctx.Err() == nil {
 		time.Sleep(100 * time.Millisecond)

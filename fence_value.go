@@ -58,43 +58,25 @@ func (f Fence) Get(ctx context.Context, rdb redis.UniversalClient, key string) *
 
 // Set atomically writes value to a Redis key, unless a holder with a higher
 // fence has already called [Fence.Get] or Set on that key. Like the command SET,
-// it replaces any value and TTL. A holder may write many times with one fence,
-// also concurrently. value can be of any type that go-redis accepts. Set copies
-// it, so the caller may reuse it after any result.
-//
-// Get and Set are for a bounded set of keys that do not expire, where each update
-// writes one key. A crash between two writes leaves only the first. For other data,
-// such as the two balances of a transfer, use a [transaction].
-//
-// If value depends on the key's previous value, read that with Get. Both have
-// two limits:
-//
-//   - They accept both holders if two primaries have issued the same fence. The
-//     SQL in the [fencing guide] does not.
-//   - If the server of rdb loses writes, it also forgets their fences.
-//
-// The highest fence seen is stored at a second key in the same cluster slot:
-// key+":fenced", followed by ":{key}" if key has no hash tag. If key has braces
-// that form no tag, the second key starts with "fenced:" or has a numeric tag.
-// It has no TTL, so it outlives key, and deleting it lets stale holders write again.
-// A pattern for your own keys, such as "balance:*", matches their second keys too.
-//
-// Calls that exceed the library's share of a busy pool queue inside the process,
-// where they can miss their deadlines and delay lock calls on the same client.
+// it replaces any value and TTL. value can be of any type that go-redis accepts.
+// A holder may write many times with one fence.
 //
 // The error is an [*Error]. It matches [ErrStale] if the write was refused,
-// [ErrNoFence] if f is zero, and [ErrUnknown] if no reply came. Set panics on the
-// clients that [New] refuses.
+// [ErrNoFence] if f is zero, and [ErrUnknown] if no reply came. After ErrUnknown,
+// the write may have happened, or may still happen. Repeat it only with the same
+// value, as the example does. Only a nil result settles the outcome: even ErrStale
+// describes only the repeat.
 //
-// After ErrUnknown, the write may have happened. It may also happen later, though
-// never after a read or write with a higher fence. It is safe to repeat the call, but
-// only with the same value, and only a nil result settles the outcome. Any other
-// result describes only the repeat, even if it is ErrStale or says that nothing was
-// sent. The lock may be lost by then, so give the repeats a context from
-// [context.WithoutCancel], with a timeout. The example shows the loop.
+// If value depends on the key's previous value, read that with Get. Use both calls
+// only for a bounded set of keys that do not expire, where each update writes one key.
+// A crash between two writes leaves only the first, so other data needs a [transaction].
+//
+// The highest fence is stored at a [second key], which never expires. If that key is
+// deleted, or the server loses writes, stale holders can write again. If two primaries
+// issue the same fence in a failover, both holders are accepted, so use the strict Locker.
 //
 // [transaction]: https://github.com/lock/lock/blob/main/docs/usage.md#data-in-redis
-// [fencing guide]: https://github.com/lock/lock/blob/main/docs/fencing.md
+// [second key]: https://github.com/lock/lock/blob/main/docs/fencing.md#a-value-in-redis
 func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, value any) error {
 	reply, err := f.run(ctx, rdb, setScript, key, value)
 	if err == nil && reply != redisstore.ReplyOK {
@@ -104,7 +86,13 @@ func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, v
 }
 
 // run runs the script of Get or Set with copies of key and values. If the script
-// refuses f, the error is ErrStale.
+// refuses f, the error is ErrStale. The caller may reuse a value after any result, and
+// calls with one fence may be concurrent. A write that arrives late is checked like any
+// other, so it cannot follow a call with a higher fence.
+//
+// transport.New panics on the clients that New refuses. Calls that exceed the library's share
+// of a busy pool queue inside the process, where they can miss their deadlines and delay
+// lock calls on the same client.
 func (f Fence) run(
 	ctx context.Context, rdb redis.UniversalClient, s *script.Script, key string, values ...any,
 ) (reply any, err error) {

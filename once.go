@@ -10,52 +10,28 @@ import (
 )
 
 // Once runs fn unless a job with this name has already succeeded in any
-// process. While fn runs, other callers wait. If fn fails, the next caller runs
-// its own fn. If fn succeeds, Once records that in the lock's key, as a done
-// mark that lasts for the duration keep, between 10 ms and ten years.
+// process. While fn runs, other callers wait. If it fails, the next caller runs
+// its own fn. A success leaves a done mark that lasts for keep, between 10 ms
+// and ten years. The result is one of:
 //
-// A nil result from fn counts as a success even if its context has ended. So if an
-// interrupted job could return nil, as when it skips the items that fail, have fn
-// return the context's error in place of nil. A job that finishes after its context
-// has ended is then not marked as done.
+//   - nil: fn succeeded and the mark is stored.
+//   - [ErrDone]: the job succeeded earlier, and fn did not run. Test for it
+//     before ErrHeld, which it also matches.
+//   - [ErrNotMarked]: fn succeeded, but the mark is not confirmed. Call
+//     [Locker.Wait] before the process exits.
+//   - An error of [Locker.Do]. Once does not retry fn, so if the job must
+//     happen, call again after a pause, and also at start-up.
 //
-// Once saves repeated work, but after a fault a job can still run twice. An effect
-// that must happen only once, such as a payment that a message asks for, needs its
-// ID stored in the same transaction as the effect, in SQL or [in Redis].
+// A nil result from fn counts as a success even if its context has ended. So an
+// interrupted job must return an error, such as its context's.
 //
-// Once calls fn at most once and does not retry it. A brief fault can fail all
-// waiting callers in turn, so if the job must happen, call Once again after a
-// pause. A deployment can replace all of them, so also call it at start-up, for the
-// last run that was due. [Scheduled jobs] has a loop that does both.
+// After a crash, a lost lock or a lost mark, the job can run twice, even with
+// fencing. Make it idempotent, or store its ID in the same transaction as its effect.
 //
-// The result is one of:
+// The mark keeps the name locked, unless [Locker.Break] removes it, so give each
+// run its own name. Once ignores [WithMinHold]. [Scheduled jobs] has a loop to
+// copy, and says how to choose the times.
 //
-//   - nil: fn succeeded and the done mark is stored.
-//   - [ErrDone]: the job succeeded earlier, and fn did not run. The error also
-//     matches ErrHeld, so test for ErrDone first.
-//   - [ErrNotMarked]: fn succeeded, but the mark is not confirmed, so the job
-//     may run again. Call [Locker.Wait] before the process exits. The error also
-//     matches the cause: ErrUnknown, ErrLost or ErrReleased.
-//   - An error of [Locker.Do]. If fn itself returns ErrDone or ErrNotMarked, as
-//     from a nested Once, the result keeps the text but matches neither.
-//
-// Choose a TTL of three times the longest outage that the job should survive. Let the
-// callers wait for longer than the job plus the TTL, or none is left to take over if
-// its process crashes. Keep the mark for longer than any caller can be delayed. If
-// the name contains a date, use the date in the schedule's time zone.
-//
-// The mark keeps the name locked, so give each job its own name: Do would wait
-// for the mark to expire. [Locker.Break] removes the mark. A job whose lock is
-// lost gets no mark, even if it succeeds, so it runs again. So does a job whose
-// process crashes before the mark is stored, or whose mark Redis loses. Make the
-// job idempotent where that matters.
-//
-// Once and TryOnce ignore [WithMinHold].
-//
-// Fencing does not prevent a second run, which has a new fence. It also leaves a
-// counter for each name, so use a Locker without fencing if each run has a new name.
-//
-// [in Redis]: https://github.com/lock/lock/blob/main/docs/usage.md#data-in-redis
 // [Scheduled jobs]: https://github.com/lock/lock/blob/main/docs/usage.md#scheduled-jobs
 func (l *Locker) Once(ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error) error {
 	return l.once(ctx, name, keep, fn, false)
@@ -64,8 +40,8 @@ func (l *Locker) Once(ctx context.Context, name string, keep time.Duration, fn f
 // TryOnce is like Once but does not wait. While another caller runs the job,
 // the error matches [ErrHeld] and not [ErrDone].
 //
-// For a scheduled job, set [WithRetryWindow]. TryOnce then writes the longer key
-// that the option describes, with keep in place of the minimum hold. If fn fails,
+// For a scheduled job, set [WithRetryWindow], with keep in place of the minimum hold.
+// TryOnce then writes the longer key that the option describes. If fn fails,
 // the name is free at once, so a caller that is still retrying runs the job again.
 //
 // But if an outage keeps that release from reaching Redis, the longer key stays. The
@@ -77,6 +53,10 @@ func (l *Locker) TryOnce(
 	return l.once(ctx, name, keep, fn, true)
 }
 
+// once implements Once or, if noWait is set, TryOnce.
+//
+// If fn returns ErrDone or ErrNotMarked, as from a nested Once, the result keeps the text
+// but matches neither, or the caller would take this job for a success.
 func (l *Locker) once(
 	ctx context.Context, name string, keep time.Duration, fn func(context.Context) error, noWait bool,
 ) (err error) {
@@ -110,7 +90,8 @@ func (l *Locker) once(
 
 // markDone replaces the lock with a done mark, and returns the result of Once.
 //
-// The mark can be lost if round trips stay over a second, or over half a second with
+// A job whose lock is lost gets no mark, even if it has succeeded.
+// The mark can also be lost if round trips stay over a second, or over half a second with
 // the client's ConnMaxLifetime. The result is then ErrNotMarked, and the job runs again.
 func (lk *Lock) markDone(ctx context.Context, keep time.Duration) error {
 	lk.grant.MarkDone(keep)

@@ -44,41 +44,30 @@ import (
 	"github.com/lock/lock"
 )
 
-// Locker adapts l for [gocron.WithDistributedJobLocker] or [gocron.WithDistributedLocker].
+// Locker adapts l for [gocron.WithDistributedJobLocker] or [gocron.WithDistributedLocker],
+// so that each run of a job goes to one process. Follow these rules:
 //
-// The name of a job is also the name of its lock, so give each job its own with
-// [gocron.WithName]. By default, gocron names a job after its function. Jobs
-// that differ only in their arguments then share a lock, and only one of them
-// runs when they are due together. The adapter logs a warning to slog.Default()
-// the first time that it sees two jobs with one name. Ignore the warning if the
-// jobs are meant to exclude each other. The adapter does not warn about further
-// names.
-//
-// Each process starts a job by its own clock. A short job could therefore
-// finish in one process before it is due in another, and run twice. To prevent
-// that, configure l with a [lock.WithMinHold] of most of the time between two
-// runs. The difference between the clocks is too little, because a scheduler can
-// also delay a job, as [gocron.WithLimitConcurrentJobs] does.
-//
-// The minimum hold applies to every job that uses l, so a more frequent job would
-// miss runs. If your jobs have different intervals, give each its own variant of l
-// with WithDistributedJobLocker, as the example does. For a daily job in local
-// time, keep the hold well below 23 hours, which is the length of the day on which
-// the clocks go forward.
-//
-// Do not start such a job with Job.RunNow or [gocron.WithStartImmediately]. That run
-// is skipped during the minimum hold, and otherwise starts a hold that can skip the
-// next one. Instead, have the job's function take a second name with [lock.Locker.Do],
-// and call the function yourself, as in [runs by hand].
-//
-// A job must be due at the same moment in all processes, as a cron expression
-// in one time zone is. An interval job, such as [gocron.DurationJob] or "@every
-// 1h", counts from the start of its scheduler, so each process would run it once
-// per interval. Use a cron expression instead, or use [Campaign].
+//   - Give each job its own name with [gocron.WithName], because that names its lock.
+//     By default, jobs with the same function share a name, so only one of them runs
+//     when they are due together.
+//   - Make a job due at the same moment in all processes, as a cron expression in one
+//     time zone does. Every process would run an interval job, such as
+//     [gocron.DurationJob] or "@every 1h", so use [Campaign] for that.
+//   - Give l a [lock.WithMinHold] of most of the time between two runs. Otherwise a
+//     short job can finish in one process before it starts in another, and run twice.
+//   - If jobs have different intervals, give each its own variant of l, as the example
+//     does. Otherwise the minimum hold makes the more frequent job miss runs.
+//   - Do not use Job.RunNow or [gocron.WithStartImmediately]. Such a run is skipped
+//     during the minimum hold, and otherwise starts a hold that can skip the next one.
+//     Call the job's function yourself, under a second name, as in [runs by hand].
 //
 // [runs by hand]: https://github.com/lock/lock/blob/main/docs/usage.md#runs-by-hand
 func Locker(l *lock.Locker) gocron.Locker { return locker{l, new(jobNames)} }
 
+// locker relies on the minimum hold, because each process starts a job by its own clock. The
+// hold must cover more than the difference between the clocks, because a scheduler can also
+// delay a job, as gocron.WithLimitConcurrentJobs does. No hold suits an interval job, which
+// counts from the start of its own scheduler.
 type locker struct {
 	*lock.Locker
 	names *jobNames

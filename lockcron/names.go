@@ -18,7 +18,8 @@ type namedJob struct {
 	removed <-chan struct{}
 }
 
-// warnIfShared warns, only once, if a job other than that of ctx has the name.
+// warnIfShared warns, only once, if a job other than that of ctx has the name. It does
+// not warn about further names. The jobs may be meant to exclude each other, so this is no error.
 func (n *jobNames) warnIfShared(ctx context.Context, name string) {
 	if ctx.Done() == nil || ctx.Err() != nil {
 		return // not a scheduled job

@@ -3,7 +3,9 @@ package coordinator
 // With a retry window, a caller that does not wait for a holder still retries other
 // failures. Every caller that finds the lock held gives up, so the one whose attempt
 // took the key must not mistake that key for another holder's, or nobody would run.
-// The retries therefore stay in one series, which resends its token.
+// The retries therefore stay in one series, which resends its token. A caller without a
+// window gives up instead, although its command can still take the key. The others then
+// skip the run, which is why every caller of a name needs a window.
 //
 // An outage that makes the other callers retry also keeps the holder from renewing, and
 // from storing its minimum hold or done mark. If the key expired meanwhile, a retry would
@@ -33,7 +35,8 @@ func WithWindowStart(ctx context.Context, start time.Time) context.Context {
 }
 
 // SetNoWait makes req a request that does not wait for a holder, and starts its retry
-// window, which may be zero. MaxWait then counts from the end of the window.
+// window, which may be zero. MaxWait then counts from the end of the window. An attempt
+// that is under way when the window ends is completed.
 func (req *Request) SetNoWait(ctx context.Context, window time.Duration) {
 	req.NoWait = true
 	if window == 0 {
@@ -83,6 +86,10 @@ func (req *Request) holdOptions() lease.HoldOptions {
 // outlasts the retries of a caller that starts up to one window later. A key that lasted for
 // the whole minimum hold would block the next run if Redis ran the command late.
 //
+// The name stays blocked until this key expires if the holder crashes at once, or if a
+// failover loses its release. On Redlock, an acquire that arrives long after an outage has
+// the same effect, because a quorum rolls a key back only for that key's time.
+//
 // lease.Lease.MaxRemaining relies on the limit by the minimum hold or the done mark.
 func (req *Request) keyTTL() time.Duration {
 	if req.window == 0 {
@@ -95,6 +102,10 @@ func (req *Request) keyTTL() time.Duration {
 // firstLeaseTTL returns how long the first lease on a key of keyTTL lasts. That is as long
 // as the key, so that the job survives the outage too, unless the request has a limit. With
 // replicas or a grace period, a holder that Redis may have lost must stop within the TTL.
+//
+// After its first lease, a job survives only the outages that the TTL covers. A time to stop
+// shortens both. If Hold.Max ends the lease, the name can stay locked until the key expires
+// or the minimum hold ends.
 func (req *Request) firstLeaseTTL(keyTTL time.Duration) time.Duration {
 	switch {
 	case req.Key.Durability != nil:

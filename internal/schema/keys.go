@@ -107,7 +107,8 @@ func EpochKey(prefix string) string { return prefix + "queue:epoch" }
 func MajorityKey(epochKey string, servers int) string { return epochKey + ":" + strconv.Itoa(servers) }
 
 // FenceMarkKey returns the key that records the highest fence used to read
-// or write key.
+// or write key. If key has braces that form no tag, the result starts with "fenced:"
+// or has a numeric tag.
 func FenceMarkKey(key string) string { return siblingKey(key, "fenced") }
 
 // SemaphoreQueueKey returns the key of a semaphore's wait queue, given the
