@@ -38,7 +38,7 @@ type Claim struct {
 // match [ErrHeld] or [ErrNotReplicated].
 //
 // ttl must be between 10 ms and ten years. With [WithGracePeriod], it must not exceed
-// the period: see [Claims].
+// the period, and the claim [does not survive one].
 //
 // A token has up to 256 bytes. It must not be "-", and must not contain a space, a
 // control character, ":broken", ":done" or ":kept".
@@ -46,7 +46,7 @@ type Claim struct {
 // The error matches [errors.ErrUnsupported] with [WithMinHold], if you pass a token on
 // Redlock, or if a token for a semaphore is not exactly 36 bytes long.
 //
-// [Claims]: https://github.com/lock/lock/blob/main/docs/usage.md#claims
+// [does not survive one]: https://github.com/lock/lock/blob/main/docs/usage.md#claims
 func (l *Locker) Claim(ctx context.Context, name, token string, ttl time.Duration) (Claim, error) {
 	return l.claim(ctx, name, token, ttl, false)
 }

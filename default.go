@@ -34,7 +34,8 @@ func SetDefault(l *Locker) {
 }
 
 // Default returns the Locker that [Do] and [TryDo] use. Until [SetDefault] is
-// called, its acquisitions fail with [ErrNoDefault].
+// called, it returns a Locker whose acquisitions fail with [ErrNoDefault]. That Locker
+// and its variants keep failing after SetDefault, so do not store them in a package variable.
 func Default() *Locker { return defaultLocker.Load() }
 
 // Do calls Do of the default Locker.
