@@ -25,28 +25,30 @@ type Claim struct {
 	Fence    Fence     // zero without fencing
 }
 
-// Claim waits like [Locker.Acquire], and then locks name for ttl under token. Pass
-// an empty token to get a random one. The errors are those of Acquire.
+// Claim waits like [Locker.Acquire], and then locks name for ttl under token. Pass an
+// empty token to get a random one. The errors are those of Acquire.
 //
-// All callers with the same token count as one holder: if the token already holds
-// name, Claim succeeds with the same fence, and never shortens the TTL. So if a second
+// All callers with the same token count as one holder: if the token already holds name,
+// Claim succeeds with the same fence, and acts like [Locker.ExtendClaim]. So if a second
 // caller must be refused, give it a different token. Do not claim with a token while
-// [Locker.ReleaseClaim] is running for it, or after that call has failed with [ErrUnknown].
+// [Locker.ReleaseClaim] is running for it, or after that call has failed with
+// [ErrUnknown].
 //
 // If Claim fails with ErrUnknown, a token of your own may hold name for ttl, so call
 // Claim again, or ReleaseClaim. Test for ErrUnknown first, because the error can also
 // match [ErrHeld] or [ErrNotReplicated].
 //
-// ttl must be between 10 ms and ten years. With [WithGracePeriod], it must not exceed
-// the period, and the claim [does not survive one].
+// ttl must be between 10 ms and ten years. With [WithGracePeriod], it must not exceed the
+// period, and the claim cannot be extended during one. The [usage guide] says how to
+// avoid both limits.
 //
 // A token has up to 256 bytes. It must not be "-", and must not contain a space, a
 // control character, ":broken", ":done" or ":kept".
 //
-// The error matches [errors.ErrUnsupported] with [WithMinHold], if you pass a token on
-// Redlock, or if a token for a semaphore is not exactly 36 bytes long.
+// The error matches [errors.ErrUnsupported] if the Locker has [WithMinHold], if you pass
+// a token on Redlock, or if a token for a semaphore is not exactly 36 bytes long.
 //
-// [does not survive one]: https://github.com/lock/lock/blob/main/docs/usage.md#claims
+// [usage guide]: https://github.com/lock/lock/blob/main/docs/usage.md#claims
 func (l *Locker) Claim(ctx context.Context, name, token string, ttl time.Duration) (Claim, error) {
 	return l.claim(ctx, name, token, ttl, false)
 }
@@ -96,20 +98,20 @@ func (l *Locker) ExtendClaim(ctx context.Context, name, token string, ttl time.D
 	return claim, opError("extend", name, err)
 }
 
-// ReleaseClaim frees name, and grants the lock to the next waiter. If token
-// does not hold name, the error matches [ErrLost]. It matches [ErrUnknown] if any
-// delete got no reply, even if a retry then freed the lock.
+// ReleaseClaim frees name, and grants the lock to the next waiter. If token does not hold
+// name, the error matches [ErrLost]. It matches [ErrUnknown] if any delete got no reply,
+// even if a retry then freed the lock.
 //
-// Do not claim name with token again while this call is running, even if it is
-// cancelled, or after ErrUnknown, because its delete could end the new claim. If
-// requests can overlap, as when a customer hangs up and tries again, give each claim
-// a token of its own.
+// Do not claim name with token again while this call is running, even if it has been
+// cancelled, or once it has returned ErrUnknown. Its delete could end the new claim. If a
+// new claim can overlap with a release, as when a customer hangs up and books again, give
+// each booking a token of its own.
 //
-// If ctx has already ended, or is cancelled during the call, ReleaseClaim still
-// tries for about a second in all. Unlike [Lock.Release], it does not keep retrying
-// after it has returned. So after any error but ErrLost, name may stay locked until the
-// claim expires. It is safe to call ReleaseClaim again, and that call returns ErrLost
-// if the first one freed the lock.
+// If ctx has already ended, or is cancelled during the call, ReleaseClaim still tries for
+// about a second in all. Unlike [Lock.Release], it does not keep retrying after it has
+// returned. So after any error but ErrLost, name may stay locked until the claim expires.
+// It is safe to call ReleaseClaim again, and that call returns ErrLost if the first one
+// freed the lock.
 func (l *Locker) ReleaseClaim(ctx context.Context, name, token string) error {
 	l.core.watchdog.Busy.Add(1)
 	defer l.core.watchdog.Busy.Add(-1)

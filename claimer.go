@@ -73,12 +73,15 @@ func (c *claimer) checkOwnToken() error {
 	return nil
 }
 
-// claim implements Claim or, if noWait is set, TryClaim. The Locker's TTL limits only how
-// long the name stays blocked if the caller dies while waiting, and WithMaxHold does not apply.
+// claim implements Claim or, if noWait is set, TryClaim. The Locker's TTL limits how
+// long the name stays blocked if the caller dies while waiting.
 //
 // After a failed call, a random token is deleted in the background, but a caller's is not.
 // With either, the name can stay locked for ttl if the process exits before a background
 // delete succeeds, or if the network delays a command until after its retry and the release.
+//
+// Nothing restores a claim's key, because nothing renews it. So if Redis loses the key,
+// ReleaseClaim returns ErrLost even before the deadline, and even with a grace period.
 func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duration, noWait bool) (Claim, error) {
 	l.core.watchdog.Busy.Add(1)
 	defer l.core.watchdog.Busy.Add(-1)

@@ -55,7 +55,7 @@
 //     started. It does not find out as long as it can still renew on a primary
 //     that has been replaced. [WithGracePeriod], with [WithMajority] or
 //     [WithReplicas], extends the guarantee to flushes, restarts and
-//     failovers.
+//     failovers. The manual calls such a Locker strict.
 //   - During a lease, the server's clock gains no more than drift on the
 //     client's clock. A forward jump of the server's clock breaks this
 //     assumption.
@@ -74,8 +74,8 @@
 // stops trying when the key would have expired, normally one TTL after it sent the
 // command. If the acquire runs later than that, the name stays locked for one more
 // TTL. The library tries for longer if the key outlasts the TTL, as that of a claim or
-// of [WithRetryWindow] can. It never deletes a token that the caller of [Locker.Claim]
-// has chosen, and [Locker.ReleaseClaim] does not retry in the background.
+// of [WithRetryWindow] can. There is no background delete for a token that the caller
+// of [Locker.Claim] has chosen, or after [Locker.ReleaseClaim].
 //
 // # Waiting
 //

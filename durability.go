@@ -9,27 +9,27 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
-// WithGracePeriod keeps locks exclusive when Redis loses them in a flush, a
-// restart or a failover. Once a call detects such an event, which may be hours
-// later, no lock is granted for the period d. The first use of a prefix also starts
-// a period. Meanwhile, Acquire and Do wait. Resume fails with [ErrGracePeriod], and
-// so do the Try calls, unless their [WithRetryWindow] outlasts the period. d is
-// between 10 ms and ten years. The default, zero, disables the option.
+// WithGracePeriod keeps locks exclusive when Redis loses them in a flush, a restart or a
+// failover. From the first call after such an event, even hours later, no lock is granted
+// for the period d. A prefix's first use also starts a period. During a period, Acquire
+// and Do wait. Resume fails with [ErrGracePeriod], and so do the Try calls, unless their
+// [WithRetryWindow] outlasts it. d is between 10 ms and ten years. The default, zero,
+// disables the option.
 //
-// No lease may last longer than d. A longer TTL is reduced to d, and a longer
-// [Lock.Extend] or claim fails.
+// Set d to your longest TTL, [Lock.Extend] or claim. A longer TTL is reduced to d, and a
+// longer Extend or claim fails.
 //
-// All processes that share a name need the same d and the same [WithPrefix],
-// even if they use [WithKey]. On a cluster, the prefix needs a hash tag, and the
-// keys from WithKey need the same tag.
+// All processes that share a name need the same d and the same [WithPrefix], even if they
+// use [WithKey]. On a cluster, the prefix needs a hash tag, and the keys from WithKey
+// need the same tag.
 //
 // If an old primary can stay reachable after a failover, add [WithMajority], or
-// [WithReplicas] if there are only two servers per shard. Fence counters are not
-// restored, so use [WithClockFencing] if you need fences. The [manual] explains
-// how to roll the option out, and what it does not cover.
+// [WithReplicas] if there are only two servers per shard. Redis can still lose done
+// marks, minimum holds and fence counters, so use [WithClockFencing] if you need fences.
+// The [manual] gives settings, the steps of a rollout, and further limits.
 //
-// Acquiring fails with [errors.ErrUnsupported] on Redlock, and if the server
-// refuses INFO or TIME in scripts.
+// Acquiring fails with [errors.ErrUnsupported] on Redlock, and if the server refuses INFO
+// or TIME in scripts.
 //
 // [manual]: https://github.com/lock/lock/blob/main/docs/production.md
 func WithGracePeriod(d time.Duration) Option {
@@ -68,28 +68,27 @@ func WithReplicas(n int) Option {
 // majority.
 const minServers = 3
 
-// WithMajority keeps locks exclusive across a failover: an acquire or a renewal
-// counts only after a majority of the servers has received it. Locking continues,
-// after any failover and grace period, while fewer than half of them are down.
+// WithMajority keeps locks exclusive across a failover: an acquire or a renewal counts
+// only after a majority of the servers has received it. Locking continues, after any
+// failover and grace period, while fewer than half of them are down.
 //
-// servers counts the primary and all of its replicas, including any that are down.
-// On a cluster, it counts one shard. The option is invalid with fewer than three
-// servers, and without [WithGracePeriod]. The default, zero, disables it.
+// servers counts the primary and all of its replicas, including any that are down. On a
+// cluster, it counts one shard. The option is invalid with fewer than three servers, and
+// without [WithGracePeriod]. The default, zero, disables it. The first call with each
+// value of servers starts a grace period.
 //
-// Without a majority, Acquire and Do keep trying, and holders lose their locks
-// at their deadlines. Resume and the Try calls fail with [ErrNotReplicated], or with
-// [ErrGracePeriod] if a period is running. The first call with each value of servers
-// starts a period.
+// Without a majority, Acquire and Do keep trying, and holders lose their locks at their
+// deadlines. Resume and the Try calls fail as with [WithReplicas], unless a grace period
+// is running.
 //
-// All processes that share a name need the option. It protects only the locks.
-// The old primary can grant them until it loses its majority, and the failover
-// discards what those holders wrote to it: the done marks of Once, your own data
-// and the counters of [WithFencing]. Use [WithClockFencing] if you need fences.
-// The [manual] explains how to roll the option out, and what else it does not
-// cover.
+// All processes that share a name need the option. It protects only the locks. The old
+// primary can grant them until it loses its majority, and the failover discards what
+// those holders wrote to it: the done marks of Once, your own data and the counters of
+// [WithFencing]. Use [WithClockFencing] if you need fences. The [manual] explains how to
+// roll the option out, and what else it does not cover.
 //
-// Acquiring fails with [errors.ErrUnsupported] wherever WithGracePeriod or
-// [WithReplicas] would.
+// Acquiring fails with [errors.ErrUnsupported] wherever WithGracePeriod or WithReplicas
+// would.
 //
 // [manual]: https://github.com/lock/lock/blob/main/docs/production.md
 func WithMajority(servers int) Option {

@@ -56,24 +56,26 @@ func (f Fence) Get(ctx context.Context, rdb redis.UniversalClient, key string) *
 	return redis.NewStringResult("", opError("read", key, err))
 }
 
-// Set atomically writes value to a Redis key, unless a holder with a higher
-// fence has already called [Fence.Get] or Set on that key. Like the command SET,
-// it replaces any value and TTL. value can be of any type that go-redis accepts.
-// A holder may write many times with one fence.
+// Set atomically writes value to a Redis key, unless a holder with a higher fence has
+// already called [Fence.Get] or Set on that key. Like the command SET, it replaces any
+// value and TTL. A holder may write many times. A successful write stands even if
+// [Locker.Do] then returns [ErrLost].
 //
-// The error is an [*Error]. It matches [ErrStale] if the write was refused,
-// [ErrNoFence] if f is zero, and [ErrUnknown] if no reply came. After ErrUnknown,
-// the write may have happened, or may still happen. Repeat it only with the same
-// value, as the example does. Only a nil result settles the outcome: even ErrStale
-// describes only the repeat.
+// The error is an [*Error]. It matches [ErrStale] if the write was refused, [ErrNoFence]
+// if f is zero, and [ErrUnknown] if no reply came. After ErrUnknown, the write may have
+// happened, or may still happen. Repeat it with the same value, under
+// [context.WithoutCancel] and a timeout. Only nil settles the outcome, because even
+// ErrStale describes only the repeat.
 //
-// If value depends on the key's previous value, read that with Get. Use both calls
-// only for a bounded set of keys that do not expire, where each update writes one key.
-// A crash between two writes leaves only the first, so other data needs a [transaction].
+// If value depends on the key's previous value, read that with Get. Use both calls only
+// for a bounded set of keys that do not expire, where each update writes one key. A crash
+// between two writes leaves only the first, so other data needs a [transaction].
 //
-// The highest fence is stored at a [second key], which never expires. If that key is
-// deleted, or the server loses writes, stale holders can write again. If two primaries
-// issue the same fence in a failover, both holders are accepted, so use the strict Locker.
+// The highest fence is stored at a permanent [second key], which a pattern such as
+// "balance:*" also matches. If that key is deleted, or the server loses writes, stale
+// holders can write again. If two primaries issue the same fence, both holders are
+// accepted, so use [WithClockFencing], and [WithMajority] or [WithReplicas] if there are
+// replicas.
 //
 // [transaction]: https://github.com/lock/lock/blob/main/docs/usage.md#data-in-redis
 // [second key]: https://github.com/lock/lock/blob/main/docs/fencing.md#a-value-in-redis
@@ -86,13 +88,12 @@ func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, v
 }
 
 // run runs the script of Get or Set with copies of key and values. If the script
-// refuses f, the error is ErrStale. The caller may reuse a value after any result, and
-// calls with one fence may be concurrent. A write that arrives late is checked like any
-// other, so it cannot follow a call with a higher fence.
+// refuses f, the error is ErrStale. A value can have any type that go-redis accepts, and
+// the caller may reuse it after any result. Calls with one fence may be concurrent. A write
+// that arrives late is checked like any other, so it cannot follow a call with a higher fence.
 //
-// transport.New panics on the clients that New refuses. Calls that exceed the library's share
-// of a busy pool queue inside the process, where they can miss their deadlines and delay
-// lock calls on the same client.
+// Calls that exceed the library's share of a busy pool queue inside the process, where they
+// can miss their deadlines and delay lock calls on the same client.
 func (f Fence) run(
 	ctx context.Context, rdb redis.UniversalClient, s *script.Script, key string, values ...any,
 ) (reply any, err error) {

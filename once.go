@@ -9,51 +9,53 @@ import (
 	"github.com/lock/lock/internal/errwrap"
 )
 
-// Once runs fn unless a job with this name has already succeeded in any
-// process. While fn runs, other callers wait. If it fails, the next caller runs
-// its own fn. A success leaves a done mark that lasts for keep, between 10 ms
-// and ten years. The result is one of:
+// Once runs fn unless a job with this name has already succeeded in any process. While fn
+// runs, other callers wait. If it fails, the next caller runs its own fn. A success
+// leaves a done mark that lasts for keep, between 10 ms and ten years. Once returns:
 //
 //   - nil: fn succeeded and the mark is stored.
-//   - [ErrDone]: the job succeeded earlier, and fn did not run. Test for it
-//     before ErrHeld, which it also matches.
-//   - [ErrNotMarked]: fn succeeded, but the mark is not confirmed. Call
-//     [Locker.Wait] before the process exits.
-//   - An error of [Locker.Do]. Once does not retry fn, so if the job must
-//     happen, call again after a pause, and also at start-up.
+//   - [ErrDone]: the job succeeded earlier, and fn did not run. Test for it before
+//     ErrHeld, which it also matches.
+//   - [ErrNotMarked]: fn succeeded, but the mark is not confirmed. Call [Locker.Wait]
+//     before the process exits.
+//   - An error of [Locker.Do].
 //
 // A nil result from fn counts as a success even if its context has ended. So an
 // interrupted job must return an error, such as its context's.
 //
-// After a crash, a lost lock or a lost mark, the job can run twice, even with
-// fencing. Make it idempotent, or store its ID in the same transaction as its effect.
+// After a crash, a lost lock or a lost mark, the job can run twice, even with fencing.
+// Make it idempotent, for example by committing its ID and effect in one database
+// transaction.
 //
-// The mark keeps the name locked, unless [Locker.Break] removes it, so give each
-// run its own name. Once ignores [WithMinHold]. [Scheduled jobs] has a loop to
-// copy, and says how to choose the times.
+// The mark keeps the name locked, so give each run its own name, which its callers share.
+// Keep the mark for longer than the time between runs and any caller's delay. If a run
+// must happen, call Once again after a failure, and at start-up for the last run that was
+// due, as [this loop] does.
 //
-// [Scheduled jobs]: https://github.com/lock/lock/blob/main/docs/usage.md#scheduled-jobs
+// [this loop]: https://github.com/lock/lock/blob/main/docs/usage.md#if-every-run-must-succeed
 func (l *Locker) Once(ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error) error {
 	return l.once(ctx, name, keep, fn, false)
 }
 
-// TryOnce is like Once but does not wait. While another caller runs the job,
-// the error matches [ErrHeld] and not [ErrDone].
+// TryOnce is like Once but does not wait. While another caller runs the job, the error
+// matches [ErrHeld] and not [ErrDone].
 //
-// For a scheduled job, set [WithRetryWindow], with keep in place of the minimum hold.
-// TryOnce then writes the longer key that the option describes. If fn fails,
+// For a scheduled job, set [WithRetryWindow], and make keep more than twice as long as
+// the window. TryOnce then writes the longer key that the option describes. If fn fails,
 // the name is free at once, so a caller that is still retrying runs the job again.
 //
 // But if an outage keeps that release from reaching Redis, the longer key stays. The
-// other callers then get ErrHeld, and nobody repeats the failed run. For a job that
-// must succeed, use [Locker.Once].
+// other callers then get ErrHeld, and nobody repeats the failed run. For a job that must
+// succeed, use [Locker.Once].
 func (l *Locker) TryOnce(
 	ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error,
 ) error {
 	return l.once(ctx, name, keep, fn, true)
 }
 
-// once implements Once or, if noWait is set, TryOnce.
+// once implements Once or, if noWait is set, TryOnce. It calls fn at most once. A brief fault
+// can fail all waiting callers in turn, and a deployment can replace all of them, so waiting
+// alone does not ensure a run. Break removes a done mark.
 //
 // If fn returns ErrDone or ErrNotMarked, as from a nested Once, the result keeps the text
 // but matches neither, or the caller would take this job for a success.
@@ -90,9 +92,9 @@ func (l *Locker) once(
 
 // markDone replaces the lock with a done mark, and returns the result of Once.
 //
-// A job whose lock is lost gets no mark, even if it has succeeded.
-// The mark can also be lost if round trips stay over a second, or over half a second with
-// the client's ConnMaxLifetime. The result is then ErrNotMarked, and the job runs again.
+// A job whose lock is lost gets no mark, even if it has succeeded. The mark can also be
+// lost if round trips stay over a second, or over half a second with the client's
+// ConnMaxLifetime. The result is then ErrNotMarked, and the job runs again.
 func (lk *Lock) markDone(ctx context.Context, keep time.Duration) error {
 	lk.grant.MarkDone(keep)
 	early, overran := lk.grant.Ended() == ErrReleased, lk.grant.Overran()

@@ -44,30 +44,32 @@ import (
 	"github.com/lock/lock"
 )
 
-// Locker adapts l for [gocron.WithDistributedJobLocker] or [gocron.WithDistributedLocker],
-// so that each run of a job goes to one process. Follow these rules:
+// Locker adapts l for [gocron.WithDistributedJobLocker] or
+// [gocron.WithDistributedLocker], so that each run of a job goes to one process. Follow
+// these rules:
 //
-//   - Give each job its own name with [gocron.WithName], because that names its lock.
-//     By default, jobs with the same function share a name, so only one of them runs
-//     when they are due together.
-//   - Make a job due at the same moment in all processes, as a cron expression in one
-//     time zone does. Every process would run an interval job, such as
-//     [gocron.DurationJob] or "@every 1h", so use [Campaign] for that.
-//   - Give l a [lock.WithMinHold] of most of the time between two runs. Otherwise a
-//     short job can finish in one process before it starts in another, and run twice.
-//   - If jobs have different intervals, give each its own variant of l, as the example
-//     does. Otherwise the minimum hold makes the more frequent job miss runs.
+//   - Give each job its own name with [gocron.WithName], because that names its lock. By
+//     default, jobs with the same function share a name, so only one of them runs when
+//     they are due together.
+//   - Schedule jobs with cron expressions in one time zone, or else use [Campaign]. Every
+//     process would run an interval job, such as [gocron.DurationJob] or "@every 1h".
+//   - Give l a [lock.WithMinHold] of most of the time between two runs. Otherwise a short
+//     job can finish in one process before it starts in another, and run twice.
+//   - If jobs have different intervals, pass each its own variant of l with
+//     WithDistributedJobLocker, or the minimum hold makes the more frequent job miss
+//     runs.
 //   - Do not use Job.RunNow or [gocron.WithStartImmediately]. Such a run is skipped
 //     during the minimum hold, and otherwise starts a hold that can skip the next one.
-//     Call the job's function yourself, under a second name, as in [runs by hand].
+//     Instead, have the job's function lock a second name with [lock.Locker.Do], and call
+//     that function yourself, as in [runs by hand].
 //
 // [runs by hand]: https://github.com/lock/lock/blob/main/docs/usage.md#runs-by-hand
 func Locker(l *lock.Locker) gocron.Locker { return locker{l, new(jobNames)} }
 
 // locker relies on the minimum hold, because each process starts a job by its own clock. The
 // hold must cover more than the difference between the clocks, because a scheduler can also
-// delay a job, as gocron.WithLimitConcurrentJobs does. No hold suits an interval job, which
-// counts from the start of its own scheduler.
+// delay a job, as gocron.WithLimitConcurrentJobs does. A job must be due at the same moment in
+// all processes, and an interval job is not, because it counts from the start of its scheduler.
 type locker struct {
 	*lock.Locker
 	names *jobNames

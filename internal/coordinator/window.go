@@ -104,8 +104,8 @@ func (req *Request) keyTTL() time.Duration {
 // replicas or a grace period, a holder that Redis may have lost must stop within the TTL.
 //
 // After its first lease, a job survives only the outages that the TTL covers. A time to stop
-// shortens both. If Hold.Max ends the lease, the name can stay locked until the key expires
-// or the minimum hold ends.
+// shortens the first lease like any other. If Hold.Max ends the lease, the name can stay
+// locked until the key expires or the minimum hold ends.
 func (req *Request) firstLeaseTTL(keyTTL time.Duration) time.Duration {
 	switch {
 	case req.Key.Durability != nil:

@@ -11,7 +11,8 @@
 
 -- Counts this server and its replicas in the text of INFO replication. A replica
 -- that has reconnected can be listed twice, and redis-cli is listed with port 0.
--- So replicas that share an address and port, as behind NAT, count as one.
+-- Each address and port counts once, so replicas that share them, as behind NAT,
+-- count as one.
 local function count_servers(info)
   local count, seen = 1, {}
   for address in string.gmatch(info, 'ip=([^,]+,port=[1-9]%d*),state=online') do

@@ -1,6 +1,6 @@
--- Sends a write that changes nothing, and returns its reply or error, so that the
--- caller can detect a replica. The write deletes the hash's field with an empty
--- name. That field never exists, because no token is empty.
+-- Sends a write that changes nothing, and returns its reply or error. The write
+-- deletes the hash's field with an empty name. That field never exists, because
+-- each field is named after a token, and no token is empty.
 local function noop_write(rw, _value)
   return redis.pcall('HDEL', rw.key, '')
 end
