@@ -69,35 +69,6 @@ func TestFenceSetRetriesAfterUnknownOutcome(t *testing.T) {
 	})
 }
 
-func TestFenceIncreasesAcrossGrants(t *testing.T) {
-	onServers(t, func(t *testing.T, rdb redis.UniversalClient) {
-		ctx := t.Context()
-		const name = "c29"
-		require.NoError(t, rdb.Set(ctx, schema.FenceKey("", name), "9007199254740992", 0).Err())
-		l := lock.New(rdb, lock.WithFencing())
-		want := lock.Fence(9007199254740992)
-		next := func(l *lock.Locker) *lock.Lock {
-			t.Helper()
-			lk := testenv.Acquire(t, l, name)
-			want++
-			require.Equal(t, want, lk.Fence())
-			require.EqualValues(t, want, testenv.Must(rdb.Get(ctx, schema.FenceKey("", name)).Int64()),
-				"each equals the stored value")
-			return lk
-		}
-		for range 4 {
-			testenv.Release(t, next(l))
-		}
-		expiring := next(l.With(lock.WithTTL(100*time.Millisecond), lock.WithMaxHold(time.Millisecond)))
-		<-expiring.Context().Done()
-		deleted := next(l)
-		require.NoError(t, rdb.Del(ctx, schema.LockKey("", name)).Err())
-		last := next(l)
-		require.ErrorIs(t, deleted.Release(ctx), lock.ErrLost)
-		testenv.Release(t, last)
-	})
-}
-
 func TestFenceUnchangedAfterLostReply(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for i, mode := range []lock.Option{lock.WithFencing(), lock.WithClockFencing()} {

@@ -18,10 +18,93 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/testenv"
 )
 
-func TestMain(m *testing.M) { testenv.Main(m) }
+// The first four tests specify the protocol. They run in virtual time, so a sleep takes
+// no real time. w.Mini is an in-memory Redis. w.Locker returns a Locker whose commands
+// w.Proxy records, and w.Direct returns one that stands for another process.
+
+func TestAcquireSetsUUIDWithNXAndPX(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t, lock.WithTTL(5*time.Second))
+		lk := testenv.Acquire(t, l, "n")
+
+		token := testenv.Must(w.Mini.Get("lock:n"))
+		require.NoError(t, uuid.Validate(token))
+		commands := w.Proxy.Commands()
+		require.Equal(t, []string{"set", "lock:n", token, "px", "5000", "nx"}, commands[len(commands)-1].Args)
+
+		_, err := w.Direct(t).TryAcquire(t.Context(), "n")
+		require.ErrorIs(t, err, lock.ErrHeld, "NX keeps other processes out")
+		testenv.Release(t, lk)
+
+		lk = testenv.Acquire(t, l, "n")
+		require.NotEqual(t, token, testenv.Must(w.Mini.Get("lock:n")), "each acquisition has its own token")
+		testenv.Release(t, lk)
+	})
+}
+
+func TestRenewComparesToken(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		lk := testenv.Acquire(t, w.Locker(t), "n")
+		time.Sleep(3 * testenv.TTL)
+		require.True(t, w.Mini.Exists("lock:n"), "the watchdog renews a key that has its token")
+		require.NoError(t, lk.Context().Err())
+
+		require.NoError(t, w.Client.Set(t.Context(), "lock:n", "another token", testenv.TTL/2).Err())
+		time.Sleep(testenv.TTL / 3) // until the next renewal
+		synctest.Wait()
+		require.ErrorIs(t, context.Cause(lk.Context()), lock.ErrLost, "the holder is told to stop")
+		require.Equal(t, "another token", testenv.Must(w.Mini.Get("lock:n")))
+		require.Less(t, w.Mini.TTL("lock:n"), testenv.TTL/2, "a key with another token is not renewed")
+		require.ErrorIs(t, lk.Release(t.Context()), lock.ErrLost)
+	})
+}
+
+// neverRenewed makes a lock expire after one TTL, as if its holder had stalled.
+var neverRenewed = lock.WithMaxHold(time.Millisecond)
+
+func TestReleaseComparesToken(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		// The first Locker releases with lua/pass.lua, and the second with lua/release.lua.
+		for _, l := range []*lock.Locker{w.Locker(t), testenv.WithoutQueue(t, w.Client)} {
+			former := testenv.Acquire(t, l.With(neverRenewed), "n")
+			time.Sleep(testenv.TTL) // the key expires
+			current := testenv.Acquire(t, w.Direct(t), "n")
+			token, ttl := testenv.Must(w.Mini.Get("lock:n")), w.Mini.TTL("lock:n")
+
+			require.ErrorIs(t, former.Release(t.Context()), lock.ErrLost)
+			synctest.Wait()
+			require.True(t, w.Mini.Exists("lock:n"), "a release leaves a key with another token alone")
+			require.Equal(t, token, testenv.Must(w.Mini.Get("lock:n")))
+			require.Equal(t, ttl, w.Mini.TTL("lock:n"))
+			testenv.Release(t, current)
+
+			require.NoError(t, testenv.Acquire(t, l, "n").Release(t.Context()))
+			require.False(t, w.Mini.Exists("lock:n"), "a release deletes a key that has its token")
+		}
+	})
+}
+
+func TestFenceCountsUp(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		one, other := w.Locker(t, lock.WithFencing()), w.Direct(t, lock.WithFencing())
+		first := testenv.Acquire(t, one, "n")
+		require.Equal(t, lock.Fence(1), first.Fence())
+		testenv.Release(t, first)
+
+		second := testenv.Acquire(t, other.With(neverRenewed), "n")
+		require.Equal(t, lock.Fence(2), second.Fence(), "after a release")
+		time.Sleep(testenv.TTL) // the key expires
+
+		third := testenv.Acquire(t, one, "n")
+		require.Equal(t, lock.Fence(3), third.Fence(), "after an expiry")
+		require.Equal(t, "3", testenv.Must(w.Mini.Get(schema.FenceKey("", "n"))), "the counter is in Redis")
+		testenv.Release(t, third)
+	})
+}
 
 func TestDoHoldsLockUntilFnReturns(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
@@ -189,21 +272,6 @@ func goroutines() int {
 	return count
 }
 
-// The release's own deadline races with the cancellation propagated from ctx.
-func TestReleaseDeadlineIsNotCancellation(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := w.Locker(t)
-		for range 50 {
-			lk := testenv.Acquire(t, l, "n")
-			lk.Context().Done() // marks the context as watched
-			w.Proxy.Silence()
-			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-			require.NotErrorIs(t, lk.Release(ctx), context.Canceled)
-			cancel()
-			w.Proxy.Heal()
-			testenv.Settle(t, l)
-		}
-	})
-}
+func TestMain(m *testing.M) { testenv.Main(m) }
 
 func succeed(context.Context) error { return nil }

@@ -3,6 +3,14 @@ package mutants
 // fenceMutants cover fencing.
 var fenceMutants = []Mutant{
 	{
+		Name: "counter does not count up",
+		File: "lua/storage/counter.lua",
+		Old:  "redis.call('INCRBY', counter_key, count)",
+		New:  "redis.call('SET', counter_key, count)",
+
+		Package: root, Run: "TestFenceCountsUp",
+	},
+	{
 		Name: "missing clock counter starts at the clock",
 		File: "lua/lib/counter.lua",
 		Old:  "stored and 0 or MAX_LEAD_US",

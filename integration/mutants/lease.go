@@ -119,6 +119,14 @@ var leaseMutants = []Mutant{
 		Package: lease, Run: "TestSuspensionExpiresLease",
 	},
 	{
+		Name: "renewal does not check the token",
+		File: "lua/renew.lua",
+		Old:  "if not is_held_by(value, token) then",
+		New:  "if not value then",
+
+		Package: root, Run: "TestRenewComparesToken",
+	},
+	{
 		Name: "rejected renewal not treated as a loss",
 		File: "internal/lease/renewal.go",
 		Old:  "\t\tl.MarkLost(err)\n",

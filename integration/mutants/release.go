@@ -11,6 +11,22 @@ var releaseMutants = []Mutant{
 		Package: coordinator, Run: "TestReleaseDelayedDeleteKeepsNextLease",
 	},
 	{
+		Name: "release through the queue does not check the token",
+		File: "lua/pass.lua",
+		Old:  "may_release = is_releasable_by(value, token)",
+		New:  "may_release = value",
+
+		Package: root, Run: "TestReleaseComparesToken",
+	},
+	{
+		Name: "release without the queue does not check the token",
+		File: "lua/release.lua",
+		Old:  "if is_releasable_by(value, token) then",
+		New:  "if value then",
+
+		Package: root, Run: "TestReleaseComparesToken",
+	},
+	{
 		Name: "Break frees the key immediately",
 		File: "lua/break.lua",
 		Old:  "reason, ttl_ms)",

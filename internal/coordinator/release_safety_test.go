@@ -86,24 +86,6 @@ func TestReleaseSucceedsAfterLostReply(t *testing.T) {
 	})
 }
 
-func TestReleaseAfterExpiryKeepsNextHolder(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		unrenewed := w.Locker(t, lock.WithTTL(300*time.Millisecond), lock.WithMaxHold(time.Millisecond))
-		a := testenv.Acquire(t, unrenewed, "n")
-		time.Sleep(400 * time.Millisecond)
-		other := w.Direct(t)
-		b := testenv.Acquire(t, other, "n")
-		value, left := testenv.Must(w.Mini.Get("lock:n")), w.Mini.TTL("lock:n")
-		require.ErrorIs(t, a.Release(t.Context()), lock.ErrLost)
-		synctest.Wait()
-		require.Equal(t, value, testenv.Must(w.Mini.Get("lock:n")))
-		require.Equal(t, left, w.Mini.TTL("lock:n"))
-		_, err := w.Locker(t).TryAcquire(t.Context(), "n")
-		require.ErrorIs(t, err, lock.ErrHeld)
-		testenv.Release(t, b)
-	})
-}
-
 func TestReleaseTwiceKeepsNextHolder(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		a := testenv.Acquire(t, w.Locker(t), "n")
