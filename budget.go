@@ -78,16 +78,18 @@ const despiteCancel = 950 * time.Millisecond
 
 // releaseDespiteCancel runs a release that nothing retries in the background, and delays
 // a cancellation of ctx. Repeating an interrupted release instead could end a newer claim
-// with the same token. A failure reports ctx's error, and not our own timeout.
-func releaseDespiteCancel(ctx context.Context, release func(context.Context) error) error {
-	budget, detached, cancel := releaseBudget(ctx)
+// with the same token. release gets its budget with that delay, and without it. A failure
+// reports ctx's error, and not our own timeout.
+func releaseDespiteCancel(ctx context.Context, release func(budget, undelayed context.Context) error) error {
+	undelayed, detached, cancel := releaseBudget(ctx)
 	defer cancel()
+	budget := undelayed
 	if !detached && ctx.Done() != nil {
 		delayed := delayCancel(ctx)
 		defer delayed.stop()
 		budget = delayed
 	}
-	err := release(budget)
+	err := release(budget, undelayed)
 	if err != nil && sched.Expired(ctx) {
 		sched.Sleep(ctx, lateRollback) // the budget's timer can fire before ctx has its cause
 	}
@@ -104,15 +106,14 @@ func releaseDespiteCancel(ctx context.Context, release func(context.Context) err
 // cancellation on only at end.
 type delayedCancel struct {
 	context.Context
-	caller     context.Context // must not be read after the call
-	callerDone <-chan struct{}
+	callerDone <-chan struct{} // the caller's context must not be read after the call
 	end        time.Time
 	timer      *time.Timer
 	cancel     context.CancelFunc
 }
 
 func delayCancel(ctx context.Context) *delayedCancel {
-	d := &delayedCancel{caller: ctx, callerDone: ctx.Done(), end: time.Now().Add(despiteCancel)}
+	d := &delayedCancel{callerDone: ctx.Done(), end: time.Now().Add(despiteCancel)}
 	if deadline, ok := ctx.Deadline(); ok {
 		d.Context, d.cancel = context.WithDeadline(context.WithoutCancel(ctx), deadline)
 	} else {
@@ -133,8 +134,9 @@ func (d *delayedCancel) stop() {
 	d.cancel()
 }
 
-// Deadline becomes end once the caller has cancelled, because only a deadline
-// interrupts a later command that reads its reply in the calling goroutine.
+// Deadline becomes end once the caller has cancelled. That breaks the contract of
+// context.Context, under which successive calls return the same result. But only a
+// deadline interrupts a later command that reads its reply in the calling goroutine.
 func (d *delayedCancel) Deadline() (time.Time, bool) {
 	deadline, ok := d.Context.Deadline()
 	select {
@@ -145,14 +147,6 @@ func (d *delayedCancel) Deadline() (time.Time, bool) {
 	default:
 	}
 	return deadline, ok
-}
-
-// withoutDelay returns the caller's context if ctx is from delayCancel, and otherwise ctx.
-func withoutDelay(ctx context.Context) context.Context {
-	if d, ok := ctx.(*delayedCancel); ok {
-		return d.caller
-	}
-	return ctx
 }
 
 // lateRollback is how long a caller waits for a release after its acquisition has

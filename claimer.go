@@ -361,12 +361,13 @@ func (c *claimer) result(sent lease.Instant, fence int64, err error) (Claim, err
 
 // release deletes the key, and reports any delete that may still arrive. The name may stay
 // locked if Redis stays unreachable or the caller's deadline passes, and also if the caller
-// cancels and the connection fails, because the delete is then not sent again.
+// cancels and the connection fails, because the delete is then not sent again. The two
+// contexts are those of releaseDespiteCancel.
 //
 // Only Redlock retries in the background: if the token is a UUID and the delete fails on a
 // minority of the nodes, it retries there for the Locker's TTL. A node that misses all
 // retries refuses this name to everyone until the claim expires.
-func (c *claimer) release(ctx context.Context) error {
+func (c *claimer) release(ctx, undelayed context.Context) error {
 	// A store that cannot transfer keys never claims with a UUID twice.
 	info, _ := schema.ParseValue(c.token)
 	r := driver.ReleaseRequest{Key: c.req.Key, Token: c.token, TTL: c.ttl, Reusable: c.moves || info.Foreign}
@@ -376,7 +377,7 @@ func (c *claimer) release(ctx context.Context) error {
 		// A caller that hangs up never sees ErrUnknown, and may claim the name again. So once
 		// a delete may have taken effect, a cancellation stops the next one without delay.
 		if r.Reusable && c.inDoubt != nil {
-			step = withoutDelay(ctx)
+			step = undelayed
 			if gaveUp = step.Err() != nil; gaveUp {
 				return nil
 			}

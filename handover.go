@@ -137,7 +137,7 @@ func (l *Locker) discard(ctx context.Context, name, token string) error {
 func (l *Locker) ReleaseTicket(ctx context.Context, ticket string) error {
 	v := l.With(WithLinger(0), WithTimeToStop(0))
 	v.opts.fence = driver.FenceOff // during a slot migration, the counter may be on another node
-	return releaseDespiteCancel(ctx, func(ctx context.Context) error {
+	return releaseDespiteCancel(ctx, func(ctx, _ context.Context) error {
 		lk, err := v.Resume(ctx, ticket)
 		if errors.Is(err, ErrBroken) {
 			return nil

@@ -21,9 +21,18 @@ var claimMutants = []Mutant{
 	{
 		Name: "cancelled ReleaseClaim is repeated",
 		File: "budget.go",
-		Old:  "err := release(budget)\n",
-		New: "err := release(ctx)\n" +
-			"\tif errors.Is(err, context.Canceled) {\n\t\terr = release(context.WithoutCancel(budget))\n\t}\n",
+		Old:  "err := release(budget, undelayed)\n",
+		New: "err := release(ctx, ctx)\n" +
+			"\tif errors.Is(err, context.Canceled) {\n" +
+			"\t\tbudget = context.WithoutCancel(budget)\n\t\terr = release(budget, budget)\n\t}\n",
+
+		Package: clienttest, Run: "TestCancelledReleaseClaimSparesNewerClaim",
+	},
+	{
+		Name: "ReleaseClaim delays the cancellation of every delete",
+		File: "budget.go",
+		Old:  "release(budget, undelayed)",
+		New:  "release(budget, budget)",
 
 		Package: clienttest, Run: "TestCancelledReleaseClaimSparesNewerClaim",
 	},
