@@ -56,9 +56,10 @@ func switchWhilePaused(t *testing.T, old, next *redistest.Server, promote func()
 	ask(t, old, "CLIENT", "UNPAUSE")
 }
 
-// clusterFailover runs CLUSTER FAILOVER and waits until both nodes agree.
+// clusterFailover runs CLUSTER FAILOVER in a cluster of two nodes, and waits until they agree.
 func clusterFailover(t *testing.T, old, next *redistest.Server) {
 	t.Helper()
+	redistest.PrepareSwitchover(t, old, next)
 	awaitSync(t, old, next)
 	// Redis abandons a manual failover after five seconds.
 	require.True(t, pollUntil(adminTimeout, func() bool {

@@ -25,9 +25,7 @@ import (
 func TestReplicasOnCluster(t *testing.T) {
 	t.Parallel()
 	const replicated, replicated2, unreplicated = "{b}", "{c}", "{d}"
-	// Valkey's WAIT is like that of Redis 8 (see startReplicated). But after a switchover,
-	// the former primary of Redis 8 sometimes hangs in the client's CLUSTER SHARDS.
-	cluster := redistest.StartCluster(t, redistest.Valkey9, 2)
+	cluster := redistest.StartCluster(t, redistest.Redis8, 2)
 	primary, lone := cluster.Servers[0], cluster.Servers[1]
 	require.Same(t, primary, owner(t, cluster, replicated))
 	require.Same(t, primary, owner(t, cluster, replicated2))
@@ -130,7 +128,7 @@ func TestReplicasOnCluster(t *testing.T) {
 		lk := acquireReplicated(t, l, replicated)
 		stale := lock.New(cluster.Client(t), withReplica)
 		require.NoError(t, stale.Do(testenv.Within(t), replicated2, succeed)) // loads the slot map
-		replica.Switchover(t)
+		cluster.Switchover(t, replica)
 		awaitExtend(t, lk)
 		testenv.Release(t, lk)
 		requireFollowsReplica(t, stale, replicated2, primary)

@@ -158,7 +158,7 @@ func TestCallsFollowClusterSwitchover(t *testing.T) {
 				return func() error { _, err := l.Inspect(ctx, "n"); return err }
 			})
 		}
-		s.replica.Switchover(t)
+		s.cluster.Switchover(t, s.replica)
 		slowest(len(calls), func(i int) { calls[i]() })
 	})
 }
@@ -186,7 +186,7 @@ func TestLaggingFormerPrimaryGivesNoVerdict(t *testing.T) {
 		testenv.Must(stale().Claim(ctx, "freed", "token", time.Hour))
 		reads := s.client(t, readOnly)
 		require.NoError(t, lock.Fence(1).Set(ctx, reads, shardTag+"value", "old"))
-		s.replica.Switchover(t)
+		s.cluster.Switchover(t, s.replica)
 		require.NoError(t, s.primary.Client(t).ConfigSet(ctx, "masterauth", "wrong").Err())
 		require.NoError(t, s.replica.Client(t).ClientKillByFilter(ctx, "TYPE", "replica").Err())
 		current := onShard(s.client(t), "")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"testing"
 	"time"
 
@@ -46,13 +47,28 @@ func (c *Cluster) StartReplica(tb testing.TB, primary *Server) *Server {
 	return replica
 }
 
-// Switchover makes s, a replica in a cluster, swap roles with its primary
-// without losing writes.
-func (s *Server) Switchover(tb testing.TB) {
+// Switchover makes the cluster's only replica swap roles with its primary without
+// losing writes.
+func (c *Cluster) Switchover(tb testing.TB, replica *Server) {
 	tb.Helper()
-	await(tb, func(ctx context.Context) error { return s.do(ctx, "CLUSTER", "FAILOVER") })
-	await(tb, func(ctx context.Context) error { return s.checkReplication(ctx, "role:master") })
-	s.AwaitReplica(tb)
+	PrepareSwitchover(tb, append([]*Server{replica}, c.Servers...)...)
+	await(tb, func(ctx context.Context) error { return replica.do(ctx, "CLUSTER", "FAILOVER") })
+	await(tb, func(ctx context.Context) error { return replica.checkReplication(ctx, "role:master") })
+	replica.AwaitReplica(tb)
+}
+
+// PrepareSwitchover denies CLUSTER SHARDS on the versions in which that command can hang
+// during a switchover, as docs/operations.md advises. go-redis then uses CLUSTER SLOTS.
+// A node of any shard can hang, so pass all nodes of the cluster.
+func PrepareSwitchover(tb testing.TB, nodes ...*Server) {
+	tb.Helper()
+	for _, s := range nodes {
+		if slices.Contains([]Kind{Redis72, Redis8, Redis88}, s.Kind) {
+			await(tb, func(ctx context.Context) error {
+				return s.do(ctx, "ACL", "SETUSER", "default", "-cluster|shards")
+			})
+		}
+	}
 }
 
 // AwaitReplica returns once a replica has acknowledged all writes to s so far.

@@ -105,6 +105,16 @@ func TestStartClusterServesAllSlots(t *testing.T) {
 	assert.EqualValues(t, 5, keys)
 }
 
+func TestSwitchoverDeniesClusterShardsOnEveryNode(t *testing.T) {
+	t.Parallel()
+	c := redistest.StartCluster(t, redistest.Redis88, 2)
+	replica := c.StartReplica(t, c.Servers[0])
+	c.Switchover(t, replica)
+	for _, s := range append(c.Servers, replica) {
+		require.ErrorContains(t, s.Client(t).ClusterShards(t.Context()).Err(), "NOPERM")
+	}
+}
+
 func TestSentinelClientFollowsFailover(t *testing.T) {
 	t.Parallel()
 	s := redistest.StartSentinel(t)
