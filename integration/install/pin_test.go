@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/releases"
 )
 
 const (
@@ -43,6 +44,17 @@ func requireHistory(t *testing.T) {
 func libraryVersion(t *testing.T, dir string) string {
 	t.Helper()
 	return run(t, dir, "go", "list", "-m", "-f", "{{.Version}}", library)
+}
+
+func TestAddonsPinLastReleaseOrLater(t *testing.T) {
+	requireHistory(t)
+	release, err := releases.Last(repoRoot)
+	require.NoError(t, err)
+	for _, addon := range addons {
+		pin := commitOf(t, ".", libraryVersion(t, filepath.Join(repoRoot, addon)))
+		require.Equal(t, "0", run(t, repoRoot, "git", "rev-list", "--count", pin+".."+release),
+			"commits of release %s that the pin of %s lacks; see .ci/release", release, addon)
+	}
 }
 
 // Unlike TestInstall, this test checks the working tree, and reuses the
