@@ -20,6 +20,7 @@ import (
 const (
 	processes = 4
 	sample    = 100 * time.Millisecond
+	cycleCost = 4 // the commands that an acquisition and its release may take
 )
 
 // waiting tracks many waiters that compete for a few names.
@@ -45,7 +46,7 @@ func TestManyWaitersThroughRestart(t *testing.T) {
 		clients[i] = server.Client(t, contextTimeout)
 		lockers[i] = lock.New(clients[i], lock.WithTTL(3*time.Second))
 	}
-	m := measure(server.Client(t, func(o *redis.Options) { o.MaxRetries = -1 }))
+	m := measure(server.Client(t, func(o *redis.Options) { o.MaxRetries = -1 }), &w.served)
 	impatient, giveUp := context.WithCancel(t.Context())
 	defer giveUp()
 	began := time.Now()
@@ -76,17 +77,18 @@ func TestManyWaitersThroughRestart(t *testing.T) {
 		down.Sub(began).Round(time.Millisecond), up.Sub(down).Round(time.Millisecond), took.Round(time.Millisecond))
 	t.Logf("%d served (%d before the fault), %d gave up, %d of the served lost the lock, %d other errors",
 		w.served.Load(), servedBefore, w.gaveUp.Load(), w.lost.Load(), w.other.Load())
-	t.Logf("%d commands including those in scripts (%.1f per cycle), at most %d in %v; %d scripts since the restart",
-		commands, float64(commands)/float64(w.served.Load()), peak, sample, calls)
+	t.Logf("%d commands including those in scripts (%.1f per cycle); %d scripts since the restart",
+		commands, float64(commands)/float64(w.served.Load()), calls)
+	t.Logf("at most %d commands in %v beyond those of completed cycles", peak, sample)
 	require.EqualValues(t, n, w.served.Load()+w.gaveUp.Load())
 	require.Zero(t, w.other.Load())
 	require.Zero(t, w.overlaps.Load())
 	// There must be no thundering herd: only each process's queue head contends in Redis.
 	// After the restart, each head tries, subscribes and tries again, at a few commands
-	// per script. A release takes four commands and wakes at most one goroutine per
-	// process. All other waiters are served by handoff.
+	// per script. A release wakes at most one goroutine per process. The peak leaves out
+	// completed cycles, because their rate depends only on the speed of the machine.
 	heads := processes * names
-	require.Less(t, peak, 20*heads)
+	require.Less(t, peak, 14*heads)
 	require.Less(t, commands, 10*n)
 	require.Empty(t, lockKeys(t, admin))
 	for _, rdb := range clients {
@@ -126,15 +128,16 @@ func (w *waiting) visit(ctx context.Context, l *lock.Locker, name, n int) {
 
 // meter samples the server's command count. Its own commands are negligible.
 type meter struct {
-	rdb   *redis.Client
-	quit  chan struct{}
-	ended chan struct{}
+	rdb    *redis.Client
+	served *atomic.Int64
+	quit   chan struct{}
+	ended  chan struct{}
 
-	total, peak, last, calls float64
+	total, peak, last, lastServed, calls float64
 }
 
-func measure(rdb *redis.Client) *meter {
-	m := &meter{rdb: rdb, quit: make(chan struct{}), ended: make(chan struct{})}
+func measure(rdb *redis.Client, served *atomic.Int64) *meter {
+	m := &meter{rdb: rdb, served: served, quit: make(chan struct{}), ended: make(chan struct{})}
 	go m.run()
 	return m
 }
@@ -164,12 +167,15 @@ func (m *meter) poll() {
 	if now < m.last {
 		m.last = 0 // a restart reset the counter
 	}
-	m.total, m.peak, m.last = m.total+now-m.last, max(m.peak, now-m.last), now
+	served := float64(m.served.Load())
+	m.total += now - m.last
+	m.peak = max(m.peak, now-m.last-cycleCost*(served-m.lastServed))
+	m.last, m.lastServed = now, served
 	m.calls, _ = info(ctx, m.rdb, "commandstats", "cmdstat_evalsha:calls=")
 }
 
-// stop returns the total number of commands, the most in one sample, and the number of
-// script calls since the server last started.
+// stop returns the total number of commands, the most in one sample beyond those of completed
+// cycles, and the number of script calls since the server last started.
 func (m *meter) stop() (total, peak, calls int) {
 	close(m.quit)
 	<-m.ended
