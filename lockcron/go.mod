@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/go-co-op/gocron/v2 v2.23.2
 	github.com/redis/go-redis/v9 v9.24.1
-	github.com/lock/lock v0.0.0-20270104133300-92d29ce907a5
+	github.com/lock/lock v0.0.0-20270104232322-b5b308a58851
 	github.com/stretchr/testify v1.12.1
 )
 
