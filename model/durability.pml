@@ -1,6 +1,6 @@
 /*
- * WithGracePeriod and WithReplicas on a server that loses data. README.md
- * explains the instances, the switches and the reductions.
+ * The restart check, WithGracePeriod and WithReplicas on a server that loses data.
+ * README.md explains the instances, the switches and the reductions.
  *
  * Each token is a client that wants the same lock once. A command whose reply
  * is used takes one step. Any command that a client may have sent can also run
@@ -8,12 +8,15 @@
  *
  * An instance sets some of these flags. Faults can repeat without limit.
  *
+ *   PAUSE            the restart check, which is the default
  *   GRACE, REPLICAS  the options
- *   FLUSH            the primary loses all keys, or restarts empty
+ *   FLUSH            the primary loses all keys, or restarts empty; with PAUSE, only the latter
  *   RESTART          it restarts from a snapshot of any age
  *   FAILOVER         a lagging replica replaces it
  *   SPLIT            the same, and the old primary stays reachable
  *   TICKETS          token 1 may hand the lock over
+ *   REUSES           token 1 may want the lock again, as a claim's token does
+ *   RENEWS_EARLY     the TTL exceeds the pause, but holders renew within the pause
  *   LONG_KEYS        token 1 writes its key for twice the TTL, as a scheduled job does
  *   FENCES=n         grants and handoffs use fences, up to n
  */
@@ -26,7 +29,7 @@
 #ifndef TTL
 #define TTL 2
 #endif
-#ifdef LEASE_TOO_LONG
+#if LEASE_TOO_LONG || RENEWS_EARLY
 #define PERIOD (TTL - 1)
 #else
 #define PERIOD TTL
@@ -43,7 +46,7 @@ typedef Data {
 	byte ttl;
 	byte queue;   /* a set of tokens, which covers every order */
 	byte counter;
-	byte epoch    /* 1 + its age, capped; 0 if missing or with another ID */
+	byte epoch    /* 1 + its age, capped; 0 if missing or with another ID. With PAUSE, 1 + the uptime */
 };
 Data db[4];
 bool split;       /* the old primary is reachable */
@@ -79,7 +82,7 @@ int instant;
 #define queues(t) ((t) > TOKENS - WAITERS)
 #define queued(t) ((here.queue & mask(t)) != 0)
 
-#if GRACE
+#if GRACE || PAUSE
 #define inPeriod (age < PERIOD)
 #else
 #define inPeriod false
@@ -186,13 +189,13 @@ inline raiseTTL() {
 
 #if OWN_IN_PERIOD
 #define refused(t, resume) (inPeriod && here.key != t)
-#elif TICKET_IN_PERIOD
+#elif TICKET_IN_PERIOD || PAUSE
 #define refused(t, resume) (inPeriod && !(resume && here.key == TICKET))
 #else
 #define refused(t, resume) inPeriod
 #endif
 
-/* acquire.lua or enter.lua, with lib/grace.lua */
+/* acquire.lua or enter.lua, with lib/grace.lua or lib/restart.lua */
 inline acquireScript(t, resume) {
 	readEpoch();
 	if
@@ -350,13 +353,22 @@ inline route() {
 #define ended (phase[self] == ENDED)
 #define finished (ended || phase[self] == ABANDONED)
 
+/* The pause admits a ticket, so it relies on the application to use each only once. */
+#if PAUSE && !RESUMES_TWICE
+#define recipient (self == TICKET + 1)
+#define releases (finished && !(offered && self == TICKET))
+#else
+#define recipient (self != TICKET)
+#define releases finished
+#endif
+
 proctype client(byte self) {
 	do
 	:: command(waiting, "acquire\n", acquire(self, false))
 	:: command(true, "acquire, reply unread\n", acquireScript(self, false))
 	:: command(holding, "renew\n", renew(self))
 	:: command(holding || ended, "renew, reply unread\n", renewScript(self))
-	:: command(finished, "release\n", releaseScript(self))
+	:: command(releases, "release\n", releaseScript(self))
 	:: d_step { !finished -> printf("%d  token %d: ends\n", instant, self); finish(self) }
 #if GRACE
 	:: command(holding, "restore and renew\n", restoreKey(self, true); renew(self))
@@ -367,8 +379,11 @@ proctype client(byte self) {
 #if TICKETS
 	:: d_step { self == TICKET && holding ->
 		printf("%d  token %d: hands over\n", instant, self); finish(self); offered = true }
-	:: command(offered && waiting, "resume\n", acquire(self, true))
-	:: command(offered && self != TICKET, "resume, reply unread\n", acquireScript(self, true))
+	:: command(offered && recipient && waiting, "resume\n", acquire(self, true))
+	:: command(offered && recipient, "resume, reply unread\n", acquireScript(self, true))
+#endif
+#if REUSES
+	:: d_step { self == 1 && ended -> printf("%d  token %d: is used again\n", instant, self); phase[self] = WAITING }
 #endif
 #if FENCES
 	:: command(holding, "reserve a fence\n", if :: here.key == self -> prolong(self) :: else fi)
@@ -382,6 +397,17 @@ proctype client(byte self) {
 	/* The waiter leaves, is skipped, or the queue expires. */
 	:: command(queues(self), "loses its queue entry\n", here.queue = here.queue & ~mask(self))
 	od
+}
+
+/* A restart resets the uptime and breaks every subscription, so waiters confirm their next grant. */
+inline restarted() {
+#if PAUSE
+	db[PRIMARY].epoch = 1;
+#if !TRUSTS_MESSAGE
+	for (i : 1 .. TOKENS) { if :: phase[i] == WAITING -> left[i] = 0 :: else fi }
+#endif
+#endif
+	i = 0
 }
 
 inline replacePrimary(source) {
@@ -413,20 +439,26 @@ inline tick() {
 	i = 0
 }
 
+#if RENEWS_EARLY
+#define overdue(t) (phase[t] == HOLDING && TTL - left[t] >= PERIOD - 1)
+#else
+#define overdue(t) false
+#endif
+
 proctype environment() {
 	do
-	:: d_step { tick() }
+	:: d_step { !overdue(1) && !overdue(2) && !overdue(3) -> tick() }
 #if FLUSH
 	:: d_step {
 		printf("%d  flush\n", instant);
 #if HOLDER_SURVIVES
 		flushed = (phase[db[PRIMARY].key] == HOLDING -> db[PRIMARY].key : 0);
 #endif
-		erase(PRIMARY) }
+		erase(PRIMARY); restarted() }
 #endif
 #if RESTART
 	:: d_step { printf("%d  snapshot\n", instant); copy(SNAPSHOT, PRIMARY) }
-	:: d_step { printf("%d  restart from the snapshot\n", instant); replacePrimary(SNAPSHOT) }
+	:: d_step { printf("%d  restart from the snapshot\n", instant); replacePrimary(SNAPSHOT); restarted() }
 #endif
 #if FAILOVER || SPLIT
 	:: d_step { printf("%d  the replica catches up\n", instant); copy(REPLICA, PRIMARY) }
@@ -443,7 +475,7 @@ proctype environment() {
 
 init {
 	atomic {
-#if GRACE
+#if GRACE || PAUSE
 		/* The first period is over. A flush leads back to a new server. */
 		db[PRIMARY].epoch = 1 + PERIOD;
 #endif

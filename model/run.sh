@@ -31,6 +31,7 @@ rounds="$small -DFENCES=0"
 fences="$small -DRENEWS=0 -DTTL=2 -DUNEVEN=1"
 left="-DTOKENS_A=1 -DTOKENS_B=0 -DLEFT=1 -DFENCES=0"
 recheck="-DSENDS_A=1"
+pause="-DPAUSE -DFLUSH -DRESTART"
 both="-DGRACE -DREPLICAS -DFLUSH"
 rows() {
   [ "$mode" = quick ] || cat << END
@@ -123,6 +124,15 @@ durability|-|$both -DRESTART -DFAILOVER|nothing
 durability|-|$both -DSPLIT -DTOKENS=2|nothing
 durability|-|-DGRACE -DFLUSH -DRESTART -DLONG_KEYS|nothing
 durability|-|$both -DSPLIT -DTOKENS=2 -DLONG_KEYS|nothing
+durability|-|$pause -DTICKETS -DWAITERS=2 -DTTL=3|nothing
+durability|-|$pause -DREUSES|nothing
+durability|-|$pause -DRENEWS_EARLY -DTTL=4|nothing
+durability|NO_CHECK|-DRESTART|error
+durability|TRUSTS_MESSAGE|$pause|error
+durability|OWN_IN_PERIOD|$pause|error
+durability|OWN_IN_PERIOD|$pause -DREUSES -DWAITERS=0|error
+durability|LEASE_TOO_LONG|$pause -DTTL=4|error
+durability|RESUMES_TWICE|$pause -DTICKETS|error
 durability|NO_OPTION|-DFLUSH|error
 durability|GRACE_ALONE|-DGRACE -DSPLIT|error
 durability|REPLICAS_ALONE|-DREPLICAS -DFLUSH|error
