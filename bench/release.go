@@ -17,7 +17,7 @@ import (
 
 // previousOn returns a session of the previous release. It is nil unless the program
 // was built with release_previous.go.
-var previousOn func(rdb *redis.Client, clockFences bool) *session
+var previousOn func(rdb *redis.Client, w *workload) *session
 
 // linkPrevious builds this program with the previous release in it. A program cannot
 // import two versions of one module, so the release gets the module path "previous/lock".
@@ -67,11 +67,15 @@ type workload struct {
 	cycles                     float64 // per goroutine and round, as a multiple of the -ops flag
 	defaultClient              bool    // without ContextTimeoutEnabled
 	clockFences                bool
-	noise                      bool // compare the previous release with itself
+	noise                      bool           // compare the previous release with itself
+	grace                      *time.Duration // for WithGracePeriod
 }
 
 var workloads = []workload{
 	{name: "Noise check: the release against itself", goroutines: 1, lockers: 1, names: 1, cycles: 1, noise: true},
+	// This waits for a grace period, so the others get a server whose first TTL is over.
+	{name: "A free lock, `WithGracePeriod`", goroutines: 1, lockers: 1, names: 1, cycles: 1, grace: new(ttl)},
+	{name: "A free lock, `WithGracePeriod(0)`", goroutines: 1, lockers: 1, names: 1, cycles: 1, grace: new(0 * ttl)},
 	{name: "A free lock", goroutines: 1, lockers: 1, names: 1, cycles: 1},
 	{name: "A free lock, default client", goroutines: 1, lockers: 1, names: 1, cycles: 1, defaultClient: true},
 	{name: "A free lock, clock fences", goroutines: 1, lockers: 1, names: 1, cycles: 1, clockFences: true},
@@ -85,10 +89,13 @@ type releaseJob struct{ Rounds, Ops int }
 
 func (j *releaseJob) run(s *env) (results []string) {
 	for _, w := range workloads {
-		currentOn := func(rdb *redis.Client, clockFences bool) *session {
+		currentOn := func(rdb *redis.Client, w *workload) *session {
 			l := lock.New(rdb, lock.WithTTL(ttl))
-			if clockFences {
+			if w.clockFences {
 				l = l.With(lock.WithClockFencing())
+			}
+			if w.grace != nil {
+				l = l.With(lock.WithGracePeriod(*w.grace))
 			}
 			return oursOn(l)
 		}
@@ -97,8 +104,8 @@ func (j *releaseJob) run(s *env) (results []string) {
 		}
 		var sessions [2][]*session
 		for range w.lockers {
-			sessions[0] = append(sessions[0], currentOn(s.client(!w.defaultClient), w.clockFences))
-			sessions[1] = append(sessions[1], previousOn(s.client(!w.defaultClient), w.clockFences))
+			sessions[0] = append(sessions[0], currentOn(s.client(!w.defaultClient), &w))
+			sessions[1] = append(sessions[1], previousOn(s.client(!w.defaultClient), &w))
 		}
 		round := func(i int) float64 {
 			start := time.Now()

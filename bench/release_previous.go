@@ -13,10 +13,13 @@ import (
 )
 
 func init() {
-	previousOn = func(rdb *redis.Client, clockFences bool) *session {
+	previousOn = func(rdb *redis.Client, w *workload) *session {
 		l := lock.New(rdb, lock.WithTTL(ttl))
-		if clockFences {
+		if w.clockFences {
 			l = l.With(lock.WithClockFencing())
+		}
+		if w.grace != nil {
+			l = l.With(lock.WithGracePeriod(*w.grace))
 		}
 		return &session{
 			acquire: func(ctx context.Context, name string) (releaser, error) { return l.Acquire(ctx, name) },
