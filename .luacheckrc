@@ -1,7 +1,7 @@
 -- The rules for single files. "bash .ci/lint lua" also checks the expanded scripts.
 
 std = 'lua51'
-read_globals = {redis = {fields = {'call', 'pcall', 'sha1hex'}}}
+read_globals = {redis = {fields = {'call', 'pcall', 'replicate_commands', 'sha1hex'}}}
 not_globals = {'dofile', 'io', 'loadfile', 'os', 'package', 'print', 'require'}
 max_line_length = 100
 

@@ -286,7 +286,7 @@ func (c *claimer) send(ctx context.Context, from string) (Claim, error) {
 	c.reply = reply
 	c.coordinator.LogOutage(step, &c.req, sent, err)
 	if grace, ok := errors.AsType[*GracePeriodError](err); ok && c.req.Hold.Observer != nil {
-		c.req.Hold.Observer.GracePeriod(grace)
+		c.req.Hold.Observer.GracePeriod(grace.Remaining, err)
 	}
 	return c.result(sent.OrAt(reply.Sent), reply.Fence, schema.WithHolder(hideStepTimeout(ctx, step, err), &reply))
 }

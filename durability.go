@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/restart"
 	"github.com/lock/lock/internal/schema"
 )
 
@@ -33,7 +34,7 @@ import (
 //
 // [manual]: https://github.com/lock/lock/blob/main/docs/production.md
 func WithGracePeriod(d time.Duration) Option {
-	return func(o *options) { o.grace = d }
+	return func(o *options) { o.grace, o.graceIsSet = d, true }
 }
 
 // WithReplicas keeps locks exclusive across a failover. An acquire, a renewal
@@ -123,6 +124,14 @@ func (o *options) newDurability() *driver.Durability {
 		d.Epoch = schema.EpochKey(o.prefix)
 	}
 	return d
+}
+
+// newRestartCheck returns the check that applies by default, or nil.
+func (o *options) newRestartCheck() *restart.Check {
+	if o.graceIsSet {
+		return nil
+	}
+	return &restart.Check{Pause: min(o.ttl, restart.MaxPause), Logger: o.logger}
 }
 
 // checkDurability returns an error if the store cannot protect key as asked.

@@ -197,9 +197,9 @@ func (em *emitter) FellBack(cause error) {
 }
 
 // GracePeriod implements lease.Observer. It emits one event per acquisition.
-func (em *emitter) GracePeriod(err *GracePeriodError) {
+func (em *emitter) GracePeriod(left time.Duration, err error) {
 	if !em.sawGrace.Swap(true) {
-		em.emit(context.Background(), Event{Kind: GracePeriod, Left: err.Remaining, Err: err})
+		em.emit(context.Background(), Event{Kind: GracePeriod, Left: left, Err: err})
 	}
 }
 

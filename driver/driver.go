@@ -43,6 +43,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/internal/errwrap"
+	"github.com/lock/lock/internal/restart"
 )
 
 // A Store reports these conditions with errors that match the following values
@@ -227,6 +228,9 @@ type Grant struct {
 
 // A Key contains the Redis keys of one lock, and the settings that apply to
 // them. Where this package says "the key", it means Key.Lock.
+//
+// Some settings are unexported. A wrapper that changes a Key must therefore
+// modify a copy, and not build a new one, or a restart can admit a second holder.
 type Key struct {
 	// Lock is the key that contains the holder's token.
 	Lock string
@@ -246,7 +250,13 @@ type Key struct {
 	// Durability protects the lock against data loss. It is nil without
 	// lock.WithGracePeriod and lock.WithReplicas. A Store must not modify it.
 	Durability *Durability
+
+	restartCheck
 }
+
+// restartCheck carries the settings with which the library's own Stores pause after a
+// restart of Redis.
+type restartCheck = restart.Carrier
 
 // FenceMode selects how fencing tokens are generated.
 type FenceMode uint8

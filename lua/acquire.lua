@@ -12,7 +12,7 @@
 --   4   how many fences to reserve
 --   5   fence mode: "counter", "clock" or ""
 --   6   the token that hands the lock over, or ""
---   7   grace period in ms, or 0
+--   7   grace period in ms, restart check (see lib/restart.lua), or 0
 --   8   the number of permits; required for a semaphore
 --   9   1 if that number must be 1 even after a Resize, else 0
 --   10  with a majority: the number of servers (see lib/majority.lua)
@@ -23,6 +23,7 @@
 --                   offer; for holder, see lib/holder.lua
 --   {"grace", ms}   refused; see lib/grace.lua
 --   "no majority"   refused; see lib/grace.lua
+--   another list    refused; see lib/restart.lua
 --   the error "PLACES are <n> now, and not <m>", from a semaphore
 -- Retry:
 --   A retry finds its own token, and only raises a TTL that is too short.
@@ -31,6 +32,7 @@ local token, ttl_ms, owner_suffix = ARGV[1], ARGV[2], ARGV[3]
 local fence_count, fence_mode = ARGV[4], ARGV[5] or ''
 local handover_token = ARGV[6] ~= '' and ARGV[6]
 local grace_ms, permits, exclusive = tonumber(ARGV[7]) or 0, tonumber(ARGV[8]), ARGV[9] == '1'
+local restart_check = not handover_token and not tonumber(ARGV[7] or 0) and ARGV[7]
 
 local lock_key = KEYS[1]
 local counter_key = fence_mode ~= '' and KEYS[2]
@@ -52,6 +54,15 @@ end
 local lock, value, refusal = open_lock(lock_key, token, handover_token, permits, exclusive)
 if refusal then
   return refusal
+end
+
+-- Another holder's key is reported as usual, so that a job which has run is not tried again.
+if restart_check and (not value or is_held_by(value, token)) then
+--@include lib/restart.lua
+  refusal = restart_refusal(restart_check)
+  if refusal then
+    return refusal
+  end
 end
 
 local available = not value

@@ -15,8 +15,8 @@
 --   6   how many fences to reserve
 --   7   queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua)
 --   8   owner suffix (see lib/value.lua), or ""
---   9   ignored; send 0
---   10  grace period in ms, or 0
+--   9   1 if a waiter need not repeat the restart check (see lib/restart.lua), else 0
+--   10  grace period in ms, restart check (see lib/restart.lua), or 0
 --   11  the number of permits; required for a semaphore
 --   12  1 if that number must be 1 even after a Resize, else 0
 --   13  with a majority: the number of servers (see lib/majority.lua)
@@ -32,6 +32,7 @@
 --     position      in the queue, from 1; 0 if the caller is not queued
 --     kind          a HOLDER_ constant of lib/holder.lua
 --     subscription  a constant of lib/enqueue.lua; only checked with "again"
+--   another list    refused; see lib/restart.lua
 --   the error "PLACES are <n> now, and not <m>", from a semaphore
 -- Retry:
 --   A token that holds the lock only has its TTL raised, and "again" never
@@ -42,6 +43,7 @@
 local token, ttl_ms, entry, attempt = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local fence_mode, fence_count, unaware, owner_suffix = ARGV[5], ARGV[6], ARGV[7], ARGV[8]
 local grace_ms, permits, exclusive = tonumber(ARGV[10]) or 0, tonumber(ARGV[11]), ARGV[12] == '1'
+local checked, restart_check = ARGV[9] == '1', not tonumber(ARGV[10] or 0) and ARGV[10]
 
 local lock_key, queue_key = KEYS[1], KEYS[2]
 local majority = ARGV[13] and {key = KEYS[#KEYS], servers = tonumber(ARGV[13])}
@@ -68,6 +70,14 @@ if refusal then
 end
 
 local already_held = is_held_by(value, token)
+if restart_check and (already_held or not value or not checked) then
+--@include lib/restart.lua
+  refusal = restart_refusal(restart_check)
+  if refusal then
+    return refusal
+  end
+end
+
 if attempt == 'new' and value and not already_held and fence_mode ~= 'clock' then
   local position = enqueue(queue_key, entry)
   if position == 1 then

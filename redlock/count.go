@@ -166,9 +166,28 @@ func (c *count) acquireError(ctx context.Context) error {
 		return c.wrap(ErrSplit)
 	case c.unknown != 0 && (c.yes|c.unknown).len() >= c.need: // we may hold a quorum until the rollback
 		return fmt.Errorf("%w: %w", driver.ErrUnknown, c.noQuorum())
-	default:
-		return c.noQuorum()
 	}
+	if pause := c.decidingPause(); pause != nil {
+		return fmt.Errorf("%w: %w", pause, c.noQuorum()) // the nodes' errors give the cause
+	}
+	return c.noQuorum()
+}
+
+// decidingPause returns the pause of a restarted node that has to end before a quorum
+// can vote. It returns nil if the end of all pauses would not be enough.
+func (c *count) decidingPause() *driver.GracePeriodError {
+	var pauses []*driver.GracePeriodError
+	for _, a := range c.responses {
+		if pause, ok := errors.AsType[*driver.GracePeriodError](a.err); ok {
+			pauses = append(pauses, pause)
+		}
+	}
+	lacking := c.need - (c.yes | c.held | c.mine | c.pending).len()
+	if lacking < 1 || lacking > len(pauses) {
+		return nil
+	}
+	slices.SortFunc(pauses, func(a, b *driver.GracePeriodError) int { return cmp.Compare(a.Remaining, b.Remaining) })
+	return pauses[lacking-1]
 }
 
 // doneMarks returns how many nodes have a done mark. The tokens may differ:

@@ -248,8 +248,8 @@ func (e *NodeError) Unwrap() error { return e.Err }
 
 // NodeErrors returns the per-node errors in err, in node order, or nil if it
 // has none. errors.As on err finds the first of them. errors.Is and errors.As
-// also examine the errors that they wrap, except that ErrHeld, ErrDone, ErrLost
-// and ErrUnknown match only if they apply to the lock as a whole.
+// also examine the errors that they wrap, except that ErrHeld, ErrDone, ErrLost,
+// ErrUnknown and ErrGracePeriod match only if they apply to the lock as a whole.
 func NodeErrors(err error) []*NodeError {
 	var all nodeErrors
 	errors.As(err, &all)
@@ -272,13 +272,17 @@ func (es nodeErrors) Error() string {
 // the whole lock never match.
 func (es nodeErrors) Is(target error) bool {
 	switch target {
-	case driver.ErrHeld, driver.ErrDone, driver.ErrLost, driver.ErrUnknown:
+	case driver.ErrHeld, driver.ErrDone, driver.ErrLost, driver.ErrUnknown, driver.ErrGracePeriod:
 		return false
 	}
 	return slices.ContainsFunc(es, func(e *NodeError) bool { return errors.Is(e, target) })
 }
 
-// As finds the first node error, or error wrapped by one, that matches target.
+// As finds the first node error, or error wrapped by one, that matches target. As in Is,
+// one node's pause is not that of the lock.
 func (es nodeErrors) As(target any) bool {
+	if _, ok := target.(**driver.GracePeriodError); ok {
+		return false
+	}
 	return slices.ContainsFunc(es, func(e *NodeError) bool { return errors.As(e, target) })
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
+	"github.com/lock/lock/internal/restart"
 	"github.com/lock/lock/internal/schema"
 )
 
@@ -34,11 +35,16 @@ func (o *outageLog) isNewPeriod(r *result) bool {
 	return true
 }
 
-// logOutage warns if r is the first sign of a grace period, or of a lack of the
-// replicas that p asks for. Calls with deadlines under 400 ms may never show that
-// lack, because their tries can be inconclusive.
+// logOutage warns if r is the first sign of a pause after a restart, of a grace period,
+// or of a lack of the replicas that p asks for. Calls with deadlines under 400 ms may never
+// show that lack, because their tries can be inconclusive.
 func (c *Coordinator) logOutage(p *Request, r *result) {
 	switch {
+	case r.grace != nil && errors.Is(r.err, restart.ErrRestarted):
+		if c.outages.isNewPeriod(r) {
+			go observe.Warn(p.Hold.Logger, observe.NoGrants+" for now, because "+restart.ErrRestarted.Error(),
+				"name", p.Terms.Name, "remaining", r.grace.Remaining)
+		}
 	case p.Key.Durability == nil, r.inconclusive, errors.Is(r.err, schema.ErrNotCounted):
 	case r.err == nil:
 		c.outages.unreplicated.Delete(c.primaryOf(p.Key.Lock))

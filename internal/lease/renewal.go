@@ -7,6 +7,7 @@ import (
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/errwrap"
+	"github.com/lock/lock/internal/restart"
 )
 
 const (
@@ -28,7 +29,23 @@ func (l *Lease) resendIntervalLocked() time.Duration {
 	if l.unanswered > 1 && !l.slowReply {
 		interval -= l.Terms.TimeToStop / (renewalAttempts - 1)
 	}
-	return interval
+	return min(interval, l.pacingTTL()/resendDivisor)
+}
+
+// pacingTTL returns the TTL from which the times of renewals and their retries follow. A
+// lease that outlasts the pause after a restart must find a lost key before that pause ends.
+func (l *Lease) pacingTTL() time.Duration {
+	if restart.CheckOf(l.Key) != nil {
+		return min(l.Terms.TTL, renewDivisor*restart.MaxRenewalInterval)
+	}
+	return l.Terms.TTL
+}
+
+// mayOutlastPauseLocked reports whether the lease would outlast the pause of a server that
+// has restarted since the last reply.
+func (l *Lease) mayOutlastPauseLocked() bool {
+	check := restart.CheckOf(l.Key)
+	return check != nil && l.Terms.earliestExpiry(l.deadline).Sub(l.confirmed) > check.Pause
 }
 
 // isSlow reports whether a renewal with that round trip would be resent before its reply.
@@ -42,7 +59,8 @@ func (l *Lease) RenewalSlack() time.Duration { return min(l.Terms.TTL/30, 100*ti
 // renewAt returns when to renew after a command sent at the given time. Jitter
 // keeps processes, and large numbers of leases, from renewing in step.
 func (l *Lease) renewAt(sent time.Time) time.Time {
-	return sent.Add(l.Terms.TTL/renewDivisor - rand.N(l.Terms.TTL/30))
+	ttl := l.pacingTTL()
+	return sent.Add(ttl/renewDivisor - rand.N(ttl/30))
 }
 
 // scheduleRenewalLocked sets the time of the next renewal.
@@ -65,10 +83,16 @@ func (l *Lease) Renewal(at time.Time, suspended time.Duration) (r driver.RenewRe
 		l.loseLocked(errLeaked)
 		return r, false
 	}
+	ttl := l.ttlLocked(at)
 	if l.atMaxHoldLocked() {
-		return r, false
+		if !l.mayOutlastPauseLocked() {
+			return r, false
+		}
+		// This renewal only looks for the key, so it asks for no more time than the key has.
+		left := l.Terms.earliestExpiry(l.deadline).Sub(at).Truncate(time.Millisecond)
+		ttl = min(l.Terms.TTL, max(left, time.Millisecond))
 	}
-	r = l.RenewRequest(l.ttlLocked(at))
+	r = l.RenewRequest(ttl)
 	r.Unanswered = l.unanswered
 	l.unanswered++
 	l.raiseLatestExpiryLocked(at, r.TTL)
@@ -168,8 +192,8 @@ func (l *Lease) renewalFailed(sent Instant, err error) {
 		l.unanswered = 0
 	}
 	l.failure = errwrap.Background(err)
-	least := l.Terms.TTL / 60
-	pause := min(least<<l.failures, l.Terms.TTL/20, max(time.Until(l.deadline)/3, least))
+	least := l.pacingTTL() / 60
+	pause := min(least<<l.failures, l.pacingTTL()/20, max(time.Until(l.deadline)/3, least))
 	l.failures = min(l.failures+1, 8) // the cap keeps the shift from overflowing
 	l.scheduleRenewalLocked(time.Now().Add(pause/2 + rand.N(pause/2)))
 }

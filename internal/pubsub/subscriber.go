@@ -337,7 +337,7 @@ func (s *subscriber) handleMessageLocked(c *conn, msg any) error {
 		c.inFlight = c.inFlight[1:]
 		s.repliedLocked(c)
 		if ch := s.channels[m.Channel]; ch != nil && cmd.kind == subscribe && !c.hasPending(m.Channel) {
-			ch.confirmed = true
+			ch.confirmed, ch.span = true, new(Span)
 			ch.notify("")
 		}
 	}

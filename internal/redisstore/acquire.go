@@ -10,8 +10,10 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/restart"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
+	"github.com/lock/lock/internal/script"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -22,25 +24,35 @@ type setMessage struct {
 	args [6]any
 }
 
-// Acquire makes one attempt to acquire a key. It is a plain SET NX, or
-// Scripts.Acquire if it needs more than a yes or no. A request with Wait runs
-// Scripts.Enter instead. Wait needs a subscription, so a first attempt normally lacks it.
+// Acquire makes one attempt to acquire a key. It runs Scripts.SetNX, or sends a plain
+// SET NX if the restart check is off. It runs Scripts.Acquire if it needs more than a
+// yes or no. A request with Wait runs Scripts.Enter instead. Wait needs a subscription,
+// so a first attempt normally lacks it.
 func (s *Store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.AcquireReply, error) {
 	res := new(acquireResult)
-	switch {
-	case r.Wait && !s.noQueue.Has(r.Key.Lock):
-		s.acquireOrEnqueue(ctx, &r, res)
-	case r.Place != "":
-		res.abandonEntry(r.Place, s.noQueue.Get(r.Key.Lock))
-	case s.needsScript(&r):
-		s.acquireByScript(ctx, &r, res)
-	default:
-		s.acquireBySet(ctx, &r, res)
+	s.dropUnusableCheck(&r.Key)
+	if s.acquire(ctx, &r, res); res.err == errNoUptime {
+		restart.SetCheck(&r.Key, nil)
+		*res, r.Unanswered = acquireResult{}, 0
+		s.acquire(ctx, &r, res)
 	}
 	if replicasOf(&r.Key) > 0 {
 		s.requireReplicasFor(ctx, &r, res)
 	}
 	return res.reply, res.err
+}
+
+func (s *Store) acquire(ctx context.Context, r *driver.AcquireRequest, res *acquireResult) {
+	switch {
+	case r.Wait && !s.noQueue.Has(r.Key.Lock):
+		s.acquireOrEnqueue(ctx, r, res)
+	case r.Place != "":
+		res.abandonEntry(r.Place, s.noQueue.Get(r.Key.Lock))
+	case s.needsAcquireScript(r) || checksRestart(&r.Key):
+		s.acquireByScript(ctx, r, res)
+	default:
+		s.acquireBySet(ctx, r, res)
+	}
 }
 
 // acquireResult is the result of an acquire on the primary. It is passed by
@@ -76,7 +88,8 @@ func (res *acquireResult) abandonEntry(entry string, cause error) {
 	res.reply = driver.AcquireReply{Place: entry, PlaceLost: true}
 }
 
-func (s *Store) needsScript(r *driver.AcquireRequest) bool {
+// needsAcquireScript reports whether r needs more than SET NX can do.
+func (s *Store) needsAcquireScript(r *driver.AcquireRequest) bool {
 	return r.From != "" || r.Resent || r.WantHolder || r.Fence != driver.FenceOff ||
 		s.kind != schema.Plain || hasGrace(&r.Key) || s.wrapsNil.Load()
 }
@@ -120,17 +133,33 @@ func (s *Store) readSet(m *setMessage, err error) (sent time.Time, _ error) {
 }
 
 func (s *Store) acquireByScript(ctx context.Context, r *driver.AcquireRequest, res *acquireResult) {
+	script := s.acquireScript(r)
 	fill := func(m *transport.Message, args []any) []any {
 		res.message = m
-		return s.appendAcquireArgs(m, args, r)
+		return s.appendAcquireArgs(m, args, script, r)
 	}
-	reply, sent, err := s.acquireClient(&r.Key).Run(ctx, s.scripts.Acquire, r.Unanswered, r.Limit, fill)
+	reply, sent, err := s.acquireClient(&r.Key).Run(ctx, script, r.Unanswered, r.Limit, fill)
 	res.reply, res.err = s.readAcquireResult(reply, sent, err, r)
 }
 
-// appendAcquireArgs appends the keys and arguments of Scripts.Acquire.
-func (s *Store) appendAcquireArgs(m *transport.Message, args []any, r *driver.AcquireRequest) []any {
+// acquireScript returns the script for r: Scripts.SetNX if that is enough, and
+// otherwise Scripts.Acquire.
+func (s *Store) acquireScript(r *driver.AcquireRequest) *script.Script {
+	if s.needsAcquireScript(r) {
+		return s.scripts.Acquire
+	}
+	return s.scripts.SetNX
+}
+
+// appendAcquireArgs appends the keys and arguments for the result of acquireScript.
+func (s *Store) appendAcquireArgs(
+	m *transport.Message, args []any, script *script.Script, r *driver.AcquireRequest,
+) []any {
 	m.Priority = AcquirePriority(r)
+	if script == s.scripts.SetNX {
+		value := m.Marker(r.Token + schema.OwnerSuffix(r.Owner))
+		return append(args, 1, r.Key.Lock, value, r.TTL.Milliseconds(), s.pauseArg(&r.Key, gracePeriod{}))
+	}
 	counter, mode := fenceInputs(&r.Key, r.Fence)
 	grace := graceInputs(&r.Key, true)
 	var queue string
@@ -140,7 +169,9 @@ func (s *Store) appendAcquireArgs(m *transport.Message, args []any, r *driver.Ac
 	args = appendKeys(args, r.Key.Lock, counter, queue, grace.epochKey, grace.majorityKey)
 	args = append(args, m.Marker(r.Token), r.TTL.Milliseconds(), schema.OwnerSuffix(r.Owner), r.Reserve+1, mode, r.From)
 	if grace.ms > 0 || s.kind != schema.Plain {
-		args = append(args, grace.ms, s.permits, r.Exclusive)
+		args = append(args, s.pauseArg(&r.Key, grace), s.permits, r.Exclusive)
+	} else if checksRestart(&r.Key) {
+		args = append(args, s.pauseArg(&r.Key, grace))
 	}
 	if s.kind.ReadWrite() {
 		args = append(args, r.Joins)
@@ -148,15 +179,21 @@ func (s *Store) appendAcquireArgs(m *transport.Message, args []any, r *driver.Ac
 	return grace.appendServers(args)
 }
 
-// readAcquireResult decodes the reply or error of Scripts.Acquire and validates
-// the fence.
+// readAcquireResult decodes the reply or error of Scripts.SetNX or Scripts.Acquire,
+// and validates the fence.
 func (s *Store) readAcquireResult(
 	reply any, sent time.Time, err error, r *driver.AcquireRequest,
 ) (driver.AcquireReply, error) {
 	if err = s.acquireOutcome(err, &r.Key); err != nil {
 		return driver.AcquireReply{}, err
 	}
-	got, err := readAcquired(reply)
+	switch bySetNX := !s.needsAcquireScript(r); {
+	case bySetNX && reply == ReplyOK:
+		return driver.AcquireReply{Sent: sent}, nil
+	case bySetNX && reply == ReplyRefused:
+		return driver.AcquireReply{}, driver.ErrHeld
+	}
+	got, err := s.readAcquired(reply, &r.Key)
 	if err != nil {
 		return got, err
 	}
@@ -181,9 +218,12 @@ func fenceInputs(key *driver.Key, f driver.FenceMode) (counter string, mode any)
 }
 
 // readAcquired reads Scripts.Acquire's reply.
-func readAcquired(reply any) (driver.AcquireReply, error) {
+func (s *Store) readAcquired(reply any, key *driver.Key) (driver.AcquireReply, error) {
 	if reply == "no majority" {
 		return driver.AcquireReply{}, errNoMajority
+	}
+	if err := s.readRestartRefusal(reply, key); err != nil {
+		return driver.AcquireReply{}, err
 	}
 	ours := false
 	if list, ok := reply.([]any); ok {

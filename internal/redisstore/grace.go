@@ -3,7 +3,6 @@ package redisstore
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -66,8 +65,8 @@ func (g gracePeriod) appendServers(args []any) []any {
 var errNoMajority = fmt.Errorf(
 	"%w for WithMajority: no majority of the configured number of servers follows the primary", driver.ErrNotReplicated)
 
-// refusedByGrace reports whether err is a refusal by lua/lib/grace.lua, which
-// leaves the lock and its queue unchanged.
+// refusedByGrace reports whether err is a refusal by lua/lib/grace.lua or a pause
+// after a restart. Both leave the lock and its queue unchanged.
 func refusedByGrace(err error) bool {
 	return errors.Is(err, driver.ErrGracePeriod) || errors.Is(err, errNoMajority)
 }
@@ -86,7 +85,7 @@ func (s *Store) acquireOutcome(err error, key *driver.Key) error {
 	switch {
 	case err == nil || !hasGrace(key):
 	case transport.HasCode(err, "NOEPOCH"):
-		if strings.HasSuffix(err.Error(), "section (replication) is not supported") {
+		if isMiniredis(err.Error(), "replication") {
 			err = fmt.Errorf("%w (on miniredis, add WithGracePeriod(0) and WithMajority(0))", err)
 		}
 		return unsupported("WithGracePeriod", err)

@@ -37,6 +37,9 @@ func (s *Store) AcquireEach(
 		if errs != nil && !transport.HasCode(errs[i], "NOSCRIPT") && !transport.IsWrongNode(errs[i]) {
 			res.reply, res.err = s.readPipelined(&sets[i], errs[i], &rs[i])
 		}
+		if res.err == errNoUptime {
+			res.err = errSendSeparately
+		}
 	}
 	if replicasOf(&rs[0].Key) > 0 {
 		s.requireReplicas(ctx, rs, results)
@@ -60,7 +63,7 @@ func (s *Store) sendAcquires(
 	for i := range rs {
 		m := &sets[i]
 		ms[i] = &m.Message
-		if s.needsScript(&rs[i]) {
+		if s.dropUnusableCheck(&rs[i].Key); s.needsAcquireScript(&rs[i]) || checksRestart(&rs[i].Key) {
 			s.buildAcquire(ctx, ms[i], &rs[i], false)
 		} else {
 			s.buildSet(ctx, m, &rs[i])
@@ -69,12 +72,13 @@ func (s *Store) sendAcquires(
 	return s.acquireClient(&rs[0].Key).ProcessEach(ctx, ms)
 }
 
-// buildAcquire initializes m as the command that runs Scripts.Acquire for r.
+// buildAcquire initializes m as the command that runs the script for r.
 func (s *Store) buildAcquire(
 	ctx context.Context, m *transport.Message, r *driver.AcquireRequest, byText bool,
 ) {
-	args := s.scripts.Acquire.AppendCommand(make([]any, 0, 11), byText)
-	m.Cmder = redis.NewCmd(ctx, s.appendAcquireArgs(m, args, r)...)
+	script := s.acquireScript(r)
+	args := script.AppendCommand(make([]any, 0, 12), byText)
+	m.Cmder = redis.NewCmd(ctx, s.appendAcquireArgs(m, args, script, r)...)
 }
 
 func (s *Store) readPipelined(

@@ -14,6 +14,7 @@ import (
 // A script includes shared functions from lua/lib with --@include, and reaches the
 // lock key through lua/storage. Check it with "bash .ci/lint lua".
 type Scripts struct {
+	SetNX          *script.Script
 	Acquire, Enter *script.Script
 	Renew, Prolong *script.Script
 	Release, Hold  *script.Script
@@ -29,7 +30,7 @@ type Scripts struct {
 func LoadScripts(sources ...fs.FS) *Scripts {
 	load := func(name string) *script.Script { return script.Load(name, sources...) }
 	return &Scripts{
-		Acquire: load("acquire"), Enter: load("enter"),
+		SetNX: load("set_nx"), Acquire: load("acquire"), Enter: load("enter"),
 		Renew: load("renew"), Prolong: load("prolong"),
 		Release: load("release"), Hold: load("hold"),
 		Pass: load("pass"), PassEach: load("pass_each"),

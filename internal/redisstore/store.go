@@ -24,6 +24,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
@@ -59,6 +60,10 @@ type Store struct {
 	id          string   // distinguishes this Store's grant channels
 	byReplicas  sync.Map // from int to *transport.Batcher: see replicaWaitClient
 
+	created  time.Time // a server that is younger has restarted
+	restarts *restartNotes
+	warned   *atomic.Bool // of a server that cannot be checked for a restart; Redlock's nodes share one
+
 	// What was learned about each lock key.
 	noQueue   refusal.Cache[string] // the wait queue is refused or full
 	noPublish refusal.Cache[string] // publishing is refused: retries only fill the ACL log
@@ -80,12 +85,16 @@ var (
 
 // New returns a Store that uses rdb. It does no I/O.
 func New(rdb redis.UniversalClient, scripts *Scripts) *Store {
-	return &Store{
+	s := &Store{
 		client:  transport.NewBatcher(transport.New(rdb)),
 		scripts: scripts,
 		hub:     pubsub.For(transport.Unwrap(rdb)),
 		id:      uuid.NewString()[:8],
+		created: time.Now(),
 	}
+	s.restarts = notesByHub.Get(s.hub, func() *restartNotes { return new(restartNotes) })
+	s.warned = &s.restarts.warned
+	return s
 }
 
 // WithKind returns a Store on the same client for another kind of lock. The Lua
@@ -95,8 +104,10 @@ func (s *Store) WithKind(kind schema.Kind, permits int, overlay fs.FS) *Store {
 	if !ok {
 		scripts, _ = s.scripts.variants.LoadOrStore(overlay, LoadScripts(overlay, s.scripts.files))
 	}
-	id := s.id + kind.ChannelSuffix()
-	return &Store{client: s.client, hub: s.hub, scripts: scripts.(*Scripts), kind: kind, permits: permits, id: id}
+	return &Store{
+		client: s.client, hub: s.hub, scripts: scripts.(*Scripts), kind: kind, permits: permits,
+		id: s.id + kind.ChannelSuffix(), created: s.created, restarts: s.restarts, warned: s.warned,
+	}
 }
 
 // SharesKeys reports whether other uses the same client, or a clone that shares

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
@@ -19,16 +20,25 @@ const noAddr = "127.0.0.1:6379"
 
 // Mini returns an in-memory Redis whose keys expire by time.Now, which is
 // virtual inside a synctest bubble. It listens on no port: connect with
-// [MiniClient] or [ProxyMini].
+// [MiniClient] or [ProxyMini]. Unlike miniredis, it reports an [Uptime].
 func Mini(tb testing.TB) *miniredis.Miniredis {
 	tb.Helper()
 	m := miniredis.NewMiniRedis()
 	m.ClockTTL(true)
 	g := new(dialGuard)
 	dialGuards.Store(m, g)
+	conn, err := m.Dial() // starts the server
+	if err != nil {
+		tb.Fatal("redistest:", err)
+	}
+	_ = conn.Close()
+	u := &Uptime{started: time.Now().Add(-24 * time.Hour)}
+	uptimes.Store(m, u)
+	m.Server().SetPreHook(u.Hook)
 	tb.Cleanup(func() {
 		g.close()
 		m.Close()
+		uptimes.Delete(m)
 		dialGuards.Delete(m)
 	})
 	return m

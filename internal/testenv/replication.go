@@ -8,7 +8,6 @@ import (
 
 	"github.com/alicebob/miniredis/v2"
 	"github.com/alicebob/miniredis/v2/server"
-	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock/internal/redistest"
 )
@@ -42,10 +41,13 @@ func (w *World) Replicate(t *testing.T) *Replication {
 // Replicate is [World.Replicate] for a server outside a World.
 func Replicate(t *testing.T, m *miniredis.Miniredis) *Replication {
 	t.Helper()
-	require.NoError(t, redistest.MiniClient(t, m).Ping(t.Context()).Err()) // starts the server
 	r := new(Replication)
 	r.Replicas.Store(1)
-	m.Server().SetPreHook(func(peer *server.Peer, command string, _ ...string) bool {
+	uptime := redistest.UptimeOf(m)
+	m.Server().SetPreHook(func(peer *server.Peer, command string, args ...string) bool {
+		if uptime.Hook(peer, command, args...) {
+			return true
+		}
 		switch command {
 		case "INFO":
 			peer.WriteBulk(r.info())

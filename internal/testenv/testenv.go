@@ -24,9 +24,11 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/coordinator"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/restart"
 	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/script"
 )
@@ -62,9 +64,20 @@ func NewWorld(t *testing.T, inline bool) *World {
 	// go-redis may still be sleeping between dials after the client is closed.
 	t.Cleanup(func() { time.Sleep(10 * time.Second) })
 	m := redistest.Mini(t)
+	LoadSetNX(t, redistest.MiniClient(t, m))
 	p := redistest.ProxyMini(t, m)
 	rdb := p.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = inline })
 	return &World{Mini: m, Proxy: p, Client: rdb, Start: time.Now(), Inline: inline}
+}
+
+// LoadSetNX makes a server cache the script that acquires a free lock, as one in
+// production has. A test's first acquire is then one command, like any other.
+func LoadSetNX(t *testing.T, rdb redis.UniversalClient) {
+	t.Helper()
+	r := driver.AcquireRequest{Key: driver.Key{Lock: "testenv"}, Token: "-", TTL: time.Second}
+	restart.SetCheck(&r.Key, new(restart.Check))
+	_, _ = lock.NewStore(rdb).Acquire(t.Context(), r) // a refusal loads it too
+	require.NoError(t, rdb.Del(t.Context(), r.Key.Lock).Err())
 }
 
 // Locker returns a Locker that connects through the proxy. The test's cleanup
@@ -383,6 +396,16 @@ func IsRenewal(args []any) bool { return IsScript("renew", args) || IsScript("pr
 
 // Renewals is [IsRenewal] as a [redistest.Match].
 func Renewals(args []string) bool { return Runs("renew")(args) || Runs("prolong")(args) }
+
+// IsSetNX reports whether args acquire a free lock with SET NX PX, either inside the
+// script "set_nx" or, without the restart check, as a plain command.
+func IsSetNX(args []any) bool { return len(args) > 0 && args[0] == "set" || IsScript("set_nx", args) }
+
+// SetNX is [IsSetNX] as a [redistest.Match].
+func SetNX(args []string) bool { return redistest.Cmd("SET")(args) || Runs("set_nx")(args) }
+
+// OtherScripts matches the calls of all scripts but "set_nx".
+func OtherScripts(args []string) bool { return redistest.Cmd("EVAL", "EVALSHA")(args) && !SetNX(args) }
 
 // IsScript reports whether args run the named script.
 func IsScript(name string, args []any) bool {

@@ -14,7 +14,7 @@ import (
 type scriptCall struct {
 	Message
 	cmd  redis.Cmd
-	args [11]any
+	args [12]any
 }
 
 // Run runs s with EVALSHA, falls back to EVAL, and uses a [Resender]. After

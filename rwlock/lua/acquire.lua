@@ -22,7 +22,8 @@ local caller = {
   fence_count = ARGV[4], fence_mode = ARGV[5], handover_token = ARGV[6] ~= '' and ARGV[6],
   permits = ARGV[8], joins = ARGV[10] == '1',
 }
-local grace_ms = tonumber(ARGV[7])
+local grace_ms = tonumber(ARGV[7]) or 0
+caller.restart_check = not caller.handover_token and not tonumber(ARGV[7]) and ARGV[7]
 
 local lock_key = KEYS[1]
 local counter_key = caller.fence_mode ~= '' and KEYS[2]

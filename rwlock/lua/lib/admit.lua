@@ -2,13 +2,14 @@
 --@include holders.lua
 --@include queue.lua
 --@include reacquire.lua
+--@include restart.lua
 --@include serve.lua
 --@include value.lua
 --@include ../storage/lock.lua
 --@include ../storage/noop.lua
 
 -- Serves the queue, and then admits the caller if it may run. Returns the reply
--- of lua/acquire.lua for that, or an error. Otherwise it returns nil, and selects
+-- of lua/acquire.lua for that, or a refusal. Otherwise it returns nil, and selects
 -- a holder that the caller waits for, if there is one.
 --
 -- The fields of caller are the arguments of that script or of enter.lua. A reader
@@ -25,7 +26,8 @@ local function try_acquire(rw, queue_key, counter_key, caller)
   rw.current, rw.side = own or any_holder(rw), side
 
   if own and is_held_by(own.value, caller.token) then
-    return reacquire(rw, caller.ttl_ms, counter_key, caller.fence_count, caller.fence_mode)
+    return caller.restart_check and restart_refusal(caller.restart_check)
+      or reacquire(rw, caller.ttl_ms, counter_key, caller.fence_count, caller.fence_mode)
   end
 
   local is_first = first and first == caller.entry
@@ -38,6 +40,10 @@ local function try_acquire(rw, queue_key, counter_key, caller)
   end
   if own or not available then -- own has a mark, which must last
     return nil
+  end
+  local refusal = caller.restart_check and restart_refusal(caller.restart_check)
+  if refusal then
+    return refusal
   end
   if is_first then
     redis.call('LPOP', queue_key)

@@ -1,0 +1,53 @@
+// Package restart describes the check that keeps a Locker exclusive through a restart of
+// Redis. lua/lib/restart.lua has the rule, and package redisstore applies it.
+//
+// The settings travel in a driver.Key, so that they pass through a wrapped Store and
+// through Redlock. They are no part of that package's API, so Key embeds a [Carrier],
+// whose methods only this package can call.
+package restart
+
+import (
+	"log/slog"
+	"time"
+)
+
+const (
+	// MaxPause limits the pause under a long TTL, so that it ends well within the retry
+	// window of a scheduled job.
+	MaxPause = 30 * time.Second
+
+	// MaxRenewalInterval makes a holder whose lease outlasts the pause learn of a loss before
+	// the pause ends. It leaves time to repeat a renewal that meets a dead connection.
+	MaxRenewalInterval = 20 * time.Second
+)
+
+// ErrRestarted accompanies the driver.GracePeriodError of a pause.
+var ErrRestarted error = restartedError{}
+
+type restartedError struct{}
+
+func (restartedError) Error() string {
+	return "Redis has restarted without the append-only file; set appendonly yes to avoid this pause"
+}
+
+// Restarted lets lockcron, which is another module, tell a pause from a grace period.
+func (restartedError) Restarted() {}
+
+// Check holds a Locker's settings for the check.
+type Check struct {
+	Pause  time.Duration // counts from the server's start
+	Logger *slog.Logger  // warns of a server on which the check cannot work; nil: slog.Default()
+}
+
+// Carrier holds a Check. The zero value holds none.
+type Carrier struct{ check *Check }
+
+func (c Carrier) get() *Check       { return c.check }
+func (c *Carrier) set(check *Check) { c.check = check }
+
+// CheckOf returns the Check of a driver.Key, or nil if the check is off.
+func CheckOf[Key interface{ get() *Check }](key Key) *Check { return key.get() }
+
+// SetCheck sets the Check of a *driver.Key. nil turns the check off. Unless the call is
+// inlined, the key escapes to the heap.
+func SetCheck(key interface{ set(*Check) }, check *Check) { key.set(check) }
