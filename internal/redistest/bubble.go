@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"regexp"
 	"sync"
 	"testing"
 	"time"
@@ -18,6 +19,9 @@ import (
 // through one virtual moment. Each argument that equals ttl in milliseconds is
 // therefore raised to an hour. A pub/sub message arrives only with the next reply
 // on its connection.
+//
+// Virtual time also makes a Locker seem older than the server, as if that had
+// restarted. The age in each restart check is therefore set to zero.
 func ProxyInBubble(tb testing.TB, addr string, ttl time.Duration) *Proxy {
 	tb.Helper()
 	return NewProxy(tb, func(context.Context) (net.Conn, error) {
@@ -36,6 +40,17 @@ func ProxyInBubble(tb testing.TB, addr string, ttl time.Duration) *Proxy {
 func millisArgument(d time.Duration) []byte {
 	text := fmt.Sprint(d.Milliseconds())
 	return fmt.Appendf(nil, "$%d\r\n%s\r\n", len(text), text)
+}
+
+// restartCheck matches the argument that lua/lib/restart.lua describes. Its group is the age.
+var restartCheck = regexp.MustCompile(`\r\n\d+ (\d+) [0-9a-f]*\r\n`)
+
+// zeroAge overwrites the age in a command's restart check, if any, and keeps its length.
+func zeroAge(command []byte) []byte {
+	if at := restartCheck.FindSubmatchIndex(command); at != nil {
+		copy(command[at[2]:], bytes.Repeat([]byte("0"), at[3]-at[2]))
+	}
+	return command
 }
 
 // bubbleConn reads its socket only while a reply is due, because virtual time
@@ -63,7 +78,7 @@ func (c *bubbleConn) Write(raw []byte) (int, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.unsent = append(c.unsent, bytes.ReplaceAll(raw, c.ttl, c.hour)...)
+	c.unsent = append(c.unsent, zeroAge(bytes.ReplaceAll(raw, c.ttl, c.hour))...)
 	c.due += replyFrames(args)
 	c.changed.Signal()
 	return len(raw), nil
