@@ -16,7 +16,7 @@ import (
 func (s *Server) StartReplica(tb testing.TB) *Server {
 	tb.Helper()
 	host, port, _ := net.SplitHostPort(s.addr)
-	replica := Start(tb, s.Kind, "--replicaof", host+" "+port)
+	replica := Start(tb, s.Kind, "--replicaof", host, port)
 	s.AwaitReplica(tb)
 	return replica
 }
