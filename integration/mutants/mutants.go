@@ -9,7 +9,7 @@
 //   - a holder whose context outlives its key
 //   - another holder's key deleted or overwritten
 //   - Once's work, a claim or a ticket granted twice
-//   - a grace period, a wait for replicas or a majority bypassed
+//   - a pause after a restart, a grace period, a wait for replicas or a majority bypassed
 //   - a fence that repeats, falls or is wrongly accepted
 //
 // Rules of progress, order, errors, logs, cost, time limits, cleanup and
@@ -70,6 +70,7 @@ const (
 	coordinator = "./internal/coordinator"
 	lease       = "./internal/lease"
 	redisstore  = "./internal/redisstore"
+	restart     = "./internal/restart"
 	simulation  = "./integration/simulation"
 	schema      = "./internal/schema"
 	transport   = "./internal/transport"
@@ -97,6 +98,7 @@ var All = slices.Concat(
 	queueMutants,
 	redlockMutants,
 	releaseMutants,
+	restartMutants,
 	rwlockMutants,
 	semaphoreMutants,
 	serverMutants,

@@ -62,8 +62,8 @@ var queueMutants = []Mutant{
 	{
 		Name: "granted token enqueued again",
 		File: "internal/coordinator/token.go",
-		Old:  "t.state, t.doubt = stateGranted, nil",
-		New:  `t.state, t.doubt, t.entry = stateGranted, nil, ""`,
+		Old:  "t.state, t.doubt, t.seenQueued = stateGranted, nil, false",
+		New:  `t.state, t.doubt, t.seenQueued, t.entry = stateGranted, nil, false, ""`,
 
 		Package: coordinator, Run: "TestStepTable",
 	},

@@ -1,0 +1,141 @@
+package mutants
+
+// restartMutants cover the pause after a restart.
+var restartMutants = []Mutant{
+	{
+		Name: "script's SET overwrites a held key",
+		File: "lua/set_nx.lua",
+		Old:  ", 'NX')",
+		New:  ")",
+
+		Package: root, Run: "TestAcquireSetsUUIDWithNXAndPX",
+	},
+	{
+		Name: "free lock granted in the pause",
+		File: "lua/set_nx.lua",
+		Old:  "if refusal then",
+		New:  "if false then",
+
+		Package: restart, Run: "TestPauseLastsForTTLAndAtMost30Seconds",
+	},
+	{
+		Name: "pause ignores the truncated start",
+		File: "lua/lib/pause.lua",
+		Old:  "(max_uptime_ms - 1000)",
+		New:  "max_uptime_ms",
+
+		Package: restart, Run: "TestPauseLastsForTTLAndAtMost30Seconds",
+	},
+	{
+		Name: "snapshot taken for a first start",
+		File: "lua/lib/pause.lua",
+		Old:  " or has_loaded_snapshot(persistence)",
+		New:  "",
+
+		Package: restart, Run: "TestPauseNeedsOlderLockerOrSnapshot",
+	},
+	{
+		Name: "new append-only file taken for a loaded one",
+		File: "lua/lib/pause.lua",
+		Old:  "== '-1'",
+		New:  "~= nil",
+
+		Package: restart, Run: "TestOnlyLoadedAppendOnlyFileAvoidsPause/redis7",
+	},
+	{
+		Name: "restarted primary taken for a promoted replica",
+		File: "lua/lib/pause.lua",
+		Old:  "elseif info_field(stats, 'total_net_repl_input_bytes') then",
+		New:  "elseif false then",
+
+		Package: restart, Run: "TestPrimaryWithReplicaPausesAfterSnapshot/redis7",
+	},
+	{
+		Name: "client's clock ends the pause of a later restart",
+		File: "lua/lib/pause.lua",
+		Old:  "run_id == known_id",
+		New:  "known_id ~= ''",
+
+		Package: restart, Run: "TestPauseEndsByClientClockIfUptimeStandsStill",
+	},
+	{
+		Name: "reused token admitted in the pause",
+		File: "lua/acquire.lua",
+		Old:  "(not value or is_held_by(value, token))",
+		New:  "not value",
+
+		Package: restart, Run: "TestPauseRefusesReusedToken",
+	},
+	{
+		Name: "reused token admitted to a read-write lock in the pause",
+		File: "rwlock/lua/lib/admit.lua",
+		Old:  "return caller.restart_check and restart_refusal(caller.restart_check)\n      or reacquire",
+		New:  "return reacquire",
+
+		Package: restart, Run: "TestPauseRefusesReusedToken",
+	},
+	{
+		Name: "checked waiter takes a free lock in the pause",
+		File: "lua/enter.lua",
+		Old:  "already_held or not value or not checked",
+		New:  "already_held or not checked",
+
+		Package: restart, Run: "TestWaiterChecksAgainBeforeItTakesFreeLock",
+	},
+	{
+		Name: "waiter is queued in the pause",
+		File: "lua/enter.lua",
+		Old:  "already_held or not value or not checked",
+		New:  "already_held or not value",
+
+		Package: restart, Run: "TestReleaseInPauseAdmitsNoWaiter",
+	},
+	{
+		Name: "grant confirmed in the pause",
+		File: "lua/enter.lua",
+		Old:  "already_held or not value or not checked",
+		New:  "not already_held and (not value or not checked)",
+
+		Package: restart, Run: "TestReleaseInPauseAdmitsNoWaiter",
+	},
+	{
+		Name: "check outlasts its subscription",
+		File: "internal/pubsub/subscriber.go",
+		Old:  "ch.confirmed, ch.span = true, new(Span)",
+		New:  "if ch.confirmed = true; ch.span == nil {\n\t\t\t\tch.span = new(Span)\n\t\t\t}",
+
+		Package: restart, Run: "TestReleaseInPauseAdmitsNoWaiter",
+	},
+	{
+		Name: "grant trusted after a refused check",
+		File: "internal/coordinator/series.go",
+		Old:  " || !a.token.seenQueued",
+		New:  "",
+
+		Package: restart, Run: "TestReleaseInPauseAdmitsNoWaiter",
+	},
+	{
+		Name: "grant trusted ahead of the wake-up",
+		File: "internal/coordinator/series.go",
+		Old:  "len(a.sub.woken) > 0 || ",
+		New:  "",
+
+		Package: restart, Run: "TestGrantThatOvertakesWakeUpIsConfirmed",
+	},
+	{
+		Name: "long lease renewed after the pause",
+		File: "internal/lease/renewal.go",
+		Old:  "return min(l.Terms.TTL, renewDivisor*restart.MaxRenewalInterval)",
+		New:  "return l.Terms.TTL",
+
+		Package: restart, Run: "TestRenewalInterval",
+	},
+	{
+		Name: "lease at its maximum hold misses a restart",
+		File: "internal/lease/renewal.go",
+		Old:  "if !l.mayOutlastPauseLocked() {",
+		New:  "if true {",
+
+		Package: restart, Run: "TestMaxHoldRenewsOnlyLeaseThatOutlastsPause",
+	},
+}
