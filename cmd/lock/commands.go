@@ -57,15 +57,19 @@ The exit status is 0 or that of the command, except in these cases:
   69   Redis is unreachable or refused a command, or too few replicas replied
   70   the lock was lost or broken, or --max-hold was exceeded
   75   another process holds the lock
-  76   no lock is granted during a grace period (--grace-period)
+  76   no lock is granted during the pause after a restart, or a grace period
   130  lock was interrupted`
 
 const runDetails = `lock run waits for the lock, runs the command, and then releases the lock. The
 lock expires after its time to live (TTL) unless lock run keeps renewing it.
 The command gets LOCK_NAME, LOCK_OWNER and, with --fence, LOCK_FENCE.
 
-With -n and --min-hold, lock run retries during an outage or a grace period, for
-half of --min-hold. It retries for at most a minute, and no longer than --wait.
+After Redis restarts without the append-only file, no lock is granted for the
+TTL, or at most 30 s. --grace-period replaces that pause, and 0 turns it off.
+A run that gives up during either exits with 76, regardless of -E.
+
+With -n and --min-hold, lock run retries during an outage, the pause or a grace
+period, for half of --min-hold, at most a minute, and no longer than --wait.
 
 If the lock is broken or cannot be renewed, the command's processes get SIGTERM.
 SIGKILL follows after --grace, and before the lock expires. Processes that the
@@ -90,7 +94,7 @@ works with --permits, --keys or a Redlock.
 --grace is the command's time to exit. --grace-period protects the lock: after
 a flush, restart or failover of Redis, and at first use, no lock is granted for
 that long. The period starts when a client notices the event, which can be hours
-after a restart. A run that gives up during it exits with 76, regardless of -E.
+after a restart.
 
 --majority and --replicas also cover an old primary that stays reachable after
 a failover. With three or more servers, add --majority to --grace-period:
@@ -154,7 +158,7 @@ func (o *options) runFlags() []flagSpec {
 		{"min-hold", "", "TIME", "keep the name locked at least this long", setDuration(&o.minHold)},
 		{"grace", "", "TIME", "time to exit (default TTL/4, at most TTL/2)", setDuration(&o.grace)},
 		{"single-child", "", "", "forward signals only to the command itself", setBool(&o.singleChild)},
-		{"grace-period", "", "TIME", "pause grants after Redis loses data; caps --ttl",
+		{"grace-period", "", "TIME", "pause after data loss; caps --ttl; 0 is never",
 			setDuration(&o.gracePeriod)},
 		{"majority", "", "N", "wait for a majority of N servers to have the lock", setServers(&o.majority)},
 		{"replicas", "", "N", "wait for all N attached replicas to have the lock",

@@ -36,11 +36,15 @@ func (o *options) connect(ctx context.Context) ([]redis.UniversalClient, error) 
 	if clusterNode && len(endpoints) > 1 {
 		warnf("repeating --url makes a Redlock of independent servers; %s", oneURLHint)
 	}
-	var clients []redis.UniversalClient
+	return newClients(endpoints), nil
+}
+
+// newClients returns a client for each endpoint. It does no I/O.
+func newClients(endpoints []endpoint) (clients []redis.UniversalClient) {
 	for _, e := range endpoints {
 		clients = append(clients, e.client())
 	}
-	return clients, nil
+	return clients
 }
 
 // newLocker returns a Locker of a kind for the flags.

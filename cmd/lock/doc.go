@@ -21,6 +21,9 @@
 // With -n and --min-hold, the key is first written for up to two minutes, or for --ttl if that is longer, so that
 // it outlasts the retries of other machines. A crash near the start blocks the name for that long.
 //
+// A run notices a restart if it began before Redis did, or if Redis 7 or later has loaded a snapshot. For the former, a
+// cluster needs --cluster.
+//
 // Do not nest runs of one name. The inner run tries once and never waits, because it could be waiting for the
 // outer one. It therefore exits with 75 on a plain lock, and with -s or --permits whenever a writer is waiting or no
 // permit is free. If only the outer of two nested runs has --fence, the command inherits the outer LOCK_FENCE.
@@ -88,8 +91,8 @@
 //	128 + N  signal N killed the command
 //	130      the command failed after Ctrl-C
 //
-// -E does not replace 76, because during a grace period the job may not be running anywhere. With --verbose, -E 0 does
-// not suppress the message that the lock is held.
+// -E does not replace 76, because during the pause after a restart or a grace period the job may not be running
+// anywhere. With --verbose, -E 0 does not suppress the message that the lock is held.
 //
 // [guide]: https://github.com/lock/lock/blob/main/docs/command.md
 package main

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -54,10 +55,7 @@ func doctor(ctx context.Context, o *options) error {
 	if err != nil {
 		return err
 	}
-	var clients []redis.UniversalClient
-	for _, e := range endpoints {
-		clients = append(clients, e.client())
-	}
+	clients := newClients(endpoints)
 	if _, err := o.newLocker(clients, plainKind); err != nil { // validates the flags
 		return err
 	}
@@ -108,7 +106,7 @@ func examinePrimaries(
 		if info, ok := examine(ctx, c, o.ttl, o.cluster, report); ok {
 			runIDs = append(runIDs, info["run_id"])
 			durability := checkDurability(ctx, c, o, info, e.knownReplicas(ctx, c))
-			for _, f := range append(durability, checkPermissions(ctx, c, o)...) {
+			for _, f := range slices.Concat(checkRestart(ctx, c, o, info), durability, checkPermissions(ctx, c, o)) {
 				report(f)
 			}
 		}
@@ -262,8 +260,10 @@ func judge(info map[string]string, cluster bool) (all []finding) {
 		`Set and save "appendfsync always" only on Redlock's nodes, and on a server without replicas ` +
 		"whose done marks or WithFencing counters must survive any crash."
 	if info["aof_enabled"] == "0" {
-		add("warn", "Redis keeps no append-only file", "A restart loses held locks, done marks and fence counters.",
-			"If they must survive, or if you use Sentinel, run CONFIG SET appendonly yes, "+
+		add("warn", "Redis keeps no append-only file",
+			"A restart loses held locks, claims, done marks and fence counters.",
+			"To keep them and avoid the pause after a restart, or if you use Sentinel, "+
+				"run CONFIG SET appendonly yes, "+
 				"and wait until INFO persistence shows that the rewrite has finished. "+
 				"Then put the setting in the configuration file. If you only edit the file, Redis restarts empty. "+
 				fsyncAdvice)
@@ -297,6 +297,11 @@ func isFull(info map[string]string) bool {
 // probe acquires a test lock and releases it to a waiting Locker.
 func probe(ctx context.Context, o *options, clients []redis.UniversalClient) finding {
 	bad := func(err error) finding {
+		if errors.Is(err, lock.ErrGracePeriod) {
+			return finding{"warn", "the test lock met the pause after a restart: " + err.Error(),
+				"No lock is granted until the leases that Redis may have lost have ended.",
+				"Try again after the pause."}
+		}
 		return finding{"bad", "the test lock failed: " + err.Error(), "",
 			"Fix this error and try again."}
 	}

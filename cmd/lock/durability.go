@@ -18,6 +18,51 @@ const epochProbe = `redis.call('TIME'); return redis.call('INFO', 'replication')
 // hasHashTag reports whether a valid prefix puts all keys in one cluster slot.
 func hasHashTag(prefix string) bool { return strings.Contains(prefix, "{") }
 
+// uptimeProbe makes the call of lua/lib/restart.lua that a server may refuse.
+const uptimeProbe = `return redis.call('INFO', 'server')`
+
+// checkRestart reports what keeps a default Locker exclusive through a restart. info may be nil.
+func checkRestart(ctx context.Context, c redis.UniversalClient, o *options, info map[string]string) []finding {
+	const (
+		byPause = "a restart is covered by the pause"
+		pause   = "Unless Redis has loaded an append-only file, no lock is granted for one TTL, or at most 30 s. "
+	)
+	var f finding
+	switch err := readUptime(ctx, c, o.user); {
+	case info["role"] == "slave", err != nil && mentions(err, "'eval'"): // other findings report these
+		return nil
+	case info["aof_enabled"] == "1":
+		f = finding{Level: "ok", What: "a restart is covered by the append-only file",
+			Why: "The file must outlive the server, so in a container it needs a volume."}
+	case err != nil:
+		f = finding{"warn", "a restart is not covered, because scripts cannot read INFO: " + err.Error(),
+			"Unless Redis keeps an append-only file, a restart can allow two holders.",
+			"Allow INFO in scripts (+info in an ACL rule), or turn on the append-only file."}
+	case info != nil && info["rdb_last_load_keys_loaded"] == "":
+		f = finding{"warn", byPause + ", but only in processes that began before it",
+			pause + "A newer process does not pause, because a loaded snapshot is not detected before Redis 7.",
+			"Turn on the append-only file, or upgrade the server."}
+	default:
+		f = finding{Level: "ok", What: byPause,
+			Why: pause + "A process that begins after the restart pauses only if Redis has loaded a snapshot."}
+	}
+	return []finding{f}
+}
+
+// readUptime returns an error if scripts cannot read the server's uptime. user is that of --as.
+func readUptime(ctx context.Context, c redis.UniversalClient, user string) error {
+	if user != "" { // checkPermissions reports a failure of the dry run
+		if missing, _ := dryRun(ctx, c, user, [][]string{{"info", "server"}}); len(missing) > 0 {
+			return errors.New(user + " may not run it")
+		}
+	}
+	reply, err := c.Eval(ctx, uptimeProbe, nil).Text()
+	if err == nil && !strings.Contains(reply, "uptime_in_seconds:") {
+		return errors.New("INFO has no uptime_in_seconds")
+	}
+	return err
+}
+
 // checkDurability reports whether a server allows WithGracePeriod, WithMajority
 // and WithReplicas. All are optional, so no finding is bad. info may be nil.
 func checkDurability(
@@ -56,7 +101,8 @@ func checkDurability(
 }
 
 func checkGracePeriod(ctx context.Context, c redis.UniversalClient, o *options, cluster bool) finding {
-	const why = "Without it, a flush, a restart or a failover that loses data can allow two holders. " +
+	const why = "Without it, a flush or a failover that loses data can allow two holders. " +
+		"So can a process that begins just after Redis has restarted empty. " +
 		"That is acceptable if a second holder only wastes work, or if fences guard all its writes in SQL."
 	reply, err := c.Eval(ctx, epochProbe, nil).Text()
 	if err == nil && !strings.Contains(reply, "master_replid:") {

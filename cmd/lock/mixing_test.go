@@ -40,7 +40,7 @@ func TestRunWithDocumentedPermissionsIsSilent(t *testing.T) {
 			s := newShell(t)
 			s.use(redistest.Start(t, version))
 			rules := "~" + s.prefix + "lock:* ~" + s.prefix + "queue:* &* +set +get +del +pttl +pexpire +eval " +
-				"+evalsha +ping +rpush +lpush +lpop +lpos +lrem +llen +time +publish +client"
+				"+evalsha +ping +info +rpush +lpush +lpop +lpos +lrem +llen +time +publish +client"
 			testenv.User(t, s.server, "u", strings.Fields(rules)...)
 			require.Empty(t, s.expect(`lock run -s j lock -u u:secret@$ADDR run j true`, 0))
 			if version == redistest.Redis7 {

@@ -163,8 +163,9 @@ func TestLateRunDoesNotBlockNextOne(t *testing.T) {
 	s := newShell(t)
 	proxy := s.proxy()
 	proxy.On(redistest.Cmd("HELLO"), redistest.DelayReply(time.Second)).Times(1)
-	proxy.On(redistest.Cmd("SET"), redistest.DelayRequest(500*time.Millisecond))
+	delay := proxy.On(testenv.SetNX, redistest.DelayRequest(500*time.Millisecond))
 	s.expect(`lock run -n --min-hold 1h j true`, 0)
+	require.Positive(t, delay.Hits())
 	require.Less(t, testenv.Must(s.locker().Inspect(t.Context(), "j")).Remaining, time.Hour-1400*time.Millisecond)
 }
 

@@ -30,6 +30,36 @@ func (o *options) retryWindow() time.Duration {
 	return min(o.minHold/2, maxRetryWindow, cmp.Or(o.wait, maxRetryWindow))
 }
 
+// awaitLocker returns the run's Locker and its clients once Redis replies. It creates them
+// before it waits, because only a Locker that is older than the server notices a restart
+// that has loaded no snapshot.
+func (o *options) awaitLocker(ctx context.Context, began time.Time) (*lock.Locker, []redis.UniversalClient, error) {
+	endpoints, err := o.endpoints()
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := o.checkKind(len(endpoints)); err != nil {
+		return nil, nil, err
+	}
+	clients, cluster, roots := newClients(endpoints), o.cluster, o.tls.roots
+	l, err := o.runLocker(clients, began)
+	if err != nil {
+		return nil, nil, err
+	}
+	latest, err := o.awaitRedis(ctx, began)
+	if err != nil {
+		return nil, nil, err
+	}
+	if o.cluster != cluster || !o.tls.roots.Equal(roots) { // the first clients would not work
+		clients, latest = latest, clients
+		l, err = o.runLocker(clients, began)
+	}
+	for _, unused := range latest {
+		_ = unused.Close()
+	}
+	return l, clients, err
+}
+
 // awaitRedis retries connect during an outage, within --wait or, with -n, within the
 // retry window. The last attempt may exceed either by a second, as in WithMaxWait. The
 // window does not shorten the first attempt.

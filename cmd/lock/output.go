@@ -63,7 +63,7 @@ func warnf(format string, args ...any) {
 }
 
 // logWriter writes the library's log lines to standard error, except those about
-// an outage that the command reports itself.
+// an outage that the command reports itself. It replaces an option with its flag.
 type logWriter struct {
 	noWait bool // the command reports an outage only if it gives up
 }
@@ -73,7 +73,8 @@ func (w logWriter) Write(line []byte) (int, error) {
 	if has(observe.NoGrants) || (w.noWait && has(observe.StillTrying)) {
 		return len(line), nil
 	}
-	_, err := os.Stderr.WriteString(redact(string(line)))
+	text := strings.ReplaceAll(string(line), "WithGracePeriod(0)", "--grace-period 0")
+	_, err := os.Stderr.WriteString(redact(text))
 	return len(line), err
 }
 

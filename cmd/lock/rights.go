@@ -72,6 +72,10 @@ func features(prefix string, cluster bool) []feature {
 	epoch := schema.EpochKey(prefix)
 	majority := schema.MajorityKey(epoch, 3) // the suggested pattern covers any number
 	return append(all, feature{
+		level: "warn", what: "detect a restart",
+		impact:   "There is no pause after a restart, so one that loses locks can allow two holders.",
+		commands: [][]string{{"info", "server"}},
+	}, feature{
 		level: "warn", what: "detect data loss", impact: "WithGracePeriod and --grace-period fail.",
 		patterns: "~" + epoch,
 		commands: [][]string{{"info", "replication"}, {"time"}, {"get", epoch}, {"set", epoch, "-"}},

@@ -16,6 +16,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/coordinator"
+	"github.com/lock/lock/internal/restart"
 )
 
 // heldVariable lists the locks of enclosing runs, each after a newline.
@@ -46,13 +47,12 @@ func run(ctx context.Context, o *options) error {
 	defer stopReaping()
 	began := time.Now()
 	ctx = coordinator.WithWindowStart(ctx, began)
-	clients, err := o.awaitRedis(ctx, began)
+	l, clients, err := o.awaitLocker(ctx, began)
 	if err != nil {
 		return err
 	}
-	l, err := o.runLocker(clients, began)
-	if err != nil {
-		return err
+	if o.wait > 0 { // WithMaxWait counts from the end of the window
+		l = l.With(lock.WithMaxWait(max(o.wait-max(time.Since(began), o.retryWindow()), time.Millisecond)))
 	}
 	defer func() { // finish leaving the queue and rolling back
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
@@ -109,7 +109,7 @@ func (o *options) resolveRunFlags() error {
 		return usagef("--majority needs a grace period: add --grace-period %v", o.ttl)
 	}
 	if len(o.urls) > 1 && (o.gracePeriod > 0 || o.replicas > 0) {
-		return usagef("a Redlock supports neither --grace-period nor --replicas: pass one --url")
+		return usagef("a Redlock supports neither --replicas nor a --grace-period above 0: pass one --url")
 	}
 	if o.shared && o.fence {
 		return usagef("a reader (--shared) has no fence: omit --fence, or use --exclusive to write")
@@ -117,7 +117,7 @@ func (o *options) resolveRunFlags() error {
 	switch period := o.gracePeriod.Truncate(time.Millisecond); { // as the library does
 	case o.gracePeriod == 0:
 	case period < minGracePeriod:
-		return usagef("--grace-period must be 0 (none) or at least %v", minGracePeriod)
+		return usagef("--grace-period must be 0 (never pause) or at least %v", minGracePeriod)
 	case o.grace > period/2:
 		return usagef("--grace must be at most half of the TTL, which --grace-period caps at %v", period)
 	default:
@@ -166,29 +166,32 @@ func (o *options) commandLine() ([]string, error) {
 	return argv, nil
 }
 
-// runLocker returns a Locker whose time limits count from began.
+// runLocker returns the Locker for a run that started at began.
 func (o *options) runLocker(clients []redis.UniversalClient, began time.Time) (*lock.Locker, error) {
 	if o.gracePeriod > 0 && o.cluster && !hasHashTag(o.prefix) {
 		return nil, usagef("on a cluster, --grace-period needs a hash tag, as in --prefix '{app}:'")
 	}
 	opts := []lock.Option{
-		lock.WithMinHold(o.minHold), lock.WithRetryWindow(o.retryWindow()), lock.WithObserver(o.explainWait),
-		lock.WithGracePeriod(o.gracePeriod), lock.WithMajority(o.majority), lock.WithReplicas(o.replicas),
+		lock.WithMinHold(o.minHold), lock.WithRetryWindow(o.retryWindow()),
+		lock.WithMajority(o.majority), lock.WithReplicas(o.replicas),
+		lock.WithObserver(func(e lock.Event) { o.explainWait(e, began) }),
+	}
+	if o.given["grace-period"] { // even zero turns off the pause after a restart
+		opts = append(opts, lock.WithGracePeriod(o.gracePeriod))
 	}
 	if o.fence {
 		opts = append(opts, lock.WithClockFencing())
-	}
-	if o.wait > 0 { // WithMaxWait counts from the end of the window
-		opts = append(opts, lock.WithMaxWait(max(o.wait-max(time.Since(began), o.retryWindow()), time.Millisecond)))
 	}
 	return o.newLocker(clients, o.kind(), opts...)
 }
 
 // explainWait warns of a wait that the user may not expect.
-func (o *options) explainWait(e lock.Event) {
+func (o *options) explainWait(e lock.Event, began time.Time) {
 	switch {
 	case e.Kind == lock.Waiting && o.given["wait"] && o.wait == 0 && isTerminal(os.Stderr):
 		warnf("waiting: --wait 0 means no limit; use -n not to wait") // flock would not wait
+	case errors.Is(e.Err, restart.ErrRestarted) && o.wait > 0 && e.At.Add(e.Left).Sub(began) > o.wait:
+		// The run will give up, and its error says the same.
 	case e.Kind == lock.GracePeriod && !o.noWait && !o.nested(e.Name):
 		warnf("waiting: %v", e.Err)
 	}

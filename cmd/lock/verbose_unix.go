@@ -33,7 +33,7 @@ func (o *options) acquireVerbosely(
 		warnf("%s", <-outcome)
 	}()
 	lk, err := o.acquire(ctx, l.With(lock.WithObserver(func(e lock.Event) {
-		if o.explainWait(e); e.Kind == lock.Waiting {
+		if o.explainWait(e, began); e.Kind == lock.Waiting {
 			close(waits)
 		}
 	})), name)
