@@ -21,8 +21,8 @@ const (
 	startupTimeout = 5 * time.Second
 )
 
-// A standby cannot tell a leader from a grace period or an outage, because
-// leader.Run waits through all of them.
+// A standby cannot tell a leader from the pause after a restart, a grace period or
+// an outage, because leader.Run waits through all of them.
 var errNotLeader = errors.New("another process leads, or no leader can be elected yet")
 
 // electionKey is the context key that marks the named lock as a leader election,
@@ -117,8 +117,8 @@ func (e *Elector) lead(ctx context.Context) error {
 //
 // During the first five seconds after [Campaign], IsLeader waits until the
 // first election has a result or ctx ends, so that a job that is due at startup
-// is not skipped. If a grace period delays the election for longer than that,
-// the job is still skipped.
+// is not skipped. If a grace period or the pause after a restart delays the
+// election for longer than that, the job is still skipped.
 func (e *Elector) IsLeader(ctx context.Context) error {
 	if e.startup != nil {
 		select {

@@ -14,7 +14,13 @@
 //
 // # Missed runs
 //
-// gocron skips a run that it cannot lock, and does not retry that run. With
+// [Locker] waits for [the pause after a restart] to end, and the runs of a job that are
+// due meanwhile become one. The lock of that late run logs to slog.Default(). Its minimum
+// hold can block the next run if the interval is under twice the pause, or under the hold
+// plus a retry window that ended in the pause. With [Campaign], no process leads during
+// the pause, so the runs that are due then are missed. The append-only file avoids the pause.
+//
+// Otherwise gocron skips a run that it cannot lock, and does not retry it. With
 // [Locker], set [lock.WithRetryWindow] to retry during an outage or a grace period,
 // and note that option's limits. A run is still missed if it is due before the
 // lease of a crashed holder has expired or, with [Campaign], while no process
@@ -31,6 +37,7 @@
 // for leadership logs nothing.
 //
 // [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
+// [the pause after a restart]: https://github.com/lock/lock/blob/main/docs/guarantees.md#after-a-restart
 package lockcron
 
 import (
@@ -79,6 +86,9 @@ type locker struct {
 func (l locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 	l.names.warnIfShared(ctx, strings.Clone(job))
 	lk, err := l.TryAcquire(ctx, job)
+	for left := pauseLeft(err); left > 0 && ctx.Err() == nil; left = pauseLeft(err) {
+		lk, err = outlasting(l.Locker, left).TryAcquire(ctx, job)
+	}
 	if err != nil {
 		logSkip(ctx, err)
 		return nil, err

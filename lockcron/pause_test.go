@@ -1,0 +1,194 @@
+package lockcron_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"log/slog"
+	"os"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/alicebob/miniredis/v2"
+	"github.com/go-co-op/gocron/v2"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/restart"
+	"github.com/lock/lock/lockcron"
+	"github.com/lock/lock/locktest"
+)
+
+// A crashable is a server in virtual time. Its times are in seconds since its creation.
+type crashable struct {
+	t     *testing.T
+	mini  *miniredis.Miniredis
+	proxy *redistest.Proxy
+	began time.Time
+}
+
+func newCrashable(t *testing.T) *crashable {
+	t.Cleanup(func() { time.Sleep(time.Minute) }) // for the clients' background work
+	mini := redistest.Mini(t)
+	return &crashable{t, mini, redistest.ProxyMini(t, mini), time.Now()}
+}
+
+func (c *crashable) now() int { return int(time.Since(c.began).Round(time.Second).Seconds()) }
+
+func (c *crashable) sleepUntil(second int) {
+	time.Sleep(time.Until(c.began.Add(time.Duration(second) * time.Second)))
+}
+
+// locker returns a process's Locker, which logs nothing.
+func (c *crashable) locker(opts ...lock.Option) *lock.Locker {
+	return lock.New(c.proxy.Client(c.t), lock.WithLogger(slog.New(slog.DiscardHandler))).With(opts...)
+}
+
+// crash makes the server refuse all commands from one time, and start empty at another.
+func (c *crashable) crash(from, until int) {
+	c.sleepUntil(from)
+	down := c.proxy.On(func([]string) bool { return true }, redistest.ReplyError("LOADING Redis is starting"))
+	c.sleepUntil(until)
+	c.mini.FlushAll()
+	redistest.UptimeOf(c.mini).Restart(redistest.LoadedNothing)
+	down.Off()
+}
+
+// schedule runs a short job in three processes until the given time, and returns when it ran.
+func (c *crashable) schedule(cron string, until int, opts []lock.Option, meanwhile func()) (runs []int) {
+	var mu sync.Mutex
+	var schedulers []gocron.Scheduler
+	for range 3 {
+		s, err := gocron.NewScheduler(gocron.WithDistributedLocker(lockcron.Locker(c.locker(opts...))))
+		require.NoError(c.t, err)
+		_, err = s.NewJob(gocron.CronJob(cron, true), gocron.NewTask(func() {
+			mu.Lock()
+			defer mu.Unlock()
+			runs = append(runs, c.now())
+		}), gocron.WithName("job"))
+		require.NoError(c.t, err)
+		s.Start()
+		schedulers = append(schedulers, s)
+	}
+	meanwhile()
+	c.sleepUntil(until)
+	for _, s := range schedulers {
+		assert.NoError(c.t, s.Shutdown())
+	}
+	return runs
+}
+
+// With the default TTL, the pause ends 11 s after a start on a whole second.
+func TestLockerWaitsForPause(t *testing.T) {
+	const everyMinute = "0 * * * * *"
+	hold := lock.WithMinHold(55 * time.Second)
+	for name, c := range map[string]struct {
+		opts    []lock.Option
+		crashes [][2]int
+		first   int // when the run that is due at 60 starts
+	}{
+		"no window":        {nil, [][2]int{{58, 59}}, 70},
+		"long TTL":         {[]lock.Option{lock.WithTTL(2 * time.Minute)}, [][2]int{{58, 59}}, 90},
+		"WithMaxWait":      {[]lock.Option{lock.WithMaxWait(time.Second)}, [][2]int{{58, 59}}, 70},
+		"shorter window":   {[]lock.Option{lock.WithRetryWindow(3 * time.Second)}, [][2]int{{58, 59}}, 70},
+		"longer window":    {[]lock.Option{lock.WithRetryWindow(25 * time.Second)}, [][2]int{{58, 65}}, 76},
+		"outage in window": {[]lock.Option{lock.WithRetryWindow(4 * time.Second)}, [][2]int{{58, 62}}, 73},
+		"short hold":       {[]lock.Option{lock.WithMinHold(time.Second)}, [][2]int{{58, 59}}, 70},
+		"second restart": {
+			[]lock.Option{lock.WithMinHold(45 * time.Second)}, [][2]int{{58, 59}, {64, 66}}, 77,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				server, logged := newCrashable(t), captureLog(t)
+				runs := server.schedule(everyMinute, 190, append([]lock.Option{hold}, c.opts...), func() {
+					for _, crash := range c.crashes {
+						server.crash(crash[0], crash[1])
+					}
+				})
+				require.Equal(t, []int{c.first, 120, 180}, runs)
+				synctest.Wait()
+				require.NotRegexp(t, "skipping|WithRetryWindow", logged.String())
+			})
+		})
+	}
+}
+
+func TestLockerMergesRunsInPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := newCrashable(t)
+		opts := []lock.Option{lock.WithMinHold(4 * time.Second)}
+		runs := server.schedule("*/5 * * * * *", 32, opts, func() { server.crash(6, 6) })
+		require.Equal(t, []int{5, 17, 20, 25, 30}, runs)
+	})
+}
+
+// The advice would be about the window that lockcron sets itself.
+func TestLateRunLogsItsLossButNoAdvice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, logged := newCrashable(t), make(lines, 10)
+		log.SetOutput(logged)
+		defer log.SetOutput(os.Stderr)
+		locker := lockcron.Locker(lock.New(server.proxy.Client(t), lock.WithMinHold(time.Second)))
+		server.crash(5, 5)
+		lk, err := locker.Lock(t.Context(), "job")
+		require.NoError(t, err)
+		require.Contains(t, <-logged, "Redis has restarted")
+		server.mini.FlushAll()
+		require.Contains(t, <-logged, "lock: lost")
+		require.ErrorIs(t, lk.Unlock(t.Context()), lock.ErrLost)
+	})
+}
+
+type lines chan string
+
+func (l lines) Write(line []byte) (int, error) {
+	l <- string(line)
+	return len(line), nil
+}
+
+func TestShutdownEndsWaitForPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, logged := newCrashable(t), captureLog(t)
+		require.Empty(t, server.schedule("0 * * * * *", 63, nil, func() { server.crash(58, 59) }))
+		require.Equal(t, 63, server.now())
+		require.Empty(t, logged.String())
+	})
+}
+
+func TestLockerWaitsForNothingButPause(t *testing.T) {
+	for name, refusal := range map[string]error{
+		"grace period":          &lock.GracePeriodError{Remaining: time.Second},
+		"one node of a Redlock": fmt.Errorf("no quorum: %w", restart.ErrRestarted),
+	} {
+		t.Run(name, func(t *testing.T) {
+			store := locktest.New(t)
+			store.Fail(1, refusal)
+			captureLog(t)
+			_, err := lockcron.Locker(lock.NewWithStore(store)).Lock(t.Context(), "job")
+			require.ErrorIs(t, err, refusal)
+		})
+	}
+}
+
+// This confirms the documentation of missed runs.
+func TestCampaignHasNoLeaderInPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := newCrashable(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		first := lockcron.Campaign(ctx, server.locker(), "cron")
+		require.NoError(t, first.IsLeader(ctx))
+		second := lockcron.Campaign(ctx, server.locker(), "cron")
+		server.crash(5, 5)
+		server.sleepUntil(15)
+		require.Error(t, first.IsLeader(ctx))
+		require.Error(t, second.IsLeader(ctx))
+		server.sleepUntil(17)
+		require.NotEqual(t, first.IsLeader(ctx) == nil, second.IsLeader(ctx) == nil, "exactly one leads")
+	})
+}
