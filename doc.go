@@ -31,10 +31,10 @@
 // # Leases
 //
 // A lock is a lease: a Redis key that contains a random token and expires after
-// a time to live (TTL). The library acquires the key with SET NX PX or an
-// equivalent script. It renews the key three times per TTL, and deletes it on
-// release, each time with a script that first compares the token. The holder
-// may rely on the lease until its deadline:
+// a time to live (TTL). The library acquires the key with SET NX PX or its
+// equivalent, in a script. It renews the key at least three times per TTL, and
+// deletes it on release, each time with a script that first compares the token.
+// The holder may rely on the lease until its deadline:
 //
 //	sent + TTL - drift
 //
@@ -50,12 +50,12 @@
 // that:
 //
 //   - Redis keeps the key for the whole lease. A deletion, an eviction, and a
-//     restart or failover that loses data all break this assumption. The holder
+//     failover that loses data all break this assumption. The holder
 //     finds out at its next renewal, possibly after the next holder has
 //     started. It does not find out as long as it can still renew on a primary
 //     that has been replaced. [WithGracePeriod], with [WithMajority] or
-//     [WithReplicas], extends the guarantee to flushes, restarts and
-//     failovers. The manual calls such a Locker strict.
+//     [WithReplicas], extends the guarantee to flushes and failovers. The manual
+//     calls such a Locker strict.
 //   - During a lease, the server's clock gains no more than drift on the
 //     client's clock. A forward jump of the server's clock breaks this
 //     assumption.
@@ -64,6 +64,18 @@
 // context and writing. Where that matters, have the protected resource check a
 // [Fence]. The [guarantees page] describes each kind of failure, and how soon
 // calls return after their context ends.
+//
+// # Restarts
+//
+// Run Redis with the [append-only file], which keeps locks, claims, done marks and
+// fence counters through a restart. After a restart without it, a Locker grants no
+// lock until the old leases have ended. This pause lasts for the TTL, and for at most
+// about 30 s. Waiters wait, and other calls get [ErrGracePeriod].
+//
+// A Locker that is created after an empty restart cannot tell it from a first start,
+// so it does not pause, and can admit a second holder. So can a claim that outlasts
+// the pause, and callers of one name with different TTLs. The [guarantees page] lists
+// all such cases. For a Locker of any age, use [WithGracePeriod].
 //
 // # Unknown outcomes
 //
@@ -106,6 +118,7 @@
 //
 // [usage guide]: https://github.com/lock/lock/blob/main/docs/usage.md
 // [production guide]: https://github.com/lock/lock/blob/main/docs/production.md
+// [append-only file]: https://github.com/lock/lock/blob/main/docs/production.md#the-append-only-file
 // [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 // [guarantees page]: https://github.com/lock/lock/blob/main/docs/guarantees.md
 // [Redis keys]: https://github.com/lock/lock/blob/main/docs/protocol.md#keys-and-channels

@@ -14,8 +14,10 @@ import (
 // failover. From the first call after such an event, even hours later, no lock is granted
 // for the period d. A prefix's first use also starts a period. During a period, Acquire
 // and Do wait. Resume fails with [ErrGracePeriod], and so do the Try calls, unless their
-// [WithRetryWindow] outlasts it. d is between 10 ms and ten years. The default, zero,
-// disables the option.
+// [WithRetryWindow] outlasts it. d is between 10 ms and ten years, or zero.
+//
+// The option replaces the default pause after a restart: see the package's Restarts
+// section. WithGracePeriod(0) turns both off, so any loss of data can admit a second holder.
 //
 // Set d to your longest TTL, [Lock.Extend] or claim. A longer TTL is reduced to d, and a
 // longer Extend or claim fails.
@@ -53,8 +55,8 @@ func WithGracePeriod(d time.Duration) Option {
 // Do then keep trying. Resume fails with [ErrNotReplicated], and so do the Try
 // calls once any [WithRetryWindow] has passed.
 //
-// Replicas copy a flush or an empty restart of the primary, so only
-// [WithGracePeriod] covers those events. The [manual] explains how to roll the
+// Replicas copy a flush or an empty restart of the primary, so add
+// [WithGracePeriod] to cover those events. The [manual] explains how to roll the
 // option out, and what it does not cover.
 //
 // Acquiring fails with [errors.ErrUnsupported] on Redlock, and if the server

@@ -75,8 +75,8 @@ const (
 	// keep failing while commands work. Waiting is then slower or less fair. Err is
 	// the cause.
 	FellBack EventKind = "fell back"
-	// GracePeriod means that a grace period delays or refuses the acquisition:
-	// see WithGracePeriod. Of the goroutines that wait for one name, only the
+	// GracePeriod means that the pause after a restart, or WithGracePeriod, delays
+	// or refuses the acquisition. Of the goroutines that wait for one name, only the
 	// first emits it.
 	GracePeriod EventKind = "grace period"
 	// Restored means that Redis had lost the key, and a renewal has written it

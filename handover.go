@@ -79,7 +79,8 @@ func (lk *Lock) Handover(ctx context.Context) (ticket string, err error) {
 //
 // During a grace period, Resume fails with [ErrGracePeriod], because Redis may
 // have forgotten that the ticket was used. A ticket from before the period
-// expires by the end of the period.
+// expires by the end of the period. The default pause after a restart does not
+// refuse a ticket.
 func (l *Locker) Resume(ctx context.Context, ticket string) (*Lock, error) {
 	token, name, ok := strings.Cut(strings.Clone(ticket), ":")
 	if !ok || token == "" {

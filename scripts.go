@@ -25,8 +25,9 @@ func NewStore(rdb redis.UniversalClient) Store {
 // and replies. They share the functions in lua/lib, and reach the lock key
 // through those in lua/storage/lock.lua.
 //
-// A free lock is normally acquired with SET NX PX, and needs two scripts:
+// A free lock needs three scripts:
 //
+//	set_nx.lua     acquires: SET NX PX, unless the server has just restarted
 //	renew.lua      renews: if the key has the token, PEXPIRE it
 //	pass.lua       releases: if the key has the token, DEL it or grant it to the next waiter
 //

@@ -15,8 +15,8 @@ import (
 // watchdog renews the leases of a Locker and of those derived from it, and expires
 // them at their deadlines. Between renewals it has two timers and no goroutine.
 //
-//  1. About every third of the TTL, the Renewals timer calls renewAll with the
-//     leases that are due or nearly due.
+//  1. About every third of the TTL, or sooner (see lease.Lease.pacingTTL), the
+//     Renewals timer calls renewAll with the leases that are due or nearly due.
 //  2. renew sends each batch through redisstore.Store.Renew, which runs
 //     lua/renew.lua in pipelines: if the key still has the token, PEXPIRE resets
 //     its TTL. Batches do not wait for each other.

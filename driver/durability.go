@@ -60,8 +60,8 @@ var (
 	ErrNotReplicated = errwrap.Sentinel("not acknowledged by enough replicas")
 )
 
-// A GracePeriodError is the error that Acquire returns during a grace period.
-// It matches [ErrGracePeriod].
+// A GracePeriodError is the error that Acquire returns during a grace period, and
+// that it wraps during the pause after a restart. It matches [ErrGracePeriod].
 type GracePeriodError struct {
 	// Remaining is how much of the grace period was left when the server last
 	// replied.

@@ -42,8 +42,8 @@ import (
 // returns nil, Run gives up leadership and returns nil. If lead fails or
 // leadership is lost, Run rejoins the election after a backoff of up to 250 ms.
 // Run returns an error only if lead is nil, ctx ends or [lock.Locker.Acquire]
-// fails permanently. It keeps waiting during a grace period (see
-// [lock.WithGracePeriod]) and while too few replicas reply (see
+// fails permanently. It keeps waiting during the pause after a restart or a grace
+// period (see [lock.WithGracePeriod]), and while too few replicas reply (see
 // [lock.WithReplicas]).
 //
 // The context passed to lead is cancelled when ctx ends or leadership is lost,

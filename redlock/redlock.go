@@ -10,8 +10,8 @@
 // "Distributed Locks with Redis" on redis.io. The [glossary] defines the other
 // terms that this package uses.
 //
-// Handover, WithGracePeriod, WithMajority, WithReplicas and claims with a token
-// of your own are not supported.
+// Handover, WithMajority, WithReplicas, a WithGracePeriod other than zero, and
+// claims with a token of your own are not supported.
 //
 // # Guarantees and limits
 //
@@ -22,9 +22,10 @@
 //
 // Like a single server, Redlock does not protect against a process that pauses
 // between its last check and its write, or against a node's clock jumping. It
-// also assumes that a node does not forget a grant: if a node loses its data
-// and returns within a TTL, that node can grant the same lock to a second
-// client. So enable persistence, or delay restarts by the longest lease in use,
+// also assumes that a node which has forgotten a grant does not vote again until
+// that lease has ended. A restarted node pauses for that, within the limits in the
+// Restarts section of package lock, while the other nodes go on granting locks. To
+// cover those limits too, enable persistence, or delay restarts by the longest lease,
 // which for a scheduled job can be twice its [lock.WithRetryWindow].
 // Nodes must not be replicas of each other or members of one cluster.
 //
@@ -88,7 +89,8 @@
 // lock.ErrUnknown:
 //
 //   - [lock.ErrHeld]: another token has a quorum, or keeps blocking the vote.
-//   - [ErrNoQuorum]: too few nodes replied.
+//   - [ErrNoQuorum]: too few nodes replied. If the others have just restarted, the
+//     error also matches [lock.ErrGracePeriod].
 //   - [ErrSplit]: the votes stayed split for about a second, so the lock may be
 //     free. With [lock.WithRetryWindow], a Try call goes on voting.
 //   - [lock.ErrUnknown]: the outcome is unknown. Either the context ended

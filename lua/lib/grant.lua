@@ -23,6 +23,7 @@
 --   - A quarter of the grant or less remains.
 --   - So much time has passed between two checks that a whole grant could have
 --     begun and expired.
+--   - The server may have restarted: see restart.lua.
 
 --@include counter.lua
 --@include publish.lua
