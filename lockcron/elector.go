@@ -21,8 +21,8 @@ const (
 	startupTimeout = 5 * time.Second
 )
 
-// A standby cannot tell a leader from the pause after a restart, a grace period or
-// an outage, because leader.Run waits through all of them.
+// A standby cannot tell a leader from a grace period or an outage, because
+// leader.Run waits through all of them.
 var errNotLeader = errors.New("another process leads, or no leader can be elected yet")
 
 // electionKey is the context key that marks the named lock as a leader election,
@@ -39,6 +39,9 @@ type Elector struct {
 
 	held   atomic.Pointer[lock.Lock] // nil unless this process leads
 	failed atomic.Pointer[error]     // the latest failure, if any
+
+	last     atomic.Pointer[lock.Lock] // the latest lock with which this process led
+	expected atomic.Pointer[time.Time] // until when it expects to lead again: see awaitElection
 }
 
 // Campaign returns an Elector for gocron.WithDistributedElector. The process
@@ -74,10 +77,7 @@ func Campaign(ctx context.Context, l *lock.Locker, name string) *Elector {
 			if driver.IsPermanent(err) {
 				e.endStartup()
 			}
-			select {
-			case <-time.After(retryDelay):
-			case <-ctx.Done():
-			}
+			sleep(ctx, retryDelay)
 		}
 	}()
 	return e
@@ -99,7 +99,7 @@ func (e *Elector) campaign(ctx context.Context, l *lock.Locker, name string) (er
 	}
 	e.failed.Store(nil)
 	e.endStartup()
-	return leader.Run(ctx, l, name, e.lead)
+	return leader.Run(onPause(ctx, func(left time.Duration) { e.awaitElection(ctx, left) }), l, name, e.lead)
 }
 
 func (e *Elector) lead(ctx context.Context) error {
@@ -107,6 +107,8 @@ func (e *Elector) lead(ctx context.Context) error {
 	e.failed.Store(nil)
 	e.held.Store(lk)
 	defer e.held.Store(nil)
+	e.last.Store(lk)
+	e.expected.Store(nil)
 	e.endStartup()
 	<-ctx.Done()
 	return context.Cause(ctx)
@@ -118,7 +120,8 @@ func (e *Elector) lead(ctx context.Context) error {
 // During the first five seconds after [Campaign], IsLeader waits until the
 // first election has a result or ctx ends, so that a job that is due at startup
 // is not skipped. If a grace period or the pause after a restart delays the
-// election for longer than that, the job is still skipped.
+// election for longer than that, the job is still skipped. In the process that was
+// leading when Redis restarted, IsLeader waits for the whole pause.
 func (e *Elector) IsLeader(ctx context.Context) error {
 	if e.startup != nil {
 		select {
@@ -126,6 +129,7 @@ func (e *Elector) IsLeader(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 	}
+	e.awaitReelection(ctx)
 	if lk := e.held.Load(); lk != nil && lk.Valid() && lk.Context().Err() == nil {
 		return nil
 	}

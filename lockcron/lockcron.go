@@ -14,11 +14,9 @@
 //
 // # Missed runs
 //
-// [Locker] waits for [the pause after a restart] to end, and the runs of a job that are
-// due meanwhile become one. The lock of that late run logs to slog.Default(). Its minimum
-// hold can block the next run if the interval is under twice the pause, or under the hold
-// plus a retry window that ended in the pause. With [Campaign], no process leads during
-// the pause, so the runs that are due then are missed. The append-only file avoids the pause.
+// A run that is due in [the pause after a restart] starts when the pause ends. With
+// [Locker], several such runs of a job become one. With [Campaign], the previous leader
+// runs them, so they are missed if it has exited, or Redis was down for over a minute.
 //
 // Otherwise gocron skips a run that it cannot lock, and does not retry it. With
 // [Locker], set [lock.WithRetryWindow] to retry during an outage or a grace period,
@@ -45,6 +43,7 @@ import (
 	"errors"
 	"log/slog"
 	"strings"
+	"time"
 
 	"github.com/go-co-op/gocron/v2"
 
@@ -71,7 +70,9 @@ import (
 //     that function yourself, as in [runs by hand].
 //
 // [runs by hand]: https://github.com/lock/lock/blob/main/docs/usage.md#runs-by-hand
-func Locker(l *lock.Locker) gocron.Locker { return locker{l, new(jobNames)} }
+func Locker(l *lock.Locker) gocron.Locker {
+	return locker{l.With(lock.WithMaxWait(0)), new(jobNames)} // or it would end the wait for a pause
+}
 
 // locker relies on the minimum hold, because each process starts a job by its own clock. The
 // hold must cover more than the difference between the clocks, because a scheduler can also
@@ -85,10 +86,7 @@ type locker struct {
 // Lock returns an error if another process runs the job or locking fails.
 func (l locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 	l.names.warnIfShared(ctx, strings.Clone(job))
-	lk, err := l.TryAcquire(ctx, job)
-	for left := pauseLeft(err); left > 0 && ctx.Err() == nil; left = pauseLeft(err) {
-		lk, err = outlasting(l.Locker, left).TryAcquire(ctx, job)
-	}
+	lk, err := l.TryAcquire(onPause(ctx, func(left time.Duration) { sleep(ctx, left) }), job)
 	if err != nil {
 		logSkip(ctx, err)
 		return nil, err

@@ -2,45 +2,53 @@ package lockcron
 
 import (
 	"context"
-	"errors"
-	"log/slog"
-	"strings"
 	"time"
-
-	"github.com/lock/lock"
 )
 
-// pauseMargin is how long a run still retries once the pause should have ended. It is
-// short, because a retry after another process's minimum hold would repeat the run.
-const pauseMargin = time.Second
+// pauseKey is the context key for a function that waits out the pause after a restart. A
+// call that meets the pause calls it, and then tries again, even if it is a Try call. The
+// wait counts towards the minimum hold. The type is unnamed, as electionKey is.
+type pauseKey = struct{ LockPause struct{} }
 
-// pauseLeft returns what remains of the pause after a restart if that caused err, and
-// otherwise zero. On Redlock, the first test alone would also match the pause of one node.
-func pauseLeft(err error) time.Duration {
-	var restart interface{ Restarted() }
-	var pause *lock.GracePeriodError
-	if errors.As(err, &restart) && errors.As(err, &pause) {
-		return pause.Remaining
-	}
-	return 0
+func onPause(ctx context.Context, wait func(left time.Duration)) context.Context {
+	return context.WithValue(ctx, pauseKey{}, wait)
 }
 
-// outlasting returns a variant of l whose Try calls retry until a pause has ended. Unlike
-// a sleep, a retry window counts towards the minimum hold, which could otherwise block
-// the next run. All processes then try at the moment when the pause ends.
-func outlasting(l *lock.Locker, pause time.Duration) *lock.Locker {
-	logger := slog.New(withoutWindowAdvice{slog.Default().Handler()})
-	return l.With(lock.WithRetryWindow(pause+pauseMargin), lock.WithLogger(logger))
+// sleep reports whether it has slept for all of d.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
-// withoutWindowAdvice drops the warning that the retry window is longer than the minimum
-// hold. The user has not set that window, and the pause takes up nearly all of it.
-type withoutWindowAdvice struct{ slog.Handler }
+// Only the process that was leading when Redis went down knows which runs have happened.
+// So it delays the runs that are due in the pause, and the others let it win the election.
+const (
+	headStart = time.Second
 
-// Handle implements slog.Handler.
-func (h withoutWindowAdvice) Handle(ctx context.Context, r slog.Record) error {
-	if strings.Contains(r.Message, "WithRetryWindow") {
-		return nil
+	// lastLeaderFor is how long after its lease a process assumes that no other has led.
+	lastLeaderFor = time.Minute
+)
+
+// awaitElection waits until this process may compete again after a pause.
+func (e *Elector) awaitElection(ctx context.Context, left time.Duration) {
+	if last := e.last.Load(); last != nil && time.Since(last.Deadline()) < lastLeaderFor {
+		e.expected.Store(new(time.Now().Add(left + headStart)))
+	} else {
+		left += headStart
 	}
-	return h.Handler.Handle(ctx, r)
+	sleep(ctx, left)
+}
+
+// awaitReelection waits while this process expects to lead again after a pause.
+func (e *Elector) awaitReelection(ctx context.Context) {
+	for {
+		until := e.expected.Load()
+		if until == nil || !time.Now().Before(*until) || !sleep(ctx, 10*time.Millisecond) {
+			return
+		}
+	}
 }

@@ -3,9 +3,7 @@ package lockcron_test
 import (
 	"context"
 	"fmt"
-	"log"
 	"log/slog"
-	"os"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -59,11 +57,19 @@ func (c *crashable) crash(from, until int) {
 }
 
 // schedule runs a short job in three processes until the given time, and returns when it ran.
-func (c *crashable) schedule(cron string, until int, opts []lock.Option, meanwhile func()) (runs []int) {
+func (c *crashable) schedule(cron string, until int, opts []lock.Option, meanwhile func()) []int {
+	return c.scheduleWith(cron, until, func() gocron.SchedulerOption {
+		return gocron.WithDistributedLocker(lockcron.Locker(c.locker(opts...)))
+	}, meanwhile)
+}
+
+func (c *crashable) scheduleWith(
+	cron string, until int, option func() gocron.SchedulerOption, meanwhile func(),
+) (runs []int) {
 	var mu sync.Mutex
 	var schedulers []gocron.Scheduler
 	for range 3 {
-		s, err := gocron.NewScheduler(gocron.WithDistributedLocker(lockcron.Locker(c.locker(opts...))))
+		s, err := gocron.NewScheduler(option())
 		require.NoError(c.t, err)
 		_, err = s.NewJob(gocron.CronJob(cron, true), gocron.NewTask(func() {
 			mu.Lock()
@@ -98,8 +104,9 @@ func TestLockerWaitsForPause(t *testing.T) {
 		"longer window":    {[]lock.Option{lock.WithRetryWindow(25 * time.Second)}, [][2]int{{58, 65}}, 76},
 		"outage in window": {[]lock.Option{lock.WithRetryWindow(4 * time.Second)}, [][2]int{{58, 62}}, 73},
 		"short hold":       {[]lock.Option{lock.WithMinHold(time.Second)}, [][2]int{{58, 59}}, 70},
-		"second restart": {
-			[]lock.Option{lock.WithMinHold(45 * time.Second)}, [][2]int{{58, 59}, {64, 66}}, 77,
+		"second restart":   {nil, [][2]int{{58, 59}, {64, 66}}, 77},
+		"hold near the interval": {
+			[]lock.Option{lock.WithTTL(time.Minute), lock.WithRetryWindow(20 * time.Second)}, [][2]int{{58, 75}}, 106,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -127,30 +134,6 @@ func TestLockerMergesRunsInPause(t *testing.T) {
 	})
 }
 
-// The advice would be about the window that lockcron sets itself.
-func TestLateRunLogsItsLossButNoAdvice(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		server, logged := newCrashable(t), make(lines, 10)
-		log.SetOutput(logged)
-		defer log.SetOutput(os.Stderr)
-		locker := lockcron.Locker(lock.New(server.proxy.Client(t), lock.WithMinHold(time.Second)))
-		server.crash(5, 5)
-		lk, err := locker.Lock(t.Context(), "job")
-		require.NoError(t, err)
-		require.Contains(t, <-logged, "Redis has restarted")
-		server.mini.FlushAll()
-		require.Contains(t, <-logged, "lock: lost")
-		require.ErrorIs(t, lk.Unlock(t.Context()), lock.ErrLost)
-	})
-}
-
-type lines chan string
-
-func (l lines) Write(line []byte) (int, error) {
-	l <- string(line)
-	return len(line), nil
-}
-
 func TestShutdownEndsWaitForPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server, logged := newCrashable(t), captureLog(t)
@@ -175,20 +158,43 @@ func TestLockerWaitsForNothingButPause(t *testing.T) {
 	}
 }
 
-// This confirms the documentation of missed runs.
-func TestCampaignHasNoLeaderInPause(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		server := newCrashable(t)
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		first := lockcron.Campaign(ctx, server.locker(), "cron")
-		require.NoError(t, first.IsLeader(ctx))
-		second := lockcron.Campaign(ctx, server.locker(), "cron")
-		server.crash(5, 5)
-		server.sleepUntil(15)
-		require.Error(t, first.IsLeader(ctx))
-		require.Error(t, second.IsLeader(ctx))
-		server.sleepUntil(17)
-		require.NotEqual(t, first.IsLeader(ctx) == nil, second.IsLeader(ctx) == nil, "exactly one leads")
-	})
+func TestLateRunKeepsSecondOfItsHold(t *testing.T) {
+	for hold, want := range map[time.Duration]time.Duration{
+		13 * time.Second: 2 * time.Second, 11 * time.Second: time.Second, time.Second: time.Second / 2,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			server := newCrashable(t)
+			locker := lockcron.Locker(server.locker(lock.WithMinHold(hold)))
+			server.crash(5, 5)
+			lk, err := locker.Lock(t.Context(), "job")
+			require.NoError(t, err)
+			require.NoError(t, lk.Unlock(t.Context()))
+			require.Equal(t, want+time.Millisecond, server.mini.TTL("lock:job"))
+		})
+	}
+}
+
+func TestCampaignRunsEachTickOnceThroughPause(t *testing.T) {
+	for name, c := range map[string]struct {
+		crash [2]int
+		want  []int
+	}{
+		"before the leader notices": {[2]int{120, 120}, []int{60, 120, 180}},
+		"in the pause":              {[2]int{113, 114}, []int{60, 125, 180}},
+		"after the lease":           {[2]int{65, 115}, []int{60, 126, 180}},
+		"another may have led":      {[2]int{45, 115}, []int{180}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				server := newCrashable(t)
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				captureLog(t)
+				runs := server.scheduleWith("0 * * * * *", 190, func() gocron.SchedulerOption {
+					return gocron.WithDistributedElector(lockcron.Campaign(ctx, server.locker(), "cron"))
+				}, func() { server.crash(c.crash[0], c.crash[1]) })
+				require.Equal(t, c.want, runs)
+			})
+		})
+	}
 }

@@ -38,8 +38,8 @@ func WithWindowStart(ctx context.Context, start time.Time) context.Context {
 // window, which may be zero. MaxWait then counts from the end of the window. An attempt
 // that is under way when the window ends is completed.
 func (req *Request) SetNoWait(ctx context.Context, window time.Duration) {
-	req.NoWait = true
-	if window == 0 {
+	req.NoWait, req.awaitsPause = true, pauseHookOf(ctx) != nil
+	if window == 0 && !req.awaitsPause {
 		return
 	}
 	req.window, req.windowStart = window, time.Now()
@@ -73,12 +73,17 @@ func (req *Request) WithinWindow(delay time.Duration) time.Duration {
 
 // holdOptions returns the options for a grant. The time since the window began counts
 // towards the minimum hold, or else a late run could block the next one. Half of it
-// always remains, for the other callers that are still retrying.
+// remains, for the other callers that are still retrying, unless they wait for a pause.
 func (req *Request) holdOptions() lease.HoldOptions {
 	hold := req.Hold
-	if req.window > 0 {
-		hold.Min -= min(time.Since(req.windowStart), hold.Min/2)
+	if req.window == 0 && !req.awaitsPause {
+		return hold
 	}
+	elapsed, least := time.Since(req.windowStart), hold.Min/2
+	if req.awaitsPause && elapsed > req.window {
+		least = min(least, minHoldAfterPause)
+	}
+	hold.Min = max(hold.Min-elapsed, least)
 	return hold
 }
 

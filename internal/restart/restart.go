@@ -7,6 +7,7 @@
 package restart
 
 import (
+	"errors"
 	"log/slog"
 	"time"
 )
@@ -22,16 +23,8 @@ const (
 )
 
 // ErrRestarted accompanies the driver.GracePeriodError of a pause.
-var ErrRestarted error = restartedError{}
-
-type restartedError struct{}
-
-func (restartedError) Error() string {
-	return "Redis has restarted without the append-only file; set appendonly yes to avoid this pause"
-}
-
-// Restarted lets lockcron, which is another module, tell a pause from a grace period.
-func (restartedError) Restarted() {}
+var ErrRestarted = errors.New(
+	"Redis has restarted without the append-only file; set appendonly yes to avoid this pause")
 
 // Check holds a Locker's settings for the check.
 type Check struct {
