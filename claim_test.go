@@ -338,7 +338,7 @@ func TestClaimRollbackEndsLongBeforeTTL(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		testenv.Must(w.Direct(t).Claim(t.Context(), "n", "theirs", time.Hour))
-		w.Proxy.On(redistest.Cmd("SET"), redistest.DropReply()).Times(1)
+		w.Proxy.On(testenv.SetNX, redistest.DropReply()).Times(1)
 		_, err := l.TryClaim(t.Context(), "n", "", time.Hour)
 		require.ErrorIs(t, err, lock.ErrHeld)
 		require.NoError(t, l.Wait(t.Context()))

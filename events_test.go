@@ -112,7 +112,7 @@ func TestObserverReceivesLifecycleEvents(t *testing.T) {
 func TestObserverReceivesCleanupAndFallback(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l, drain := watched(w.Locker(t))
-		lost := w.Proxy.On(redistest.Cmd("SET"), redistest.SwallowReply())
+		lost := w.Proxy.On(testenv.SetNX, redistest.SwallowReply())
 		_, err := l.TryAcquire(testenv.CancelAfter(t, time.Second, nil), "n")
 		require.ErrorIs(t, err, lock.ErrUnknown)
 		lost.Off()

@@ -28,13 +28,14 @@ import (
 
 func TestAcquireSetsUUIDWithNXAndPX(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := w.Locker(t, lock.WithTTL(5*time.Second))
+		l, sets := w.Locker(t, lock.WithTTL(5*time.Second)), w.Executed("SET")
 		lk := testenv.Acquire(t, l, "n")
 
 		token := testenv.Must(w.Mini.Get("lock:n"))
 		require.NoError(t, uuid.Validate(token))
-		commands := w.Proxy.Commands()
-		require.Equal(t, []string{"set", "lock:n", token, "px", "5000", "nx"}, commands[len(commands)-1].Args)
+		require.Equal(t, [][]string{{"SET", "lock:n", token, "PX", "5000", "NX"}}, sets())
+		require.Equal(t, 1, w.Proxy.Count(testenv.Runs("set_nx")), "in a script that also checks for a restart")
+		require.Equal(t, 1, w.Commands())
 
 		_, err := w.Direct(t).TryAcquire(t.Context(), "n")
 		require.ErrorIs(t, err, lock.ErrHeld, "NX keeps other processes out")
@@ -42,6 +43,14 @@ func TestAcquireSetsUUIDWithNXAndPX(t *testing.T) {
 
 		lk = testenv.Acquire(t, l, "n")
 		require.NotEqual(t, token, testenv.Must(w.Mini.Get("lock:n")), "each acquisition has its own token")
+		testenv.Release(t, lk)
+
+		// Without that check, the client sends the command itself.
+		lk = testenv.Acquire(t, l.With(lock.WithGracePeriod(0)), "n")
+		token = testenv.Must(w.Mini.Get("lock:n"))
+		require.NoError(t, uuid.Validate(token))
+		commands := w.Proxy.Commands()
+		require.Equal(t, []string{"set", "lock:n", token, "px", "5000", "nx"}, commands[len(commands)-1].Args)
 		testenv.Release(t, lk)
 	})
 }
@@ -221,18 +230,22 @@ func TestAcquireReleaseAllocations(t *testing.T) {
 			failed = err
 		}
 	})
-	l := lock.New(rdb)
-	ours := testing.AllocsPerRun(500, func() {
-		lk, err := l.Acquire(ctx, "allocs")
-		if err == nil {
-			err = lk.Release(ctx)
-		}
-		if err != nil {
-			failed = err
-		}
-	})
-	require.NoError(t, failed)
-	require.LessOrEqual(t, ours, raw-1, "fewer allocations than the plain commands")
+	for name, opts := range map[string][]lock.Option{"default": nil, "no restart check": {lock.WithGracePeriod(0)}} {
+		t.Run(name, func(t *testing.T) {
+			l := lock.New(rdb, opts...)
+			ours := testing.AllocsPerRun(500, func() {
+				lk, err := l.Acquire(ctx, "allocs")
+				if err == nil {
+					err = lk.Release(ctx)
+				}
+				if err != nil {
+					failed = err
+				}
+			})
+			require.NoError(t, failed)
+			require.LessOrEqual(t, ours, raw-1, "fewer allocations than the plain commands")
+		})
+	}
 }
 
 func TestHoldUsesNoGoroutine(t *testing.T) {

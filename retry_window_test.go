@@ -50,7 +50,7 @@ func TestRetryWindowAddsNoCommandToRefusal(t *testing.T) {
 func TestRetryWindowDoesNotRetryLookupOfHolder(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		defer testenv.Release(t, testenv.Acquire(t, w.Direct(t), "job"))
-		w.Proxy.On(redistest.Cmd("EVAL", "EVALSHA"), loadingReply)
+		w.Proxy.On(testenv.OtherScripts, loadingReply)
 		_, err := w.Locker(t, lock.WithOwner("me"), lock.WithRetryWindow(retryWindow)).TryAcquire(t.Context(), "job")
 		require.ErrorIs(t, err, lock.ErrHeld)
 		require.Less(t, w.Elapsed(), time.Second)
@@ -150,8 +150,9 @@ func TestRetryWindowDeletesOwnKeyAfterFailover(t *testing.T) {
 		l := w.Locker(t, lock.WithReplicas(1), lock.WithTTL(time.Hour), lock.WithRetryWindow(retryWindow))
 		time.AfterFunc(time.Second, func() {
 			commands := w.Proxy.Commands()
-			first := commands[slices.IndexFunc(commands, func(c redistest.Command) bool { return c.Args[0] == "set" })]
-			assert.NoError(t, w.Mini.Set("lock:job", first.Args[2]))
+			i := slices.IndexFunc(commands, func(c redistest.Command) bool { return testenv.SetNX(c.Args) })
+			token := commands[i].Args[slices.Index(commands[i].Args, "lock:job")+1]
+			assert.NoError(t, w.Mini.Set("lock:job", token))
 			replication.Replicas.Store(1)
 		})
 		lk, err := l.TryAcquire(t.Context(), "job")
@@ -395,8 +396,8 @@ func TestScheduledJobEndsAtMaxHold(t *testing.T) {
 // loseGrant makes Redis write the job's key for a call that gets no reply, and then
 // fail for longer than the TTL. The call gives up after a second.
 func loseGrant(t *testing.T, w *testenv.World, l *lock.Locker) {
-	w.Proxy.On(redistest.Cmd("SET"), redistest.SwallowReply()).Times(1)
-	time.AfterFunc(25*time.Second, w.Proxy.On(redistest.Cmd("EVAL", "EVALSHA"), loadingReply).Off)
+	w.Proxy.On(testenv.SetNX, redistest.SwallowReply()).Times(1)
+	time.AfterFunc(25*time.Second, w.Proxy.On(testenv.OtherScripts, loadingReply).Off)
 	_, err := scheduled(l).TryAcquire(testenv.CancelAfter(t, time.Second, nil), "job")
 	assert.ErrorIs(t, err, lock.ErrUnknown)
 }

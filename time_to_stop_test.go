@@ -593,7 +593,7 @@ func TestTimeToStopLeavesUsableLeaseAfterSlowReply(t *testing.T) {
 	const ms, ttl = time.Millisecond, time.Second
 	for delay, left := range map[time.Duration]time.Duration{480 * ms: 258 * ms, 495 * ms: 738 * ms} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-			w.Proxy.On(redistest.Cmd("SET"), redistest.DelayReply(delay))
+			w.Proxy.On(testenv.SetNX, redistest.DelayReply(delay))
 			w.Proxy.On(testenv.Renewals, redistest.ReplyError("LOADING"))
 			held := testenv.Acquire(t, w.Locker(t, lock.WithTTL(ttl), lock.WithTimeToStop(ttl/4)), "n")
 			defer testenv.Release(t, held)

@@ -60,7 +60,7 @@ func TestRenewThreeTimesPerTTL(t *testing.T) {
 		var last time.Time
 		n := 0
 		for _, c := range w.Proxy.Commands() {
-			if !redistest.Cmd("EVALSHA", "EVAL")(c.Args) {
+			if !testenv.OtherScripts(c.Args) {
 				continue
 			}
 			if gap := c.At.Sub(last); n > 1 { // the first was sent twice, as the server did not know the script
@@ -73,7 +73,7 @@ func TestRenewThreeTimesPerTTL(t *testing.T) {
 		require.InDelta(t, hours*3600/testenv.TTL.Seconds()*3*1.05, n, 50*hours)
 		testenv.Release(t, lk)
 		time.Sleep(time.Hour)
-		require.Equal(t, n+2, w.Proxy.Count(redistest.Cmd("EVALSHA", "EVAL")), "after the release nothing renews")
+		require.Equal(t, n+2, w.Proxy.Count(testenv.OtherScripts), "after the release nothing renews")
 	})
 }
 
@@ -88,7 +88,7 @@ func TestRenewBatchesWithJitter(t *testing.T) {
 		synctest.Wait()
 		instants := map[time.Time]int{}
 		for _, c := range w.Proxy.Commands() {
-			if redistest.Cmd("EVALSHA")(c.Args) {
+			if testenv.Renewals(c.Args) {
 				instants[c.At]++
 			}
 		}

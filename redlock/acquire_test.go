@@ -13,7 +13,6 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/driver"
-	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/redlock"
 )
@@ -95,7 +94,7 @@ func TestAcquireResolvesSplitVotes(t *testing.T) {
 			wg.Wait()
 			tries := 0
 			for _, p := range w.proxies {
-				tries += p.Count(redistest.Cmd("SET"))
+				tries += p.Count(testenv.SetNX)
 			}
 			t.Logf("%d contenders: all served after %v, %.1f rounds each",
 				contenders, time.Since(w.start).Round(time.Millisecond), float64(tries)/5/float64(contenders))

@@ -47,12 +47,12 @@ func TestRollbackAfterSilentMajority(t *testing.T) {
 func TestRollbackDeletesLateGrant(t *testing.T) {
 	inVirtualTime(t, 3, func(t *testing.T, w *world) {
 		l := w.locker(t)
-		testenv.Release(t, testenv.Acquire(t, l, "warm")) // the first vote uses the script, not SET
+		testenv.Release(t, testenv.Acquire(t, l, "warm")) // the first vote uses another script
 		settle(t, l)
 		lk := testenv.Acquire(t, w.direct(t), "n")
 		synctest.Wait()
 		w.minis[2].Del("lock:n")
-		w.proxies[2].On(redistest.Cmd("SET"), redistest.DelayRequest(4*time.Second)).Times(1)
+		w.proxies[2].On(testenv.SetNX, redistest.DelayRequest(4*time.Second)).Times(1)
 		_, err := l.TryAcquire(t.Context(), "n")
 		require.ErrorIs(t, err, lock.ErrHeld)
 		testenv.Release(t, lk)
@@ -309,8 +309,8 @@ func TestPendingRollbackIsNotErrHeld(t *testing.T) {
 				testenv.Release(t, testenv.Acquire(t, l, "warm"))
 				settle(t, l)
 				for _, p := range w.proxies[:2] {
-					p.On(redistest.Cmd("SET"), redistest.DropReply()).Times(1)
-					p.On(redistest.Cmd("EVAL", "EVALSHA"), redistest.DelayRequest(slow)).Times(1)
+					p.On(testenv.SetNX, redistest.DropReply()).Times(1)
+					p.On(testenv.OtherScripts, redistest.DelayRequest(slow)).Times(1)
 				}
 				for range 20 {
 					lk, err := l.TryAcquire(t.Context(), "n")

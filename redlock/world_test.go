@@ -33,6 +33,7 @@ func inVirtualTime(t *testing.T, n int, f func(t *testing.T, w *world)) {
 		w := &world{start: time.Now()}
 		for range n {
 			m := redistest.Mini(t)
+			testenv.LoadSetNX(t, redistest.MiniClient(t, m))
 			w.minis = append(w.minis, m)
 			w.proxies = append(w.proxies, redistest.ProxyMini(t, m))
 		}

@@ -101,7 +101,7 @@ func TestRetryReusesConnectionsOnSlowNetwork(t *testing.T) {
 		require.NoError(t, l.Do(t.Context(), "n", func(context.Context) error { return nil }))
 		warm(t, w, 10)
 		w.Proxy.Latency(400 * time.Millisecond)
-		w.Proxy.On(redistest.Cmd("SET"), redistest.SwallowReply()).Times(1)
+		w.Proxy.On(testenv.SetNX, redistest.SwallowReply()).Times(1)
 		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 		defer cancel()
 		lk, err := l.Acquire(ctx, "n")
@@ -173,7 +173,7 @@ func TestLeaseSurvivesHalfOpenClusterAndWrapperConnections(t *testing.T) {
 						awaitExtend(t, lk) // renewals go on, but a stall cannot end the lease
 						held = append(held, lk)
 					}
-					require.Less(t, p.Count(redistest.Cmd("SET"))+p.Count(testenv.Runs("acquire")), dead, inSequence)
+					require.Less(t, p.Count(testenv.SetNX)+p.Count(testenv.Runs("acquire")), dead, inSequence)
 
 					idle()
 					var sent, answered []*redistest.Rule
@@ -389,7 +389,7 @@ func TestTryDoNotDelayedByLostReplyOfOtherLock(t *testing.T) {
 		for range 5 {
 			all(0, 100)
 		}
-		w.Proxy.On(redistest.All(redistest.Cmd("set"), redistest.Arg("lock:n50")), redistest.SwallowReply()).Times(1)
+		w.Proxy.On(redistest.All(testenv.SetNX, redistest.Arg("lock:n50")), redistest.SwallowReply()).Times(1)
 		var first sync.WaitGroup
 		first.Go(func() { all(0, 100) })
 		time.Sleep(10 * time.Millisecond)

@@ -351,13 +351,22 @@ func TestHookArgumentsMarshalAsSent(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		var seen []byte
 		l := w.Hooked(t, testenv.Hook(func(_ context.Context, cmd redis.Cmder, send func() error) error {
-			if cmd.Name() == "set" {
+			if testenv.IsSetNX(cmd.Args()) {
 				seen, _ = json.Marshal(cmd.Args())
 			}
 			return send()
 		}))
 		lk := testenv.Acquire(t, l, "n")
 		token, _ := w.Mini.Get("lock:n")
+		commands := w.Proxy.Commands()
+		sent := commands[len(commands)-1].Args
+		require.JSONEq(t,
+			fmt.Sprintf(`["evalsha",%q,1,"lock:n",%q,%d,%q]`, sent[1], token, testenv.TTL.Milliseconds(), sent[6]),
+			string(seen))
+		testenv.Release(t, lk)
+
+		lk = testenv.Acquire(t, l.With(lock.WithGracePeriod(0)), "n")
+		token, _ = w.Mini.Get("lock:n")
 		require.JSONEq(t, fmt.Sprintf(`["set","lock:n",%q,"px",%d,"nx"]`, token, testenv.TTL.Milliseconds()),
 			string(seen))
 		testenv.Release(t, lk)
@@ -367,7 +376,7 @@ func TestHookArgumentsMarshalAsSent(t *testing.T) {
 func TestHookContextExpiresOnWrappedClient(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		w.Client.AddHook(testenv.Hook(func(ctx context.Context, cmd redis.Cmder, send func() error) error {
-			if cmd.Name() == "set" {
+			if testenv.IsSetNX(cmd.Args()) {
 				<-ctx.Done()
 				return ctx.Err()
 			}
@@ -426,7 +435,7 @@ func TestHookContextFollowsContextContract(t *testing.T) {
 		var kept []context.Context
 		var mu sync.Mutex
 		w.Client.AddHook(testenv.Hook(func(ctx context.Context, cmd redis.Cmder, send func() error) error {
-			if cmd.Name() != "set" {
+			if !testenv.IsSetNX(cmd.Args()) {
 				return send()
 			}
 			require.Equal(t, "v", ctx.Value(key{}))
@@ -536,7 +545,7 @@ func (h *valueHook) ProcessHook(n redis.ProcessHook) redis.ProcessHook {
 }
 
 func (h *valueHook) count(ctx context.Context, c redis.Cmder) {
-	if c.Name() != "set" {
+	if !testenv.IsSetNX(c.Args()) {
 		return
 	}
 	if ctx.Value(valueKey{}) != nil {

@@ -130,7 +130,7 @@ func TestCleanupContinuesWhileLogHandlerBlocks(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		handler := stuck{until: make(chan struct{})}
 		l := w.Locker(t, lock.WithLogger(slog.New(handler)))
-		refuse := w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.ReplyError(testenv.OutOfMemory))
+		refuse := w.Proxy.On(testenv.OtherScripts, redistest.ReplyError(testenv.OutOfMemory))
 		for i := range 10 {
 			lk := testenv.Acquire(t, l, fmt.Sprint("n", i))
 			w.Mini.Del(fmt.Sprint("lock:n", i))
@@ -140,7 +140,7 @@ func TestCleanupContinuesWhileLogHandlerBlocks(t *testing.T) {
 		}
 		refuse.Off()
 		time.Sleep(3 * time.Second)
-		w.Proxy.On(redistest.Cmd("SET"), redistest.SwallowReply()).Times(1)
+		w.Proxy.On(testenv.SetNX, redistest.SwallowReply()).Times(1)
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		_, err := l.Acquire(ctx, "other")

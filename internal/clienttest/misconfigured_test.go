@@ -279,14 +279,14 @@ func TestServerThatIsNotThePrimaryGivesNoVerdict(t *testing.T) {
 
 // The nil reply to a SET cannot be told from a wrapped redis.Nil of another origin.
 func TestHookThatWrapsErrorsCostsOneRetry(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+	testenv.WithEachSetNX(t, func(t *testing.T, w *testenv.World, opts ...lock.Option) {
 		require.NoError(t, w.Mini.Set("lock:n", "another"))
 		l := w.Hooked(t, testenv.Hook(func(_ context.Context, _ redis.Cmder, send func() error) error {
 			if err := send(); err != nil {
 				return fmt.Errorf("redis call: %w", err)
 			}
 			return nil
-		}))
+		}), opts...)
 		require.ErrorIs(t, l.TryDo(t.Context(), "n", noWork), lock.ErrHeld)
 		testenv.Settle(t, l)
 		before := w.Commands()
@@ -297,8 +297,9 @@ func TestHookThatWrapsErrorsCostsOneRetry(t *testing.T) {
 }
 
 func TestHookThatReturnsNilWithoutSendingGivesNoVerdict(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := w.Hooked(t, testenv.Hook(func(context.Context, redis.Cmder, func() error) error { return redis.Nil }))
+	testenv.WithEachSetNX(t, func(t *testing.T, w *testenv.World, opts ...lock.Option) {
+		hook := testenv.Hook(func(context.Context, redis.Cmder, func() error) error { return redis.Nil })
+		l := w.Hooked(t, hook, opts...)
 		err := l.TryDo(t.Context(), "n", noWork)
 		require.ErrorIs(t, err, redis.Nil)
 		requireNoVerdict(t, err, "TryDo")

@@ -71,12 +71,12 @@ var faults = map[string]redistest.Action{
 
 func TestDoAllLeavesNoKeysAfterFault(t *testing.T) {
 	for name, fault := range faults {
-		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
-			t.Run(fmt.Sprint(name, len(opts)), func(t *testing.T) {
+		for i, opts := range [][]lock.Option{nil, {lock.WithFencing()}, {lock.WithGracePeriod(0)}} {
+			t.Run(fmt.Sprint(name, i), func(t *testing.T) {
 				testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 					l, other := w.Locker(t, opts...), w.Direct(t)
 					acquiring := redistest.Match(func(args []string) bool {
-						return slices.Contains(args, "nx") || testenv.Runs("acquire")(args)
+						return testenv.SetNX(args) || testenv.Runs("acquire")(args)
 					})
 					for _, at := range []struct {
 						match redistest.Match
@@ -183,7 +183,7 @@ func TestDoAllThroughShardingProxy(t *testing.T) {
 
 func TestDoAllLeavesNoKeysAfterHookPanic(t *testing.T) {
 	for _, script := range []string{"", "pass_each"} {
-		match := named("set")
+		match := testenv.IsSetNX
 		if script != "" {
 			match = func(args []any) bool { return testenv.IsScript(script, args) }
 		}
@@ -392,7 +392,7 @@ func TestLocksReleaseSubsetWithSharedContext(t *testing.T) {
 // or its context's error.
 func TestAcquireAllFailureDoesNotReachNextWaiter(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		fu := &fuse{after: true, match: named("set"), value: &mine{"hook"}}
+		fu := &fuse{after: true, match: testenv.IsSetNX, value: &mine{"hook"}}
 		l := w.Hooked(t, fu)
 		require.NoError(t, acquireAll(t, l, "a", "b").Release(t.Context()))
 		w.Proxy.Latency(time.Second / 2)

@@ -76,6 +76,11 @@ func named(names ...string) func([]any) bool {
 	return func(args []any) bool { return strings.Contains(strings.Join(names, " "), args[0].(string)) }
 }
 
+// exceptSetNX limits match to commands other than the first attempt of an acquire.
+func exceptSetNX(match func([]any) bool) func([]any) bool {
+	return func(args []any) bool { return match(args) && !testenv.IsSetNX(args) }
+}
+
 // withFuse runs f on both kinds of client, with a hook that panics before or
 // after a matching command is sent. Setting the hook's left field arms it.
 func withFuse(t *testing.T, match func([]any) bool, f func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse)) {
@@ -102,7 +107,7 @@ func requireClean(t *testing.T, w *testenv.World, l *lock.Locker) {
 }
 
 func TestHookPanicDuringRelease(t *testing.T) {
-	withFuse(t, named("evalsha", "eval"), func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
+	withFuse(t, exceptSetNX(named("evalsha", "eval")), func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
 		// other adds a local waiter whose different TTL rules out a handoff.
 		for _, other := range []bool{false, true} {
 			for what, end := range map[string]func(lk *lock.Lock){
@@ -142,7 +147,7 @@ func TestHookPanicDuringRelease(t *testing.T) {
 }
 
 func TestHookPanicDuringFirstAttempt(t *testing.T) {
-	withFuse(t, named("set"), func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
+	withFuse(t, testenv.IsSetNX, func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
 		for what, take := range map[string]func(){
 			"Acquire":    func() { _, _ = l.Acquire(context.Background(), "n") },
 			"TryAcquire": func() { _, _ = l.TryAcquire(t.Context(), "n") },
@@ -178,7 +183,7 @@ func TestHookPanicDuringFirstAttempt(t *testing.T) {
 }
 
 func TestHookPanicWhileWaiting(t *testing.T) {
-	withFuse(t, named("evalsha"), func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
+	withFuse(t, exceptSetNX(named("evalsha")), func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
 		for _, skip := range []int64{0, 1, 2} { // selects the attempt that panics
 			holder := testenv.Acquire(t, w.Direct(t), "n")
 			fu.skip.Store(skip)
@@ -298,7 +303,7 @@ func TestHookGoexitLeavesNoKeys(t *testing.T) {
 }
 
 func TestHookPanicReachesEachBatchedCaller(t *testing.T) {
-	withFuse(t, named("set"), func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
+	withFuse(t, testenv.IsSetNX, func(t *testing.T, w *testenv.World, l *lock.Locker, fu *fuse) {
 		w.Proxy.Latency(time.Millisecond)
 		fu.left.Store(1000)
 		var all sync.WaitGroup

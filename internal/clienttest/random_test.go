@@ -111,7 +111,7 @@ func (s *scenario) run() {
 
 // fail injects faults until over is closed.
 func (s *scenario) fail(r *rand.Rand, over <-chan struct{}) {
-	commands := []redistest.Match{redistest.Cmd("SET"), redistest.Cmd("SET", "EVAL", "EVALSHA")}
+	commands := []redistest.Match{testenv.SetNX, redistest.Cmd("SET", "EVAL", "EVALSHA")}
 	for _, script := range []string{"pass_each", "pass", "enter", "acquire", "renew"} {
 		commands = append(commands, testenv.Runs(script))
 	}

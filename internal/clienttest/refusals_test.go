@@ -41,9 +41,10 @@ func refuseCommands(
 	t.Helper()
 	require.NoError(t, w.Client.Ping(t.Context()).Err()) // starts the server
 	var allowed atomic.Bool
+	uptime := redistest.UptimeOf(w.Mini)
 	w.Mini.Server().SetPreHook(func(p *server.Peer, cmd string, args ...string) bool {
 		if allowed.Load() || !match(append([]string{cmd}, args...)) {
-			return false
+			return uptime.Hook(p, cmd, args...)
 		}
 		p.WriteError(reply)
 		return true

@@ -95,7 +95,8 @@ func TestReplicasStalledRetryFindsOwnToken(t *testing.T) {
 		}
 		return send()
 	}))
-	proxy.On(redistest.Cmd("SET"), redistest.ReplaceReply("ERR upstream request timeout")).Times(1)
+	testenv.LoadSetNX(t, admin)
+	proxy.On(testenv.SetNX, redistest.ReplaceReply("ERR upstream request timeout")).Times(1)
 	replica.Pause()
 	l := lock.New(rdb, withReplica, lock.WithTTL(time.Minute)) // the rollback is retried for a TTL
 	require.ErrorIs(t, l.TryDo(t.Context(), "n", succeed), lock.ErrNotReplicated)

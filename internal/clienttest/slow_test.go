@@ -29,7 +29,7 @@ func TestAcquireAfterLostReplyOnSlowNetwork(t *testing.T) {
 					}
 					warm(t, w, idle)
 					w.Proxy.Latency(rtt)
-					w.Proxy.On(redistest.Cmd("SET"), redistest.SwallowReply()).Times(1)
+					w.Proxy.On(testenv.SetNX, redistest.SwallowReply()).Times(1)
 					ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 					defer cancel()
 

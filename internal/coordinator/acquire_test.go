@@ -128,7 +128,7 @@ func silentNetwork(t *testing.T, inline, cancelled bool, late time.Duration, con
 func TestAcquireRollsBackWhenReplyFollowsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := testenv.NewWorld(t, false) // only this client awaits a reply past the deadline
-		w.Proxy.On(redistest.Cmd("SET"), redistest.DelayReply(110*time.Millisecond))
+		w.Proxy.On(testenv.SetNX, redistest.DelayReply(110*time.Millisecond))
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		l := lock.New(&struct{ *redis.Client }{w.Client})
@@ -144,11 +144,11 @@ func TestAcquireRollsBackWhenReplyFollowsDeadline(t *testing.T) {
 }
 
 func TestCleanupDeletesDelayedSet(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		w.Proxy.On(redistest.Cmd("SET"), redistest.DelayRequest(3*time.Second)).Times(1)
+	testenv.WithEachSetNX(t, func(t *testing.T, w *testenv.World, opts ...lock.Option) {
+		w.Proxy.On(testenv.SetNX, redistest.DelayRequest(3*time.Second)).Times(1)
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
-		l := w.Locker(t)
+		l := w.Locker(t, opts...)
 		_, err := l.TryAcquire(ctx, "n")
 		require.ErrorIs(t, err, lock.ErrUnknown)
 		time.Sleep(3*time.Second - w.Elapsed() + time.Millisecond)
@@ -163,7 +163,7 @@ func TestCleanupDeletesSetArrivingAfterRelease(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		// The first SET is delayed. A retry acquires the lock, which is
 		// released before that SET arrives.
-		w.Proxy.On(redistest.Cmd("SET"), redistest.DelayRequest(3*time.Second)).Times(1)
+		w.Proxy.On(testenv.SetNX, redistest.DelayRequest(3*time.Second)).Times(1)
 		l := w.Locker(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -199,7 +199,7 @@ func TestCleanupStopsAfterTTL(t *testing.T) {
 func TestTryAcquireRenewsNearlyExpiredGrant(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		const short = 1200 * time.Millisecond
-		w.Proxy.On(redistest.Cmd("SET"), redistest.DelayReply(950*time.Millisecond)).Times(1)
+		w.Proxy.On(testenv.SetNX, redistest.DelayReply(950*time.Millisecond)).Times(1)
 		lk, err := w.Locker(t, lock.WithTTL(short)).TryAcquire(context.Background(), "n")
 		require.NoError(t, err)
 		require.Greater(t, time.Until(lk.Deadline()), short/2, "the retry renews the key")
@@ -209,14 +209,14 @@ func TestTryAcquireRenewsNearlyExpiredGrant(t *testing.T) {
 }
 
 func TestTryAcquireDisablesClientRetries(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+	testenv.WithEachSetNX(t, func(t *testing.T, w *testenv.World, opts ...lock.Option) {
 		// A second SET would meet the first one's key, and its nil would read
 		// as "held by another".
 		lost := w.Proxy.On(redistest.Any(), redistest.DropReply()).Times(1)
-		lk, err := w.Locker(t).TryAcquire(t.Context(), "n")
+		lk, err := w.Locker(t, opts...).TryAcquire(t.Context(), "n")
 		require.NoError(t, err)
 		require.Equal(t, 1, lost.Hits())
-		require.Equal(t, 1, w.Proxy.Count(redistest.Cmd("SET")))
+		require.Equal(t, 1, w.Proxy.Count(testenv.SetNX))
 		w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.DropReply()).Times(1)
 		n := w.Proxy.Count(redistest.Cmd("EVALSHA", "EVAL"))
 		testenv.Release(t, lk)

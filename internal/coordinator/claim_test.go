@@ -54,7 +54,7 @@ func TestLongClaimOfFreeNameNeedsNoExtension(t *testing.T) {
 			l := w.Locker(t)
 			testenv.Must(l.Claim(t.Context(), "other", "mine", time.Hour)) // loads the script
 			if lostReplies > 0 {
-				w.Proxy.On(redistest.Cmd("SET"), redistest.DropReply())
+				w.Proxy.On(testenv.SetNX, redistest.DropReply())
 			}
 			before := w.Commands()
 			testenv.Must(l.Claim(t.Context(), "n", "", time.Hour))

@@ -87,8 +87,8 @@ func sentinelsOf(err error) (matched []error) {
 }
 
 func TestContextCauseNotMistakenForReply(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l, failing := w.Locker(t), w.Locker(t)
+	testenv.WithEachSetNX(t, func(t *testing.T, w *testenv.World, opts ...lock.Option) {
+		l, failing := w.Locker(t), w.Locker(t, opts...)
 		lk := testenv.Acquire(t, l, "held")
 		require.NoError(t, lk.Extend(t.Context(), testenv.TTL))
 		unknown := []error{lock.ErrUnknown}
@@ -250,7 +250,7 @@ func (s several) Error() string { return fmt.Sprint([]error(s)) }
 func (s several) Unwrap() []error { return s }
 
 func TestUncomparableContextCauseNotMistakenForReply(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+	testenv.WithEachSetNX(t, func(t *testing.T, w *testenv.World, opts ...lock.Option) {
 		l := w.Hooked(t, testenv.Hook(func(ctx context.Context, _ redis.Cmder, send func() error) error {
 			result := make(chan error, 1)
 			go func() { result <- send() }()
@@ -261,7 +261,7 @@ func TestUncomparableContextCauseNotMistakenForReply(t *testing.T) {
 				<-result
 				return context.Cause(ctx)
 			}
-		}))
+		}), opts...)
 		w.Proxy.On(redistest.Cmd("SET", "EVAL", "EVALSHA"), redistest.SwallowReply())
 		for i := range 20 { // the socket's deadline may strike before the context's timer
 			ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second/2, several{redis.Nil})
@@ -362,7 +362,7 @@ func TestAcquireHidesPermanentErrorOfOtherWaiter(t *testing.T) {
 		refusal := w.Proxy.On(testenv.Runs("acquire"), redistest.HoldReply())
 		fenced := testenv.Wait(t, l.With(lock.WithOwner("a"), lock.WithFencing()), "n")
 		plain := testenv.Waiters(t, l.With(lock.WithMaxWait(100*time.Millisecond)), "n", 2)
-		w.Proxy.On(redistest.Cmd("SET"), redistest.DelayReply(200*time.Millisecond))
+		w.Proxy.On(testenv.SetNX, redistest.DelayReply(200*time.Millisecond))
 		refusal.Off()
 		<-fenced.Result
 		require.ErrorContains(t, fenced.Err, "WRONGTYPE")

@@ -132,7 +132,7 @@ func TestTryAcquireBargingOutlivesLocalQueue(t *testing.T) {
 		require.NoError(t, w.Mini.Set("lock:n", "foreign"))
 		head := testenv.Wait(t, l, "n")
 		time.Sleep(10 * time.Millisecond)
-		held := w.Proxy.On(redistest.Cmd("SET"), redistest.HoldReply()).Times(1)
+		held := w.Proxy.On(testenv.SetNX, redistest.HoldReply()).Times(1)
 		tried := make(chan error, 1)
 		go func() {
 			_, err := l.TryAcquire(context.Background(), "n")
@@ -169,7 +169,7 @@ func TestReleaseWakesOtherLockerOnSameStore(t *testing.T) {
 func TestLossOfBargedLockKeepsQueueOrder(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
-		slow := w.Proxy.On(redistest.Cmd("SET"), redistest.HoldRequest()).Times(1)
+		slow := w.Proxy.On(testenv.SetNX, redistest.HoldRequest()).Times(1)
 		first := testenv.Wait(t, l, "n")
 		<-slow.Hit(1)
 		second := testenv.Wait(t, l, "n")

@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 )
 
@@ -26,9 +25,9 @@ func TestFirstTryJoinsQueueOnlySoonAfterAWait(t *testing.T) {
 			time.Sleep(pause)
 
 			lk = testenv.Acquire(t, there, "n")
-			before, setsBefore := w.Commands(), w.Proxy.Count(redistest.Cmd("SET"))
+			before, setsBefore := w.Commands(), w.Proxy.Count(testenv.SetNX)
 			waiter = testenv.Wait(t, here, "n")
-			require.Equal(t, refusedSets, w.Proxy.Count(redistest.Cmd("SET"))-setsBefore, "after %v", pause)
+			require.Equal(t, refusedSets, w.Proxy.Count(testenv.SetNX)-setsBefore, "after %v", pause)
 			require.Equal(t, refusedSets+1, w.Commands()-before, "after %v", pause)
 			require.Len(t, testenv.Must(w.Mini.List("queue:{lock:n}")), 1)
 

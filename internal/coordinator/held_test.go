@@ -64,7 +64,7 @@ func TestErrHeldStandsBetweenHoldersUntilReplyIsOverdue(t *testing.T) {
 		next  redistest.Match
 	}{
 		"release":      {true, testenv.Runs("pass")},
-		"first try":    {true, redistest.Cmd("SET")},
+		"first try":    {true, testenv.SetNX},
 		"confirmation": {false, testenv.Runs("enter")},
 	} {
 		for after, want := range map[time.Duration]bool{229 * time.Millisecond: true, 251 * time.Millisecond: false} {
@@ -109,7 +109,7 @@ func TestErrHeldNotReportedForHolderThatLeftBeforeCall(t *testing.T) {
 		l := w.Locker(t, lock.WithMaxHandoffs(0))
 		lk := testenv.Acquire(t, l, "n")
 		head := testenv.Wait(t, l, "n")
-		try := w.Proxy.On(redistest.Cmd("SET"), redistest.HoldRequest())
+		try := w.Proxy.On(testenv.SetNX, redistest.HoldRequest())
 		testenv.Release(t, lk)
 		time.Sleep(time.Millisecond)
 		_, err := l.Acquire(timeout(t, 100*time.Millisecond), "n")

@@ -19,7 +19,7 @@ func TestAcquireInheritsSeriesOfCancelledHead(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		testenv.Release(t, testenv.Acquire(t, l, "n"))
-		slow := w.Proxy.On(redistest.Cmd("SET"), redistest.DelayReply(500*time.Millisecond)).Times(1)
+		slow := w.Proxy.On(testenv.SetNX, redistest.DelayReply(500*time.Millisecond)).Times(1)
 		head := testenv.Wait(t, l, "n")
 		<-slow.Hit(1)
 		next := testenv.Wait(t, l, "n")
@@ -41,7 +41,7 @@ func TestAcquireDoesNotInheritIncompatibleSeries(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
 		fenced := l.With(lock.WithFencing(), lock.WithTTL(time.Minute))
-		slow := w.Proxy.On(redistest.Cmd("SET"), redistest.DelayReply(500*time.Millisecond)).Times(1)
+		slow := w.Proxy.On(testenv.SetNX, redistest.DelayReply(500*time.Millisecond)).Times(1)
 		head := testenv.Wait(t, l, "n")
 		<-slow.Hit(1)
 		next := testenv.Wait(t, fenced, "n")
@@ -61,7 +61,7 @@ func TestCleanupCoversDelayedAcquireForFullTTL(t *testing.T) {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			const lands = 9 * time.Second
 			l := w.Locker(t)
-			w.Proxy.On(redistest.Cmd("SET"), redistest.DelayRequest(lands)).Times(1)
+			w.Proxy.On(testenv.SetNX, redistest.DelayRequest(lands)).Times(1)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			if released == 0 {
@@ -84,9 +84,9 @@ func TestCleanupCoversDelayedAcquireForFullTTL(t *testing.T) {
 }
 
 func TestCleanupSkippedForConfirmedAttempt(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := w.Locker(t)
-		w.Proxy.On(redistest.Cmd("SET"), redistest.DropReply()).Times(1)
+	testenv.WithEachSetNX(t, func(t *testing.T, w *testenv.World, opts ...lock.Option) {
+		l := w.Locker(t, opts...)
+		w.Proxy.On(testenv.SetNX, redistest.DropReply()).Times(1)
 		lk, err := l.TryAcquire(t.Context(), "n") // the retry finds the first attempt's key
 		require.NoError(t, err)
 		testenv.Release(t, lk)
@@ -102,8 +102,8 @@ func TestCleanupCoversRemainingInDoubtAttempt(t *testing.T) {
 		const lands = 4 * time.Second
 		l := w.Locker(t)
 		testenv.Release(t, testenv.Acquire(t, l, "warm"))
-		w.Proxy.On(redistest.Cmd("SET"), redistest.DelayRequest(lands)).Times(1)
-		dropped := w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.DropReply()).Times(1)
+		w.Proxy.On(testenv.SetNX, redistest.DelayRequest(lands)).Times(1)
+		dropped := w.Proxy.On(testenv.OtherScripts, redistest.DropReply()).Times(1)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		lk, err := l.Acquire(ctx, "n") // the third attempt finds the second one's key
@@ -157,7 +157,7 @@ func TestCleanupCoversSeriesNotInherited(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		const lands = 3 * time.Second
 		l := w.Locker(t)
-		slow := w.Proxy.On(redistest.Cmd("SET"), redistest.DelayRequest(lands)).Times(1)
+		slow := w.Proxy.On(testenv.SetNX, redistest.DelayRequest(lands)).Times(1)
 		first := testenv.Wait(t, l, "n")
 		<-slow.Hit(1)
 		second := testenv.Wait(t, l.With(lock.WithFencing()), "n")
@@ -175,7 +175,7 @@ func TestCleanupCoversSeriesNotInherited(t *testing.T) {
 func TestAcquireReportsUnknownWhenLastReplyLost(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Direct(t), "n")
-		silent := w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.SwallowReply()).Times(1)
+		silent := w.Proxy.On(testenv.OtherScripts, redistest.SwallowReply()).Times(1)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second/2)
 		defer cancel()
 		_, err := w.Locker(t).Acquire(ctx, "n") // the first attempt, a SET, finds the lock held
@@ -212,8 +212,8 @@ func TestDeadlinePrecedesKeyExpiryAfterLateRetry(t *testing.T) {
 func TestOutcomeStaysUnknownAfterRefusedRetry(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
-		w.Proxy.On(redistest.Cmd("SET"), redistest.DropReply()).Times(1)
-		refused := w.Proxy.On(redistest.Cmd("EVALSHA", "EVAL"), redistest.ReplyError(testenv.OutOfMemory))
+		w.Proxy.On(testenv.SetNX, redistest.DropReply()).Times(1)
+		refused := w.Proxy.On(testenv.OtherScripts, redistest.ReplyError(testenv.OutOfMemory))
 		_, err := l.TryAcquire(t.Context(), "n")
 		require.ErrorIs(t, err, lock.ErrUnknown)
 		require.ErrorContains(t, err, "OOM")
@@ -266,7 +266,7 @@ func TestCleanupCoversDelayedAcquireAfterLoss(t *testing.T) {
 	for _, detected := range []bool{true, false} { // whether the loss is detected before Release
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			l := w.Locker(t)
-			w.Proxy.On(redistest.Cmd("SET"), redistest.DelayRequest(6*time.Second)).Times(1)
+			w.Proxy.On(testenv.SetNX, redistest.DelayRequest(6*time.Second)).Times(1)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			lk, err := l.Acquire(ctx, "n") // the retry succeeds after a second

@@ -61,7 +61,7 @@ func TestDeadlineAfterRetryPrecedesKeyExpiry(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		for _, opts := range [][]lock.Option{nil, {lock.WithFencing()}} {
 			w.Proxy.On(redistest.Any(), redistest.DropReply()).Times(1)
-			w.Proxy.On(redistest.Cmd("EVAL", "EVALSHA"), redistest.DelayRequest(500*time.Millisecond)).Times(1)
+			w.Proxy.On(testenv.OtherScripts, redistest.DelayRequest(500*time.Millisecond)).Times(1)
 			lk := testenv.Acquire(t, w.Locker(t, opts...), "n")
 			require.GreaterOrEqual(t, w.Elapsed(), 500*time.Millisecond)
 			require.Less(t, time.Until(lk.Deadline()), w.Mini.TTL("lock:n"))

@@ -222,7 +222,7 @@ func TestFailedRollbackDoesNotConcernLaterCallers(t *testing.T) {
 		l := w.Locker(t, withReplica)
 		require.NoError(t, l.Do(t.Context(), "job", nothing)) // loads the scripts
 		w.Replicas.Store(0)
-		w.Proxy.On(redistest.Cmd("EVALSHA"), redistest.SwallowReply()).Times(1)
+		w.Proxy.On(testenv.OtherScripts, redistest.SwallowReply()).Times(1)
 		errs := stream(t, l.With(lock.WithMaxWait(time.Second)), 50, 50*time.Millisecond)
 		require.Equal(t, []error{lock.ErrNotReplicated, lock.ErrUnknown}, causesOf(errs[0]), "%v", errs[0])
 		for _, err := range errs[10:] {
@@ -273,7 +273,7 @@ func TestGracePeriodStandsForOneSecondOfSilence(t *testing.T) {
 // A Locker that sends no WAIT needs no time for one.
 func TestRefusedWriteIsRetriedUntilDeadline(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w world) {
-		w.Proxy.On(redistest.Cmd("SET"), redistest.ReplyError("NOREPLICAS Not enough good replicas to write."))
+		w.Proxy.On(testenv.SetNX, redistest.ReplyError("NOREPLICAS Not enough good replicas to write."))
 		require.NoError(t, w.Locker(t).Do(within(t, 250*time.Millisecond), "job", nothing))
 	})
 }
@@ -375,7 +375,8 @@ func TestFailureWithoutCountIsNotLoggedAsMissingReplicas(t *testing.T) {
 				logger, lines := logged("no lock is granted")
 				l := lock.New(renamer{w.Proxy.Client(t)}, withReplica, logger)
 				defer testenv.Settle(t, l)
-				failure := w.Proxy.On(redistest.Cmd(command, command+"SHA"), redistest.ReplaceReply(reply))
+				confirms := redistest.All(redistest.Cmd(command, command+"SHA"), redistest.Not(testenv.SetNX))
+				failure := w.Proxy.On(confirms, redistest.ReplaceReply(reply))
 				err := l.TryDo(t.Context(), "n", nothing)
 				require.ErrorIs(t, err, lock.ErrNotReplicated)
 				require.ErrorContains(t, err, reply)

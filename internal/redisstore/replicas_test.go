@@ -234,7 +234,7 @@ func TestReplicasConfirmationAfterLostReplyDoesNotProbe(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w world) {
 		l := lock.New(&struct{ *redis.Client }{w.Client}, withReplica)
 		require.NoError(t, l.Do(t.Context(), "job", nothing))
-		w.Proxy.On(redistest.Cmd("set"), redistest.DropReply()).Times(1)
+		w.Proxy.On(testenv.SetNX, redistest.DropReply()).Times(1)
 		w.Proxy.On(redistest.Cmd("pttl"), redistest.DelayRequest(600*time.Millisecond))
 		w.Proxy.On(redistest.Arg("-"), redistest.DelayRequest(600*time.Millisecond))
 		require.NoError(t, l.TryDo(t.Context(), "job", nothing))
@@ -251,7 +251,8 @@ func TestReplicasConfirmationOnHungServer(t *testing.T) {
 				rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ReadTimeout = 5 * time.Second })
 				l := lock.New(&struct{ *redis.Client }{rdb}, withReplica)
 				require.NoError(t, l.With(lock.WithReplicas(earlierReplicas)).Do(t.Context(), "job", nothing))
-				hung := w.Proxy.On(redistest.Cmd("hello", "eval", "evalsha"), redistest.HoldRequest()) // after the SET
+				afterSet := func(args []string) bool { return args[0] == "hello" || testenv.OtherScripts(args) }
+				hung := w.Proxy.On(afterSet, redistest.HoldRequest())
 				began := time.Now()
 				err := l.TryDo(t.Context(), "job", nothing)
 				require.ErrorIs(t, err, lock.ErrNotReplicated)

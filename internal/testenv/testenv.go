@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -18,6 +19,7 @@ import (
 	"weak"
 
 	"github.com/alicebob/miniredis/v2"
+	"github.com/alicebob/miniredis/v2/server"
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/logging"
 	"github.com/stretchr/testify/require"
@@ -55,6 +57,17 @@ func InVirtualTime(t *testing.T, f func(t *testing.T, w *World)) {
 			})
 		}
 	})
+}
+
+// WithEachSetNX is [InVirtualTime] for both forms of SET NX. A Locker with opts sends
+// it in the default's script in one run, and as a plain command in the other.
+func WithEachSetNX(t *testing.T, f func(t *testing.T, w *World, opts ...lock.Option)) {
+	t.Helper()
+	for name, opts := range map[string][]lock.Option{"script": nil, "plain": {lock.WithGracePeriod(0)}} {
+		t.Run(name, func(t *testing.T) {
+			InVirtualTime(t, func(t *testing.T, w *World) { f(t, w, opts...) })
+		})
+	}
 }
 
 // NewWorld returns a World that is closed when the test ends. The inline
@@ -254,6 +267,27 @@ func (w *Waiter) Lock(t *testing.T) *lock.Lock {
 // Commands returns the number of SET and script commands that the proxy has
 // seen.
 func (w *World) Commands() int { return w.Proxy.Count(redistest.Cmd("SET", "EVAL", "EVALSHA")) }
+
+// Executed records the commands of that name that the server runs from now on, also within
+// scripts, and returns a function that lists them. It replaces [World.Replicate].
+func (w *World) Executed(name string) func() [][]string {
+	var mu sync.Mutex // guards commands
+	var commands [][]string
+	uptime := redistest.UptimeOf(w.Mini)
+	w.Mini.Server().SetPreHook(func(peer *server.Peer, command string, args ...string) bool {
+		mu.Lock()
+		defer mu.Unlock()
+		if command == name {
+			commands = append(commands, append([]string{command}, args...))
+		}
+		return uptime.Hook(peer, command, args...)
+	})
+	return func() [][]string {
+		mu.Lock()
+		defer mu.Unlock()
+		return slices.Clone(commands)
+	}
+}
 
 // CancelAfter returns a context that is cancelled with cause after d, as an
 // errgroup's context is when one of its goroutines fails.
