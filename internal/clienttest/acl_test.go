@@ -321,7 +321,7 @@ func TestACLDenialInScriptLeavesNoLock(t *testing.T) {
 	require.Zero(t, server.Client(t).Exists(t.Context(), "lock:denied").Val())
 
 	noDel := testenv.User(t, server, "nodel", "resetchannels", "-@all", "+hello", "+client",
-		"+set", "+get", "+pttl", "+pexpire", "+evalsha", "+eval", "~*")
+		"+set", "+get", "+pttl", "+pexpire", "+info", "+evalsha", "+eval", "~*")
 	lk := testenv.Acquire(t, lock.New(noDel, lock.WithTTL(time.Second)), "nodel")
 	err = lk.Release(t.Context())
 	require.Error(t, err)

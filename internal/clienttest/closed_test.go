@@ -39,7 +39,11 @@ func withClosedPool(t *testing.T, f func(t *testing.T, p *closedPool)) {
 		for _, fault := range []string{"killed", "reset", "restart", "unused"} {
 			for _, inline := range []bool{false, true} {
 				t.Run(fmt.Sprintf("%s/%s/ContextTimeoutEnabled=%v", socket, fault, inline), func(t *testing.T) {
-					p := &closedPool{server: redistest.StartTLS(t, redistest.Redis7), fault: fault}
+					var args []string
+					if fault == "restart" { // the file keeps the locks, so no pause follows
+						args = []string{"--appendonly", "yes", "--appendfsync", "no"}
+					}
+					p := &closedPool{server: redistest.StartTLS(t, redistest.Redis7, args...), fault: fault}
 					p.sockets = make(chan net.Conn, 1000)
 					p.rdb = p.server.Client(t, func(o *redis.Options) {
 						if socket == "TLS" {
@@ -82,7 +86,6 @@ func (p *closedPool) fillAndClose(t *testing.T) {
 		p.fillUsed(t)
 	}
 	if p.fault == "restart" {
-		require.NoError(t, admin.Save(t.Context()).Err())
 		p.server.Restart(t)
 	} else {
 		require.NoError(t, admin.ClientKillByFilter(t.Context(), "TYPE", "normal").Err())

@@ -2,6 +2,7 @@ package clienttest_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -24,13 +25,24 @@ func TestRedis6NeedsLuaReplicateCommands(t *testing.T) {
 	}
 
 	require.NoError(t, rdb.ConfigSet(ctx, "lua-replicate-commands", "no").Err())
-	for name, l := range lockers {
-		_, err := l.TryAcquire(ctx, name)
+	const refusal = "Write commands not allowed after non deterministic commands"
+	for _, name := range []string{"clock fencing", "semaphore"} {
+		_, err := lockers[name].With(lock.WithGracePeriod(0)).TryAcquire(ctx, name)
 		require.ErrorIs(t, err, lock.ErrUnknown, name)
-		require.ErrorContains(t, err, "Write commands not allowed after non deterministic commands", name)
+		require.ErrorContains(t, err, refusal, name)
+	}
+	// A script that includes the restart check overrides the setting, so a later call fails instead.
+	var held lock.Locks
+	for name, l := range lockers {
+		lk := testenv.Acquire(t, l.With(lock.WithTTL(time.Minute)), "held "+name)
+		held = append(held, lk)
+		err := lk.Extend(ctx, time.Hour)
+		require.ErrorIs(t, err, lock.ErrUnknown, name)
+		require.ErrorContains(t, err, refusal, name)
 	}
 
 	require.NoError(t, rdb.ConfigSet(ctx, "lua-replicate-commands", "yes").Err())
+	require.NoError(t, held.Release(ctx))
 	for name, l := range lockers {
 		testenv.Release(t, testenv.Acquire(t, l, name))
 		testenv.Settle(t, l)
