@@ -30,6 +30,8 @@ type plan struct {
 	grace     time.Duration   // 0 for no grace period
 	majority  int             // the servers of WithMajority, or 0
 	firstUse  bool            // the run begins with a grace period
+	unchecked bool            // without a grace period, WithGracePeriod(0) turns the restart check off
+	restarts  bool            // the faults include restarts
 	offset    time.Duration   // of the start, within the period of the fairness windows
 	faulty    bool
 	noPubSub  bool    // the servers refuse subscriptions
@@ -70,6 +72,9 @@ const (
 	loss    = "loss"    // traffic is held, and then the connections are cut
 	outage  = "outage"  // connections are refused
 	flush   = "flush"   // all data is lost
+
+	restart  = "restart"  // all connections are cut, and the data is lost or goes back to a snapshot
+	snapshot = "snapshot" // part of a restart
 )
 
 // fault is one fault in a phase.
@@ -78,6 +83,7 @@ type fault struct {
 	process, node int     // from 1; 0 for all
 	after         float64 // the share of the phase that comes before it
 	lasts         time.Duration
+	snapshotAge   time.Duration // of a restart; 0 if the server comes back empty
 }
 
 // dice draws the values of a plan.
@@ -243,6 +249,9 @@ func (p *plan) String() string {
 		p.kind, max(1, p.permits), p.fencing, p.roundTrip, p.handoffs, p.linger, p.ttls)
 	if p.grace > 0 {
 		text += fmt.Sprint(", grace period ", p.grace)
+	}
+	if p.unchecked {
+		text += ", no restart check"
 	}
 	if p.majority > 0 {
 		text += fmt.Sprint(", majority of ", p.majority)

@@ -10,6 +10,9 @@
 // handoff. With a grace period, neither that nor an overlap is accepted. Workloads
 // stay within the rates that clock fencing allows.
 //
+// A restart, empty or from a snapshot, excuses no overlap either. Its plans have
+// default Lockers with one TTL and no longer claim, and ignore counter fences.
+//
 // A failure prints the seed, the workload and a timeline.
 //
 // A seed decides the workload and the faults. The library's jitter and the order
@@ -136,12 +139,18 @@ func TestSeedsThatFoundFaults(t *testing.T) {
 // runSeed returns the history, or nil if -run excludes the seed.
 func runSeed(t *testing.T, seed uint64, p *plan) (events []history.Event) {
 	t.Run(fmt.Sprint(seed), func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) { events = simulate(t, seed, p) })
+		synctest.Test(t, func(t *testing.T) {
+			w, r := simulate(t, seed, p)
+			if events = w.events; len(r.Violations) > 0 {
+				t.Errorf("-seed %d: %s (1 of %d violations)\n%v\n%s",
+					seed, r.Violations[0], len(r.Violations), p, w.timeline(r))
+			}
+		})
 	})
 	return events
 }
 
-func simulate(t *testing.T, seed uint64, p *plan) []history.Event {
+func simulate(t *testing.T, seed uint64, p *plan) (*world, *history.Report) {
 	time.Sleep(p.offset)
 	w := newWorld(t, p, seed)
 	w.run(seed)
@@ -149,10 +158,7 @@ func simulate(t *testing.T, seed uint64, p *plan) []history.Event {
 	w.recordGracePeriod()
 	r := history.Check(w.events, w.conditions())
 	r.Violations = append(r.Violations, w.checkResults()...)
-	if n := len(r.Violations); n > 0 {
-		t.Errorf("-seed %d: %s (1 of %d violations)\n%v\n%s", seed, r.Violations[0], n, w.plan, w.timeline(r))
-	}
-	return w.events
+	return w, r
 }
 
 func (w *world) conditions() history.Conditions {

@@ -54,6 +54,7 @@ func (p *plan) vary(seed uint64) *plan {
 	if d.oneIn(3) {
 		p.addTimesToStop(d)
 	}
+	p.unchecked = p.grace == 0 && d.oneIn(5)
 	return p
 }
 

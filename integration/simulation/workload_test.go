@@ -157,6 +157,9 @@ func (c *caller) acquired(e history.Event, fence lock.Fence, deadline time.Time)
 	if c.kind == counting { // without a fence, the permit is unknown
 		e.Name += fmt.Sprint(history.PermitSeparator, cmp.Or(e.Fence, -int64(e.Grant))%1000)
 	}
+	if c.restarts && c.fencing == "counter" { // which a restart sets back
+		e.Fence = 0
+	}
 	c.record(e)
 	return e
 }

@@ -31,9 +31,12 @@ const name = "n"
 // world is one run of a plan, inside a synctest bubble.
 type world struct {
 	*plan
+	t         *testing.T
 	start     time.Time
 	nodes     []*miniredis.Miniredis
+	admins    []*redis.Client // by node; only if the plan has restarts
 	processes []*process
+	files     atomic.Int64 // the last database that a restart has used as its file
 	spent     atomic.Int64 // of the budget
 
 	mu     sync.Mutex // guards the fields below
@@ -69,9 +72,12 @@ type injected struct {
 
 func newWorld(t *testing.T, p *plan, seed uint64) *world {
 	t.Cleanup(func() { time.Sleep(10 * time.Second) }) // go-redis may still sleep between dials
-	w := &world{plan: p, start: time.Now().Add(-time.Minute), ids: map[any]int64{}}
+	w := &world{plan: p, t: t, start: time.Now().Add(-time.Minute), ids: map[any]int64{}}
 	for len(w.nodes) == 0 || p.kind == quorum && len(w.nodes) < 3 {
 		w.nodes = append(w.nodes, redistest.Mini(t))
+		if p.restarts {
+			w.admins = append(w.admins, redistest.MiniClient(t, w.nodes[len(w.nodes)-1]))
+		}
 	}
 	if p.grace > 0 {
 		w.prepareEpoch(t)
@@ -83,7 +89,8 @@ func newWorld(t *testing.T, p *plan, seed uint64) *world {
 			link := redistest.ProxyMini(t, node)
 			link.Latency(p.roundTrip)
 			link.On(func(args []string) bool {
-				if w.spent.Add(callCost); strings.HasPrefix(args[0], "eval") {
+				// A workload is as long with the restart check as with a plain SET.
+				if w.spent.Add(callCost); testenv.OtherScripts(args) {
 					w.spent.Add(scriptCost)
 				}
 				pr.lastCommand.Store(activity(pr.id, "the command "+args[0], w.now()))
@@ -105,13 +112,19 @@ func newWorld(t *testing.T, p *plan, seed uint64) *world {
 	for i := 0; p.stuck && i < max(1, p.permits); i++ {
 		testenv.Must(w.processes[0].write.TryClaim(t.Context(), stuckName, "", day))
 	}
+	if p.restarts {
+		time.Sleep(time.Second + ms) // a younger Locker takes an empty restart for a first start
+	}
 	return w
 }
 
 func (p *plan) lockers(clients []redis.UniversalClient, ttl time.Duration) (read, write *lock.Locker) {
 	opts := []lock.Option{
 		lock.WithTTL(ttl), lock.WithMaxHandoffs(p.handoffs), lock.WithLinger(p.linger),
-		lock.WithGracePeriod(p.grace), lock.WithMajority(p.majority), lock.WithLogger(slog.New(slog.DiscardHandler)),
+		lock.WithMajority(p.majority), lock.WithLogger(slog.New(slog.DiscardHandler)),
+	}
+	if p.grace > 0 || p.unchecked {
+		opts = append(opts, lock.WithGracePeriod(p.grace))
 	}
 	switch p.fencing {
 	case "counter":
@@ -153,6 +166,10 @@ func (w *world) id(pointer any) int64 {
 
 // inject begins a fault, and ends it in the background.
 func (w *world) inject(f fault, running *sync.WaitGroup) {
+	if f.kind == restart {
+		w.restart(f, running)
+		return
+	}
 	if f.kind == flush && w.kind == counting && w.fencing == "clock" {
 		w.awaitOldCounters()
 	}
