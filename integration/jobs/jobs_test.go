@@ -5,6 +5,8 @@
 //   - No tick starts twice, except that TryOnce repeats a strict job that an outage has stopped.
 //   - No tick is skipped and no job is stopped by a short fault, by an outage of a minority
 //     of Redlock's nodes, or, on a basic Locker, by an outage that ends within the window.
+//   - With a window of a minute, the same holds for the pause after a restart, also with a TTL
+//     of two minutes, and if Redis has lost its data before the tick.
 //   - Without a window, a tick that such an outage of Redlock skips has an error other than ErrHeld.
 //   - A process that has exited blocks the name for twice the window, or for the TTL
 //     if that is longer.
@@ -16,6 +18,7 @@
 package jobs
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -28,6 +31,7 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 	"github.com/stretchr/testify/assert"
 
+	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
 )
 
@@ -42,14 +46,17 @@ func TestMain(m *testing.M) {
 	os.Exit(redistest.Main(m))
 }
 
-func TestEachTickRunsExactlyOnce(t *testing.T) { testSeeds(t, newScenario) }
+func TestEachTickRunsExactlyOnce(t *testing.T) { testSeeds(t, *seeds, newScenario) }
 
-func TestContestOnRedlockHasOneWinner(t *testing.T) { testSeeds(t, newContest) }
+// The first quarter of the seeds runs again with restarts.
+func TestPauseAfterRestartCostsNoTick(t *testing.T) { testSeeds(t, (*seeds+3)/4, newRestarts) }
 
-func testSeeds(t *testing.T, generate func(seed uint64) scenario) {
+func TestContestOnRedlockHasOneWinner(t *testing.T) { testSeeds(t, *seeds, newContest) }
+
+func testSeeds(t *testing.T, count uint64, generate func(seed uint64) scenario) {
 	var total tally
 	t.Cleanup(func() { t.Log(&total) })
-	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
+	for seed := *firstSeed; seed < *firstSeed+count; seed++ {
 		s := generate(seed)
 		t.Run(fmt.Sprint(seed, ",", s.call), func(t *testing.T) {
 			t.Parallel()
@@ -87,6 +94,17 @@ func TestTicksAreSkippedWithoutWindow(t *testing.T) {
 	}
 	for i, tick := range s.run(t) {
 		assert.Zero(t, tick.starts, s.faults[i].kind)
+	}
+}
+
+// This shows that those restarts cause a pause, which only the window outlasts.
+func TestPauseSkipsTicksWithoutWindow(t *testing.T) {
+	s := scenario{kind: plain, durability: basic, call: tryDo, skews: []time.Duration{0}, roundTrip: ms}
+	for _, kind := range []faultKind{shutdown, crash} {
+		s.faults = append(s.faults, fault{kind: kind, offset: -time.Second, nodes: 1})
+	}
+	for i, tick := range s.run(t) {
+		assert.ErrorIs(t, errors.Join(tick.failures...), lock.ErrGracePeriod, s.faults[i].kind)
 	}
 }
 

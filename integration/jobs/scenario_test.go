@@ -56,9 +56,13 @@ const (
 	lostReply   faultKind = "lost reply"
 	gracePeriod faultKind = "grace period" // after an instant restart that keeps the data
 	restart     faultKind = "restart"      // refused connections, and then a grace period
+
+	// These refuse connections, and then make a basic Locker pause.
+	shutdown faultKind = "shutdown" // Redis loads a snapshot with all its data
+	crash    faultKind = "crash"    // Redis comes back empty
 )
 
-// A fault hits one tick. Redis keeps its data.
+// A fault hits one tick. Redis keeps its data, except in a crash.
 type fault struct {
 	kind          faultKind
 	offset, lasts time.Duration // the offset is from the tick
@@ -77,6 +81,7 @@ type scenario struct {
 	busy            bool              // the processes also use other locks
 	wrapped         bool              // as on a cluster, WAIT takes a round trip of its own
 	owners, fenced  bool
+	ttl             time.Duration // 0 for the default
 	window, maxHold time.Duration
 	roundTrip, work time.Duration
 	faults          []fault // one for each tick
@@ -132,6 +137,23 @@ func newContest(seed uint64) scenario {
 		s.faults = append(s.faults, fault{
 			kind: pick(r, pause, refusal), offset: -time.Second, lasts: 20 * time.Second, nodes: pick(r, 1, s.nodes()/2),
 		})
+	}
+	return s
+}
+
+// newRestarts returns a scenario in which Redis restarts without the append-only file at each
+// tick, under basic Lockers with the manual's window. A crash begins before the first call,
+// because nothing could show later callers that the job has run.
+func newRestarts(seed uint64) scenario {
+	s, r := newScenario(seed), rand.New(rand.NewPCG(seed, 1))
+	s.durability, s.window, s.ttl = basic, time.Minute, pick(r, 0, 2*time.Minute)
+	for i := range s.faults {
+		f := fault{kind: pick(r, shutdown, crash), offset: between(r, -shortFault, 0), nodes: pick(r, 1, 2, 3, 5, 5)}
+		f.lasts = pick(r, 0, between(r, 0, shortFault), between(r, shortFault, 15*time.Second))
+		if f.kind == shutdown {
+			f.offset = pick(r, f.offset, s.duringCall(r), s.duringCall(r), between(r, 0, ttl))
+		}
+		s.faults[i] = f
 	}
 	return s
 }

@@ -83,6 +83,9 @@ func (s *site) connect(t *testing.T, process int) (l *lock.Locker, exit func()) 
 
 func (s *site) options(process int) []lock.Option {
 	opts := []lock.Option{lock.WithMaxWait(2 * time.Second)}
+	if s.ttl > 0 {
+		opts = append(opts, lock.WithTTL(s.ttl))
+	}
 	if s.owners {
 		opts = append(opts, lock.WithOwner(fmt.Sprint("process ", process)))
 	}
@@ -107,7 +110,7 @@ func (s *site) inject(f fault) {
 		switch f.kind {
 		case pause:
 			w.Proxy.Silence()
-		case refusal:
+		case refusal, shutdown, crash:
 			w.Proxy.RefuseAll()
 		case reset:
 			w.Proxy.Cut()
@@ -121,8 +124,21 @@ func (s *site) inject(f fault) {
 			s.replication.ID.Add(1)
 		}
 		defer w.Proxy.Heal()
+		if f.kind == shutdown || f.kind == crash {
+			defer startAgain(w, f.kind)
+		}
 	}
 	time.Sleep(f.lasts)
+}
+
+// startAgain makes the server of w one that has just started after that kind of fault.
+func startAgain(w *testenv.World, kind faultKind) {
+	loaded := redistest.LoadedSnapshot
+	if kind == crash {
+		w.Mini.FlushAll()
+		loaded = redistest.LoadedNothing
+	}
+	redistest.UptimeOf(w.Mini).Restart(loaded)
 }
 
 // restartIsUnnoticed reports whether the next call will begin a grace period.
