@@ -53,6 +53,9 @@ func FuzzReplies(f *testing.F) {
 			if mode&16 != 0 {
 				opts = append(opts, lock.WithMinHold(leaseTTL/2))
 			}
+			if mode&32 != 0 {
+				opts = append(opts, lock.WithGracePeriod(0)) // acquires with a plain SET
+			}
 			s := &scenario{T: t, server: server, locker: lock.New(rdb, opts...), fenced: mode>>2&3%3 != 0}
 			for _, step := range plan[:min(len(plan), steps)] {
 				if s.step(step); t.Failed() {
@@ -234,10 +237,14 @@ func (r received) reserves(last int64, fence lock.Fence) bool {
 // checkError checks that an error claims nothing that the replies do not support.
 func (s *scenario) checkError(name string, err error) {
 	require.NotEmpty(s, err.Error())
-	var held, gone bool
+	var held, gone, paused bool
 	for _, r := range s.server.all("lock:" + name) {
 		_, granted := r.grants() // to another goroutine of this process
 		held, gone = held || r.held() || granted, gone || r.gone()
+		paused = paused || r.paused()
+	}
+	if errors.Is(err, lock.ErrGracePeriod) && !paused {
+		s.Errorf("%v, but no reply said so: %s", err, s.transcript(name))
 	}
 	if errors.Is(err, lock.ErrHeld) && !held {
 		s.Errorf("%v, but no reply said so: %s", err, s.transcript(name))
@@ -264,32 +271,39 @@ type seed struct {
 
 // modes cover every client setting and option, but not every combination. Fuzzing finds
 // the rest.
-var modes = []byte{0, 1 | 2, 4 | 2, 8 | 1, 16 | 2, 16 | 4 | 1}
+var modes = []byte{0, 1 | 2, 4 | 2, 8 | 1, 16 | 2, 16 | 4 | 1, 32, 32 | 2 | 1}
 
 // seeds pairs each kind of reply with each kind of command, and adds some long successful
 // runs.
 func seeds() []seed {
 	var all []seed
 	for _, mode := range modes {
-		grant := []byte{ok}
+		free, held := []byte{number, 1}, []byte{number, 0}
+		if mode&32 != 0 {
+			free, held = []byte{ok}, []byte{null}
+		}
+		grant, refusal := free, held
 		if mode>>2&3%3 != 0 {
-			grant = []byte{fence, 7}
+			grant, refusal = []byte{fence, 7}, []byte{another, 9, 1, 'x'}
 		}
 		for kind := range byte(replyKinds) {
 			arbitrary := []byte{kind, 1, 1, 1, 1}
 			all = append(all,
 				seed{mode, []byte{0}, arbitrary},
 				seed{mode, []byte{1}, append([]byte{another, 9, 1, 'x'}, arbitrary...)},
+				seed{mode, []byte{1}, slices.Concat(refusal, arbitrary)},
+				seed{mode, []byte{1}, append([]byte{restarted, 9, 1, 'x'}, arbitrary...)},
+				seed{mode, []byte{0}, append([]byte{noUptime, 1, 'x'}, arbitrary...)},
 				seed{mode, []byte{0, 2}, slices.Concat(grant, arbitrary)},
 				seed{mode, []byte{0, 4, 4, 4}, slices.Concat(grant, arbitrary)},
 				seed{mode, []byte{0, 3}, slices.Concat(grant, arbitrary)},
 				seed{mode, []byte{6}, slices.Concat(grant, []byte{fence, 60}, arbitrary)},
 			)
 		}
-		successful := []byte{
-			number, 1, number, 2, ok, number, 0, null, another, 100, 2, 'a', 'b',
-			ok, number, 1, fence, 99, number, 3,
-		}
+		successful := slices.Concat(
+			[]byte{number, 1, number, 2}, free, []byte{number, 0}, held, []byte{another, 100, 2, 'a', 'b'},
+			free, []byte{number, 1, fence, 99, number, 3},
+		)
 		all = append(all, seed{mode, []byte{0, 2, 3, 0, 3, 1, 4, 5, 3, 6, 6}, slices.Concat(grant, successful)})
 	}
 	return all

@@ -199,6 +199,10 @@ func scriptsByHash(tb testing.TB) map[string]string {
 	learn("renew")
 	require.NoError(tb, lk.Release(ctx))
 	learn("release")
+	lk, err = lock.New(p.Client(tb, contextTimeout)).TryAcquire(ctx, "a")
+	require.NoError(tb, err)
+	learn("set_nx")
+	require.NoError(tb, lk.Release(ctx))
 	lk, err = l.With(lock.WithMinHold(time.Millisecond)).TryAcquire(ctx, "b")
 	require.NoError(tb, err)
 	require.NoError(tb, lk.Release(ctx))
@@ -226,6 +230,6 @@ func scriptsByHash(tb testing.TB) map[string]string {
 	learn("release")
 	require.NoError(tb, l.Wait(ctx))
 	require.NoError(tb, alone.Wait(ctx))
-	require.Len(tb, op, 7)
+	require.Len(tb, op, 8)
 	return op
 }

@@ -96,6 +96,8 @@ const (
 	bulkError
 	garbage
 	half
+	restarted
+	noUptime
 	replyKinds
 )
 
@@ -141,6 +143,10 @@ func (s *source) value(kind byte, depth int) value {
 		return list('*', sized('$', strconv.Itoa(int(int8(s.byte())))))
 	case another:
 		return list('*', scalar(':', strconv.Itoa(int(int8(s.byte())))), sized('$', s.take()))
+	case restarted:
+		return list('*', sized('$', "restart"), s.value(number, 0), sized('$', s.take()))
+	case noUptime:
+		return list('*', sized('$', "no uptime"), sized('$', s.take()))
 	case null:
 		return value{text: "$-1\r\n", kind: '_'}
 	case nullArray:
@@ -254,6 +260,9 @@ func (r received) grants() (last int64, granted bool) {
 	case "set":
 		word, is := r.reply.word()
 		return 0, is && word == "OK"
+	case "set_nx":
+		n, is := r.reply.integer()
+		return 0, is && n == 1
 	case "acquire", "enter":
 		v := r.reply
 		if items, is := v.items(); is && len(items) == 1 {
@@ -298,6 +307,9 @@ func (r received) held() bool {
 	switch r.op {
 	case "set":
 		return r.reply.kind == '_'
+	case "set_nx":
+		n, is := r.reply.integer()
+		return is && n == 0
 	case "acquire", "enter":
 		items, is := r.reply.items()
 		if !is || len(items) != map[string]int{"acquire": 2, "enter": 4}[r.op] {
@@ -308,6 +320,16 @@ func (r received) held() bool {
 		return first && second
 	}
 	return false
+}
+
+// paused reports whether the reply says that the server grants nothing for now.
+func (r received) paused() bool {
+	items, is := r.reply.items()
+	if !is || len(items) < 2 {
+		return false
+	}
+	word, _ := items[0].word()
+	return word == "restart" || word == "grace"
 }
 
 // gone reports whether the reply says that the sender no longer holds the key.

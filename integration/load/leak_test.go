@@ -18,6 +18,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
 )
 
 const (
@@ -29,21 +30,21 @@ const (
 // failures are the ways in which every tenth cycle fails. The proxy affects only the
 // first matching command for a name, so retries succeed.
 var failures = []failure{
-	{"grant dropped", "SET", redistest.DropReply(), 0},
-	{"grant swallowed", "SET", redistest.SwallowReply(), 50 * time.Millisecond},
-	{"cut off", "SET", redistest.Refuse(), 0},
-	{"late", "SET", redistest.DelayRequest(30 * time.Millisecond), 5 * time.Millisecond},
-	{"loading", "SET", redistest.ReplyError("LOADING Redis is loading the dataset in memory"), 0},
-	{"release dropped", "EVALSHA", redistest.DropReply(), 0},
-	{"release swallowed", "EVALSHA", redistest.SwallowReply(), 50 * time.Millisecond},
+	{"grant dropped", testenv.SetNX, redistest.DropReply(), 0},
+	{"grant swallowed", testenv.SetNX, redistest.SwallowReply(), 50 * time.Millisecond},
+	{"cut off", testenv.SetNX, redistest.Refuse(), 0},
+	{"late", testenv.SetNX, redistest.DelayRequest(30 * time.Millisecond), 5 * time.Millisecond},
+	{"loading", testenv.SetNX, redistest.ReplyError("LOADING Redis is loading the dataset in memory"), 0},
+	{"release dropped", testenv.OtherScripts, redistest.DropReply(), 0},
+	{"release swallowed", testenv.OtherScripts, redistest.SwallowReply(), 50 * time.Millisecond},
 	{kind: held}, {kind: wrongType}, {kind: refused}, {kind: cancelled},
 }
 
 type failure struct {
-	kind   string
-	verb   string // the command that fails, if any
-	action redistest.Action
-	limit  time.Duration // the caller's timeout, if any
+	kind    string
+	command redistest.Match // the script that fails, if any
+	action  redistest.Action
+	limit   time.Duration // the caller's timeout, if any
 }
 
 const (
@@ -58,11 +59,8 @@ const (
 func (f failure) matches() redistest.Match {
 	hit := map[string]bool{}
 	return func(args []string) bool {
-		at := 1
-		if f.verb == "EVALSHA" {
-			at = 3
-		}
-		if !strings.EqualFold(args[0], f.verb) || len(args) <= at {
+		const at = 3 // of a script's first key
+		if !f.command(args) || len(args) <= at {
 			return false
 		}
 		if !strings.HasPrefix(args[at], "lock:"+f.kind) || hit[args[at]] {
@@ -152,9 +150,10 @@ func (run *leakRun) segment(t *testing.T, p *redistest.Proxy) {
 	warm, err := run.locker.Acquire(t.Context(), "warm") // loads the scripts, so none is sent twice
 	require.NoError(t, err)
 	require.NoError(t, warm.Release(t.Context()))
+	rules := map[string]*redistest.Rule{}
 	for _, f := range failures {
-		if f.verb != "" {
-			p.On(f.matches(), f.action)
+		if f.command != nil {
+			rules[f.kind] = p.On(f.matches(), f.action)
 		}
 	}
 	var next atomic.Int64
@@ -168,9 +167,9 @@ func (run *leakRun) segment(t *testing.T, p *redistest.Proxy) {
 	}
 	wg.Wait()
 	run.next += run.cycles / segments
-	for _, f := range failures {
-		if f.verb != "" && run.count(f.kind) == 0 {
-			t.Error(f.kind, "never occurred")
+	for kind, rule := range rules {
+		if rule.Hits() == 0 {
+			t.Error(kind, "never occurred")
 		}
 	}
 }
@@ -229,17 +228,4 @@ func (run *leakRun) add(kind, outcome string, err error) {
 	run.mu.Lock()
 	defer run.mu.Unlock()
 	run.outcomes[kind+": "+outcome]++
-}
-
-// count returns how many cycles of a kind there were.
-func (run *leakRun) count(kind string) int {
-	run.mu.Lock()
-	defer run.mu.Unlock()
-	n := 0
-	for outcome, times := range run.outcomes {
-		if strings.HasPrefix(outcome, kind+":") {
-			n += times
-		}
-	}
-	return n
 }
