@@ -13,38 +13,20 @@ import (
 	"github.com/lock/lock/semaphore"
 )
 
-// docs/clients.md quotes the error, and gives the command that ends it.
-func TestRedis6NeedsLuaReplicateCommands(t *testing.T) {
+// With this setting, a script may not write after INFO or TIME unless it asks to.
+func TestRedis6WorksWithoutLuaReplicateCommands(t *testing.T) {
 	t.Parallel()
-	ctx, rdb := t.Context(), redistest.Start(t, redistest.Redis6).Client(t)
+	rdb := redistest.Start(t, redistest.Redis6, "--lua-replicate-commands", "no").Client(t)
 	_, write := rwlock.New(rdb)
-	lockers := map[string]*lock.Locker{
+	for name, l := range map[string]*lock.Locker{
+		"lock":          lock.New(rdb),
 		"clock fencing": lock.New(rdb, lock.WithClockFencing()),
 		"semaphore":     semaphore.New(rdb, 2),
 		"writer":        write,
-	}
-
-	require.NoError(t, rdb.ConfigSet(ctx, "lua-replicate-commands", "no").Err())
-	const refusal = "Write commands not allowed after non deterministic commands"
-	for _, name := range []string{"clock fencing", "semaphore"} {
-		_, err := lockers[name].With(lock.WithGracePeriod(0)).TryAcquire(ctx, name)
-		require.ErrorIs(t, err, lock.ErrUnknown, name)
-		require.ErrorContains(t, err, refusal, name)
-	}
-	// A script that includes the restart check overrides the setting, so a later call fails instead.
-	var held lock.Locks
-	for name, l := range lockers {
-		lk := testenv.Acquire(t, l.With(lock.WithTTL(time.Minute)), "held "+name)
-		held = append(held, lk)
-		err := lk.Extend(ctx, time.Hour)
-		require.ErrorIs(t, err, lock.ErrUnknown, name)
-		require.ErrorContains(t, err, refusal, name)
-	}
-
-	require.NoError(t, rdb.ConfigSet(ctx, "lua-replicate-commands", "yes").Err())
-	require.NoError(t, held.Release(ctx))
-	for name, l := range lockers {
-		testenv.Release(t, testenv.Acquire(t, l, name))
+	} {
+		lk := testenv.Acquire(t, l, name)
+		require.NoError(t, lk.Extend(t.Context(), time.Hour), name)
+		testenv.Release(t, lk)
 		testenv.Settle(t, l)
 	}
 }

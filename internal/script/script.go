@@ -17,6 +17,10 @@ type Script struct{ text, sha any }
 // names maps the text and the hash of every Script to its name.
 var names sync.Map
 
+// replicateEffects begins the first line of every script. Redis 6.2 can be set to
+// replicate whole scripts, and would then refuse a write after INFO or TIME.
+const replicateEffects = "if redis.replicate_commands then redis.replicate_commands() end;"
+
 // Load returns the script lua/name.lua. Each file is read from the first of
 // sources that has it. Load panics if there is none, as the files are embedded.
 //
@@ -28,7 +32,7 @@ var names sync.Map
 // Comments and indentation are removed. The text is not parsed, so files must
 // not contain block comments, multi-line strings, or "--" inside a string.
 func Load(name string, sources ...fs.FS) *Script {
-	text := strings.Join(expand(sources, "lua/"+name+".lua", map[string]bool{}), "\n")
+	text := replicateEffects + strings.Join(expand(sources, "lua/"+name+".lua", map[string]bool{}), "\n")
 	sum := sha1.Sum([]byte(text))
 	s := &Script{text: text, sha: hex.EncodeToString(sum[:])}
 	names.Store(s.text, name)

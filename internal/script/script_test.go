@@ -15,15 +15,17 @@ var files = fstest.MapFS{
 	"lua/lib/b.lua": {Data: []byte("local b = 'x  y'\n")},
 }
 
+const prelude = "if redis.replicate_commands then redis.replicate_commands() end;"
+
 func text(s *script.Script) string { return s.AppendCommand(nil, true)[1].(string) }
 
 func TestLoadIncludesOnceAndKeepsLineNumbers(t *testing.T) {
-	require.Equal(t, "\nlocal b = 'x  y' local a = b\n\nf(a)", text(script.Load("main", files)))
+	require.Equal(t, prelude+"\nlocal b = 'x  y' local a = b\n\nf(a)", text(script.Load("main", files)))
 }
 
 func TestLoadPrefersEarlierSource(t *testing.T) {
 	first := fstest.MapFS{"lua/lib/b.lua": {Data: []byte("local b = 2\n")}}
-	require.Equal(t, "\nlocal b = 2 local a = b\n\nf(a)", text(script.Load("main", first, files)))
+	require.Equal(t, prelude+"\nlocal b = 2 local a = b\n\nf(a)", text(script.Load("main", first, files)))
 }
 
 func TestLoadPanicsOnMissingFile(t *testing.T) {

@@ -23,11 +23,6 @@
 -- back a token that was released, or a release can have granted it. A handover is
 -- not checked, so tickets and claims outlast a clean restart.
 
--- Redis 6.2 may be set to replicate whole scripts, and then refuses a write after INFO.
-if redis.replicate_commands then
-  redis.replicate_commands()
-end
-
 -- Returns the reply that refuses an acquire, or nil:
 --
 --   {"restart", ms, run ID}  the pause lasts for that much longer
