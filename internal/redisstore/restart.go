@@ -78,14 +78,29 @@ func (s *Store) pauseArg(key *driver.Key, grace gracePeriod) any {
 	if check == nil {
 		return grace.ms
 	}
-	arg := make([]byte, 0, 64)
-	arg = append(strconv.AppendInt(arg, check.Pause.Milliseconds(), 10), ' ')
-	arg = append(strconv.AppendInt(arg, time.Since(s.created).Milliseconds(), 10), ' ')
+	arg := new(checkArg)
+	arg.text = append(strconv.AppendInt(arg.buf[:0], check.Pause.Milliseconds(), 10), ' ')
+	arg.text = append(strconv.AppendInt(arg.text, time.Since(s.created).Milliseconds(), 10), ' ')
 	if note := s.restartNoteFor(key); note != nil && note.pauseLeft(check.Pause) <= 0 {
-		arg = append(arg, note.runID...)
+		arg.text = append(arg.text, note.runID...)
 	}
-	return string(arg)
+	return arg
 }
+
+// checkArg is a command argument that takes one allocation, where a string takes two.
+type checkArg struct {
+	text []byte
+	buf  [64]byte
+}
+
+// MarshalBinary is called by go-redis when it writes the command.
+func (a *checkArg) MarshalBinary() ([]byte, error) { return a.text, nil }
+
+// MarshalText returns the text, for hooks that log arguments as JSON.
+func (a *checkArg) MarshalText() ([]byte, error) { return a.text, nil }
+
+// String returns the text, for hooks that print arguments.
+func (a *checkArg) String() string { return string(a.text) }
 
 // errNoUptime means that the command did nothing, and must be repeated without the check.
 var errNoUptime = errors.New("the server does not report its uptime to scripts")

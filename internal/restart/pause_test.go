@@ -437,7 +437,7 @@ func TestRedlockPausesOnlyWithoutQuorum(t *testing.T) {
 		require.ErrorIs(t, err, redlock.ErrNoQuorum)
 		require.ErrorIs(t, err, lock.ErrGracePeriod)
 		pause, _ := errors.AsType[*lock.GracePeriodError](err)
-		require.Equal(t, 7*time.Second, pause.Remaining)
+		require.InDelta(t, 7, pause.Remaining.Seconds(), 0.1) // votes are retried after random delays
 		require.NoError(t, rival.Do(t.Context(), "free", nothing))
 		require.InDelta(t, 11, time.Since(first).Seconds(), 0.1)
 
