@@ -88,6 +88,9 @@ func calm(*nemesis) { sleep(time.Second) }
 // withHook adds the named hook to the workers' clients.
 func withHook(name string) func(c *worker.Config) { return func(c *worker.Config) { c.Hook = name } }
 
+// withClockFencing keeps the workers' fences rising if Redis loses the counters.
+func withClockFencing(c *worker.Config) { c.Clock = true }
+
 var commands = redistest.Cmd("SET", "EVALSHA", "EVAL")
 
 // Scripts that replace a key with an expiring list.
@@ -107,9 +110,24 @@ var faultCases = []faultCase{
 			n.server.Restart(n.t)
 		},
 	},
-	{fault: "kill -9 of Redis without persistence", overlap: true, inject: func(n *nemesis) {
-		n.server.Restart(n.t)
-	}},
+	{
+		fault: "kill -9 of Redis without persistence", configure: withClockFencing,
+		inject: func(n *nemesis) { n.restartEmpty(0) },
+	},
+	{
+		fault: "kill -9 of Redis, back to a snapshot", configure: withClockFencing,
+		inject: func(n *nemesis) { n.restartFromSnapshot(faultTTL / 3) },
+	},
+	{
+		// Such a Locker cannot tell the restart from a first start.
+		fault: "kill -9 of Redis without persistence, and a new client", overlap: true,
+		inject: func(n *nemesis) {
+			n.server.Restart(n.t)
+			n.endLoss()
+			n.spawn()
+			n.outlastPause()
+		},
+	},
 	{fault: "SIGSTOP of Redis for less than the TTL", inject: func(n *nemesis) { n.stop(faultTTL / 3) }},
 	{fault: "SIGSTOP of Redis for more than the TTL", inject: func(n *nemesis) { n.stop(faultTTL * 3 / 2) }},
 	{fault: "SIGSTOP of a client for more than the TTL", inject: func(n *nemesis) {
@@ -493,6 +511,7 @@ func kindOf(text string) string {
 		"NOAUTH", "NOPERM", "OOM", "NOREPLICAS", "READONLY", "LOADING", "BUSY", "WRONGTYPE",
 		"max number of clients", "refused", "deadline exceeded", "EOF", "reset", "broken pipe", "i/o timeout",
 		"TRYAGAIN", "CLUSTERDOWN", "context canceled", "connection pool timeout", "no reply", "breaker", "panic",
+		"grace period",
 	} {
 		if strings.Contains(text, kind) {
 			return kind

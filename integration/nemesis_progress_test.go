@@ -45,7 +45,9 @@ func (n *nemesis) lull() {
 			p.proxy.Cut() // some connections may be half-open
 		}
 	}
-	awaitSync(n.t, n.server, n.replica) // or strict workers would still lack their majority
+	if n.replica != nil {
+		awaitSync(n.t, n.server, n.replica) // or strict workers would still lack their majority
+	}
 	from := history.Now()
 	for last := from; last < from+lullTime; {
 		time.Sleep(5 * time.Millisecond)

@@ -230,11 +230,11 @@ func (n *nemesis) do(args ...any) {
 	}
 }
 
-// rounds returns how often the rarest kind of fault has occurred.
-func (n *nemesis) rounds() int {
+// rounds returns how often the rarest of so many kinds of fault has occurred.
+func (n *nemesis) rounds(kinds int) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if len(n.counts) < len(clientFaults)+len(serverFaults) {
+	if len(n.counts) < kinds {
 		return 0
 	}
 	return slices.Min(slices.Collect(maps.Values(n.counts)))
@@ -323,10 +323,31 @@ func TestNemesis(t *testing.T) { runNemesis(t, *nemesisTime, 0) }
 
 func TestNemesisOfASemaphore(t *testing.T) { runNemesis(t, *nemesisTime/2, 3) }
 
-// runNemesis injects random faults for the given time while workers acquire and claim
-// locks and read-write locks or, if permits is positive, semaphores. The workers also use
-// WithLinger, and send bursts of calls with deadlines and other limits of 1 ms to 1 s.
+// runNemesis injects faults that lose no data, under basic and strict Lockers with different TTLs.
 func runNemesis(t *testing.T, lasts time.Duration, permits int) {
+	// With always, a crash loses no write even on a slow disk, so it can explain no overlap.
+	args := slices.Concat(nemesisArgs,
+		[]string{"--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-min-size", "8mb"})
+	w := nemesisWorld(t, permits, args)
+	// The third server is down throughout. A prime length lets these meet every hook and TTL.
+	w.strict = []bool{false, true, false, false, true, false, true}
+	w.ttls = []time.Duration{200 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second}
+	n := newNemesis(w)
+	n.replica = startReplica(t, w.server, args...)
+	rounds := 1
+	if lasts >= time.Minute {
+		rounds = 20
+	}
+	n.run(lasts, rounds, clientFaults, serverFaults)
+}
+
+// nemesisArgs are the server arguments that serverFaults need.
+var nemesisArgs = []string{"--maxmemory-policy", "noeviction", "--busy-reply-threshold", "50"}
+
+// nemesisWorld returns a world whose workers acquire and claim locks and read-write locks or,
+// if permits is positive, semaphores. They also use WithLinger, and send bursts of calls with
+// deadlines and other limits of 1 ms to 1 s.
+func nemesisWorld(t *testing.T, permits int, args []string) *world {
 	seed := *nemesisSeed
 	if seed == 0 {
 		seed = uint64(time.Now().UnixNano())
@@ -337,20 +358,12 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	if permits > 0 {
 		names, several = names[:len(names)/permits], 0
 	}
-	// With always, a crash loses no write even on a slow disk, so it can explain no overlap.
-	args := []string{
-		"--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-min-size", "8mb",
-		"--maxmemory-policy", "noeviction", "--busy-reply-threshold", "50",
-	}
 	w := newWorld(t, worker.Config{
 		Permits: permits, Names: names, Kept: []string{"k1", "k2", "k3", "k4"}, TTL: 2 * time.Second,
 		Handoffs: 0, Goroutines: 16, MaxHold: time.Millisecond, Seed: seed, Several: several, Claims: true,
 		DrawClient: true, MixedLimits: true, Hurried: "hurried",
 	}, args...)
 	w.hooks = []string{"", "meddles", "", "traces", "textifies"}
-	// The third server is down throughout. A prime length lets these meet every hook and TTL.
-	w.strict = []bool{false, true, false, false, true, false, true}
-	w.ttls = []time.Duration{200 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second}
 	if permits == 0 {
 		w.config.ReadWrite = strings.Fields("rw1 rw2 rw3 rw4 rw5 rw6")
 		w.config.KeptReadWrite = strings.Fields("krw1 krw2 krw3 krw4")
@@ -360,29 +373,33 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 			2 * time.Millisecond, 5 * time.Millisecond, 20 * time.Millisecond,
 		}
 	}
-	n := newNemesis(w)
-	n.replica = startReplica(t, w.server, args...)
+	return w
+}
+
+// run starts the workers, and injects random faults for the given time, and until each has
+// occurred in so many rounds. Then it checks the history.
+func (n *nemesis) run(
+	lasts time.Duration, rounds int, ofClients map[string]clientFault, ofServer map[string]serverFault,
+) {
+	t, w, seed := n.t, n.world, n.config.Seed
 	for range workers {
 		w.spawn()
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), lasts+2*time.Minute)
 	defer cancel()
 	var wg sync.WaitGroup
-	rounds, end := 1, time.Now().Add(lasts)
-	if lasts >= time.Minute {
-		rounds = 20
-	}
+	faults, end := len(ofClients)+len(ofServer), time.Now().Add(lasts)
 	wg.Go(func() { // a slow machine gets extra time to complete the rounds
 		defer cancel()
 		pollUntil(lasts+2*time.Minute, func() bool {
-			return ctx.Err() != nil || time.Now().After(end) && n.rounds() >= rounds
+			return ctx.Err() != nil || time.Now().After(end) && n.rounds(faults) >= rounds
 		})
 	})
 	for i := range uint64(2) {
 		rng := rand.New(rand.NewPCG(seed, i+1))
 		wg.Go(func() {
 			defer cancel() // a failure stops all of them
-			injectFaults(ctx, n, rng, clientFaults, func(f clientFault, d time.Duration) {
+			injectFaults(ctx, n, rng, ofClients, func(f clientFault, d time.Duration) {
 				f(n, n.randomWorker(rng), 2*d)
 			})
 		})
@@ -390,7 +407,7 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	wg.Go(func() {
 		defer cancel()
 		rng := rand.New(rand.NewPCG(seed, 0))
-		injectFaults(ctx, n, rng, serverFaults, func(f serverFault, d time.Duration) { f(n, d) })
+		injectFaults(ctx, n, rng, ofServer, func(f serverFault, d time.Duration) { f(n, d) })
 	})
 	wg.Go(func() { w.logProgress(ctx) })
 	wg.Go(func() { n.lullRepeatedly(ctx) })
@@ -418,9 +435,9 @@ func runNemesis(t *testing.T, lasts time.Duration, permits int) {
 	if lasts >= time.Minute {
 		assert.GreaterOrEqual(t, r.Changes, 3_000) // a busy machine reaches a third of an idle one's rate
 	}
-	assert.Equal(t, permits == 0, r.Lingered > 0, "grants of lingering leases")
+	assert.Equal(t, w.config.Permits == 0, r.Lingered > 0, "grants of lingering leases")
 	w.assertMix(r)
 	t.Logf("%d calls met no fault; the server or the proxies stalled %d times in lulls", r.Undisturbed, len(n.stalls))
-	assert.GreaterOrEqual(t, n.rounds(), rounds)
+	assert.GreaterOrEqual(t, n.rounds(faults), rounds)
 	w.requireNoKeys()
 }

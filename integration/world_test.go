@@ -70,6 +70,8 @@ type process struct {
 	gone   chan struct{} // closed once it has exited and its events are collected
 	killed atomic.Bool   // by the test
 	err    error         // the result of Wait, once gone is closed
+
+	firstCall atomic.Int64 // when it began, or 0 before any has returned; the Lockers are older
 }
 
 func newWorld(t *testing.T, c worker.Config, args ...string) *world {
@@ -206,7 +208,12 @@ func (w *world) spawn() *process {
 	require.NoError(w.t, p.cmd.Start())
 	go func() {
 		defer close(p.gone)
-		history.Collect(out, w.record)
+		history.Collect(out, func(e history.Event) {
+			if e.Kind == history.Acquired || e.Kind == history.GaveUp || e.Kind == history.Failed {
+				p.firstCall.CompareAndSwap(0, int64(e.Called))
+			}
+			w.record(e)
+		})
 		p.err = p.cmd.Wait()
 	}()
 	w.t.Cleanup(func() { w.kill(p) })
