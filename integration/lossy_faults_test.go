@@ -32,6 +32,7 @@ type deployment struct {
 	// before and after are the primaries before and after the fault.
 	before, after *redistest.Server
 	ttl           time.Duration // also the grace period
+	lockerAge     time.Duration // the least age of the Lockers at the fault
 
 	connect       func() redis.UniversalClient
 	connectHolder func() redis.UniversalClient // nil means connect
@@ -91,12 +92,16 @@ func restartEmpty(t *testing.T, replicas int) *deployment {
 	if replicas > 0 {
 		d.ttl = failoverTTL
 	}
+	d.lockerAge = uptimeError + time.Second // a command carries their age, and may take a second to arrive
 	d.inject = func() { d.before.Restart(t) }
 	return d
 }
 
 func restartFromSnapshot(t *testing.T, replicas int) *deployment {
 	d := restartEmpty(t, replicas)
+	if d.before.Kind != redistest.Redis6 { // it does not report a snapshot
+		d.lockerAge = 0
+	}
 	d.checkpoint = func() { ask(t, d.before, "SAVE") }
 	return d
 }

@@ -24,7 +24,8 @@ var lossyCount = flag.Int("lossy", 1,
 type protection string
 
 const (
-	unprotected  protection = "none"
+	unchecked    protection = "unchecked" // not even the pause after a restart
+	noOptions    protection = "none"
 	graceOnly    protection = "grace"
 	replicasOnly protection = "replicas"
 	bothOptions  protection = "both"
@@ -32,6 +33,9 @@ const (
 )
 
 func (p protection) options(ttl time.Duration) (opts []lock.Option) {
+	if p == unchecked {
+		opts = append(opts, lock.WithGracePeriod(0))
+	}
 	if p == graceOnly || p == bothOptions || p == majority {
 		opts = append(opts, lock.WithGracePeriod(ttl))
 	}
@@ -70,32 +74,34 @@ type lossyCase struct {
 }
 
 var plainCases = []lossyCase{
-	{"flush", flushOnce, unprotected, wantOverlap},
+	{"flush", flushOnce, noOptions, wantOverlap},
 	{"flush", flushOnce, graceOnly, wantRestored},
 	{"flush", flushOnce, majority, wantRestored},
-	{"flush twice", flushTwice, unprotected, wantOverlap},
+	{"flush twice", flushTwice, noOptions, wantOverlap},
 	{"flush twice", flushTwice, bothOptions, wantRestored},
 	{"flush twice", flushTwice, majority, wantRestored},
-	{"empty restart", restartEmpty, unprotected, wantOverlap},
+	{"empty restart", restartEmpty, unchecked, wantOverlap},
+	{"empty restart", restartEmpty, noOptions, wantExclusive},
 	{"empty restart", restartEmpty, graceOnly, wantRestored},
 	{"empty restart", restartEmpty, majority, wantRestored},
-	{"snapshot restart", restartFromSnapshot, unprotected, wantOverlap},
+	{"snapshot restart", restartFromSnapshot, unchecked, wantOverlap},
+	{"snapshot restart", restartFromSnapshot, noOptions, wantKept},
 	{"snapshot restart", restartFromSnapshot, graceOnly, wantRestored},
 	{"snapshot restart", restartFromSnapshot, majority, wantRestored},
-	{"Sentinel failover", crashSentinelPrimary, unprotected, wantOverlap},
+	{"Sentinel failover", crashSentinelPrimary, noOptions, wantOverlap},
 	{"Sentinel failover", crashSentinelPrimary, graceOnly, wantRestored},
 	{"Sentinel failover", crashSentinelPrimary, replicasOnly, wantKept},
 	{"Sentinel failover", crashSentinelPrimary, bothOptions, wantKept},
 	{"Sentinel failover", crashSentinelPrimary, majority, wantRestored},
-	{"Cluster failover", crashClusterPrimary, unprotected, wantOverlap},
+	{"Cluster failover", crashClusterPrimary, noOptions, wantOverlap},
 	{"Cluster failover", crashClusterPrimary, graceOnly, wantRestored},
 	{"Cluster failover", crashClusterPrimary, replicasOnly, wantKept},
 	{"Cluster failover", crashClusterPrimary, bothOptions, wantKept},
 	{"Cluster failover", crashClusterPrimary, majority, wantRestored},
-	{"Cluster failover during a load", restartClusterPrimarySlowly, unprotected, wantOverlap},
+	{"Cluster failover during a load", restartClusterPrimarySlowly, noOptions, wantOverlap},
 	{"Cluster failover during a load", restartClusterPrimarySlowly, graceOnly, wantRestored},
 	{"Cluster failover during a load", restartClusterPrimarySlowly, majority, wantRestored},
-	{"partitioned primary", partitionPrimary, unprotected, wantOverlap},
+	{"partitioned primary", partitionPrimary, noOptions, wantOverlap},
 	{"partitioned primary", partitionPrimary, graceOnly, wantOverlap},
 	{"partitioned primary", partitionPrimary, replicasOnly, wantExclusive},
 	{"partitioned primary", partitionPrimary, bothOptions, wantExclusive},
@@ -112,12 +118,12 @@ type kindCase struct {
 	kind lockKind
 }
 
-// lossyCases adds the other kinds to the cases with a majority, and to those of a
-// snapshot. These kinds restore nothing.
+// lossyCases adds the other kinds to the cases with a majority, to those of a snapshot,
+// and to those that rely on the pause after a restart. These kinds restore nothing.
 var lossyCases = func() (all []kindCase) {
 	for _, c := range plainCases {
 		all = append(all, kindCase{c, plainLock})
-		if c.options == majority || c.name == "snapshot restart" {
+		if c.options == majority || c.name == "snapshot restart" || c.options == noOptions && c.want != wantOverlap {
 			c.want = min(c.want, wantExclusive)
 			all = append(all, kindCase{c, twoPermits}, kindCase{c, readWriteLock})
 		}
@@ -126,7 +132,8 @@ var lossyCases = func() (all []kindCase) {
 }()
 
 // TestLossyFaults checks that WithGracePeriod, WithReplicas and WithMajority
-// keep locks exclusive under faults that give two holders without them.
+// keep locks exclusive under faults that give two holders without them. A restart
+// needs no option, and gives two holders only with WithGracePeriod(0).
 //
 // Four Lockers contend, and a trial counts only if its fault hits a valid holder and
 // loses a write. Half of the trials with the options use fencing, and fences must rise.

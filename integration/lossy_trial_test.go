@@ -91,6 +91,7 @@ func runTrial(t *testing.T, d *deployment, kind lockKind, opts []lock.Option) (r
 	}))
 	rivals := []contender{kind.newContender(d.connect(), false, opts...), kind.newContender(d.connect(), true, opts...)}
 	poller := kind.newContender(d.connect(), !holder.reads, opts...)
+	oldEnough := time.Now().Add(d.lockerAge)
 	contend := func(name string) {
 		// A second goroutine on one Locker adds handoffs.
 		for _, l := range append(rivals, rivals[0]) {
@@ -105,6 +106,7 @@ func runTrial(t *testing.T, d *deployment, kind lockKind, opts []lock.Option) (r
 	contend(busyName)
 	tr.contenders.Go(func() { tr.waitRepeatedly(ctx, claim{holder, busyName}) })
 	tr.awaitGrants(rivals, busyName)
+	time.Sleep(time.Until(oldEnough))
 	time.Sleep(rand.N(d.ttl / 3)) // varies the phase of the renewals
 
 	const savedKey, lostKey = lossyPrefix + "saved", lossyPrefix + "lost"
