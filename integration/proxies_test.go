@@ -111,11 +111,12 @@ func TestWithdrawnCommandsBehindHAProxy(t *testing.T) {
 		_ = pipe.Process(ctx, cmd) // only queues it
 		return errors.New("not sent")
 	}))
-	for _, l := range []*lock.Locker{lock.New(rdb), lock.New(rdb, lock.WithFencing())} {
+	plainSet := lock.New(rdb, lock.WithGracePeriod(0))
+	for _, l := range []*lock.Locker{lock.New(rdb), lock.New(rdb, lock.WithFencing()), plainSet} {
 		_, err := l.TryAcquire(t.Context(), "withdrawn")
 		require.ErrorContains(t, err, "not sent")
 	}
-	require.Equal(t, 2, pipe.Len())
+	require.Equal(t, 3, pipe.Len())
 	pipe.Set(t.Context(), "last", "value", 0)
 	cmds, _ := pipe.Exec(t.Context())
 	for _, cmd := range cmds {

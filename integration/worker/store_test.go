@@ -18,7 +18,7 @@ import (
 
 // lateReplyStore grants the lock to a queued token. The reply to the waiter's next
 // check reports the grant, but arrives after the waiter has given up. The grant's
-// message arrives only while the next waiter's try is failing.
+// message arrives only while the next waiter's try is failing. A further try finds the grant.
 type lateReplyStore struct {
 	driver.Store // for the methods that the test does not script
 
@@ -26,6 +26,7 @@ type lateReplyStore struct {
 	notify  func(driver.Grant)
 	granted driver.Grant
 	replied bool
+	failed  bool
 }
 
 func (s *lateReplyStore) Attend(
@@ -46,9 +47,19 @@ func (s *lateReplyStore) Acquire(_ context.Context, r driver.AcquireRequest) (dr
 		s.replied = true
 		s.giveUp()
 		return driver.AcquireReply{AlreadyOurs: true, Fence: s.granted.Fence}, nil
-	default:
+	case !s.failed:
+		s.failed = true
 		s.notify(s.granted)
 		return driver.AcquireReply{}, errors.New("LOADING")
+	default:
+		return driver.AcquireReply{AlreadyOurs: true, Fence: s.granted.Fence}, nil
+	}
+}
+
+// Renew fails the request for more fences, which follows a grant of only the highest.
+func (*lateReplyStore) Renew(_ context.Context, rs []driver.RenewRequest, done func(int, driver.RenewReply, error)) {
+	for i := range rs {
+		done(i, driver.RenewReply{}, errors.New("LOADING"))
 	}
 }
 
@@ -61,12 +72,18 @@ func (*lateReplyStore) Wait(context.Context) error { return nil }
 // A holder that relies on a grant's message starts at the lowest reserved fence, while one
 // that relies on the reply starts at the highest. Both belong to the same lease.
 func TestRecorderFindsLeaseWhoseMessageFollowsReply(t *testing.T) {
+	// After a failed try, only a Locker without the restart check relies on the message.
+	t.Run("by the message", func(t *testing.T) { findLeaseAfterLateMessage(t, true, lock.WithGracePeriod(0)) })
+	t.Run("by a reply", func(t *testing.T) { findLeaseAfterLateMessage(t, false) })
+}
+
+func findLeaseAfterLateMessage(t *testing.T, trustsMessage bool, opts ...lock.Option) {
 	synctest.Test(t, func(t *testing.T) {
 		first, giveUp := context.WithCancel(t.Context())
 		defer giveUp()
 		store := &lateReplyStore{giveUp: giveUp}
 		recording := newRecordingStore(store, history.NewRecorder(1, io.Discard))
-		locker := lock.NewWithStore(recording, lock.WithFencing(), lock.WithLinger(1))
+		locker := lock.NewWithStore(recording, append(opts, lock.WithFencing(), lock.WithLinger(1))...)
 
 		failed := make(chan error, 1)
 		go func() {
@@ -77,7 +94,11 @@ func TestRecorderFindsLeaseWhoseMessageFollowsReply(t *testing.T) {
 		lk, err := locker.Acquire(t.Context(), "name")
 		require.NoError(t, err)
 		require.ErrorIs(t, <-failed, context.Canceled)
-		require.Equal(t, lock.Fence(100), lk.Fence())
+		want := store.granted.Fence
+		if trustsMessage {
+			want = 100
+		}
+		require.Equal(t, lock.Fence(want), lk.Fence())
 		require.Greater(t, store.granted.Fence, int64(100), "the entry reserved no fences")
 
 		for _, fence := range []int64{100, store.granted.Fence} {
