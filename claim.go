@@ -32,7 +32,7 @@ type Claim struct {
 // Claim succeeds with the same fence, and acts like [Locker.ExtendClaim]. So if a second
 // caller must be refused, give it a different token. Do not claim with a token while
 // [Locker.ReleaseClaim] is running for it, or after that call has failed with
-// [ErrUnknown]. During the pause after a restart of Redis, only ExtendClaim extends a claim.
+// [ErrUnknown]. During the pause after a restart of Redis, use ExtendClaim, because Claim waits.
 //
 // If Claim fails with ErrUnknown, a token of your own may hold name for ttl, so call
 // Claim again, or ReleaseClaim. Test for ErrUnknown first, because the error can also

@@ -69,13 +69,14 @@
 //
 // Run Redis with the [append-only file], which keeps locks, claims, done marks and
 // fence counters through a restart. After a restart without it, a Locker grants no
-// lock until the old leases have ended. This pause lasts for the TTL, and for at most
-// about 30 s. Waiters wait, and other calls get [ErrGracePeriod].
+// lock until the old leases have ended. This pause lasts for one TTL, capped at about
+// 30 s. A call that cannot wait that long gets [ErrGracePeriod].
 //
-// A Locker that is created after an empty restart cannot tell it from a first start,
-// so it does not pause, and can admit a second holder. So can a claim that outlasts
-// the pause, and callers of one name with different TTLs. The [guarantees page] lists
-// all such cases. For a Locker of any age, use [WithGracePeriod].
+// A Locker that is created after Redis has restarted with no data mistakes that for a
+// first start, so it does not pause, and can admit a second holder. The same can happen
+// if a claim outlasts the pause, or if callers of one name use different TTLs. The
+// [guarantees page] lists all such cases. [WithGracePeriod] also covers a new Locker,
+// and WithGracePeriod(0) turns the pause off.
 //
 // # Unknown outcomes
 //

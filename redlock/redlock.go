@@ -23,9 +23,9 @@
 // Like a single server, Redlock does not protect against a process that pauses
 // between its last check and its write, or against a node's clock jumping. It
 // also assumes that a node which has forgotten a grant does not vote again until
-// that lease has ended. A restarted node pauses for that, within the limits in the
-// Restarts section of package lock, while the other nodes go on granting locks. To
-// cover those limits too, enable persistence, or delay restarts by the longest lease,
+// that lease has ended. A restarted node therefore pauses, while the others go on
+// granting locks. For the cases that the pause misses (see Restarts in package
+// lock), enable persistence, or delay restarts by the longest lease in use,
 // which for a scheduled job can be twice its [lock.WithRetryWindow].
 // Nodes must not be replicas of each other or members of one cluster.
 //
@@ -76,7 +76,7 @@
 // back its own vote. So contenders cannot all mistake each other for holders.
 //
 // A server listed under two addresses would vote twice. To detect that, votes
-// use a script instead of SET until all nodes are known to be distinct. Up to
+// use a longer script until all nodes are known to be distinct. Up to
 // three of these votes also wait for consistently slow nodes.
 //
 // A renewal counts the nodes that currently hold the token. If they form a

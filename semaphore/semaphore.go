@@ -39,8 +39,8 @@
 //     the server must allow HGET, HSET, HDEL, HLEN, HKEYS, HRANDFIELD, DEL,
 //     PTTL, PEXPIRE and TIME.
 //
-// If Redis loses its data, the limit of n holds in the cases in which a lock
-// stays exclusive: see lock.WithGracePeriod. If a job needs several permits,
+// If Redis loses its data, the limit of n holds whenever a lock would stay
+// exclusive: see lock.WithGracePeriod. If a job needs several permits,
 // acquire them under a plain lock, or else jobs that each have some can block
 // each other.
 //

@@ -65,7 +65,7 @@ lock expires after its time to live (TTL) unless lock run keeps renewing it.
 The command gets LOCK_NAME, LOCK_OWNER and, with --fence, LOCK_FENCE.
 
 After Redis restarts without the append-only file, no lock is granted for the
-TTL, or at most 30 s. --grace-period replaces that pause, and 0 turns it off.
+TTL, capped at 30 s. --grace-period replaces that pause, and 0 turns it off.
 A run that gives up during either exits with 76, regardless of -E.
 
 With -n and --min-hold, lock run retries during an outage, the pause or a grace
@@ -158,7 +158,7 @@ func (o *options) runFlags() []flagSpec {
 		{"min-hold", "", "TIME", "keep the name locked at least this long", setDuration(&o.minHold)},
 		{"grace", "", "TIME", "time to exit (default TTL/4, at most TTL/2)", setDuration(&o.grace)},
 		{"single-child", "", "", "forward signals only to the command itself", setBool(&o.singleChild)},
-		{"grace-period", "", "TIME", "pause after data loss; caps --ttl; 0 is never",
+		{"grace-period", "", "TIME", "pause after data loss; caps --ttl; 0 disables",
 			setDuration(&o.gracePeriod)},
 		{"majority", "", "N", "wait for a majority of N servers to have the lock", setServers(&o.majority)},
 		{"replicas", "", "N", "wait for all N attached replicas to have the lock",

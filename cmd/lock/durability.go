@@ -25,7 +25,7 @@ const uptimeProbe = `return redis.call('INFO', 'server')`
 func checkRestart(ctx context.Context, c redis.UniversalClient, o *options, info map[string]string) []finding {
 	const (
 		byPause = "a restart is covered by the pause"
-		pause   = "Unless Redis has loaded an append-only file, no lock is granted for one TTL, or at most 30 s. "
+		pause   = "Unless Redis has loaded an append-only file, no lock is granted for one TTL, capped at 30 s. "
 	)
 	var f finding
 	switch err := readUptime(ctx, c, o.user); {

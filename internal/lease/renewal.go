@@ -88,7 +88,7 @@ func (l *Lease) Renewal(at time.Time, suspended time.Duration) (r driver.RenewRe
 		if !l.mayOutlastPauseLocked() {
 			return r, false
 		}
-		// This renewal only looks for the key, so it asks for no more time than the key has.
+		// This renewal only checks for the key, so it asks for no more time than the key has.
 		left := l.Terms.earliestExpiry(l.deadline).Sub(at).Truncate(time.Millisecond)
 		ttl = min(l.Terms.TTL, max(left, time.Millisecond))
 	}

@@ -38,7 +38,7 @@ type restartNote struct {
 }
 
 // pauseLeft returns how much longer the server can be in a pause of that length, whatever
-// uptime it reports. The second is the error of a true uptime, which so decides first.
+// uptime it reports. The extra second covers rounding, so a correct uptime ends it first.
 func (n *restartNote) pauseLeft(pause time.Duration) time.Duration {
 	return pause + time.Second - time.Since(n.since)
 }

@@ -265,7 +265,7 @@ func TestNoPauseOnPromotedReplica(t *testing.T) {
 		awaitUptime(t, replica, 1)
 		replica.Restart(t)
 		for _, l := range []*lock.Locker{l, l.With(lock.WithFencing())} {
-			require.NotErrorIs(t, try(t, l, "a"), lock.ErrGracePeriod, "a replica must refuse in its own words")
+			require.NotErrorIs(t, try(t, l, "a"), lock.ErrGracePeriod, "a replica must return its own error")
 		}
 		awaitInfo(t, replica, "Replication", "master_link_status", func(link string) bool { return link == "up" })
 		primary.AwaitReplica(t)

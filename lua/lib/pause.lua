@@ -23,7 +23,7 @@ local function has_loaded_snapshot(persistence)
     or is_positive(persistence, 'rdb_last_load_keys_expired')
 end
 
--- Reports whether the server is a replica, which must refuse in its own words, or
+-- Reports whether the server is a replica, which must return its own error, or
 -- has been promoted after it copied the locks of a primary.
 local function is_or_was_replica()
   local replication, stats = redis.pcall('INFO', 'replication'), redis.pcall('INFO', 'stats')
@@ -41,8 +41,8 @@ end
 local function pause_refusal(argument, server, up_s)
   local pause_ms, age_ms, known_id = string.match(argument, '^(%d+) (%d+) (%S*)$')
 
-  -- Redis truncates both its start and the present to a second. So it has been up for
-  -- at most this long, and for at least a second less.
+  -- Redis truncates both its start and the present to a second. So its true uptime is
+  -- between max_uptime_ms - 1000 and max_uptime_ms.
   local now_us = tonumber(info_field(server, 'server_time_usec') or '') or 999999
   local max_uptime_ms = up_s * 1000 + math.ceil(now_us % 1000000 / 1000)
   local left_ms = pause_ms - (max_uptime_ms - 1000)

@@ -6,8 +6,8 @@
 --   - A release does not check, and can grant the lock to an entry from a snapshot.
 --     So confirm a grant message with enter.lua, unless your last check found your
 --     entry, and your subscription has not been interrupted since you sent it.
---   - Once enter.lua has passed the check, you may say so in argument 9, until your
---     subscription is interrupted. It then checks only before it grants the lock.
+--   - Once enter.lua has passed the check, you may report that in argument 9, until
+--     your subscription is interrupted. It then checks only before it grants the lock.
 --   - If your TTL is longer than the pause, renew at least every 20 s.
 --
 -- The check is one argument:
@@ -26,7 +26,7 @@
 -- Returns the reply that refuses an acquire, or nil:
 --
 --   {"restart", ms, run ID}  the pause lasts for that much longer
---   {"no uptime", reason}    the server cannot tell; repeat without the check
+--   {"no uptime", reason}    INFO is unusable; repeat without the check
 local function restart_refusal(check)
   local info = redis.pcall('INFO', 'server')
   local _, field_end = string.find(info.err or info, 'uptime_in_seconds:', 1, true)
