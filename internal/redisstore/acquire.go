@@ -187,11 +187,17 @@ func (s *Store) readAcquireResult(
 	if err = s.acquireOutcome(err, &r.Key); err != nil {
 		return driver.AcquireReply{}, err
 	}
-	switch bySetNX := !s.needsAcquireScript(r); {
-	case bySetNX && reply == ReplyOK:
+	switch {
+	case s.needsAcquireScript(r):
+	case reply == ReplyOK:
 		return driver.AcquireReply{Sent: sent}, nil
-	case bySetNX && reply == ReplyRefused:
+	case reply == ReplyRefused:
 		return driver.AcquireReply{}, driver.ErrHeld
+	default:
+		if err = s.readRestartRefusal(reply, &r.Key); err == nil {
+			err = Unexpected(reply)
+		}
+		return driver.AcquireReply{}, err
 	}
 	got, err := s.readAcquired(reply, &r.Key)
 	if err != nil {

@@ -78,29 +78,36 @@ func (s *Store) pauseArg(key *driver.Key, grace gracePeriod) any {
 	if check == nil {
 		return grace.ms
 	}
-	arg := new(checkArg)
-	arg.text = append(strconv.AppendInt(arg.buf[:0], check.Pause.Milliseconds(), 10), ' ')
-	arg.text = append(strconv.AppendInt(arg.text, time.Since(s.created).Milliseconds(), 10), ' ')
+	arg := &checkArg{pause: check.Pause, created: s.created}
 	if note := s.restartNoteFor(key); note != nil && note.pauseLeft(check.Pause) <= 0 {
-		arg.text = append(arg.text, note.runID...)
+		arg.knownID = note.runID
 	}
 	return arg
 }
 
-// checkArg is a command argument that takes one allocation, where a string takes two.
+// checkArg is the argument that lua/lib/restart.lua describes. It takes the Store's age only
+// when the command is written, or a wait for a connection would make the Store seem younger.
 type checkArg struct {
-	text []byte
-	buf  [64]byte
+	pause   time.Duration
+	created time.Time
+	knownID string
+	buf     [64]byte // saves an allocation
+}
+
+func (a *checkArg) appendTo(text []byte) []byte {
+	text = append(strconv.AppendInt(text, a.pause.Milliseconds(), 10), ' ')
+	text = append(strconv.AppendInt(text, time.Since(a.created).Milliseconds(), 10), ' ')
+	return append(text, a.knownID...)
 }
 
 // MarshalBinary is called by go-redis when it writes the command.
-func (a *checkArg) MarshalBinary() ([]byte, error) { return a.text, nil }
+func (a *checkArg) MarshalBinary() ([]byte, error) { return a.appendTo(a.buf[:0]), nil }
 
 // MarshalText returns the text, for hooks that log arguments as JSON.
-func (a *checkArg) MarshalText() ([]byte, error) { return a.text, nil }
+func (a *checkArg) MarshalText() ([]byte, error) { return a.appendTo(nil), nil }
 
 // String returns the text, for hooks that print arguments.
-func (a *checkArg) String() string { return string(a.text) }
+func (a *checkArg) String() string { return string(a.appendTo(nil)) }
 
 // errNoUptime means that the command did nothing, and must be repeated without the check.
 var errNoUptime = errors.New("the server does not report its uptime to scripts")

@@ -101,6 +101,24 @@ func TestPauseNeedsOlderLockerOrSnapshot(t *testing.T) {
 	}
 }
 
+func TestAgeCountsUntilCommandIsWritten(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		delay := sync.OnceFunc(func() {
+			time.Sleep(100 * time.Millisecond)
+			redistest.UptimeOf(w.Mini).Restart(redistest.LoadedNothing)
+			time.Sleep(100 * time.Millisecond)
+		})
+		time.Sleep(950 * time.Millisecond) // the restart falls early in the next second
+		l := w.Hooked(t, testenv.Hook(func(_ context.Context, _ redis.Cmder, send func() error) error {
+			if w.Elapsed() < time.Second {
+				delay()
+			}
+			return send()
+		}))
+		require.ErrorIs(t, l.TryDo(t.Context(), "a", nothing), lock.ErrGracePeriod)
+	})
+}
+
 func TestPauseReportsCauseCureAndTimeLeft(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		const cause = "Redis has restarted without the append-only file; set appendonly yes"
