@@ -16,14 +16,15 @@ type fault struct {
 	name     string
 	prepare  func(*trial) // runs before the first grant; may be nil
 	inject   func(*trial)
+	restarts bool
 	failover bool // the second client connects to the promoted replica
 }
 
 var faults = []fault{
 	{name: "`FLUSHALL`", inject: func(t *trial) { check(t.primary.admin.FlushAll(t.ctx).Err()) }},
-	{name: "Empty restart", prepare: (*trial).deleteSnapshot, inject: (*trial).restart},
+	{name: "Empty restart", restarts: true, prepare: (*trial).deleteSnapshot, inject: (*trial).restart},
 	{
-		name:    "Restart from an old snapshot",
+		name: "Restart from an old snapshot", restarts: true,
 		prepare: func(t *trial) { check(t.primary.admin.Save(t.ctx).Err()) },
 		inject:  (*trial).restart,
 	},
@@ -100,6 +101,9 @@ func (t *trial) run(f fault, h holder) outcome {
 		next = t.replica
 	}
 	first, second := h.open(t.env, t.primary), h.open(t.env, next)
+	if f.restarts {
+		check(sleep(t.ctx, time.Second)) // a younger Locker takes a restart for the server's first start
+	}
 	must(first.poll(t.ctx, newName(), nil)).release() // waits out the initial grace period
 	t.primary.awaitReplicas(t.ctx, 1)
 	if f.prepare != nil {
