@@ -70,6 +70,7 @@ func Campaign(ctx context.Context, l *lock.Locker, name string) *Elector {
 	e := &Elector{startup: make(chan struct{})}
 	go func() {
 		defer e.endStartup()
+		defer e.expected.Store(nil)
 		defer time.AfterFunc(startupTimeout, e.endStartup).Stop()
 		for ctx.Err() == nil {
 			err := e.campaign(ctx, l, name)

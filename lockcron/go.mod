@@ -3,6 +3,7 @@ module github.com/lock/lock/lockcron
 go 1.26.0
 
 require (
+	github.com/alicebob/miniredis/v2 v2.40.0
 	github.com/go-co-op/gocron/v2 v2.23.2
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/lock/lock v0.0.0-20270104232322-b5b308a58851
@@ -10,7 +11,6 @@ require (
 )
 
 require (
-	github.com/alicebob/miniredis/v2 v2.40.0 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/google/uuid v1.6.0 // indirect
 	github.com/jonboulle/clockwork v0.5.0 // indirect

@@ -14,9 +14,11 @@
 //
 // # Missed runs
 //
-// A run that is due in [the pause after a restart] starts when the pause ends. With
-// [Locker], several such runs of a job become one. With [Campaign], the previous leader
-// runs them, so they are missed if it has exited, or Redis was down for over a minute.
+// A run that is due in [the pause after a restart] starts when the pause ends, and several
+// such runs of a job become one. With [Locker], the delay counts towards the minimum hold, but
+// half of the hold remains. So that half must cover any delay of the schedulers, and can block
+// the next run of a frequent job. With [Campaign], the previous leader runs the job, so the
+// run is missed if that process has exited, or Redis was down for over a minute.
 //
 // Otherwise gocron skips a run that it cannot lock, and does not retry it. With
 // [Locker], set [lock.WithRetryWindow] to retry during an outage or a grace period,
@@ -51,8 +53,8 @@ import (
 )
 
 // Locker adapts l for [gocron.WithDistributedJobLocker] or
-// [gocron.WithDistributedLocker], so that each run of a job goes to one process. Follow
-// these rules:
+// [gocron.WithDistributedLocker], so that each run of a job goes to one process. It ignores
+// [lock.WithMaxWait]. Follow these rules:
 //
 //   - Give each job its own name with [gocron.WithName], because that names its lock. By
 //     default, jobs with the same function share a name, so only one of them runs when

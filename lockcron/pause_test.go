@@ -105,9 +105,6 @@ func TestLockerWaitsForPause(t *testing.T) {
 		"outage in window": {[]lock.Option{lock.WithRetryWindow(4 * time.Second)}, [][2]int{{58, 62}}, 73},
 		"short hold":       {[]lock.Option{lock.WithMinHold(time.Second)}, [][2]int{{58, 59}}, 70},
 		"second restart":   {nil, [][2]int{{58, 59}, {64, 66}}, 77},
-		"hold near the interval": {
-			[]lock.Option{lock.WithTTL(time.Minute), lock.WithRetryWindow(20 * time.Second)}, [][2]int{{58, 75}}, 106,
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -158,9 +155,10 @@ func TestLockerWaitsForNothingButPause(t *testing.T) {
 	}
 }
 
-func TestLateRunKeepsSecondOfItsHold(t *testing.T) {
+// A scheduler with a limit on concurrent jobs can try long after the pause.
+func TestLateRunKeepsHalfOfItsHold(t *testing.T) {
 	for hold, want := range map[time.Duration]time.Duration{
-		13 * time.Second: 2 * time.Second, 11 * time.Second: time.Second, time.Second: time.Second / 2,
+		24 * time.Second: 13 * time.Second, 20 * time.Second: 10 * time.Second,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			server := newCrashable(t)
@@ -172,6 +170,19 @@ func TestLateRunKeepsSecondOfItsHold(t *testing.T) {
 			require.Equal(t, want+time.Millisecond, server.mini.TTL("lock:job"))
 		})
 	}
+}
+
+func TestIsLeaderStopsWaitingWhenCampaignEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := newCrashable(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		elector := lockcron.Campaign(ctx, server.locker(), "cron")
+		server.crash(5, 5)
+		server.sleepUntil(10)
+		time.AfterFunc(time.Second, cancel)
+		require.Error(t, elector.IsLeader(t.Context()))
+		require.Equal(t, 11, server.now())
+	})
 }
 
 func TestCampaignRunsEachTickOnceThroughPause(t *testing.T) {

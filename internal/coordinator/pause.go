@@ -11,16 +11,13 @@ import (
 // A scheduler must not skip a run in the pause after a restart, so lockcron puts a
 // pauseHook in its contexts. A call that meets the pause calls the hook with the time
 // that is left. When the hook returns, the call tries again, even if it is a Try call.
+// The wait counts towards the minimum hold, as a retry window does.
 //
 // The types are unnamed so that modules can share them without an import.
 type (
 	pauseHookKey = struct{ LockPause struct{} }
 	pauseHook    = func(left time.Duration)
 )
-
-// minHoldAfterPause is what remains of a minimum hold, however long a pause was. The
-// other callers of that run all try when the pause ends, so it need not be long.
-const minHoldAfterPause = time.Second
 
 func pauseHookOf(ctx context.Context) pauseHook {
 	hook, _ := ctx.Value(pauseHookKey{}).(pauseHook)

@@ -73,17 +73,12 @@ func (req *Request) WithinWindow(delay time.Duration) time.Duration {
 
 // holdOptions returns the options for a grant. The time since the window began counts
 // towards the minimum hold, or else a late run could block the next one. Half of it
-// remains, for the other callers that are still retrying, unless they wait for a pause.
+// always remains, for the other callers that are still retrying.
 func (req *Request) holdOptions() lease.HoldOptions {
 	hold := req.Hold
-	if req.window == 0 && !req.awaitsPause {
-		return hold
+	if req.window > 0 || req.awaitsPause {
+		hold.Min -= min(time.Since(req.windowStart), hold.Min/2)
 	}
-	elapsed, least := time.Since(req.windowStart), hold.Min/2
-	if req.awaitsPause && elapsed > req.window {
-		least = min(least, minHoldAfterPause)
-	}
-	hold.Min = max(hold.Min-elapsed, least)
 	return hold
 }
 
