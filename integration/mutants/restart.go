@@ -43,6 +43,14 @@ var restartMutants = []Mutant{
 		Package: restart, Run: "TestOnlyLoadedAppendOnlyFileAvoidsPause/redis7",
 	},
 	{
+		Name: "append-only file that was turned on later taken for a loaded one",
+		File: "lua/lib/pause.lua",
+		Old:  " and not info_field(commands, 'cmdstat_config|set')",
+		New:  "",
+
+		Package: restart, Run: "TestRewriteStartsNoPauseAndEndsNone/redis7",
+	},
+	{
 		Name: "restarted primary taken for a promoted replica",
 		File: "lua/lib/pause.lua",
 		Old:  "elseif info_field(stats, 'total_net_repl_input_bytes') then",

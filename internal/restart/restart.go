@@ -23,8 +23,8 @@ const (
 )
 
 // ErrRestarted accompanies the driver.GracePeriodError of a pause.
-var ErrRestarted = errors.New(
-	"Redis has restarted without the append-only file; set appendonly yes to avoid this pause")
+var ErrRestarted = errors.New("Redis has restarted without the append-only file; " +
+	"set appendonly yes, on a persistent disk, to avoid this pause")
 
 // Check holds a Locker's settings for the check.
 type Check struct {

@@ -250,8 +250,43 @@ func TestOnlyLoadedAppendOnlyFileAvoidsPause(t *testing.T) {
 		require.ErrorIs(t, try(t, l, "a"), lock.ErrGracePeriod)
 
 		require.NoError(t, rdb.BgRewriteAOF(t.Context()).Err())
-		awaitInfo(t, s, "Persistence", "aof_base_size", func(size string) bool { return size != "0" })
+		awaitRewrite(t, s)
 		require.ErrorIs(t, try(t, l, "a"), lock.ErrGracePeriod, "a new file does not bring back the locks")
+	})
+}
+
+func awaitRewrite(t *testing.T, s *redistest.Server) {
+	t.Helper()
+	awaitInfo(t, s, "Persistence", "aof_last_rewrite_time_sec", func(took string) bool { return took != "-1" })
+}
+
+func TestRewriteStartsNoPauseAndEndsNone(t *testing.T) {
+	onServers(t, func(t *testing.T, kind redistest.Kind) {
+		ctx := t.Context()
+		s := redistest.Start(t, kind, "--appendonly", "yes")
+		rdb := s.Client(t)
+		l := lock.New(rdb, longPause)
+		require.NoError(t, rdb.Set(ctx, "data", 1, 0).Err())
+		awaitUptime(t, s, 1)
+		for range 2 {
+			s.Restart(t)
+			require.NoError(t, rdb.BgRewriteAOF(ctx).Err())
+			awaitRewrite(t, s)
+		}
+		if kind != redistest.Redis6 { // which does not report what it has loaded
+			require.NoError(t, try(t, l, "a"))
+		}
+
+		s = redistest.Start(t, kind)
+		rdb = s.Client(t)
+		l = lock.New(rdb, longPause)
+		require.NoError(t, rdb.Set(ctx, "data", 1, 0).Err())
+		require.NoError(t, rdb.Save(ctx).Err())
+		awaitUptime(t, s, 1)
+		s.Restart(t)
+		require.NoError(t, rdb.ConfigSet(ctx, "appendonly", "yes").Err())
+		awaitRewrite(t, s)
+		require.ErrorIs(t, try(t, l, "a"), lock.ErrGracePeriod)
 	})
 }
 
@@ -281,6 +316,7 @@ func TestPrimaryWithReplicaPausesAfterSnapshot(t *testing.T) {
 		primary.StartReplica(t)
 		rdb := primary.Client(t)
 		l := lock.New(rdb, longPause)
+		awaitInfo(t, primary, "Persistence", "rdb_bgsave_in_progress", func(busy string) bool { return busy == "0" })
 		require.NoError(t, rdb.Save(t.Context()).Err())
 		awaitUptime(t, primary, 1)
 		primary.Restart(t)

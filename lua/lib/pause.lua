@@ -10,21 +10,30 @@ local function is_positive(info, name)
   return (tonumber(info_field(info, name) or '') or 0) > 0
 end
 
--- Reports whether the server has loaded an append-only file. aof_enabled is 1 even
--- if the file was lost. A rewrite sets the size too, as when the file is turned on.
-local function has_loaded_aof(persistence)
-  return is_positive(persistence, 'aof_base_size')
-    and info_field(persistence, 'aof_last_rewrite_time_sec') == '-1'
-end
-
 -- Redis 6.2 does not report this.
 local function has_loaded_snapshot(persistence)
   return is_positive(persistence, 'rdb_last_load_keys_loaded')
     or is_positive(persistence, 'rdb_last_load_keys_expired')
 end
 
+-- Reports whether the server has loaded an append-only file. aof_enabled is 1 even if
+-- the file was lost, so this tests its size.
+local function has_loaded_aof(persistence)
+  if not is_positive(persistence, 'aof_base_size') then
+    return false
+  elseif info_field(persistence, 'aof_last_rewrite_time_sec') == '-1' then
+    return true
+  end
+  -- A rewrite sets the size too. The file begins with a snapshot, and a server that starts
+  -- with the file on loads no other. If that snapshot was empty, a loss cannot be ruled out.
+  local commands = redis.pcall('INFO', 'commandstats')
+  return has_loaded_snapshot(persistence)
+    and not commands.err and not info_field(commands, 'cmdstat_config|set')
+end
+
 -- Reports whether the server is a replica, which must return its own error, or
--- has been promoted after it copied the locks of a primary.
+-- has been promoted after it copied the locks of a primary. A replica that has received
+-- nothing since its start looks like a restarted primary, so it pauses.
 local function is_or_was_replica()
   local replication, stats = redis.pcall('INFO', 'replication'), redis.pcall('INFO', 'stats')
   if info_field(replication, 'role') == 'slave' then
