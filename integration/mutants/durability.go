@@ -109,8 +109,8 @@ var durabilityMutants = []Mutant{
 	{
 		Name: "caller waits out another's grace period",
 		File: "internal/coordinator/coordinator.go",
-		Old:  "\tif key.Durability != nil {\n",
-		New:  "\tif true {\n\t\treturn c\n",
+		Old:  "if key.Durability == nil && checksRestart {",
+		New:  "if true {",
 
 		Package: coordinator, Run: "TestAcquireAnsweredByOwnOptions",
 	},

@@ -60,7 +60,7 @@ func (s *Store) addRestartNote(key *driver.Key, runID string) *restartNote {
 	return note
 }
 
-func checksRestart(key *driver.Key) bool { return restart.CheckOf(*key) != nil }
+func checksRestart(key *driver.Key) bool { return restart.CheckOf(key) != nil }
 
 // dropUnusableCheck turns key's check off if its primary has lately reported no uptime,
 // because each denial counts in the ACL log. The server is asked again after a while, so
@@ -74,7 +74,7 @@ func (s *Store) dropUnusableCheck(key *driver.Key) {
 // pauseArg returns the argument with which a script refuses after a loss of data: the
 // restart check if key has one, and otherwise the grace period in ms.
 func (s *Store) pauseArg(key *driver.Key, grace gracePeriod) any {
-	check := restart.CheckOf(*key)
+	check := restart.CheckOf(key)
 	if check == nil {
 		return grace.ms
 	}
@@ -91,7 +91,7 @@ type checkArg struct {
 	pause   time.Duration
 	created time.Time
 	knownID string
-	buf     [64]byte // saves an allocation
+	buf     [24]byte // saves an allocation
 }
 
 func (a *checkArg) appendTo(text []byte) []byte {
@@ -116,7 +116,7 @@ var errNoUptime = errors.New("the server does not report its uptime to scripts")
 // any other reply.
 func (s *Store) readRestartRefusal(reply any, key *driver.Key) error {
 	list, _ := reply.([]any)
-	check := restart.CheckOf(*key)
+	check := restart.CheckOf(key)
 	switch {
 	case check == nil:
 	case len(list) == 2 && list[0] == "no uptime":

@@ -32,15 +32,15 @@ type Check struct {
 	Logger *slog.Logger  // warns of a server on which the check cannot work; nil: slog.Default()
 }
 
-// Carrier holds a Check. The zero value holds none.
+// Carrier holds a Check. The zero value holds none. [CheckOf] and [SetCheck] must stay small
+// enough to be inlined, or their keys escape to the heap.
 type Carrier struct{ check *Check }
 
-func (c Carrier) get() *Check       { return c.check }
+func (c *Carrier) get() *Check      { return c.check }
 func (c *Carrier) set(check *Check) { c.check = check }
 
-// CheckOf returns the Check of a driver.Key, or nil if the check is off.
-func CheckOf[Key interface{ get() *Check }](key Key) *Check { return key.get() }
+// CheckOf returns the Check of a *driver.Key, or nil if the check is off.
+func CheckOf(key interface{ get() *Check }) *Check { return key.get() }
 
-// SetCheck sets the Check of a *driver.Key. nil turns the check off. Unless the call is
-// inlined, the key escapes to the heap.
+// SetCheck sets the Check of a *driver.Key. nil turns the check off.
 func SetCheck(key interface{ set(*Check) }, check *Check) { key.set(check) }
