@@ -251,6 +251,7 @@ type Key struct {
 	// lock.WithGracePeriod and lock.WithReplicas. A Store must not modify it.
 	Durability *Durability
 
+	//lint:ignore U1000 Package restart calls its promoted methods.
 	restartCheck
 }
 
