@@ -14,7 +14,8 @@
 --   3  release channel
 --   4  the caller's queue entry, or ""
 --   5  queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua)
---   6  grace period in ms, to restore a lost key (see lib/restore.lua); or 0
+--   6  grace period in ms, to restore a lost key (see lib/restore.lua); or 0;
+--      or, for a semaphore with key 3, the restart check (see lib/restart.lua)
 --   7  with a grace period: TTL in ms
 --   8  with a majority: the number of servers (see lib/majority.lua)
 -- Replies:
@@ -65,6 +66,17 @@ local queued = may_release and redis.call('LLEN', queue_key) > 0
 if may_release and not queued and unaware == '' then
   delete_lock(lock)
   return announce_release(channel, message)
+end
+
+-- A snapshot can bring back the entry of a token that has been granted a permit since.
+-- With another permit, its renewals would succeed while its own passes to someone else.
+if queued and not tonumber(ARGV[6] or 0) then
+--@include lib/restart.lua
+  local refusal = restart_refusal(ARGV[6])
+  if refusal and refusal[1] == 'restart' then
+    delete_lock(lock)
+    return announce_release(channel, message)
+  end
 end
 
 --@include lib/release.lua

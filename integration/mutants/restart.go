@@ -107,6 +107,14 @@ var restartMutants = []Mutant{
 		Package: restart, Run: "TestReleaseInPauseAdmitsNoWaiter",
 	},
 	{
+		Name: "release grants a second permit in the pause",
+		File: "lua/pass.lua",
+		Old:  "refusal[1] == 'restart'",
+		New:  "false",
+
+		Package: restart, Run: "TestReleaseInPauseGrantsNoSecondPermit",
+	},
+	{
 		Name: "check outlasts its subscription",
 		File: "internal/pubsub/subscriber.go",
 		Old:  "ch.confirmed, ch.span = true, new(Span)",

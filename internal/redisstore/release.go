@@ -10,6 +10,7 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/refusal"
 	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/transport"
 )
 
@@ -87,6 +88,11 @@ func (s *Store) runRelease(
 			args = append(args, r.Keep.Milliseconds()+1, ":done")
 		case useQueue:
 			args = append(args, r.Place, s.unawareClients(&r.Key))
+			if s.kind == schema.Semaphore && counter != "" { // only a fence tells a holder which permit it has
+				if s.dropUnusableCheck(&r.Key); checksRestart(&r.Key) {
+					args = append(args, s.pauseArg(&r.Key, grace))
+				}
+			}
 		}
 		if r.Restore {
 			args = grace.appendServers(append(args, grace.ms, r.TTL.Milliseconds()))

@@ -306,6 +306,31 @@ func TestGrantThatOvertakesWakeUpIsConfirmed(t *testing.T) {
 	}
 }
 
+// The snapshot has the queue entry of a claim that has been granted a permit since. If a release
+// granted it another, the claim would outlast the pause, and its own permit get a second holder.
+func TestReleaseInPauseGrantsNoSecondPermit(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		holder, rival := semaphore.New(w.Client, 2, lock.WithFencing()), semaphore.New(w.Client, 2, lock.WithFencing())
+		first, second := testenv.Acquire(t, holder, "a"), testenv.Acquire(t, holder, "a")
+		claimed := make(chan lock.Claim)
+		go func() { claimed <- testenv.Must(rival.Claim(t.Context(), "a", "", testenv.TTL)) }()
+		synctest.Wait()
+		for _, key := range w.Mini.Keys() {
+			require.NoError(t, w.Client.Copy(t.Context(), key, key, 1, false).Err())
+		}
+		testenv.Release(t, first)
+		claim := <-claimed
+
+		w.Mini.SwapDB(0, 1)
+		redistest.UptimeOf(w.Mini).Restart(redistest.LoadedSnapshot)
+		testenv.Release(t, second)
+		_, err := rival.ExtendClaim(t.Context(), "a", claim.Token, time.Minute)
+		require.ErrorIs(t, err, lock.ErrLost)
+		testenv.Settle(t, holder)
+		testenv.Settle(t, rival)
+	})
+}
+
 // A snapshot can bring back a claim that was released, and whose successor still runs.
 func TestPauseRefusesReusedToken(t *testing.T) {
 	token := strings.Repeat("t", 36)

@@ -3,11 +3,13 @@
 --
 --   - Pass the check to every call of set_nx.lua, acquire.lua and enter.lua. Never
 --     acquire with a plain SET NX.
---   - A release does not check, and can grant the lock to an entry from a snapshot.
+--   - Most releases do not check, and can grant the lock to an entry from a snapshot.
 --     So confirm a grant message with enter.lua, unless your last check found your
 --     entry, and your subscription has not been interrupted since you sent it.
 --   - Once enter.lua has passed the check, you may report that in argument 9, until
 --     your subscription is interrupted. It then checks only before it grants the lock.
+--   - On a semaphore with fences, pass the check to pass.lua too, which then grants
+--     no permit during the pause.
 --   - If your TTL is longer than the pause, renew at least every 20 s.
 --
 -- The check is one argument:
