@@ -309,26 +309,32 @@ func TestGrantThatOvertakesWakeUpIsConfirmed(t *testing.T) {
 // The snapshot has the queue entry of a claim that has been granted a permit since. If a release
 // granted it another, the claim would outlast the pause, and its own permit get a second holder.
 func TestReleaseInPauseGrantsNoSecondPermit(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		holder, rival := semaphore.New(w.Client, 2, lock.WithFencing()), semaphore.New(w.Client, 2, lock.WithFencing())
-		first, second := testenv.Acquire(t, holder, "a"), testenv.Acquire(t, holder, "a")
-		claimed := make(chan lock.Claim)
-		go func() { claimed <- testenv.Must(rival.Claim(t.Context(), "a", "", testenv.TTL)) }()
-		synctest.Wait()
-		for _, key := range w.Mini.Keys() {
-			require.NoError(t, w.Client.Copy(t.Context(), key, key, 1, false).Err())
-		}
-		testenv.Release(t, first)
-		claim := <-claimed
+	for _, how := range []string{"Release", "BreakNow"} {
+		inBubble(t, how, func(t *testing.T, w *testenv.World) {
+			holder := semaphore.New(w.Client, 2, lock.WithFencing())
+			rival := semaphore.New(w.Client, 2, lock.WithFencing())
+			first, second := testenv.Acquire(t, holder, "a"), testenv.Acquire(t, holder, "a")
+			claimed := make(chan lock.Claim)
+			go func() { claimed <- testenv.Must(rival.Claim(t.Context(), "a", "", testenv.TTL)) }()
+			synctest.Wait()
+			for _, key := range w.Mini.Keys() {
+				require.NoError(t, w.Client.Copy(t.Context(), key, key, 1, false).Err())
+			}
+			testenv.Release(t, first)
+			claim := <-claimed
 
-		w.Mini.SwapDB(0, 1)
-		redistest.UptimeOf(w.Mini).Restart(redistest.LoadedSnapshot)
-		testenv.Release(t, second)
-		_, err := rival.ExtendClaim(t.Context(), "a", claim.Token, time.Minute)
-		require.ErrorIs(t, err, lock.ErrLost)
-		testenv.Settle(t, holder)
-		testenv.Settle(t, rival)
-	})
+			w.Mini.SwapDB(0, 1)
+			redistest.UptimeOf(w.Mini).Restart(redistest.LoadedSnapshot)
+			if how == "BreakNow" {
+				require.NoError(t, holder.BreakNow(t.Context(), "a"))
+			}
+			_ = second.Release(t.Context()) // BreakNow may have freed this permit
+			_, err := rival.ExtendClaim(t.Context(), "a", claim.Token, time.Minute)
+			require.ErrorIs(t, err, lock.ErrLost)
+			testenv.Settle(t, holder)
+			testenv.Settle(t, rival)
+		})
+	}
 }
 
 // A snapshot can bring back a claim that was released, and whose successor still runs.
