@@ -17,6 +17,18 @@ import (
 	"github.com/lock/lock/internal/schema"
 )
 
+// maxOneStepTTL is the longest claim that takes a free key in one command.
+//
+// TCP can deliver a command minutes late, even after its retry has succeeded and the claim
+// has been released. That command then locks the name for whatever TTL it carries. So a longer
+// claim acquires with the Locker's TTL, and is extended by a command that takes no free key.
+const maxOneStepTTL = time.Minute
+
+var (
+	errLostBeforeExtension = fmt.Errorf("%w: the lock was lost before it could be extended to the claim's TTL", ErrUnknown)
+	errNotExtended         = fmt.Errorf("%w: the token has acquired the lock, but only for the Locker's TTL", ErrUnknown)
+)
+
 // claimer is the state of one call on a claim.
 //
 // A caller's token may be used again, so a delayed delete could end a
@@ -77,8 +89,8 @@ func (c *claimer) checkOwnToken() error {
 // long the name stays blocked if the caller dies while waiting.
 //
 // After a failed call, a random token is deleted in the background, but a caller's is not.
-// With either, the name can stay locked for ttl if the process exits before a background
-// delete succeeds, or if the network delays a command until after its retry and the release.
+// What remains lasts for firstTTL, unless an extension or a transfer is in doubt. It can then
+// last for ttl, with a random token only if the process exits before the delete succeeds.
 //
 // Nothing restores a claim's key, because nothing renews it. So if Redis loses the key,
 // ReleaseClaim returns ErrLost even before the deadline, and even with a grace period.
@@ -137,9 +149,8 @@ func (c *claimer) withRandomToken(ctx context.Context) (Claim, error) {
 		c.req.Terms.TTL = c.ttl
 		return c.claimOf(c.acquireDetached(ctx, c.req))
 	}
-	// A free lock takes one command. A quorum always takes two, because its nodes
-	// would otherwise need cleanups for as long as the claim lasts.
-	if c.moves {
+	c.req.ExtensionConfirms = c.moves
+	if c.firstTTL() == c.ttl {
 		c.req.FreeTTL = c.ttl
 	}
 	for backoff := (sched.Backoff{}); ; sched.Sleep(ctx, backoff.Next(0)) {
@@ -150,11 +161,19 @@ func (c *claimer) withRandomToken(ctx context.Context) (Claim, error) {
 		if err != nil || g.Lease.Terms.TTL == c.ttl {
 			return c.claimOf(g, err)
 		}
-		claim, err := c.extendGrant(ctx, g)
-		if c.final(ctx, err) || (c.req.NoWait && !c.req.InRetryWindow()) {
+		if claim, err := c.extendGrant(ctx, g); !c.mayRetry(ctx, err) {
 			return claim, err
 		}
 	}
+}
+
+// firstTTL returns the TTL with which the claim takes a free key. On a quorum that is never
+// longer than the Locker's, or the nodes would need cleanups for as long as the claim lasts.
+func (c *claimer) firstTTL() time.Duration {
+	if c.moves && c.ttl <= maxOneStepTTL {
+		return c.ttl
+	}
+	return min(c.ttl, c.req.Terms.TTL)
 }
 
 // claimOf converts the results of acquireDetached.
@@ -165,8 +184,7 @@ func (c *claimer) claimOf(g *lease.Grant, err error) (Claim, error) {
 	return Claim{c.req.Terms.Name, g.Lease.Token, g.Deadline(), Fence(g.Fence)}, nil
 }
 
-// extendGrant gives a detached grant the claim's TTL, or else rolls it back. It
-// cannot take a free key, so a command that arrives after the rollback is harmless.
+// extendGrant gives a detached grant the claim's TTL, or else rolls it back.
 func (c *claimer) extendGrant(ctx context.Context, g *lease.Grant) (claim Claim, err error) {
 	c.token, err = g.Lease.Token, ErrUnknown
 	defer func() {
@@ -177,23 +195,39 @@ func (c *claimer) extendGrant(ctx context.Context, g *lease.Grant) (claim Claim,
 	if quorum, ok := c.store.(voteAwaiter); ok {
 		quorum.AwaitVote(ctx, c.token, time.Until(g.Deadline()))
 	}
-	extend := func() (Claim, error) {
+	switch claim, err = c.extendFirstKey(ctx, g.Deadline()); {
+	case err != nil, c.moves: // the reply has the fence
+		return claim, err
+	case !time.Now().Before(g.Deadline()): // by now, another holder may have had a higher fence
+		return Claim{}, errLostBeforeExtension
+	}
+	claim.Fence = Fence(g.Fence)
+	return claim, nil
+}
+
+// extendFirstKey gives the claim's TTL to a key that the token holds until deadline. It cannot
+// take a free key, so a command that arrives after a release or a rollback is harmless.
+//
+// It retries as the call's acquire does, but not past deadline. Starting over instead would
+// meet this key under a new random token, or could leave an acquire in doubt beside an extension.
+func (c *claimer) extendFirstKey(ctx context.Context, deadline time.Time) (claim Claim, err error) {
+	var backoff sched.Backoff
+	for again := false; ; again = true {
 		if c.moves {
-			return c.send(ctx, schema.NoToken)
+			claim, err = c.send(ctx, schema.NoToken, c.ttl)
+		} else {
+			claim, err = c.renew(ctx, driver.FenceOff)
 		}
-		return c.renew(ctx, driver.FenceOff)
+		switch {
+		case errors.Is(err, ErrHeld), errors.Is(err, ErrLost):
+			return Claim{}, errLostBeforeExtension
+		case c.final(ctx, err), !time.Now().Before(deadline):
+			return claim, err
+		case !again && redisstore.MayResend(err): // at once, and even in a Try call
+		case !c.mayRetry(ctx, err), !sched.Sleep(ctx, c.req.WithinWindow(backoff.Next(0))):
+			return claim, err
+		}
 	}
-	claim, err = extend()
-	for backoff := new(sched.Backoff); time.Now().Before(g.Deadline()) && c.awaitRetry(ctx, backoff, err); {
-		claim, err = extend() // under a new token, the call would take this key for another holder's
-	}
-	switch {
-	case err == nil && time.Now().Before(g.Deadline()): // later, another holder may have had a higher fence
-		claim.Fence = Fence(g.Fence)
-	case err == nil, errors.Is(err, ErrHeld), errors.Is(err, ErrLost):
-		return Claim{}, fmt.Errorf("%w: the lock was lost before it could be extended to the claim's TTL", ErrUnknown)
-	}
-	return claim, err
 }
 
 // final reports whether a call that may wait has to return err.
@@ -203,10 +237,15 @@ func (c *claimer) final(ctx context.Context, err error) bool {
 	return err == nil || panicked || driver.IsPermanent(err) || late || ctx.Err() != nil
 }
 
+// mayRetry reports whether the call goes on after err, because it waits or has a retry window.
+func (c *claimer) mayRetry(ctx context.Context, err error) bool {
+	return !c.final(ctx, err) && (!c.req.NoWait || c.req.InRetryWindow())
+}
+
 // awaitRetry reports whether the retry window allows another attempt after err, and
 // waits until that is due.
 func (c *claimer) awaitRetry(ctx context.Context, backoff *sched.Backoff, err error) bool {
-	if !c.req.InRetryWindow() || c.final(ctx, err) || errors.Is(err, ErrHeld) || errors.Is(err, ErrLost) {
+	if !c.req.InRetryWindow() || c.final(ctx, err) || errors.Is(err, ErrHeld) {
 		return false
 	}
 	return sched.Sleep(ctx, c.req.WithinWindow(backoff.Next(0)))
@@ -228,13 +267,19 @@ func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
 	defer cancel()
 	c.coordinator.ReleaseLingering(first, wait.Key.Lock)
 	for backoff := (sched.Backoff{}); ; sched.Sleep(ctx, backoff.Next(0)) {
-		sent := time.Now()
-		claim, err := c.send(ctx, "")
+		sent, ttl := time.Now(), c.firstTTL()
+		claim, err := c.send(ctx, "", ttl)
 		if c.req.NoWait && redisstore.MayResend(err) && !c.final(ctx, err) {
-			claim, err = c.send(ctx, "")
+			claim, err = c.send(ctx, "", ttl)
 		}
 		for c.awaitRetry(ctx, &backoff, err) {
-			claim, err = c.send(ctx, "")
+			claim, err = c.send(ctx, "", ttl)
+		}
+		if err == nil && ttl < c.ttl {
+			c.inDoubt = errNotExtended // nothing deletes the key, so a caller that fails must know of it
+			if claim, err = c.extendFirstKey(ctx, claim.Deadline); c.mayRetry(ctx, err) {
+				continue
+			}
 		}
 		if c.req.NoWait || c.final(ctx, err) {
 			return claim, err
@@ -252,7 +297,7 @@ func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
 		if err != nil {
 			return Claim{}, err
 		}
-		if claim, err = c.send(ctx, g.Lease.Token); err != nil || c.reply.AlreadyOurs {
+		if claim, err = c.send(ctx, g.Lease.Token, c.ttl); err != nil || c.reply.AlreadyOurs {
 			c.coordinator.RollBackDetached(g.Lease, wait.Terms.TTL, wait.Hold.Observer) // it was not transferred
 		}
 		if c.final(ctx, err) {
@@ -273,13 +318,13 @@ func (c *claimer) acquireDetached(ctx context.Context, req coordinator.Request) 
 }
 
 // send makes one attempt with the caller's token. It takes a free key or, if from
-// is set, only one that from holds. If the token has the key, its TTL is raised.
-func (c *claimer) send(ctx context.Context, from string) (Claim, error) {
+// is set, only one that from holds. If the token has the key, its TTL is raised to ttl.
+func (c *claimer) send(ctx context.Context, from string, ttl time.Duration) (Claim, error) {
 	step, cancel := c.stepContext(ctx)
 	defer cancel()
 	terms, sent := &c.req.Terms, lease.Now()
 	reply, err := c.store.Acquire(step, driver.AcquireRequest{
-		Key: c.req.Key, Token: c.token, From: from, TTL: c.ttl, Fence: terms.Fence, Owner: terms.Owner,
+		Key: c.req.Key, Token: c.token, From: from, TTL: ttl, Fence: terms.Fence, Owner: terms.Owner,
 		Exclusive: c.req.Exclusive, Unanswered: c.unanswered,
 		Resent: true, WantHolder: true, Claim: true, Reusable: true,
 	})
@@ -288,7 +333,7 @@ func (c *claimer) send(ctx context.Context, from string) (Claim, error) {
 	if grace, ok := errors.AsType[*GracePeriodError](err); ok && c.req.Hold.Observer != nil {
 		c.req.Hold.Observer.GracePeriod(grace.Remaining, err)
 	}
-	return c.result(sent.OrAt(reply.Sent), reply.Fence, schema.WithHolder(hideStepTimeout(ctx, step, err), &reply))
+	return c.result(sent.OrAt(reply.Sent), ttl, reply.Fence, schema.WithHolder(hideStepTimeout(ctx, step, err), &reply))
 }
 
 // extend makes one attempt to extend the claim. It prefers an acquire that can take
@@ -297,7 +342,7 @@ func (c *claimer) extend(ctx context.Context) (Claim, error) {
 	if !c.moves {
 		return c.renew(ctx, c.req.Terms.Fence)
 	}
-	claim, err := c.send(ctx, schema.NoToken)
+	claim, err := c.send(ctx, schema.NoToken, c.ttl)
 	if !errors.Is(err, ErrHeld) && !driver.IsPermanent(err) {
 		return claim, err
 	}
@@ -334,7 +379,7 @@ func (c *claimer) renew(ctx context.Context, fence driver.FenceMode) (claim Clai
 	defer cancel()
 	sent := lease.Now()
 	c.store.Renew(step, []driver.RenewRequest{r}, func(_ int, reply driver.RenewReply, e error) {
-		claim, err = c.result(sent.OrAt(reply.Sent), reply.Fence, hideStepTimeout(ctx, step, e))
+		claim, err = c.result(sent.OrAt(reply.Sent), c.ttl, reply.Fence, hideStepTimeout(ctx, step, e))
 	})
 	return claim, err
 }
@@ -347,16 +392,16 @@ func (c *claimer) stepContext(ctx context.Context) (context.Context, context.Can
 	return context.WithTimeout(ctx, max(time.Until(c.end), sched.Timeout))
 }
 
-// result returns the outcome of a command that was sent to start the TTL.
-func (c *claimer) result(sent lease.Instant, fence int64, err error) (Claim, error) {
+// result returns the outcome of a command that was sent to start ttl.
+func (c *claimer) result(sent lease.Instant, ttl time.Duration, fence int64, err error) (Claim, error) {
 	if c.record(err) != nil {
 		return Claim{}, err
 	}
-	if !c.req.Terms.Usable(sent, c.ttl, time.Now()) {
-		c.inDoubt = fmt.Errorf("%w: the reply came too late for the claim's TTL; use a longer TTL", ErrUnknown)
+	if !c.req.Terms.Usable(sent, ttl, time.Now()) {
+		c.inDoubt = fmt.Errorf("%w: the reply came too late for a TTL of %v; use a longer TTL", ErrUnknown, ttl)
 		return Claim{}, c.inDoubt
 	}
-	return Claim{c.req.Terms.Name, c.token, sent.Time.Add(c.ttl - lease.Drift(c.ttl)), Fence(fence)}, nil
+	return Claim{c.req.Terms.Name, c.token, sent.Time.Add(ttl - lease.Drift(ttl)), Fence(fence)}, nil
 }
 
 // release deletes the key, and reports any delete that may still arrive. The name may stay

@@ -7,6 +7,9 @@
  * for which the claim is valid; lock.pml covers that. A command without a reply may run
  * at any later time, and repeatedly. A waits under a random token, by the rules of
  * queue.pml, so here that token simply appears in a free key.
+ *
+ * SHORT is the Locker's TTL. A LONG claim acquires for SHORT and is then extended, and
+ * anything may happen between those two commands.
  */
 #define SHORT 1
 #define LONG 3
@@ -40,6 +43,15 @@ inline chooseTTL() {
 	fi
 }
 
+/* The TTL of a command that can take a free key. */
+inline firstTTL() {
+#ifdef ACQUIRES_WHOLE_CLAIM
+	chooseTTL()
+#else
+	ttl = SHORT
+#endif
+}
+
 /* acquire.lua for the caller's token. from is the value that it may replace. */
 inline acquire(from) {
 	if
@@ -71,7 +83,9 @@ inline useReply() {
 
 inline check() {
 	ttl = 0; ok = false;
-	assert(validA == 0 || validB == 0) /* valid holders never overlap */
+	assert(validA == 0 || validB == 0); /* valid holders never overlap */
+	/* A key that A does not rely on is short, unless an extension, a transfer or a release is in doubt. */
+	assert(key != CALLER || ends <= max(validA, SHORT) || lateExtend > 0 || lateTransfer > 0 || lateDelete)
 }
 
 active proctype system() {
@@ -85,13 +99,13 @@ active proctype system() {
 		:: validB > 0 -> validB = 0; delete(OTHER); printf("%d  B: releases\n", instant)
 
 		/* Claim: directly, or by a transfer from the token that waited. */
-		:: !retired -> chooseTTL(); printf("%d  A: claims\n", instant); acquire(NOBODY); useReply()
-		:: !retired -> chooseTTL(); lateClaim = max(lateClaim, ttl);
+		:: !retired -> firstTTL(); printf("%d  A: claims\n", instant); acquire(NOBODY); useReply()
+		:: !retired -> firstTTL(); lateClaim = max(lateClaim, ttl);
 			printf("%d  A: claims, and gets no reply\n", instant);
 #ifdef BACKGROUND_DELETE
 			lateDelete = true
 #endif
-		:: !retired -> chooseTTL(); printf("%d  A: claims, and too few replicas reply\n", instant); acquire(NOBODY);
+		:: !retired -> firstTTL(); printf("%d  A: claims, and too few replicas reply\n", instant); acquire(NOBODY);
 #ifdef DELETES_UNREPLICATED
 			delete(CALLER)
 #endif
@@ -100,7 +114,7 @@ active proctype system() {
 		:: !retired -> chooseTTL(); lateTransfer = max(lateTransfer, ttl); lateRollback = true;
 			printf("%d  A: transfers, and gets no reply\n", instant)
 
-		/* ExtendClaim: an acquire that may replace nothing. */
+		/* ExtendClaim, or the second command of a long claim: an acquire that may replace nothing. */
 		:: !retired -> chooseTTL(); printf("%d  A: extends\n", instant); acquire(CALLER); useReply()
 		:: !retired -> chooseTTL(); lateExtend = max(lateExtend, ttl)
 

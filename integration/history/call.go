@@ -121,23 +121,6 @@ func (p *progress) doubts(c *call) (all []Window) {
 	return all
 }
 
-// retransmitted returns when the rollback of a claim stops waiting for a delayed command.
-// After each fault that meets it, it goes on for a quarter longer than it has lasted.
-func (p *progress) retransmitted(c *call) time.Duration {
-	for settled := c.settled; ; {
-		lasted := settled + cleanupInterval + commandLimit + p.prompt() - c.Called
-		end := max(c.Called+2*lasted+lasted/4+cleanupInterval, c.At+c.orphanTTL())
-		next := settled
-		for _, f := range p.faultsOf(c.Worker, Window{settled, end}) {
-			next = max(next, f.To)
-		}
-		if next == settled {
-			return end
-		}
-		settled = next
-	}
-}
-
 // rolledBack returns when the rollback of a claim must have succeeded. It starts over
 // after each further fault that meets it.
 func (p *progress) rolledBack(c *call) time.Duration {

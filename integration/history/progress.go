@@ -206,8 +206,7 @@ func (p *progress) checkLease(e Event) {
 }
 
 // checkQuiet requires that a worker's activity ends within its longest TTL after
-// its last call. Only a claim's rollback may wait for the end of a fault, and then for
-// a command that the fault has delayed.
+// its last call. Only a claim's rollback may wait for the end of a fault.
 func (p *progress) checkQuiet(events []Event, calls []*call, faults []Fault) {
 	ends := map[int]time.Duration{} // by worker; 0 is the latest of all
 	ttls := map[int]time.Duration{}
@@ -217,9 +216,6 @@ func (p *progress) checkQuiet(events []Event, calls []*call, faults []Fault) {
 	extend := func(worker int, to time.Duration) { ends[worker], ends[0] = max(ends[worker], to), max(ends[0], to) }
 	for _, c := range calls {
 		extend(c.Worker, max(c.At, c.returned)+ttls[c.Worker])
-		if c.Claim && !c.OwnToken && c.TTL > c.orphanTTL() && c.settled != 0 {
-			extend(c.Worker, p.retransmitted(c))
-		}
 	}
 	for _, f := range faults {
 		for worker := range ttls {

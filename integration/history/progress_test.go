@@ -243,12 +243,6 @@ func TestProgress(t *testing.T) {
 		{name: "work after the TTL", want: Restless, history: events{served(1, 0, 0, 500), active(4000, "work")}},
 		{name: "work for a claim's TTL", want: Restless,
 			history: events{served(1, 0, 0, 500, claimFor(time.Hour)), active(60_000, "work")}},
-		{name: "rollback for as long as the outage", faults: fault(1, 0, 20_000),
-			history: events{refused(1, 0, 1000, failed, claimFor(time.Hour)), active(55_000, "work")}},
-		{name: "rollback for longer", want: Restless, faults: fault(1, 0, 20_000),
-			history: events{refused(1, 0, 1000, failed, claimFor(time.Hour)), active(56_000, "work")}},
-		{name: "rollback of a lock after the outage", want: Restless, faults: fault(1, 0, 20_000),
-			history: events{refused(1, 0, 1000, failed), active(24_000, "work")}},
 		{name: "queue that stays", want: Restless, history: events{served(1, 0, 0, 500), active(15_000, WaitQueue)}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -87,8 +87,8 @@ func (req *Request) holdOptions() lease.HoldOptions {
 // the whole minimum hold would block the next run if Redis ran the command late.
 //
 // The name stays blocked until this key expires if the holder crashes at once, or if a
-// failover loses its release. On Redlock, an acquire that arrives long after an outage has
-// the same effect, because a quorum rolls a key back only for that key's time.
+// failover loses its release. An acquire that arrives after its rollback has ended does
+// the same if the name is free then, as after a failed call or a failed run of TryOnce.
 //
 // lease.Lease.MaxRemaining relies on the limit by the minimum hold or the done mark.
 func (req *Request) keyTTL() time.Duration {

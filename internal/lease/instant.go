@@ -37,3 +37,15 @@ func (m Instant) OrAt(sent time.Time) Instant {
 	}
 	return m
 }
+
+// InDoubt counts a token's acquire commands whose outcome is unknown. Each may
+// have taken the key, or may still do so.
+type InDoubt struct {
+	Sends int
+	Last  time.Time // upper bound on the send time of the last one
+}
+
+// Add counts a command that returned at the given time. That is used rather than
+// its start, because the command may have waited in the process before it was
+// sent.
+func (u *InDoubt) Add(returned time.Time) { u.Sends, u.Last = u.Sends+1, returned }

@@ -29,8 +29,6 @@ type Task struct {
 	// Until is when retries stop. The last attempt is scheduled for that time,
 	// but one that the concurrency limit delays beyond it is skipped.
 	Until time.Time
-	// Overtime, if it is later, replaces Until while no call of Wait is running.
-	Overtime time.Time
 	// OnFinish, if not nil, is called when the task completes or expires.
 	OnFinish func()
 }
@@ -48,10 +46,8 @@ type Sweeper struct {
 
 	pending Counter // tasks that are not finished
 
-	mu       sync.Mutex // guards the fields below
-	servers  map[string]*server
-	waits    int               // running calls of Wait
-	overtime *TimerQueue[*job] // like queue, for the jobs that are past Until
+	mu      sync.Mutex // guards servers
+	servers map[string]*server
 }
 
 // server holds the attempts on one server. It exists while there are any.
@@ -70,7 +66,7 @@ type job struct {
 // server, with the given timeout.
 func NewSweeper(ctx context.Context, limit int, timeout time.Duration) *Sweeper {
 	s := &Sweeper{ctx: ctx, limit: limit, timeout: timeout, servers: map[string]*server{}}
-	s.queue, s.overtime = NewTimerQueue(s.start), NewTimerQueue(s.start)
+	s.queue = NewTimerQueue(s.start)
 	return s
 }
 
@@ -112,8 +108,10 @@ func (s *Sweeper) try(j *job) {
 		} else {
 			s.next(j.Server)
 		}
-		if progress == Complete || !s.scheduleRetry(j) {
+		if progress == Complete || !time.Now().Before(j.Until) {
 			s.finish(j)
+		} else {
+			s.scheduleRetry(j)
 		}
 	}()
 	progress = j.Do(ctx)
@@ -126,27 +124,14 @@ func (s *Sweeper) finish(j *job) {
 	}
 }
 
-// expiredLocked reports whether j's time is over.
-func (s *Sweeper) expiredLocked(j *job) bool {
-	now := time.Now()
-	return !now.Before(j.Until) && (s.waits > 0 || !now.Before(j.Overtime))
-}
-
-// scheduleRetry schedules the next attempt, and reports false if j has expired. The delay
-// grows with the job's age, so one that waited out an outage does not start over.
-func (s *Sweeper) scheduleRetry(j *job) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.expiredLocked(j) {
-		return false
+// scheduleRetry schedules the next attempt, no later than j.Until. The delay grows
+// with the job's age, so one that waited out an outage does not start over.
+func (s *Sweeper) scheduleRetry(j *job) {
+	at := time.Now().Add(min(time.Since(j.added)+minSweepDelay, maxSweepDelay))
+	if at.After(j.Until) {
+		at = j.Until
 	}
-	now := time.Now()
-	queue, end := s.queue, j.Until
-	if !now.Before(end) {
-		queue, end = s.overtime, j.Overtime
-	}
-	queue.Put(&j.TimerItem, now.Add(min(now.Sub(j.added)+minSweepDelay, maxSweepDelay, end.Sub(now))))
-	return true
+	s.queue.Put(&j.TimerItem, at)
 }
 
 // next starts the next queued job of a server in place of an attempt that has
@@ -159,7 +144,7 @@ func (s *Sweeper) next(name string) {
 		j := on.ready[0]
 		on.ready[0] = nil
 		on.ready = on.ready[1:]
-		if !s.expiredLocked(j) {
+		if time.Now().Before(j.Until) {
 			go s.try(j)
 			return
 		}
@@ -174,19 +159,5 @@ func (s *Sweeper) next(name string) {
 // Pending returns how many tasks are not finished.
 func (s *Sweeper) Pending() int { return s.pending.Count() }
 
-// Wait returns nil once no task is left, or ctx's error. It ends the tasks that are
-// past their Until.
-func (s *Sweeper) Wait(ctx context.Context) error {
-	s.addWaits(1)
-	defer s.addWaits(-1)
-	for _, j := range s.overtime.TakeAll() {
-		s.finish(j)
-	}
-	return s.pending.Wait(ctx)
-}
-
-func (s *Sweeper) addWaits(n int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.waits += n
-}
+// Wait returns nil once no task is left, or ctx's error.
+func (s *Sweeper) Wait(ctx context.Context) error { return s.pending.Wait(ctx) }

@@ -154,32 +154,3 @@ func TestSweeperLimitsEachServerSeparately(t *testing.T) {
 		require.NoError(t, s.Wait(t.Context()))
 	})
 }
-
-func TestSweeperRetriesInOvertimeUntilWaitIsCalled(t *testing.T) {
-	const until, overtime = 10 * time.Second, time.Minute
-	for called, want := range map[time.Duration]time.Duration{
-		0:                until,
-		30 * time.Second: 30 * time.Second,
-		time.Hour:        overtime,
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			s := sched.NewSweeper(context.Background(), 1, time.Second)
-			start := time.Now()
-			var lastTry, finished atomic.Int64
-			s.Add(sched.Task{
-				Until: start.Add(until), Overtime: start.Add(overtime),
-				OnFinish: func() { finished.Store(int64(time.Since(start))) },
-				Do: func(context.Context) sched.Progress {
-					lastTry.Store(int64(time.Since(start)))
-					return sched.Incomplete
-				},
-			})
-			time.Sleep(called)
-			require.NoError(t, s.Wait(t.Context()))
-			require.Equal(t, max(called, until), time.Since(start))
-			time.Sleep(time.Hour)
-			require.EqualValues(t, want, finished.Load())
-			require.InDelta(t, want, lastTry.Load(), float64(2*time.Second))
-		})
-	}
-}

@@ -63,18 +63,6 @@ func (q *TimerQueue[T]) Remove(it *TimerItem[T]) {
 	}
 }
 
-// TakeAll removes and returns all items, whether or not they are due.
-func (q *TimerQueue[T]) TakeAll() []T {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	var all []T
-	for len(q.entries) > 0 {
-		all = append(all, heap.Pop(&q.entries).(*TimerItem[T]).Value)
-	}
-	q.armed = q.armed && !q.timer.Stop() // as in Remove
-	return all
-}
-
 // armLocked sets the timer for the earliest item, unless it fires by then
 // anyway. A spurious wakeup is cheaper than a reset for each short-lived item.
 func (q *TimerQueue[T]) armLocked() {
