@@ -50,11 +50,10 @@ type claimer struct {
 
 // newClaimer validates a call, except for the token.
 func (l *Locker) newClaimer(ctx context.Context, name, token string, ttl time.Duration) (*claimer, error) {
-	if l.opts.timeToStop > 0 {
-		l = l.With(WithTimeToStop(0)) // a claim has no context to cancel
-	}
+	v := Locker{core: l.core, opts: l.opts}
+	v.opts.timeToStop = 0 // a claim has no context to cancel
 	var req coordinator.Request
-	err := l.initRequest(ctx, &req, name)
+	err := v.initRequest(ctx, &req, name)
 	if err = cmp.Or(err, checkTTL(ttl)); err != nil {
 		return nil, err
 	}

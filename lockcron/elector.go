@@ -65,7 +65,7 @@ type Elector struct {
 //  2. Cancel ctx.
 //  3. Call l.Wait, so that the lock is released before the process exits.
 func Campaign(ctx context.Context, l *lock.Locker, name string) *Elector {
-	name = strings.Clone(name)
+	l, name = l.With(lock.WithTimeToStop(0)), strings.Clone(name)
 	ctx = context.WithValue(ctx, electionKey{name}, true)
 	e := &Elector{startup: make(chan struct{})}
 	go func() {

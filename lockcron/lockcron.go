@@ -8,9 +8,8 @@
 // If you keep Locker too, the job finds its own name held: TryDo skips every run,
 // and Do waits for itself.
 //
-// For the same reason, [lock.WithTimeToStop] stops no job under Locker or Campaign.
-// It only makes them give up a lock sooner in an outage, so set it only for locks
-// that the job takes itself.
+// For the same reason, Locker and Campaign ignore [lock.WithTimeToStop], and keep a
+// lock for as long as they can in an outage.
 //
 // # Missed runs
 //
@@ -73,7 +72,8 @@ import (
 //
 // [runs by hand]: https://github.com/lock/lock/blob/main/docs/usage.md#runs-by-hand
 func Locker(l *lock.Locker) gocron.Locker {
-	return locker{l.With(lock.WithMaxWait(0)), new(jobNames)} // or it would end the wait for a pause
+	// WithMaxWait would end the wait for a pause.
+	return locker{l.With(lock.WithMaxWait(0), lock.WithTimeToStop(0)), new(jobNames)}
 }
 
 // locker relies on the minimum hold, because each process starts a job by its own clock. The

@@ -59,6 +59,7 @@ func (o *options) newLocker(
 	opts := []lock.Option{
 		lock.WithOwner(lock.ProcessOwner()), lock.WithPrefix(o.prefix), lock.WithTTL(o.ttl),
 		lock.WithLogger(slog.New(slog.NewTextHandler(logWriter{o.noWait}, nil))),
+		lock.WithTimeToStop(0), // the supervisor has --grace for that
 	}
 	if o.keys {
 		opts = append(opts, namesAreKeys)
