@@ -99,7 +99,7 @@ const (
 //
 // It must not store the caller's context. The lease references the emitter and
 // the context may reference the Lock, so a leaked Lock would never be
-// garbage-collected and would be renewed forever.
+// garbage-collected and reported.
 type emitter struct {
 	dispatcher *observe.Dispatcher[Event]
 	pending    *sched.Counter

@@ -35,7 +35,8 @@ import (
 // the second if the TTL is long enough: see transport.Client.RenewalRoute.
 //
 // Cancelling the caller's context does not stop the renewals. The caller may still be
-// working, and if the key expired meanwhile, a second holder could start beside it.
+// working, and if the key expired meanwhile, a second holder could start beside it. For the
+// same reason, they go on after the Lock has been garbage-collected.
 type watchdog struct {
 	lease.Schedule
 	store  driver.Store
@@ -103,6 +104,12 @@ func (w *watchdog) renew(leases []*lease.Lease) {
 			w.panics.Record(l.Logger(), l.Terms.Name, failure)
 		}
 	})
+	for _, l := range held { // last, because a log handler may block
+		if l.TakeLeak() {
+			observe.Warn(l.Logger(), "lock: the program has dropped a Lock, which stays held; "+
+				"call Release, or limit the hold with WithMaxHold", "name", l.Terms.Name)
+		}
+	}
 }
 
 // expire cancels the contexts of leases that are past their deadline, and then

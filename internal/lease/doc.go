@@ -45,7 +45,7 @@
 //
 // # Leaked locks
 //
-// A lease must never refer to the caller's Lock, or to a context that does.
-// Otherwise a Lock dropped without Release could not be garbage collected, and
-// would be renewed forever. See [Handle].
+// A Lock that is dropped without Release keeps its lease, because the work may still
+// be running. The watchdog only warns of it: see [Lease.TakeLeak]. That needs the Lock
+// to be garbage collected, so a lease must never refer to it, or to a context that does.
 package lease

@@ -22,7 +22,7 @@ type Grant struct {
 	// Lease.mu guards these fields.
 	cancel     context.CancelCauseFunc // cancels the Lock's context; nil before Attach
 	cause      error                   // argument for cancel
-	handle     weak.Pointer[Handle]    // detects a leaked Lock
+	handle     weak.Pointer[Handle]    // detects a leaked Lock; zero before Attach and after TakeLeak
 	maxHoldEnd time.Time               // renewals do not reach beyond it; zero: no limit
 	doneFor    time.Duration           // TTL of the done mark to store; zero: none
 	minHoldEnd time.Time               // an earlier release keeps the key until then
@@ -100,8 +100,7 @@ func (g *Grant) limitLocked(h HoldOptions, began time.Time) {
 }
 
 // Attach arranges for cancel(cause) to be called when the grant ends, or at
-// once if it has ended. The Lock must keep the returned Handle. Once that is
-// garbage collected, no caller can release the lease, so renewal stops.
+// once if it has ended. The Lock must keep the returned Handle.
 func (g *Grant) Attach(cancel context.CancelCauseFunc, cause error) *Handle {
 	l := g.Lease
 	l.mu.Lock()
@@ -127,6 +126,19 @@ var handles = sync.Pool{New: func() any {
 
 // Free recycles the Handle. Call it once the release has a definite outcome.
 func (h *Handle) Free() { handles.Put(h) }
+
+// TakeLeak reports, at most once, that the holder's Lock has been garbage collected, so
+// that nobody can release the lease.
+func (l *Lease) TakeLeak() bool {
+	l.mu.Lock()
+	defer l.unlock()
+	var none weak.Pointer[Handle]
+	if l.ended != nil || l.holder.handle == none || l.holder.handle.Value() != nil {
+		return false
+	}
+	l.holder.handle = none
+	return true
+}
 
 // Check returns nil while the grant is held, and otherwise why it ended. It
 // reads the clock instead of relying on the alarm, so it is correct as soon as

@@ -79,10 +79,6 @@ func (l *Lease) Renewal(at time.Time, suspended time.Duration) (r driver.RenewRe
 	if l.ended != nil {
 		return r, false
 	}
-	if l.holder.cancel != nil && l.holder.handle.Value() == nil {
-		l.loseLocked(errLeaked)
-		return r, false
-	}
 	ttl := l.ttlLocked(at)
 	if l.atMaxHoldLocked() {
 		if !l.mayOutlastPauseLocked() {
