@@ -16,9 +16,12 @@ import (
 //   - nil: fn succeeded and the mark is stored.
 //   - [ErrDone]: the job succeeded earlier, and fn did not run. Test for it before
 //     ErrHeld, which it also matches.
-//   - [ErrNotMarked]: fn succeeded, but the mark is not confirmed. Call [Locker.Wait]
-//     before the process exits.
+//   - [ErrNotMarked]: fn succeeded, but the mark is not confirmed, so the job may run again.
 //   - An error of [Locker.Do].
+//
+// If Redis is unreachable when fn succeeds, Once retries the mark until the lease or ctx
+// ends, which can take a TTL. If ctx ends first, the retries continue in the background, so
+// call [Locker.Wait] before the process exits.
 //
 // A nil result from fn counts as a success even if its context has ended. So an
 // interrupted job must return an error, such as its context's.
@@ -92,7 +95,8 @@ func (l *Locker) once(
 
 // markDone replaces the lock with a done mark, and returns the result of Once.
 //
-// A job whose lock is lost gets no mark, even if it has succeeded. The mark can also be
+// A job whose lock is lost gets no mark, even if it has succeeded and the name is free: it
+// may have been broken, or Redis may have lost its result with the key. The mark can also be
 // lost if round trips stay over a second, or over half a second with the client's
 // ConnMaxLifetime. The result is then ErrNotMarked, and the job runs again.
 func (lk *Lock) markDone(ctx context.Context, keep time.Duration) error {

@@ -21,14 +21,13 @@ const RetryBudget = time.Second
 // spent it on a dead connection. step receives the number of consecutive calls
 // before it that got no reply.
 func Retry(ctx context.Context, step func(unanswered int) error) error {
-	return retrySince(ctx, time.Now(), step)
+	return retryUntil(ctx, time.Now().Add(RetryBudget), step)
 }
 
-// retrySince is Retry for an operation that began at the given time.
-func retrySince(ctx context.Context, began time.Time, step func(unanswered int) error) error {
+// retryUntil is Retry with a budget that is spent at end.
+func retryUntil(ctx context.Context, end time.Time, step func(unanswered int) error) error {
 	var backoff sched.Backoff
 	var unknown, err error
-	end := began.Add(RetryBudget)
 	for again, n := false, 0; ; again = true {
 		err = step(n)
 		n = driver.Unanswered(n, err)

@@ -176,6 +176,17 @@ func (g *Grant) MarkDone(d time.Duration) {
 	}
 }
 
+// MarkDue returns until when an ended grant's key is sure to be there for its done mark.
+// It is zero if the release stores none.
+func (g *Grant) MarkDue() time.Time {
+	g.Lease.mu.Lock()
+	defer g.Lease.unlock()
+	if g.doneFor == 0 {
+		return time.Time{}
+	}
+	return g.Lease.Terms.earliestExpiry(g.deadline)
+}
+
 // Marked reports whether the store has confirmed the done mark.
 func (g *Grant) Marked() bool {
 	g.Lease.mu.Lock()
