@@ -129,7 +129,8 @@ func (l *Locker) inspector() (driver.Inspector, error) {
 	if in, ok := l.core.store.(driver.Inspector); ok {
 		return in, nil
 	}
-	return nil, fmt.Errorf("%w: the Store does not implement driver.Inspector", errors.ErrUnsupported)
+	return nil, cmp.Or(l.core.unusable,
+		fmt.Errorf("%w: the Store does not implement driver.Inspector", errors.ErrUnsupported))
 }
 
 // inspectBatchSize is how many locks List inspects concurrently.

@@ -7,22 +7,13 @@ import (
 	"github.com/lock/lock/driver"
 )
 
-// noDefault is the default Store until SetDefault is called. It fails closed.
-type noDefault struct{ Store }
-
-func (noDefault) Acquire(context.Context, driver.AcquireRequest) (r driver.AcquireReply, err error) {
-	return r, driver.Permanent(ErrNoDefault)
-}
-
-func (noDefault) RaiseFence(context.Context, driver.RaiseRequest) error {
-	return driver.Permanent(ErrNoDefault)
-}
-
-func (noDefault) Wait(context.Context) error { return nil }
-
 var defaultLocker atomic.Pointer[Locker]
 
-func init() { defaultLocker.Store(NewWithStore(noDefault{})) }
+func init() {
+	l := NewWithStore(struct{ Store }{}) // no call gets as far as this Store
+	l.core.unusable = driver.Permanent(ErrNoDefault)
+	defaultLocker.Store(l)
+}
 
 // SetDefault sets the Locker that [Do] and [TryDo] use. It panics if l is nil.
 // A test must restore the previous Locker, as package locktest shows.
@@ -34,7 +25,7 @@ func SetDefault(l *Locker) {
 }
 
 // Default returns the Locker that [Do] and [TryDo] use. Until [SetDefault] is
-// called, it returns a Locker whose acquisitions fail with [ErrNoDefault]. That Locker
+// called, it returns a Locker on which every call fails with [ErrNoDefault]. That Locker
 // and its variants keep failing after SetDefault, so do not store them in a package variable.
 func Default() *Locker { return defaultLocker.Load() }
 

@@ -87,7 +87,7 @@ func (l *Locker) Resume(ctx context.Context, ticket string) (*Lock, error) {
 		return nil, &Error{Op: "resume", Name: name, Err: errNoTicket}
 	}
 	if !l.core.moves {
-		return nil, &Error{Op: "resume", Name: name, Err: errNoMover}
+		return nil, &Error{Op: "resume", Name: name, Err: cmp.Or(l.core.unusable, errNoMover)}
 	}
 	if ctx.Err() != nil {
 		return nil, &Error{Op: "resume", Name: name, Err: errwrap.Context(ctx)}

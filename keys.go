@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -32,7 +33,7 @@ func (l *Locker) checkedKey(name string) (k driver.Key, err error) {
 	case l.opts.key != nil && len(k.Lock) <= maxKey && schema.Reserved(k.Lock):
 		return k, errors.New("WithKey maps the name to the fence counter or queue of another lock")
 	}
-	return k, checkLength("key", k.Lock, maxKey)
+	return k, cmp.Or(checkLength("key", k.Lock, maxKey), l.core.unusable)
 }
 
 func checkLength(what, text string, limit int) error {
