@@ -177,6 +177,13 @@ const TTL = 10 * time.Second
 // Drift returns the documented clock drift allowance for ttl.
 func Drift(ttl time.Duration) time.Duration { return ttl/100 + 2*time.Millisecond }
 
+// TimeToStop returns the documented default time to stop of a Locker with that TTL.
+func TimeToStop(ttl time.Duration) time.Duration { return ttl / 10 }
+
+// Validity returns the time from a command to the deadline that it sets, on a Locker with
+// that TTL and the default time to stop.
+func Validity(ttl time.Duration) time.Duration { return ttl - Drift(ttl) - TimeToStop(ttl) }
+
 // User creates an ACL user with the given rules and returns a client that
 // authenticates as that user.
 func User(t *testing.T, server *redistest.Server, name string, rules ...string) *redis.Client {
