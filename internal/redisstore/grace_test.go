@@ -147,7 +147,7 @@ func TestGracePeriodOutlastsEveryLease(t *testing.T) {
 		lk := testenv.Acquire(t, l, "job")
 		require.ErrorContains(t, lk.Extend(t.Context(), period+1), "longer than the grace period of 3s")
 		require.NoError(t, lk.Extend(t.Context(), period))
-		require.Equal(t, period-testenv.Drift(period), time.Until(lk.Deadline()))
+		require.Equal(t, testenv.Validity(period), time.Until(lk.Deadline()))
 
 		ticket := testenv.Must(lk.Handover(t.Context()))
 		require.Equal(t, period, w.Client.PTTL(t.Context(), "lock:job").Val())

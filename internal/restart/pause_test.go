@@ -408,9 +408,9 @@ func TestMaxHoldRenewsOnlyLeaseThatOutlastsPause(t *testing.T) {
 			lk := testenv.Acquire(t, w.Locker(t, lock.WithTTL(ttl), lock.WithMaxHold(ttl)), "a")
 			<-lk.Context().Done()
 			require.ErrorContains(t, context.Cause(lk.Context()), "WithMaxHold")
-			require.Equal(t, ttl-testenv.Drift(ttl), w.Elapsed())
+			require.Equal(t, testenv.Validity(ttl), w.Elapsed())
 			require.Equal(t, renews, w.Proxy.Count(testenv.Renewals) > 0)
-			time.Sleep(testenv.Drift(ttl))
+			time.Sleep(ttl - w.Elapsed())
 			require.False(t, w.Mini.Exists("lock:a"))
 		})
 	}

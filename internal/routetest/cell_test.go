@@ -39,7 +39,7 @@ type actor struct {
 	name, prefix              string
 	maxHold, minHold, maxWait time.Duration
 	linger                    time.Duration
-	observed                  bool
+	timeToStopIsSet, observed bool
 	events                    []lock.Event // read only after Wait
 }
 
@@ -47,6 +47,9 @@ func newActor(name string, base *lock.Locker, options []routeOption) *actor {
 	a := &actor{Locker: base, name: name, leaseTerms: leaseTerms{ttl: testenv.TTL}}
 	for _, o := range options {
 		a.Locker = a.With(o.apply(a))
+	}
+	if !a.timeToStopIsSet {
+		a.timeToStop = testenv.TimeToStop(a.ttl)
 	}
 	return a
 }

@@ -76,7 +76,12 @@ var routeOptions = []routeOption{
 		return lock.WithReplicas(expect(&a.replicas, 1))
 	}},
 	{"TimeToStop", "timeToStop", func(a *actor) lock.Option {
+		a.timeToStopIsSet = true
 		return lock.WithTimeToStop(expect(&a.timeToStop, a.ttl/4))
+	}},
+	{"NoTimeToStop", "timeToStop", func(a *actor) lock.Option {
+		a.timeToStopIsSet = true
+		return lock.WithTimeToStop(expect(&a.timeToStop, 0))
 	}},
 	{"MaxHoldBelowTTL", "maxHold", func(a *actor) lock.Option {
 		return lock.WithMaxHold(expect(&a.maxHold, a.ttl/10))
