@@ -32,8 +32,8 @@
 //
 // # lockrelease
 //
-// A Lock that is never released blocks other callers until it has been
-// garbage-collected and its lease has expired. This rule reports a function
+// A Lock that is never released is renewed, and blocks other callers, until
+// the process exits or WithMaxHold ends it. This rule reports a function
 // that can return without releasing a Lock that it has acquired.
 //
 //	lk, err := locker.Acquire(ctx, "n")

@@ -13,8 +13,8 @@ var releaseAnalyzer = &analysis.Analyzer{
 	Name: "lockrelease",
 	Doc: `report locks that are not released on every path
 
-A leaked lock blocks other callers until it has been garbage-collected and
-its lease has expired.`,
+A leaked lock is renewed, and blocks other callers, until the process exits
+or WithMaxHold ends it.`,
 	Requires: []*analysis.Analyzer{inspect.Analyzer, ctrlflow.Analyzer},
 	Run:      checkReleases,
 }

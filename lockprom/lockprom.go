@@ -21,8 +21,7 @@
 //   - lock_timeouts_total counts calls whose wait for a held lock ran out, as described below.
 //   - lock_losses_total counts lost locks, including losses found while a lease lingered. Its label "cause" is "broken"
 //     after Break, and "deadline" if no renewal was confirmed in time, which includes having too few replicas. It is
-//     "gone" if the key was deleted or replaced, WithMaxHold ended the lock, or the Lock was garbage-collected without
-//     a release.
+//     "gone" if the key was deleted or replaced, or WithMaxHold ended the lock.
 //   - lock_renewal_failures_total and lock_release_failures_total count the renewals and releases that Redis did not
 //     confirm.
 //   - lock_cleanups_total counts [lock.CleanedUp] events. Its label "result" is "deleted" or "expired".
