@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock/internal/redistest"
@@ -30,6 +31,24 @@ func TestRetryWindowFollowsMinHold(t *testing.T) {
 		{options{noWait: true, minHold: time.Hour, wait: time.Hour}, time.Minute},
 	} {
 		require.Equal(t, c.want, c.retryWindow(), "%+v", c.options)
+	}
+}
+
+// The supervisor counts --grace back from the deadline, so a time to stop would be deducted twice.
+func TestRunKeepsLockForWholeLeaseInOutage(t *testing.T) {
+	for name, o := range map[string]options{"lock": {}, "permit": {permits: 2}, "reader": {shared: true}} {
+		o.ttl = testenv.TTL
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				l := testenv.Must(o.runLocker([]redis.UniversalClient{w.Client}, w.Start))
+				defer testenv.Settle(t, l)
+				lk := testenv.Acquire(t, l, "j")
+				w.Proxy.Silence()
+				defer w.Proxy.Heal()
+				<-lk.Context().Done()
+				require.Equal(t, o.ttl-testenv.Drift(o.ttl), w.Elapsed())
+			})
+		})
 	}
 }
 
