@@ -149,6 +149,29 @@ func (d *delayedCancel) Deadline() (time.Time, bool) {
 	return deadline, ok
 }
 
+// markBudget returns a context for storing a done mark. It ends with ctx, but not in its first
+// second, or a job that succeeds just as ctx ends would run again although Redis is healthy.
+func markBudget(ctx context.Context) (context.Context, context.CancelFunc) {
+	earliest := time.Now().Add(coordinator.RetryBudget)
+	budget, cancel := context.WithoutCancel(ctx), context.CancelFunc(nil)
+	switch deadline, ok := ctx.Deadline(); {
+	case !ok:
+		budget, cancel = context.WithCancel(budget)
+	case deadline.Before(earliest):
+		budget, cancel = context.WithDeadline(budget, earliest)
+	default:
+		budget, cancel = context.WithDeadline(budget, deadline)
+	}
+	stop := context.AfterFunc(ctx, func() {
+		sched.Sleep(budget, time.Until(earliest))
+		cancel()
+	})
+	return budget, func() {
+		stop()
+		cancel()
+	}
+}
+
 // lateRollback is how long a caller waits for a release after its acquisition has
 // failed or its context has ended.
 const lateRollback = 50 * time.Millisecond

@@ -19,9 +19,9 @@ import (
 //   - [ErrNotMarked]: fn succeeded, but the mark is not confirmed, so the job may run again.
 //   - An error of [Locker.Do].
 //
-// If Redis is unreachable when fn succeeds, Once retries the mark until the lease or ctx
-// ends, which can take a TTL. If ctx ends first, the retries continue in the background, so
-// call [Locker.Wait] before the process exits.
+// If Redis is unreachable when fn succeeds, Once retries the mark until the key expires. If
+// ctx ends first, Once returns after it has tried for at least a second. The retries then
+// continue in the background, so call [Locker.Wait] before the process exits.
 //
 // A nil result from fn counts as a success even if its context has ended. So an
 // interrupted job must return an error, such as its context's.
@@ -102,7 +102,12 @@ func (l *Locker) once(
 func (lk *Lock) markDone(ctx context.Context, keep time.Duration) error {
 	lk.grant.MarkDone(keep)
 	early, overran := lk.grant.Ended() == ErrReleased, lk.grant.Overran()
-	cause := errors.Unwrap(lk.Release(ctx))
+	budget, cancel := markBudget(ctx)
+	defer cancel()
+	cause := errors.Unwrap(lk.Release(budget))
+	if cause != nil && !errors.Is(cause, ErrLost) && ctx.Err() != nil {
+		cause = errwrap.InPlaceOfOwn(ctx, cause)
+	}
 	switch {
 	case errors.Is(cause, ErrLost):
 	case overran:
@@ -113,7 +118,7 @@ func (lk *Lock) markDone(ctx context.Context, keep time.Duration) error {
 		return nil
 	case cause == nil:
 		cause = fmt.Errorf("%w: the key is gone", ErrUnknown)
-	case !errors.Is(cause, ErrUnknown): // retries go on in the background
+	case !errors.Is(cause, ErrUnknown): // retries may go on in the background
 		cause = fmt.Errorf("%w: %w", ErrUnknown, cause)
 	}
 	return &Error{Op: "once", Name: lk.Name(), Err: fmt.Errorf("%w: %w", ErrNotMarked, cause)}
