@@ -29,7 +29,10 @@ import (
 	"github.com/lock/lock/semaphore"
 )
 
-const timeToStop = testenv.TTL / 4
+const (
+	timeToStop        = testenv.TTL / 4
+	defaultTimeToStop = testenv.TTL / 10
+)
 
 var withTimeToStop = lock.WithTimeToStop(timeToStop)
 
@@ -92,6 +95,85 @@ func TestTimeToStopPreventsOverlap(t *testing.T) {
 	}
 }
 
+func TestDefaultTimeToStopPreventsOverlap(t *testing.T) {
+	runs := map[string]func(context.Context, *lock.Locker, func(context.Context) error) error{
+		"Do": func(ctx context.Context, l *lock.Locker, fn func(context.Context) error) error {
+			return l.Do(ctx, "n", fn)
+		},
+		"leader": func(ctx context.Context, l *lock.Locker, fn func(context.Context) error) error {
+			return leader.Run(ctx, l, "n", fn)
+		},
+	}
+	for call, run := range runs {
+		for outage, begin := range outages {
+			for needs, overlaps := range map[time.Duration]bool{
+				250 * time.Millisecond: false, defaultTimeToStop: false, 2 * defaultTimeToStop: true,
+			} {
+				testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+					s, l := &slowStopper{needs: needs}, w.Locker(t)
+					ctx, shutDown := context.WithCancel(t.Context())
+					result := goCall(func() error { return run(ctx, l, s.work) })
+					time.Sleep(time.Minute)
+					begin(w.Proxy)
+					defer w.Proxy.Heal()
+					assert.Equal(t, overlaps, s.overlaps(t, w.Direct(t), "n"), "%s, %s, %v", call, outage, needs)
+					shutDown()
+					require.Error(t, <-result)
+				})
+			}
+		}
+	}
+}
+
+func TestDefaultTimeToStopFollowsTTL(t *testing.T) {
+	const ms, s = time.Millisecond, time.Second
+	for name, c := range map[string]struct {
+		opts      []lock.Option
+		ttl, want time.Duration
+	}{
+		"default":         {nil, 10 * s, s},
+		"within drift":    {[]lock.Option{lock.WithTTL(22 * ms)}, 22 * ms, 0},
+		"beyond drift":    {[]lock.Option{lock.WithTTL(23 * ms)}, 23 * ms, 23 * ms / 10},
+		"shortened again": {[]lock.Option{lock.WithTTL(time.Hour), lock.WithTTL(s)}, s, s / 10},
+		"capped TTL":      {[]lock.Option{lock.WithTTL(time.Hour), lock.WithGracePeriod(2 * s)}, 2 * s, s / 5},
+		"turned off":      {[]lock.Option{lock.WithTimeToStop(0), lock.WithTTL(20 * s)}, 20 * s, 0},
+		"set":             {[]lock.Option{lock.WithTimeToStop(s / 2), lock.WithTTL(20 * s)}, 20 * s, s / 2},
+	} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			w.Replicate(t)
+			l := w.Locker(t)
+			for _, opt := range c.opts {
+				l = l.With(opt)
+			}
+			testenv.Release(t, testenv.Acquire(t, l, "first")) // outlasts a grace period
+			held := testenv.Acquire(t, l, "n")
+			defer testenv.Release(t, held)
+			require.Equal(t, c.ttl-testenv.Drift(c.ttl)-c.want, time.Until(held.Deadline()), name)
+		})
+	}
+}
+
+// An outage begins in each phase of the renewals. Its renewals are refused, or never get a reply.
+func TestDefaultTimeToStopSurvivesOutageOfThird(t *testing.T) {
+	const ms, phases = time.Millisecond, 24
+	for name, fault := range map[string]redistest.Action{"refused": loadingReply, "lost": redistest.SwallowReply()} {
+		for _, ttl := range []time.Duration{10 * ms, 11 * ms, 22 * ms, 23 * ms, 100 * ms, time.Second, testenv.TTL} {
+			t.Run(fmt.Sprint(name, "/", ttl), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					var holders sync.WaitGroup
+					for phase := range time.Duration(phases) {
+						w := testenv.NewWorld(t, true)
+						l, at := w.Locker(t, lock.WithTTL(ttl)), ttl+ttl/3*phase/phases
+						time.AfterFunc(at, func() { time.AfterFunc(ttl/3, w.Proxy.On(testenv.Renewals, fault).Off) })
+						holders.Go(func() { assert.NoError(t, l.Do(t.Context(), "n", workFor(3*ttl)), "phase %d", phase) })
+					}
+					holders.Wait()
+				})
+			})
+		}
+	}
+}
+
 // lockKinds return a holder's Locker, and one of the same process that it excludes.
 var lockKinds = map[string]func(servers []redis.UniversalClient) (holder, rival *lock.Locker){
 	"lock": func(c []redis.UniversalClient) (holder, rival *lock.Locker) {
@@ -131,8 +213,7 @@ func TestTimeToStopOnEveryKindOfLock(t *testing.T) {
 					for i := range 3 {
 						proxy := testenv.NewWorld(t, true).Proxy
 						time.AfterFunc(outage, proxy.On(testenv.Renewals, redistest.ReplyError("LOADING")).Off)
-						address := func(o *redis.Options) { o.Addr = fmt.Sprint("127.0.0.1:", 7000+i) } // never dialled
-						clients = append(clients, proxy.Client(t, address))
+						clients = append(clients, clientAt(t, proxy, i))
 					}
 					holder, rival := newLockers(clients)
 					defer testenv.Settle(t, holder)
@@ -150,14 +231,37 @@ func TestTimeToStopOnEveryKindOfLock(t *testing.T) {
 	}
 }
 
-func TestTimeToStopOnRealSocket(t *testing.T) {
+func TestDefaultTimeToStopOnEveryKindOfLock(t *testing.T) {
+	for kind, newLockers := range lockKinds {
+		synctest.Test(t, func(t *testing.T) {
+			var clients []redis.UniversalClient
+			for i := range 3 {
+				clients = append(clients, clientAt(t, testenv.NewWorld(t, true).Proxy, i))
+			}
+			holder, rival := newLockers(clients)
+			defer testenv.Settle(t, holder)
+			defer testenv.Settle(t, rival)
+			s := &slowStopper{needs: defaultTimeToStop}
+			result := goDo(t, holder.With(lock.WithMaxHold(15*time.Second)), s.work)
+			require.False(t, s.overlaps(t, rival, "n"), kind)
+			require.ErrorIs(t, <-result, lock.ErrLost, kind)
+		})
+	}
+}
+
+// clientAt returns a client of proxy with an address that tells it from Redlock's other nodes.
+func clientAt(t *testing.T, proxy *redistest.Proxy, node int) *redis.Client {
+	return proxy.Client(t, func(o *redis.Options) { o.Addr = fmt.Sprint("127.0.0.1:", 7000+node) }) // never dialled
+}
+
+func TestDefaultTimeToStopOnRealSocket(t *testing.T) {
 	t.Parallel()
-	const ttl, d = 8 * time.Second, 2 * time.Second
+	const ttl, d = 8 * time.Second, 800 * time.Millisecond
 	server := redistest.Start(t, redistest.Redis7)
 	proxy := redistest.ProxyTo(t, server.Addr())
 	rdb := redis.NewClient(&redis.Options{Addr: proxy.Listen(t), ContextTimeoutEnabled: true})
 	defer rdb.Close()
-	holder, successor := lock.New(rdb, lock.WithTTL(ttl), lock.WithTimeToStop(d)), lock.New(server.Client(t))
+	holder, successor := lock.New(rdb, lock.WithTTL(ttl)), lock.New(server.Client(t))
 	defer testenv.Settle(t, holder)
 	defer testenv.Settle(t, successor)
 
