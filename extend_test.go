@@ -36,7 +36,7 @@ func TestExtendNeverShortens(t *testing.T) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		require.NoError(t, lk.Extend(t.Context(), time.Minute))
 		deadline, left := lk.Deadline(), w.Mini.TTL("lock:n")
-		require.Equal(t, lease.WithDrift(time.Minute), left)
+		require.Equal(t, lease.WithDrift(time.Minute+defaultTimeToStop), left)
 		require.NoError(t, lk.Extend(t.Context(), time.Second))
 		require.Equal(t, deadline, lk.Deadline())
 		require.Equal(t, left, w.Mini.TTL("lock:n"))
@@ -67,7 +67,7 @@ func TestExtendRestoresMissingExpiry(t *testing.T) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		w.Mini.SetTTL("lock:n", 0) // what PERSIST does
 		require.NoError(t, lk.Extend(t.Context(), time.Minute))
-		require.Equal(t, lease.WithDrift(time.Minute), w.Mini.TTL("lock:n"))
+		require.Equal(t, lease.WithDrift(time.Minute+defaultTimeToStop), w.Mini.TTL("lock:n"))
 		testenv.Release(t, lk)
 	})
 }
@@ -130,7 +130,7 @@ func TestExtendNotShortenedByDelayedAcquire(t *testing.T) {
 		require.NoError(t, lk.Extend(t.Context(), time.Hour))
 		late.Release()
 		synctest.Wait()
-		require.Equal(t, lease.WithDrift(time.Hour), w.Mini.TTL("lock:n"))
+		require.Equal(t, lease.WithDrift(time.Hour+defaultTimeToStop), w.Mini.TTL("lock:n"))
 		testenv.Release(t, lk)
 	})
 }
@@ -146,7 +146,7 @@ func TestExtendNotShortenedByDelayedReservation(t *testing.T) {
 		require.NoError(t, lk.Extend(t.Context(), time.Hour))
 		late.Release()
 		synctest.Wait()
-		require.Equal(t, lease.WithDrift(time.Hour), w.Mini.TTL("lock:n"))
+		require.Equal(t, lease.WithDrift(time.Hour+defaultTimeToStop), w.Mini.TTL("lock:n"))
 		next.Cancel()
 		<-next.Result
 		testenv.Release(t, lk)

@@ -70,7 +70,7 @@ func TestTTLMaximumAcceptedByServer(t *testing.T) {
 		l := lock.New(rdb, lock.WithTTL(10*365*24*time.Hour), lock.WithFencing())
 		lk := testenv.Acquire(t, l, "longest")
 		require.True(t, lk.Valid())
-		require.Greater(t, time.Until(lk.Deadline()), 9*365*24*time.Hour)
+		require.Greater(t, time.Until(lk.Deadline()), 8*365*24*time.Hour) // a year is the time to stop
 		require.Greater(t, rdb.PTTL(t.Context(), "lock:longest").Val(), 9*365*24*time.Hour)
 		testenv.Release(t, lk)
 	})
@@ -81,7 +81,7 @@ func TestTTLHasMillisecondPrecision(t *testing.T) {
 		for _, d := range []time.Duration{
 			1500 * time.Millisecond, 500 * time.Millisecond, 15500 * time.Microsecond, 10 * time.Millisecond,
 		} {
-			l := w.Locker(t, lock.WithTTL(d))
+			l := w.Locker(t, lock.WithTTL(d), lock.WithTimeToStop(0))
 			start := time.Now()
 			lk := testenv.Acquire(t, l, "n")
 			whole := d.Truncate(time.Millisecond)

@@ -240,7 +240,7 @@ func TestScheduledKeyAndLease(t *testing.T) {
 				lk := tryJob(t, l)
 				defer testenv.Release(t, lk)
 				require.Equal(t, c.key, w.Mini.TTL("lock:job"))
-				require.Equal(t, c.lease-testenv.Drift(c.lease), time.Until(lk.Deadline()))
+				require.Equal(t, c.lease-testenv.Drift(c.lease)-min(c.lease, ttl)/10, time.Until(lk.Deadline()))
 			})
 		})
 	}
@@ -388,7 +388,7 @@ func TestScheduledJobEndsAtMaxHold(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := tryJob(t, scheduled(w.Locker(t), lock.WithMaxHold(30*time.Second)))
 		<-lk.Context().Done()
-		require.WithinRange(t, time.Now(), w.Start.Add(29*time.Second), w.Start.Add(30*time.Second))
+		require.WithinRange(t, time.Now().Add(defaultTimeToStop), w.Start.Add(29*time.Second), w.Start.Add(30*time.Second))
 		require.ErrorContains(t, lk.Release(t.Context()), "WithMaxHold")
 	})
 }

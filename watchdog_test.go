@@ -133,7 +133,7 @@ func TestRenewSlowReplyDelaysNoOther(t *testing.T) {
 // before a renewal. The retries have jitter, so many locks take part.
 func TestRenewLeavesQuarterOfTTLAfterOutageOfThird(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := w.Locker(t)
+		l := w.Locker(t, lock.WithTimeToStop(0)) // as in lock run, which needs that quarter
 		var locks []*lock.Lock
 		for i := range 50 {
 			locks = append(locks, testenv.Acquire(t, l, fmt.Sprint("job:", i)))
@@ -213,7 +213,7 @@ func TestRenewLateReplyDoesNotReviveLease(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		lk := testenv.Acquire(t, w.Locker(t), "n")
 		require.NoError(t, lk.Extend(t.Context(), testenv.TTL)) // the server knows the script
-		slowTTL := strconv.FormatInt(lease.WithDrift(time.Minute).Milliseconds(), 10)
+		slowTTL := strconv.FormatInt(lease.WithDrift(time.Minute+defaultTimeToStop).Milliseconds(), 10)
 		slow := w.Proxy.On(redistest.Arg(slowTTL), redistest.DelayReply(500*time.Millisecond))
 		answer := make(chan error)
 		go func() { answer <- lk.Extend(t.Context(), time.Minute) }()
@@ -243,13 +243,17 @@ func TestRenewAfterReleaseHasNoEffect(t *testing.T) {
 	})
 }
 
-func TestRenewStopsForLeakedLock(t *testing.T) {
+const leakWarning = "call Release, or limit the hold with WithMaxHold"
+
+func TestLeakedLockStaysHeld(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		var log bytes.Buffer
+		var log testenv.LogBuffer
 		l := w.Locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		defer w.Mini.FlushAll() // ends the leaked locks
 		kept := testenv.Acquire(t, l, "kept")
 		ctx := testenv.Acquire(t, l, "context kept").Context()
 		func() { _ = testenv.Acquire(t, l, "leaked") }()
+		func() { _ = testenv.Acquire(t, l.With(lock.WithMaxHold(70*time.Second)), "limited") }()
 		func() { // events carry contexts, which may reference the lock
 			var request struct{ lk *lock.Lock }
 			var err error
@@ -262,12 +266,13 @@ func TestRenewStopsForLeakedLock(t *testing.T) {
 		runtime.GC()
 		time.Sleep(2 * testenv.TTL)
 		synctest.Wait()
-		require.False(t, w.Mini.Exists("lock:leaked"))
-		require.False(t, w.Mini.Exists("lock:observed"))
-		require.Equal(t, 2, strings.Count(log.String(), "no longer renewed"))
-		require.Contains(t, log.String(), "name=leaked")
+		require.Equal(t, []string{"lock:context kept", "lock:kept", "lock:leaked", "lock:observed"}, w.Mini.Keys())
+		for _, name := range []string{"leaked", "observed"} {
+			require.Equal(t, 1, strings.Count(log.String(), leakWarning+`" name=`+name))
+		}
+		require.NotContains(t, log.String(), "kept")
 		require.True(t, kept.Valid())
-		require.NoError(t, ctx.Err(), "a reference to the context keeps the lock")
+		require.NoError(t, ctx.Err())
 		lk, ok := lock.FromContext(ctx)
 		require.True(t, ok)
 		testenv.Release(t, lk)
@@ -451,11 +456,12 @@ func TestRenewAcceptsSlowReply(t *testing.T) {
 }
 
 // Leak detection reuses its per-lock state. After locks are released twice,
-// lost or released concurrently, held locks must still be renewed and leaked
-// ones must still expire.
+// lost or released concurrently, it must still report the leaked locks, and no others.
 func TestLeakDetectionReusesOnlyFreeState(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := w.Locker(t)
+		var log testenv.LogBuffer
+		l := w.Locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		defer w.Mini.FlushAll() // ends the leaked locks
 		kept := testenv.Acquire(t, l, "kept")
 		for i := range 200 {
 			lk := testenv.Acquire(t, l, fmt.Sprint("x", i))
@@ -498,9 +504,8 @@ func TestLeakDetectionReusesOnlyFreeState(t *testing.T) {
 		runtime.GC()
 		time.Sleep(2 * testenv.TTL)
 		synctest.Wait()
-		for i := range 50 {
-			require.False(t, w.Mini.Exists(fmt.Sprint("lock:z", i)))
-		}
+		require.Equal(t, 50, strings.Count(log.String(), leakWarning))
+		require.Equal(t, 50, strings.Count(log.String(), leakWarning+`" name=z`))
 		for _, h := range held {
 			require.True(t, h.Valid())
 			testenv.Release(t, h)

@@ -48,7 +48,7 @@ func TestLongClaimsOfOneLockerKeepOrder(t *testing.T) {
 	})
 }
 
-func TestLongClaimOfFreeNameNeedsNoExtension(t *testing.T) {
+func TestClaimOfMinuteNeedsNoExtension(t *testing.T) {
 	for lostReplies := range 2 {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 			l := w.Locker(t)
@@ -57,9 +57,9 @@ func TestLongClaimOfFreeNameNeedsNoExtension(t *testing.T) {
 				w.Proxy.On(testenv.SetNX, redistest.DropReply())
 			}
 			before := w.Commands()
-			testenv.Must(l.Claim(t.Context(), "n", "", time.Hour))
+			testenv.Must(l.Claim(t.Context(), "n", "", time.Minute))
 			require.Equal(t, 1+lostReplies, w.Commands()-before)
-			require.Equal(t, time.Hour, w.Mini.TTL("lock:n"))
+			require.Equal(t, time.Minute, w.Mini.TTL("lock:n"))
 		})
 	}
 }

@@ -141,9 +141,9 @@ func TestContextOfLostLockDoesNotMarkOtherLost(t *testing.T) {
 			a, b := testenv.Acquire(t, l, "a"), testenv.Acquire(t, l, "b")
 			require.NoError(t, b.Extend(t.Context(), testenv.TTL))
 			w.Mini.Del("lock:a")
-			// The argument is an hour plus the drift allowance, in
+			// The argument is an hour plus the time to stop and the drift allowance, in
 			// milliseconds.
-			silent := w.Proxy.On(redistest.Arg(`3636367`), redistest.SwallowReply())
+			silent := w.Proxy.On(redistest.Arg(`3637377`), redistest.SwallowReply())
 			cut := time.AfterFunc(600*time.Millisecond, func() { _ = a.Extend(context.Background(), testenv.TTL) })
 			err := b.Extend(a.Context(), time.Hour) // meanwhile a is found to be lost
 			cut.Stop()

@@ -112,7 +112,7 @@ func TestNextHeadGetsReplyUnderLeaseFromSend(t *testing.T) {
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.NotErrorIs(t, err, lock.ErrUnknown, "nothing shows that the command was sent")
 		require.EqualValues(t, 2, s.tries.Load())
-		require.Equal(t, testenv.TTL-testenv.Drift(testenv.TTL), lk.Deadline().Sub(s.Start))
+		require.Equal(t, testenv.Validity(testenv.TTL), lk.Deadline().Sub(s.Start))
 	})
 }
 

@@ -246,8 +246,8 @@ func TestCleanupLastsForExtendedTTL(t *testing.T) {
 			lk := testenv.Acquire(t, l, "n")
 			require.NoError(t, lk.Extend(t.Context(), testenv.TTL)) // loads the script
 			if !extended {
-				w.Proxy.On(redistest.Arg(strconv.FormatInt(lease.WithDrift(time.Hour).Milliseconds(), 10)),
-					redistest.DropReply())
+				ttl := lease.WithDrift(time.Hour + testenv.TimeToStop(testenv.TTL))
+				w.Proxy.On(redistest.Arg(strconv.FormatInt(ttl.Milliseconds(), 10)), redistest.DropReply())
 			}
 			err := lk.Extend(t.Context(), time.Hour)
 			require.Equal(t, extended, err == nil)

@@ -79,9 +79,7 @@ func TestClaimInDoubtIsRolledBackAfterOutage(t *testing.T) {
 				l, other := newLocker(w.Client, lock.WithFencing()), newLocker(redistest.MiniClient(t, w.Mini))
 				testenv.Must(l.Claim(t.Context(), "n", "", time.Second)) // loads the script
 				long := w.Proxy.On(redistest.Arg("3600000"), redistest.SwallowReply())
-				if waits {
-					long.Skip(1)
-				} else {
+				if !waits {
 					time.Sleep(2 * time.Second)
 				}
 				go func() {

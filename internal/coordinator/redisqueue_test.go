@@ -67,7 +67,7 @@ func TestQueueGrantDeadlineCountsFromLastCheck(t *testing.T) {
 					asked = c.At
 				}
 			}
-			require.Equal(t, testenv.TTL-testenv.Drift(testenv.TTL), got.Deadline().Sub(asked), "after %v", after)
+			require.Equal(t, testenv.Validity(testenv.TTL), got.Deadline().Sub(asked), "after %v", after)
 			require.LessOrEqual(t, time.Until(got.Deadline()), w.Mini.TTL("lock:n"))
 			time.Sleep(time.Minute)
 			require.True(t, got.Valid(), "it is renewed")
@@ -99,7 +99,7 @@ func TestQueueGrantConfirmedNearExpiry(t *testing.T) {
 		time.Sleep(170 * time.Millisecond)
 		testenv.Release(t, lk)
 		got := waiter.Lock(t)
-		require.Equal(t, ttl-testenv.Drift(ttl), time.Until(got.Deadline()))
+		require.Equal(t, testenv.Validity(ttl), time.Until(got.Deadline()))
 		testenv.Release(t, got)
 	})
 }

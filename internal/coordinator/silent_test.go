@@ -72,7 +72,7 @@ func TestAcquireFromQueueProtectsPausedHolderForTTL(t *testing.T) {
 				paused := waiter.Lock(t)
 				w.Proxy.Silence()
 				require.Equal(t, want, w.Commands()-before)
-				require.Greater(t, time.Until(paused.Deadline()), ttl-testenv.Drift(ttl)-atCheck)
+				require.Greater(t, time.Until(paused.Deadline()), testenv.Validity(ttl)-atCheck)
 
 				testenv.Release(t, testenv.Acquire(t, rival, "n"))
 				require.GreaterOrEqual(t, time.Since(start), ttl-time.Millisecond)

@@ -1,0 +1,192 @@
+package coordinator_test
+
+// TCP can deliver a command long after its retry, even for a socket that the client has closed.
+// These tests cover the two commands of a long claim, which limit the effect of that.
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
+)
+
+const longClaim = 10 * time.Minute
+
+var (
+	extensions   = redistest.All(testenv.Runs("acquire"), redistest.Arg("-"))
+	stillLoading = redistest.ReplyError("LOADING Redis is loading the dataset in memory")
+)
+
+// A claimCall claims "n" on l, which connects through the world's proxy.
+type claimCall func(ctx context.Context, l *lock.Locker, ttl time.Duration) (lock.Claim, error)
+
+// onEachClaim runs f for Claim and TryClaim, with both kinds of token, on each store.
+func onEachClaim(t *testing.T, f func(t *testing.T, w *testenv.World, l, other *lock.Locker, claim claimCall)) {
+	t.Helper()
+	for call, method := range map[string]func(
+		*lock.Locker, context.Context, string, string, time.Duration,
+	) (lock.Claim, error){"Claim": (*lock.Locker).Claim, "TryClaim": (*lock.Locker).TryClaim} {
+		for kind, token := range map[string]string{"random": "", "own": uuid.NewString()} {
+			t.Run(call+"/"+kind, func(t *testing.T) {
+				onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
+					l := newLocker(w.Client)
+					testenv.Must(l.Claim(t.Context(), "warm", "", longClaim)) // loads the scripts
+					claim := func(ctx context.Context, l *lock.Locker, ttl time.Duration) (lock.Claim, error) {
+						return method(l, ctx, "n", token, ttl)
+					}
+					f(t, w, l, newLocker(redistest.MiniClient(t, w.Mini)), claim)
+				})
+			})
+		}
+	}
+}
+
+// lockedFor returns how long "n" stays locked.
+func lockedFor(t *testing.T, l *lock.Locker) time.Duration {
+	return testenv.Must(l.Inspect(t.Context(), "n")).Remaining
+}
+
+func TestLateAcquireOfLongClaimLocksForLockerTTL(t *testing.T) {
+	for ttl, want := range map[time.Duration]time.Duration{
+		time.Minute: time.Minute, time.Minute + time.Millisecond: testenv.TTL, longClaim: testenv.TTL,
+	} {
+		onEachClaim(t, func(t *testing.T, w *testenv.World, l, other *lock.Locker, claim claimCall) {
+			late := w.Proxy.On(redistest.Any(), redistest.HoldRequest()).Times(1)
+			c := testenv.Must(claim(t.Context(), l, ttl))
+			require.Equal(t, ttl, lockedFor(t, other))
+			require.NoError(t, l.ReleaseClaim(t.Context(), "n", c.Token))
+			testenv.Settle(t, l)
+			late.Release()
+			synctest.Wait()
+			require.Equal(t, want, lockedFor(t, other))
+		})
+	}
+}
+
+func TestLateExtensionTakesNoFreeKey(t *testing.T) {
+	onEachClaim(t, func(t *testing.T, w *testenv.World, l, other *lock.Locker, claim claimCall) {
+		late := w.Proxy.On(extensions, redistest.HoldRequest()).Times(1)
+		before := w.Proxy.Count(extensions)
+		c := testenv.Must(claim(t.Context(), l, longClaim))
+		require.Equal(t, before+2, w.Proxy.Count(extensions))
+		require.Equal(t, longClaim, lockedFor(t, other))
+		require.Equal(t, longClaim-testenv.Drift(longClaim), time.Until(c.Deadline))
+		require.NoError(t, l.ReleaseClaim(t.Context(), "n", c.Token))
+		late.Release()
+		synctest.Wait()
+		require.Zero(t, lockedFor(t, other))
+	})
+}
+
+func TestClaimThatCannotBeExtendedKeepsNameForLockerTTLAtMost(t *testing.T) {
+	onEachClaim(t, func(t *testing.T, w *testenv.World, l, other *lock.Locker, claim claimCall) {
+		defer w.Proxy.On(redistest.Any(), stillLoading).Skip(1).Off() // the rollback fails too
+		_, err := claim(timeout(t, 3*time.Second), l, longClaim)
+		require.ErrorContains(t, err, "LOADING")
+		require.Equal(t, w.Start.Add(testenv.TTL), time.Now().Add(lockedFor(t, other)).Round(time.Second))
+	})
+}
+
+// Nothing deletes a caller's token, so the error must say that it may hold the name.
+func TestOwnTokenThatCannotBeExtendedIsReportedAsUnknown(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := w.Locker(t)
+		w.Proxy.On(extensions, stillLoading)
+		_, err := l.TryClaim(t.Context(), "n", "mine", longClaim)
+		require.ErrorIs(t, err, lock.ErrUnknown)
+		require.NoError(t, l.ReleaseClaim(t.Context(), "n", "mine"))
+	})
+}
+
+func TestClaimWithTimeToRetrySurvivesOutageBeforeExtension(t *testing.T) {
+	for _, outage := range []time.Duration{testenv.TTL / 2, 2 * testenv.TTL} {
+		onEachClaim(t, func(t *testing.T, w *testenv.World, l, other *lock.Locker, claim claimCall) {
+			time.AfterFunc(outage, w.Proxy.On(redistest.Any(), stillLoading).Skip(1).Off)
+			testenv.Must(claim(t.Context(), l.With(lock.WithRetryWindow(time.Minute)), longClaim))
+			require.Less(t, w.Elapsed(), outage+500*ms)
+			require.Equal(t, longClaim, lockedFor(t, other))
+		})
+	}
+}
+
+// The name is free, so ErrHeld would be wrong.
+func TestTryClaimReportsKeyLostBeforeExtension(t *testing.T) {
+	for _, token := range []string{"", "mine"} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			extension := w.Proxy.On(extensions, redistest.DelayRequest(ms)).Times(1)
+			go func() {
+				<-extension.Hit(1)
+				w.Mini.FlushAll()
+			}()
+			_, err := w.Locker(t).TryClaim(t.Context(), "n", token, longClaim)
+			require.Equal(t, []error{lock.ErrUnknown}, sentinelsOf(err), "%v", err)
+			require.Empty(t, w.Mini.Keys())
+		})
+	}
+}
+
+// On a slow link, the lease of a grant from the queue can end before the extension's reply.
+func TestExtensionConfirmsGrant(t *testing.T) {
+	const roundTrip = 700 * ms
+	for wait := time.Second; wait < 2*time.Second; wait += 100 * ms {
+		onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
+			l := newLocker(w.Client, lock.WithTTL(time.Second), lock.WithFencing())
+			other := newLocker(redistest.MiniClient(t, w.Mini), lock.WithFencing())
+			first := testenv.Must(other.Claim(t.Context(), "n", "", longClaim))
+			result := make(chan lock.Claim)
+			go func() { result <- testenv.Must(l.Claim(t.Context(), "n", "", longClaim)) }()
+			time.Sleep(wait)
+			w.Proxy.On(extensions, redistest.DelayReply(roundTrip))
+			released, before := time.Now(), w.Proxy.Count(extensions)
+			require.NoError(t, other.ReleaseClaim(t.Context(), "n", first.Token))
+			second := <-result
+			require.Equal(t, roundTrip, time.Since(released))
+			require.Equal(t, before+1, w.Proxy.Count(extensions))
+			require.Greater(t, second.Fence, first.Fence)
+			require.Equal(t, longClaim-roundTrip, lockedFor(t, other))
+		})
+	}
+}
+
+func TestGrantedClaimTakesOneCommand(t *testing.T) {
+	for _, ttl := range []time.Duration{testenv.TTL, time.Minute, longClaim} {
+		onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
+			l, other := newLocker(w.Client), newLocker(redistest.MiniClient(t, w.Mini))
+			first := testenv.Must(other.Claim(t.Context(), "n", "", longClaim))
+			result := make(chan lock.Claim)
+			go func() { result <- testenv.Must(l.Claim(t.Context(), "n", "", ttl)) }()
+			time.Sleep(100 * ms)
+			before := w.Commands()
+			require.NoError(t, other.ReleaseClaim(t.Context(), "n", first.Token))
+			require.Equal(t, ttl-testenv.Drift(ttl), time.Until((<-result).Deadline))
+			require.Equal(t, before+1, w.Commands())
+			require.Equal(t, ttl, lockedFor(t, other))
+		})
+	}
+}
+
+// The first attempt gets no reply, and a grace period then refuses the retries.
+func TestShortFaultBeforeGracePeriodDoesNotDelayWait(t *testing.T) {
+	const grace = 20 * time.Second
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Replicate(t)
+		l := w.Locker(t, lock.WithGracePeriod(grace))
+		require.NoError(t, l.Do(t.Context(), "first", workFor(0)))
+		w.Mini.FlushAll()
+		w.Proxy.On(redistest.Any(), redistest.DropReply()).Times(1)
+		w.Start = time.Now()
+		job := l.With(lock.WithRetryWindow(time.Minute), lock.WithMinHold(time.Hour))
+		require.NoError(t, job.TryDo(t.Context(), "n", workFor(0)))
+		done := time.Now()
+		require.GreaterOrEqual(t, w.Elapsed(), grace)
+		require.NoError(t, l.Wait(t.Context()))
+		require.Zero(t, time.Since(done))
+	})
+}
