@@ -34,6 +34,9 @@ type Claim struct {
 // [Locker.ReleaseClaim] is running for it, or after that call has failed with
 // [ErrUnknown]. During the pause after a restart of Redis, use ExtendClaim, because Claim waits.
 //
+// A claim of over a minute takes two round trips. It is acquired for the Locker's TTL and
+// then extended, so that a delayed command cannot lock name for all of ttl.
+//
 // If Claim fails with ErrUnknown, a token of your own may hold name for ttl, so call
 // Claim again, or ReleaseClaim. Test for ErrUnknown first, because the error can also
 // match [ErrHeld] or [ErrNotReplicated].

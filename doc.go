@@ -36,13 +36,13 @@
 // deletes it on release, each time with a script that first compares the token.
 // The holder may rely on the lease until its deadline:
 //
-//	sent + TTL - drift
+//	sent + TTL - drift - time to stop
 //
 // Here sent is the monotonic time just before the library sent the last acquire
 // or renewal that Redis confirmed. The term drift allows for clocks that run at
 // different speeds, and is 1% of the TTL plus 2 ms. At the deadline, a local
-// timer cancels the lock's context with a cause that matches [ErrLost].
-// [WithTimeToStop] moves the deadline earlier.
+// timer cancels the lock's context with a cause that matches [ErrLost]. The holder
+// then has its time to stop, which is a tenth of the TTL unless you set [WithTimeToStop].
 //
 // # Guarantee
 //
@@ -85,10 +85,8 @@
 // such an acquire or release may have left a key behind, the library deletes
 // that key in the background, and [Locker.Wait] waits for the delete. The library
 // stops trying when the key would have expired, normally one TTL after it sent the
-// command. If the acquire runs later than that, the name stays locked for one more
-// TTL. The library tries for longer if the key outlasts the TTL, as that of a claim or
-// of [WithRetryWindow] can. There is no background delete for a token that the caller
-// of [Locker.Claim] has chosen, or after [Locker.ReleaseClaim].
+// command. There is no background delete for a token that the caller of [Locker.Claim]
+// has chosen, or after [Locker.ReleaseClaim].
 //
 // # Waiting
 //

@@ -102,9 +102,7 @@ func ExampleLocker_Acquire() {
 		fmt.Println("not acquired:", err)
 		return
 	}
-	// The deferred call also keeps held from being garbage-collected, which would
-	// stop its renewals. It works even if ctx has ended.
-	defer held.Release(ctx)
+	defer held.Release(ctx) // it works even if ctx has ended
 
 	upload := func(ctx context.Context) error {
 		fmt.Println("uploading")

@@ -19,9 +19,9 @@ import (
 // [Lock.Handover] more time.
 //
 // Extend never shortens the lease, and later renewals use the Locker's TTL
-// again. The key's TTL becomes ttl plus any [WithTimeToStop] and the allowance
-// for clock drift, rounded up to whole milliseconds. ttl must be between 10 ms
-// and ten years.
+// again. The key's TTL becomes ttl plus the time to stop (see [WithTimeToStop])
+// and the allowance for clock drift, rounded up to whole milliseconds. ttl must be
+// between 10 ms and ten years.
 //
 // With [WithGracePeriod], ttl must not exceed the period. The key's TTL is
 // capped at the period, so the deadline may fall short by those two additions.

@@ -27,7 +27,7 @@ import (
 //     calls expire. The timer can be late under CPU starvation, which is why
 //     Lock.Valid reads the clock.
 //
-// A renewal without a reply is resent every ninth of the TTL. With WithTimeToStop, the
+// A renewal without a reply is resent every ninth of the TTL. With a time to stop, the
 // later attempts come sooner, so that six still fit before the deadline, unless the last
 // reply took over a ninth of the TTL. Earlier attempts stay in flight, so each uses a
 // different connection. The first uses the client's main pool where go-redis allows that,

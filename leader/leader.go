@@ -9,13 +9,13 @@
 //
 //	                       this package          client-go            etcd Election
 //	leader's context ends  before another leads  when renewal fails   never: watch Session.Done
-//	time to stop           WithTimeToStop        up to 5 s            none
+//	time to stop           TTL/10, 1 s           up to 5 s            none
 //	fencing token          WithClockFencing      none                 Election.Rev
 //	failover on shutdown   a round trip          ≤ RetryPeriod, 2 s   a round trip
 //	failover on a crash    the TTL, 10 s         LeaseDuration, 15 s  the session's TTL, 60 s
 //
-// Set [lock.WithTimeToStop] to the time that a leader needs to stop, so that it
-// does not overlap with its successor. The default leaves it almost none.
+// If a leader needs longer to stop, set [lock.WithTimeToStop], so that it does not
+// overlap with its successor.
 //
 // As with any lock, a process can be paused between checking its context and
 // acting. Where that matters, have the resource that the leader writes to check
