@@ -125,7 +125,7 @@ func (r *Report) String() string {
 //  2. Fences rise with each exclusive grant.
 //  3. The registers are linearizable, according to Porcupine, and no increment is lost.
 //     No valid holder is refused, and no valid writer changes a register under a reader.
-//  4. A loss is reported promptly after the deadline, not counting the holder's pauses.
+//  4. A loss is reported promptly when the time to stop begins, not counting the holder's pauses.
 //  5. Deadlines follow the formula of the guarantee.
 //  6. No lease is lost without a fault.
 //
@@ -232,11 +232,14 @@ func grants(events []Event, c *Conditions, r *Report) map[string][]*grant {
 		for _, g := range gs {
 			if g.At < g.end {
 				valid = append(valid, g)
+			}
+			usable := min(g.end, g.last-g.TimeToStop)
+			if g.At < usable {
 				continue
 			}
 			r.Overdue++
 			if g.Sent != 0 && !c.frozen(g.Worker, g.Sent-time.Second, g.At) {
-				r.violated("%s: worker %d received a grant %v too late", g.Name, g.Worker, g.At-g.end)
+				r.violated("%s: worker %d received a grant %v too late", g.Name, g.Worker, g.At-usable)
 			}
 		}
 		byName[name] = valid
@@ -328,7 +331,7 @@ func checkNotification(g *grant, c *Conditions, r *Report) {
 	if g.Claim { // nothing notifies its holder
 		return
 	}
-	due := c.due(g.Worker, g.last)
+	due := c.due(g.Worker, g.last-g.TimeToStop)
 	if g.lost == 0 {
 		if g.released > due+c.Late {
 			r.violated("%s: worker %d was never notified of its loss", g.Name, g.Worker)

@@ -45,6 +45,10 @@ func TestCheckFindsViolations(t *testing.T) {
 			{Kind: Lost, Worker: 1, Grant: 1, Name: "n", At: at, Deadline: 987 * ms},
 		}
 	}
+	withTimeToStop := func(events []Event) []Event { // which begins at 887 ms
+		events[0].TimeToStop = 100 * ms
+		return events
+	}
 	op := func(kind Kind, id int, at time.Duration, fence, value int64, outcome string) []Event {
 		return []Event{{
 			Kind: kind, Worker: 1, Op: id, Name: "n", Called: at, At: at + ms,
@@ -67,6 +71,7 @@ func TestCheckFindsViolations(t *testing.T) {
 		}},
 		{"repeated fence", "fence 2", [][]Event{held(1, 1, 0, 100*ms, 2), held(2, 1, 100*ms, 200*ms, 2)}},
 		{"late notification", "was notified of its loss", [][]Event{lost(1100 * ms)}},
+		{"notification in the time to stop", "was notified of its loss", [][]Event{withTimeToStop(lost(910 * ms))}},
 		{"no notification", "never notified", [][]Event{held(1, 1, 0, 5*time.Second, 1)}},
 		{"late deadline", "too long", [][]Event{
 			held(1, 1, ms, 100*ms, 1),
@@ -76,6 +81,10 @@ func TestCheckFindsViolations(t *testing.T) {
 			Kind: Acquired, Worker: 1, Grant: 1, Name: "n",
 			At: 3 * time.Second, Sent: ms, Deadline: 988 * ms, TTL: time.Second,
 		}}}},
+		{"grant in the time to stop", "too late", [][]Event{withTimeToStop([]Event{{
+			Kind: Acquired, Worker: 1, Grant: 1, Name: "n",
+			At: 900 * ms, Sent: ms, Deadline: 988 * ms, TTL: time.Second,
+		}})}},
 		{"early deadline", "too early", [][]Event{{{
 			Kind: Acquired, Worker: 1, Grant: 1, Name: "n",
 			At: time.Second, Sent: time.Second, Deadline: 1500 * ms, TTL: time.Second,

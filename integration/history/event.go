@@ -60,6 +60,10 @@ type Event struct {
 	Claim    bool          `json:",omitempty"` // Acquired: a lock.Claim, which has no context and no renewals
 	OwnToken bool          `json:",omitempty"` // Acquired: the caller chose the claim's token
 
+	// All deadlines of a hold include its time to stop, because nobody else may get the name in
+	// that time. An Acquired event gives it here if Lost records when the Lock's context ended.
+	TimeToStop time.Duration `json:",omitempty"`
+
 	// The rules of progress need these fields, and also TTL, Shared, Claim and
 	// OwnToken, on every Acquired, GaveUp and Failed event.
 	Try       bool          `json:",omitempty"` // the call does not wait

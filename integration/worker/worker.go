@@ -271,11 +271,11 @@ type grant struct {
 // ctx ends.
 func (w *worker) hold(ctx context.Context, d workload, g grant) {
 	lk, name, ttl := g.Lock, d.historyName(g.Name(), g.Fence()), d.ttl
-	number := int(w.grants.Add(1))
+	number, timeToStop := int(w.grants.Add(1)), ttl/10 // the documented default
 	event := func(kind history.Kind, deadline time.Time, at time.Duration, outcome string) {
 		w.rec.Add(history.Event{
 			Kind: kind, Grant: number, Name: name, At: at, Outcome: outcome, TTL: ttl,
-			Deadline: history.On(deadline), Fence: int64(lk.Fence()),
+			Deadline: history.On(deadline) + timeToStop, Fence: int64(lk.Fence()),
 		})
 	}
 	stop := context.AfterFunc(lk.Context(), func() { // register first, because recording may block
@@ -293,7 +293,7 @@ func (w *worker) hold(ctx context.Context, d workload, g grant) {
 		Kind: history.Acquired, Grant: number, Name: name, Called: g.call.Called, At: g.call.At, TTL: ttl,
 		Sent: by.sent, Lasts: by.lasts, Lease: by.fence, Shared: d.shared, Try: g.call.Try, Several: g.call.Several,
 		Patience: g.call.Patience, Due: g.call.Due, Short: g.call.Short,
-		Deadline: history.On(lk.Deadline()), Fence: int64(lk.Fence()),
+		Deadline: history.On(lk.Deadline()) + timeToStop, TimeToStop: timeToStop, Fence: int64(lk.Fence()),
 	}
 	w.rec.Add(acquired)
 	w.useRegister(acquired, func() bool {
