@@ -111,7 +111,7 @@ func (c *caller) handOver(ctx context.Context, g history.Event, lk *lock.Lock, t
 
 	to := pick(c.dice, c.processes...)
 	e := history.Event{Worker: to.id, Name: name, Called: c.now(), TTL: ttl, Shared: g.Shared, Try: true}
-	recipient := to.locker(c.reads).With(lock.WithTTL(e.TTL), lock.WithTimeToStop(c.timeToStop))
+	recipient := to.locker(c.reads).With(lock.WithTTL(e.TTL)).With(c.stopOptions...)
 	resumed, err := recipient.Resume(context.Background(), ticket)
 	c.record(c.later(g, history.Released, lk.Deadline(), err))
 	if err != nil {

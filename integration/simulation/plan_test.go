@@ -31,6 +31,7 @@ type plan struct {
 	majority  int             // the servers of WithMajority, or 0
 	firstUse  bool            // the run begins with a grace period
 	unchecked bool            // without a grace period, WithGracePeriod(0) turns the restart check off
+	stopUnset bool            // groups without a time to stop get the default, instead of 0
 	restarts  bool            // the faults include restarts
 	offset    time.Duration   // of the start, within the period of the fairness windows
 	faulty    bool
@@ -252,6 +253,9 @@ func (p *plan) String() string {
 	}
 	if p.unchecked {
 		text += ", no restart check"
+	}
+	if p.stopUnset {
+		text += ", default time to stop"
 	}
 	if p.majority > 0 {
 		text += fmt.Sprint(", majority of ", p.majority)

@@ -119,7 +119,7 @@ func newRestartPlan(seed uint64) *plan {
 		cutOff := fault{kind: silence, process: 1, after: 0.3, lasts: ph.faults[0].snapshotAge + ttl}
 		ph.faults = append(ph.faults, cutOff)
 	}
-	p.phases = []phase{ph}
+	p.phases, p.stopUnset = []phase{ph}, d.oneIn(2)
 	p.stayCovered(ttl)
 	return p
 }

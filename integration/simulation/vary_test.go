@@ -51,7 +51,7 @@ func (p *plan) vary(seed uint64) *plan {
 	if p.grace > 0 {
 		p.majority = pick(d, 0, 3)
 	}
-	if d.oneIn(3) {
+	if p.stopUnset = !d.oneIn(3); !p.stopUnset {
 		p.addTimesToStop(d)
 	}
 	p.unchecked = p.grace == 0 && d.oneIn(5)
@@ -118,7 +118,7 @@ func (p *plan) addShortLimits(limit history.Limit) {
 }
 
 // isolateSlowHolder replaces the workload with one in which a process with long holds and
-// a time to stop cannot reach Redis, while a process without that option waits.
+// a time to stop, the longest or the default, cannot reach Redis while another process waits.
 func (p *plan) isolateSlowHolder(seed uint64) {
 	d, ttl := dice{rand.New(rand.NewPCG(seed, math.MaxUint64))}, p.ttls[0]
 	p.ttls, p.pace, p.faulty = []time.Duration{ttl, ttl}, ttl/4, true
@@ -131,6 +131,9 @@ func (p *plan) isolateSlowHolder(seed uint64) {
 		groups: []group{holder, {process: 2, goroutines: 1, patience: 10 * ttl, pause: ttl}},
 		faults: []fault{{kind: pick(d, silence, loss, outage), process: 1, after: 0.2, lasts: ttl/2 + d.upTo(2*ttl)}},
 	}}
+	if p.stopUnset = d.oneIn(2); p.stopUnset {
+		p.phases[0].groups[0].timeToStop = 0
+	}
 }
 
 // reuseTokens replaces the workload with one in which a token claims the name again before

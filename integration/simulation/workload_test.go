@@ -61,7 +61,7 @@ func (w *world) run(seed uint64) {
 		for _, g := range ph.groups {
 			for range g.goroutines {
 				stream++
-				c := &caller{world: w, group: g, dice: dice{rand.New(rand.NewPCG(seed, stream))}}
+				c := w.newCaller(g, dice{rand.New(rand.NewPCG(seed, stream))})
 				running.Go(func() {
 					for sleep(ctx, c.upTo(g.pause)+shortestHold); share() < 1; sleep(ctx, c.upTo(g.pause)) {
 						c.callOnce(ctx)
@@ -86,13 +86,24 @@ type caller struct {
 	*world
 	group
 	dice
+	stopOptions []lock.Option // none if it relies on the default time to stop
+}
+
+func (w *world) newCaller(g group, d dice) *caller {
+	c := &caller{world: w, group: g, dice: d}
+	if w.stopUnset && g.timeToStop == 0 {
+		c.timeToStop = testenv.TimeToStop(cmp.Or(g.ttl, w.ttls[g.process-1]))
+	} else {
+		c.stopOptions = []lock.Option{lock.WithTimeToStop(g.timeToStop)}
+	}
+	return c
 }
 
 // callOnce makes one call, and holds the name if that succeeds.
 func (c *caller) callOnce(ctx context.Context) {
 	c.spent.Add(callCost)
 	pr := c.processes[c.process-1]
-	locker := pr.locker(c.reads).With(lock.WithTimeToStop(c.timeToStop))
+	locker := pr.locker(c.reads).With(c.stopOptions...)
 	e := history.Event{
 		Worker: pr.id, Name: name, Called: c.now(), TTL: cmp.Or(c.ttl, pr.ttl),
 		Shared: c.reads, Claim: c.claims, OwnToken: c.ownToken, Try: c.Float64() < c.tries,
