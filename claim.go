@@ -35,7 +35,7 @@ type Claim struct {
 // [ErrUnknown]. During the pause after a restart of Redis, use ExtendClaim, because Claim waits.
 //
 // A claim of over a minute takes two round trips. It is acquired for the Locker's TTL and
-// then extended, so that a delayed command cannot lock name for all of ttl.
+// then extended, so that an acquire which the network delays blocks name only for that TTL.
 //
 // If Claim fails with ErrUnknown, a token of your own may hold name for ttl, so call
 // Claim again, or ReleaseClaim. Test for ErrUnknown first, because the error can also

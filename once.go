@@ -19,9 +19,10 @@ import (
 //   - [ErrNotMarked]: fn succeeded, but the mark is not confirmed, so the job may run again.
 //   - An error of [Locker.Do].
 //
-// If Redis is unreachable when fn succeeds, Once retries the mark until the key expires. If
-// ctx ends first, Once returns after it has tried for at least a second. The retries then
-// continue in the background, so call [Locker.Wait] before the process exits.
+// If Redis is unreachable when fn succeeds, Once retries the mark until the key expires,
+// normally within one TTL, and then returns ErrNotMarked. It returns that sooner if ctx ends,
+// but tries for at least a second. The retries then continue in the background, so call
+// [Locker.Wait] before the process exits.
 //
 // A nil result from fn counts as a success even if its context has ended. So an
 // interrupted job must return an error, such as its context's.

@@ -8,8 +8,8 @@
 // If you keep Locker too, the job finds its own name held: TryDo skips every run,
 // and Do waits for itself.
 //
-// For the same reason, Locker and Campaign ignore [lock.WithTimeToStop], and keep a
-// lock for as long as they can in an outage.
+// Because they cannot stop a job, Locker and Campaign ignore [lock.WithTimeToStop], and
+// keep a lock for as long as they can in an outage.
 //
 // # Missed runs
 //
