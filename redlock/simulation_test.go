@@ -49,6 +49,7 @@ type simulation struct {
 	nodes       []*memNode
 	links       []*link
 	faultFree   bool
+	timeToStop  bool // the default one, and not zero
 
 	mu         sync.Mutex // guards all below
 	held       []*lock.Lock
@@ -75,8 +76,12 @@ func (s *simulation) process(stores []driver.Store) *lock.Locker {
 	if s.seed%5 < 2 {
 		linger = s.ttl / 2
 	}
-	return redlock.NewWithStores(stores,
+	l := redlock.NewWithStores(stores,
 		s.fence, lock.WithTTL(s.ttl), lock.WithLinger(linger), lock.WithLogger(slog.New(slog.DiscardHandler)))
+	if s.timeToStop {
+		return l
+	}
+	return l.With(lock.WithTimeToStop(0))
 }
 
 // connect returns the links of a new process to all nodes.
@@ -255,6 +260,8 @@ func (s *simulation) run(b breach) {
 // inMemory runs a simulation on in-memory nodes.
 func inMemory(seed uint64, b breach) *simulation {
 	s := newSimulation(seed, b == none)
+	// Most runs have no time to stop, because it hides any shorter overlap from the checker.
+	s.timeToStop = b == none && seed%7 < 2
 	if b == dataLoss {
 		s.clockFences, s.fence = true, lock.WithClockFencing()
 	}

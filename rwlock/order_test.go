@@ -350,7 +350,7 @@ func TestDuplicateEntryDoesNotShortenReadersLease(t *testing.T) {
 		testenv.Must(w.Mini.Lpush(queue, entry))
 		requireHeld(t, p.read)
 		info := testenv.Must(p.read.Inspect(t.Context(), "n"))
-		require.Greater(t, info.Remaining, time.Until(reader.Deadline()))
+		require.Greater(t, info.Remaining, time.Until(reader.Deadline())+testenv.TimeToStop(testenv.TTL))
 		testenv.Release(t, reader)
 		requireAllRun(t, writer)
 		requireAllRun(t, next)

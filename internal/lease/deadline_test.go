@@ -65,7 +65,7 @@ func TestDeadlineAfterRetryPrecedesKeyExpiry(t *testing.T) {
 			w.Proxy.On(testenv.OtherScripts, redistest.DelayRequest(500*time.Millisecond)).Times(1)
 			lk := testenv.Acquire(t, w.Locker(t, opts...), "n")
 			require.GreaterOrEqual(t, w.Elapsed(), 500*time.Millisecond)
-			require.Less(t, time.Until(lk.Deadline()), w.Mini.TTL("lock:n"))
+			require.Less(t, time.Until(lk.Deadline())+testenv.TimeToStop(testenv.TTL), w.Mini.TTL("lock:n"))
 			testenv.Release(t, lk)
 		}
 	})
