@@ -43,12 +43,7 @@ type planFunc func(ctx context.Context) (replicas int, err error)
 // run takes part in the election until ctx ends. It fails only if waiting cannot
 // help, as with a wrong password.
 func run(ctx context.Context, rdb *redis.Client, plan planFunc) error {
-	locker := lock.New(rdb,
-		lock.WithTimeToStop(time.Second), // for plan to return, before a successor can start
-		lock.WithTTL(12*time.Second),     // the default, plus twice the time to stop
-		lock.WithClockFencing(),
-		lock.WithOwner(lock.ProcessOwner()),
-	)
+	locker := lock.New(rdb, lock.WithClockFencing(), lock.WithOwner(lock.ProcessOwner()))
 	defer drain(locker)
 	err := leader.Run(ctx, locker, "scaler", func(ctx context.Context) error {
 		return lead(ctx, rdb, plan)
