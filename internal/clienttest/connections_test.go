@@ -82,7 +82,7 @@ func TestRenewLimitsConnectionsToStalledServer(t *testing.T) {
 		}
 		before := w.Proxy.Connections()
 		w.Proxy.Silence()
-		time.Sleep(testenv.TTL * 9 / 10)
+		time.Sleep(testenv.TTL*9/10 - testenv.TimeToStop(testenv.TTL))
 		require.LessOrEqual(t, w.Proxy.Connections()-before, 4+10, "in both pools")
 		w.Proxy.Heal()
 		time.Sleep(testenv.TTL)

@@ -257,7 +257,7 @@ func TestAcquireAllMaxWaitAppliesOncePerName(t *testing.T) {
 func TestAcquireAllRestartsOnlyWithinTotal(t *testing.T) {
 	for maxWait, want := range map[time.Duration]error{99: lock.ErrHeld, 101: nil} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-			l := w.Locker(t, lock.WithFencing(), lock.WithTTL(300*time.Millisecond),
+			l := w.Locker(t, lock.WithFencing(), lock.WithTTL(350*time.Millisecond),
 				lock.WithMaxWait(maxWait*time.Millisecond), lock.WithLogger(slog.New(slog.DiscardHandler)))
 			require.NoError(t, l.DoAll(t.Context(), []string{"a", "b"}, noWork))
 			b := redistest.All(testenv.Runs("acquire"), redistest.Arg("lock:b"))
@@ -340,7 +340,8 @@ func TestAcquireAllMaxHoldCountsFromLastAcquire(t *testing.T) {
 		all := acquireAll(t, l, "a", "b")
 		start := time.Now()
 		<-all.Context().Done()
-		require.InDelta(t, 2*time.Second, time.Since(start), float64(20*time.Millisecond))
+		held := 2*time.Second - testenv.TimeToStop(time.Second)
+		require.InDelta(t, held, time.Since(start), float64(20*time.Millisecond))
 		require.ErrorIs(t, all.Release(t.Context()), lock.ErrLost)
 	})
 }

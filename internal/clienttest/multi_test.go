@@ -46,7 +46,7 @@ func TestAcquireAllAndReleaseTakeOneRoundTripEach(t *testing.T) {
 			require.Equal(t, time.Second/4, time.Since(start))
 			require.Equal(t, len(several), w.Commands()-n)
 			for _, lk := range all {
-				require.Equal(t, start.Add(testenv.TTL-testenv.Drift(testenv.TTL)), lk.Deadline())
+				require.Equal(t, start.Add(testenv.Validity(testenv.TTL)), lk.Deadline())
 			}
 			n = w.Commands()
 			require.NoError(t, all.Release(t.Context()))
@@ -284,9 +284,11 @@ func TestLocksContextEndsOnFirstLoss(t *testing.T) {
 	})
 }
 
-func TestAcquireAllStopsRenewingLeakedLocks(t *testing.T) {
+func TestAcquireAllKeepsDroppedLocksAndWarnsOfEach(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := w.Locker(t, lock.WithLogger(slog.New(slog.DiscardHandler)))
+		var logged testenv.LogBuffer
+		l := w.Locker(t, lock.WithLogger(slog.New(slog.NewTextHandler(&logged, nil))))
+		defer w.Mini.FlushAll() // nothing else ends the dropped leases
 		kept := func() context.Context {
 			_ = acquireAll(t, l, several...)
 			return acquireAll(t, l, "kept", "too").Context()
@@ -296,7 +298,11 @@ func TestAcquireAllStopsRenewingLeakedLocks(t *testing.T) {
 		runtime.GC()
 		time.Sleep(2 * testenv.TTL)
 		synctest.Wait()
-		require.ElementsMatch(t, []string{"lock:kept", "lock:too"}, w.Mini.Keys())
+		for _, name := range several {
+			require.True(t, w.Mini.Exists("lock:"+name))
+			require.Equal(t, 1, strings.Count(logged.String(), `WithMaxHold" name=`+name+"\n"))
+		}
+		require.Equal(t, len(several), strings.Count(logged.String(), "dropped a Lock"), "a context keeps its Locks")
 		for _, name := range []string{"kept", "too"} {
 			lk, ok := lock.FromContextByName(kept, name)
 			require.True(t, ok)
@@ -752,7 +758,8 @@ func TestAcquireAllWaitsLongerThanMaxHold(t *testing.T) {
 		all := testenv.Must(l.AcquireAll(t.Context(), []string{"a", "b"}))
 		require.EqualValues(t, 2, all[0].Fence(), "a was released once, when the wait stalled")
 		<-all.Context().Done()
-		require.InDelta(t, 2500*time.Millisecond, w.Elapsed(), float64(20*time.Millisecond))
+		end := 2500*time.Millisecond - testenv.TimeToStop(time.Second)
+		require.InDelta(t, end, w.Elapsed(), float64(20*time.Millisecond))
 		require.ErrorIs(t, all.Release(t.Context()), lock.ErrLost)
 	})
 }

@@ -356,7 +356,7 @@ func TestRedlockDeadlineCountsFromVoteInBurst(t *testing.T) {
 		slowest(2000, func(i int) {
 			assert.NoError(t, l.Do(t.Context(), distinct(i), func(ctx context.Context) error {
 				lk, _ := lock.FromContext(ctx)
-				spent := testenv.TTL - testenv.Drift(testenv.TTL) - time.Until(lk.Deadline())
+				spent := testenv.Validity(testenv.TTL) - time.Until(lk.Deadline())
 				assert.True(t, spent >= overloadRoundTrip && spent <= 3*overloadRoundTrip, "%v", spent)
 				return nil
 			}))

@@ -19,9 +19,11 @@ import (
 var probeCommand = redistest.Cmd("PTTL")
 
 // holdOnLink returns a lock whose client has idle connections with the given round trip.
-func holdOnLink(t *testing.T, w *testenv.World, ttl, roundTrip time.Duration, idle int) *lock.Lock {
+func holdOnLink(
+	t *testing.T, w *testenv.World, ttl, roundTrip time.Duration, idle int, opts ...lock.Option,
+) *lock.Lock {
 	t.Helper()
-	l := w.Locker(t, lock.WithTTL(ttl))
+	l := w.Locker(t, opts...).With(lock.WithTTL(ttl))
 	testenv.Release(t, testenv.Acquire(t, l, "n"))
 	warm(t, w, idle)
 	w.Proxy.Latency(roundTrip)
@@ -68,14 +70,17 @@ func TestRenewOutlastsHungProbe(t *testing.T) {
 	})
 }
 
-// The client's only connection loses a reply. On the slowest link, a probe before the
-// second attempt would cost the lock.
+// The client's only connection loses a reply. The second attempt starts at four ninths of the
+// TTL, and takes three round trips on a new connection. The slowest links leave it just enough
+// time, with and without a time to stop, so a probe before it would cost the lock.
 func TestShortLeaseSurvivesLostReply(t *testing.T) {
 	for _, ttl := range []time.Duration{time.Second, 3 * time.Second} {
-		for _, percent := range []time.Duration{0, 4, 18} {
+		for percent, opts := range map[time.Duration][]lock.Option{
+			0: nil, 4: nil, 14: nil, 18: {lock.WithTimeToStop(0)},
+		} {
 			t.Run(fmt.Sprint(ttl, ",", ttl*percent/100), func(t *testing.T) {
 				testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-					lk := holdOnLink(t, w, ttl, ttl*percent/100, 0)
+					lk := holdOnLink(t, w, ttl, ttl*percent/100, 0, opts...)
 					lost := w.Proxy.On(testenv.Renewals, redistest.SwallowReply()).Times(1)
 					time.Sleep(2 * ttl)
 					require.Equal(t, 1, lost.Hits())

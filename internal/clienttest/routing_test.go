@@ -103,7 +103,7 @@ func holdMany(t *testing.T, l *lock.Locker) (requireRenewed func()) {
 	}
 	locks := testenv.Must(l.With(lock.WithTTL(ttl)).AcquireAll(t.Context(), names))
 	return func() {
-		renewed := time.Now().Add(ttl - testenv.Drift(ttl))
+		renewed := time.Now().Add(testenv.Validity(ttl))
 		assert.Eventually(t, func() bool {
 			return !slices.ContainsFunc(locks, func(lk *lock.Lock) bool { return lk.Deadline().Before(renewed) })
 		}, ttl, 10*time.Millisecond, "not renewed: %s", l.Key(""))
