@@ -177,7 +177,7 @@ const TTL = 10 * time.Second
 // Drift returns the documented clock drift allowance for ttl.
 func Drift(ttl time.Duration) time.Duration { return ttl/100 + 2*time.Millisecond }
 
-// TimeToStop returns the documented default time to stop of a Locker with that TTL.
+// TimeToStop returns the default time to stop of a Locker with that TTL, which must be over 22 ms.
 func TimeToStop(ttl time.Duration) time.Duration { return ttl / 10 }
 
 // Validity returns the time from a command to the deadline that it sets, on a Locker with
