@@ -34,9 +34,10 @@ type site struct {
 
 	client      redis.UniversalClient // the service's
 	addressFile string                // holds the address that a standalone client dials
+	moveTakes   time.Duration         // how long a change of that address takes
 	env         []string              // of the operator's shell
 
-	// connect returns another Sentinel or cluster client. from may be nil.
+	// connect returns another client like the service's. from may be nil.
 	connect func(from net.Addr) redis.UniversalClient
 }
 
@@ -68,15 +69,18 @@ func standaloneSite(t *testing.T, kind redistest.Kind) *site {
 	})
 	s.addressFile = filepath.Join(t.TempDir(), "address")
 	require.NoError(t, os.WriteFile(s.addressFile, []byte(primary.Addr()), 0o600))
-	s.client = primary.Client(t, func(o *redis.Options) {
-		o.Dialer = func(ctx context.Context, network, _ string) (net.Conn, error) {
-			addr, err := os.ReadFile(s.addressFile)
-			if err != nil {
-				return nil, err
+	s.connect = func(from net.Addr) redis.UniversalClient {
+		return primary.Client(t, func(o *redis.Options) {
+			o.Dialer = func(ctx context.Context, network, _ string) (net.Conn, error) {
+				addr, err := os.ReadFile(s.addressFile)
+				if err != nil {
+					return nil, err
+				}
+				return (&net.Dialer{LocalAddr: from}).DialContext(ctx, network, string(addr))
 			}
-			return new(net.Dialer).DialContext(ctx, network, string(addr))
-		}
-	})
+		})
+	}
+	s.client = s.connect(nil)
 	return s
 }
 
@@ -152,7 +156,7 @@ func (s *site) run(text string, status int) string {
 	placeholders := []string{
 		"PRIMARY:6379", s.servers[0].Addr(), "REPLICA:6379", replica.Addr(),
 		"REPLICA -p 6379", "127.0.0.1 -p " + port(replica), "NAME", redistest.SentinelName,
-		"MOVE_ADDRESS", fmt.Sprintf("printf %s >%q", replica.Addr(), s.addressFile),
+		"MOVE_ADDRESS", fmt.Sprintf("sleep %g && printf %s >%q", s.moveTakes.Seconds(), replica.Addr(), s.addressFile),
 	}
 	if s.sentinels != nil {
 		placeholders = append(placeholders,
