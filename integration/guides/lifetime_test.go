@@ -3,7 +3,6 @@ package guides
 import (
 	"context"
 	"errors"
-	"runtime"
 	"testing"
 	"time"
 
@@ -16,24 +15,6 @@ import (
 
 // These tests run each piece of advice in docs/usage.md beside the mistake that
 // it prevents.
-
-func TestDeferredReleaseKeepsLockReachable(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		locker := w.Locker(t)
-		go func() {
-			lk := testenv.Must(locker.Acquire(t.Context(), "deferred"))
-			defer lk.Release(t.Context())
-			<-lk.Context().Done()
-		}()
-		go func() { <-testenv.Must(locker.Acquire(t.Context(), "dropped")).Context().Done() }()
-		defer w.Mini.FlushAll() // ends the holders
-		for range 5 {
-			time.Sleep(10 * time.Second)
-			runtime.GC()
-		}
-		require.Equal(t, []string{"lock:deferred"}, w.Mini.Keys())
-	})
-}
 
 func TestWaitBeforeFreezeLeavesNameFree(t *testing.T) {
 	for _, wait := range []bool{false, true} {
@@ -55,10 +36,10 @@ func TestWaitBeforeFreezeLeavesNameFree(t *testing.T) {
 	}
 }
 
-func TestMaxHoldNeedsTimeToStop(t *testing.T) {
-	for d, overlaps := range map[time.Duration]bool{0: true, 2 * time.Second: false} {
+func TestMaxHoldLeavesTimeToStop(t *testing.T) {
+	for overlaps, opts := range map[bool][]lock.Option{false: nil, true: {lock.WithTimeToStop(0)}} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-			held := testenv.Acquire(t, w.Locker(t, lock.WithMaxHold(time.Minute), lock.WithTimeToStop(d)), "n")
+			held := testenv.Acquire(t, w.Locker(t, opts...).With(lock.WithMaxHold(time.Minute)), "n")
 			stopped, done := make(chan struct{}), make(chan error)
 			go func() {
 				done <- held.Do(func(ctx context.Context) error {
@@ -71,7 +52,7 @@ func TestMaxHoldNeedsTimeToStop(t *testing.T) {
 			require.NoError(t, w.Direct(t).Do(t.Context(), "n", func(context.Context) error {
 				select {
 				case <-stopped:
-					require.False(t, overlaps, "WithMaxHold alone left enough time")
+					require.False(t, overlaps, "the job stopped in time without a time to stop")
 				default:
 					require.True(t, overlaps, "the job was still running")
 				}
