@@ -26,7 +26,7 @@ const maxOneStepTTL = time.Minute
 
 var (
 	errLostBeforeExtension = fmt.Errorf("%w: the lock was lost before it could be extended to the claim's TTL", ErrUnknown)
-	errNotExtended         = fmt.Errorf("%w: the token has acquired the lock, but only for the Locker's TTL", ErrUnknown)
+	errNotExtended         = fmt.Errorf("%w: the token holds the lock, but the extension has failed", ErrUnknown)
 )
 
 // claimer is the state of one call on a claim.
@@ -207,26 +207,28 @@ func (c *claimer) extendGrant(ctx context.Context, g *lease.Grant) (claim Claim,
 // extendFirstKey gives the claim's TTL to a key that the token holds until deadline. It cannot
 // take a free key, so a command that arrives after a release or a rollback is harmless.
 //
-// It retries as the call's acquire does, but not past deadline. Starting over instead would
-// meet this key under a new random token, or could leave an acquire in doubt beside an extension.
-func (c *claimer) extendFirstKey(ctx context.Context, deadline time.Time) (claim Claim, err error) {
-	var backoff sched.Backoff
-	for again := false; ; again = true {
+// One lost reply must not fail a claim that a single command would have got, so the extension
+// is resent once. In a retry window it is retried until deadline, because a Try call that started
+// over under a new token would take this key for another holder's. A call that waits starts over
+// instead, as it must if a node of its quorum has crashed.
+func (c *claimer) extendFirstKey(ctx context.Context, deadline time.Time) (Claim, error) {
+	extend := func() (Claim, error) {
 		if c.moves {
-			claim, err = c.send(ctx, schema.NoToken, c.ttl)
-		} else {
-			claim, err = c.renew(ctx, driver.FenceOff)
+			return c.send(ctx, schema.NoToken, c.ttl)
 		}
-		switch {
-		case errors.Is(err, ErrHeld), errors.Is(err, ErrLost):
-			return Claim{}, errLostBeforeExtension
-		case c.final(ctx, err), !time.Now().Before(deadline):
-			return claim, err
-		case !again && redisstore.MayResend(err): // at once, and even in a Try call
-		case !c.mayRetry(ctx, err), !sched.Sleep(ctx, c.req.WithinWindow(backoff.Next(0))):
-			return claim, err
-		}
+		return c.renew(ctx, driver.FenceOff)
 	}
+	claim, err := extend()
+	if c.moves && redisstore.MayResend(err) && !c.final(ctx, err) {
+		claim, err = extend()
+	}
+	for backoff := new(sched.Backoff); time.Now().Before(deadline) && c.awaitRetry(ctx, backoff, err); {
+		claim, err = extend()
+	}
+	if errors.Is(err, ErrHeld) || errors.Is(err, ErrLost) {
+		return Claim{}, errLostBeforeExtension
+	}
+	return claim, err
 }
 
 // final reports whether a call that may wait has to return err.
@@ -244,7 +246,7 @@ func (c *claimer) mayRetry(ctx context.Context, err error) bool {
 // awaitRetry reports whether the retry window allows another attempt after err, and
 // waits until that is due.
 func (c *claimer) awaitRetry(ctx context.Context, backoff *sched.Backoff, err error) bool {
-	if !c.req.InRetryWindow() || c.final(ctx, err) || errors.Is(err, ErrHeld) {
+	if !c.req.InRetryWindow() || c.final(ctx, err) || errors.Is(err, ErrHeld) || errors.Is(err, ErrLost) {
 		return false
 	}
 	return sched.Sleep(ctx, c.req.WithinWindow(backoff.Next(0)))
@@ -316,7 +318,7 @@ func (c *claimer) acquireDetached(ctx context.Context, req coordinator.Request) 
 	return g, releaser.Detach()
 }
 
-// send makes one attempt with the caller's token. It takes a free key or, if from
+// send makes one attempt with c.token. It takes a free key or, if from
 // is set, only one that from holds. If the token has the key, its TTL is raised to ttl.
 func (c *claimer) send(ctx context.Context, from string, ttl time.Duration) (Claim, error) {
 	step, cancel := c.stepContext(ctx)

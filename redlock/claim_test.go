@@ -34,6 +34,24 @@ func TestClaimSurvivesFailedNode(t *testing.T) {
 	})
 }
 
+// The claim wins two nodes, and one of them fails before the extension. Only a new vote can succeed.
+func TestClaimVotesAgainIfNodeFailsBeforeExtension(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		w.setToken(t, "", 0)
+		time.AfterFunc(50*time.Millisecond, w.minis[0].FlushAll)
+		failing := w.proxies[1].On(testenv.Renewals, redistest.Refuse())
+		go func() {
+			<-failing.Hit(1)
+			w.proxies[1].RefuseAll()
+			w.proxies[1].Cut()
+		}()
+		began := time.Now()
+		testenv.Must(w.locker(t).Claim(t.Context(), "n", "", time.Hour))
+		require.Less(t, time.Since(began), 2*time.Second)
+		require.Positive(t, failing.Hits())
+	})
+}
+
 // Another library may reuse its token, so only a UUID is deleted in the background.
 func TestReleaseClaimRetriesFailedNodeOnlyForUUID(t *testing.T) {
 	for token, left := range map[string]int{uuid.NewString(): 0, "theirs": 1} {

@@ -110,7 +110,7 @@ func TestClaimWithTimeToRetrySurvivesOutageBeforeExtension(t *testing.T) {
 		onEachClaim(t, func(t *testing.T, w *testenv.World, l, other *lock.Locker, claim claimCall) {
 			time.AfterFunc(outage, w.Proxy.On(redistest.Any(), stillLoading).Skip(1).Off)
 			testenv.Must(claim(t.Context(), l.With(lock.WithRetryWindow(time.Minute)), longClaim))
-			require.Less(t, w.Elapsed(), outage+500*ms)
+			require.Less(t, w.Elapsed(), outage+3*time.Second) // a waiting call first rolls its key back
 			require.Equal(t, longClaim, lockedFor(t, other))
 		})
 	}
