@@ -96,10 +96,12 @@ func (l *Locker) once(
 
 // markDone replaces the lock with a done mark, and returns the result of Once.
 //
-// A job whose lock is lost gets no mark, even if it has succeeded and the name is free: it
-// may have been broken, or Redis may have lost its result with the key. The mark can also be
-// lost if round trips stay over a second, or over half a second with the client's
-// ConnMaxLifetime. The result is then ErrNotMarked, and the job runs again.
+// A job whose lock is lost gets no mark, even if it has succeeded. If the key is gone, the job
+// may have been broken, or Redis may have lost its result too. If the job returns in its time to
+// stop, it may have been interrupted, and repeating it does less harm than dropping the rest of it.
+//
+// The mark can also be lost if round trips stay over a second, or over half a second with the
+// client's ConnMaxLifetime. The result is then ErrNotMarked, and the job runs again.
 func (lk *Lock) markDone(ctx context.Context, keep time.Duration) error {
 	lk.grant.MarkDone(keep)
 	early, overran := lk.grant.Ended() == ErrReleased, lk.grant.Overran()
