@@ -47,8 +47,8 @@ var claimMutants = []Mutant{
 	{
 		Name: "ExtendClaim takes a free key",
 		File: "claimer.go",
-		Old:  ":= c.send(ctx, schema.NoToken)",
-		New:  ":= c.send(ctx, \"\")",
+		Old:  ":= c.send(ctx, schema.NoToken, c.ttl)",
+		New:  ":= c.send(ctx, \"\", c.ttl)",
 
 		Package: clienttest, Run: conformance + "a_claim_excludes_others_until_any_process_releases_it",
 	},
@@ -63,7 +63,7 @@ var claimMutants = []Mutant{
 	{
 		Name: "late claim accepted",
 		File: "claimer.go",
-		Old:  "!c.req.Terms.Usable(sent, c.ttl, time.Now())",
+		Old:  "!c.req.Terms.Usable(sent, ttl, time.Now())",
 		New:  "false",
 
 		Package: root, Run: "TestClaimNeverDeletesCallersToken",
@@ -75,6 +75,14 @@ var claimMutants = []Mutant{
 		New:  "claim, err := c.claimOf(g, nil)",
 
 		Package: coordinator, Run: "TestClaimThatWaitedLastsItsWholeTTL",
+	},
+	{
+		Name: "long claim takes a free key with its whole TTL",
+		File: "claimer.go",
+		Old:  "c.moves && c.ttl <= maxOneStepTTL",
+		New:  "c.moves",
+
+		Package: coordinator, Run: "TestLateAcquireOfLongClaimLocksForLockerTTL",
 	},
 	{
 		Name: "Redlock deletes a claim in the background",
@@ -95,8 +103,8 @@ var claimMutants = []Mutant{
 	{
 		Name: "claim extended after its grant has expired",
 		File: "claimer.go",
-		Old:  "err == nil && time.Now().Before(g.Deadline())",
-		New:  "err == nil && ctx.Err() == nil",
+		Old:  "case !time.Now().Before(g.Deadline()):",
+		New:  "case false:",
 
 		Package: redlock, Run: "TestClaimExtendedTooLateReturnsNoStaleFence",
 	},

@@ -67,6 +67,14 @@ var leaseMutants = []Mutant{
 		Package: root, Run: "TestTimeToStopPreventsOverlap",
 	},
 	{
+		Name: "no time to stop by default",
+		File: "locker.go",
+		Old:  "defaultTimeToStop(v.opts.ttl)",
+		New:  "0",
+
+		Package: root, Run: "TestDefaultTimeToStopPreventsOverlap",
+	},
+	{
 		Name: "no drift allowance",
 		File: "internal/lease/instant.go",
 		Old:  "return ttl/100 + 2*time.Millisecond",

@@ -6,10 +6,11 @@
 // exclusion or fences. With its edit, some execution must have one of these:
 //
 //   - two holders, too many permits, or a reader beside a writer
-//   - a holder whose context outlives its key
+//   - a holder whose context outlives its key, or leaves it no time to stop
 //   - another holder's key deleted or overwritten
 //   - Once's work, a claim or a ticket granted twice
 //   - a pause after a restart, a grace period, a wait for replicas or a majority bypassed
+//   - a name locked for a long claim's whole TTL, although nobody has that claim
 //   - a fence that repeats, falls or is wrongly accepted
 //
 // Rules of progress, order, errors, logs, cost, time limits, cleanup and
@@ -25,7 +26,7 @@
 //     TestCleanupStopsAfterTTL
 //   - A missing key after an unanswered delete is no loss (releaseOutcome): TestReleaseOutcome
 //   - Reentry fails at once (Locker.isHeldBy): TestAcquireRejectsReentry
-//   - A leaked lock is not renewed (lease.Handle): TestRenewStopsForLeakedLock
+//   - A Lock that is garbage-collected keeps its lease (Lease.TakeLeak): TestLeakedLockStaysHeld
 //   - Fences rise across handoffs (Grant.HandOff): TestHandoffFencesRiseDespiteLostReplies
 //   - An unreplicated grant is not used (Store.requireReplicas): TestReplicasGuardEveryWayToTheNextHolder
 //   - A semaphore has no more holders than permits (semaphore/lua/storage/lock.lua):

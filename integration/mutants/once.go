@@ -19,6 +19,14 @@ var onceMutants = []Mutant{
 		Package: clienttest, Run: "TestOnceUnconfirmedMark",
 	},
 	{
+		Name: "Once leaves its mark to the background",
+		File: "internal/coordinator/release.go",
+		Old:  "due.After(end)",
+		New:  "false && due.After(end)",
+
+		Package: coordinator, Run: "TestOnceMarksThroughRestart",
+	},
+	{
 		Name: "local waiters of Once not dismissed by a done mark",
 		File: "internal/coordinator/head.go",
 		Old:  "return !w.onceSince.IsZero() && !w.onceSince.After(marked)",
