@@ -98,7 +98,7 @@ func (p *progress) endHold(c *call, deadline time.Duration, released Event) {
 // doubts returns when c may have held the name by a command whose reply a fault
 // kept from it. That matters only for a claim, which can outlast orphanTTL.
 func (p *progress) doubts(c *call) (all []Window) {
-	if !c.Claim || c.settled == 0 {
+	if !c.Claim || c.settled == 0 || c.TTL > longestOneStep && !p.mayHaveExtended(c) {
 		return nil
 	}
 	if c.OwnToken { // nothing deletes it in the background
@@ -119,6 +119,14 @@ func (p *progress) doubts(c *call) (all []Window) {
 		}
 	}
 	return all
+}
+
+// mayHaveExtended reports whether c may have sent an extension. That takes a reply
+// first, which a call does not get if it is cut off from beginning to end.
+func (p *progress) mayHaveExtended(c *call) bool {
+	return !slices.ContainsFunc(p.faultsOf(c.Worker, c.wait()), func(f Fault) bool {
+		return !f.Minority && f.From <= c.Called && c.At < f.To
+	})
 }
 
 // rolledBack returns when the rollback of a claim must have succeeded. It starts over

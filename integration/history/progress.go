@@ -83,6 +83,7 @@ const (
 	streakLimit        = time.Second
 	requeueLimit       = 1250 * time.Millisecond // a delay of 250 ms, and then the next try
 	queueTTL           = 10 * time.Second
+	longestOneStep     = time.Minute // a longer claim acquires with the Locker's TTL, and is then extended
 
 	// roundTripsToQueue covers a first try, a subscription, a queue entry and a
 	// confirmation, each with a handshake or a script that is not loaded yet.

@@ -45,6 +45,7 @@ func several(e *Event) { e.Several = true }
 func stuck(e *Event)   { e.Several, e.Stuck = true, true }
 func try(e *Event)     { e.Try = true }
 func failed(e *Event)  { e.Kind = Failed }
+func own(e *Event)     { e.OwnToken = true }
 func claimFor(ttl time.Duration) func(*Event) {
 	return func(e *Event) { e.Claim, e.TTL, e.LockerTTL = true, ttl, time.Second }
 }
@@ -103,6 +104,7 @@ func TestProgress(t *testing.T) {
 	done := served(1, 0, 0, 500)
 	done[2].Keep = time.Second
 	longClaim := refused(2, 0, 9000, failed, claimFor(time.Hour))
+	cutOffClaim := func(ttl time.Duration) []Event { return refused(2, 300, 1300, failed, own, claimFor(ttl)) }
 	for _, c := range []struct {
 		name    string
 		want    Rule
@@ -156,6 +158,16 @@ func TestProgress(t *testing.T) {
 		}},
 		{name: "long lease that was not", want: Blocked, faults: fault(2, 200, 9000),
 			history: events{served(1, 0, 0, 500), longClaim, leased(600, 500, time.Hour)}},
+		{name: "late acquire of a long claim for the Locker's TTL", faults: fault(2, 200, 9000),
+			history: events{cutOffClaim(time.Hour), leased(9100, 9000, time.Second), served(3, 9010, 10_600, 10_700)}},
+		{name: "late acquire of a long claim for its own TTL", want: Blocked, faults: fault(2, 200, 9000),
+			history: events{cutOffClaim(time.Hour), leased(9100, 9000, time.Hour)}},
+		{name: "late acquire of a long claim costs more than a TTL", want: Blocked, faults: fault(2, 200, 9000),
+			history: events{cutOffClaim(time.Hour), served(3, 9010, 13_000, 13_100)}},
+		{name: "late acquire of a claim of a minute", faults: fault(2, 200, 9000),
+			history: events{cutOffClaim(time.Minute), leased(9100, 9000, time.Minute)}},
+		{name: "extension in doubt", faults: fault(2, 302, 9000),
+			history: events{cutOffClaim(time.Hour), leased(9100, 302, time.Hour)}},
 		{name: "rollback delayed by a second fault", faults: append(fault(2, 200, 9000), fault(2, 10_000, 30_000)...),
 			history: events{served(1, 0, 0, 200), longClaim, leased(30_000, 200, time.Hour)}},
 		{name: "rollback overdue before a second fault", want: Blocked,
