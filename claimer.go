@@ -43,6 +43,7 @@ type claimer struct {
 	ttl        time.Duration
 	end        time.Time // if set, commands end by then, or after a second if that is later
 	from       Origin
+	first      Claim               // what token has acquired for less than ttl, or zero
 	reply      driver.AcquireReply // to the last acquire with token
 	unanswered int                 // see driver.Unanswered
 	inDoubt    error               // of the last command with token whose outcome is unknown
@@ -160,7 +161,8 @@ func (c *claimer) withRandomToken(ctx context.Context) (Claim, error) {
 		if err != nil || g.Lease.Terms.TTL == c.ttl {
 			return c.claimOf(g, err)
 		}
-		if claim, err := c.extendGrant(ctx, g); !c.mayRetry(ctx, err) {
+		claim, err := c.extendGrant(ctx, g)
+		if c.final(ctx, err) || (c.req.NoWait && !c.req.InRetryWindow()) {
 			return claim, err
 		}
 	}
@@ -194,42 +196,56 @@ func (c *claimer) extendGrant(ctx context.Context, g *lease.Grant) (claim Claim,
 	if quorum, ok := c.store.(voteAwaiter); ok {
 		quorum.AwaitVote(ctx, c.token, time.Until(g.Deadline()))
 	}
-	switch claim, err = c.extendFirstKey(ctx, g.Deadline()); {
-	case err != nil, c.moves: // the reply has the fence
-		return claim, err
-	case !time.Now().Before(g.Deadline()): // by now, another holder may have had a higher fence
-		return Claim{}, errLostBeforeExtension
-	}
-	claim.Fence = Fence(g.Fence)
-	return claim, nil
+	c.first, _ = c.claimOf(g, nil)
+	return c.try(ctx)
 }
 
-// extendFirstKey gives the claim's TTL to a key that the token holds until deadline. It cannot
-// take a free key, so a command that arrives after a release or a rollback is harmless.
+// try gets the claim under c.token without waiting for a holder. It repeats an attempt once
+// if that got no reply, and then for as long as the retry window lasts. Under a new token,
+// the call would take a key that it has left for another holder's.
 //
-// One lost reply must not fail a claim that a single command would have got, so the extension
-// is resent once. In a retry window it is retried until deadline, because a Try call that started
-// over under a new token would take this key for another holder's. A call that waits starts over
-// instead, as it must if a node of its quorum has crashed.
-func (c *claimer) extendFirstKey(ctx context.Context, deadline time.Time) (Claim, error) {
-	extend := func() (Claim, error) {
-		if c.moves {
-			return c.send(ctx, schema.NoToken, c.ttl)
-		}
-		return c.renew(ctx, driver.FenceOff)
-	}
-	claim, err := extend()
+// A quorum can only extend, which cannot succeed again if a node of the vote has crashed. So
+// it is retried only in a retry window, and only until the first key expires.
+func (c *claimer) try(ctx context.Context) (Claim, error) {
+	claim, err := c.attempt(ctx)
 	if c.moves && redisstore.MayResend(err) && !c.final(ctx, err) {
-		claim, err = extend()
+		claim, err = c.attempt(ctx)
 	}
-	for backoff := new(sched.Backoff); time.Now().Before(deadline) && c.awaitRetry(ctx, backoff, err); {
-		claim, err = extend()
+	for backoff := new(sched.Backoff); (c.moves || c.hasFirstKey()) && c.awaitRetry(ctx, backoff, err); {
+		claim, err = c.attempt(ctx)
 	}
-	if errors.Is(err, ErrHeld) || errors.Is(err, ErrLost) {
+	return claim, err
+}
+
+// attempt acquires the key unless the token has it, and extends it if that is necessary. The
+// extension cannot take a free key, so it is harmless if it arrives after a release.
+//
+// It only proves that the key has the token now. So it counts only while the first key is
+// valid, and its fence is not used. Otherwise another holder may have come in between, and
+// a snapshot may have brought the token back.
+func (c *claimer) attempt(ctx context.Context) (claim Claim, err error) {
+	if c.moves && !c.hasFirstKey() {
+		if claim, err = c.send(ctx, "", c.firstTTL()); err != nil || c.firstTTL() == c.ttl {
+			return claim, err
+		}
+		c.first, c.inDoubt = claim, errNotExtended // a caller that fails must know of this key
+	}
+	if c.moves {
+		claim, err = c.send(ctx, schema.NoToken, c.ttl)
+	} else {
+		claim, err = c.renew(ctx, driver.FenceOff)
+	}
+	switch {
+	case err == nil && c.hasFirstKey():
+		claim.Fence = c.first.Fence
+	case err == nil, errors.Is(err, ErrHeld), errors.Is(err, ErrLost):
+		c.first = Claim{}
 		return Claim{}, errLostBeforeExtension
 	}
 	return claim, err
 }
+
+func (c *claimer) hasFirstKey() bool { return time.Now().Before(c.first.Deadline) }
 
 // final reports whether a call that may wait has to return err.
 func (c *claimer) final(ctx context.Context, err error) bool {
@@ -238,15 +254,10 @@ func (c *claimer) final(ctx context.Context, err error) bool {
 	return err == nil || panicked || driver.IsPermanent(err) || late || ctx.Err() != nil
 }
 
-// mayRetry reports whether the call goes on after err, because it waits or has a retry window.
-func (c *claimer) mayRetry(ctx context.Context, err error) bool {
-	return !c.final(ctx, err) && (!c.req.NoWait || c.req.InRetryWindow())
-}
-
 // awaitRetry reports whether the retry window allows another attempt after err, and
 // waits until that is due.
 func (c *claimer) awaitRetry(ctx context.Context, backoff *sched.Backoff, err error) bool {
-	if !c.req.InRetryWindow() || c.final(ctx, err) || errors.Is(err, ErrHeld) || errors.Is(err, ErrLost) {
+	if !c.req.InRetryWindow() || c.final(ctx, err) || errors.Is(err, ErrHeld) {
 		return false
 	}
 	return sched.Sleep(ctx, c.req.WithinWindow(backoff.Next(0)))
@@ -268,20 +279,8 @@ func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
 	defer cancel()
 	c.coordinator.ReleaseLingering(first, wait.Key.Lock)
 	for backoff := (sched.Backoff{}); ; sched.Sleep(ctx, backoff.Next(0)) {
-		sent, ttl := time.Now(), c.firstTTL()
-		claim, err := c.send(ctx, "", ttl)
-		if c.req.NoWait && redisstore.MayResend(err) && !c.final(ctx, err) {
-			claim, err = c.send(ctx, "", ttl)
-		}
-		for c.awaitRetry(ctx, &backoff, err) {
-			claim, err = c.send(ctx, "", ttl)
-		}
-		if err == nil && ttl < c.ttl {
-			c.inDoubt = errNotExtended // nothing deletes the key, so a caller that fails must know of it
-			if claim, err = c.extendFirstKey(ctx, claim.Deadline); c.mayRetry(ctx, err) {
-				continue
-			}
-		}
+		sent := time.Now()
+		claim, err := c.try(ctx)
 		if c.req.NoWait || c.final(ctx, err) {
 			return claim, err
 		}

@@ -77,6 +77,14 @@ var claimMutants = []Mutant{
 		Package: coordinator, Run: "TestClaimThatWaitedLastsItsWholeTTL",
 	},
 	{
+		Name: "long claim takes the fence of its extension",
+		File: "claimer.go",
+		Old:  "claim.Fence = c.first.Fence",
+		New:  "",
+
+		Package: coordinator, Run: "TestExtensionDoesNotReviveClaimFromSnapshot",
+	},
+	{
 		Name: "long claim takes a free key with its whole TTL",
 		File: "claimer.go",
 		Old:  "c.moves && c.ttl <= maxOneStepTTL",
@@ -103,8 +111,8 @@ var claimMutants = []Mutant{
 	{
 		Name: "claim extended after its grant has expired",
 		File: "claimer.go",
-		Old:  "case !time.Now().Before(g.Deadline()):",
-		New:  "case false:",
+		Old:  "case err == nil && c.hasFirstKey():",
+		New:  "case err == nil:",
 
 		Package: redlock, Run: "TestClaimExtendedTooLateReturnsNoStaleFence",
 	},

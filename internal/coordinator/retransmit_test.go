@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -116,24 +117,64 @@ func TestClaimWithTimeToRetrySurvivesOutageBeforeExtension(t *testing.T) {
 	}
 }
 
-// The name is free, so ErrHeld would be wrong.
-func TestTryClaimReportsKeyLostBeforeExtension(t *testing.T) {
+// The key has the claim's TTL, and outlasts the outage. It must not pass for another holder's.
+func TestRetryWindowOutlastsFirstKeyOfExtensionInDoubt(t *testing.T) {
 	for _, token := range []string{"", "mine"} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-			extension := w.Proxy.On(extensions, redistest.DelayRequest(ms)).Times(1)
+			l := w.Locker(t, lock.WithRetryWindow(time.Minute))
+			testenv.Must(l.Claim(t.Context(), "warm", "", longClaim))
+			extension := w.Proxy.On(extensions, redistest.SwallowReply()).Times(1)
 			go func() {
 				<-extension.Hit(1)
-				w.Mini.FlushAll()
+				time.AfterFunc(12*time.Second, w.Proxy.On(redistest.Any(), stillLoading).Off)
 			}()
-			_, err := w.Locker(t).TryClaim(t.Context(), "n", token, longClaim)
-			require.Equal(t, []error{lock.ErrUnknown}, sentinelsOf(err), "%v", err)
-			require.Empty(t, w.Mini.Keys())
+			testenv.Must(l.TryClaim(t.Context(), "n", token, longClaim))
+			require.Equal(t, longClaim, w.Mini.TTL("lock:n"))
+		})
+	}
+}
+
+// With a TTL of a second, the first key has expired by the time that the reply is overdue.
+func TestLongClaimAcquiresAgainIfFirstKeyIsGone(t *testing.T) {
+	onEachClaim(t, func(t *testing.T, w *testenv.World, l, other *lock.Locker, claim claimCall) {
+		w.Proxy.On(extensions, redistest.HoldRequest()).Times(1)
+		testenv.Must(claim(t.Context(), l.With(lock.WithTTL(time.Second)), longClaim))
+		require.Equal(t, longClaim, lockedFor(t, other))
+	})
+}
+
+// Redis restarts between the two commands, from a snapshot that has an earlier claim of the token.
+func TestExtensionDoesNotReviveClaimFromSnapshot(t *testing.T) {
+	const ttl = 500 * ms
+	for delay, want := range map[time.Duration]error{ttl - 50*ms: nil, ttl + 50*ms: lock.ErrGracePeriod} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := w.Locker(t, lock.WithTTL(ttl), lock.WithFencing())
+			earlier := testenv.Must(l.TryClaim(t.Context(), "n", "mine", longClaim))
+			snapshot := map[string]string{}
+			for _, key := range w.Mini.Keys() {
+				snapshot[key] = testenv.Must(w.Mini.Get(key))
+			}
+			require.NoError(t, l.ReleaseClaim(t.Context(), "n", "mine"))
+			w.Proxy.On(extensions, redistest.DelayRequest(delay)).Times(1)
+			time.AfterFunc(delay-ms, func() {
+				for key, value := range snapshot {
+					assert.NoError(t, w.Mini.Set(key, value))
+				}
+				w.Mini.SetTTL("lock:n", time.Minute)
+				redistest.UptimeOf(w.Mini).Restart(redistest.LoadedSnapshot)
+			})
+			c, err := l.TryClaim(t.Context(), "n", "mine", longClaim)
+			require.ErrorIs(t, err, want)
+			if want == nil {
+				require.Greater(t, c.Fence, earlier.Fence)
+			}
 		})
 	}
 }
 
 // On a slow link, the lease of a grant from the queue can end before the extension's reply.
-func TestExtensionConfirmsGrant(t *testing.T) {
+// The claim must not go to the back of the queue for that.
+func TestGrantedClaimSurvivesSlowExtension(t *testing.T) {
 	const roundTrip = 700 * ms
 	for wait := time.Second; wait < 2*time.Second; wait += 100 * ms {
 		onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
@@ -144,12 +185,9 @@ func TestExtensionConfirmsGrant(t *testing.T) {
 			go func() { result <- testenv.Must(l.Claim(t.Context(), "n", "", longClaim)) }()
 			time.Sleep(wait)
 			w.Proxy.On(extensions, redistest.DelayReply(roundTrip))
-			released, before := time.Now(), w.Proxy.Count(extensions)
 			require.NoError(t, other.ReleaseClaim(t.Context(), "n", first.Token))
-			second := <-result
-			require.Equal(t, roundTrip, time.Since(released))
-			require.Equal(t, before+1, w.Proxy.Count(extensions))
-			require.Greater(t, second.Fence, first.Fence)
+			require.Greater(t, (<-result).Fence, first.Fence)
+			require.Zero(t, w.Proxy.Count(testenv.Runs("pass")))
 			require.Equal(t, longClaim-roundTrip, lockedFor(t, other))
 		})
 	}
