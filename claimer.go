@@ -281,6 +281,10 @@ func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
 	for backoff := (sched.Backoff{}); ; sched.Sleep(ctx, backoff.Next(0)) {
 		sent := time.Now()
 		claim, err := c.try(ctx)
+		// The call must not queue while it has the first key, or it could wait for its own permit.
+		for !c.req.NoWait && !c.final(ctx, err) && c.hasFirstKey() && sched.Sleep(ctx, backoff.Next(0)) {
+			claim, err = c.try(ctx)
+		}
 		if c.req.NoWait || c.final(ctx, err) {
 			return claim, err
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/semaphore"
 )
 
 const longClaim = 10 * time.Minute
@@ -132,6 +133,20 @@ func TestRetryWindowOutlastsFirstKeyOfExtensionInDoubt(t *testing.T) {
 			require.Equal(t, longClaim, w.Mini.TTL("lock:n"))
 		})
 	}
+}
+
+func TestOwnTokenDoesNotWaitForItsOwnPermit(t *testing.T) {
+	const permits, outage = 20, time.Second
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l := semaphore.New(w.Client, permits)
+		defer testenv.Settle(t, l)
+		for range permits - 1 {
+			testenv.Must(l.Claim(t.Context(), "n", "", longClaim))
+		}
+		time.AfterFunc(outage, w.Proxy.On(redistest.Any(), stillLoading).Skip(1).Off)
+		testenv.Must(l.Claim(t.Context(), "n", uuid.NewString(), longClaim))
+		require.Less(t, w.Elapsed(), outage+500*ms)
+	})
 }
 
 // With a TTL of a second, the first key has expired by the time that the reply is overdue.
