@@ -281,13 +281,13 @@ func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
 	for backoff := (sched.Backoff{}); ; sched.Sleep(ctx, backoff.Next(0)) {
 		sent := time.Now()
 		claim, err := c.try(ctx)
-		// The call must not queue while it has the first key, or it could wait for its own permit.
-		for !c.req.NoWait && !c.final(ctx, err) && c.hasFirstKey() && sched.Sleep(ctx, backoff.Next(0)) {
+		for c.keepsExtending(ctx, err) && sched.Sleep(ctx, backoff.Next(0)) {
 			claim, err = c.try(ctx)
 		}
 		if c.req.NoWait || c.final(ctx, err) {
 			return claim, err
 		}
+		c.first = Claim{} // a key from the wait has another fence
 		wait.LastHeld = coordinator.RefusedAt(sent, err)
 		// The token may get the key during the wait, from a command in doubt or from
 		// another call. If it is the holder now and was refused, it has been broken.
@@ -308,6 +308,13 @@ func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
 			return claim, err
 		}
 	}
+}
+
+// keepsExtending reports whether a call that waits retries its extension instead of joining the
+// queue, where it could wait for its own permit. A lack of replicas is left to the wait, whose
+// error still names that cause if the caller's deadline interrupts the last command.
+func (c *claimer) keepsExtending(ctx context.Context, err error) bool {
+	return !c.req.NoWait && c.hasFirstKey() && !c.final(ctx, err) && !errors.Is(err, ErrNotReplicated)
 }
 
 // acquireDetached returns a grant that is neither renewed nor released.

@@ -149,6 +149,23 @@ func TestOwnTokenDoesNotWaitForItsOwnPermit(t *testing.T) {
 	})
 }
 
+// The replica fails between the two commands, and the deadline interrupts a later one.
+func TestLongClaimReportsMissingReplica(t *testing.T) {
+	for _, token := range []string{"", "mine"} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			replication, l := w.Replicate(t), w.Locker(t, lock.WithReplicas(1))
+			testenv.Must(l.Claim(t.Context(), "warm", "", longClaim))
+			extension := w.Proxy.On(extensions, redistest.DelayRequest(900*ms))
+			go func() {
+				<-extension.Hit(1)
+				replication.Replicas.Store(0)
+			}()
+			_, err := l.Claim(timeout(t, 4*time.Second), "n", token, longClaim)
+			require.ErrorIs(t, err, lock.ErrNotReplicated)
+		})
+	}
+}
+
 // With a TTL of a second, the first key has expired by the time that the reply is overdue.
 func TestLongClaimAcquiresAgainIfFirstKeyIsGone(t *testing.T) {
 	onEachClaim(t, func(t *testing.T, w *testenv.World, l, other *lock.Locker, claim claimCall) {
