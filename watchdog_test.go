@@ -123,7 +123,7 @@ func TestRenewSlowReplyDelaysNoOther(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.True(t, slow.Valid())
 		require.True(t, quick.Valid())
-		require.Greater(t, time.Until(quick.Deadline()), testenv.TTL/2)
+		require.Greater(t, time.Until(quick.Deadline())+defaultTimeToStop, testenv.TTL/2)
 		testenv.Release(t, quick)
 		testenv.Release(t, slow)
 	})

@@ -141,7 +141,7 @@ func TestLeaseEndsBeforeFastClocksExpireKey(t *testing.T) {
 		}
 		a, linksA := c.process(t)
 		b, _ := c.process(t)
-		lk := testenv.Acquire(t, a, "n")
+		lk := testenv.Acquire(t, a.With(lock.WithTimeToStop(0)), "n") // which would cover the drift too
 		time.Sleep(ttl)
 		isolate(linksA, 0, 1, 2, 3, 4)
 		theirs := testenv.Acquire(t, b, "n")
