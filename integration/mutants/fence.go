@@ -104,7 +104,7 @@ var fenceMutants = []Mutant{
 			},
 			{
 				File: "internal/redisstore/acquire.go",
-				Old:  "\treply, sent, err := s.acquireClient(",
+				Old:  "\tscript := s.acquireScript(r)",
 				New: "\traised := redis.NewIntCmd(ctx, \"incrby\", r.Key.Fence, r.Reserve+1)\n" +
 					"\tif r.Fence != driver.FenceOff {\n" +
 					"\t\tm := &transport.Message{Cmder: raised}\n" +
@@ -113,7 +113,7 @@ var fenceMutants = []Mutant{
 					"\t\t}\n" +
 					"\t\tr.Fence = driver.FenceOff\n" +
 					"\t}\n" +
-					"\treply, sent, err := s.acquireClient(",
+					"\tscript := s.acquireScript(r)",
 			},
 			{
 				File: "internal/redisstore/acquire.go",

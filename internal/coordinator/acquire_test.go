@@ -203,7 +203,7 @@ func TestTryAcquireRenewsNearlyExpiredGrant(t *testing.T) {
 		lk, err := w.Locker(t, lock.WithTTL(short)).TryAcquire(context.Background(), "n")
 		require.NoError(t, err)
 		require.Greater(t, time.Until(lk.Deadline()), short/2, "the retry renews the key")
-		require.Less(t, time.Until(lk.Deadline()), w.Mini.TTL("lock:n"))
+		require.Less(t, time.Until(lk.Deadline())+testenv.TimeToStop(short), w.Mini.TTL("lock:n"))
 		testenv.Release(t, lk)
 	})
 }

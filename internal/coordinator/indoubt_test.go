@@ -203,7 +203,7 @@ func TestDeadlinePrecedesKeyExpiryAfterLateRetry(t *testing.T) {
 			require.Equal(t, 1, silent.Hits())
 			require.GreaterOrEqual(t, time.Since(start), time.Second)
 			require.Greater(t, time.Until(lk.Deadline()), testenv.TTL/2)
-			require.Less(t, time.Until(lk.Deadline()), w.Mini.TTL("lock:"+name))
+			require.Less(t, time.Until(lk.Deadline())+testenv.TimeToStop(testenv.TTL), w.Mini.TTL("lock:"+name))
 			testenv.Release(t, lk)
 		}
 	})

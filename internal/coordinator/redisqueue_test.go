@@ -116,7 +116,8 @@ func TestQueueGrantReceivedLateEndsBeforeKey(t *testing.T) {
 			w.Proxy.Heal()
 			got := waiter.Lock(t)
 			require.True(t, got.Valid())
-			require.LessOrEqual(t, time.Until(got.Deadline()), w.Mini.TTL("lock:n"), "%v late", late)
+			require.LessOrEqual(t, time.Until(got.Deadline())+testenv.TimeToStop(testenv.TTL), w.Mini.TTL("lock:n"),
+				"%v late", late)
 			testenv.Release(t, got)
 		}
 	})
