@@ -166,6 +166,27 @@ func TestLongClaimReportsMissingReplica(t *testing.T) {
 	}
 }
 
+// Redis refuses the extension and loses the first key, and another holder comes and goes. The claim
+// then gets the key by a transfer whose reply is lost, while the first key would still be valid.
+func TestClaimForgetsFenceOfFirstKeyWhenItWaits(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		l, other := w.Locker(t, lock.WithFencing()), w.Direct(t, lock.WithFencing())
+		testenv.Must(l.Claim(t.Context(), "warm", "", longClaim))
+		w.Proxy.On(extensions, redistest.ReplyError("NOREPLICAS Not enough good replicas to write.")).Times(1)
+		wait := w.Proxy.On(testenv.SetNX, redistest.HoldRequest()).Times(1)
+		result := make(chan lock.Claim)
+		go func() { result <- testenv.Must(l.Claim(t.Context(), "n", "mine", longClaim)) }()
+		<-wait.Hit(1)
+		w.Mini.Del("lock:n")
+		between := testenv.Acquire(t, other, "n")
+		testenv.Release(t, between)
+		transfer := w.Proxy.On(redistest.Arg("mine"), redistest.DropReply()).Times(1)
+		wait.Release()
+		require.Greater(t, (<-result).Fence, between.Fence())
+		require.Equal(t, 1, transfer.Hits())
+	})
+}
+
 // With a TTL of a second, the first key has expired by the time that the reply is overdue.
 func TestLongClaimAcquiresAgainIfFirstKeyIsGone(t *testing.T) {
 	onEachClaim(t, func(t *testing.T, w *testenv.World, l, other *lock.Locker, claim claimCall) {
