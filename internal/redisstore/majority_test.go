@@ -121,7 +121,7 @@ func TestMajorityKeepsHolderAndWaiter(t *testing.T) {
 		waiter := testenv.Wait(t, w.Direct(t, withGrace, withMajority), "job")
 		w.promote()
 		require.ErrorIs(t, lk.Extend(t.Context(), period), lock.ErrNotReplicated)
-		time.Sleep(period / 2)
+		time.Sleep(period/2 - testenv.TimeToStop(period)) // Extend has used up another third of the lease
 		w.Replicas.Store(1)
 		time.Sleep(2 * period)
 		require.True(t, lk.Valid())
