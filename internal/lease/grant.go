@@ -194,6 +194,14 @@ func (g *Grant) Marked() bool {
 	return g.doneFor > 0 && g.Lease.deletes.confirmed
 }
 
+// SetMinHold replaces the minimum hold with one of d from now. Zero means none.
+func (g *Grant) SetMinHold(d time.Duration) {
+	g.Lease.mu.Lock()
+	defer g.Lease.unlock()
+	g.minHoldEnd = time.Time{}
+	g.limitLocked(HoldOptions{Min: d}, time.Now())
+}
+
 // Keep returns for how long a release leaves the key, or zero, and whether that
 // is for WithMinHold rather than a done mark.
 func (g *Grant) Keep() (d time.Duration, minHold bool) {
