@@ -33,9 +33,10 @@ func ExampleLocker() {
 func runBilling(
 	ctx context.Context, locker *lock.Locker, due gocron.JobDefinition, customers []string, bill func(string),
 ) error {
-	// A job with another interval needs a variant with another minimum hold.
+	// The adapter needs no options, but these cover more faults. A job with another
+	// interval needs a variant with another minimum hold.
 	hourly := lockcron.Locker(locker.With(
-		lock.WithMinHold(50*time.Minute),  // most of the time between two runs
+		lock.WithMinHold(50*time.Minute),  // or a process that stalls can repeat a run
 		lock.WithRetryWindow(time.Minute), // retry during an outage instead of skipping the run
 	))
 	scheduler, err := gocron.NewScheduler(

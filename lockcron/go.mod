@@ -6,7 +6,7 @@ require (
 	github.com/alicebob/miniredis/v2 v2.40.0
 	github.com/go-co-op/gocron/v2 v2.23.2
 	github.com/redis/go-redis/v9 v9.24.1
-	github.com/lock/lock v0.0.0-20270104232322-b5b308a58851
+	github.com/lock/lock v0.0.0-20270105163622-a21802a96b92
 	github.com/stretchr/testify v1.12.1
 )
 

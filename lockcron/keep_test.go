@@ -1,0 +1,120 @@
+package lockcron_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/lockcron"
+	"github.com/lock/lock/locktest"
+)
+
+// The job is due every minute and takes 100 s, so the run at 120 must be skipped.
+func TestLongJobBlocksNextRunAfterOutage(t *testing.T) {
+	silence := func(c *crashable, from, until int) {
+		c.sleepUntil(from)
+		c.proxy.Silence()
+		c.sleepUntil(until)
+		c.proxy.Heal()
+	}
+	for name, outage := range map[string]func(*crashable){
+		"silence":            func(c *crashable) { silence(c, 70, 81) },
+		"twice":              func(c *crashable) { silence(c, 70, 81); silence(c, 90, 101) },
+		"until the next run": func(c *crashable) { silence(c, 70, 119) },
+		"long restart":       func(c *crashable) { c.crash(70, 81) },
+		"short restart":      func(c *crashable) { c.crash(70, 71) },
+		"run in the pause":   func(c *crashable) { c.crash(104, 115) },
+	} {
+		for _, hold := range []time.Duration{0, 50 * time.Second} {
+			t.Run(name+"/"+hold.String(), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					server := newCrashable(t)
+					c := &tally{t: t, length: 100 * time.Second, runs: map[string]int{}}
+					var stops []func()
+					for range 3 {
+						locker := lockcron.Locker(server.locker(lock.WithMinHold(hold)))
+						stops = append(stops, startScheduler(t, locker, "0 * * * * *", c.job, []string{""}))
+					}
+					outage(server)
+					server.sleepUntil(190)
+					for _, stop := range stops {
+						stop()
+					}
+					require.Equal(t, 2, c.runs[""], "at 60 and 180")
+					require.False(t, server.mini.Exists("lock:job"))
+				})
+			})
+		}
+	}
+}
+
+// At the end of the pause, the job would have to compete with a run that is waiting for it.
+func TestJobReacquiresDuringPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := newCrashable(t)
+		lk, err := lockcron.Locker(server.locker()).Lock(t.Context(), "job")
+		require.NoError(t, err)
+		server.crash(5, 20)
+		server.sleepUntil(21)
+		require.True(t, server.mini.Exists("lock:job"))
+		require.ErrorIs(t, lk.Unlock(t.Context()), lock.ErrLost)
+	})
+}
+
+func TestHungJobCanBeFreed(t *testing.T) {
+	for name, free := range map[string]func(context.Context, *lock.Locker) error{
+		"Break":       func(ctx context.Context, l *lock.Locker) error { return l.Break(ctx, "job", "") },
+		"BreakNow":    func(ctx context.Context, l *lock.Locker) error { return l.BreakNow(ctx, "job") },
+		"WithMaxHold": func(context.Context, *lock.Locker) error { time.Sleep(time.Hour); return nil },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l := newCrashable(t).locker(lock.WithMaxHold(time.Hour))
+				locker := lockcron.Locker(l)
+				hung, err := locker.Lock(t.Context(), "job")
+				require.NoError(t, err)
+				require.NoError(t, free(t.Context(), l))
+				time.Sleep(15 * time.Second)
+				require.True(t, runs(t, locker))
+				require.ErrorIs(t, hung.Unlock(t.Context()), lock.ErrLost)
+			})
+		})
+	}
+}
+
+func TestUnlockDuringOutageEndsReacquiring(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := locktest.New(t)
+		l := lock.NewWithStore(store)
+		captureLog(t)
+		lk, err := lockcron.Locker(l).Lock(t.Context(), "job")
+		require.NoError(t, err)
+		store.Silence()
+		time.Sleep(time.Minute)
+		require.ErrorIs(t, lk.Unlock(t.Context()), lock.ErrLost)
+		store.Heal()
+		require.NoError(t, l.Wait(t.Context()))
+		require.Empty(t, store.Held())
+	})
+}
+
+func TestJobReacquiresOnRealServer(t *testing.T) {
+	server := redistest.Start(t, redistest.Redis7)
+	rdb := server.Client(t)
+	l := lock.New(server.Client(t), lock.WithTTL(5*time.Second))
+	lk, err := lockcron.Locker(l).Lock(t.Context(), "job")
+	require.NoError(t, err)
+	server.Kill()
+	time.Sleep(1500 * time.Millisecond) // the length of the outage; uptime counts in whole seconds
+	server.Restart(t)
+	locked := func() bool { return rdb.Exists(t.Context(), "lock:job").Val() == 1 }
+	require.Eventually(t, locked, time.Minute, 10*time.Millisecond)
+	require.ErrorIs(t, lk.Unlock(t.Context()), lock.ErrLost)
+	assert.False(t, locked())
+}

@@ -1,0 +1,385 @@
+package lockcron_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-co-op/gocron/v2"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/lockcron"
+	"github.com/lock/lock/locktest"
+	"github.com/lock/lock/rwlock"
+)
+
+const (
+	everySecond = "* * * * * *"
+	everyTen    = "*/10 * * * * *"
+)
+
+// startScheduler runs task on a cron expression with seconds, once for each argument, until stop.
+func startScheduler(
+	t *testing.T, locker gocron.Locker, cron string, task func(string), args []string, opts ...gocron.SchedulerOption,
+) (stop func()) {
+	s, err := gocron.NewScheduler(append(opts, gocron.WithDistributedLocker(locker), gocron.WithStopTimeout(time.Hour))...)
+	require.NoError(t, err)
+	for _, arg := range args {
+		_, err = s.NewJob(gocron.CronJob(cron, true), gocron.NewTask(task, arg))
+		require.NoError(t, err)
+	}
+	s.Start()
+	return func() { assert.NoError(t, s.Shutdown()) }
+}
+
+// A lateLocker stands for a machine whose runs start late.
+type lateLocker struct {
+	gocron.Locker
+	by time.Duration
+}
+
+func (l lateLocker) Lock(ctx context.Context, name string) (gocron.Lock, error) {
+	time.Sleep(l.by)
+	return l.Locker.Lock(ctx, name)
+}
+
+// runs reports whether locker lets a job of no duration run now.
+func runs(t *testing.T, locker gocron.Locker) bool {
+	lk, err := locker.Lock(t.Context(), "job")
+	if err != nil {
+		require.ErrorIs(t, err, lock.ErrHeld)
+		return false
+	}
+	require.NoError(t, lk.Unlock(t.Context()))
+	return true
+}
+
+func TestShortJobRunsOncePerTick(t *testing.T) {
+	for cron, period := range map[string]time.Duration{everySecond: time.Second, everyTen: 10 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			store, logged := locktest.New(t), captureLog(t)
+			var count atomic.Int32
+			job := func(string) { count.Add(1); time.Sleep(5 * time.Millisecond) }
+			for i := range time.Duration(3) {
+				locker := lateLocker{lockcron.Locker(lock.NewWithStore(store)), i * 10 * time.Millisecond}
+				defer startScheduler(t, locker, cron, job, []string{""})()
+			}
+			time.Sleep(20*period + period/2)
+			require.EqualValues(t, 20, count.Load(), cron)
+			require.Empty(t, logged.String())
+		})
+	}
+}
+
+func TestRunBelongsToItsDueSecond(t *testing.T) {
+	const ms = time.Millisecond
+	for offset, same := range map[time.Duration]bool{-101 * ms: false, -100 * ms: true, 899 * ms: true, 900 * ms: false} {
+		synctest.Test(t, func(t *testing.T) {
+			store, due := locktest.New(t), time.Now().Add(time.Second)
+			time.Sleep(time.Until(due.Add(min(offset, 0))))
+			require.True(t, runs(t, lockcron.Locker(lock.NewWithStore(store))))
+			time.Sleep(time.Until(due.Add(max(offset, 0))))
+			require.Equal(t, !same, runs(t, lockcron.Locker(lock.NewWithStore(store))), offset)
+		})
+	}
+}
+
+func TestMarksExpireAndHaveNoCounter(t *testing.T) {
+	for _, fencing := range []lock.Option{lock.WithFencing(), lock.WithClockFencing()} {
+		synctest.Test(t, func(t *testing.T) {
+			server := newCrashable(t)
+			var names sync.Map
+			locker := lockcron.Locker(server.locker(fencing, lock.WithObserver(func(e lock.Event) { names.Store(e.Name, 0) })))
+			for range 200 {
+				time.Sleep(time.Second)
+				require.True(t, runs(t, locker))
+			}
+			mark := fmt.Sprint("lock:job@due:", time.Now().Unix(), "{lock:job}") // in the slot of the lock
+			require.InDelta(t, 120, len(server.mini.Keys()), 2)
+			time.Sleep(119 * time.Second)
+			require.Contains(t, server.mini.Keys(), mark)
+			time.Sleep(2 * time.Second)
+			require.Equal(t, []string{"fence:{lock:job}:job"}, server.mini.Keys())
+			for name := range names.Range {
+				require.Equal(t, "job", name, "a metric for each mark")
+			}
+		})
+	}
+}
+
+// Redis stalls at the first tick. The hold counts from that tick, and so ends before the next.
+func TestMinHoldRunsEveryTickAfterStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := newCrashable(t)
+		opts := []lock.Option{lock.WithMinHold(8300 * time.Millisecond), lock.WithRetryWindow(3 * time.Second)}
+		got := server.schedule(everyTen, 35, opts, func() {
+			time.Sleep(9990 * time.Millisecond)
+			server.proxy.Silence()
+			time.Sleep(2310 * time.Millisecond)
+			server.proxy.Heal()
+		})
+		require.Equal(t, []int{12, 20, 30}, got)
+	})
+}
+
+func TestMinHoldReplacesMarks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := locktest.New(t)
+		for range 2 {
+			require.True(t, runs(t, lockcron.Locker(lock.NewWithStore(store, lock.WithMinHold(time.Second/4)))))
+			time.Sleep(time.Second / 2)
+		}
+	})
+}
+
+// Earlier releases lock the job's name, and nothing else.
+func TestJobAndPlainLockExcludeEachOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := locktest.New(t)
+		plain, locker := lock.NewWithStore(store), lockcron.Locker(lock.NewWithStore(store))
+		require.NoError(t, plain.Do(t.Context(), "job", func(context.Context) error {
+			require.False(t, runs(t, locker))
+			return nil
+		}))
+		lk, err := lockcron.Locker(lock.NewWithStore(store)).Lock(t.Context(), "job")
+		require.NoError(t, err, "a process that was refused has left a mark")
+		_, err = plain.TryAcquire(t.Context(), "job")
+		require.ErrorIs(t, err, lock.ErrHeld)
+		require.NoError(t, lk.Unlock(t.Context()))
+	})
+}
+
+func isMark(args []string) bool {
+	return slices.ContainsFunc(args, func(arg string) bool { return strings.Contains(arg, "@due:") })
+}
+
+func TestFailedMarkDoesNotDropRun(t *testing.T) {
+	for name, c := range map[string]struct {
+		fault      redistest.Action
+		ttl, delay time.Duration
+		losesLock  bool
+	}{
+		"refused":   {redistest.ReplyError("NOPERM No permissions to access a key"), 10 * time.Second, 0, false},
+		"no reply":  {redistest.SwallowReply(), 10 * time.Second, 4900 * time.Millisecond, false},
+		"long TTL":  {redistest.SwallowReply(), time.Hour, 30 * time.Second, false},
+		"lost lock": {redistest.SwallowReply(), 10 * time.Second, 4900 * time.Millisecond, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				server, logged := newCrashable(t), captureLog(t)
+				server.proxy.On(isMark, c.fault)
+				if c.losesLock {
+					time.AfterFunc(time.Second, func() { server.mini.Del("lock:job") })
+				}
+				lk, err := lockcron.Locker(server.locker(lock.WithTTL(c.ttl))).Lock(t.Context(), "job")
+				require.NoError(t, err)
+				require.Contains(t, logged.String(), "cannot mark")
+				require.Equal(t, c.delay, time.Since(server.began).Truncate(100*time.Millisecond))
+				require.True(t, server.mini.Exists("lock:job"))
+				require.NoError(t, lk.Unlock(t.Context()))
+			})
+		})
+	}
+}
+
+func TestMarkIsInSlotOfLock(t *testing.T) {
+	cluster := redistest.StartCluster(t, redistest.Redis7, 3)
+	rdb, logged := cluster.Client(t), captureLog(t)
+	_, write := rwlock.New(rdb)
+	for name, l := range map[string]*lock.Locker{
+		"default":    lock.New(rdb),
+		"prefix":     lock.New(rdb, lock.WithPrefix("{app}:")),
+		"key":        lock.New(rdb, lock.WithKey(func(name string) string { return "mutex:" + name[:3] })),
+		"same key":   lock.New(rdb, lock.WithPrefix("p:"), lock.WithKey(func(n string) string { return "p:lock:" + n[:3] })),
+		"tagged key": lock.New(rdb, lock.WithKey(func(name string) string { return "mutex:{" + name + "}" })),
+		"writer":     write,
+	} {
+		require.True(t, runs(t, lockcron.Locker(l)), name)
+		node, err := rdb.MasterForKey(t.Context(), l.Key("job"))
+		require.NoError(t, err)
+		marks := node.Keys(t.Context(), l.Key("job")+"@due:*").Val()
+		require.Len(t, marks, 1, "%s: %s", name, logged)
+		require.Equal(t, rdb.ClusterKeySlot(t.Context(), l.Key("job")).Val(), rdb.ClusterKeySlot(t.Context(), marks[0]).Val())
+	}
+}
+
+// A tally counts the runs of each argument, and fails the test if two overlap.
+type tally struct {
+	t       *testing.T
+	length  time.Duration
+	running atomic.Int32
+
+	mu   sync.Mutex
+	runs map[string]int
+}
+
+func (c *tally) job(arg string) {
+	assert.EqualValues(c.t, 1, c.running.Add(1), "jobs overlap")
+	defer c.running.Add(-1)
+	time.Sleep(c.length)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.runs[arg]++
+}
+
+func TestJobsThatShareNameAllRun(t *testing.T) {
+	for _, length := range []time.Duration{0, 5 * time.Millisecond, 2 * time.Second} {
+		for _, limit := range []uint{1, 2, 100} {
+			t.Run(fmt.Sprint(length, "/", limit), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					store, logged := locktest.New(t), captureLog(t)
+					c := &tally{t: t, length: length, runs: map[string]int{}}
+					for i := range time.Duration(3) {
+						locker := lateLocker{lockcron.Locker(lock.NewWithStore(store)), i * 5 * time.Millisecond}
+						defer startScheduler(t, locker, everyTen, c.job, []string{"a", "b", "c"},
+							gocron.WithLimitConcurrentJobs(limit, gocron.LimitModeWait))()
+					}
+					time.Sleep(109 * time.Second)
+					require.Equal(t, map[string]int{"a": 10, "b": 10, "c": 10}, c.runs)
+					require.Empty(t, logged.String())
+				})
+			})
+		}
+	}
+}
+
+// The other process holds the lock between two jobs, as it does while it reads the mark.
+func TestJobOfMarkedSecondWaitsForLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := locktest.New(t)
+		locker := lockcron.Locker(lock.NewWithStore(store))
+		require.True(t, runs(t, locker))
+		store.Take("job", time.Second/2)
+		require.True(t, runs(t, locker))
+	})
+}
+
+func TestJobsWithTheirOwnAdaptersAllRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := lock.NewWithStore(locktest.New(t))
+		require.True(t, runs(t, lockcron.Locker(l)))
+		require.True(t, runs(t, lockcron.Locker(l.With(lock.WithTTL(time.Minute)))))
+	})
+}
+
+func TestSlowMarkIsRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, logged := newCrashable(t), captureLog(t)
+		require.True(t, runs(t, lockcron.Locker(server.locker())))
+		time.AfterFunc(3*time.Second, server.proxy.On(isMark, redistest.ReplyError("LOADING")).Off)
+		require.False(t, runs(t, lockcron.Locker(server.locker())))
+		require.Empty(t, logged.String())
+	})
+}
+
+// The first job gives up at the end of its window, just before Redis is back.
+func TestQueuedJobGivesUpAfterLongOutage(t *testing.T) {
+	for window, wantRun := range map[time.Duration]bool{29 * time.Second: true, 31 * time.Second: false} {
+		synctest.Test(t, func(t *testing.T) {
+			server, logged := newCrashable(t), captureLog(t)
+			locker := lockcron.Locker(server.locker(lock.WithRetryWindow(window)))
+			down := server.proxy.On(redistest.Arg("lock:job"), redistest.ReplyError("LOADING"))
+			time.AfterFunc(window+time.Second, down.Off)
+			go func() {
+				_, err := locker.Lock(context.WithoutCancel(t.Context()), "job")
+				assert.Error(t, err)
+			}()
+			synctest.Wait()
+			lk, err := locker.Lock(t.Context(), "job")
+			if require.Equal(t, wantRun, err == nil, logged); wantRun {
+				require.NoError(t, lk.Unlock(t.Context()))
+			}
+		})
+	}
+}
+
+// Another process runs the second job while the first has no lock, and its mark then expires.
+func TestQueuedJobGivesUpAfterLostLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := newCrashable(t)
+		captureLog(t)
+		locker := lockcron.Locker(server.locker())
+		long, err := locker.Lock(context.WithoutCancel(t.Context()), "job")
+		require.NoError(t, err)
+		server.crash(1, 13)
+		time.AfterFunc(3*time.Minute, func() { assert.Error(t, long.Unlock(t.Context())) })
+		_, err = locker.Lock(t.Context(), "job")
+		require.ErrorIs(t, err, lock.ErrLost)
+		time.Sleep(time.Second / 2)
+		require.True(t, runs(t, locker))
+	})
+}
+
+func TestNextRunWaitsForSlowRelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := newCrashable(t)
+		locker := lockcron.Locker(server.locker())
+		lk, err := locker.Lock(t.Context(), "job")
+		require.NoError(t, err)
+		time.Sleep(time.Second)
+		server.proxy.Latency(100 * time.Millisecond)
+		go func() { assert.NoError(t, lk.Unlock(t.Context())) }()
+		synctest.Wait()
+		require.True(t, runs(t, locker))
+	})
+}
+
+func TestQueueOfName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		locker := lockcron.Locker(lock.NewWithStore(locktest.New(t)))
+		long, err := locker.Lock(t.Context(), "job")
+		require.NoError(t, err)
+		time.Sleep(time.Minute)
+		require.False(t, runs(t, locker), "the next run of the same job")
+
+		removed, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		_, err = locker.Lock(removed, "job")
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+
+		other, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		time.AfterFunc(time.Hour, func() { assert.NoError(t, long.Unlock(t.Context())) })
+		next, err := locker.Lock(other, "job")
+		require.NoError(t, err, "a job that is due later")
+		require.NoError(t, next.Unlock(t.Context()))
+	})
+}
+
+// Each round stands for a tick at which three machines start three jobs of one name.
+func TestJobsThatShareNameOnRealServer(t *testing.T) {
+	server := redistest.Start(t, redistest.Redis7)
+	var machines []gocron.Locker
+	for range 3 {
+		machines = append(machines, lockcron.Locker(lock.New(server.Client(t), lock.WithFencing())))
+	}
+	c := &tally{t: t, length: 5 * time.Millisecond, runs: map[string]int{}}
+	for range 3 {
+		time.Sleep(time.Until(time.Now().Add(1100 * time.Millisecond).Truncate(time.Second)))
+		var all sync.WaitGroup
+		for i, machine := range machines {
+			for _, arg := range []string{"a", "b", "c"} {
+				all.Go(func() {
+					ctx, cancel := context.WithCancel(t.Context())
+					defer cancel()
+					if lk, err := (lateLocker{machine, time.Duration(i) * 10 * time.Millisecond}).Lock(ctx, "job"); err == nil {
+						c.job(arg)
+						assert.NoError(t, lk.Unlock(ctx))
+					}
+				})
+			}
+		}
+		all.Wait()
+	}
+	require.Equal(t, map[string]int{"a": 3, "b": 3, "c": 3}, c.runs)
+	require.Len(t, server.Client(t).Keys(t.Context(), "fence:*").Val(), 1)
+}

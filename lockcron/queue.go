@@ -1,0 +1,88 @@
+package lockcron
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/access"
+)
+
+// A queue makes the jobs of one name run one after another.
+type queue struct {
+	id    queueID
+	users int                      // guarded by queues
+	jobs  map[<-chan struct{}]bool // likewise; those that run or wait, identified as in jobNames
+
+	front    chan struct{} // full while a job is at the front; guards the fields below
+	marked   int64         // the last second that this process has marked, in Unix time
+	failure  error         // of the last job that could not reach Redis or lost its lock
+	failedAt time.Time
+}
+
+// advance lets the next job go to the front. err is why the current one has failed, or nil.
+func (q *queue) advance(err error) {
+	if err != nil {
+		q.failure, q.failedAt = err, time.Now()
+	}
+	<-q.front
+}
+
+type queueID struct {
+	core any // see access.CoreOf
+	key  string
+}
+
+// queues is not part of an adapter, because a program may create one for each job.
+var queues = struct {
+	sync.Mutex
+	byID map[queueID]*queue
+}{byID: map[queueID]*queue{}}
+
+// awaitFront waits until the job of ctx is at the front of its queue. It returns ErrHeld if the
+// job is already there. After a success, call both advance and remove.
+func awaitFront(ctx context.Context, l *lock.Locker, name string) (q *queue, remove func(), err error) {
+	job := ctx.Done()
+	if q = join(queueID{access.CoreOf(l), l.Key(name)}, job); q == nil {
+		return nil, nil, lock.ErrHeld
+	}
+	select {
+	case q.front <- struct{}{}:
+		return q, sync.OnceFunc(func() { q.remove(job) }), nil
+	case <-ctx.Done():
+		q.remove(job)
+		return nil, nil, ctx.Err()
+	}
+}
+
+// join adds a job to a queue, or returns nil if it is already there.
+func join(id queueID, job <-chan struct{}) *queue {
+	queues.Lock()
+	defer queues.Unlock()
+	q := queues.byID[id]
+	switch {
+	case q == nil:
+		q = &queue{id: id, jobs: map[<-chan struct{}]bool{}, front: make(chan struct{}, 1)}
+		queues.byID[id] = q
+	case q.jobs[job]:
+		return nil
+	}
+	q.users++
+	q.jobs[job] = true
+	return q
+}
+
+// remove removes a job. The queue lasts a second longer, for other runs of the marked second.
+func (q *queue) remove(job <-chan struct{}) {
+	queues.Lock()
+	defer queues.Unlock()
+	delete(q.jobs, job)
+	time.AfterFunc(time.Second, func() {
+		queues.Lock()
+		defer queues.Unlock()
+		if q.users--; q.users == 0 {
+			delete(queues.byID, q.id)
+		}
+	})
+}
