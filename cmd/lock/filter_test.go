@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"os/exec"
@@ -21,7 +22,11 @@ func logSignals() {
 	signals := make(chan os.Signal, 16)
 	notify(signals, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGWINCH, syscall.SIGUSR1, syscall.SIGTERM)
 	log, err := os.Create("signals")
-	if err != nil || os.WriteFile("parent", fmt.Appendln(nil, os.Getppid()), 0o600) != nil {
+	run := os.Getppid()
+	if args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", run)); bytes.HasPrefix(args, []byte(guardName)) {
+		run = readProcess(run).parent
+	}
+	if err != nil || os.WriteFile("run", fmt.Appendln(nil, run), 0o600) != nil {
 		os.Exit(1)
 	}
 	for sig := <-signals; sig != syscall.SIGTERM; sig = <-signals {
@@ -37,7 +42,7 @@ type signalLog struct {
 }
 
 func (s *shell) startSignalLog(script string) *signalLog {
-	return &signalLog{session: s.start(script), run: s.pid("parent")}
+	return &signalLog{session: s.start(script), run: s.pid("run")}
 }
 
 func (l *signalLog) receives(sig syscall.Signal) {

@@ -21,8 +21,8 @@ const filterName = "signal-filter"
 // filterReady is the first byte that a signalFilter writes. No signal has that number.
 const filterReady = 0
 
-// filterStartTimeout is how long a job waits for its signalFilter before it runs without one.
-const filterStartTimeout = 5 * time.Second
+// helperStartTimeout is how long a job waits for its signalFilter or guard before it runs without one.
+const helperStartTimeout = 5 * time.Second
 
 // signalFilter finds out which terminalSignals were sent to this process alone,
 // which Go does not reveal. It is a second process in the same group: a signal
@@ -60,7 +60,7 @@ func (f *signalFilter) startProcess(c *exec.Cmd) {
 		return
 	}
 	f.cmd = c
-	_ = replies.SetReadDeadline(time.Now().Add(filterStartTimeout))
+	_ = replies.SetReadDeadline(time.Now().Add(helperStartTimeout))
 	first := make([]byte, 1)
 	if _, err := replies.Read(first); err != nil || first[0] != filterReady {
 		return // other output must not be read as signals

@@ -4,12 +4,15 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"os/signal"
 	"runtime"
+	"slices"
 	"sync"
 	"syscall"
+	"time"
 )
 
 // job is a running command and the processes that it has started.
@@ -18,8 +21,12 @@ import (
 // under flock, so terminals and pipelines need no special care. Otherwise it
 // gets a process group of its own, and borrows the terminal.
 type job struct {
+	env  []string
 	pid  int
 	tree processTree // nil if the job is a process group
+
+	guard   *guard        // nil if the command is a child of this process
+	reports <-chan report // nil unless the guard runs
 
 	exited        bool // the command itself has exited, with status
 	status        syscall.WaitStatus
@@ -36,22 +43,38 @@ type processTree interface {
 	// onlyInherited reports whether children were inherited, and no others
 	// remain.
 	onlyInherited() bool
+	// leftovers describes the members that are still in the session of this process or of
+	// the command, and their descendants. The daemons are all others but the guard.
+	leftovers(command, guard int) (work []string, daemons []int)
 }
 
 // trackDescendants is false only in tests of the process group fallback.
 var trackDescendants = true
 
-// newJob returns a job that excludes the current children of this process. Finding
-// those takes time, so check for an interruption between newJob and start.
-func newJob() *job {
-	if !trackDescendants {
-		return new(job)
+// newJob returns a job with env that excludes the current children of this process. That
+// takes time, so check for an interruption between newJob and start.
+func newJob(env []string) *job {
+	j := &job{env: env}
+	if trackDescendants {
+		j.tree = newProcessTree()
 	}
-	return &job{tree: newProcessTree()}
+	if j.tree != nil {
+		j.guard = startGuard(env)
+	}
+	return j
 }
 
-// start starts a command the way a shell does.
-func (j *job) start(argv, env []string) error {
+// start starts the command, under the guard if there is one.
+func (j *job) start(argv []string) (err error) {
+	if j.guard == nil {
+		return j.startChild(argv)
+	}
+	j.pid, j.reports, err = j.guard.start(argv)
+	return err
+}
+
+// startChild starts a command the way a shell does.
+func (j *job) startChild(argv []string) error {
 	attr := new(syscall.SysProcAttr)
 	runtime.LockOSThread() // the parent-death signal is tied to the thread
 	killWithParent(attr)
@@ -65,7 +88,7 @@ func (j *job) start(argv, env []string) error {
 		if errors.Is(c.Err, exec.ErrDot) { // the user's PATH asks for it
 			c.Err = nil
 		}
-		c.Stdin, c.Stdout, c.Stderr, c.Env, c.SysProcAttr = os.Stdin, os.Stdout, os.Stderr, env, attr
+		c.Stdin, c.Stdout, c.Stderr, c.Env, c.SysProcAttr = os.Stdin, os.Stdout, os.Stderr, j.env, attr
 		return c, c.Start()
 	}
 	c, err := start(argv[0], argv[1:])
@@ -89,18 +112,54 @@ func (j *job) start(argv, env []string) error {
 	return exitf(exitNotFound, "%v", err)
 }
 
-// signal sends signals to all processes of the job. Errors are ignored: a
-// process that may not be signalled is waited for instead.
+// signal sends signals to all processes of the job. The guard gets only SIGCONT.
 func (j *job) signal(signals ...syscall.Signal) {
 	targets := []int{-j.pid}
 	if j.tree != nil {
 		targets = j.tree.members()
 	}
+	if i := slices.Index(targets, j.guardPID()); i >= 0 {
+		targets = slices.Delete(targets, i, i+1)
+		if slices.Contains(signals, syscall.SIGCONT) {
+			signalAll([]int{j.guardPID()}, syscall.SIGCONT)
+		}
+	}
+	signalAll(targets, signals...)
+}
+
+// signalAll ignores errors: a process that may not be signalled is waited for instead.
+func signalAll(pids []int, signals ...syscall.Signal) {
 	for _, s := range signals {
-		for _, pid := range targets {
+		for _, pid := range pids {
 			_ = syscall.Kill(pid, s)
 		}
 	}
+}
+
+// kill sends SIGKILL, which was first sent at since, and returns when to repeat it. That
+// catches processes forked meanwhile. It backs off in case one cannot be killed.
+func (j *job) kill(since time.Time) time.Duration {
+	j.signal(syscall.SIGKILL)
+	return min(time.Since(since), time.Second)
+}
+
+// guardPID returns zero if there is no guard.
+func (j *job) guardPID() int {
+	if j.guard == nil {
+		return 0
+	}
+	return j.guard.pid
+}
+
+// leftovers describes the work that the command has left in the background, and returns its daemons.
+func (j *job) leftovers() (work []string, daemons []int) {
+	switch {
+	case j.tree != nil:
+		return j.tree.leftovers(j.pid, j.guardPID())
+	case j.done():
+		return nil, nil
+	}
+	return []string{fmt.Sprint("process group ", j.pid)}, nil
 }
 
 // signalCommand sends a signal to the command alone. After its exit, its ID may
@@ -119,21 +178,41 @@ func (j *job) wake() {
 }
 
 // reap collects the state changes of all children, including adopted orphans.
-func (j *job) reap() {
+func (j *job) reap() { j.childless = !reapChildren(j.noteStatus) }
+
+// reapChildren passes on the state changes of all children, and reports whether any remain.
+func reapChildren(note func(pid int, status syscall.WaitStatus)) bool {
 	for {
 		var status syscall.WaitStatus
 		pid, err := syscall.Wait4(-1, &status, syscall.WNOHANG|syscall.WUNTRACED, nil)
 		switch {
 		case err == syscall.EINTR:
 		case pid <= 0:
-			j.childless = err == syscall.ECHILD
-			return
-		case !status.Exited() && !status.Signaled():
-			j.noteStop(status.StopSignal())
-		case pid == j.pid && !j.exited:
-			j.exited, j.status = true, status
+			return err != syscall.ECHILD
+		default:
+			note(pid, status)
 		}
 	}
+}
+
+func (j *job) noteStatus(pid int, status syscall.WaitStatus) {
+	switch {
+	case isStop(status):
+		j.noteStop(status.StopSignal())
+	case pid == j.pid && !j.exited:
+		j.exited, j.status = true, status
+	case pid == j.guardPID() && status.Signaled():
+		j.guard = nil // this process has adopted its children
+	}
+}
+
+func isStop(status syscall.WaitStatus) bool { return !status.Exited() && !status.Signaled() }
+
+// noteGuardGone notes that no further report will come. Unless the command has exited, the
+// guard was killed, which kills the command too.
+func (j *job) noteGuardGone() {
+	j.noteStatus(j.pid, syscall.WaitStatus(syscall.SIGKILL))
+	j.reports = nil
 }
 
 // reapOrphans collects children that exit until stop returns. The first process

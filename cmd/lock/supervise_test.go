@@ -63,11 +63,13 @@ func TestRunHoldsLockForLeftovers(t *testing.T) {
 func TestRunStopsLeftoversEarly(t *testing.T) {
 	terminate := func(p *session) { require.NoError(p.t, p.cmd.Process.Signal(syscall.SIGTERM)) }
 	for name, c := range map[string]struct {
-		flags string
-		act   func(*session)
+		flags  string
+		act    func(*session)
+		status int
 	}{
-		"max-hold":              {flags: "--max-hold 3s", act: func(*session) {}},
-		"SIGTERM":               {act: terminate},
+		"max-hold":              {flags: "--max-hold 3s", act: func(*session) {}, status: exitLost},
+		"max-hold, grace":       {flags: "--max-hold 3s --grace 15m", act: func(*session) {}},
+		"SIGTERM":               {act: terminate, status: 128 + int(syscall.SIGTERM)},
 		"SIGTERM, single child": {flags: "--single-child", act: terminate},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -76,7 +78,7 @@ func TestRunStopsLeftoversEarly(t *testing.T) {
 			p := s.start(`exec lock run --ttl 1h ` + c.flags + ` j ` + leavesWorker)
 			worker := s.pid("pid")
 			c.act(p)
-			p.exits(0)
+			p.exits(c.status)
 			require.Empty(t, processState(worker))
 		})
 	}

@@ -3,12 +3,10 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"os"
 	"os/signal"
-	"slices"
 	"syscall"
 	"time"
 
@@ -18,8 +16,8 @@ import (
 // pollInterval is how often a stopped or terminating job is checked.
 const pollInterval = 20 * time.Millisecond
 
-// supervisor keeps a job from outliving its lock. It never writes output,
-// because a full pipe or a paused terminal would block it.
+// supervisor keeps a job from outliving its lock. It never waits for output to be
+// written, because a full pipe or a paused terminal would block it.
 type supervisor struct {
 	job            *job
 	lock           *lock.Lock
@@ -28,6 +26,13 @@ type supervisor struct {
 	singleChild    bool          // forward signals only to the command
 	filter         signalFilter  // runs only with singleChild and a terminal
 	started        time.Time
+
+	received map[os.Signal]time.Time // when this process last received each signal
+
+	awaitsWork bool           // background work may outlast the grace time: see background_unix.go
+	announced  bool           // that wait has been reported
+	workSignal syscall.Signal // that ended that wait, or zero
+	daemons    []int          // that have had SIGTERM during that wait, and are due for SIGKILL
 
 	interrupted bool      // this process has received SIGINT
 	cancelled   bool      // Ctrl-C ended the wait for helpers
@@ -43,30 +48,27 @@ type supervisor struct {
 // are gone. It also reports whether it stopped any that the command left behind.
 func supervise(ctx context.Context, lk *lock.Lock, o *options, argv []string) (status int, leftovers bool, _ error) {
 	// These handlers stay installed, so that no signal prevents the release.
-	// SIGCHLD has its own channel, because a burst could displace the others.
-	signals, children := make(chan os.Signal, 16), make(chan os.Signal, 1)
-	signal.Notify(children, syscall.SIGCHLD)
-	notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGABRT,
-		syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
+	signals, children := watchSignals()
 	defer signal.Ignore(syscall.SIGTTOU) // or a write under "stty tostop" would spin
 	var filter signalFilter
 	if o.singleChild && foregroundGroup() != -1 {
 		filter.start()
 		defer filter.stop()
 	}
-	j := newJob()
+	j := newJob(o.environment(lk))
 	switch {
 	case ctx.Err() != nil:
 		return 0, false, context.Cause(ctx)
 	case !lk.Valid():
 		return 0, false, exitf(exitLost, "command not started: %v", context.Cause(lk.Context()))
 	}
-	if err := j.start(argv, o.environment(lk)); err != nil {
+	if err := j.start(argv); err != nil {
 		return 0, false, err
 	}
 	s := &supervisor{
 		job: j, lock: lk, grace: o.grace, maxHold: o.maxHold, singleChild: o.singleChild, filter: filter,
 		margin: min(o.ttl/20, time.Second), started: time.Now(),
+		received: map[os.Signal]time.Time{}, awaitsWork: !o.given["grace"] && !o.singleChild,
 	}
 	s.wait(signals, children)
 	j.returnTerminal()
@@ -75,6 +77,9 @@ func supervise(ctx context.Context, lk *lock.Lock, o *options, argv []string) (s
 	}
 	if s.cancelled { // so that a calling script stops too
 		return 0, s.leftovers, errInterrupt
+	}
+	if s.workSignal != 0 {
+		return 128 + int(s.workSignal), s.leftovers, nil
 	}
 	return j.exitStatus(), s.leftovers, nil
 }
@@ -86,9 +91,7 @@ func (s *supervisor) wait(signals, children <-chan os.Signal) {
 		if s.job.exited {
 			flushSignals()
 		}
-		for len(signals) > 0 {
-			s.forward(<-signals)
-		}
+		s.receiveAll(signals)
 		if s.finished() {
 			return
 		}
@@ -96,12 +99,22 @@ func (s *supervisor) wait(signals, children <-chan os.Signal) {
 		if s.job.stopped {
 			s.job.resume()
 		}
-		if (s.job.stopped || s.job.exited) && s.killed.IsZero() {
+		if (s.job.stopped || (s.job.exited && s.job.tree == nil)) && s.killed.IsZero() { // no SIGCHLD may follow
 			next = min(next, pollInterval)
 		}
 		select {
 		case sig := <-signals:
-			s.forward(sig)
+			s.receive(sig)
+		case r, ok := <-s.job.reports:
+			awaitSignals()
+			switch {
+			case !ok:
+				s.job.noteGuardGone()
+			case r.Signal != 0:
+				s.receiveFromGuard(r.Signal, signals)
+			default:
+				s.job.noteStatus(r.PID, r.WaitStatus)
+			}
 		case sig := <-s.filter.direct:
 			s.job.signalCommand(sig)
 			s.job.wake()
@@ -113,54 +126,12 @@ func (s *supervisor) wait(signals, children <-chan os.Signal) {
 	}
 }
 
-// flushSignals waits until the signals received so far are in their channels,
-// which signal.Stop does. A signal sent to the whole process group can end the
-// command sooner than that.
-func flushSignals() {
-	c := make(chan os.Signal, 1)
-	signal.Notify(c, syscall.SIGCHLD)
-	signal.Stop(c)
-}
-
 func (s *supervisor) finished() bool {
 	// A process group lasts as long as its zombies, and a container may have no
 	// init process to reap them.
 	onlyZombies := s.job.tree == nil && s.job.exited &&
 		!s.killed.IsZero() && time.Since(s.killed) > time.Second
 	return onlyZombies || s.job.done()
-}
-
-// forward passes a signal on to the job.
-func (s *supervisor) forward(received os.Signal) {
-	sig := received.(syscall.Signal)
-	switch sig {
-	case syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU:
-		if s.job.tree != nil { // the job shares the group that got the signal
-			s.job.noteStop(sig)
-		}
-		return
-	case syscall.SIGTERM:
-		s.terminated, s.helpersEnd = time.Now(), time.Now()
-	case syscall.SIGINT:
-		// Background processes ignore Ctrl-C, so it ends the wait for them. But after an
-		// earlier one, a worker may still be cleaning up.
-		if waiting := s.job.exited && !s.helpersEnd.IsZero(); waiting && !s.interrupted {
-			s.helpersEnd, s.cancelled = time.Now(), inForeground()
-		}
-		s.interrupted = true
-	}
-	// If the terminal sent the signal, this group has it already, and a second
-	// makes many programs skip cleanup.
-	mayHaveIt := slices.Contains(terminalSignals, received) && s.job.sharesGroup()
-	switch {
-	case mayHaveIt && s.filter.submit(sig):
-	case mayHaveIt && inForeground(): // the sender is unknown, so assume the terminal
-	case s.singleChild:
-		s.job.signalCommand(sig)
-	default:
-		s.job.signal(sig)
-	}
-	s.job.wake()
 }
 
 // enforce sends SIGTERM or SIGKILL if one is due, and returns when to check
@@ -171,12 +142,15 @@ func (s *supervisor) enforce() time.Duration {
 		if left > 0 {
 			return left
 		}
-		if !s.job.exited {
+		if !s.job.exited || s.hasWork() {
 			s.reason = reason
 		}
 		s.graceEnd = time.Now().Add(s.grace)
 		if !s.cleaningUp() {
-			s.leftovers = s.job.exited
+			if s.job.exited { // perhaps only the guard is left
+				work, daemons := s.job.leftovers()
+				s.leftovers = s.leftovers || len(work)+len(daemons) > 0
+			}
 			s.job.signal(syscall.SIGTERM, syscall.SIGCONT)
 		}
 	}
@@ -187,10 +161,7 @@ func (s *supervisor) enforce() time.Duration {
 	if s.killed.IsZero() {
 		s.killed = time.Now()
 	}
-	// Repeat it to catch processes forked meanwhile, and back off in case one
-	// cannot be killed.
-	s.job.signal(syscall.SIGKILL)
-	return min(time.Since(s.killed), time.Second)
+	return s.job.kill(s.killed)
 }
 
 // cleaningUp reports whether all processes of the job have received SIGTERM within the
@@ -208,8 +179,11 @@ func (s *supervisor) timeLeft() (time.Duration, error) {
 		left, reason = hold, errors.New("--max-hold exceeded")
 	}
 	if s.job.exited { // a helper may still be writing, such as the tee of "exec > >(tee log)"
-		s.helpersEnd = cmp.Or(s.helpersEnd, time.Now().Add(s.grace))
-		left = min(left, time.Until(s.helpersEnd))
+		now := time.Now()
+		if s.helpersEnd.IsZero() || (left > 0 && !now.Before(s.helpersEnd) && s.keepsWaitingForWork()) {
+			s.helpersEnd = now.Add(s.grace)
+		}
+		left = min(left, s.helpersEnd.Sub(now))
 	}
 	return left, reason
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"strconv"
 	"syscall"
@@ -26,10 +27,11 @@ type process struct {
 // newProcessTree returns nil if /proc is missing or belongs to another PID
 // namespace, or if the kernel has no subreapers.
 func newProcessTree() processTree {
-	if self, _ := os.Readlink("/proc/self"); self != strconv.Itoa(os.Getpid()) {
+	// Even without /proc, this keeps zombies from prolonging a process group for ever.
+	if unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) != nil {
 		return nil
 	}
-	if unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) != nil {
+	if self, _ := os.Readlink("/proc/self"); self != strconv.Itoa(os.Getpid()) {
 		return nil
 	}
 	t := procTree{map[process]bool{}}
@@ -37,8 +39,7 @@ func newProcessTree() processTree {
 	err := unix.Waitid(unix.P_ALL, 0, new(unix.Siginfo), unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil)
 	if err != unix.ECHILD {
 		for _, pid := range t.members() {
-			p, _ := readProcess(pid)
-			t.inherited[p] = true
+			t.inherited[readProcess(pid).process] = true
 		}
 	}
 	return t
@@ -52,8 +53,8 @@ func (t procTree) members() []int {
 		if err != nil {
 			continue
 		}
-		if p, parent := readProcess(pid); !t.inherited[p] {
-			children[parent] = append(children[parent], pid)
+		if p := readProcess(pid); !t.inherited[p.process] {
+			children[p.parent] = append(children[p.parent], pid)
 		}
 	}
 	pids := children[os.Getpid()]
@@ -68,15 +69,52 @@ func (t procTree) members() []int {
 // from a child, which stays in /proc until this process reaps it.
 func (t procTree) onlyInherited() bool { return len(t.inherited) > 0 && len(t.members()) == 0 }
 
-// readProcess returns a process and its parent's ID, or zeros if it is gone.
-func readProcess(pid int) (p process, parent int) {
-	const parentField, startField = 1, 19 // counted from state
+// leftovers accepts the command's own session for the sake of "lock run NAME setsid ./job". A
+// member that is not below the guard is the orphan of an inherited child, and so no work.
+func (t procTree) leftovers(command, guard int) (work []string, daemons []int) {
+	own := readProcess(os.Getpid()).session
+	guarded, working := map[int]bool{guard: true}, map[int]bool{}
+	for _, pid := range t.members() {
+		p := readProcess(pid)
+		if p.pid == 0 || pid == guard {
+			continue
+		}
+		guarded[pid] = guard == 0 || guarded[p.parent]
+		working[pid] = guarded[pid] && (p.session == own || p.session == command || working[p.parent])
+		switch {
+		case !working[pid]:
+			daemons = append(daemons, pid)
+		case !p.zombie:
+			work = append(work, fmt.Sprintf("%s (PID %d)", p.name, pid))
+		}
+	}
+	return work, daemons
+}
+
+// processInfo is what /proc says about a process.
+type processInfo struct {
+	process
+	name            string
+	parent, session int
+	zombie          bool
+}
+
+// readProcess returns zeros if the process is gone.
+func readProcess(pid int) processInfo {
+	const parentField, sessionField, startField = 1, 3, 19 // counted from state
 	// The format is "pid (name) state parent ...", and name may contain ")".
 	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
+	nameEnd := bytes.LastIndexByte(stat, ')')
+	fields := bytes.Fields(stat[nameEnd+1:])
 	if len(fields) <= startField {
-		return process{}, 0
+		return processInfo{}
 	}
-	parent, _ = strconv.Atoi(string(fields[parentField]))
-	return process{pid, string(fields[startField])}, parent
+	p := processInfo{
+		process: process{pid, string(fields[startField])},
+		name:    string(stat[bytes.IndexByte(stat, '(')+1 : nameEnd]),
+		zombie:  string(fields[0]) == "Z",
+	}
+	p.parent, _ = strconv.Atoi(string(fields[parentField]))
+	p.session, _ = strconv.Atoi(string(fields[sessionField]))
+	return p
 }

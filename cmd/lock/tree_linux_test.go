@@ -8,10 +8,10 @@ import (
 
 func TestMembersIncludesReusedID(t *testing.T) {
 	pid := newShell(t).start(`read`).cmd.Process.Pid
-	child, _ := readProcess(pid)
+	child := readProcess(pid).process
 	require.NotContains(t, procTree{map[process]bool{child: true}}.members(), pid)
 
-	earlier, _ := readProcess(1)
+	earlier := readProcess(1).process
 	earlier.pid = pid
 	require.Contains(t, procTree{map[process]bool{earlier: true}}.members(), pid)
 }

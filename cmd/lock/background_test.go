@@ -1,0 +1,134 @@
+//go:build linux
+
+package main
+
+import (
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+const waitMessage = "keeping the lock until its background work ends"
+
+// The work outlasts the grace time twice, and checks that the lock is still held.
+func TestBackgroundWorkKeepsLock(t *testing.T) {
+	for name, line := range map[string]string{
+		"shell":           `lock run j -c './work &'`,
+		"nohup":           `lock run j -c 'nohup ./work >/dev/null 2>&1 &'`,
+		"other group":     `lock run j -c 'timeout 60 ./work &'`,
+		"own session":     `lock run j setsid sh -c './work &'`,
+		"beside a daemon": `lock run j -c 'setsid sleep 600 & ./work &'`,
+		"work's session":  `lock run j -c '(setsid -w ./work; true) &'`,
+		"inherited child": `exec > >(cat); exec lock run j -c './work &'`,
+		"group fallback":  `lock-group run j -c './work &'`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShell(t)
+			s.script("work", `sleep 5.5; lock show j >shown`)
+			out := s.expect(line, 0)
+			require.Contains(t, s.read("shown"), "held by")
+			require.Equal(t, 1, strings.Count(out, waitMessage), out)
+			require.Equal(t, name != "group fallback", strings.Contains(out, "work (PID "), out)
+			s.expect(`lock run -n j true`, 0)
+		})
+	}
+}
+
+func TestShortBackgroundWorkIsSilent(t *testing.T) {
+	s := newShortShell(t)
+	require.Equal(t, "done\n", s.expect(`lock run --ttl 1m j -c '(sleep 0.2; echo done) &'`, 0))
+}
+
+func TestOtherLeftoversGetOnlyGraceTime(t *testing.T) {
+	for name, c := range map[string]struct {
+		before, args string
+		status       int
+	}{
+		"daemon":           {args: `j -c 'setsid ./worker &'`},
+		"daemon's zombie":  {args: `j -c '(true & exec setsid sleep 600) & setsid ./worker &'`},
+		"inherited orphan": {before: `sh -c 'sleep 1; ./worker &' & `, args: `j -c 'until [ -s pid ]; do sleep 0.05; done'`},
+		"failed command":   {args: `j -c './worker & exit 3'`, status: 3},
+		"grace":            {args: `--grace 2s j -c './worker &'`},
+		"single child":     {args: `--single-child j -c './worker &'`},
+		"after a signal":   {args: `j -c 'trap "exit 0" HUP; (trap "" HUP; ./worker) & ./hangup'`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShell(t)
+			s.script("worker", idle)
+			s.script("hangup", `until [ -s pid ]; do sleep 0.05; done; kill -HUP $RUN; sleep 60`)
+			out := s.expect(c.before+`export RUN=$$; exec lock run `+c.args, c.status, "stopped the processes")
+			require.NotContains(t, out, waitMessage)
+			require.Empty(t, processState(s.pid("pid")))
+		})
+	}
+}
+
+// tee ends only when the daemon has closed the pipe.
+func TestDaemonIsStoppedWhileWorkWaitsForIt(t *testing.T) {
+	for name, line := range map[string]string{
+		"stubborn":   `setsid -f ./daemon`,
+		"late":       `(sleep 3; setsid -f ./daemon) &`,
+		"respawning": `setsid -f sh -c "trap : TERM; while :; do ./daemon; done"`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShell(t)
+			s.script("daemon", stubborn)
+			s.expect(`lock run j bash -c 'exec > >(tee log); `+line+`'`, 0, "tee (PID", "stopped the processes")
+			require.FileExists(t, s.path("cleaned"))
+			require.Empty(t, processState(s.pid("pid")))
+		})
+	}
+}
+
+func TestWaitForBackgroundWorkEnds(t *testing.T) {
+	send := func(sig syscall.Signal) func(*session) {
+		return func(p *session) { require.NoError(p.t, p.cmd.Process.Signal(sig)) }
+	}
+	for name, c := range map[string]struct {
+		act    func(*session)
+		status int
+	}{
+		"SIGTERM": {send(syscall.SIGTERM), 128 + int(syscall.SIGTERM)},
+		"SIGTERM to all": {
+			func(p *session) { require.NoError(p.t, syscall.Kill(-p.cmd.Process.Pid, syscall.SIGTERM)) },
+			128 + int(syscall.SIGTERM),
+		},
+		"SIGHUP":  {send(syscall.SIGHUP), 128 + int(syscall.SIGHUP)},
+		"SIGQUIT": {send(syscall.SIGQUIT), 128 + int(syscall.SIGQUIT)},
+		"Ctrl-C":  {func(p *session) { p.press("\x03") }, exitStopped},
+		"break":   {func(p *session) { require.NoError(p.t, p.locker().Break(p.t.Context(), "j", "")) }, exitLost},
+	} {
+		for _, tool := range []string{"lock", "lock-group"} {
+			t.Run(name+"/"+tool, func(t *testing.T) {
+				s := newShell(t)
+				s.script("worker", `trap '' HUP; `+idle)
+				p := s.start(`exec ` + tool + ` run --ttl 4s j -c './worker &'`)
+				s.await("output", waitMessage)
+				c.act(p)
+				p.exits(c.status)
+				require.Empty(t, processState(s.pid("pid")))
+			})
+		}
+	}
+}
+
+func TestOtherSignalsDoNotEndWaitForBackgroundWork(t *testing.T) {
+	s := newShortShell(t)
+	s.script("worker", `trap 'echo >got' USR1; `+idle+`; sleep 1.5; echo >finished`)
+	p := s.start(`exec lock run --ttl 4s j -c './worker &'`)
+	s.await("output", waitMessage)
+	require.NoError(t, p.cmd.Process.Signal(syscall.SIGWINCH))
+	require.NoError(t, p.cmd.Process.Signal(syscall.SIGUSR1))
+	s.await("got", "\n")
+	require.NoError(t, os.Remove(s.path("pid")))
+	p.exits(0)
+	require.FileExists(t, s.path("finished"))
+}
+
+func TestMessageAboutBackgroundWorkIsShort(t *testing.T) {
+	require.Equal(t, "a, b, c", describeWork([]string{"a", "b", "c"}))
+	require.Equal(t, "a, b, c and 1 other", describeWork([]string{"a", "b", "c", "d"}))
+}

@@ -1,0 +1,99 @@
+//go:build unix
+
+package main
+
+// This file has the supervisor's handling of the signals that it receives.
+
+import (
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+	"time"
+)
+
+// repeatWindow is how long after a signal to this process the same signal to the guard counts as a
+// copy. systemd, for example, signals the main process and then all others.
+const repeatWindow = time.Second
+
+// watchSignals handles the signals that could end or stop this process, and SIGCHLD. That one
+// has its own channel, because a burst could displace the others.
+func watchSignals() (signals, children chan os.Signal) {
+	signals, children = make(chan os.Signal, 16), make(chan os.Signal, 1)
+	signal.Notify(children, syscall.SIGCHLD)
+	notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGABRT,
+		syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
+	return signals, children
+}
+
+// flushSignals waits until the signals received so far are in their channels,
+// which signal.Stop does. A signal sent to the whole process group can end the
+// command sooner than that.
+func flushSignals() {
+	c := make(chan os.Signal, 1)
+	signal.Notify(c, syscall.SIGCHLD)
+	signal.Stop(c)
+}
+
+// awaitSignals is flushSignals for signals that are still pending in the kernel, which delivers
+// them before SIGCHLD. A report from the guard, unlike that signal, can overtake them.
+func awaitSignals() {
+	c := make(chan os.Signal, 1)
+	signal.Notify(c, syscall.SIGCHLD)
+	defer signal.Stop(c)
+	if syscall.Kill(os.Getpid(), syscall.SIGCHLD) == nil {
+		<-c
+	}
+}
+
+func (s *supervisor) receive(sig os.Signal) {
+	s.received[sig] = time.Now()
+	s.forward(sig)
+}
+
+func (s *supervisor) receiveAll(signals <-chan os.Signal) {
+	for len(signals) > 0 {
+		s.receive(<-signals)
+	}
+}
+
+// receiveFromGuard handles a signal to the command's parent as if this process had received it.
+func (s *supervisor) receiveFromGuard(sig os.Signal, signals <-chan os.Signal) {
+	if s.receiveAll(signals); time.Since(s.received[sig]) >= repeatWindow {
+		s.forward(sig)
+	}
+}
+
+// forward passes a signal on to the job.
+func (s *supervisor) forward(received os.Signal) {
+	sig := received.(syscall.Signal)
+	s.endWaitForWork(sig)
+	switch sig {
+	case syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU:
+		if s.job.tree != nil { // the job shares the group that got the signal
+			s.job.noteStop(sig)
+		}
+		return
+	case syscall.SIGTERM:
+		s.terminated, s.helpersEnd = time.Now(), time.Now()
+	case syscall.SIGINT:
+		// Background processes ignore Ctrl-C, so it ends the wait for them. But after an
+		// earlier one, a worker may still be cleaning up.
+		if waiting := s.job.exited && !s.helpersEnd.IsZero(); waiting && !s.interrupted {
+			s.helpersEnd, s.cancelled = time.Now(), inForeground()
+		}
+		s.interrupted = true
+	}
+	// If the terminal sent the signal, this group has it already, and a second
+	// makes many programs skip cleanup.
+	mayHaveIt := slices.Contains(terminalSignals, received) && s.job.sharesGroup()
+	switch {
+	case mayHaveIt && s.filter.submit(sig):
+	case mayHaveIt && inForeground(): // the sender is unknown, so assume the terminal
+	case s.singleChild:
+		s.job.signalCommand(sig)
+	default:
+		s.job.signal(sig)
+	}
+	s.job.wake()
+}
