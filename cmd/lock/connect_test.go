@@ -75,12 +75,17 @@ func TestConnectCluster(t *testing.T) {
 	s.use(cluster.Servers[0])
 	l := lock.New(cluster.Client(t), lock.WithPrefix(s.prefix))
 	sem := semaphore.New(cluster.Client(t), 2, lock.WithPrefix(s.prefix))
+	var plain []*lock.Lock
 	for _, name := range []string{"{a}", "{b}", "{c}"} { // one on each node
-		s.hold(l, name)
+		plain = append(plain, s.hold(l, name))
 		s.hold(sem, name)
 		s.expect("lock run -n "+name+" true", exitHeld)
+		s.expect("lock run -n -s "+name+" true", exitHeld, "as a plain lock")
 	}
 	require.Equal(t, 6, strings.Count(s.expect(`lock ls`, 0), "held"))
+	for _, lk := range plain {
+		require.NoError(t, lk.Release(t.Context()))
+	}
 	out := s.expect(`r="lock run -s"; $r {a} $r {b} $r {c} lock ls`, 0, "{c} is also in use as a semaphore")
 	require.Equal(t, 3, strings.Count(out, "held(read)"))
 	s.expect(`lock doctor`, exitFailure, "--cluster")

@@ -84,7 +84,7 @@ func TestRunWorkingLineIsSilent(t *testing.T) {
 		`lock run j true --prefix=a --shared --url $REDIS_URL`, `lock -u $ADDR/0?db= run j true`,
 		`P=$LOCK_PREFIX; LOCK_PREFIX='a ' lock run --prefix $P j true`,
 		`P=$LOCK_PREFIX; LOCK_PREFIX='a ' lock run --keys $P/j true`,
-		`REDIS_URL= lock -u $ADDR run j true`, `lock run --min-hold 1 m true; lock run --wait 0 m true`,
+		`REDIS_URL= lock -u $ADDR run j true`, `lock run --min-hold 1 m true; lock run m true`,
 	} {
 		assert.Empty(t, s.expect(line, 0), line)
 	}

@@ -2,48 +2,138 @@
 
 package main
 
+// A plain lock and a read-write lock have separate keys, but runs of one name must exclude each
+// other, as under flock. So a run first acquires its own lock, and then checks that the other one
+// has no holder. Of two runs that start together, at least one sees the other.
+//
+// A plain run keeps its lock while it waits, so that later readers cannot starve it. The
+// other run releases its lock and starts over, or the two would deadlock.
+
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/lock/lock"
+	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/access"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
 )
 
-// warningTimeout limits how long a message delays the command once the lock is held.
-const warningTimeout = 2 * time.Second
+const (
+	// warningTimeout limits how long a message or one command delays the run once the lock is held.
+	warningTimeout = 2 * time.Second
 
-// warnOfMixing warns of a nested run, and if name is held or awaited as another
-// kind of lock. Call it after acquiring: of two runs that start together, one then
-// sees the other. The lock is held meanwhile, so neither a silent server nor a full
-// pipe on standard error may block it.
-func (o *options) warnOfMixing(ctx context.Context, c redis.UniversalClient, name string) {
-	if o.verbatim || len(o.urls) > 1 { // a Redlock has only plain locks
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, warningTimeout)
-	go func() {
-		defer cancel()
-		// With -n, a run on a semaphore is meant to fail if no permit is free.
-		if o.nested(name) && (o.shared || (o.permits > 1 && !o.noWait)) {
-			o.warnUnlessVerbatim(fmt.Sprintf("an enclosing lock run appears to hold %s, so this run cannot wait, "+
-				"and will exit with %d whenever the %v is contended", quote(name), o.conflictStatus, o.kind()))
+	// rivalInterval is how often a run checks the lock that it waits for.
+	rivalInterval = 100 * time.Millisecond
+)
+
+// rivals maps each kind to the one that its runs exclude.
+var rivals = map[kind]kind{plainKind: readWriteKind, readWriteKind: plainKind}
+
+// A mixing is a run's view of the other kinds of lock that have its name.
+type mixing struct {
+	*options
+	client redis.UniversalClient
+	name   string
+	began  time.Time
+
+	others    []kind // in use at the last check
+	announced bool   // the wait has been reported
+}
+
+// acquire acquires the run's lock at a time when its rival has no holder.
+func (m *mixing) acquire(ctx context.Context, l *lock.Locker) (*lock.Lock, error) {
+	for {
+		lk, err := m.acquireOwn(ctx, l, m.name, m.began)
+		if err != nil || m.keys || len(m.urls) > 1 { // all kinds have one key, or there is only one kind
+			return lk, err
 		}
-		if o.keys { // all kinds have the same key
-			return
-		}
-		for _, k := range o.otherKindsInUse(ctx, c, name) {
-			if ctx.Err() != nil { // the command may have the terminal by now
-				return
+		if err = m.confirm(ctx, lk); err == nil {
+			if !m.noWait { // with -n, the hold counts from the start of the run
+				access.SetMinHold(lk, m.minHold)
 			}
-			o.warnUnlessVerbatim(fmt.Sprintf("%s is also in use as a %v (%s), which this %v does not exclude",
-				quote(name), k, kinds[k].runFlags, o.kind()))
+			return lk, nil
 		}
-	}()
-	<-ctx.Done()
+		access.SetMinHold(lk, 0)
+		_ = lk.Release(context.Background())
+		for ; err != nil; err = m.checkRival(ctx) {
+			if !m.awaitRetry(ctx, err) {
+				return nil, err
+			}
+		}
+	}
+}
+
+// confirm returns nil once the rival has no holder while lk is held, and an error if the run
+// must release lk. Even with -n, a plain run checks twice, because a reader that has started at the
+// same time is about to give way.
+func (m *mixing) confirm(ctx context.Context, lk *lock.Lock) error {
+	err := m.checkRival(ctx)
+	for first := true; err != nil; first = false {
+		if !lk.Valid() || (errors.Is(err, lock.ErrHeld) && m.kind() != plainKind) {
+			return err
+		}
+		if !m.awaitRetry(ctx, err) && (!first || !sched.Sleep(ctx, rivalInterval)) {
+			return err
+		}
+		if err = m.checkRival(ctx); err == nil {
+			err = lk.Extend(ctx, m.ttl) // Redis may have lost both keys meanwhile
+		}
+	}
+	return nil
+}
+
+// awaitRetry reports whether the flags allow another check after err, and waits until it is due.
+func (m *mixing) awaitRetry(ctx context.Context, err error) bool {
+	held, elapsed := errors.Is(err, lock.ErrHeld), time.Since(m.began)
+	switch {
+	case held && (m.noWait || m.nested(m.name)):
+		return false
+	case m.noWait && elapsed >= m.retryWindow(), m.wait > 0 && elapsed >= m.wait, driver.IsPermanent(err):
+		return false
+	case !m.noWait && !m.announced:
+		m.announced = true
+		go warnf("waiting: %v", err)
+	}
+	return sched.Sleep(ctx, rivalInterval)
+}
+
+// checkRival returns an error that matches ErrHeld if the rival has a holder, and another if that is unknown.
+func (m *mixing) checkRival(ctx context.Context) error {
+	failures := m.findOthers(ctx)
+	rival, ok := rivals[m.kind()]
+	switch err := failures[rival]; {
+	case !ok:
+		return nil
+	case err != nil && !isDenied(err):
+		return fmt.Errorf("cannot check whether %s is held as a %v: %v", quote(m.name), rival, err)
+	case !slices.Contains(m.others, rival):
+		return nil
+	}
+	l, err := m.newLocker([]redis.UniversalClient{m.client}, rival)
+	if err != nil {
+		return err
+	}
+	i, err := l.Inspect(ctx, m.name)
+	holders := entry{Info: i}.heldLeases()
+	if err == nil && len(holders) == 0 { // there are only waiters, or a mark
+		return nil
+	}
+	err = fmt.Errorf("%w: %s is in use as a %v (%s)", lock.ErrHeld, quote(m.name), rival, kinds[rival].runFlags)
+	switch {
+	case m.nested(m.name):
+		return explainDeadlock(err)
+	case len(holders) > 0:
+		return fmt.Errorf("%w by %s", err, holder(holders[0]))
+	}
+	return err
 }
 
 // readableKeys returns those of its arguments that the user's ACL allows, so that
@@ -57,30 +147,63 @@ for _, key in ipairs(ARGV) do
 end
 return allowed`
 
-// otherKindsInUse returns the other kinds whose lock key or wait queue exists. It
-// uses only commands that every lock needs, and ignores keys that it cannot read.
-func (o *options) otherKindsInUse(ctx context.Context, c redis.UniversalClient, name string) (others []kind) {
+// findOthers sets m.others to the other kinds whose lock key or wait queue exists. It uses only
+// commands that every lock needs, and ignores keys that the user may not read.
+func (m *mixing) findOthers(ctx context.Context) (failures [len(kinds)]error) {
 	var keys []any
 	kindOf := map[string]kind{}
 	for k := range kind(len(kinds)) {
-		if k != o.kind() {
-			key, queue := schema.LockAndQueueKeys(o.prefix+kinds[k].namespace, name)
+		if k != m.kind() {
+			key, queue := schema.LockAndQueueKeys(m.prefix+kinds[k].namespace, m.name)
 			keys = append(keys, key, queue)
 			kindOf[key], kindOf[queue] = k, k
 		}
 	}
-	own := schema.LockKey(o.prefix+kinds[o.kind()].namespace, name) // selects a node that is up
-	readable, _ := c.Eval(ctx, readableKeys, []string{own}, keys...).StringSlice()
-	pipe := c.Pipeline()
+	step, cancel := context.WithTimeout(ctx, warningTimeout)
+	defer cancel()
+	own := schema.LockKey(m.prefix+kinds[m.kind()].namespace, m.name) // selects a node that is up
+	readable, err := m.client.Eval(step, readableKeys, []string{own}, keys...).StringSlice()
+	for k := range failures {
+		failures[k] = err
+	}
+	step, cancel = context.WithTimeout(ctx, warningTimeout)
+	defer cancel()
+	pipe := m.client.Pipeline()
 	var ttls []*redis.DurationCmd
 	for _, key := range readable {
-		ttls = append(ttls, pipe.PTTL(ctx, key))
+		ttls = append(ttls, pipe.PTTL(step, key))
 	}
-	_, _ = pipe.Exec(ctx) // a command that fails has the value 0
+	_, _ = pipe.Exec(step) // each command has its own error
+	m.others = nil
 	for i, ttl := range ttls {
-		if k := kindOf[readable[i]]; ttl.Val() > 0 && !slices.Contains(others, k) {
-			others = append(others, k)
+		k := kindOf[readable[i]]
+		failures[k] = cmp.Or(failures[k], ttl.Err())
+		if ttl.Val() > 0 && !slices.Contains(m.others, k) {
+			m.others = append(m.others, k)
 		}
 	}
-	return others
+	return failures
+}
+
+// warn warns of a nested run, and of the kinds in use that the run does not exclude. The lock
+// is held meanwhile, so a full pipe on standard error must not block it.
+func (m *mixing) warn(ctx context.Context) {
+	var warnings []string
+	// With -n, a run on a semaphore is meant to fail if no permit is free.
+	if m.nested(m.name) && (m.shared || (m.permits > 1 && !m.noWait)) {
+		warnings = append(warnings, fmt.Sprintf("an enclosing lock run appears to hold %s, so this run cannot wait, "+
+			"and will exit with %d whenever the %v is contended", quote(m.name), m.conflictStatus, m.kind()))
+	}
+	for _, k := range m.others {
+		if k == semaphoreKind || m.kind() == semaphoreKind {
+			warnings = append(warnings, fmt.Sprintf("%s is also in use as a %v (%s), which this %v does not exclude",
+				quote(m.name), k, kinds[k].runFlags, m.kind()))
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, warningTimeout)
+	go func() {
+		defer cancel()
+		m.warnUnlessVerbatim(warnings...)
+	}()
+	<-ctx.Done()
 }

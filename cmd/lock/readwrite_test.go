@@ -36,9 +36,9 @@ func TestRunReadWriteConflicts(t *testing.T) {
 	s.hold(write, "written")
 	s.hold(s.locker(), "plain")
 	for args, status := range map[string]int{
-		"--shared read": 0, "--exclusive read": exitHeld, "read": 0,
-		"-s written": exitHeld, "-x written": exitHeld, "written": 0,
-		"-s plain": 0, "-x plain": 0,
+		"--shared read": 0, "--exclusive read": exitHeld, "read": exitHeld,
+		"-s written": exitHeld, "-x written": exitHeld, "written": exitHeld,
+		"-s plain": exitHeld, "-x plain": exitHeld,
 	} {
 		s.expect("lock run -n "+args+" true", status)
 	}
@@ -54,7 +54,9 @@ func TestRunNested(t *testing.T) {
 	}
 	s.expect(`lock run -s b lock run -x b true`, exitHeld, "would deadlock")
 	s.expect(`lock run -x c lock run -s c true`, exitHeld, "would deadlock")
-	require.NotContains(t, s.expect(`lock run d lock run -x d env -u LOCK_HELD lock run -n -x d true`, exitHeld),
+	s.expect(`lock run d lock run -s d true`, exitHeld, "would deadlock")
+	s.expect(`lock run -s e lock run e true`, exitHeld, "would deadlock")
+	require.NotContains(t, s.expect(`lock run --permits 2 f lock run f env -u LOCK_HELD lock run -n f true`, exitHeld),
 		"deadlock")
 
 	read, _ := s.readWriteLockers()

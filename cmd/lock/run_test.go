@@ -41,7 +41,7 @@ func TestRunPassesThrough(t *testing.T) {
 
 func TestRunConflict(t *testing.T) {
 	s := newShell(t)
-	lk := s.hold(s.locker(), "j")
+	s.hold(s.locker(), "j")
 	s.expect(`lock run j -n -- true`, exitHeld, "api 7")
 	s.expect(`lock run --wait 2 -E 3 j true`, 3)
 	require.Empty(t, s.expect(`lock run -n -E 0 j echo ran`, 0))
@@ -49,11 +49,14 @@ func TestRunConflict(t *testing.T) {
 	s.expect(`LOCK_HELD=$'\n'${LOCK_PREFIX}k lock run k true`, 0)
 	s.expect(`lock run --min-hold 1h m true && lock show m && lock run -n m true`, exitHeld, "m is kept")
 	s.expect(`r="lock run --permits 2 j"; $r $r sh -c "echo two; $r true"`, exitHeld, "two\n")
+}
 
-	waiter := s.start(`lock run --wait 0 j true`)
-	s.await("output", "no limit; use -n")
-	require.NoError(t, lk.Release(t.Context()))
-	waiter.exits(0)
+func TestRunWithWaitOfZeroGivesUp(t *testing.T) {
+	s := newShortShell(t)
+	s.hold(s.locker(), "j")
+	s.expect(`lock run --wait 0 j true`, exitHeld, "api 7")
+	s.expect(`lock run --wait 0s -E 3 j true`, 3)
+	require.Equal(t, "ran\n", s.expect(`lock run --wait 0 free echo ran`, 0))
 }
 
 func TestRunInterruptedWhileWaiting(t *testing.T) {

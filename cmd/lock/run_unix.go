@@ -51,20 +51,17 @@ func run(ctx context.Context, o *options) error {
 	if err != nil {
 		return err
 	}
-	if o.wait > 0 { // WithMaxWait counts from the end of the window
-		l = l.With(lock.WithMaxWait(max(o.wait-max(time.Since(began), o.retryWindow()), time.Millisecond)))
-	}
 	defer func() { // finish leaving the queue and rolling back
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 		defer cancel()
 		_ = l.Wait(ctx)
 	}()
-	var lk *lock.Lock
+	m := &mixing{options: o, client: clients[0], name: name, began: began}
+	acquire := m.acquire
 	if o.verbose {
-		lk, err = o.acquireVerbosely(ctx, l, name, began)
-	} else {
-		lk, err = o.acquire(ctx, l, name)
+		acquire = m.acquireVerbosely
 	}
+	lk, err := acquire(ctx, l)
 	switch {
 	case err == nil:
 	case ctx.Err() != nil || exitStatus(err) != exitHeld:
@@ -74,7 +71,7 @@ func run(ctx context.Context, o *options) error {
 	default:
 		return exitf(o.conflictStatus, "%v", err)
 	}
-	o.warnOfMixing(ctx, clients[0], name)
+	m.warn(ctx)
 	stopReaping() // the supervisor needs the command's status
 	status, leftovers := 0, false
 	if err = o.refreshLease(ctx, lk, began); err == nil {
@@ -101,6 +98,7 @@ func run(ctx context.Context, o *options) error {
 // resolveRunFlags checks the flags that depend on each other. It reduces o.ttl
 // to the TTL that the lease will have, and derives the default of --grace.
 func (o *options) resolveRunFlags() error {
+	o.noWait = o.noWait || (o.given["wait"] && o.wait == 0)
 	switch {
 	case o.majority == 0:
 	case len(o.urls) > 1:
@@ -188,8 +186,6 @@ func (o *options) runLocker(clients []redis.UniversalClient, began time.Time) (*
 // explainWait warns of a wait that the user may not expect.
 func (o *options) explainWait(e lock.Event, began time.Time) {
 	switch {
-	case e.Kind == lock.Waiting && o.given["wait"] && o.wait == 0 && isTerminal(os.Stderr):
-		warnf("waiting: --wait 0 means no limit; use -n not to wait") // flock would not wait
 	case errors.Is(e.Err, restart.ErrRestarted) && o.wait > 0 && e.At.Add(e.Left).Sub(began) > o.wait:
 		// The run will give up, and its error says the same.
 	case e.Kind == lock.GracePeriod && !o.noWait && !o.nested(e.Name):
@@ -197,32 +193,42 @@ func (o *options) explainWait(e lock.Event, began time.Time) {
 	}
 }
 
-func (o *options) acquire(ctx context.Context, l *lock.Locker, name string) (*lock.Lock, error) {
+// acquireOwn acquires the kind of lock that the flags select.
+func (o *options) acquireOwn(ctx context.Context, l *lock.Locker, name string, began time.Time) (*lock.Lock, error) {
+	if o.wait > 0 { // WithMaxWait counts from the end of the window
+		l = l.With(lock.WithMaxWait(max(o.wait-max(time.Since(began), o.retryWindow()), time.Millisecond)))
+	}
 	nested := o.nested(name)
 	if !nested && !o.noWait {
 		return l.Acquire(ctx, name)
 	}
 	lk, err := l.TryAcquire(ctx, name)
 	if nested && errors.Is(err, lock.ErrHeld) {
-		err = fmt.Errorf("%w: an enclosing lock run appears to hold it, so waiting would deadlock; "+
-			"if that run has ended or uses another server, unset %s", err, heldVariable)
+		err = explainDeadlock(err)
 	}
 	return lk, err
 }
 
-// nested reports whether an enclosing run appears to hold the lock.
+func explainDeadlock(held error) error {
+	return fmt.Errorf("%w: an enclosing lock run appears to hold it, so waiting would deadlock; "+
+		"if that run has ended or uses another server, unset %s", held, heldVariable)
+}
+
+// nested reports whether an enclosing run appears to hold the lock, or its rival.
 func (o *options) nested(name string) bool {
-	return slices.Contains(strings.Split(os.Getenv(heldVariable), "\n"), o.heldID(name))
+	held := strings.Split(os.Getenv(heldVariable), "\n")
+	rival, ok := rivals[o.kind()]
+	return slices.Contains(held, o.heldID(o.kind(), name)) || (ok && slices.Contains(held, o.heldID(rival, name)))
 }
 
 // heldID identifies a lock in heldVariable. Readers and writers have the same ID:
 // a nested reader would also deadlock, behind a writer that waits for the outer one.
-func (o *options) heldID(name string) string { return o.prefix + kinds[o.kind()].namespace + name }
+func (o *options) heldID(k kind, name string) string { return o.prefix + kinds[k].namespace + name }
 
 // environment returns the command's environment.
 func (o *options) environment(lk *lock.Lock) []string {
 	env := append(os.Environ(), "LOCK_NAME="+lk.Name(), "LOCK_OWNER="+lock.ProcessOwner(),
-		heldVariable+"="+os.Getenv(heldVariable)+"\n"+o.heldID(lk.Name()))
+		heldVariable+"="+os.Getenv(heldVariable)+"\n"+o.heldID(o.kind(), lk.Name()))
 	if lk.Fence() != 0 {
 		env = append(env, fmt.Sprint("LOCK_FENCE=", lk.Fence()))
 	}

@@ -7,19 +7,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/lock/lock"
 )
 
 // acquireVerbosely is acquire for --verbose. It names the holder if the run has to
-// wait, and reports the time since began.
+// wait, and reports the time that it took.
 //
 // Another goroutine prints, because neither a silent server nor a full pipe on
 // standard error may block a run that holds the lock.
-func (o *options) acquireVerbosely(
-	ctx context.Context, l *lock.Locker, name string, began time.Time,
-) (*lock.Lock, error) {
+func (m *mixing) acquireVerbosely(ctx context.Context, l *lock.Locker) (*lock.Lock, error) {
+	o, name, began := m.options, m.name, m.began
 	waits, outcome, printed := make(chan struct{}), make(chan string, 1), make(chan struct{})
 	lookup, endLookup := context.WithCancel(ctx)
 	defer endLookup()
@@ -32,11 +32,12 @@ func (o *options) acquireVerbosely(
 		}
 		warnf("%s", <-outcome)
 	}()
-	lk, err := o.acquire(ctx, l.With(lock.WithObserver(func(e lock.Event) {
+	noteWait := sync.OnceFunc(func() { close(waits) })
+	lk, err := m.acquire(ctx, l.With(lock.WithObserver(func(e lock.Event) {
 		if o.explainWait(e, began); e.Kind == lock.Waiting {
-			close(waits)
+			noteWait()
 		}
-	})), name)
+	})))
 	if o.noWait || o.nested(name) || !errors.Is(err, lock.ErrHeld) {
 		endLookup() // but a wait that has run out, however short, should name the holder
 	}
