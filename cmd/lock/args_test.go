@@ -31,7 +31,7 @@ func TestArgsAccepted(t *testing.T) {
 		`-h`:                                              "--cacert",
 		`-h run`:                                          "--grace",
 		`run --help`:                                      "--grace",
-		`help run`:                                        "do not exclude a lock run without either flag",
+		`help run`:                                        "Both also exclude a plain run of that name",
 		`run --generate-shell-completion`:                 "--shared\n--exclusive\n",
 		`break --generate-shell-completion`:               "--read-write\n",
 		`help break`:                                      "--now",

@@ -48,8 +48,8 @@ or 1h30m.
 
 Names and prefixes are never trimmed. lock run refuses an empty REDIS_URL, and a
 prefix with quotes, surrounding white space or an unexpanded variable. It warns
-of white space around a name, of a name in use as another kind of lock, and of
-nested runs. --verbatim or LOCK_VERBATIM=1 turns these checks off.
+of white space around a name, of a name that a semaphore shares with a lock, and
+of nested runs. --verbatim or LOCK_VERBATIM=1 turns these checks off.
 
 The exit status is 0 or that of the command, except in these cases:
   1    lock break found no lock or was declined, or doctor reported "bad"
@@ -72,11 +72,15 @@ With -n and --min-hold, lock run retries during an outage, the pause or a grace
 period, for half of --min-hold, at most a minute, and no longer than --wait.
 
 If the lock is broken or cannot be renewed, the command's processes get SIGTERM.
-SIGKILL follows after --grace, and before the lock expires. Processes that the
-command leaves behind get --grace to finish, and are then stopped in that way.
-On Linux this covers all descendants, and elsewhere the process group. The
-command cannot be suspended. If lock run itself gets SIGKILL, the command's
-processes can outlive the lock.
+SIGKILL follows after --grace, and before the lock expires. On Linux this covers
+all descendants, and elsewhere the process group. If lock run itself gets
+SIGKILL, they are killed too, but only on Linux. The command cannot be
+suspended.
+
+If the command succeeds, work that it has left in the background keeps the lock
+until it ends. A daemon, which is a process that has left the session, gets
+--grace to finish and is then stopped. The same applies to background work if
+the command fails, or if you pass --grace or --single-child.
 
 SIGTERM, SIGHUP, SIGINT, SIGQUIT, SIGABRT, SIGUSR1, SIGUSR2 and SIGWINCH are
 forwarded to the same processes, or only to the command with --single-child.
@@ -84,8 +88,7 @@ Ctrl-C and a terminal's resize arrive once. In the foreground of a terminal,
 pass --single-child if you send SIGINT, SIGQUIT or SIGWINCH to lock run alone.
 
 --shared and --exclusive take a read-write lock, which admits many shared runs
-or one exclusive run. It is separate from the plain lock of that name, so unlike
-with flock, they do not exclude a lock run without either flag: give writers -x.
+or one exclusive run. Both also exclude a plain run of that name, as in flock.
 A shared run waits behind an exclusive run that came first. It has no fence, and
 its --min-hold keeps out only exclusive runs. Do not nest shared runs of one
 name: the inner one fails whenever an exclusive run is waiting. Neither flag
@@ -149,7 +152,7 @@ func (o *options) globalFlags() []flagSpec {
 
 func (o *options) runFlags() []flagSpec {
 	return []flagSpec{
-		{"wait", "", "TIME", "longest wait for the lock or Redis; 0 is no limit", setDuration(&o.wait)},
+		{"wait", "", "TIME", "longest wait for the lock or Redis; 0 is like -n", setDuration(&o.wait)},
 		{"no-wait", "n", "", "fail immediately if the lock is held", setBool(&o.noWait)},
 		{"shared", "s", "", "take a read-write lock as one of its readers", setBool(&o.shared)},
 		{"exclusive", "x", "", "take a read-write lock as its only writer", setBool(&o.exclusive)},

@@ -25,8 +25,15 @@
 // first case needs --cluster.
 //
 // Do not nest runs of one name. The inner run tries once and never waits, because it could be waiting for the
-// outer one. It therefore exits with 75 on a plain lock, and with -s or --permits whenever a writer is waiting or no
-// permit is free. If only the outer of two nested runs has --fence, the command inherits the outer LOCK_FENCE.
+// outer one. It therefore exits with 75 if either run is a writer, and with -s or --permits whenever a writer is
+// waiting or no permit is free. If only the outer of two nested runs has --fence, the command inherits the outer
+// LOCK_FENCE.
+//
+// A plain lock and a read-write lock have separate keys, so each run checks the other lock of its name once it holds
+// its own. It polls while the other has a holder, and ignores the other's --min-hold. A plain run keeps its lock
+// meanwhile, and so can starve runs with -s or -x: on a busy name, pass -x to every writer. To break the reader that a
+// plain run waits for, pass --read-write to lock break. The check is skipped if the Redis user may not read the other
+// key. On a cluster, a run needs the nodes of both keys, unless --prefix has a hash tag.
 //
 // A semaphore does not exclude a plain lock or a read-write lock of the same name.
 // All runs of a semaphore must pass the same --permits. Change the number while no run holds a permit, or call
@@ -38,10 +45,15 @@
 // renewals keep failing, it comes --grace before the lease would expire. SIGKILL follows after --grace, or sooner if
 // the lease would expire.
 //
-// After a SIGTERM, processes that the command leaves behind are stopped without the usual wait. The lock is released
-// once all processes are gone. On Linux without /proc, signals reach only the command's process group.
+// SIGTERM, SIGINT, SIGHUP, SIGQUIT and SIGABRT end the wait for background work, and the exit status is then 128 plus
+// the signal's number. If the command exits after such a signal, what it leaves behind gets only --grace, and after
+// SIGTERM it is stopped at once. The lock is released once all processes are gone. On Linux without /proc, signals
+// reach only the command's process group.
 //
-// With --single-child and a terminal, ps shows a second process, signal-filter, which detects the signals that were
+// On Linux with /proc, the command's parent is a second process, lock-guard, which kills all descendants if lock run
+// dies. It passes signals on to lock run. If both get SIGKILL, only the command itself is killed.
+//
+// With --single-child and a terminal, ps shows a further process, signal-filter, which detects the signals that were
 // sent to the whole process group.
 //
 // On Linux the command stays in the caller's process group, as under flock. If it uses "kill 0" or "kill -- -$$", give
@@ -63,12 +75,12 @@
 //
 // # Differences from flock
 //
-//   - Leftover processes keep the lock only for --grace, and are then stopped.
+//   - A daemon, which is a process that has left the session, keeps the lock only for --grace, and is then stopped.
+//     So is whatever a failed command leaves behind.
 //   - SIGTERM and SIGHUP would kill only flock itself. lock run forwards them, and holds the lock until the command
 //     exits.
 //   - The command resumes after Ctrl-Z.
 //   - -c runs /bin/sh instead of $SHELL, so bash's syntax, such as "&>log", may not work.
-//   - --wait 0 waits without a limit. To give up at once, use -n.
 //   - There is no form that locks a file descriptor, as "flock 9" does for the rest of the calling script. Move those
 //     lines into a script of their own, or pass them to -c.
 //
