@@ -188,7 +188,7 @@ func crashWithoutFile(t *testing.T) {
 	held := r.acquire(r.holder.basic, basicName)
 	require.Equal(t, writesBeforeCrash, r.lostWrites(r.primary, func() { r.primary.Restart(t) }))
 	require.Zero(t, r.replica.Client(t).Exists(t.Context(), orderPrefix+"0").Val(), "the replica copies the loss")
-	require.NoError(t, r.rival.basic.TryDo(t.Context(), basicName, succeed), "a second holder is admitted")
+	require.ErrorIs(t, r.rival.basic.TryDo(t.Context(), basicName, succeed), lock.ErrGracePeriod)
 	r.requireLost(held)
 }
 
