@@ -46,6 +46,18 @@ func TestKilledRunTakesDescendantsWithIt(t *testing.T) {
 	}
 }
 
+func TestStepIsDeadWhenNextHolderStarts(t *testing.T) {
+	s := newShell(t)
+	s.script("step", stubborn)
+	c := s.command(`exec lock run --ttl 2s j -c './step; true'`)
+	require.NoError(t, c.Start())
+	step := s.pid("pid")
+	require.NoError(t, c.Process.Kill())
+	require.Error(t, c.Wait())
+	s.hold(s.locker(), "j")
+	require.Empty(t, processState(step))
+}
+
 func TestCommandDiesWithRunAndGuard(t *testing.T) {
 	s := newShortShell(t)
 	s.script("job", `echo $PPID >guard; `+stubborn)
