@@ -4,8 +4,9 @@
 // jobs. The [glossary] defines the terms that this package uses.
 //
 // gocron does not cancel a job whose lock is lost. After an outage, [Locker] acquires the lock
-// again, which keeps out the next run if Redis is back by then. If the job must stop instead, call
-// [lock.Locker.TryDo] in the job, with [lock.WithMinHold], instead of using [Locker].
+// again, which keeps out the next run if Redis is back by then. It does not do so after a flush,
+// which looks like [lock.Locker.BreakNow]. If the job must stop, call [lock.Locker.TryDo] in
+// the job, with [lock.WithMinHold], instead of using [Locker].
 // If you keep Locker too, the job finds its own name held: TryDo skips every run,
 // and Do waits for itself.
 //

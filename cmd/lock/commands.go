@@ -91,8 +91,8 @@ pass --single-child if you send SIGINT, SIGQUIT or SIGWINCH to lock run alone.
 or one exclusive run. Both also exclude a plain run of that name, as in flock.
 A shared run waits behind an exclusive run that came first. It has no fence, and
 its --min-hold keeps out only exclusive runs. Do not nest shared runs of one
-name: the inner one fails whenever an exclusive run is waiting. Neither flag
-works with --permits, --keys or a Redlock.
+name: the inner one fails whenever an exclusive or plain run is waiting. Neither
+flag works with --permits, --keys or a Redlock.
 
 --grace is the command's time to exit. --grace-period protects the lock: after
 a flush, restart or failover of Redis, and at first use, no lock is granted for
