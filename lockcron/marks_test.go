@@ -141,7 +141,7 @@ func TestMinHoldReplacesMarks(t *testing.T) {
 	})
 }
 
-// Earlier releases lock the job's name, and nothing else.
+// A process with a minimum hold locks the job's name, and nothing else.
 func TestJobAndPlainLockExcludeEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := locktest.New(t)
