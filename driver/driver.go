@@ -21,19 +21,6 @@
 // report an error. For example, a Locker whose Store does not forward [Queuer]
 // still works, but without the wait queue.
 //
-// # Unusual names
-//
-// Some identifiers differ from the terms in the manual:
-//
-//   - Listen subscribes to the releases of a lock.
-//   - Attend subscribes to grants from a lock's wait queue.
-//   - Place is a waiter's entry in the wait queue.
-//   - Places is the number of permits of a semaphore.
-//   - Ajar is the length of a fairness window: a time in which a lock is left
-//     free for clients that poll instead of queueing.
-//   - Deaf means that the holder of a lock ignores the wait queue.
-//   - Mute is the error with which the server refused to publish a release.
-//
 // [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 package driver
 
@@ -181,7 +168,7 @@ var ErrPlaces = errwrap.Sentinel("semaphore is in use with another number of pla
 // The calls of done must not overlap, and must finish before the method
 // returns. If the Store cannot batch a request, it passes errors.ErrUnsupported
 // to done without carrying out the request. The Locker then sends that request
-// on its own. A batched request never has Wait or Place set.
+// on its own. A batched request never has Wait or Entry set.
 type Grouper interface {
 	// AcquireEach does what Store.Acquire does, for each request.
 	AcquireEach(ctx context.Context, rs []AcquireRequest, done func(i int, r AcquireReply, err error))
@@ -194,18 +181,18 @@ type Grouper interface {
 // share. An Acquire with AcquireRequest.Wait joins the queue if the key is
 // held, and a Release grants the key to the first waiter in the queue.
 type Queuer interface {
-	// Attend subscribes to grants from the key's wait queue. After Attend has
-	// returned, the Store calls notify for every grant to a waiter that joined
-	// the queue through this Store. Whenever the Store may have missed a grant,
-	// it calls notify with an empty Grant. Calling stop unsubscribes. Neither
-	// notify nor stop may block.
+	// ListenForGrants subscribes to grants from the key's wait queue. After it
+	// has returned, the Store calls notify for every grant to a waiter that
+	// joined the queue through this Store. Whenever the Store may have missed a
+	// grant, it calls notify with an empty Grant. Calling stop unsubscribes.
+	// Neither notify nor stop may block.
 	//
-	// If ready is true, Attend must fail unless it can subscribe without
-	// sending a command, for example by reusing a subscription.
+	// If ready is true, ListenForGrants must fail unless it can subscribe
+	// without sending a command, for example by reusing a subscription.
 	//
 	// An error that matches errors.ErrUnsupported means that the key's queue is
 	// currently unavailable. Waiters then use Store.Listen instead.
-	Attend(ctx context.Context, key Key, ready bool, notify func(Grant)) (stop func(), err error)
+	ListenForGrants(ctx context.Context, key Key, ready bool, notify func(Grant)) (stop func(), err error)
 }
 
 // A Grant tells a queued waiter that a release has given it the key. The waiter
@@ -244,7 +231,7 @@ type Key struct {
 	Queue string
 
 	// Polled means that other clients poll for this lock instead of joining the
-	// wait queue. lock.WithPollers sets it. See ReleaseReply.Ajar.
+	// wait queue. lock.WithPollers sets it. See ReleaseReply.FairnessWindow.
 	Polled bool
 
 	// Durability protects the lock against data loss. It is nil without

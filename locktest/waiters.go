@@ -20,11 +20,11 @@ type waiter struct {
 
 var errNotSubscribed = errors.New("locktest: no subscription to reuse")
 
-// Attend implements driver.Queuer. The wait queue of a Memory only records who
+// ListenForGrants implements driver.Queuer. The wait queue of a Memory only records who
 // is waiting: a release wakes all waiters instead of granting the lock to the
 // first. A waiter that has given up is therefore never granted a lock, which
 // would still be held at the end of the test.
-func (m *Memory) Attend(
+func (m *Memory) ListenForGrants(
 	ctx context.Context, key driver.Key, ready bool, notify func(driver.Grant),
 ) (stop func(), err error) {
 	if ready {

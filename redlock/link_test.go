@@ -173,8 +173,10 @@ func (l *link) Listen(ctx context.Context, key driver.Key, wake func(from string
 	return stop, nil
 }
 
-// Attend subscribes to grants. Messages can be delayed or lost.
-func (l *link) Attend(ctx context.Context, key driver.Key, ready bool, notify func(driver.Grant)) (func(), error) {
+// ListenForGrants subscribes to grants. Messages can be delayed or lost.
+func (l *link) ListenForGrants(
+	ctx context.Context, key driver.Key, ready bool, notify func(driver.Grant),
+) (func(), error) {
 	switch {
 	case l.noQueue:
 		return nil, errors.ErrUnsupported

@@ -197,7 +197,7 @@ func (m *memNode) enqueue(from *link, r driver.AcquireRequest) (reply driver.Acq
 		return m.acquire(r)
 	}
 	known := slices.ContainsFunc(m.queues[r.Key.Lock], func(w queueEntry) bool { return w.token == r.Token })
-	if r.Place == "" && !known && (ok || len(m.queues[r.Key.Lock]) > 0) {
+	if r.Entry == "" && !known && (ok || len(m.queues[r.Key.Lock]) > 0) {
 		entry := queueEntry{r.Token, min(r.TTL, 1600*time.Millisecond), from}
 		m.queues[r.Key.Lock] = append(m.queues[r.Key.Lock], entry)
 		known = true
@@ -211,8 +211,8 @@ func (m *memNode) enqueue(from *link, r driver.AcquireRequest) (reply driver.Acq
 	}
 	defer m.mu.Unlock()
 	reply.Remaining, reply.Holder = held.until-m.clock(), schema.TokenHash(held.token)
-	if reply.PlaceLost = !known; known {
-		reply.Place = r.Token
+	if reply.EntryLost = !known; known {
+		reply.Entry = r.Token
 	}
 	return reply, lock.ErrHeld
 }
@@ -262,7 +262,7 @@ func (m *memNode) release(r driver.ReleaseRequest) (reply driver.ReleaseReply, e
 	held, ok := m.holderLocked(r.Key.Lock)
 	if !ok || held.token != r.Token {
 		defer m.mu.Unlock()
-		if r.Place != "" && m.leaveLocked(r.Key, r.Token) {
+		if r.Entry != "" && m.leaveLocked(r.Key, r.Token) {
 			return reply, nil
 		}
 		return reply, lock.ErrLost

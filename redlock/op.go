@@ -91,7 +91,7 @@ const maxQueuedTTL = 1600 * time.Millisecond
 func enqueue(s driver.Store, ctx context.Context, r request) (result, error) {
 	a, err := s.Acquire(ctx, driver.AcquireRequest{
 		Key: r.key, Token: r.token, TTL: min(r.ttl, maxQueuedTTL), Fence: r.fence, Reserve: r.fences,
-		Owner: r.owner, Wait: true, Place: r.entry,
+		Owner: r.owner, Wait: true, Entry: r.entry,
 		WantHolder: true, Resent: r.resent, Limit: r.limit, Unanswered: r.unanswered,
 	})
 	return result{AcquireReply: a}, err
@@ -119,9 +119,11 @@ func renew(s driver.Store, ctx context.Context, r request) (a result, err error)
 func release(s driver.Store, ctx context.Context, r request) (result, error) {
 	a, err := s.Release(ctx, driver.ReleaseRequest{
 		Key: r.key, Token: r.token, TTL: r.ttl, Keep: r.keep, MinHold: r.minHold,
-		From: r.from, Quiet: r.quiet, Place: r.entry, Limit: r.limit, Unanswered: r.unanswered,
+		From: r.from, Quiet: r.quiet, Entry: r.entry, Limit: r.limit, Unanswered: r.unanswered,
 	})
-	return result{passed: a.Passed, fairnessWindow: a.Ajar, listeners: a.Listeners, publishErr: a.Mute}, err
+	return result{
+		passed: a.Passed, fairnessWindow: a.FairnessWindow, listeners: a.Listeners, publishErr: a.PublishErr,
+	}, err
 }
 
 func raise(s driver.Store, ctx context.Context, r request) (result, error) {

@@ -36,7 +36,7 @@ const (
 // for surveyInterval after the last wait, so that the next needs no survey.
 type waitQueue struct {
 	node        int
-	subscribers int         // active Attend calls
+	subscribers int         // active ListenForGrants calls
 	idle        *time.Timer // forgets the waitQueue; nil before the first wait has ended
 	holder      string      // the last seen holder of that node's key
 
@@ -45,9 +45,9 @@ type waitQueue struct {
 	bypassed   time.Time // when a stalled queue was last bypassed
 }
 
-// Attend subscribes to grants on the best node that accepts. The error matches
+// ListenForGrants subscribes to grants on the best node that accepts. The error matches
 // errors.ErrUnsupported only if every responsive node refuses.
-func (q *quorum) Attend(
+func (q *quorum) ListenForGrants(
 	ctx context.Context, key driver.Key, ready bool, notify func(driver.Grant),
 ) (stop func(), err error) {
 	if ready {
@@ -120,7 +120,7 @@ func (q *quorum) subscribeAt(
 	case !n.admit():
 		return nil, errBusy
 	}
-	stop, err := queuer.Attend(ctx, key, ready, func(g driver.Grant) {
+	stop, err := queuer.ListenForGrants(ctx, key, ready, func(g driver.Grant) {
 		if g.Token != "" {
 			g.Lasts = 0
 		}
@@ -202,7 +202,7 @@ func (q *quorum) acquireQueued(
 		reply.WasFree = wasFree
 		return reply, fallBack, err
 	case !errors.Is(err, driver.ErrHeld):
-		r.entry = cmp.Or(r.entry, reply.Place)
+		r.entry = cmp.Or(r.entry, reply.Entry)
 		q.leaveQueue(ctx, r)
 		if ctx.Err() != nil {
 			return driver.AcquireReply{TokenSpent: true}, false, err
@@ -214,8 +214,8 @@ func (q *quorum) acquireQueued(
 	case errors.Is(err, driver.ErrDone):
 		// One node's mark proves nothing, so vote. While it lasts this queue gets no
 		// grant, and the waiter has to subscribe to releases on the other nodes.
-		r.entry = reply.Place
-		reply.Deaf = true
+		r.entry = reply.Entry
+		reply.IgnoresQueue = true
 		return q.bypassQueue(ctx, r, reply, driver.ErrHeld)
 	case reply.Remaining > 0 && reply.Remaining <= r.limit:
 		return reply, false, err // a vote could arrive after the expiry, and overtake the queue head
@@ -257,9 +257,9 @@ func (q *quorum) voteAsHead(
 		case pause > longest || !sched.Sleep(ctx, pause/2+rand.N(pause/2)):
 			q.leaveQueue(ctx, r)
 			held := errors.Is(err, driver.ErrHeld)
-			deaf := held && !q.hasBetterQueue(ctx, r.key, i)
+			ignoresQueue := held && !q.hasBetterQueue(ctx, r.key, i)
 			return driver.AcquireReply{
-				TokenSpent: true, Deaf: deaf, Remaining: got.Remaining, Holder: got.Holder,
+				TokenSpent: true, IgnoresQueue: ignoresQueue, Remaining: got.Remaining, Holder: got.Holder,
 			}, !held, err
 		}
 		r.resent = true
@@ -306,7 +306,7 @@ func (q *quorum) bypassQueue(
 	fresh.wantHolder = true
 	got, _, err := q.acquireOnce(ctx, fresh)
 	if errors.Is(err, driver.ErrDone) {
-		reply.Deaf = false
+		reply.IgnoresQueue = false
 		held = err
 	}
 	if err != nil {
@@ -333,10 +333,10 @@ func (v *vote) afterEnqueue(i int, reply result, err error) {
 	v.mu.Lock()
 	late := v.pending.has(i) // it was not counted
 	v.mu.Unlock()
-	if late && v.req.entry == "" && reply.Place != "" {
+	if late && v.req.entry == "" && reply.Entry != "" {
 		r := request{
 			key: v.req.key, token: v.req.token, ttl: v.req.ttl, limit: v.req.limit,
-			entry: reply.Place,
+			entry: reply.Entry,
 		}
 		v.q.cleanUp(i, r, time.Now().Add(r.ttl), errors.Is(err, driver.ErrUnknown))
 	}

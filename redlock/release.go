@@ -22,7 +22,7 @@ func (q *quorum) Release(ctx context.Context, a driver.ReleaseRequest) (driver.R
 	defer q.leave()
 	r := request{
 		key: a.Key, token: a.Token, ttl: a.TTL, limit: nodeTimeout(a.TTL), unanswered: a.Unanswered,
-		keep: a.Keep, minHold: a.MinHold, from: a.From, quiet: a.Quiet, entry: a.Place, reusable: a.Reusable,
+		keep: a.Keep, minHold: a.MinHold, from: a.From, quiet: a.Quiet, entry: a.Entry, reusable: a.Reusable,
 	}
 	v := q.release(ctx, opRelease, r, q.all, q.need)
 	v.wait(ctx)
@@ -45,8 +45,8 @@ func (q *quorum) Release(ctx context.Context, a driver.ReleaseRequest) (driver.R
 	for i, a := range v.responses {
 		if v.yes.has(i) {
 			reply.Passed = reply.Passed || a.reply.passed
-			reply.Ajar = max(reply.Ajar, a.reply.fairnessWindow)
-			reply.Mute = cmp.Or(reply.Mute, a.reply.publishErr)
+			reply.FairnessWindow = max(reply.FairnessWindow, a.reply.fairnessWindow)
+			reply.PublishErr = cmp.Or(reply.PublishErr, a.reply.publishErr)
 		}
 	}
 	return reply, nil

@@ -132,7 +132,7 @@ func TestSubscribeUnsupportedOnlyIfAllNodesRefuse(t *testing.T) {
 			}
 			q := redlock.NewQuorum(w.stores(t))
 			_, listen := q.Listen(t.Context(), key, func(string) {})
-			_, grantSubscribers := q.(driver.Queuer).Attend(t.Context(), key, false, func(driver.Grant) {})
+			_, grantSubscribers := q.(driver.Queuer).ListenForGrants(t.Context(), key, false, func(driver.Grant) {})
 			for _, err := range []error{listen, grantSubscribers} {
 				require.Error(t, err)
 				require.Equal(t, refusing == 3, errors.Is(err, errors.ErrUnsupported), "%d refuse: %v", refusing, err)

@@ -171,7 +171,7 @@ func TestReplicaRefusesWaitersCheck(t *testing.T) {
 
 	read, _ := rwlock.NewStores(rdb)
 	_, err := read.Acquire(ctx, driver.AcquireRequest{
-		Key: key, Token: "second", TTL: time.Second, Wait: true, Place: entries[1],
+		Key: key, Token: "second", TTL: time.Second, Wait: true, Entry: entries[1],
 	})
 	require.ErrorContains(t, err, "READONLY")
 }

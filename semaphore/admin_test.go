@@ -133,12 +133,12 @@ func TestAcquireExclusiveNeedsOnePermit(t *testing.T) {
 			testenv.Must(s.Acquire(ctx, holder))
 			reply, err := s.Acquire(ctx, waiter)
 			require.ErrorIs(t, err, driver.ErrHeld)
-			waiter.Place = reply.Place
+			waiter.Entry = reply.Entry
 
 			require.NoError(t, semaphore.Resize(ctx, rdb, holder.Key.Lock, 2))
 			refused(s, exclusive(wait))
 			refused(s, holder)
-			require.Equal(t, waiter.Place, refused(s, waiter).Place)
+			require.Equal(t, waiter.Entry, refused(s, waiter).Entry)
 
 			second := permitRequest(time.Minute)
 			testenv.Must(s.Acquire(ctx, second))

@@ -113,7 +113,7 @@ func (s *recordingStore) recordReply(
 		s.requestLocked(token).ignored = true
 		return
 	}
-	if reply.Place != "" && r.Place == "" { // even if the queue entry is in doubt
+	if reply.Entry != "" && r.Entry == "" { // even if the queue entry is in doubt
 		s.requestLocked(token).reserve = int64(r.Reserve)
 	}
 	switch {
@@ -142,7 +142,7 @@ func (s *recordingStore) recordReply(
 			a.fence -= int64(r.Reserve)
 		}
 		s.addLocked(s.name(r.Key, a.fence), a)
-	case reply.Place != "" && errors.Is(err, lock.ErrHeld):
+	case reply.Entry != "" && errors.Is(err, lock.ErrHeld):
 		a := s.requestLocked(token)
 		// An earlier grant may have arrived too late to be used.
 		if a.fence != 0 && (a.published == nil || a.published.Fence > a.last) {
@@ -154,11 +154,11 @@ func (s *recordingStore) recordReply(
 	}
 }
 
-// Attend records the grants that releases publish.
-func (s *recordingStore) Attend(
+// ListenForGrants records the grants that releases publish.
+func (s *recordingStore) ListenForGrants(
 	ctx context.Context, key driver.Key, ready bool, deliver func(driver.Grant),
 ) (stop func(), err error) {
-	return s.Store.(driver.Queuer).Attend(ctx, key, ready, func(g driver.Grant) {
+	return s.Store.(driver.Queuer).ListenForGrants(ctx, key, ready, func(g driver.Grant) {
 		if g.Token != "" {
 			s.recordGrant(key, g)
 		}

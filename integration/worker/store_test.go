@@ -29,7 +29,7 @@ type lateReplyStore struct {
 	failed  bool
 }
 
-func (s *lateReplyStore) Attend(
+func (s *lateReplyStore) ListenForGrants(
 	_ context.Context, _ driver.Key, _ bool, notify func(driver.Grant),
 ) (stop func(), err error) {
 	s.notify = notify
@@ -40,9 +40,9 @@ func (s *lateReplyStore) Acquire(_ context.Context, r driver.AcquireRequest) (dr
 	switch {
 	case !r.Wait:
 		return driver.AcquireReply{}, driver.ErrHeld
-	case r.Place == "":
+	case r.Entry == "":
 		s.granted = driver.Grant{Token: r.Token, Lasts: r.TTL, Fence: 100 + int64(r.Reserve)}
-		return driver.AcquireReply{Place: "entry"}, driver.ErrHeld
+		return driver.AcquireReply{Entry: "entry"}, driver.ErrHeld
 	case !s.replied:
 		s.replied = true
 		s.giveUp()
@@ -120,9 +120,9 @@ func TestRecorderKeepsReservedFencesOutOfEarlierLease(t *testing.T) {
 
 	waiter := earlier
 	waiter.Token, waiter.Reserve = "waiter", 16
-	s.recordReply(2*time.Second, &waiter, &driver.AcquireReply{Place: "entry"}, driver.ErrHeld)
-	waiter.Place, waiter.Reserve = "entry", 0
-	s.recordReply(3*time.Second, &waiter, &driver.AcquireReply{Place: "entry"}, driver.ErrUnknown)
+	s.recordReply(2*time.Second, &waiter, &driver.AcquireReply{Entry: "entry"}, driver.ErrHeld)
+	waiter.Entry, waiter.Reserve = "entry", 0
+	s.recordReply(3*time.Second, &waiter, &driver.AcquireReply{Entry: "entry"}, driver.ErrUnknown)
 	s.recordReply(4*time.Second, &waiter, &driver.AcquireReply{AlreadyOurs: true, Fence: 105}, nil)
 
 	require.Equal(t, 1*time.Second, s.lease("name", 100).sent)

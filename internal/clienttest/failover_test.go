@@ -123,7 +123,7 @@ func TestEnterRefusedByReplica(t *testing.T) {
 	require.Eventually(t, func() bool { return rdb.LLen(ctx, key.Queue).Val() == 2 }, time.Minute, 5*time.Millisecond)
 	for _, entry := range append(entries, "lost 1000 0  0 0 channel") {
 		_, err := lock.NewStore(rdb).Acquire(ctx, driver.AcquireRequest{
-			Key: key, Token: strings.Fields(entry)[0], TTL: time.Second, Wait: true, Place: entry,
+			Key: key, Token: strings.Fields(entry)[0], TTL: time.Second, Wait: true, Entry: entry,
 		})
 		require.ErrorContains(t, err, "READONLY", entry)
 	}

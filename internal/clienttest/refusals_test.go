@@ -206,10 +206,10 @@ func TestAcquireAbandonsEntryIfAnotherCallWasRefused(t *testing.T) {
 		_, err = store.Release(t.Context(), driver.ReleaseRequest{Key: key, Token: "holder"})
 		require.NoError(t, err)
 
-		request.Place = reply.Place
+		request.Entry = reply.Entry
 		reply, err = store.Acquire(t.Context(), request)
 		require.ErrorContains(t, err, "TRYAGAIN")
-		require.True(t, reply.PlaceLost)
+		require.True(t, reply.EntryLost)
 		require.False(t, w.Mini.Exists(key.Lock), "a queued token took the lock")
 	})
 }
@@ -236,7 +236,7 @@ func grantArrives(t *testing.T, admin *redis.Client, store lock.Store, dead int)
 	t.Helper()
 	ctx, key := testenv.Within(t), driver.Key{Lock: "lock:n", Queue: queueKey("n")}
 	grants := make(chan string, 1)
-	stop, err := store.(driver.Queuer).Attend(ctx, key, false, func(g driver.Grant) {
+	stop, err := store.(driver.Queuer).ListenForGrants(ctx, key, false, func(g driver.Grant) {
 		if g.Token != "" {
 			grants <- g.Token
 		}
@@ -258,7 +258,7 @@ func grantArrives(t *testing.T, admin *redis.Client, store lock.Store, dead int)
 	released, err := store.Release(ctx, driver.ReleaseRequest{Key: key, Token: holder})
 	require.NoError(t, err)
 	if !released.Passed { // refused, or a fairness window: check the entry as a waiter does
-		request.Place = queued.Place
+		request.Entry = queued.Entry
 		require.NoError(t, admin.Set(ctx, key.Lock, holder, time.Minute).Err())
 		_, err = store.Acquire(ctx, request)
 		require.ErrorIs(t, err, driver.ErrHeld)

@@ -69,7 +69,7 @@ func decode(
 	switch {
 	case err != nil:
 		r.setError(ctx, p, schema.WithHolder(err, reply))
-		r.outcome = r.failure(req.Place != "")
+		r.outcome = r.failure(req.Entry != "")
 		noQueue := r.outcome == outcomeAbandoned && !r.final && r.grace == nil &&
 			!errors.Is(err, driver.ErrNotReplicated)
 		r.incidental = (noQueue || p.NoWait) && !r.held && !r.unknown
@@ -81,7 +81,7 @@ func decode(
 		r.setError(ctx, p, errUnusable)
 	default:
 		r.outcome = outcomeGranted
-		r.fromQueue = reply.AlreadyOurs && !reply.WasFree && req.Place != ""
+		r.fromQueue = reply.AlreadyOurs && !reply.WasFree && req.Entry != ""
 		if reply.AlreadyOurs {
 			r.reserved = 0 // this command reserved no fences
 		}
@@ -118,13 +118,13 @@ func (r *result) failure(hadEntry bool) outcome {
 	switch {
 	case r.TokenSpent:
 		return outcomeSpent
-	case r.held && r.Place != "":
+	case r.held && r.Entry != "":
 		return outcomeQueued
 	case r.held && hadEntry:
 		return outcomeEntryLost
 	case r.held:
 		return outcomeHeld
-	case r.PlaceLost:
+	case r.EntryLost:
 		return outcomeAbandoned
 	case r.unknown:
 		return outcomeInDoubt

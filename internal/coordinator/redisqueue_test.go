@@ -240,10 +240,10 @@ type lateMessages struct {
 	late time.Duration
 }
 
-func (s lateMessages) Attend(
+func (s lateMessages) ListenForGrants(
 	ctx context.Context, key driver.Key, ready bool, notify func(driver.Grant),
 ) (func(), error) {
-	return s.Store.(driver.Queuer).Attend(ctx, key, ready, func(g driver.Grant) {
+	return s.Store.(driver.Queuer).ListenForGrants(ctx, key, ready, func(g driver.Grant) {
 		time.AfterFunc(s.late, func() { notify(g) })
 	})
 }

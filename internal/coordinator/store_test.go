@@ -51,7 +51,7 @@ func (s *scriptedStore) Renew(_ context.Context, rs []driver.RenewRequest, done 
 }
 
 func (s *scriptedStore) Release(context.Context, driver.ReleaseRequest) (driver.ReleaseReply, error) {
-	return driver.ReleaseReply{Mute: s.publishErr}, s.ask(&s.releases, s.onRelease)
+	return driver.ReleaseReply{PublishErr: s.publishErr}, s.ask(&s.releases, s.onRelease)
 }
 
 func (s *scriptedStore) Listen(context.Context, driver.Key, func(string)) (func(), error) {

@@ -21,7 +21,7 @@ func at(d time.Duration) lease.Instant { return lease.Instant{Time: epoch.Add(d)
 func resultOf(o outcome) *result {
 	r := &result{outcome: o, sent: at(time.Second), received: at(time.Second).Time, unknown: o == outcomeInDoubt}
 	if o == outcomeQueued {
-		r.Place = "entry"
+		r.Entry = "entry"
 	}
 	return r
 }
@@ -78,7 +78,7 @@ func TestStepTable(t *testing.T) {
 
 func TestStepWithSendInDoubt(t *testing.T) {
 	enqueue := resultOf(outcomeInDoubt)
-	enqueue.Place = "entry"
+	enqueue.Entry = "entry"
 	inDoubt, _ := stepped(tokenIn(stateUnsent), enqueue)
 	require.Equal(t, stateQueued, inDoubt.state, "the next try must not enqueue it again")
 
@@ -142,17 +142,17 @@ func TestDecodeOutcome(t *testing.T) {
 		{"", reply{}, nil, outcomeGranted},
 		{"", reply{Sent: longAgo}, nil, outcomeUnusable},
 		{"", reply{}, refusal, outcomeRefused},
-		{"e", reply{Place: "e"}, driver.ErrNotReplicated, outcomeRefused},
-		{"e", reply{Place: "e"}, driver.ErrUnknown, outcomeInDoubt},
+		{"e", reply{Entry: "e"}, driver.ErrNotReplicated, outcomeRefused},
+		{"e", reply{Entry: "e"}, driver.ErrUnknown, outcomeInDoubt},
 		{"", reply{}, driver.ErrDone, outcomeHeld},
-		{"", reply{Place: "e"}, driver.ErrHeld, outcomeQueued},
-		{"e", reply{PlaceLost: true}, driver.ErrHeld, outcomeEntryLost},
-		{"e", reply{Place: "e", PlaceLost: true}, refusal, outcomeAbandoned},
-		{"", reply{PlaceLost: true}, driver.ErrUnknown, outcomeAbandoned},
+		{"", reply{Entry: "e"}, driver.ErrHeld, outcomeQueued},
+		{"e", reply{EntryLost: true}, driver.ErrHeld, outcomeEntryLost},
+		{"e", reply{Entry: "e", EntryLost: true}, refusal, outcomeAbandoned},
+		{"", reply{EntryLost: true}, driver.ErrUnknown, outcomeAbandoned},
 		{"e", reply{TokenSpent: true}, driver.ErrHeld, outcomeSpent},
 		{"", reply{TokenSpent: true}, driver.ErrUnknown, outcomeSpent},
 	} {
-		req := &driver.AcquireRequest{TTL: time.Hour, Place: c.entry}
+		req := &driver.AcquireRequest{TTL: time.Hour, Entry: c.entry}
 		r := decode(t.Context(), &Request{}, req, lease.Now(), &c.reply, c.err)
 		require.Equal(t, c.want, r.outcome, "%+v", c)
 		require.Equal(t, c.want == outcomeGranted, r.err == nil, "%+v", c)

@@ -46,8 +46,8 @@ func (s *Store) acquire(ctx context.Context, r *driver.AcquireRequest, res *acqu
 	switch {
 	case r.Wait && !s.noQueue.Has(r.Key.Lock):
 		s.acquireOrEnqueue(ctx, r, res)
-	case r.Place != "":
-		res.abandonEntry(r.Place, s.noQueue.Get(r.Key.Lock))
+	case r.Entry != "":
+		res.abandonEntry(r.Entry, s.noQueue.Get(r.Key.Lock))
 	case s.needsAcquireScript(r) || checksRestart(&r.Key):
 		s.acquireByScript(ctx, r, res)
 	default:
@@ -85,7 +85,7 @@ func (res *acquireResult) abandonEntry(entry string, cause error) {
 	// Not wrapped: a permanent cause would end the wait, which can go on
 	// unqueued.
 	res.err = fmt.Errorf("wait queue unavailable: %v", cause)
-	res.reply = driver.AcquireReply{Place: entry, PlaceLost: true}
+	res.reply = driver.AcquireReply{Entry: entry, EntryLost: true}
 }
 
 // needsAcquireScript reports whether r needs more than SET NX can do.

@@ -37,14 +37,14 @@ func TestEnterClassifiesHolder(t *testing.T) {
 			":broken":                {},
 			":broken\n1 hung job":    {},
 			":broken 1 api\nit hung": {Owner: "api"},
-			":17":                    {Deaf: true},
+			":17":                    {IgnoresQueue: true},
 		} {
 			require.NoError(t, w.Mini.Set("lock:n", token+suffix))
 			got, err := lock.NewStore(w.Client).Acquire(t.Context(), driver.AcquireRequest{
 				Key: driver.Key{Lock: "lock:n", Queue: "queue"}, Token: "waiter", TTL: time.Second, Wait: true,
 			})
 			require.ErrorIs(t, err, driver.ErrHeld)
-			require.Equal(t, want.Deaf, got.Deaf, "%q", suffix)
+			require.Equal(t, want.IgnoresQueue, got.IgnoresQueue, "%q", suffix)
 			require.Equal(t, want.Kept, got.Kept, "%q", suffix)
 			require.Equal(t, want.Owner, got.Owner, "%q", suffix)
 		}

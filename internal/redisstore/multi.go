@@ -134,7 +134,7 @@ func (s *Store) sameSlot(a, b string) bool {
 // canGroup reports whether r can be released in the same script as first.
 func (s *Store) canGroup(r, first *driver.ReleaseRequest) bool {
 	return s.sameSlot(r.Key.Lock, first.Key.Lock) && !s.noGroups.Has(struct{}{}) && s.kind == schema.Plain &&
-		r.Key.Queue != "" && r.Keep == 0 && r.Place == "" && !r.Quiet &&
+		r.Key.Queue != "" && r.Keep == 0 && r.Entry == "" && !r.Quiet &&
 		s.canGrant(r.Key.Lock) && s.unawareClients(&r.Key) == unawareNone &&
 		r.From == first.From && (r.Key.Fence == "") == (first.Key.Fence == "")
 }

@@ -36,7 +36,7 @@ func (s *Store) Release(ctx context.Context, r driver.ReleaseRequest) (driver.Re
 // release runs the script that uses the wait queue. If the server refuses it,
 // release retries without. If that works, the queue is bypassed for a while.
 func (s *Store) release(ctx context.Context, r *driver.ReleaseRequest) (driver.ReleaseReply, error) {
-	useQueue := r.Key.Queue != "" && (r.Place != "" || s.canGrant(r.Key.Lock))
+	useQueue := r.Key.Queue != "" && (r.Entry != "" || s.canGrant(r.Key.Lock))
 	raw, rawErr := s.runRelease(ctx, r, useQueue)
 	reply, err := s.readReleased(r.Key.Lock, raw, rawErr)
 	if !useQueue || !transport.AllowsFallback(rawErr) {
@@ -47,7 +47,7 @@ func (s *Store) release(ctx context.Context, r *driver.ReleaseRequest) (driver.R
 	reply, err = s.readReleased(r.Key.Lock, raw, rawErr)
 	if err == nil || errors.Is(err, driver.ErrLost) {
 		s.bypassQueue(r.Key.Lock, cause)
-		if r.Place != "" && err != nil && !driver.IsPermanent(cause) {
+		if r.Entry != "" && err != nil && !driver.IsPermanent(cause) {
 			return reply, cause // the entry remains, and could be granted a whole TTL
 		}
 	}
@@ -87,7 +87,7 @@ func (s *Store) runRelease(
 		case r.Keep > 0:
 			args = append(args, r.Keep.Milliseconds()+1, ":done")
 		case useQueue:
-			args = append(args, r.Place, s.unawareClients(&r.Key))
+			args = append(args, r.Entry, s.unawareClients(&r.Key))
 			if s.kind == schema.Semaphore && counter != "" { // only a fence tells a holder which permit it has
 				if s.dropUnusableCheck(&r.Key); checksRestart(&r.Key) {
 					args = append(args, s.pauseArg(&r.Key, grace))
@@ -116,7 +116,7 @@ func (s *Store) readReleased(key string, reply any, err error) (driver.ReleaseRe
 	}
 	if n, ok := reply.(int64); ok && n <= replyPassed {
 		window := time.Duration(replyPassed-n) * time.Millisecond
-		return driver.ReleaseReply{Passed: n == replyPassed, Ajar: window}, nil
+		return driver.ReleaseReply{Passed: n == replyPassed, FairnessWindow: window}, nil
 	}
 	if n, ok := reply.(int64); ok && n >= ReplyOK {
 		return driver.ReleaseReply{Listeners: int(n - ReplyOK)}, nil
@@ -127,8 +127,8 @@ func (s *Store) readReleased(key string, reply any, err error) (driver.ReleaseRe
 	}
 	r := driver.ReleaseReply{Listeners: -1}
 	if len(list) > 0 {
-		r.Mute = fmt.Errorf("%v", list[0])
-		s.noPublish.Add(key, r.Mute, refusal.Long)
+		r.PublishErr = fmt.Errorf("%v", list[0])
+		s.noPublish.Add(key, r.PublishErr, refusal.Long)
 	}
 	return r, nil
 }

@@ -282,7 +282,7 @@ type slowStore struct {
 
 func (s *slowStore) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.AcquireReply, error) {
 	reply, err := s.Store.Acquire(ctx, r)
-	if reply.Place != "" {
+	if reply.Entry != "" {
 		s.whenQueued()
 	}
 	return reply, err
