@@ -15,16 +15,26 @@ import (
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/refusal"
-	"github.com/lock/lock/internal/sched"
 )
 
-// With a longer round trip than this, a healthy connection may need over a second for
-// Sentinel, TLS and the handshake, so refusal.ErrSlow proves nothing.
-const slowRoundTrip = sched.Timeout / 16
+// A connectionError is a *pubsub.ConnectionError, whose Hub judges whether it will last.
+type connectionError interface {
+	error
+	NoteReply(roundTrip time.Duration) (lasts time.Duration)
+}
 
 // subscriptionFailed decides when to subscribe again, and starts any fallback that err calls for.
+//
+// Lockers that connected before a failure do not pause for pollers. So if it persists,
+// the waiter uses a queue-unaware token, as it does if the server refuses. Once those Lockers
+// have seen that token hold the lock, they lengthen their fairness windows for a minute, which
+// costs about 5% of a busy name's throughput. Until then, the waiter can time out. Faster
+// polling would cure that, but could overload the server.
 func (a *attemptSeries) subscriptionFailed(ctx context.Context, err error) {
-	if a.noteConnectionError(err) {
+	if _, ok := errors.AsType[connectionError](err); ok {
+		if persistent := a.recordConnectionError(err); persistent {
+			a.setUnaware(true)
+		}
 		return // the next subscription fails without I/O, so it needs no backoff
 	}
 	a.sub.backOff(ctx)
@@ -40,32 +50,24 @@ func (a *attemptSeries) subscriptionWorks() {
 	a.setUnaware(false)
 }
 
-// noteConnectionError reports whether err is a *refusal.ConnectionError. If commands get
-// replies meanwhile, other Lockers may have to poll too, so this one pauses for them.
-//
-// Lockers that connected before the failure do not pause for pollers. So if it persists,
-// the waiter uses a queue-unaware token, as it does if the server refuses. Once those Lockers
-// have seen that token hold the lock, they lengthen their fairness windows for a minute, which
-// costs about 5% of a busy name's throughput. Until then, the waiter can time out. Faster
-// polling would cure that, but could overload the server.
-func (a *attemptSeries) noteConnectionError(err error) bool {
-	failure, found := errors.AsType[*refusal.ConnectionError](err)
+// recordConnectionError records the connectionError in err, unless commands fail too. Other
+// Lockers may have to poll as well, so this one then pauses for them. It warns of a
+// persistent failure.
+func (a *attemptSeries) recordConnectionError(err error) (persistent bool) {
+	failure, ok := errors.AsType[connectionError](err)
 	replied := errors.Is(a.errs.shared, driver.ErrHeld) || (a.errs.shared == nil && a.contention.released)
-	slowLink := a.errs.roundTrip > slowRoundTrip || a.contention.slowLink
-	if !found || !replied || (slowLink && errors.Is(err, refusal.ErrSlow)) {
-		return found
+	if !ok || !replied {
+		return false
 	}
-	ttl := refusal.Short
-	if failure.NoteReply() {
-		ttl = refusal.Long
+	lasts := failure.NoteReply(max(a.errs.roundTrip, a.contention.releaseTook))
+	if lasts > 0 {
+		a.coordinator.noPubSub.Add(a.request.Key.Lock, err, lasts)
+	}
+	if persistent = lasts == refusal.Long; persistent {
 		a.coordinator.subscribeDenied.recur()
 		a.reportNoSubscription(err)
-		if a.sub.stop == nil { // otherwise a new token would lose the queue entry
-			a.setUnaware(true)
-		}
 	}
-	a.coordinator.noPubSub.Add(a.request.Key.Lock, err, ttl)
-	return true
+	return persistent
 }
 
 // setUnaware chooses whether the series' token indicates that it ignores the wait queue.
@@ -76,11 +78,13 @@ func (a *attemptSeries) setUnaware(unaware bool) {
 	}
 }
 
-// grantsInterrupted reports whether the grant subscription has lost its connection and
-// cannot get another. If so, it calls noteConnectionError.
-func (a *attemptSeries) grantsInterrupted() bool {
-	s, ok := a.coordinator.store.(interface{ SubscriptionFailure(key string) error })
-	return ok && a.sub.toGrants && a.noteConnectionError(s.SubscriptionFailure(a.request.Key.Lock))
+// grantsError returns a connectionError if the grant subscription has lost its connection
+// and cannot get another, and otherwise nil.
+func (a *attemptSeries) grantsError() error {
+	if s, ok := a.coordinator.store.(interface{ SubscriptionFailure(key string) error }); ok && a.sub.toGrants {
+		return s.SubscriptionFailure(a.request.Key.Lock)
+	}
+	return nil
 }
 
 func (a *attemptSeries) reportNoSubscription(cause error) {

@@ -4,13 +4,7 @@ package pubsub
 
 import (
 	"errors"
-	"io"
-	"syscall"
 	"time"
-
-	"github.com/lock/lock/internal/errwrap"
-	"github.com/lock/lock/internal/refusal"
-	"github.com/lock/lock/internal/transport"
 )
 
 // A connection is checked once per tick. It is pinged and then closed after these
@@ -23,36 +17,7 @@ const (
 	closeAfter = 5
 )
 
-// A failure counts as persistent once commands have succeeded during it for this long.
-// The delay lets the subscriber finish its backoff after an outage.
-const (
-	rejectedThreshold = 500 * time.Millisecond // the server has replied with a reason that no outage explains
-	closedThreshold   = 2 * maxBackoff         // the server or a proxy has closed the connection
-	otherThreshold    = 10 * time.Second       // the backoff may follow a dial to a dead machine
-)
-
-var (
-	errNoReply = errors.New("the pub/sub connection got no reply")
-
-	// go-redis ignores an error reply to HELLO, and then fails on the closed connection.
-	errMaxClientsHint = errors.New("a server that has reached maxclients closes new connections")
-)
-
-// failLocked records that a connection has failed before any reply to a subscription.
-func (s *subscriber) failLocked(cause error) {
-	threshold := otherThreshold
-	switch {
-	case transport.RejectsClient(cause):
-		threshold = rejectedThreshold
-	case errors.Is(cause, io.EOF), errors.Is(cause, syscall.EPIPE), errors.Is(cause, syscall.ECONNRESET):
-		cause, threshold = errwrap.WithHint(cause, errMaxClientsHint), closedThreshold
-	}
-	s.failure = refusal.NewConnectionError(cause, threshold, s.hub.failures.Get(s.node))
-	_ = s.hub.failures.Add(s.node, s.failure, refusal.Long)
-	for _, ch := range s.channels {
-		ch.fail(s.failure)
-	}
-}
+var errNoReply = errors.New("the pub/sub connection got no reply")
 
 // failIfSilent records a failure unless c has had a reply, or a cause is known already.
 // The connection stays open, because it may only be slow.
@@ -60,7 +25,7 @@ func (s *subscriber) failIfSilent(c *conn) {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 	if s.conn == c && !c.replied && s.failure == nil && !s.closed() {
-		s.failLocked(refusal.ErrSlow)
+		s.failLocked(errSlow)
 	}
 }
 
@@ -70,17 +35,6 @@ func (s *subscriber) repliedLocked(c *conn) {
 		c.replied, s.failure = true, nil
 		s.hub.failures.Delete(s.node)
 	}
-}
-
-// Failure returns the *refusal.ConnectionError that keeps a channel from being
-// resubscribed, or nil.
-func (h *Hub) Failure(name string) error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if ch := h.channels[name]; ch != nil {
-		return ch.subscriber.failure
-	}
-	return nil
 }
 
 // checkSilence runs once per tick, until c has been closed or replaced. Counting ticks

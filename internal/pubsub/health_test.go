@@ -12,7 +12,6 @@ import (
 
 	"github.com/lock/lock/internal/pubsub"
 	"github.com/lock/lock/internal/redistest"
-	"github.com/lock/lock/internal/refusal"
 )
 
 // atEachPhase runs f at several moments between two pings of a subscription to "a".
@@ -88,7 +87,7 @@ func TestSubscribeFailsAtOnceWhileConnectionsFail(t *testing.T) {
 			return err
 		}
 		for range 240 {
-			_, found := errors.AsType[*refusal.ConnectionError](subscribe())
+			_, found := errors.AsType[*pubsub.ConnectionError](subscribe())
 			require.True(t, found)
 		}
 		require.Less(t, env.proxy.Connections(), 70, "the backoff applies")
