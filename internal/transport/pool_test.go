@@ -35,7 +35,7 @@ func TestPoolAdmitsMoreBesideApplication(t *testing.T) {
 			require.False(t, p.tryEnter(), "further commands must count as queued")
 			require.Zero(t, p.extraLocked())
 			client.stats.Hits = tt.perSecond / 10
-			time.Sleep(quick - time.Nanosecond)
+			time.Sleep(rateInterval - time.Nanosecond)
 			require.Zero(t, p.extraLocked(), "the pool's rate is not known yet")
 			time.Sleep(time.Nanosecond)
 			require.EqualValues(t, tt.want, p.extraLocked(), "%+v", tt)

@@ -53,7 +53,7 @@ func (q *queue) pushLocked(r *request) {
 	q.waiting.Push(&r.item)
 	if !q.watching {
 		q.shortest = r.limit
-		q.watchAfterLocked(min(quick, r.limit))
+		q.watchAfterLocked(min(checkInterval, r.limit))
 	}
 	q.shortest = min(q.shortest, r.limit)
 }
@@ -89,7 +89,7 @@ func (q *queue) watch(due time.Time) {
 	server := q.pool.state(due)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	next := min(quick, q.shortest)
+	next := min(checkInterval, q.shortest)
 	check := func(r *request) (overdue bool) {
 		if left := r.left(r.m, server, !r.dequeued); left > 0 {
 			next = min(next, left)
@@ -115,6 +115,6 @@ func (q *queue) watch(due time.Time) {
 	}
 	// Each request runs out of time at a different moment, and scanning a long queue at
 	// every one of them would take all the CPU. So the pause between two scans is at
-	// least a microsecond for each queued request, up to quick.
-	q.watchAfterLocked(max(next, min(time.Duration(q.waiting.Len())*time.Microsecond, quick)))
+	// least a microsecond for each queued request, up to checkInterval.
+	q.watchAfterLocked(max(next, min(time.Duration(q.waiting.Len())*time.Microsecond, checkInterval)))
 }

@@ -138,7 +138,8 @@ func (c *Client) pool() *pool {
 func (c *Client) canRunInline(b *budget) bool {
 	left := b.untilDeadline()
 	switch {
-	case b.queued, b.partlySpent, left < quick, b.start.Sub(time.Unix(0, c.answered.Load())).Abs() >= quick:
+	case b.queued, b.partlySpent, left < promptReply,
+		b.start.Sub(time.Unix(0, c.answered.Load())).Abs() >= promptReply:
 		return false
 	case c.obeysDeadlines:
 		return true

@@ -1,14 +1,16 @@
 --@include ../storage/noop.lua
 
--- Returns an error reply unless this server is the lock's primary, and else nil.
--- value is the lock's.
+-- Returns nil on the lock's primary, and an error reply on a server that may be a
+-- replica. value is what the script has read from the lock.
 --
--- A replica serves reads although it may lag, so a missing token proves nothing
--- there. Before a script reports one, it tries a write that changes nothing.
+-- A replica may lag, so a token that is missing there may still hold the lock.
+-- A script therefore calls this function before it reports a missing token.
 --
--- Servers word a replica's refusal differently. So every refusal counts, except
--- those that a primary gives when it is full or lacks replicas, and those of an
--- ACL. A server that cannot save may be either, so it reports nothing.
+-- The test is a write that changes nothing, which a replica refuses. Servers word
+-- that refusal differently, so any error counts, except three that a primary also
+-- returns: it is out of memory, it lacks replicas, or an ACL denies the write.
+-- A server that cannot save to disk returns the same error in both roles, so it
+-- counts as a replica.
 local function replica_error(lock, value)
   local reply = noop_write(lock, value)
   if type(reply) ~= 'table' or not reply.err then
