@@ -17,6 +17,10 @@ var (
 	// qualifiedName matches a code span that is a selector or a call of one.
 	qualifiedName = regexp.MustCompile(`^\*?([A-Za-z]\w*(?:\.\w+)+)(?:\(.*\))?$`)
 
+	// removedTable matches the changelog's table of the names that no longer exist.
+	removedTable = regexp.MustCompile(`(?m)^\| Removed or renamed \| Write instead \|\n(?:\|.*\n)+`)
+	firstCell    = regexp.MustCompile(`(?m)^\|[^|\n]*`)
+
 	fileName = regexp.MustCompile(`\.(go|lua|md|mod|pml|sh|svg|txt|json|yml)$`)
 	testName = regexp.MustCompile(`\b((?:Test|Fuzz|Benchmark)[A-Z]\w*)`)
 	runFlag  = regexp.MustCompile(` -run[ =]['"]?([^\s'"/` + "`" + `]+)`)
@@ -103,6 +107,9 @@ func TestDocumentedIdentifiersExist(t *testing.T) {
 	names := sourceNames(t)
 	ours := names.qualifiers()
 	for file, page := range readFiles(t, ".md") {
+		page = removedTable.ReplaceAllStringFunc(page, func(table string) string {
+			return firstCell.ReplaceAllString(table, "")
+		})
 		for _, span := range captures(codeSpan, prose(page)) {
 			for _, name := range captures(qualifiedName, span) {
 				qualifier, _, _ := strings.Cut(name, ".")
