@@ -14,7 +14,7 @@ import (
 
 // FromContext returns the innermost lock that ctx belongs to, such as the lock
 // that [Locker.Do] holds for its function. To choose among several locks, use
-// [FromContextByName].
+// [FromContextByName], whose warning applies here too.
 func FromContext(ctx context.Context) (*Lock, bool) {
 	lk, ok := ctx.Value(ownerKey{}).(*Lock)
 	return lk, ok
@@ -22,6 +22,10 @@ func FromContext(ctx context.Context) (*Lock, bool) {
 
 // FromContextByName returns the innermost lock with the given name that ctx
 // belongs to. Use it inside [Locker.DoAll] or nested calls of [Locker.Do].
+//
+// The lock may have been released or lost, because a context from
+// [context.WithoutCancel] outlives it. Check [Lock.Valid] before you skip locking on
+// the grounds that the caller has the lock.
 func FromContextByName(ctx context.Context, name string) (*Lock, bool) {
 	for lk, ok := FromContext(ctx); ok; lk, ok = FromContext(lk.ctx.outer) {
 		if found := lk.byName(name); found != nil {

@@ -165,6 +165,20 @@ func TestDoCallsParentContextWithoutMutexHeld(t *testing.T) {
 	require.ErrorIs(t, section(true), lock.ErrLost)
 }
 
+// A helper that skips locking for its holder relies on this.
+func TestLockFoundAfterReleaseIsNotValid(t *testing.T) {
+	l := lock.NewWithStore(locktest.New(t))
+	var detached context.Context
+	require.NoError(t, l.Do(t.Context(), "n", func(ctx context.Context) error {
+		detached = context.WithoutCancel(ctx)
+		return nil
+	}))
+	lk, found := lock.FromContextByName(detached, "n")
+	require.True(t, found)
+	require.False(t, lk.Valid())
+	require.NoError(t, l.TryDo(detached, "n", context.Cause), "the helper can take the lock itself")
+}
+
 func TestFromContextByNameManyNames(t *testing.T) {
 	l := lock.NewWithStore(locktest.New(t), lock.WithTTL(time.Hour))
 	names := make([]string, 10_000)
