@@ -207,8 +207,11 @@ func TestDoLogsFailedRelease(t *testing.T) {
 			w.Proxy.RefuseAll()
 			return nil
 		}))
-		require.Contains(t, log.String(), "release failed")
+		require.Contains(t, log.String(), "release failed; the name may stay locked until a retry succeeds")
 		w.Proxy.Heal()
+		require.NoError(t, l.Wait(t.Context()))
+		require.False(t, w.Mini.Exists("lock:n"))
+		require.Less(t, w.Elapsed(), testenv.TTL/2, "the key must not simply have expired")
 	})
 }
 
