@@ -146,14 +146,17 @@ func (p *progress) rolledBack(c *call) time.Duration {
 }
 
 // mayBeFree reports whether known holders did not keep c out for all of w.
-func (p *progress) mayBeFree(c *call, w Window) bool {
+func (p *progress) mayBeFree(c *call, w Window) bool { return len(p.unheld(c, w)) > 0 }
+
+// unheld returns the parts of w in which known holders left a permit for c.
+func (p *progress) unheld(c *call, w Window) []Window {
 	var held []Window
 	for _, other := range p.calls.during(w, c.conflicts) {
 		if other.Kind == Acquired {
 			held = append(held, Window{other.At, other.ended})
 		}
 	}
-	return len(w.gaps(held, p.permits)) > 0
+	return w.gaps(held, p.permits)
 }
 
 // reach returns the time in which c may have affected other calls.

@@ -24,7 +24,7 @@ func (p *progress) checkOvertaken(c *call, others []*call) {
 			free, expired := p.firstTry(g)
 			switch {
 			case g.Try || g.OwnToken || free && expired: // it did not have to queue
-			case queued.To == c.At && grantedBefore(c, g): // and no fault has reset the fences
+			case p.mayHaveBeenGrantedFirst(c, g, queued.To):
 			case free && g.At < windowEnd[g.Worker]:
 			case free && windows[g.Worker] <= int((g.At-queued.From)/fairnessPeriod):
 				windows[g.Worker]++
@@ -44,9 +44,32 @@ func (p *progress) checkOvertaken(c *call, others []*call) {
 	}
 }
 
-// grantedBefore reports whether the fences prove that Redis granted c's permit before
-// g's. Their calls may still return in the other order, if c has to confirm its grant.
-func grantedBefore(c, g *call) bool { return c.Name != g.Name && 0 < c.Fence && c.Fence < g.Fence }
+// mayHaveBeenGrantedFirst reports whether Redis may have granted c a permit before g,
+// although g returned first. That happens if c has to confirm or extend its grant. The
+// wait of c is undisturbed until the given time.
+//
+// Fences show the order of the grants. But a semaphore need not have them, c has none if
+// it gives up, and a fault can reset them. Without them, the history must fit a grant that
+// c already had when g returned: the other holders left a permit for c from then on, and
+// c waited no longer than its remaining commands can take.
+func (p *progress) mayHaveBeenGrantedFirst(c, g *call, until time.Duration) bool {
+	undisturbed := until == c.At
+	if p.permits == 1 || undisturbed && c.Name == g.Name {
+		return false
+	}
+	if undisturbed && c.Fence > 0 && g.Fence > 0 {
+		return c.Fence < g.Fence
+	}
+	rest, limit := Window{g.At, until}, p.oneCommand()
+	if c.Claim { // which may also be extended or transferred
+		limit *= 2
+	}
+	var spare time.Duration // a handoff divides this time without shortening it
+	for _, w := range p.unheld(c, rest) {
+		spare += w.length()
+	}
+	return rest.length() <= limit && spare == rest.length()
+}
 
 // wasWaiting reports whether a worker had a call whose queue entry a later call
 // could inherit.
@@ -120,7 +143,7 @@ func sameTurn(first, g *call) bool {
 // its entry, the next command is a first one again.
 func (p *progress) firstTry(g *call) (free, expired bool) {
 	var sent time.Duration
-	ahead, try := p.calls.during(g.wait(), g.follows), 4*p.RoundTrip+p.Late
+	ahead, try := p.calls.during(g.wait(), g.follows), p.oneCommand()
 	for _, other := range ahead {
 		if other.At < g.At {
 			sent = max(sent, other.At, min(other.returned, g.At))

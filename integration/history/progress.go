@@ -45,6 +45,9 @@ type Rule string
 // first changes hands. The order is not checked during a fault or shortly after
 // one, during a grace period, or across a done mark, which empties the queue.
 //
+// The order is that of the grants in Redis. Calls for a semaphore may return in
+// another order.
+//
 // A call whose context has a deadline may be overtaken in the second half of its
 // time. Idle and Blocked still apply to it.
 const (
@@ -109,6 +112,10 @@ func (p *progress) prompt() time.Duration {
 
 // recovery returns how much longer that may take after a fault.
 func (p *progress) recovery() time.Duration { return silenceLimit + checkInterval }
+
+// oneCommand returns how long a command may take, with a handshake or a script that is
+// not loaded yet.
+func (p *progress) oneCommand() time.Duration { return 4*p.RoundTrip + p.Late }
 
 // aftermath returns for how long after a fault c may affect other calls.
 func (p *progress) aftermath(c *call) time.Duration { return c.orphanTTL() + p.recovery() + p.prompt() }

@@ -96,6 +96,14 @@ func TestProgress(t *testing.T) {
 	overtakenLocally := func(edit func(*Event)) events {
 		return events{served(3, 0, 0, 900), served(1, 500, 900, 1000), served(1, 10, 1000, 1100, edit)}
 	}
+	// Worker 2 queues behind the waiter, and returns at 901 with a permit that was released
+	// at 900. The other permit is released at the given time. There are no fences.
+	returnsSecond := func(released int, waiter []Event) events {
+		return events{
+			served(3, 0, 0, 900, permit("0")), served(4, 0, 0, released, permit("1")),
+			served(2, 500, 901, 1000, permit("0")), waiter,
+		}
+	}
 	streaks := func(worker int) []Event { // the fourth that counts begins at 4020
 		return series(0, 5000, 500, func(t int) []Event {
 			return served(worker, t+20, t+20, t+520, func(e *Event) { e.Lease = int64(1 + t/1000) })
@@ -189,6 +197,31 @@ func TestProgress(t *testing.T) {
 			served(3, 0, 0, 900, permit("0")), served(4, 0, 0, 900, permit("1")),
 			served(2, 500, 901, 1000, permit("0"), withFence(2000)), served(1, 10, 902, 1000, permit("1"), withFence(2001)),
 		}},
+		{name: "confirms a permit without a fence", permits: 2,
+			history: returnsSecond(899, served(1, 10, 905, 1000, permit("1")))},
+		{name: "returns too late for a confirmation", want: Overtaken, permits: 2,
+			history: returnsSecond(899, served(1, 10, 906, 1000, permit("1")))},
+		{name: "returns soon, but no permit was left for it", want: Overtaken, permits: 2,
+			history: returnsSecond(902, served(1, 10, 903, 1000, permit("1")))},
+		{name: "returns soon, but another call had the permit first", want: Overtaken, permits: 2, history: append(
+			returnsSecond(899, served(1, 10, 905, 1000, permit("1"))), served(5, 5, 902, 903, permit("1")))},
+		{name: "returns soon with the permit of a later call", want: Overtaken, permits: 2, history: events{
+			served(3, 0, 0, 900, permit("0")), served(4, 0, 0, 900, permit("1")),
+			served(2, 500, 901, 902, permit("0")), served(1, 10, 903, 1000, permit("0")),
+		}},
+		{name: "confirms a permit while the other is handed off", permits: 2, history: events{
+			served(3, 0, 0, 900, permit("0")), served(4, 0, 0, 899, permit("1")), served(1, 10, 905, 1000, permit("1")),
+			served(2, 500, 901, 902, permit("0")), served(2, 501, 902, 1000, permit("0")),
+		}},
+		{name: "confirms and extends a claim of a permit", permits: 2,
+			history: returnsSecond(899, served(1, 10, 909, 1000, permit("1"), claimFor(time.Hour)))},
+		{name: "gives up while it confirms a permit", permits: 2, history: returnsSecond(899, refused(1, 10, 902))},
+		{name: "gives up after losing the only free permit", want: Overtaken, permits: 2,
+			history: returnsSecond(1000, refused(1, 10, 902))},
+		{name: "meets a fault while it confirms a permit", permits: 2, faults: fault(1, 902, 950),
+			history: returnsSecond(899, served(1, 10, 951, 1000, permit("1")))},
+		{name: "meets a fault after losing the only free permit", want: Overtaken, permits: 2,
+			faults: fault(1, 902, 950), history: returnsSecond(950, served(1, 10, 951, 1000, permit("1")))},
 		{name: "overtaken with an inherited entry", history: events{
 			served(3, 0, 0, 900), refused(2, 5, 600), served(2, 500, 900, 1000), served(1, 10, 1000, 1100),
 		}},
