@@ -37,6 +37,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/tracker"
 )
 
 const scope = "github.com/lock/lock/lockotel"
@@ -46,7 +47,7 @@ const scope = "github.com/lock/lock/lockotel"
 // several would overwrite each other's values of the metrics lock.oldest_hold
 // and lock.oldest_wait.
 type Telemetry struct {
-	tracker *tracker
+	tracker *tracker.Tracker
 	tracer  trace.Tracer
 	meter   metric.Meter
 	instruments
@@ -63,7 +64,7 @@ type Option func(*Telemetry)
 // "account". Each group has its own time series, so f should return few
 // distinct values: see [WithMaxGroups]. By default the attribute is omitted.
 func WithGroup(f func(name string) string) Option {
-	return func(t *Telemetry) { t.tracker.groupOf = f }
+	return func(t *Telemetry) { t.tracker.GroupOf = f }
 }
 
 // WithMaxGroups limits the number of groups that [WithGroup] can create. The
@@ -74,7 +75,7 @@ func WithMaxGroups(n int) Option {
 	if n < 1 {
 		panic("lockotel: WithMaxGroups needs a positive limit")
 	}
-	return func(t *Telemetry) { t.tracker.maxGroups = n }
+	return func(t *Telemetry) { t.tracker.MaxGroups = n }
 }
 
 // WithLongLived sets a function that reports whether the named lock is meant to
@@ -83,7 +84,7 @@ func WithMaxGroups(n int) Option {
 // stuck or overloaded. The locks of leader.Run and lockcron.Campaign always count
 // as long-lived.
 func WithLongLived(f func(name string) bool) Option {
-	return func(t *Telemetry) { t.tracker.longLived = f }
+	return func(t *Telemetry) { t.tracker.LongLived = f }
 }
 
 // WithTracerProvider makes the Telemetry use p instead of the global tracer
@@ -103,7 +104,7 @@ func WithMeterProvider(p metric.MeterProvider) Option {
 // overwrite each other's oldest hold and wait, so create only one.
 func New(opts ...Option) (*Telemetry, error) {
 	t := &Telemetry{
-		tracker: newTracker(),
+		tracker: tracker.New(),
 		tracer:  otel.Tracer(scope),
 		meter:   otel.Meter(scope),
 		traced:  map[uint64]holderSpans{},
@@ -114,7 +115,7 @@ func New(opts ...Option) (*Telemetry, error) {
 	if err := t.createInstruments(); err != nil {
 		return t, err
 	}
-	t.initGroup(t.tracker.defaultGroup())
+	t.initGroup(t.tracker.DefaultGroup())
 	return t, nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"go.opentelemetry.io/otel/metric"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/tracker"
 )
 
 const (
@@ -48,10 +49,10 @@ func (t *Telemetry) createInstruments() error {
 		return g
 	}
 	t.instruments = instruments{
-		wait: histogram("lock.wait.duration", "s", "Time to acquire a lock.", durationBuckets),
-		hold: histogram("lock.hold.duration", "s", "Time a lock was held.", durationBuckets),
+		wait: histogram("lock.wait.duration", "s", "Time to acquire a lock.", tracker.DurationBuckets),
+		hold: histogram("lock.hold.duration", "s", "Time a lock was held.", tracker.DurationBuckets),
 		slack: histogram("lock.renewal.slack", "1",
-			"Fraction of the TTL left when a renewal was confirmed.", slackBuckets),
+			"Fraction of the TTL left when a renewal was confirmed.", tracker.SlackBuckets),
 		refusals: counter("lock.refusals", "{lock}", "Failed acquisitions."),
 		// As lock.timeouts, it would be added to the counter of lockprom in Prometheus.
 		timeouts: counter("lock.wait.timeouts", "{caller}",
@@ -71,20 +72,20 @@ func (t *Telemetry) createInstruments() error {
 		oldestHold: age("lock.oldest_hold", "Age of the oldest current hold, excluding long-lived locks."),
 		oldestWait: age("lock.oldest_wait", "Age of the oldest current wait, excluding long-lived locks."),
 	}
-	_, err := t.meter.RegisterCallback(t.observeAges, t.oldestHold, t.oldestWait)
+	_, err := t.meter.RegisterCallback(t.observeOldest, t.oldestHold, t.oldestWait)
 	return errors.Join(append(errs, err)...)
 }
 
-func (t *Telemetry) observeAges(_ context.Context, o metric.Observer) error {
-	for group, age := range t.tracker.oldest() {
-		o.ObserveFloat64(t.oldestHold, age.hold.Seconds(), t.attributes(group))
-		o.ObserveFloat64(t.oldestWait, age.wait.Seconds(), t.attributes(group))
+func (t *Telemetry) observeOldest(_ context.Context, o metric.Observer) error {
+	for group, oldest := range t.tracker.Oldest() {
+		o.ObserveFloat64(t.oldestHold, oldest.Hold.Seconds(), t.attributes(group))
+		o.ObserveFloat64(t.oldestWait, oldest.Wait.Seconds(), t.attributes(group))
 	}
 	return nil
 }
 
 func (t *Telemetry) attributes(group string, attrs ...attribute.KeyValue) metric.MeasurementOption {
-	if t.tracker.groupOf != nil {
+	if t.tracker.GroupOf != nil {
 		attrs = append(attrs, attribute.String("lock.group", group))
 	}
 	return metric.WithAttributes(attrs...)
@@ -110,11 +111,11 @@ func (t *Telemetry) initGroup(group string) {
 }
 
 func (t *Telemetry) recordMetrics(ctx context.Context, e lock.Event) {
-	group, first := t.tracker.group(e.Name)
+	group, first := t.tracker.Group(e.Name)
 	if first {
 		t.initGroup(group)
 	}
-	t.tracker.track(e, group)
+	t.tracker.Track(e, group)
 	attrs := t.attributes(group)
 	if e.Waited {
 		t.waiting.Add(ctx, -1, attrs)
@@ -127,11 +128,11 @@ func (t *Telemetry) recordMetrics(ctx context.Context, e lock.Event) {
 		t.held.Add(ctx, 1, attrs)
 	case lock.Refused:
 		t.refusals.Add(ctx, 1, t.attributes(group, errorKey.String(errorType(e.Err))))
-		if t.tracker.timedOut(e) {
+		if t.tracker.TimedOut(e) {
 			t.timeouts.Add(ctx, 1, attrs)
 		}
 	case lock.Renewed:
-		if slack, ok := t.tracker.slack(e); ok {
+		if slack, ok := t.tracker.Slack(e); ok {
 			t.slack.Record(ctx, slack, attrs)
 		}
 	case lock.NotRenewed:

@@ -148,7 +148,7 @@ func TestGroupOverflowConcurrent(t *testing.T) {
 	require.EqualValues(t, 897, held["_overflow"])
 }
 
-func TestAgesWithTwoExporters(t *testing.T) {
+func TestOldestWithTwoExporters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, collectFirst := newTelemetry(t)
 		second, collectSecond := newTelemetry(t, lockotel.WithLongLived(func(string) bool { return true }))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/capture"
+	"github.com/lock/lock/internal/tracker"
 )
 
 func init() {
@@ -24,7 +25,7 @@ func init() {
 
 // parentOf returns the span of the event's caller, if it has one.
 func parentOf(e lock.Event) trace.SpanContext {
-	if span, ok := callerOf(e).Span.(*trace.SpanContext); ok {
+	if span, ok := tracker.CallerOf(e).Span.(*trace.SpanContext); ok {
 		return *span
 	}
 	return trace.SpanContext{}

@@ -23,6 +23,6 @@ func TestContextNotReadAfterCall(t *testing.T) {
 		})
 		require.NoError(t, l.Wait(t.Context()))
 		require.EqualValues(t, 1, scrape(t, m)["lock_hold_seconds/"])
-		requireAges(t, m, 0, 0)
+		requireOldest(t, m, 0, 0)
 	})
 }

@@ -61,12 +61,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/tracker"
 )
 
 // Metrics is a [prometheus.Collector] for the events of one or more Lockers.
 // Create it with [New]. It is safe for concurrent use.
 type Metrics struct {
-	tracker *tracker
+	tracker *tracker.Tracker
 
 	waits, holds, slack                   *prometheus.HistogramVec
 	refusals, losses, cleanups, fallbacks *prometheus.CounterVec
@@ -84,7 +85,7 @@ type Option func(*Metrics)
 // has up to 116 time series, so f should return few distinct values: see
 // [WithMaxGroups]. By default the label is empty.
 func WithGroup(f func(name string) string) Option {
-	return func(m *Metrics) { m.tracker.groupOf = f }
+	return func(m *Metrics) { m.tracker.GroupOf = f }
 }
 
 // WithMaxGroups limits the number of groups that [WithGroup] can create. The
@@ -95,7 +96,7 @@ func WithMaxGroups(n int) Option {
 	if n < 1 {
 		panic("lockprom: WithMaxGroups needs a positive limit")
 	}
-	return func(m *Metrics) { m.tracker.maxGroups = n }
+	return func(m *Metrics) { m.tracker.MaxGroups = n }
 }
 
 // WithLongLived sets a function that reports whether the named lock is meant to
@@ -104,7 +105,7 @@ func WithMaxGroups(n int) Option {
 // alert does not report them as stuck or overloaded. The locks of leader.Run and
 // lockcron.Campaign always count as long-lived.
 func WithLongLived(f func(name string) bool) Option {
-	return func(m *Metrics) { m.tracker.longLived = f }
+	return func(m *Metrics) { m.tracker.LongLived = f }
 }
 
 // New returns a Metrics in which every metric is zero. Register the result with
@@ -123,13 +124,13 @@ func New(opts ...Option) *Metrics {
 		return prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: name, Help: help}, []string{"group"})
 	}
 	m := &Metrics{
-		tracker: newTracker(),
+		tracker: tracker.New(),
 		waits: histogram("lock_wait_seconds",
 			"Time to acquire a lock, by origin: free, passed (Redis queue) or handoff (same process).",
-			durationBuckets, "from"),
-		holds: histogram("lock_hold_seconds", "Time a lock was held.", durationBuckets),
+			tracker.DurationBuckets, "from"),
+		holds: histogram("lock_hold_seconds", "Time a lock was held.", tracker.DurationBuckets),
 		slack: histogram("lock_renewal_slack_ratio",
-			"Fraction of the TTL left when a renewal was confirmed, normally two thirds.", slackBuckets),
+			"Fraction of the TTL left when a renewal was confirmed, normally two thirds.", tracker.SlackBuckets),
 		refusals: counter("lock_refusals_total",
 			"Failed acquisitions, by reason: held, unknown (no reply) or error.", "reason"),
 		timeouts: counter("lock_timeouts_total",
@@ -156,7 +157,7 @@ func New(opts ...Option) *Metrics {
 	for _, opt := range opts {
 		opt(m)
 	}
-	group := m.tracker.defaultGroup()
+	group := m.tracker.DefaultGroup()
 	m.initGroup(group)
 	// Histograms have many series, so other groups create theirs on first use.
 	for _, from := range []lock.Origin{lock.Free, lock.Passed, lock.Handoff} {
@@ -192,11 +193,11 @@ func (m *Metrics) initGroup(group string) {
 // has only one observer, so if you need several, pass a function that calls
 // each of them.
 func (m *Metrics) Observe(e lock.Event) {
-	group, first := m.tracker.group(e.Name)
+	group, first := m.tracker.Group(e.Name)
 	if first {
 		m.initGroup(group)
 	}
-	m.tracker.track(e, group)
+	m.tracker.Track(e, group)
 	if e.Waited {
 		m.waiting.WithLabelValues(group).Dec()
 	}
@@ -208,11 +209,11 @@ func (m *Metrics) Observe(e lock.Event) {
 		m.held.WithLabelValues(group).Inc()
 	case lock.Refused:
 		m.refusals.WithLabelValues(reason(e.Err), group).Inc()
-		if m.tracker.timedOut(e) {
+		if m.tracker.TimedOut(e) {
 			m.timeouts.WithLabelValues(group).Inc()
 		}
 	case lock.Renewed:
-		if slack, ok := m.tracker.slack(e); ok {
+		if slack, ok := m.tracker.Slack(e); ok {
 			m.slack.WithLabelValues(group).Observe(slack)
 		}
 	case lock.NotRenewed:
@@ -285,8 +286,8 @@ func (m *Metrics) Collect(ch chan<- prometheus.Metric) {
 	for _, c := range m.all() {
 		c.Collect(ch)
 	}
-	for group, age := range m.tracker.oldest() {
-		ch <- prometheus.MustNewConstMetric(m.oldestHold, prometheus.GaugeValue, age.hold.Seconds(), group)
-		ch <- prometheus.MustNewConstMetric(m.oldestWait, prometheus.GaugeValue, age.wait.Seconds(), group)
+	for group, oldest := range m.tracker.Oldest() {
+		ch <- prometheus.MustNewConstMetric(m.oldestHold, prometheus.GaugeValue, oldest.Hold.Seconds(), group)
+		ch <- prometheus.MustNewConstMetric(m.oldestWait, prometheus.GaugeValue, oldest.Wait.Seconds(), group)
 	}
 }

@@ -1,7 +1,8 @@
-package lockotel
-
-// This file is the same in lockprom and lockotel, so that neither module
-// depends on the other. A test compares the two.
+// Package tracker derives from lock events what lockotel and lockprom both export:
+// groups, timeouts, renewal slack, and the oldest hold and wait.
+//
+// The exporters are separate modules, which users upgrade together with the library.
+package tracker
 
 import (
 	"context"
@@ -23,12 +24,12 @@ const (
 	forgetAfter = time.Hour
 )
 
-// durationBuckets are in seconds, and slackBuckets in fractions of the TTL.
+// The bounds of histogram buckets. DurationBuckets are in seconds, and SlackBuckets in fractions of the TTL.
 var (
-	durationBuckets = []float64{
+	DurationBuckets = []float64{
 		.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300, 1800, 3600,
 	}
-	slackBuckets = []float64{.05, .1, .2, .3, .4, .5, .6, .7, .8, .9, 1}
+	SlackBuckets = []float64{.05, .1, .2, .3, .4, .5, .6, .7, .8, .9, 1}
 )
 
 func init() {
@@ -42,17 +43,17 @@ func mayHaveLostHTTPClient(ctx context.Context) bool {
 	return ctx.Value(http.ServerContextKey) != nil && context.Cause(ctx) == context.Canceled
 }
 
-// callerOf returns what the Locker copied from e.Context during the call.
-func callerOf(e lock.Event) capture.Caller {
+// CallerOf returns what the Locker copied from e.Context during the call.
+func CallerOf(e lock.Event) capture.Caller {
 	return capture.Lookup(e.Context, e.ID, e.Name, e.Kind == lock.Waiting)
 }
 
-// tracker assigns locks to groups, and tracks the current waits and holds. It is
-// safe for concurrent use once configured.
-type tracker struct {
-	groupOf   func(name string) string // optional
-	longLived func(name string) bool   // optional
-	maxGroups int
+// A Tracker assigns locks to groups, and tracks the current waits and holds. Create it
+// with [New]. It is safe for concurrent use once configured.
+type Tracker struct {
+	GroupOf   func(name string) string // optional
+	LongLived func(name string) bool   // optional
+	MaxGroups int
 
 	mu     sync.Mutex        // guards the fields below
 	groups map[string]string // all but the default group; the value is our copy of the key
@@ -61,7 +62,7 @@ type tracker struct {
 }
 
 // The library drops events if the observer falls behind, so waits and holds
-// each have a second way to end. Otherwise their age would grow forever.
+// each have a second way to end. Otherwise they would seem to last forever.
 type (
 	wait struct {
 		group string
@@ -77,47 +78,48 @@ type (
 	}
 )
 
-// ages are those of a group's oldest wait and hold, or 0 if it has none.
-type ages struct{ wait, hold time.Duration }
+// Oldest is how long a group's oldest wait and hold have lasted, or 0 if it has none.
+type Oldest struct{ Wait, Hold time.Duration }
 
-func newTracker() *tracker {
-	return &tracker{
-		maxGroups: defaultMaxGroups,
+// New returns a Tracker that puts all locks in one group.
+func New() *Tracker {
+	return &Tracker{
+		MaxGroups: defaultMaxGroups,
 		groups:    map[string]string{},
 		waits:     map[uint64]wait{},
 		holds:     map[uint64]hold{},
 	}
 }
 
-// defaultGroup returns the group that exists before the first event.
-func (t *tracker) defaultGroup() string {
-	if t.groupOf == nil {
+// DefaultGroup returns the group that exists before the first event.
+func (t *Tracker) DefaultGroup() string {
+	if t.GroupOf == nil {
 		return ""
 	}
 	return overflowGroup
 }
 
-// group returns the group of a lock, and whether this is the group's first use.
-func (t *tracker) group(name string) (group string, first bool) {
-	if t.groupOf == nil {
+// Group returns the group of a lock, and whether this is the group's first use.
+func (t *Tracker) Group(name string) (group string, first bool) {
+	if t.GroupOf == nil {
 		return "", false
 	}
-	group = strings.ToValidUTF8(t.groupOf(name), "\uFFFD") // names may be binary, labels not
+	group = strings.ToValidUTF8(t.GroupOf(name), "\uFFFD") // names may be binary, labels not
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if copied, ok := t.groups[group]; ok {
 		return copied, false
 	}
-	if len(t.groups) >= t.maxGroups {
+	if len(t.groups) >= t.MaxGroups {
 		return overflowGroup, false
 	}
-	group = strings.Clone(group) // labels keep it, but groupOf may reuse its memory
+	group = strings.Clone(group) // labels keep it, but GroupOf may reuse its memory
 	t.groups[group] = group
 	return group, true
 }
 
-// track records the start or end of a wait or hold.
-func (t *tracker) track(e lock.Event, group string) {
+// Track records the start or end of a wait or hold.
+func (t *Tracker) Track(e lock.Event, group string) {
 	longLived := (e.Kind == lock.Waiting || e.Kind == lock.Granted) && t.isLongLived(e)
 	if longLived && e.Kind == lock.Waiting {
 		return
@@ -131,7 +133,7 @@ func (t *tracker) track(e lock.Event, group string) {
 	}
 	switch e.Kind {
 	case lock.Waiting:
-		t.waits[e.ID] = wait{group, e.At, callerOf(e).Done}
+		t.waits[e.ID] = wait{group, e.At, CallerOf(e).Done}
 	case lock.Granted:
 		t.holds[e.ID] = hold{group, e.At, renewBy, e.From, longLived}
 	case lock.Renewed, lock.NotRenewed:
@@ -144,33 +146,33 @@ func (t *tracker) track(e lock.Event, group string) {
 	}
 }
 
-func (t *tracker) isLongLived(e lock.Event) bool {
-	return callerOf(e).Election || t.longLived != nil && t.longLived(e.Name)
+func (t *Tracker) isLongLived(e lock.Event) bool {
+	return CallerOf(e).Election || t.LongLived != nil && t.LongLived(e.Name)
 }
 
-// timedOut reports whether a Refused event ends a call whose wait for a held lock ran
+// TimedOut reports whether a Refused event ends a call whose wait for a held lock ran
 // out. A failed wait ends DoAll too, so no call has two such events.
 //
 // A cancellation, as in a shutdown, is no timeout. But a client's timeout also reaches
 // a server that way: always in net/http, and in gRPC if it arrives just before the
 // deadline that the client has passed on.
-func (t *tracker) timedOut(e lock.Event) bool {
+func (t *Tracker) TimedOut(e lock.Event) bool {
 	if !e.Waited || !errors.Is(e.Err, lock.ErrHeld) || errors.Is(e.Err, lock.ErrDone) || t.isLongLived(e) {
 		return false
 	}
 	if !errors.Is(e.Err, context.Canceled) || errors.Is(e.Err, context.DeadlineExceeded) {
 		return true
 	}
-	caller := callerOf(e)
+	caller := CallerOf(e)
 	return caller.HTTP || !caller.Deadline.IsZero() && caller.Deadline.Sub(e.At) < e.Took/10
 }
 
-// slack returns the fraction of the TTL that was left at a renewal, and whether
+// Slack returns the fraction of the TTL that was left at a renewal, and whether
 // to record it. A lease from the Redis queue counts from the waiter's last check,
 // and a handoff can inherit it. With a short TTL, its first renewal has little time
 // left without being overdue, and is recognized by finishing before a regular one
 // would be due.
-func (t *tracker) slack(e lock.Event) (fraction float64, ok bool) {
+func (t *Tracker) Slack(e lock.Event) (fraction float64, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h := t.holds[e.ID]
@@ -180,31 +182,31 @@ func (t *tracker) slack(e lock.Event) (fraction float64, ok bool) {
 	return e.Left.Seconds() / e.TTL.Seconds(), true
 }
 
-// oldest returns, for each group, how long its oldest wait and its oldest hold have lasted.
+// Oldest returns, for each group, how long its oldest wait and its oldest hold have lasted.
 // It leaves out long-lived locks and overdue holds, and removes the waits and holds that
 // have ended without an event.
-func (t *tracker) oldest() map[string]ages {
+func (t *Tracker) Oldest() map[string]Oldest {
 	now := time.Now()
-	all := map[string]ages{t.defaultGroup(): {}}
+	all := map[string]Oldest{t.DefaultGroup(): {}}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for group := range t.groups {
-		all[group] = ages{}
+		all[group] = Oldest{}
 	}
 	for id, w := range t.waits {
 		select {
 		case <-w.done:
 			delete(t.waits, id)
 		default:
-			all[w.group] = ages{wait: max(all[w.group].wait, now.Sub(w.since))}
+			all[w.group] = Oldest{Wait: max(all[w.group].Wait, now.Sub(w.since))}
 		}
 	}
 	for id, h := range t.holds {
 		// An overdue hold is kept for a while, in case its renewals resume.
 		if overdue := now.Sub(h.renewBy); overdue > forgetAfter {
 			delete(t.holds, id)
-		} else if a := all[h.group]; overdue <= 0 && !h.longLived {
-			all[h.group] = ages{a.wait, max(a.hold, now.Sub(h.since))}
+		} else if o := all[h.group]; overdue <= 0 && !h.longLived {
+			all[h.group] = Oldest{o.Wait, max(o.Hold, now.Sub(h.since))}
 		}
 	}
 	return all
