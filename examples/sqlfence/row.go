@@ -102,30 +102,22 @@ func (r *Row) Transact(ctx context.Context, fn func(tx *sql.Tx) error) error {
 }
 
 func (r *Row) inTransaction(ctx context.Context, fn func(tx *sql.Tx) error) error {
-	tx, err := begin(ctx, r.db, r.limitIdle)
+	tx, err := r.db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
 	}
 	defer tx.Rollback() // This has no effect after Commit.
+	if r.limitIdle != "" {
+		if _, err := tx.ExecContext(ctx, r.limitIdle); err != nil {
+			return err
+		}
+	}
 	if err := fn(tx); err != nil {
 		return err
 	}
 	err = tx.Commit()
 	r.record(err)
 	return err
-}
-
-// begin starts a transaction, with a limit on its idle time if there is one.
-func begin(ctx context.Context, db *sql.DB, limitIdle string) (*sql.Tx, error) {
-	tx, err := db.BeginTx(ctx, nil)
-	if err != nil || limitIdle == "" {
-		return tx, err
-	}
-	if _, err := tx.ExecContext(ctx, limitIdle); err != nil {
-		_ = tx.Rollback()
-		return nil, err
-	}
-	return tx, nil
 }
 
 // record remembers the outcome of a write or a commit.
