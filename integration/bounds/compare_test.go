@@ -92,7 +92,7 @@ func startVersion(t *testing.T, commit string) version {
 	build := exec.Command("sh", "-c", buildScript, "sh", commit, dir)
 	build.Dir = "../.."
 	out, err := build.CombinedOutput()
-	require.NoError(t, err, "building %s, which must be 2b1aab1 or later:\n%s", commit, out)
+	require.NoError(t, err, "building %s:\n%s", commit, out)
 	program := filepath.Join(dir, "bounds.test")
 	results, resultsEnd, err := os.Pipe()
 	require.NoError(t, err)

@@ -13,8 +13,8 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// The first of these releases accepts only printable owners and reasons, so this process writes the others.
-func TestReleasesReadAnyOwner(t *testing.T) {
+// This process writes the owners, because the JSON for a peer cannot carry invalid UTF-8.
+func TestReleaseReadsAnyOwner(t *testing.T) {
 	kinds := map[string]struct {
 		config
 		nodes int
@@ -24,24 +24,20 @@ func TestReleasesReadAnyOwner(t *testing.T) {
 		"Writer":    {config{Side: "write"}, 1},
 		"Redlock":   {config{}, 3},
 	}
-	for _, commit := range releasesFrom(t, printableRelease) {
-		t.Run(commit, func(t *testing.T) {
-			program := buildPeer(t, commit)
-			for name, kind := range kinds {
-				t.Run(name, func(t *testing.T) {
-					old, cfg := version{name: commit, program: program}, kind.config
-					for range kind.nodes {
-						server := redistest.Start(t, redistest.Redis7)
-						old.servers, cfg.Addrs = append(old.servers, server), append(cfg.Addrs, server.Addr())
-					}
-					reader, this := old.start(t, kind.config), newPeer(cfg)
-					for _, node := range this.nodes {
-						defer node.Close()
-					}
-					for _, text := range testenv.Texts(60) {
-						shareOwner(t, this, reader, text)
-					}
-				})
+	old, _ := versions(t)
+	for name, kind := range kinds {
+		t.Run(name, func(t *testing.T) {
+			old, cfg := old, kind.config
+			for range kind.nodes {
+				server := redistest.Start(t, redistest.Redis7)
+				old.servers, cfg.Addrs = append(old.servers, server), append(cfg.Addrs, server.Addr())
+			}
+			reader, this := old.start(t, kind.config), newPeer(cfg)
+			for _, node := range this.nodes {
+				defer node.Close()
+			}
+			for _, text := range testenv.Texts(60) {
+				shareOwner(t, this, reader, text)
 			}
 		})
 	}

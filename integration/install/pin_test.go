@@ -1,6 +1,7 @@
 package install
 
 import (
+	"encoding/json"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -54,6 +55,18 @@ func TestAddonsPinLastReleaseOrLater(t *testing.T) {
 		pin := commitOf(t, ".", libraryVersion(t, filepath.Join(repoRoot, addon)))
 		require.Equal(t, "0", run(t, repoRoot, "git", "rev-list", "--count", pin+".."+release),
 			"commits of release %s that the pin of %s lacks; see .ci/release", release, addon)
+	}
+}
+
+func TestAddonsPinNoRetractedVersion(t *testing.T) {
+	var mod struct{ Retract []struct{ Low, High string } }
+	require.NoError(t, json.Unmarshal([]byte(run(t, repoRoot, "go", "mod", "edit", "-json")), &mod))
+	require.NotEmpty(t, mod.Retract)
+	for _, addon := range addons {
+		pin := libraryVersion(t, filepath.Join(repoRoot, addon))
+		for _, r := range mod.Retract { // pseudo-versions of one base sort like strings
+			require.False(t, r.Low <= pin && pin <= r.High, "%s pins %s, which is retracted", addon, pin)
+		}
 	}
 }
 
