@@ -10,7 +10,6 @@
  *   PERMITS  above 1 for a semaphore, whose fences end in the permit's index
  *   NODES    3 for Redlock; each node can lose its counter on its own
  *   EVEN     there are no bursts, and a counter may be lost at any age
- *   MIXED    released scripts run too, except on a missing counter
  */
 #ifndef PERMITS
 #define PERMITS 1
@@ -42,14 +41,13 @@ byte young[NODES];    /* ticks until the counter is LEAD old */
 byte highest;         /* of all fences so far */
 
 byte n, count, index, absent, last;  /* scratch within a step */
-bool released;
 
 #define max(a, b) (a > b -> a : b)
 
 #ifdef NO_LEAD
 #define START now
 #else
-#define START (released -> now : now + LEAD)
+#define START (now + LEAD)
 #endif
 
 /* reserve_fences on node n. */
@@ -64,7 +62,6 @@ inline reserve() {
 	fi;
 	if
 	:: PERMITS == 1 -> counter[n] = counter[n] + count
-	:: PERMITS > 1 && released -> counter[n] = counter[n] + PERMITS + index - counter[n] % PERMITS
 	:: else -> counter[n] = counter[n] + (PERMITS + index - counter[n] % PERMITS - 1) % PERMITS + 1
 	fi
 }
@@ -84,7 +81,7 @@ inline grant() {
 	assert(last - count + 1 > highest); /* fences rise */
 	highest = last;
 	credit = credit - count * PERMITS;
-	n = 0; count = 0; index = 0; absent = 0; last = 0; released = false
+	n = 0; count = 0; index = 0; absent = 0; last = 0
 }
 
 active proctype world() {
@@ -106,11 +103,6 @@ end:
 		:: PERMITS == 1 && count < credit -> count++
 		:: index < PERMITS - 1 -> index++
 		:: absent < NODES -> absent++
-#if defined(RELEASED_RESTARTS)
-		:: !released -> released = true
-#elif defined(MIXED)
-		:: !released && counter[0] != 0 -> released = true
-#endif
 		:: NODES > 1 || absent == NODES -> break
 		od;
 		grant()

@@ -3,8 +3,8 @@
  * whose first entry holds the lock. A waiting call may release its locks at any moment,
  * and try them again while it waits for a name that is not stuck.
  *
- * Patience can grow without limit, so a call may also keep its locks for good, as older
- * releases do. With STUCK, a crashed holder has one name, and patience is finite.
+ * Patience can grow without limit, so a call may also keep its locks for good.
+ * With STUCK, a crashed holder has one name, and patience is finite.
  */
 #define N 3
 #define CRASHED N

@@ -5,19 +5,12 @@
  * queue.pml shows that exclusion survives any delay and any loss of entries. So here a
  * command and its reply take one step, and a live waiter checks between any two ticks. A
  * hold ends by release or by expiry. Any process but the last may go silent for good.
- *
- *   default    all processes run the current code
- *   RELEASED   that process runs release 2b1aab1, both as a client and in its scripts
  */
 #define N 4
 #define NONE 255
 #define MAX_SILENCE 1
 #define TTL 2         /* of a Locker; a grant lasts this long, or one tick */
 #define CLAIM 3       /* the TTL of a claim */
-#ifndef RELEASED
-#define RELEASED NONE
-#endif
-#define mixed (RELEASED != NONE)
 
 /* The server. */
 byte key = NONE, ends;
@@ -43,14 +36,14 @@ int instant;          /* for traces only, else always 0 */
 #endif
 
 #ifdef RESETS_ON_EXPIRY
-#define resetsOnExpiry(p) true
+#define resetsOnExpiry true
 #else
-#define resetsOnExpiry(p) (p == RELEASED)
+#define resetsOnExpiry false
 #endif
 #ifdef CHECK_RESTARTS
-#define checkRestarts(p) true
+#define checkRestarts true
 #else
-#define checkRestarts(p) (p == RELEASED)
+#define checkRestarts false
 #endif
 #ifdef QUEUES_WHOLE_CLAIM
 #define asksFor(p) CLAIM
@@ -68,7 +61,7 @@ inline pop() {
 /* reset_queue. The live waiters queue again at their next check, in any order. */
 inline reset() {
 	printf("%d  the queue is reset\n", instant);
-	assert(faulty || mixed || waiting == 0 || (waiting == 1 && queue[0] == me)); /* without a fault, waiters keep their order */
+	assert(faulty || waiting == 0 || (waiting == 1 && queue[0] == me)); /* without a fault, waiters keep their order */
 	do
 	:: waiting > 0 -> pop()
 	:: else -> break
@@ -104,7 +97,7 @@ inline grantNext(restarts) {
 inline enter() {
 	printf("%d  process %d queues or checks\n", instant, me);
 	if
-	:: queued[me] && key == NONE && resetsOnExpiry(me) -> reset()
+	:: queued[me] && key == NONE && resetsOnExpiry -> reset()
 	:: else
 	fi;
 	if
@@ -114,7 +107,7 @@ inline enter() {
 	waits[me] = true; due[me] = false;
 	silence = (queue[0] == me -> 0 : silence);
 	if
-	:: key == NONE -> grantNext(checkRestarts(me));
+	:: key == NONE -> grantNext(checkRestarts);
 		if
 		:: key == NONE -> take(me)
 		:: else -> silence = (waiting > 0 && queue[0] == me -> 0 : silence)
@@ -130,8 +123,7 @@ inline enter() {
 inline check() {
 	me = 0; i = 0; next = 0;
 	assert(!untold || ends <= TTL); /* a grant that nobody received lasts a Locker's TTL at most */
-	assert(idle <= (N - 1) * TTL); /* each silent waiter costs one grant at most */
-	assert(mixed || idle <= MAX_SILENCE + TTL); /* silent waiters cost one grant after the limit on silence */
+	assert(idle <= MAX_SILENCE + TTL); /* silent waiters cost one grant after the limit on silence */
 	assert(faulty || idle == 0) /* without a fault, a free lock is granted at the next check */
 }
 

@@ -8,21 +8,16 @@
  * are as in lock.pml.
  *
  * A waiter may be subscribed on a replica: it receives messages, but the primary does not
- * count it. The current script drops an uncounted waiter without a grant, and marks its
- * grants as final. The legacy script publishes an unmarked grant first, and revokes it if
- * the publish count is 0.
+ * count it. The script drops an uncounted waiter without a grant. It never revokes a
+ * grant, so waiters trust every one.
  *
  * A grant lasts for the waiter's whole TTL or for LASTS. The script chooses by the
- * waiter's age, which it reads from two clocks, so the model chooses freely. That
- * includes the script of release ffd54d9, which always grants what the entry asks for. A
- * waiter confirms a short grant with a command. A reset of the queue is a
- * series of "leaves the queue" steps.
+ * waiter's age, which it reads from two clocks, so the model chooses freely. A waiter
+ * confirms a short grant with a command. A reset of the queue is a series of "leaves the
+ * queue" steps.
  *
- *   default         current scripts; waiters trust only final grants of the whole TTL
- *   RELEASED        process 0 or 1 is a waiter of release ffd54d9, which requests and runs on LASTS
- *   RUNS_ON_SHORT   current waiters run on a short grant too
- *   MIXED           each script run is either current or legacy
- *   REVOKES_GRANT   legacy scripts (either kind with MIXED); waiters trust unmarked grants too
+ *   RUNS_ON_SHORT   waiters run on a short grant without confirming it
+ *   REVOKES_GRANT   the script publishes a grant first, and revokes it if the publish count is 0
  *   WAKES           also follows which waiter has been woken for the end of a fairness window
  *   KEEPS_WAKEUP    a first waiter that leaves does not wake the next
  */
@@ -30,9 +25,6 @@
 #define TTL 3
 #endif
 #define LASTS 2       /* the TTL of a short grant */
-#ifndef RELEASED
-#define RELEASED 2    /* neither process */
-#endif
 #ifndef TOKENS_A
 #define TOKENS_A 2    /* how many leases A may request; likewise for B */
 #endif
@@ -89,7 +81,7 @@ byte q[TOKENS];       /* the wait queue */
 /* Messages in flight. Acquires arrive once, as each may raise the counter. Others may repeat. */
 bool enters[(TOKENS + 1) * (SENDS + 1)], renews[TOKENS + 1], ends[TOKENS + 1];
 /* A published grant. One per token is enough: any other counts as lost. */
-typedef Grant { byte lasts; byte fence; bool final };
+typedef Grant { byte lasts; byte fence };
 Grant published[TOKENS + 1];
 
 byte lastFence;       /* ghost: the latest grant's fence */
@@ -98,8 +90,7 @@ byte woken;           /* ghost, with WAKES: the token that is to try when the wi
 byte i, f, h;         /* scratch within a step */
 mtype r = none;
 byte uncounted;       /* within a script run: leading waiters with a subscriber count of 0 */
-bool legacy;          /* within a script run: it is the legacy script */
-bool whole;           /* within a script run: it grants what the entry asks for */
+bool whole;           /* within a script run: it grants the whole TTL */
 int instant;          /* for traces only, else always 0 */
 #ifdef TRACE
 #define PASSES instant++
@@ -108,8 +99,6 @@ int instant;          /* for traces only, else always 0 */
 #endif
 
 #define NAME(x) (65 + x)
-#define owner(t) ((t) <= TOKENS_A -> A : B)
-#define asksFor(x) (x == RELEASED -> LASTS : TTL)
 #define valid(x) (c[x].at == HOLD && c[x].left > 0)
 #define min(x, y) ((x) < (y) -> (x) : (y))
 #define max(x, y) ((x) > (y) -> (x) : (y))
@@ -141,7 +130,7 @@ inline begin(x, n, rest) {
 		printf("%d  %c: is granted the lock with fence %d, valid for %d\n", instant, NAME(x), n, rest);
 		assert(!(valid(x) && valid(1 - x))); /* valid holders are disjoint */
 #ifndef TRUSTS_TTL
-		assert(x == RELEASED || !shortKey);  /* no caller runs on less than its TTL */
+		assert(!shortKey);                   /* no caller runs on less than its TTL */
 #endif
 		assert(n > lastFence);               /* fences rise */
 		lastFence = n
@@ -161,15 +150,10 @@ inline begin(x, n, rest) {
 #define trusted(x, t) less(published[t].lasts, D + c[x].sinceQueued)
 #endif
 
-#ifdef REVOKES_GRANT
-#define isFinal(t) true
-#else
-#define isFinal(t) published[t].final
-#endif
 #if defined(RUNS_ON_SHORT) || defined(TRUSTS_TTL)
-#define acceptable(t) isFinal(t)
+#define acceptable(t) true
 #else
-#define acceptable(t) (isFinal(t) && published[t].lasts == asksFor(x))
+#define acceptable(t) (published[t].lasts == TTL)
 #endif
 
 #define maySend(x) (c[x].sends < (x == A -> SENDS_A : SENDS))
@@ -180,7 +164,7 @@ inline sendEnter(x) {
 	send(x, ENTER)
 }
 
-inline clearGrant(id) { published[id].lasts = 0; published[id].fence = 0; published[id].final = false }
+inline clearGrant(id) { published[id].lasts = 0; published[id].fence = 0 }
 
 proctype client(byte x; byte last) {
 	do
@@ -196,7 +180,7 @@ proctype client(byte x; byte last) {
 	:: d_step { c[x].awaits == ENTER && c[x].reply == held ->
 #ifdef CHECKS_GAPS
 		/* After a gap that could hide a whole grant, no message is trusted. */
-		c[x].sinceQueued = ((c[x].sends == 1 -> c[x].age : c[x].sinceQueued) >= asksFor(x) - D -> TTL : c[x].age);
+		c[x].sinceQueued = ((c[x].sends == 1 -> c[x].age : c[x].sinceQueued) >= TTL - D -> TTL : c[x].age);
 #else
 		c[x].sinceQueued = c[x].age;
 #endif
@@ -212,7 +196,7 @@ proctype client(byte x; byte last) {
 		clearGrant(c[x].token);
 		begin(x, f, i); i = 0 }
 
-	/* the enter script confirms an unmarked grant, which may be revoked, or a short one */
+	/* the enter script confirms a short grant */
 	:: d_step { c[x].at == TRY && published[c[x].token].lasts > 0 && !acceptable(c[x].token) && maySend(x) ->
 		printf("%d  %c: confirms a grant\n", instant, NAME(x));
 		clearGrant(c[x].token); sendEnter(x) }
@@ -265,7 +249,7 @@ inline enter(t, n) {
 }
 
 /*
- * Chooses the script version and the subscriber counts for one script run, so both can
+ * Chooses the length of a grant and the subscriber counts for one script run, so both can
  * change at any time. A run stops at the first counted waiter, so only the number of
  * uncounted ones before it matters. An unavailable count acts like a positive one. This
  * must stay outside d_step, which would always take the first option.
@@ -275,17 +259,10 @@ inline chooseRun() {
 	:: uncounted < TOKENS && q[uncounted] != 0 -> uncounted++
 	:: break
 	od;
-	if :: q[0] != 0 -> whole = true :: whole = false fi;
-#if defined(MIXED)
-	if :: legacy = false :: legacy = true fi
-#elif defined(REVOKES_GRANT)
-	legacy = true
-#else
-	legacy = false
-#endif
+	if :: q[0] != 0 -> whole = true :: whole = false fi
 }
 
-inline endRun() { uncounted = 0; legacy = false; whole = false; woken = (key == 0 -> woken : 0) }
+inline endRun() { uncounted = 0; whole = false; woken = (key == 0 -> woken : 0) }
 
 /* wake_first. It changes neither the key nor the queue, and a waiter may check at any time anyway. */
 inline wakeFirst() {
@@ -298,8 +275,8 @@ inline wakeFirst() {
 
 /* Sets the key to t and publishes the grant, which can arrive whether or not t is counted. */
 inline grant(t) {
-	key = t; keyTTL = (whole || legacy -> asksFor(owner(t)) : LASTS); shortKey = keyTTL < TTL; counter++;
-	published[t].lasts = keyTTL; published[t].fence = counter; published[t].final = !legacy;
+	key = t; keyTTL = (whole -> TTL : LASTS); shortKey = keyTTL < TTL; counter++;
+	published[t].lasts = keyTTL; published[t].fence = counter;
 	printf("%d      server: grants the lock to token %d for %d, fence %d\n", instant, t, keyTTL, counter)
 }
 
@@ -313,12 +290,14 @@ inline grantNext(mine) {
 		h = q[0]; leave(h);
 		if
 		:: uncounted == 0 -> grant(h)
-		:: uncounted > 0 && !legacy ->
+		:: uncounted > 0 ->
 			uncounted--;
-			printf("%d      server: subscriber count 0, drops token %d\n", instant, h)
-		:: uncounted > 0 && legacy ->
-			uncounted--; grant(h); key = 0; keyTTL = 0; shortKey = false;
+#ifdef REVOKES_GRANT
+			grant(h); key = 0; keyTTL = 0; shortKey = false;
 			printf("%d      server: publish count 0, revokes the grant to token %d\n", instant, h)
+#else
+			printf("%d      server: subscriber count 0, drops token %d\n", instant, h)
+#endif
 		fi
 	:: else -> break
 	od;

@@ -52,10 +52,6 @@ queue|-|$recheck -DREGISTERS_AGAIN -DCHECKS_GAPS|nothing
 queue|-|$small -DRENEWS=1|nothing
 queue|-|$recheck -DWAKES|nothing
 queue|KEEPS_WAKEUP|$recheck -DWAKES|error
-queue|-|$recheck -DMIXED|nothing
-queue|-|$small -DRENEWS=1 -DMIXED|nothing
-queue|-|$recheck -DMIXED -DRELEASED=0|nothing
-queue|-|$recheck -DMIXED -DRELEASED=1|nothing
 permits|-|-DN=2|nothing
 permits|-|-DN=3 -DRESIZES|nothing
 permits|COUNTS_LIVE|-DN=2|error
@@ -64,9 +60,8 @@ permits|NOT_LOWERED|-DN=2|error
 permits|KEEPS_PERMIT|-DRESIZES|error
 permits|COUNTS_ON|-DN=3 -DRESIZES|error
 clock|-||nothing
-clock|-|-DMIXED|nothing
 clock|-|-DEVEN|nothing
-clock|-|-DPERMITS=2 -DMIXED|nothing
+clock|-|-DPERMITS=2|nothing
 clock|-|-DPERMITS=3 -DEVEN|nothing
 clock|-|-DNODES=3 -DEND=24|nothing
 clock|-|-DNODES=3 -DEND=24 -DEVEN|nothing
@@ -74,7 +69,6 @@ clock|NO_LEAD||error
 clock|ALWAYS_LEADS||error
 clock|LONG_BURST||error
 clock|LOST_YOUNG||error
-clock|RELEASED_RESTARTS||error
 multi|-||nothing
 multi|-|-DSTUCK|nothing
 multi|KEEPS_LATER||error
@@ -82,8 +76,6 @@ multi|KEEPS_EARLIER|-DSTUCK|error
 claim|-||nothing
 rwlock|-||nothing
 order|-||nothing
-order|-|-DRELEASED=0|nothing
-order|-|-DRELEASED=3|nothing
 order|RESETS_ON_EXPIRY||error
 order|CHECK_RESTARTS||error
 order|NEVER_RESETS||error
