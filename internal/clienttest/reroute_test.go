@@ -4,8 +4,10 @@ package clienttest_test
 
 import (
 	"context"
+	"log/slog"
 	"net"
 	"os"
+	"strconv"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -28,6 +30,8 @@ type miniShard struct {
 	rdb              *redis.ClusterClient
 	promoted         atomic.Bool
 	loads            atomic.Int64 // of the slot map
+	outdated         atomic.Int64 // how many more maps come from the old primary
+	noMap            atomic.Bool  // no node supplies a map
 }
 
 func newMiniShard(t *testing.T) *miniShard {
@@ -47,8 +51,11 @@ func newMiniShard(t *testing.T) *miniShard {
 		ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
 			s.loads.Add(1)
 			time.Sleep(time.Millisecond)
+			if s.noMap.Load() {
+				return nil, os.ErrDeadlineExceeded
+			}
 			addr := primary
-			if s.promoted.Load() {
+			if s.promoted.Load() && s.outdated.Add(-1) < 0 {
 				addr = replica
 			}
 			return []redis.ClusterSlot{{End: 16383, Nodes: []redis.ClusterNode{{Addr: addr}}}}, nil
@@ -158,4 +165,38 @@ func TestOnlyRefusalsOfReplacedPrimaryReloadSlotMap(t *testing.T) {
 			require.EqualValues(t, want, s.loads.Load()-before, reply)
 		})
 	}
+}
+
+// A former primary that is loading its data supplies its outdated map whenever go-redis asks it.
+// At two reloads a second, the lease would end after at most twelve.
+func TestHolderOutlastsOutdatedSlotMaps(t *testing.T) {
+	for _, reply := range isolatedReplies {
+		synctest.Test(t, func(t *testing.T) {
+			s := newMiniShard(t)
+			require.NoError(t, lock.New(s.rdb).Do(t.Context(), "n", func(ctx context.Context) error {
+				s.primary.On(redistest.Cmd("EVAL", "EVALSHA"), redistest.ReplyError(reply))
+				s.outdated.Store(12)
+				s.promoted.Store(true)
+				time.Sleep(2 * testenv.TTL)
+				return context.Cause(ctx)
+			}), reply)
+		})
+	}
+}
+
+// go-redis pauses between reloads only if they succeed.
+func TestRefusedRenewalsShareReloadsOfSlotMap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMiniShard(t)
+		l := lock.New(s.rdb, lock.WithLogger(slog.New(slog.DiscardHandler)))
+		for i := range 50 {
+			defer testenv.Acquire(t, l, strconv.Itoa(i)).Release(t.Context())
+			time.Sleep(60 * time.Millisecond)
+		}
+		s.primary.On(redistest.Cmd("EVAL", "EVALSHA"), redistest.ReplyError(isolatedReplies[0]))
+		s.noMap.Store(true)
+		before := s.loads.Load()
+		time.Sleep(5 * time.Second)
+		require.LessOrEqual(t, s.loads.Load()-before, int64(35), "five a second, and the two of any command")
+	})
 }

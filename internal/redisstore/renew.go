@@ -73,6 +73,7 @@ func (s *Store) renewGroup(
 	again.forceEval = true
 	client := s.client.Primary(rs[group[0]].Key.Lock).Client
 	errs := s.sendRenewals(ctx, client, ms, p)
+	client.RenewalFailed(errs[0])
 	resend := again.resender.Again(ctx, client, errs[0], 0)
 	for k, err := range errs {
 		r := &rs[group[k]]

@@ -140,10 +140,21 @@ func (c *Client) Node(ctx context.Context, key string) (node *redis.Client) {
 
 // reloadSlots makes a cluster client reload its slot map in the background. It does
 // so at most once per reloadInterval for each primary.
-func (c *Client) reloadSlots() {
+func (c *Client) reloadSlots() { c.reloadSlotsOncePer(reloadInterval, &c.primary.reloaded) }
+
+// RenewalFailed reloads a cluster's slot map if err may come from a former primary. A reload
+// can ask that same node, and get its outdated map, so a holder needs more tries before
+// its deadline than reloadSlots allows.
+func (c *Client) RenewalFailed(err error) {
+	if mayBeReplaced(err) {
+		c.reloadSlotsOncePer(holderReloadInterval, &c.primary.holderReloaded)
+	}
+}
+
+func (c *Client) reloadSlotsOncePer(interval time.Duration, recent *atomic.Bool) {
 	cluster, ok := c.inner.(interface{ ReloadState(context.Context) })
-	if ok && c.primary.reloaded.CompareAndSwap(false, true) {
-		time.AfterFunc(reloadInterval, func() { c.primary.reloaded.Store(false) })
+	if ok && recent.CompareAndSwap(false, true) {
+		time.AfterFunc(interval, func() { recent.Store(false) })
 		cluster.ReloadState(context.Background())
 	}
 }
