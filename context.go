@@ -24,8 +24,8 @@ func FromContext(ctx context.Context) (*Lock, bool) {
 // belongs to. Use it inside [Locker.DoAll] or nested calls of [Locker.Do].
 //
 // The lock may have been released or lost, because a context from
-// [context.WithoutCancel] outlives it. Check [Lock.Valid] before you skip locking on
-// the grounds that the caller has the lock.
+// [context.WithoutCancel] outlives it. Check [Lock.Valid] before you rely on it, for
+// example to skip locking.
 func FromContextByName(ctx context.Context, name string) (*Lock, bool) {
 	for lk, ok := FromContext(ctx); ok; lk, ok = FromContext(lk.ctx.outer) {
 		if found := lk.byName(name); found != nil {

@@ -10,9 +10,9 @@ import (
 )
 
 // Once runs fn unless a job with this name has already succeeded in any process. While fn
-// runs, other callers wait, for up to [WithMaxWait]. If it fails, the next caller runs its
-// own fn. A success leaves a done mark that lasts for keep, between 10 ms and ten years.
-// Once returns:
+// runs, other callers wait, for up to the time set by [WithMaxWait]. If it fails, the next
+// caller runs its own fn. A success leaves a done mark that lasts for keep, between 10 ms
+// and ten years. Once returns:
 //
 //   - nil: fn succeeded and the mark is stored.
 //   - [ErrDone]: the job succeeded earlier, and fn did not run. Test for it before

@@ -22,14 +22,15 @@
 // still works, but without the wait queue.
 //
 // The library's own Stores also have some methods that belong to none of these
-// interfaces. Locks stay exclusive under a wrapper, but it loses the following:
+// interfaces. Locks stay exclusive under a wrapper, with these differences:
 //
 //   - On a cluster, background deletes are no longer kept apart by primary, so a
 //     failed primary can delay those of the others. The warning about missing
 //     replicas may be repeated.
 //   - A queued waiter whose pub/sub connection cannot be restored does not warn
 //     or switch to polling during that wait.
-//   - A hook is more likely to read a caller's context after the call has returned.
+//   - A go-redis hook is more likely to read a caller's context after the call
+//     has returned.
 //   - There is no warning that the client's pipeline pool is disabled.
 //
 // [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md

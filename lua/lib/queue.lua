@@ -19,7 +19,7 @@ local QUEUE_TTL_MS = '10000' -- a string, which Redis need not format
 
 -- Puts a popped entry back. Popping the last entry deletes the list, so the TTL
 -- has to be set again. Returns false if that is refused (see pop.lua); the
--- caller must then wake the waiter, which has lost its place.
+-- caller must then wake the waiter, which has lost its entry.
 local function restore_head(queue_key, entry)
   if type(redis.pcall('LPUSH', queue_key, entry)) == 'table' then
     return false
