@@ -199,7 +199,11 @@ func (c *caller) work(ctx, held context.Context, hold time.Duration) {
 	}
 	select {
 	case <-held.Done():
-		sleep(ctx, c.timeToStop)
+		stopping := c.timeToStop
+		if c.restarts { // a lease that outlasts the pause has only the rest of it: see lock.WithTimeToStop
+			stopping = min(stopping, longestPause/4)
+		}
+		sleep(ctx, stopping)
 	case <-time.After(hold):
 	case <-ctx.Done():
 	}
