@@ -28,6 +28,7 @@ import (
 
 const (
 	// warningTimeout limits how long a message or one command delays the run once the lock is held.
+	// Except on a cluster, a command that has been sent waits for the client's read timeout instead.
 	warningTimeout = 2 * time.Second
 
 	// rivalInterval is how often a run checks the lock that it waits for.

@@ -118,7 +118,7 @@ func TestScheduledRunReportsLongOutage(t *testing.T) {
 func TestScheduledRunStartsAfterOutageThatFollowsGrant(t *testing.T) {
 	s := newShell(t)
 	proxy := s.proxy()
-	proxy.On(redistest.Arg(readableKeys), redistest.SwallowReply()).Times(1)
+	proxy.On(redistest.Arg(readableKeys), redistest.DelayReply(2*time.Second))
 	renewals := proxy.On(testenv.Renewals, loading)
 	p := s.start(`lock run -n --min-hold 15s --ttl 15s j touch ran`)
 	renewals.Wait(t, 1)
