@@ -210,3 +210,13 @@ func TestRunWarningToFullPipeDoesNotBlock(t *testing.T) {
 		})
 	}
 }
+
+// Status 70 would mean that the command had started.
+func TestRunThatLosesLockDuringCheckIsNotStarted(t *testing.T) {
+	s := newShell(t)
+	proxy := s.proxy()
+	proxy.On(redistest.Arg(readableKeys), redistest.ReplyError("ERR proxy failed")).Times(1)
+	proxy.On(testenv.Renewals, redistest.DelayReply(time.Minute))
+	s.expect(`lock run -n --ttl 800ms j touch ran`, exitUnreachable, "command not started")
+	require.NoFileExists(t, s.path("ran"))
+}

@@ -87,6 +87,9 @@ func (m *mixing) confirm(ctx context.Context, lk *lock.Lock) error {
 		if err = m.checkRival(ctx); err == nil {
 			err = lk.Extend(ctx, m.ttl) // Redis may have lost both keys meanwhile
 		}
+		if errors.Is(err, lock.ErrLost) {
+			return fmt.Errorf("command not started: %v", err)
+		}
 	}
 	return nil
 }
