@@ -186,6 +186,7 @@ func crashWithoutFile(t *testing.T) {
 	t.Parallel()
 	r := newCrashTrial(t, false)
 	held := r.acquire(r.holder.basic, basicName)
+	time.Sleep(time.Second) // a younger Locker may take an empty restart for the server's first start
 	require.Equal(t, writesBeforeCrash, r.lostWrites(r.primary, func() { r.primary.Restart(t) }))
 	require.Zero(t, r.replica.Client(t).Exists(t.Context(), orderPrefix+"0").Val(), "the replica copies the loss")
 	require.ErrorIs(t, r.rival.basic.TryDo(t.Context(), basicName, succeed), lock.ErrGracePeriod)
