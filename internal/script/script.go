@@ -18,8 +18,9 @@ type Script struct{ text, sha any }
 var names sync.Map
 
 // replicateEffects begins the first line of every script. Redis 6.2 can be set to
-// replicate whole scripts, and would then refuse a write after INFO or TIME.
-const replicateEffects = "if redis.replicate_commands then redis.replicate_commands() end;"
+// replicate whole scripts, and would then refuse a write after INFO or TIME. Some compatible
+// servers have the function, but raise an error for it.
+const replicateEffects = "pcall(redis.replicate_commands);"
 
 // Load returns the script lua/name.lua. Each file is read from the first of
 // sources that has it. Load panics if there is none, as the files are embedded.

@@ -15,7 +15,7 @@ var files = fstest.MapFS{
 	"lua/lib/b.lua": {Data: []byte("local b = 'x  y'\n")},
 }
 
-const prelude = "if redis.replicate_commands then redis.replicate_commands() end;"
+const prelude = "pcall(redis.replicate_commands);"
 
 func text(s *script.Script) string { return s.AppendCommand(nil, true)[1].(string) }
 
