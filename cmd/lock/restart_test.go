@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	pauseCause = "Redis has restarted without the append-only file"
+	pauseCause = "Redis has just started and may have lost locks"
 	pauseCure  = "set appendonly yes"
 )
 

@@ -121,7 +121,9 @@ func TestAgeCountsUntilCommandIsWritten(t *testing.T) {
 
 func TestPauseReportsCauseCureAndTimeLeft(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		const cause = "Redis has restarted without the append-only file; set appendonly yes"
+		const cause = "Redis has just started and may have lost locks; in production, a restart causes no pause " +
+			"if it loads an append-only file (appendonly yes, on a persistent disk); " +
+			"in a test, turn the pause off with WithGracePeriod(0)"
 		var log testenv.LogBuffer
 		events := make(chan lock.Event, 100)
 		l := w.Direct(t, logTo(&log), lock.WithObserver(func(e lock.Event) {

@@ -22,13 +22,15 @@ const (
 	MaxRenewalInterval = 20 * time.Second
 )
 
-// ErrRestarted accompanies the driver.GracePeriodError of a pause.
-var ErrRestarted = errors.New("Redis has restarted without the append-only file; " +
-	"set appendonly yes, on a persistent disk, to avoid this pause")
+// ErrRestarted accompanies the driver.GracePeriodError of a pause. Its text must also be
+// true of a first start, and of a server that already has the file turned on.
+var ErrRestarted = errors.New("Redis has just started and may have lost locks; " +
+	"in production, a restart causes no pause if it loads an append-only file (appendonly yes, on a persistent disk); " +
+	"in a test, turn the pause off with WithGracePeriod(0), or lock run --grace-period 0")
 
 // Check holds a Locker's settings for the check.
 type Check struct {
-	Pause  time.Duration // counts from the server's start
+	Pause  time.Duration // how long a server that may have lost locks grants none
 	Logger *slog.Logger  // warns of a server on which the check cannot work; nil: slog.Default()
 }
 
