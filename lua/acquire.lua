@@ -56,9 +56,10 @@ if refusal then
   return refusal
 end
 
+--@include lib/restart.lua
+
 -- Another holder's key is reported as usual, so that a job which has run is not tried again.
 if restart_check and (not value or is_held_by(value, token)) then
---@include lib/restart.lua
   refusal = restart_refusal(restart_check)
   if refusal then
     return refusal
@@ -96,5 +97,5 @@ end
 if fence_mode == 'clock' then
   require_time('clock fencing') -- fail now, not after the wait
 end
-local holder = describe_holder(value or '')
-return replica_error(lock, value) or {lock_ttl_ms(lock), holder}
+local held = {lock_ttl_ms(lock), (describe_holder(value or ''))}
+return replica_error(lock, value) or restart_check and restart_refusal(restart_check, held) or held

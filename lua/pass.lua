@@ -73,7 +73,7 @@ end
 if queued and not tonumber(ARGV[6] or 0) then
 --@include lib/restart.lua
   local refusal = restart_refusal(ARGV[6])
-  if refusal and refusal[1] == 'restart' then
+  if refusal and refusal[1] == 'restart' and refusal[2] > 0 and refusal[4] ~= 'all' then
     delete_lock(lock)
     return announce_release(channel, message)
   end

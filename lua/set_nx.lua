@@ -19,9 +19,9 @@ local value, ttl_ms, restart_check = ARGV[1], ARGV[2], ARGV[3]
 
 --@include lib/restart.lua
 
--- The check comes second, so that a held lock does not pay for it.
+-- The check comes second, so that a held lock seldom pays for it.
 if not redis.call('SET', lock_key, value, 'PX', ttl_ms, 'NX') then
-  return 0
+  return restart_refusal(restart_check, 0) or 0
 end
 local refusal = restart_refusal(restart_check)
 if refusal then

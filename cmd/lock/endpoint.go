@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/loopback"
 )
 
 const defaultAddress = "localhost:6379"
@@ -139,7 +141,9 @@ func (e endpoint) client() redis.UniversalClient {
 		o.ContextTimeoutEnabled = true
 		return redis.NewClusterClient(&o)
 	case e.sentinel != nil:
-		return redis.NewFailoverClient(new(*e.sentinel))
+		c := redis.NewFailoverClient(new(*e.sentinel))
+		loopback.SetSentinels(c, e.sentinel.SentinelAddrs)
+		return c
 	default:
 		return redis.NewClient(new(*e.single))
 	}

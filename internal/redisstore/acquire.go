@@ -31,10 +31,17 @@ type setMessage struct {
 func (s *Store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.AcquireReply, error) {
 	res := new(acquireResult)
 	s.dropUnusableCheck(&r.Key)
-	if s.acquire(ctx, &r, res); res.err == errNoUptime {
-		restart.SetCheck(&r.Key, nil)
-		*res, r.Unanswered = acquireResult{}, 0
+	for sends := 1; ; sends++ {
+		began := time.Now()
 		s.acquire(ctx, &r, res)
+		s.recordCheck(&r, began, res.err)
+		if !mustRepeat(res.err) || sends == maxCheckedSends {
+			break
+		}
+		if res.err == errNoUptime {
+			restart.SetCheck(&r.Key, nil)
+		}
+		*res, r.Unanswered = acquireResult{}, 0
 	}
 	if replicasOf(&r.Key) > 0 {
 		s.requireReplicasFor(ctx, &r, res)
@@ -187,6 +194,9 @@ func (s *Store) readAcquireResult(
 	if err = s.acquireOutcome(err, &r.Key); err != nil {
 		return driver.AcquireReply{}, err
 	}
+	if reply, err = s.readCheck(reply, &r.Key); err != nil {
+		return driver.AcquireReply{}, err
+	}
 	switch {
 	case s.needsAcquireScript(r):
 	case reply == ReplyOK:
@@ -194,12 +204,9 @@ func (s *Store) readAcquireResult(
 	case reply == ReplyRefused:
 		return driver.AcquireReply{}, driver.ErrHeld
 	default:
-		if err = s.readRestartRefusal(reply, &r.Key); err == nil {
-			err = Unexpected(reply)
-		}
-		return driver.AcquireReply{}, err
+		return driver.AcquireReply{}, Unexpected(reply)
 	}
-	got, err := s.readAcquired(reply, &r.Key)
+	got, err := readAcquired(reply)
 	if err != nil {
 		return got, err
 	}
@@ -224,12 +231,9 @@ func fenceInputs(key *driver.Key, f driver.FenceMode) (counter string, mode any)
 }
 
 // readAcquired reads Scripts.Acquire's reply.
-func (s *Store) readAcquired(reply any, key *driver.Key) (driver.AcquireReply, error) {
+func readAcquired(reply any) (driver.AcquireReply, error) {
 	if reply == "no majority" {
 		return driver.AcquireReply{}, errNoMajority
-	}
-	if err := s.readRestartRefusal(reply, key); err != nil {
-		return driver.AcquireReply{}, err
 	}
 	ours := false
 	if list, ok := reply.([]any); ok {

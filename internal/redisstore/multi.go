@@ -29,6 +29,7 @@ func (s *Store) AcquireEach(
 	ctx context.Context, rs []driver.AcquireRequest, done func(int, driver.AcquireReply, error),
 ) {
 	sets := make([]setMessage, len(rs))
+	began := time.Now()
 	errs := s.sendAcquires(ctx, sets, rs)
 	results := make([]acquireResult, len(rs))
 	for i := range rs {
@@ -37,7 +38,7 @@ func (s *Store) AcquireEach(
 		if errs != nil && !transport.HasCode(errs[i], "NOSCRIPT") && !transport.IsWrongNode(errs[i]) {
 			res.reply, res.err = s.readPipelined(&sets[i], errs[i], &rs[i])
 		}
-		if res.err == errNoUptime {
+		if s.recordCheck(&rs[i], began, res.err); mustRepeat(res.err) {
 			res.err = errSendSeparately
 		}
 	}

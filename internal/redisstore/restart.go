@@ -5,60 +5,17 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/observe"
-	"github.com/lock/lock/internal/pubsub"
 	"github.com/lock/lock/internal/refusal"
 	"github.com/lock/lock/internal/restart"
-	"github.com/lock/lock/internal/weakmap"
 )
 
 // Unless the Locker has WithGracePeriod, every acquire is a script that checks
-// whether the server has just restarted: see lua/lib/restart.lua.
-
-// restartNotes is what the refusals of that check have revealed about a client's servers.
-type restartNotes struct {
-	used      atomic.Bool // byPrimary has an entry
-	byPrimary sync.Map    // from an address to its latest *restartNote
-	warned    atomic.Bool // see Store.warned
-}
-
-// notesByHub shares the notes among all Stores of a client, as its Hub is. Otherwise a
-// program that makes a Locker per call would cause a denial and a warning each time.
-var notesByHub weakmap.Map[pubsub.Hub, restartNotes]
-
-// A restartNote records when a server first refused in a certain way.
-type restartNote struct {
-	runID string // of a server in a pause; empty if the server does not report its uptime
-	since time.Time
-}
-
-// pauseLeft returns how much longer the server can be in a pause of that length, whatever
-// uptime it reports. The extra second covers rounding, so a correct uptime ends it first.
-func (n *restartNote) pauseLeft(pause time.Duration) time.Duration {
-	return pause + time.Second - time.Since(n.since)
-}
-
-// restartNoteFor returns the note on key's primary, or nil.
-func (s *Store) restartNoteFor(key *driver.Key) *restartNote {
-	if !s.restarts.used.Load() {
-		return nil
-	}
-	found, _ := s.restarts.byPrimary.Load(s.Primary(key.Lock))
-	note, _ := found.(*restartNote)
-	return note
-}
-
-func (s *Store) addRestartNote(key *driver.Key, runID string) *restartNote {
-	note := &restartNote{runID: runID, since: time.Now()}
-	s.restarts.byPrimary.Store(s.Primary(key.Lock), note)
-	s.restarts.used.Store(true)
-	return note
-}
+// whether the server has just started: see lua/lib/restart.lua. This file has the
+// check's argument and replies, and history.go decides how long to pause.
 
 func checksRestart(key *driver.Key) bool { return restart.CheckOf(key) != nil }
 
@@ -66,7 +23,7 @@ func checksRestart(key *driver.Key) bool { return restart.CheckOf(key) != nil }
 // because each denial counts in the ACL log. The server is asked again after a while, so
 // that a repaired ACL takes effect without a deployment.
 func (s *Store) dropUnusableCheck(key *driver.Key) {
-	if note := s.restartNoteFor(key); note != nil && note.runID == "" && time.Since(note.since) < refusal.Long {
+	if !s.history.noUptime.Empty() && s.history.noUptime.Has(s.Primary(key.Lock)) {
 		restart.SetCheck(key, nil)
 	}
 }
@@ -78,26 +35,35 @@ func (s *Store) pauseArg(key *driver.Key, grace gracePeriod) any {
 	if check == nil {
 		return grace.ms
 	}
-	arg := &checkArg{pause: check.Pause, created: s.created}
-	if note := s.restartNoteFor(key); note != nil && note.pauseLeft(check.Pause) <= 0 {
-		arg.knownID = note.runID
-	}
-	return arg
+	return &checkArg{history: s.history, pause: check.Pause, local: s.local}
 }
 
-// checkArg is the argument that lua/lib/restart.lua describes. It takes the Store's age only
-// when the command is written, or a wait for a connection would make the Store seem younger.
+// remoteAge is the age of a client whose servers may be on another machine. It exceeds
+// youngFor, so such a client never takes an empty server for a first start. Only a local
+// one may, so that tests and first experiments need not wait.
+const remoteAge = 999_999 * time.Millisecond
+
+// checkArg is the argument that lua/lib/restart.lua describes. It takes the client's age only
+// when the command is written, or a wait for a connection would make the client seem younger.
 type checkArg struct {
+	history *history
 	pause   time.Duration
-	created time.Time
-	knownID string
-	buf     [24]byte // saves an allocation
+	local   bool
+	buf     [63]byte // has room for one run ID, and saves an allocation
 }
 
 func (a *checkArg) appendTo(text []byte) []byte {
+	now := time.Now()
+	age, when := remoteAge, " grant"
+	if a.local {
+		age = min(now.Sub(a.history.created), remoteAge)
+	}
+	if a.history.wantsCheck(now) {
+		when = " always"
+	}
 	text = append(strconv.AppendInt(text, a.pause.Milliseconds(), 10), ' ')
-	text = append(strconv.AppendInt(text, time.Since(a.created).Milliseconds(), 10), ' ')
-	return append(text, a.knownID...)
+	text = append(strconv.AppendInt(text, age.Milliseconds(), 10), when...)
+	return a.history.appendCleared(text, a.pause, now)
 }
 
 // MarshalBinary is called by go-redis when it writes the command.
@@ -109,38 +75,76 @@ func (a *checkArg) MarshalText() ([]byte, error) { return a.appendTo(nil), nil }
 // String returns the text, for hooks that print arguments.
 func (a *checkArg) String() string { return string(a.appendTo(nil)) }
 
-// errNoUptime means that the command did nothing, and must be repeated without the check.
-var errNoUptime = errors.New("the server does not report its uptime to scripts")
+// These errors mean that the command did nothing, and must be repeated: after the first
+// without the check, and after the second with the server's run ID.
+var (
+	errNoUptime = errors.New("the server does not report its uptime to scripts")
+	errNoPause  = errors.New("the server has changed since the last attempt")
+)
 
-// readRestartRefusal returns the error for a refusal by lua/lib/restart.lua, and nil for
-// any other reply.
-func (s *Store) readRestartRefusal(reply any, key *driver.Key) error {
+// maxCheckedSends limits those repeats. One is enough, unless the connections of a pool
+// lead to different servers.
+const maxCheckedSends = 4
+
+func mustRepeat(err error) bool { return err == errNoUptime || err == errNoPause }
+
+// recordCheck notes the result of an acquire that began at the given time.
+func (s *Store) recordCheck(r *driver.AcquireRequest, began time.Time, err error) {
+	replied := err == nil || err == errNoPause || errors.Is(err, driver.ErrHeld) || errors.Is(err, restart.ErrRestarted)
+	if replied && checksRestart(&r.Key) && r.From == "" { // a handover is not checked
+		s.history.recordReply(began)
+	}
+}
+
+// readCheck returns the error for a refusal by lua/lib/restart.lua. Otherwise it returns
+// the script's usual reply, which a report on a held lock contains.
+func (s *Store) readCheck(reply any, key *driver.Key) (any, error) {
 	list, _ := reply.([]any)
 	check := restart.CheckOf(key)
 	switch {
 	case check == nil:
 	case len(list) == 2 && list[0] == "no uptime":
-		s.addRestartNote(key, "")
-		reason := fmt.Sprint(list[1])
-		if !isMiniredis(reason, "server") && !s.warned.Swap(true) {
-			go observe.Warn(check.Logger, "lock: a restart of Redis can admit a second holder, because scripts "+
-				"cannot read INFO; allow that command, or set WithGracePeriod(0) to accept the risk", "error", reason)
-		}
-		return errNoUptime
-	case len(list) == 3 && list[0] == "restart":
-		ms, _ := list[1].(int64)
-		runID, _ := list[2].(string)
-		if ms <= 0 || runID == "" {
-			return Unexpected(reply)
-		}
-		note := s.restartNoteFor(key)
-		if note == nil || note.runID != runID {
-			note = s.addRestartNote(key, runID)
-		}
-		left := min(time.Duration(ms)*time.Millisecond, note.pauseLeft(check.Pause).Truncate(time.Millisecond))
-		return fmt.Errorf("%w: %w", &driver.GracePeriodError{Remaining: max(left, time.Millisecond)}, restart.ErrRestarted)
+		s.recordNoUptime(key, fmt.Sprint(list[1]))
+		return nil, errNoUptime
+	case (len(list) == 4 || len(list) == 5) && list[0] == "restart":
+		return s.readReport(list, check.Pause)
 	}
-	return nil
+	return reply, nil
+}
+
+// readReport is readCheck for the report on a server that has just started.
+func (s *Store) readReport(list []any, pause time.Duration) (any, error) {
+	ms, ok := list[1].(int64)
+	runID, _ := list[2].(string)
+	loaded, _ := list[3].(string)
+	if !ok || runID == "" {
+		return nil, Unexpected(list)
+	}
+	uptime := pause - time.Duration(ms)*time.Millisecond
+	run := s.history.recordReport(report{runID: runID, loaded: loaded, started: time.Now().Add(-uptime)})
+	left := run.pauseLeft(pause, time.Now())
+	done := len(list) == 5 && list[4] == "done" // see lua/lib/done.lua
+	switch {
+	case len(list) == 5 && !done:
+		return list[4], nil
+	case left <= 0:
+		return nil, errNoPause
+	}
+	remaining := max(left.Truncate(time.Millisecond), time.Millisecond)
+	err := fmt.Errorf("%w: %w", &driver.GracePeriodError{Remaining: remaining}, restart.ErrRestarted)
+	if done {
+		err = fmt.Errorf("%w; %w", driver.ErrDone, err)
+	}
+	return nil, err
+}
+
+// recordNoUptime remembers that the check does not work on key's primary, and warns once.
+func (s *Store) recordNoUptime(key *driver.Key, reason string) {
+	_ = s.history.noUptime.Add(s.Primary(key.Lock), errNoUptime, refusal.Long)
+	if !isMiniredis(reason, "server") && !s.warned.Swap(true) {
+		go observe.Warn(restart.CheckOf(key).Logger, "lock: a restart of Redis can admit a second holder, because "+
+			"scripts cannot read INFO; allow that command, or set WithGracePeriod(0) to accept the risk", "error", reason)
+	}
 }
 
 // isMiniredis reports whether text is how miniredis refuses a section of INFO.

@@ -43,7 +43,7 @@ func millisArgument(d time.Duration) []byte {
 }
 
 // restartCheck matches the argument that lua/lib/restart.lua describes. Its group is the age.
-var restartCheck = regexp.MustCompile(`\r\n\d+ (\d+) [0-9a-f]*\r\n`)
+var restartCheck = regexp.MustCompile(`\r\n\d+ (\d+) (?:grant|always)[ 0-9a-f]*\r\n`)
 
 // zeroAge overwrites the age in a command's restart check, if any, and keeps its length.
 func zeroAge(command []byte) []byte {

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/loopback"
 )
 
 // SentinelName is the master name that [StartSentinel] configures.
@@ -120,6 +122,7 @@ func (s *Sentinel) Client(tb testing.TB, opts ...func(*redis.FailoverOptions)) *
 		opt(o)
 	}
 	client := redis.NewFailoverClient(o)
+	loopback.SetSentinels(client, o.SentinelAddrs) // or its Lockers would pause on the new servers
 	tb.Cleanup(func() { _ = client.Close() })
 	return client
 }

@@ -103,6 +103,9 @@ func (c *Cache[K]) Get(key K) error {
 // Has reports whether a refusal is remembered for key.
 func (c *Cache[K]) Has(key K) bool { return c.Get(key) != nil }
 
+// Empty reports whether the cache certainly has no entry. It saves computing a key.
+func (c *Cache[K]) Empty() bool { return !c.used.Load() }
+
 // Delete forgets the refusal for key.
 func (c *Cache[K]) Delete(key K) {
 	c.mu.Lock()

@@ -22,6 +22,7 @@ import (
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/redisstore"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/redlock"
 	"github.com/lock/lock/rwlock"
@@ -47,6 +48,18 @@ func restart(w *testenv.World, loaded redistest.Loaded) time.Time {
 	redistest.UptimeOf(w.Mini).Restart(loaded)
 	w.Proxy.Cut()
 	return time.Now()
+}
+
+// poll makes l try name at intervals, until the test calls stop.
+func poll(t *testing.T, l *lock.Locker, name string, interval time.Duration) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for sched.Sleep(ctx, interval) {
+			_ = l.TryDo(t.Context(), name, nothing)
+		}
+	})
+	return func() { cancel(); wg.Wait() }
 }
 
 func logTo(log *testenv.LogBuffer) lock.Option {
@@ -252,17 +265,18 @@ func TestReleaseInPauseAdmitsNoWaiter(t *testing.T) {
 	}
 }
 
-// The waiter's subscription has outlived a check, so its next one skips INFO while the lock is held.
+// The waiter's subscription has outlived a check, and its client is busy. So its next command
+// skips the check if the lock is held.
 func TestWaiterChecksAgainBeforeItTakesFreeLock(t *testing.T) {
 	for kind, lockers := range kinds {
 		inBubble(t, kind, func(t *testing.T, w *testenv.World) {
 			holder, rival := lockers(redistest.MiniClient(t, w.Mini), w.Client)
 			lk := testenv.Acquire(t, holder, "a")
 			waiter := testenv.Wait(t, rival, "a")
-			var infos atomic.Int64
-			replyToInfo(w, func(*server.Peer) bool { infos.Add(1); return false })
+			defer poll(t, lock.New(w.Client), "other", 10*time.Millisecond)()
 			time.Sleep(5 * time.Second)
-			require.Zero(t, infos.Load())
+			skipsCheck := func(args []string) bool { return testenv.Runs("enter")(args) && args[len(args)-4] == "1" }
+			require.NotZero(t, w.Proxy.Count(skipsCheck))
 
 			w.Mini.FlushAll() // the subscription has not noticed yet
 			redistest.UptimeOf(w.Mini).Restart(redistest.LoadedNothing)

@@ -132,7 +132,7 @@ func (c *Client) TLSUnproven() bool {
 // and the push processor, which it creates once per client. Separate clients
 // match only if they were given the same dialer, address, database and user.
 func (c *Client) SharesPool(other *Client) bool {
-	a, b := innermost(c.inner), innermost(other.inner)
+	a, b := Innermost(c.inner), Innermost(other.inner)
 	if a == b {
 		return true
 	}

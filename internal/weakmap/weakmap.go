@@ -1,5 +1,5 @@
 // Package weakmap lets the Lockers of one client share state, without keeping the
-// client or that state alive.
+// client alive.
 package weakmap
 
 import (
@@ -32,4 +32,22 @@ func (m *Map[K, V]) Get(k *K, create func() *V) *V {
 			return v
 		}
 	}
+}
+
+// Attached maps pointers to values that last for as long as their keys do. A value must
+// not refer to its key, or neither is ever freed. The zero value is ready for concurrent use.
+type Attached[K, V any] struct {
+	entries sync.Map // from weak.Pointer[K] to V
+}
+
+// Get returns the value for k. If there is none, Get stores the result of create.
+func (a *Attached[K, V]) Get(k *K, create func() V) V {
+	key := weak.Make(k)
+	v, found := a.entries.Load(key)
+	if !found {
+		if v, found = a.entries.LoadOrStore(key, create()); !found {
+			runtime.AddCleanup(k, func(key weak.Pointer[K]) { a.entries.Delete(key) }, key)
+		}
+	}
+	return v.(V)
 }

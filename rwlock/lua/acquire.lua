@@ -52,5 +52,5 @@ end
 --@include lib/holder.lua
 --@include lib/replica.lua
 
-local holder = rw.current and describe_holder(rw.current.value) or ''
-return replica_error(rw) or {lock_ttl_ms(rw), holder}
+local held = {lock_ttl_ms(rw), rw.current and describe_holder(rw.current.value) or ''}
+return replica_error(rw) or caller.restart_check and restart_refusal(caller.restart_check, held) or held
