@@ -32,7 +32,7 @@
 --     position      in the queue, from 1; 0 if the caller is not queued
 --     kind          a HOLDER_ constant of lib/holder.lua
 --     subscription  a constant of lib/enqueue.lua; only checked with "again"
---   another list    refused; see lib/restart.lua
+--   another list    refused; see lib/restart.lua and lib/done.lua
 --   the error "PLACES are <n> now, and not <m>", from a semaphore
 -- Retry:
 --   A token that holds the lock only has its TTL raised, and "again" never
@@ -74,7 +74,8 @@ if restart_check and (already_held or not value or not checked) then
 --@include lib/restart.lua
   refusal = restart_refusal(restart_check)
   if refusal then
-    return refusal
+--@include lib/done.lua
+    return with_done_mark(refusal, value)
   end
 end
 

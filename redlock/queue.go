@@ -201,7 +201,7 @@ func (q *quorum) acquireQueued(
 		reply, fallBack, err = q.voteAsHead(ctx, r, i)
 		reply.WasFree = wasFree
 		return reply, fallBack, err
-	case !errors.Is(err, driver.ErrHeld):
+	case !errors.Is(err, driver.ErrHeld), errors.Is(err, driver.ErrGracePeriod): // a pause queues nobody
 		r.entry = cmp.Or(r.entry, reply.Entry)
 		q.leaveQueue(ctx, r)
 		if ctx.Err() != nil {

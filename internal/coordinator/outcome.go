@@ -93,13 +93,17 @@ func decode(
 func (r *result) setError(ctx context.Context, p *Request, err error) {
 	_, panicked := errwrap.Panicked(err)
 	r.err = err
-	r.held = errors.Is(err, driver.ErrHeld)
+	// A refusal in a pause can report a done mark, but says nothing of the token's queue entry.
+	paused, done := errors.Is(err, driver.ErrGracePeriod), p.Once && errors.Is(err, driver.ErrDone)
+	r.held = errors.Is(err, driver.ErrHeld) && !paused
 	r.unknown = errors.Is(err, driver.ErrUnknown)
-	r.final = panicked || driver.IsPermanent(err) || (p.Once && errors.Is(err, driver.ErrDone))
+	r.final = panicked || driver.IsPermanent(err) || done
 	if r.held && p.StopAt != "" && r.Holder == p.StopAt {
 		r.err, r.final = driver.Permanent(ErrStopped), true // permanent, so that no other waiter sees it
 	}
-	if errors.Is(err, driver.ErrGracePeriod) { // unlike As, this ignores a context's cause
+	if paused && done {
+		r.err = driver.ErrDone // the pause no longer concerns this caller
+	} else if paused { // unlike As, Is ignores a context's cause
 		r.grace, _ = errors.AsType[*driver.GracePeriodError](err)
 	}
 	// A socket can time out just before the context does.

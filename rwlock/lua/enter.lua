@@ -35,11 +35,6 @@ if grace_ms > 0 then
   if refusal then
     return refusal
   end
-elseif restart_check and not checked then
-  local refusal = restart_refusal(restart_check)
-  if refusal then
-    return refusal
-  end
 end
 
 --@include lib/admit.lua
@@ -52,6 +47,13 @@ end
 --@include lib/serve.lua
 --@include lib/waiter.lua
 --@include storage/lock.lua
+
+local refusal = restart_check and not checked and restart_refusal(restart_check)
+if refusal then
+--@include lib/done.lua
+  local holder = any_holder(load_rwlock(lock_key))
+  return with_done_mark(refusal, holder and holder.value)
+end
 
 if first_entry(queue_key) == entry then
   redis.call('PEXPIRE', queue_key, QUEUE_TTL_MS) -- the front is not silent
