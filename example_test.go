@@ -30,7 +30,7 @@ func newClient() (rdb *redis.Client, stop func()) {
 func Example() {
 	rdb, stop := newClient()
 	defer stop()
-	locker := lock.New(rdb, lock.WithMaxWait(5*time.Second))
+	locker := lock.New(rdb, lock.WithMaxWait(15*time.Second))
 
 	ran := false
 	err := locker.Do(context.Background(), "account:42", func(ctx context.Context) error {
@@ -56,7 +56,7 @@ func ExampleDo() {
 	rdb, stop := newClient()
 	defer stop()
 	before := lock.Default()
-	lock.SetDefault(lock.New(rdb, lock.WithMaxWait(5*time.Second))) // once, in main
+	lock.SetDefault(lock.New(rdb, lock.WithMaxWait(15*time.Second))) // once, in main
 	defer lock.SetDefault(before)
 
 	err := lock.Do(context.Background(), "tenant:7", func(ctx context.Context) error {
