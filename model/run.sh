@@ -145,6 +145,17 @@ durability|TOO_FEW_REPLICAS|-DREPLICAS -DFAILOVER|error
 durability|CONFIRMS_BY_RENEWAL|-DREPLICAS -DFAILOVER -DFENCES=4|error
 durability|TICKET_USED_TWICE|-DGRACE -DRESTART -DTICKETS|error
 durability|HOLDER_SURVIVES|-DGRACE -DFLUSH|error
+restart|-|-DROLLOUTS|nothing
+restart|FROM_START|-DROLLOUTS|error
+restart|IGNORES_REPORTS|-DROLLOUTS|error
+restart|EXEMPTS_NEW||error
+restart|ALWAYS_FROM_CONTACT||error
+restart|EARLIEST_START||error
+restart|NEW_RIVAL|-DROLLOUTS|error
+restart|IDLE_RIVAL|-DROLLOUTS|error
+restart|EARLY_REPLY|-DROLLOUTS|error
+restart|LONG_ROLLOUT|-DROLLOUTS|error
+restart|OLD_SERVES_ON|-DROLLOUTS|error
 majority|-||nothing
 majority|-|-DFROM_REPLICAS|nothing
 majority|-|-DFROM_GRACE -DTOKENS=3 -DTTL=3|nothing
