@@ -71,7 +71,7 @@ type process struct {
 	killed atomic.Bool   // by the test
 	err    error         // the result of Wait, once gone is closed
 
-	firstCall atomic.Int64 // when it began, or 0 before any has returned; the Lockers are older
+	lastServed atomic.Int64 // it has had a reply to an acquire that it sent at this time or later
 }
 
 func newWorld(t *testing.T, c worker.Config, args ...string) *world {
@@ -209,8 +209,8 @@ func (w *world) spawn() *process {
 	go func() {
 		defer close(p.gone)
 		history.Collect(out, func(e history.Event) {
-			if e.Kind == history.Acquired || e.Kind == history.GaveUp || e.Kind == history.Failed {
-				p.firstCall.CompareAndSwap(0, int64(e.Called))
+			if e.Kind == history.Acquired {
+				p.lastServed.Store(max(p.lastServed.Load(), int64(min(e.Called, e.Sent))))
 			}
 			w.record(e)
 		})

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"context"
 	"math/rand/v2"
 	"net"
 	"strings"
@@ -47,6 +48,18 @@ func DrawClientOptions(seed uint64) ClientOptions {
 
 func oneOf[T any](rng *rand.Rand, values ...T) T { return values[rng.IntN(len(values))] }
 
+// remoteAddr is reserved for documentation, and is never dialed.
+const remoteAddr = "192.0.2.1:6379"
+
+// makeRemote makes a client's server seem to be on another machine.
+func makeRemote(o *redis.Options) {
+	addr, dialer := o.Addr, &net.Dialer{Timeout: o.DialTimeout}
+	o.Addr = remoteAddr
+	o.Dialer = func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return dialer.DialContext(ctx, network, addr)
+	}
+}
+
 func (c *Config) client(rec *history.Recorder) redis.UniversalClient {
 	var drawn ClientOptions
 	if c.DrawClient {
@@ -78,6 +91,9 @@ func (c *Config) client(rec *history.Recorder) redis.UniversalClient {
 		return redis.NewUniversalClient(o) // a cluster client, if it routes reads to replicas
 	default:
 		simple := o.Simple()
+		if c.Remote {
+			makeRemote(simple)
+		}
 		if c.Breaker {
 			simple.Limiter = breaker{rec: rec}
 		}
