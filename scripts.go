@@ -42,6 +42,7 @@ func NewStore(rdb redis.UniversalClient) Store {
 //	inspect.lua    reads a lock's state
 //	break.lua      ends a lease without its holder
 //	raise.lua      raises a fence counter
+//	probe.lua      tells whether the server is in the pause after a restart
 //	get.lua        reads a value and records its fence, unless that is stale
 //	set.lua        writes a value unless its fence is stale
 //

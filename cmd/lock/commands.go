@@ -64,7 +64,7 @@ const runDetails = `lock run waits for the lock, runs the command, and then rele
 lock expires after its time to live (TTL) unless lock run keeps renewing it.
 The command gets LOCK_NAME, LOCK_OWNER and, with --fence, LOCK_FENCE.
 
-After Redis restarts without the append-only file, no lock is granted for the
+After Redis starts without an append-only file, no lock is granted for the
 TTL, capped at 30 s. --grace-period replaces that pause, and 0 turns it off.
 A run that gives up during either exits with 76, regardless of -E.
 

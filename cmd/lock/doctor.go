@@ -298,9 +298,7 @@ func isFull(info map[string]string) bool {
 func probe(ctx context.Context, o *options, clients []redis.UniversalClient) finding {
 	bad := func(err error) finding {
 		if errors.Is(err, lock.ErrGracePeriod) {
-			return finding{"warn", "the test lock met the pause after a restart: " + err.Error(),
-				"No lock is granted until the leases that Redis may have lost have ended.",
-				"Try again after the pause."}
+			return pauseFinding("the test lock met a pause", err)
 		}
 		return finding{"bad", "the test lock failed: " + err.Error(), "",
 			"Fix this error and try again."}

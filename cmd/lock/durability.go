@@ -9,6 +9,11 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/loopback"
+	"github.com/lock/lock/internal/redisstore"
+	"github.com/lock/lock/internal/restart"
 )
 
 // epochProbe makes the calls of lua/lib/epoch.lua that a server may refuse. It
@@ -21,32 +26,51 @@ func hasHashTag(prefix string) bool { return strings.Contains(prefix, "{") }
 // uptimeProbe makes the call of lua/lib/restart.lua that a server may refuse.
 const uptimeProbe = `return redis.call('INFO', 'server')`
 
-// checkRestart reports what keeps a default Locker exclusive through a restart. info may be nil.
+// checkRestart reports what keeps a default Locker exclusive through a restart, and a pause
+// that is under way. info may be nil.
 func checkRestart(ctx context.Context, c redis.UniversalClient, o *options, info map[string]string) []finding {
 	const (
 		byPause = "a restart is covered by the pause"
-		pause   = "Unless Redis has loaded an append-only file, no lock is granted for one TTL, capped at 30 s. "
+		pause   = "After a start that loads no append-only file, no lock is granted for one TTL, capped at 30 s. "
 	)
 	var f finding
-	switch err := readUptime(ctx, c, o.user); {
+	err := readUptime(ctx, c, o.user)
+	switch {
 	case info["role"] == "slave", err != nil && mentions(err, "'eval'"): // other findings report these
 		return nil
 	case info["aof_enabled"] == "1":
 		f = finding{Level: "ok", What: "a restart is covered by the append-only file",
-			Why: "The file must outlive the server, so in a container it needs a volume."}
+			Why: "The file must outlive the server, so in a container it needs a volume. " +
+				"A start without it, such as the first, causes the pause."}
 	case err != nil:
 		f = finding{"warn", "a restart is not covered, because scripts cannot read INFO: " + err.Error(),
 			"Unless Redis keeps an append-only file, a restart can allow two holders.",
 			"Allow INFO in scripts (+info in an ACL rule), or turn on the append-only file."}
+	case !loopback.Only(c):
+		f = finding{Level: "ok", What: byPause, Why: strings.TrimSpace(pause)}
 	case info != nil && info["rdb_last_load_keys_loaded"] == "":
-		f = finding{"warn", byPause + ", but only in processes that began before it",
-			pause + "A newer process does not pause, because a loaded snapshot is not detected before Redis 7.",
+		f = finding{"warn", byPause + ", but at this address only in processes that began before it",
+			pause + "On a loopback address or a Unix socket, a newer process does not pause, " +
+				"because a loaded snapshot is not detected before Redis 7.",
 			"Turn on the append-only file, or upgrade the server."}
 	default:
-		f = finding{Level: "ok", What: byPause,
-			Why: pause + "A process that begins after the restart pauses only if Redis has loaded a snapshot."}
+		f = finding{Level: "ok", What: byPause, Why: pause + "On a loopback address or a Unix socket, " +
+			"a process that begins after the restart pauses only if Redis has loaded a snapshot."}
+	}
+	if err == nil && !o.probe { // the test lock reports a pause itself
+		if err := lock.NewStore(c).(*redisstore.Store).Paused(ctx, min(o.ttl, restart.MaxPause)); err != nil {
+			return []finding{f, pauseFinding("locking is paused", err)}
+		}
 	}
 	return []finding{f}
+}
+
+// pauseFinding explains the error of a pause.
+func pauseFinding(what string, err error) finding {
+	return finding{"warn", what + ": " + err.Error(),
+		"No lock is granted until the leases that Redis may have lost have ended. " +
+			"The time that is left depends on the TTL, so pass your service's as --ttl.",
+		"Try again after the pause."}
 }
 
 // readUptime returns an error if scripts cannot read the server's uptime. user is that of --as.
@@ -102,7 +126,6 @@ func checkDurability(
 
 func checkGracePeriod(ctx context.Context, c redis.UniversalClient, o *options, cluster bool) finding {
 	const why = "Without it, a flush or a failover that loses data can allow two holders. " +
-		"So can a process that begins just after Redis has restarted empty. " +
 		"That is acceptable if a second holder only wastes work, or if fences guard all its writes in SQL."
 	reply, err := c.Eval(ctx, epochProbe, nil).Text()
 	if err == nil && !strings.Contains(reply, "master_replid:") {

@@ -58,12 +58,17 @@ func redact(s string) string {
 
 // warnf prints one line on standard error.
 func warnf(format string, args ...any) {
-	text := strings.TrimPrefix(fmt.Sprintf(format, args...), "lock: ")
+	text := withFlags(strings.TrimPrefix(fmt.Sprintf(format, args...), "lock: "))
 	fmt.Fprintln(os.Stderr, "lock:", redact(escape(strings.ReplaceAll(text, "\n", "; "))))
 }
 
+// withFlags replaces an option in the library's advice with its flag.
+func withFlags(text string) string {
+	return strings.ReplaceAll(text, "WithGracePeriod(0)", "--grace-period 0")
+}
+
 // logWriter writes the library's log lines to standard error, except those about
-// an outage that the command reports itself. It replaces an option with its flag.
+// an outage that the command reports itself.
 type logWriter struct {
 	noWait bool // the command reports an outage only if it gives up
 }
@@ -73,8 +78,7 @@ func (w logWriter) Write(line []byte) (int, error) {
 	if has(observe.NoGrants) || (w.noWait && has(observe.StillTrying)) {
 		return len(line), nil
 	}
-	text := strings.ReplaceAll(string(line), "WithGracePeriod(0)", "--grace-period 0")
-	_, err := os.Stderr.WriteString(redact(text))
+	_, err := os.Stderr.WriteString(redact(withFlags(string(line))))
 	return len(line), err
 }
 

@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -18,7 +19,7 @@ import (
 
 const (
 	pauseCause = "Redis has just started and may have lost locks"
-	pauseCure  = "set appendonly yes"
+	pauseCure  = "in production, a restart causes no pause if it loads an append-only file"
 )
 
 // newSnapshotShell returns a shell on its own server, which loads a snapshot when it restarts.
@@ -64,7 +65,8 @@ func TestRunThatGivesUpExplainsPauseOnce(t *testing.T) {
 		"-n", "-n -E 0", "-n --verbose", "-n --min-hold 1", "--wait 0.5", "--wait 0.5 --verbose",
 		"-n --permits 2", "-n -s", "-n -x", "-n --fence",
 	} {
-		requireOneExplanation(t, s.expect(`lock run --ttl 1m `+flags+` j touch ran`, exitGracePeriod))
+		requireOneExplanation(t, s.expect(`lock run --ttl 1m `+flags+` j touch ran`, exitGracePeriod,
+			"in a test, turn the pause off with --grace-period 0"))
 	}
 	require.NoFileExists(t, s.path("ran"))
 }
@@ -108,8 +110,28 @@ func TestOtherSubcommandsWorkInPause(t *testing.T) {
 	s.expect(`lock show kept`, 0, "api 7")
 	s.expect(`lock break -y --now kept`, 0)
 	s.expect(`lock show kept`, 0, "is free")
-	out := s.expect(`lock doctor --probe --ttl 1m`, 0, "warn  the test lock met the pause after a restart")
-	requireOneExplanation(t, out)
+	requireOneExplanation(t, s.expect(`lock doctor --probe --ttl 1m`, 0, "warn  the test lock met a pause"))
+	requireOneExplanation(t, s.expect(`lock doctor --ttl 1m`, 0, "warn  locking is paused", "WithGracePeriod(0)"))
+}
+
+// The address exists only in the test's network namespace.
+func TestRunPausesOnNewServerUnlessAddressIsLoopback(t *testing.T) {
+	redistest.Isolate(t, func() {
+		const remote = "192.0.2.1"
+		require.NoError(t, exec.CommandContext(t.Context(), "ip", "addr", "add", remote, "dev", "lo").Run())
+		for _, kind := range []redistest.Kind{redistest.Redis7, redistest.Redis88, redistest.Valkey9} {
+			s := newUnconnectedShell(t)
+			s.use(redistest.Start(t, kind, "--bind", "127.0.0.1", remote, "--protected-mode", "no"))
+			s.expect(`lock run -n --ttl 1m j true`, 0)
+			s.expect(`lock doctor`, 0, "On a loopback address or a Unix socket")
+
+			s.connect(strings.Replace(s.server.Addr(), "127.0.0.1", remote, 1))
+			requireOneExplanation(t, s.expect(`lock run -n --ttl 1m j true`, exitGracePeriod))
+			requireOneExplanation(t, s.expect(`lock doctor --ttl 1m`, 0, "warn  locking is paused"))
+			s.expect(`lock run -n --grace-period 0 j true`, 0)
+			s.expect(`lock run --ttl 1 j true`, 0)
+		}
+	})
 }
 
 func TestRunWithoutInfoWarnsOnce(t *testing.T) {

@@ -1,6 +1,7 @@
 package redisstore
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strconv"
@@ -11,6 +12,7 @@ import (
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/refusal"
 	"github.com/lock/lock/internal/restart"
+	"github.com/lock/lock/internal/transport"
 )
 
 // Unless the Locker has WithGracePeriod, every acquire is a script that checks
@@ -136,6 +138,21 @@ func (s *Store) readReport(list []any, pause time.Duration) (any, error) {
 		err = fmt.Errorf("%w; %w", driver.ErrDone, err)
 	}
 	return nil, err
+}
+
+// Paused returns the error with which a pause of that length would refuse an acquire now. It
+// returns nil if there is none, or if it cannot tell. It names no key, so on a Cluster, use
+// the Store of a node.
+func (s *Store) Paused(ctx context.Context, pause time.Duration) error {
+	reply, _, _ := s.client.Run(ctx, s.scripts.Probe, 0, 0, func(_ *transport.Message, args []any) []any {
+		return append(args, 0, &checkArg{history: s.history, pause: pause, local: s.local})
+	})
+	if list, _ := reply.([]any); len(list) == 4 {
+		if _, err := s.readReport(list, pause); errors.Is(err, restart.ErrRestarted) {
+			return err
+		}
+	}
+	return nil
 }
 
 // recordNoUptime remembers that the check does not work on key's primary, and warns once.

@@ -19,7 +19,7 @@ type Scripts struct {
 	Renew, Prolong *script.Script
 	Release, Hold  *script.Script
 	Pass, PassEach *script.Script
-	Raise          *script.Script
+	Raise, Probe   *script.Script
 	Inspect, Break *script.Script
 
 	files    fs.FS
@@ -34,7 +34,7 @@ func LoadScripts(sources ...fs.FS) *Scripts {
 		Renew: load("renew"), Prolong: load("prolong"),
 		Release: load("release"), Hold: load("hold"),
 		Pass: load("pass"), PassEach: load("pass_each"),
-		Raise: load("raise"), Inspect: load("inspect"), Break: load("break"),
+		Raise: load("raise"), Probe: load("probe"), Inspect: load("inspect"), Break: load("break"),
 		files: sources[0],
 	}
 }

@@ -26,7 +26,7 @@ const (
 // true of a first start, and of a server that already has the file turned on.
 var ErrRestarted = errors.New("Redis has just started and may have lost locks; " +
 	"in production, a restart causes no pause if it loads an append-only file (appendonly yes, on a persistent disk); " +
-	"in a test, turn the pause off with WithGracePeriod(0), or lock run --grace-period 0")
+	"in a test, turn the pause off with WithGracePeriod(0)")
 
 // Check holds a Locker's settings for the check.
 type Check struct {
