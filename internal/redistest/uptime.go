@@ -41,10 +41,14 @@ func UptimeOf(m *miniredis.Miniredis) *Uptime {
 
 // Restart makes the server report that it has just started. It leaves the keys and the
 // connections to the caller.
-func (u *Uptime) Restart(loaded Loaded) {
+func (u *Uptime) Restart(loaded Loaded) { u.Replace(loaded, 0) }
+
+// Replace is like Restart, but reports a server that has already been running for a while, as
+// after a rollout.
+func (u *Uptime) Replace(loaded Loaded, uptime time.Duration) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.started, u.run, u.loaded = time.Now(), u.run+1, loaded
+	u.started, u.run, u.loaded = time.Now().Add(-uptime), u.run+1, loaded
 }
 
 // StandStill makes the server always report an uptime of zero.

@@ -132,6 +132,16 @@ func awaitUptime(t *testing.T, s *redistest.Server, seconds int) {
 	})
 }
 
+func awaitClusterUp(t *testing.T, nodes ...*redistest.Server) {
+	t.Helper()
+	for _, node := range nodes {
+		admin := node.Client(t)
+		require.Eventually(t, func() bool {
+			return strings.Contains(admin.ClusterInfo(t.Context()).Val(), "cluster_state:ok")
+		}, time.Minute, 20*time.Millisecond)
+	}
+}
+
 func try(t *testing.T, l *lock.Locker, name string) error {
 	t.Helper()
 	return l.TryDo(testenv.Within(t), name, nothing)
@@ -306,6 +316,24 @@ func TestNoPauseOnPromotedReplica(t *testing.T) {
 		primary.AwaitReplica(t)
 		require.NoError(t, rdb.Do(t.Context(), "REPLICAOF", "NO", "ONE").Err())
 		require.NoError(t, try(t, l, "a"))
+		require.NoError(t, try(t, lock.New(replica.Client(t, remote), longPause), "a"))
+	})
+}
+
+// The primary never replies, apart from the newlines that it sends while it prepares a snapshot.
+func TestPromotedServerThatCopiedNothingPauses(t *testing.T) {
+	onServers(t, func(t *testing.T, kind redistest.Kind) {
+		primary := redistest.Start(t, kind, "--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "600")
+		host, port, _ := strings.Cut(primary.Addr(), ":")
+		replica := redistest.Start(t, kind, "--replicaof", host, port)
+		rdb := replica.Client(t)
+		l := lock.New(rdb, longPause)
+		awaitUptime(t, replica, 1)
+		replica.Restart(t)
+		awaitUptime(t, replica, 2)
+		require.NoError(t, rdb.Do(t.Context(), "REPLICAOF", "NO", "ONE").Err())
+		require.ErrorIs(t, try(t, l, "a"), lock.ErrGracePeriod)
+		require.ErrorIs(t, try(t, lock.New(replica.Client(t, remote), longPause), "a"), lock.ErrGracePeriod)
 	})
 }
 
@@ -366,10 +394,7 @@ func TestClusterPausesOnlyRestartedShard(t *testing.T) {
 		l := lock.New(rdb, longPause)
 		awaitUptime(t, c.Servers[0], 1)
 		c.Servers[0].Restart(t)
-		admin := c.Servers[0].Client(t)
-		require.Eventually(t, func() bool {
-			return strings.Contains(admin.ClusterInfo(t.Context()).Val(), "cluster_state:ok")
-		}, time.Minute, 20*time.Millisecond)
+		awaitClusterUp(t, c.Servers[0])
 		paused := 0
 		for i := range 20 {
 			name := fmt.Sprint(i)
@@ -451,4 +476,27 @@ func TestRedis6ReplicatesEffectsOfCheck(t *testing.T) {
 	for _, l := range variants {
 		require.ErrorIs(t, try(t, l, "a"), lock.ErrGracePeriod)
 	}
+}
+
+// The hook gives each script a redis table whose replicate_commands raises an error, as on some
+// compatible servers. The server never caches the original, so the text is always sent.
+func TestErrorFromReplicateCommandsIsIgnored(t *testing.T) {
+	const shadow = "local redis = {call = redis.call, pcall = redis.pcall, sha1hex = redis.sha1hex, " +
+		"replicate_commands = function() error('unsupported') end};"
+	onServers(t, func(t *testing.T, kind redistest.Kind) {
+		s := redistest.Start(t, kind)
+		for name, call := range calls {
+			rdb := s.Client(t)
+			var shadowed atomic.Bool
+			rdb.AddHook(testenv.Hook(func(_ context.Context, cmd redis.Cmder, send func() error) error {
+				if cmd.Name() == "eval" {
+					cmd.Args()[1] = shadow + fmt.Sprint(cmd.Args()[1])
+					shadowed.Store(true)
+				}
+				return send()
+			}))
+			require.NoError(t, call(rdb)(testenv.Within(t), name, nothing), name)
+			require.True(t, shadowed.Load(), name)
+		}
+	})
 }
