@@ -6,7 +6,7 @@
 # of GNU coreutils or uutils. Run it close to the servers, because it opens a
 # connection for each command. On the servers, an ACL user needs these rules:
 #
-#   +info +config +client +failover +replicaof +pubsub +multi +exec
+#   +info +config +client +failover +replicaof +pubsub +multi +exec +wait
 #
 # Write the replica's address as INFO replication on the primary shows it, usually
 # an IP address. The script refuses to switch if any replica or Sentinel does not
@@ -107,6 +107,14 @@ find_replicas() {
   [[ $replicas ]] || give_up "$primary has no replicas"
 }
 
+# advance_replication makes even an idle primary send something to its replicas. Locking
+# pauses on a promoted server that has just started and has received nothing. WAIT for
+# more replicas than exist sends them a request for an acknowledgement, and stores nothing.
+advance_replication() {
+  server "$primary" WAIT 99 10 >/dev/null ||
+    say "warning: WAIT failed on $primary, so locking may pause if it is idle and a replica has just started"
+}
+
 # require_sync waits until every replica has all of the primary's writes so far.
 require_sync() {
   local info id offset replica
@@ -179,6 +187,7 @@ switch_standalone() {
   [[ $reply != __sentinel__:hello ]] ||
     give_up "Sentinel monitors $primary, so use: switchover.sh sentinel SENTINEL NAME"
   grep -qxF "$new_primary" <<<"$replicas" || give_up "$new_primary is not among the replicas: ${replicas//$'\n'/ }"
+  advance_replication
   require_sync
   require_masterauth
   require_replicaof
@@ -212,6 +221,7 @@ switch_with_sentinel() {
   leader=$1 name=$2
   find_monitored_servers
   for each in $sentinels; do require_distinct_servers "$each"; done
+  advance_replication
   require_sync
   require_masterauth
   require_replicaof

@@ -144,17 +144,18 @@ func port(server *redistest.Server) string {
 	return port
 }
 
-// run runs the line of the page's code that contains text, and requires an exit
-// status. It returns the output.
+// run runs the page's code block up to the line that contains text, and requires
+// an exit status. It returns the output.
 func (s *site) run(text string, status int) string {
 	s.t.Helper()
 	page, err := os.ReadFile("../../docs/operations.md")
 	require.NoError(s.t, err)
-	line := regexp.MustCompile(`(?m)^(bash|redis-cli) .*` + text + `.*$`).FindString(string(page))
-	require.NotEmpty(s.t, line, "the page has no command with %q", text)
+	code := regexp.MustCompile(`(?m)^(redis-cli .*\n)*(bash|redis-cli) .*` + text + `.*$`).FindString(string(page))
+	require.NotEmpty(s.t, code, "the page has no command with %q", text)
 	replica := s.servers[1]
 	placeholders := []string{
 		"PRIMARY:6379", s.servers[0].Addr(), "REPLICA:6379", replica.Addr(),
+		"PRIMARY -p 6379", "127.0.0.1 -p " + port(s.servers[0]),
 		"REPLICA -p 6379", "127.0.0.1 -p " + port(replica), "NAME", redistest.SentinelName,
 		"MOVE_ADDRESS", fmt.Sprintf("sleep %g && printf %s >%q", s.moveTakes.Seconds(), replica.Addr(), s.addressFile),
 	}
@@ -162,15 +163,17 @@ func (s *site) run(text string, status int) string {
 		placeholders = append(placeholders,
 			"SENTINEL:26379", s.sentinels[0].Addr(), "SENTINEL -p 26379", "127.0.0.1 -p "+port(s.sentinels[0]))
 	}
-	line = strings.NewReplacer(placeholders...).Replace(line)
-	require.Contains(s.t, line, "127.0.0.1", "the command does not address the test's servers")
+	code = strings.NewReplacer(placeholders...).Replace(code)
+	for line := range strings.Lines(code) {
+		require.Contains(s.t, line, "127.0.0.1", "the command does not address the test's servers")
+	}
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "bash", "-c", "export OPERATOR=$$; "+line)
+	cmd := exec.CommandContext(ctx, "bash", "-c", "export OPERATOR=$$; "+code)
 	cmd.Dir, cmd.Env = "../../docs", append(os.Environ(), s.env...)
 	began := time.Now()
 	out, err := cmd.CombinedOutput()
-	s.t.Logf("%s took %v\n%s", line, time.Since(began).Round(time.Millisecond), out)
+	s.t.Logf("%s took %v\n%s", code, time.Since(began).Round(time.Millisecond), out)
 	require.Equal(s.t, status, cmd.ProcessState.ExitCode(), "%v", err)
 	return string(out)
 }

@@ -97,6 +97,7 @@ func TestSwitchoverAbortsStalledHandshake(t *testing.T) {
 	s := standaloneSite(t, redistest.Redis7)
 	primary := s.servers[0]
 	s.do(primary, "CONFIG", "SET", "repl-ping-replica-period", 3600)
+	s.do(primary, "ACL", "SETUSER", "default", "-wait") // the script's WAIT would put the replica behind
 	s.await(func(c *assert.CollectT) {
 		for _, replica := range []string{"slave0", "slave1"} {
 			require.Contains(c, s.info(primary, replica), "offset="+s.info(primary, "master_repl_offset")+",")
