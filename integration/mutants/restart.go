@@ -29,14 +29,14 @@ var restartMutants = []Mutant{
 	{
 		Name: "snapshot taken for a first start",
 		File: "lua/lib/pause.lua",
-		Old:  " or has_loaded_snapshot(persistence)",
+		Old:  " and not has_loaded_snapshot(persistence)",
 		New:  "",
 
 		Package: restart, Run: "TestPauseNeedsOlderLockerOrSnapshot",
 	},
 	{
 		Name: "new append-only file taken for a loaded one",
-		File: "lua/lib/pause.lua",
+		File: "lua/lib/loaded.lua",
 		Old:  "== '-1'",
 		New:  "~= nil",
 
@@ -44,7 +44,7 @@ var restartMutants = []Mutant{
 	},
 	{
 		Name: "append-only file that was turned on later taken for a loaded one",
-		File: "lua/lib/pause.lua",
+		File: "lua/lib/loaded.lua",
 		Old:  " and not info_field(commands, 'cmdstat_config|set')",
 		New:  "",
 
@@ -52,19 +52,75 @@ var restartMutants = []Mutant{
 	},
 	{
 		Name: "restarted primary taken for a promoted replica",
-		File: "lua/lib/pause.lua",
-		Old:  "elseif info_field(stats, 'total_net_repl_input_bytes') then",
-		New:  "elseif false then",
+		File: "lua/lib/loaded.lua",
+		Old:  " and received ~= 0",
+		New:  "",
 
 		Package: restart, Run: "TestPrimaryWithReplicaPausesAfterSnapshot/redis7",
 	},
 	{
 		Name: "client's clock ends the pause of a later restart",
 		File: "lua/lib/pause.lua",
-		Old:  "run_id == known_id",
-		New:  "known_id ~= ''",
+		Old:  " and string.find(argument, info_field(server, 'run_id') or '-', known_from + 1, true)",
+		New:  "",
 
 		Package: restart, Run: "TestPauseEndsByClientClockIfUptimeStandsStill",
+	},
+	{
+		Name: "promoted server that copied nothing taken for a copy",
+		File: "lua/lib/loaded.lua",
+		Old:  "'second_repl_offset') > 1",
+		New:  "'second_repl_offset') > 0",
+
+		Package: restart, Run: "TestPromotedServerThatCopiedNothingPauses",
+	},
+	{
+		Name: "pause of a rollout counted from the server's start",
+		File: "internal/redisstore/history.go",
+		Old:  "r.replaced, r.since = true, time.Now()",
+		New:  "r.replaced = true",
+
+		Package: restart, Run: "TestRolloutAdmitsOneHolder",
+	},
+	{
+		Name: "pause of a rollout moved back by a later report",
+		File: "internal/redisstore/history.go",
+		Old:  "!r.replaced && ",
+		New:  "",
+
+		Package: restart, Run: "TestNewLockerKnowsWhatItsClientKnows",
+	},
+	{
+		Name: "new Locker forgets its client's history",
+		File: "internal/redisstore/history.go",
+		Old:  "return histories.Get(c, create)",
+		New:  "return create()",
+
+		Package: restart, Run: "TestNewLockerKnowsWhatItsClientKnows",
+	},
+	{
+		Name: "replacement watched for only one pause",
+		File: "lua/lib/restart.lua",
+		Old:  "YOUNG_S = 150",
+		New:  "YOUNG_S = 31",
+
+		Package: restart, Run: "TestServerIsWatchedFor150Seconds",
+	},
+	{
+		Name: "new process exempt on a remote server",
+		File: "internal/redisstore/restart.go",
+		Old:  "if a.local {",
+		New:  "if true {",
+
+		Package: restart, Run: "TestNewProcessAdmitsNoSecondHolder",
+	},
+	{
+		Name: "Redlock node exempt beside a remote one",
+		File: "internal/redisstore/queue.go",
+		Old:  "first.warned, local",
+		New:  "first.warned, local || s.(*Store).local",
+
+		Package: restart, Run: "TestNewRedlockPausesIfAnyAddressIsRemote",
 	},
 	{
 		Name: "reused token admitted in the pause",

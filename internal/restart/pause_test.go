@@ -353,6 +353,28 @@ func TestReleaseInPauseGrantsNoSecondPermit(t *testing.T) {
 	}
 }
 
+// The holder's client has not yet met the new server, so it cannot name its run ID.
+func TestReleaseGrantsPermitOnYoungServerWithoutPause(t *testing.T) {
+	for loaded, uptime := range map[redistest.Loaded]time.Duration{
+		redistest.LoadedAOF: 0, redistest.LoadedSnapshot: testenv.TTL + time.Second,
+	} {
+		inBubble(t, string(loaded), func(t *testing.T, w *testenv.World) {
+			holder := semaphore.New(redistest.MiniClient(t, w.Mini), 1, lock.WithFencing())
+			rival := semaphore.New(w.Client, 1, lock.WithFencing())
+			held := testenv.Acquire(t, holder, "a")
+			waiter := testenv.Wait(t, rival, "a")
+			redistest.UptimeOf(w.Mini).Replace(loaded, uptime)
+			w.Proxy.Latency(time.Second) // the waiter cannot take the permit before the check below
+			testenv.Release(t, held)
+			require.True(t, w.Mini.Exists(holder.Key("a")), "the permit was left free")
+			w.Proxy.Latency(0)
+			testenv.Release(t, waiter.Lock(t))
+			testenv.Settle(t, holder)
+			testenv.Settle(t, rival)
+		})
+	}
+}
+
 // A snapshot can bring back a claim that was released, and whose successor still runs.
 func TestPauseRefusesReusedToken(t *testing.T) {
 	token := strings.Repeat("t", 36)

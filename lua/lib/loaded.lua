@@ -1,4 +1,6 @@
--- Which data a server has loaded or copied since its start. pause.lua provides info_field.
+-- Which data a server has loaded or copied since its start.
+
+--@include info.lua
 
 local function info_number(info, name)
   return tonumber(info_field(info, name) or '') or 0

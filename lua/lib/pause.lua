@@ -1,16 +1,13 @@
 -- Whether a server that has just started must be reported: see restart.lua.
 
--- Returns the value of a field in the reply to INFO, or nil.
-local function info_field(info, name)
-  local _, field_end = string.find(info.err or info, '\n' .. name .. ':', 1, true)
-  return field_end and string.match(info, '^%S+', field_end + 1)
-end
+--@include info.lua
 
--- Returns the report, or nil. server is the reply to INFO server. This runs for minutes
--- after every start, so the common cases read no other section of INFO.
-local function pause_report(check, server, uptime_s, held)
-  local _, known_from, pause_ms, age_ms = string.find(check, '^(%d+) (%d+) %a+')
-  if known_from < #check and string.find(check, info_field(server, 'run_id') or '-', known_from + 1, true) then
+-- Returns the report, or nil. argument is the check, and server is the reply to INFO server.
+-- This runs for minutes after every start, so the common cases read no other section of INFO.
+local function pause_report(argument, server, uptime_s, held_reply)
+  local _, known_from, pause_ms, age_ms = string.find(argument, '^(%d+) (%d+) %a+')
+  if known_from < #argument
+    and string.find(argument, info_field(server, 'run_id') or '-', known_from + 1, true) then
     return nil
   end
 
@@ -31,5 +28,5 @@ local function pause_report(check, server, uptime_s, held)
     return nil
   end
   local loaded = loaded_data(persistence)
-  return loaded and {'restart', left_ms, info_field(server, 'run_id') or '-', loaded, held}
+  return loaded and {'restart', left_ms, info_field(server, 'run_id') or '-', loaded, held_reply}
 end

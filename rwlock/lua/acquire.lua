@@ -51,6 +51,8 @@ end
 
 --@include lib/holder.lua
 --@include lib/replica.lua
+--@include lib/restart.lua
 
 local held = {lock_ttl_ms(rw), rw.current and describe_holder(rw.current.value) or ''}
-return replica_error(rw) or caller.restart_check and restart_refusal(caller.restart_check, held) or held
+return replica_error(rw)
+  or caller.restart_check and restart_refusal(caller.restart_check, held) or held

@@ -131,7 +131,8 @@ func TestSentinelWithPasswords(t *testing.T) {
 	var p process
 	require.NoError(t, page["Sentinel"].connect(s.Addrs(), &p))
 	defer p.client.Close()
-	require.NoError(t, p.basic.TryDo(t.Context(), basicName, succeed))
+	// The server has just started, and a Sentinel client never counts as local.
+	require.NoError(t, p.basic.With(lock.WithGracePeriod(0)).TryDo(t.Context(), basicName, succeed))
 }
 
 func (r *trial) firstUse() {
