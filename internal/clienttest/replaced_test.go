@@ -1,7 +1,7 @@
 package clienttest_test
 
-// This file checks that locks follow a cluster's failover while the old primary keeps
-// replying, because it does not know that it has been replaced.
+// This file checks that locks follow a cluster's failover while the old primary hangs, or keeps
+// replying because it does not know that it has been replaced.
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"slices"
@@ -42,6 +43,7 @@ type failingShard struct {
 	primary, replica *redistest.Server
 	ttl              time.Duration // also the grace period
 	partitioned      bool          // only the primary's own machine can reach it
+	defaultTimeouts  bool          // the clients have only the README's options
 
 	prepared, finished sync.WaitGroup // count the users
 	failed, replaced   chan struct{}  // closed once the primary is
@@ -100,7 +102,10 @@ func (s *failingShard) newUser(name string, kind lockerKind) *user {
 	u := &user{failingShard: s, name: name, kind: kind, staleMaps: new(atomic.Int64)}
 	u.rdb = s.cluster.Client(s.t, func(o *redis.ClusterOptions) {
 		o.Addrs[0], o.Addrs[1] = o.Addrs[1], o.Addrs[0]
-		o.DialTimeout, o.ReadTimeout, o.DialerRetries, o.ContextTimeoutEnabled = time.Second, time.Second, 1, true
+		o.ContextTimeoutEnabled = true
+		if !s.defaultTimeouts {
+			o.DialTimeout, o.ReadTimeout, o.DialerRetries = time.Second, time.Second, 1
+		}
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			var dialer net.Dialer
 			if s.partitioned && addr == s.primary.Addr() {
@@ -326,6 +331,56 @@ func TestLocksLeaveLoadingPrimary(t *testing.T) {
 		}
 		wg.Wait()
 	}
+}
+
+// About a quarter of the holders ask the hung primary for the slot map. They would lose
+// their locks if they waited for a whole ReadTimeout.
+func TestLocksLeaveHungPrimary(t *testing.T) {
+	holders := map[string]use{}
+	for i := range 12 {
+		holders[fmt.Sprint("hold", i)] = holdThroughFault
+	}
+	kinds := map[string]lockerKind{"basic": askOnce(basicLocker), "wrapped": askOnce(lockerKinds["wrapped"])}
+	var wg sync.WaitGroup
+	for _, kind := range redistest.Kinds() {
+		wg.Go(func() {
+			t.Run(fmt.Sprint(kind), func(t *testing.T) {
+				s := newFailingShard(t, kind, 1, shardTTL, "")
+				s.defaultTimeouts = true
+				s.run(s.hang, kinds, holders)
+			})
+		})
+	}
+	wg.Wait()
+}
+
+// askOnce lets a client ask the failed primary for the slot map only once. Otherwise about
+// one holder in a hundred would pick that node at random until its lock is lost.
+func askOnce(kind lockerKind) lockerKind {
+	return func(u *user) *lock.Locker {
+		var asked atomic.Bool
+		hook := testenv.Hook(func(_ context.Context, cmd redis.Cmder, send func() error) error {
+			select {
+			case <-u.failed:
+				if cmd.Name() == "cluster" && asked.Swap(true) {
+					return io.EOF
+				}
+			default:
+			}
+			return send()
+		})
+		u.rdb.OnNewNode(func(node *redis.Client) {
+			if node.Options().Addr == u.primary.Addr() {
+				node.AddHook(hook)
+			}
+		})
+		return kind(u)
+	}
+}
+
+func (s *failingShard) hang(testing.TB) (resume func()) {
+	s.primary.Pause()
+	return s.primary.Resume
 }
 
 // Without a replica, the cluster is down until the other nodes clear the primary's FAIL

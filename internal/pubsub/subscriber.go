@@ -170,13 +170,13 @@ func (s *subscriber) disconnect(c *conn, err error) bool {
 // primary.
 func (s *subscriber) moveChannels() {
 	h := s.hub
-	cluster, ok := h.rdb.(interface{ ReloadState(context.Context) })
-	if !ok {
+	reloader := transport.ReloaderOf(h.rdb)
+	if reloader == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(observe.SubscriptionContext, maxBackoff)
 	defer cancel()
-	cluster.ReloadState(ctx)
+	reloader.Start()
 	h.mu.Lock()
 	names := slices.Collect(maps.Keys(s.channels))
 	h.mu.Unlock()

@@ -152,10 +152,9 @@ func (c *Client) RenewalFailed(err error) {
 }
 
 func (c *Client) reloadSlotsOncePer(interval time.Duration, recent *atomic.Bool) {
-	cluster, ok := c.inner.(interface{ ReloadState(context.Context) })
-	if ok && recent.CompareAndSwap(false, true) {
+	if c.reloader != nil && recent.CompareAndSwap(false, true) {
 		time.AfterFunc(interval, func() { recent.Store(false) })
-		cluster.ReloadState(context.Background())
+		c.reloader.Start()
 	}
 }
 

@@ -1,0 +1,115 @@
+package transport
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/internal/sched"
+	"github.com/lock/lock/internal/weakmap"
+)
+
+const (
+	// reloadPause is the shortest time between two reloads of one client, as in go-redis.
+	reloadPause = sched.Timeout / 5
+
+	// reloadRoundTrips is how many round trips a reload may need on a new connection: for
+	// the dial, TLS, the handshake, CLUSTER SHARDS and, on Redis 6.2, CLUSTER SLOTS.
+	reloadRoundTrips = 8
+)
+
+// A Reloader reloads the slot map of a cluster client in the background.
+//
+// go-redis runs one reload at a time, and asks the nodes in random order. Under
+// ReloadState, it waits a whole ReadTimeout for a hung node, by default 5 s, so holders learn
+// too late of their new primary. A Reloader calls ForEachMaster instead, which reloads under
+// a context, and starts over after a timeout. That timeout grows with the measured round
+// trip, because a fixed one would end every reload on a slow link.
+//
+// That does not help against a reload that go-redis has started by itself, as it does
+// after each ClusterStateReloadInterval.
+type Reloader struct {
+	lazy    lazyReloader
+	cluster *redis.ClusterClient // nil if its reloads cannot be given a timeout
+
+	requests  atomic.Int64 // zero unless run is active, and over one if it must reload again
+	roundTrip atomic.Int64 // of the last command that got a reply, in nanoseconds; zero if there was none
+}
+
+type lazyReloader interface{ ReloadState(context.Context) }
+
+// reloaders gives all users of a client one Reloader. A second one would use up its timeout
+// while it waits for the reload of the first.
+var reloaders weakmap.Map[redis.ClusterClient, Reloader]
+
+// ReloaderOf returns the Reloader of rdb, which must be unwrapped, or nil if rdb has no
+// slot map.
+func ReloaderOf(rdb redis.UniversalClient) *Reloader {
+	lazy, ok := rdb.(lazyReloader)
+	if !ok {
+		return nil
+	}
+	cluster, ok := rdb.(*redis.ClusterClient)
+	if !ok { // Innermost is slow, and each Fence.Set comes here
+		cluster, ok = Innermost(rdb).(*redis.ClusterClient)
+	}
+	// A ClusterSlots function, which a Sentinel client also has, takes an unknown number of round trips.
+	if !ok || !settingsOf(cluster).obeysDeadlines || cluster.Options().ClusterSlots != nil {
+		return &Reloader{lazy: lazy}
+	}
+	return reloaders.Get(cluster, func() *Reloader { return &Reloader{lazy: cluster, cluster: cluster} })
+}
+
+// observeReply measures the round trip of m, which has just got its reply.
+func (r *Reloader) observeReply(m *Message) {
+	if sent := m.Sent(); !sent.IsZero() {
+		r.roundTrip.Store(int64(max(time.Since(sent), 1)))
+	}
+}
+
+// Start requests a reload. It does not wait.
+func (r *Reloader) Start() {
+	switch {
+	case r.cluster == nil, r.roundTrip.Load() == 0:
+		// Before the first reply there may be no map, and all commands wait for its first load.
+		r.lazy.ReloadState(context.Background())
+	case r.requests.Add(1) == 1:
+		go r.run()
+	}
+}
+
+// run reloads and pauses, until a pause passes without a request.
+func (r *Reloader) run() {
+	for {
+		r.reload()
+		r.requests.Store(1)
+		time.Sleep(reloadPause)
+		if r.requests.CompareAndSwap(1, 0) {
+			return
+		}
+	}
+}
+
+// reload makes as many attempts as take less than the client's ReadTimeout together, and
+// then leaves the reload to go-redis. So a node that is merely slow still supplies the map.
+func (r *Reloader) reload() {
+	timeout := max(sched.Timeout, reloadRoundTrips*time.Duration(r.roundTrip.Load()))
+	for left := min(settingsOf(r.cluster).readTimeout, setupLimit); left > timeout; left -= timeout {
+		if r.endsWithin(timeout) {
+			return
+		}
+	}
+	r.lazy.ReloadState(context.Background())
+}
+
+// endsWithin reloads, and reports whether that succeeded or failed before the timeout.
+// Like ReloadState, it does not recover from a hook's panic, after which go-redis would
+// never reload again.
+func (r *Reloader) endsWithin(timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	_ = r.cluster.ForEachMaster(ctx, func(context.Context, *redis.Client) error { return nil })
+	return !sched.Expired(ctx)
+}
