@@ -59,7 +59,7 @@ func checkRestart(ctx context.Context, c redis.UniversalClient, o *options, info
 	}
 	if err == nil && !o.probe { // the test lock reports a pause itself
 		if err := lock.NewStore(c).(*redisstore.Store).Paused(ctx, min(o.ttl, restart.MaxPause)); err != nil {
-			return []finding{f, pauseFinding("locking is paused", err)}
+			return []finding{f, pauseFinding("this server grants no lock", err)}
 		}
 	}
 	return []finding{f}
@@ -68,7 +68,8 @@ func checkRestart(ctx context.Context, c redis.UniversalClient, o *options, info
 // pauseFinding explains the error of a pause.
 func pauseFinding(what string, err error) finding {
 	return finding{"warn", what + ": " + err.Error(),
-		"No lock is granted until the leases that Redis may have lost have ended. " +
+		"The pause lasts until the leases that the server may have lost have ended. " +
+			"Redlock still grants locks if its other nodes form a quorum. " +
 			"The time that is left depends on the TTL, so pass your service's as --ttl.",
 		"Try again after the pause."}
 }

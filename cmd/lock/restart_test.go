@@ -111,7 +111,7 @@ func TestOtherSubcommandsWorkInPause(t *testing.T) {
 	s.expect(`lock break -y --now kept`, 0)
 	s.expect(`lock show kept`, 0, "is free")
 	requireOneExplanation(t, s.expect(`lock doctor --probe --ttl 1m`, 0, "warn  the test lock met a pause"))
-	requireOneExplanation(t, s.expect(`lock doctor --ttl 1m`, 0, "warn  locking is paused", "WithGracePeriod(0)"))
+	requireOneExplanation(t, s.expect(`lock doctor --ttl 1m`, 0, "warn  this server grants no lock", "WithGracePeriod(0)"))
 }
 
 // The address exists only in the test's network namespace.
@@ -127,7 +127,7 @@ func TestRunPausesOnNewServerUnlessAddressIsLoopback(t *testing.T) {
 
 			s.connect(strings.Replace(s.server.Addr(), "127.0.0.1", remote, 1))
 			requireOneExplanation(t, s.expect(`lock run -n --ttl 1m j true`, exitGracePeriod))
-			requireOneExplanation(t, s.expect(`lock doctor --ttl 1m`, 0, "warn  locking is paused"))
+			requireOneExplanation(t, s.expect(`lock doctor --ttl 1m`, 0, "warn  this server grants no lock"))
 			s.expect(`lock run -n --grace-period 0 j true`, 0)
 			s.expect(`lock run --ttl 1 j true`, 0)
 		}

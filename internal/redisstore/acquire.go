@@ -33,8 +33,9 @@ func (s *Store) Acquire(ctx context.Context, r driver.AcquireRequest) (driver.Ac
 	s.dropUnusableCheck(&r.Key)
 	for sends := 1; ; sends++ {
 		began := time.Now()
+		res.checksHeld = isChecked(&r) && s.history.takeCheck(began)
 		s.acquire(ctx, &r, res)
-		s.recordCheck(&r, began, res.err)
+		s.recordCheck(&r, began, res)
 		if !mustRepeat(res.err) || sends == maxCheckedSends {
 			break
 		}
@@ -68,6 +69,8 @@ type acquireResult struct {
 	reply   driver.AcquireReply
 	err     error
 	message *transport.Message // the command, if one was sent
+
+	checksHeld bool // set beforehand: see history.takeCheck
 }
 
 func (s *Store) acquireBySet(ctx context.Context, r *driver.AcquireRequest, res *acquireResult) {
@@ -143,7 +146,7 @@ func (s *Store) acquireByScript(ctx context.Context, r *driver.AcquireRequest, r
 	script := s.acquireScript(r)
 	fill := func(m *transport.Message, args []any) []any {
 		res.message = m
-		return s.appendAcquireArgs(m, args, script, r)
+		return s.appendAcquireArgs(m, args, script, r, res.checksHeld)
 	}
 	reply, sent, err := s.acquireClient(&r.Key).Run(ctx, script, r.Unanswered, r.Limit, fill)
 	res.reply, res.err = s.readAcquireResult(reply, sent, err, r)
@@ -160,12 +163,12 @@ func (s *Store) acquireScript(r *driver.AcquireRequest) *script.Script {
 
 // appendAcquireArgs appends the keys and arguments for the result of acquireScript.
 func (s *Store) appendAcquireArgs(
-	m *transport.Message, args []any, script *script.Script, r *driver.AcquireRequest,
+	m *transport.Message, args []any, script *script.Script, r *driver.AcquireRequest, checksHeld bool,
 ) []any {
 	m.Priority = AcquirePriority(r)
 	if script == s.scripts.SetNX {
 		value := m.Marker(r.Token + schema.OwnerSuffix(r.Owner))
-		return append(args, 1, r.Key.Lock, value, r.TTL.Milliseconds(), s.pauseArg(&r.Key, gracePeriod{}))
+		return append(args, 1, r.Key.Lock, value, r.TTL.Milliseconds(), s.pauseArg(&r.Key, gracePeriod{}, checksHeld))
 	}
 	counter, mode := fenceInputs(&r.Key, r.Fence)
 	grace := graceInputs(&r.Key, true)
@@ -176,9 +179,9 @@ func (s *Store) appendAcquireArgs(
 	args = appendKeys(args, r.Key.Lock, counter, queue, grace.epochKey, grace.majorityKey)
 	args = append(args, m.Marker(r.Token), r.TTL.Milliseconds(), schema.OwnerSuffix(r.Owner), r.Reserve+1, mode, r.From)
 	if grace.ms > 0 || s.kind != schema.Plain {
-		args = append(args, s.pauseArg(&r.Key, grace), s.permits, r.Exclusive)
+		args = append(args, s.pauseArg(&r.Key, grace, checksHeld), s.permits, r.Exclusive)
 	} else if checksRestart(&r.Key) {
-		args = append(args, s.pauseArg(&r.Key, grace))
+		args = append(args, s.pauseArg(&r.Key, grace, checksHeld))
 	}
 	if s.kind.ReadWrite() {
 		args = append(args, r.Joins)

@@ -9,6 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/internal/refusal"
+	"github.com/lock/lock/internal/transport"
 	"github.com/lock/lock/internal/weakmap"
 )
 
@@ -38,13 +39,24 @@ type history struct {
 	created time.Time // when the client got its first Store
 	cluster bool      // its other servers reply during a restart, so it cannot tell a rollout
 
-	checked atomic.Int64 // when the last checked command began, as a Duration since created; or 0
+	nextCheck atomic.Int64 // when takeCheck next succeeds, as a Duration since created
 
-	mu   sync.Mutex // serializes changes of runs
-	runs atomic.Pointer[[]run]
+	mu      sync.Mutex // guards checked, and serializes changes of runs
+	checked checkedCommand
+	runs    atomic.Pointer[[]run]
 
 	noUptime refusal.Cache[string] // the primaries on which the check does not work
 	warned   atomic.Bool           // see Store.warned
+}
+
+// A checkedCommand has got a reply that has been through the check.
+type checkedCommand struct {
+	began time.Time
+
+	// The script reports no empty server to a local client that seems younger than it, and a
+	// delay makes a client seem younger. So the reply may come from any server that started
+	// up to this long after the client.
+	exemption time.Duration
 }
 
 // A run is the life of a server process.
@@ -75,8 +87,8 @@ var (
 // client gets one of its own.
 func historyOf(rdb redis.UniversalClient) *history {
 	create := func() *history {
-		_, cluster := rdb.(interface{ Options() *redis.ClusterOptions })
-		h := &history{created: time.Now(), cluster: cluster}
+		h := &history{created: time.Now(), cluster: transport.EmbedsCluster(rdb)}
+		h.nextCheck.Store(int64(checkInterval))
 		h.runs.Store(new([]run))
 		return h
 	}
@@ -89,17 +101,19 @@ func historyOf(rdb redis.UniversalClient) *history {
 	return create()
 }
 
-// wantsCheck reports whether a command that is sent at that time, or later, has the server
-// checked even if the lock is held.
-func (h *history) wantsCheck(at time.Time) bool {
-	return at.Sub(h.created)-time.Duration(h.checked.Load()) >= checkInterval
+// takeCheck reports whether a command that begins now should have the server checked even
+// if the lock is held. It picks one command per checkInterval, however many are in flight.
+func (h *history) takeCheck(now time.Time) bool {
+	age, next := int64(now.Sub(h.created)), h.nextCheck.Load()
+	return age >= next && h.nextCheck.CompareAndSwap(next, age+int64(checkInterval))
 }
 
-// recordReply notes that a command which began at that time has been granted, refused as
-// held, or refused with a report. It ignores one that may not have been checked.
-func (h *history) recordReply(began time.Time) {
-	if last := h.checked.Load(); h.wantsCheck(began) {
-		h.checked.CompareAndSwap(last, int64(began.Sub(h.created)))
+// recordReply keeps c if it is the latest checked command.
+func (h *history) recordReply(c checkedCommand) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if c.began.After(h.checked.began) {
+		h.checked = c
 	}
 }
 
@@ -135,8 +149,8 @@ func (h *history) recordReport(rep report) run {
 // wasServedDuring reports whether rep, the first report of its run, describes an empty
 // server that was already running when another one served this client.
 func (h *history) wasServedDuring(rep report) bool {
-	lastServed := h.created.Add(time.Duration(h.checked.Load()))
-	return rep.loaded == "nothing" && !h.cluster && h.created.Before(rep.started) && lastServed.After(rep.started)
+	return rep.loaded == "nothing" && !h.cluster &&
+		h.created.Add(h.checked.exemption).Before(rep.started) && h.checked.began.After(rep.started)
 }
 
 // appendCleared appends the IDs of the runs whose pause has ended, each after a space. It

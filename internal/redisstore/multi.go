@@ -30,15 +30,15 @@ func (s *Store) AcquireEach(
 ) {
 	sets := make([]setMessage, len(rs))
 	began := time.Now()
-	errs := s.sendAcquires(ctx, sets, rs)
 	results := make([]acquireResult, len(rs))
+	errs := s.sendAcquires(ctx, sets, rs, results)
 	for i := range rs {
 		res := &results[i]
 		res.message, res.err = &sets[i].Message, errSendSeparately
 		if errs != nil && !transport.HasCode(errs[i], "NOSCRIPT") && !transport.IsWrongNode(errs[i]) {
 			res.reply, res.err = s.readPipelined(&sets[i], errs[i], &rs[i])
 		}
-		if s.recordCheck(&rs[i], began, res.err); mustRepeat(res.err) {
+		if s.recordCheck(&rs[i], began, res); mustRepeat(res.err) {
 			res.err = errSendSeparately
 		}
 	}
@@ -52,7 +52,7 @@ func (s *Store) AcquireEach(
 
 // sendAcquires returns the error of each command, or nil if it sent none.
 func (s *Store) sendAcquires(
-	ctx context.Context, sets []setMessage, rs []driver.AcquireRequest,
+	ctx context.Context, sets []setMessage, rs []driver.AcquireRequest, results []acquireResult,
 ) []error {
 	for i := range rs {
 		if s.kind != schema.Plain || !s.sameSlot(rs[i].Key.Lock, rs[0].Key.Lock) ||
@@ -65,7 +65,8 @@ func (s *Store) sendAcquires(
 		m := &sets[i]
 		ms[i] = &m.Message
 		if s.dropUnusableCheck(&rs[i].Key); s.needsAcquireScript(&rs[i]) || checksRestart(&rs[i].Key) {
-			s.buildAcquire(ctx, ms[i], &rs[i], false)
+			results[i].checksHeld = i == 0 && isChecked(&rs[i]) && s.history.takeCheck(time.Now())
+			s.buildAcquire(ctx, ms[i], &rs[i], false, results[i].checksHeld)
 		} else {
 			s.buildSet(ctx, m, &rs[i])
 		}
@@ -75,11 +76,11 @@ func (s *Store) sendAcquires(
 
 // buildAcquire initializes m as the command that runs the script for r.
 func (s *Store) buildAcquire(
-	ctx context.Context, m *transport.Message, r *driver.AcquireRequest, byText bool,
+	ctx context.Context, m *transport.Message, r *driver.AcquireRequest, byText, checksHeld bool,
 ) {
 	script := s.acquireScript(r)
 	args := script.AppendCommand(make([]any, 0, 12), byText)
-	m.Cmder = redis.NewCmd(ctx, s.appendAcquireArgs(m, args, script, r)...)
+	m.Cmder = redis.NewCmd(ctx, s.appendAcquireArgs(m, args, script, r, checksHeld)...)
 }
 
 func (s *Store) readPipelined(

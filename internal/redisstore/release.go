@@ -90,7 +90,7 @@ func (s *Store) runRelease(
 			args = append(args, r.Entry, s.unawareClients(&r.Key))
 			if s.kind == schema.Semaphore && counter != "" { // only a fence tells a holder which permit it has
 				if s.dropUnusableCheck(&r.Key); checksRestart(&r.Key) {
-					args = append(args, s.pauseArg(&r.Key, grace))
+					args = append(args, s.pauseArg(&r.Key, grace, false))
 				}
 			}
 		}

@@ -32,12 +32,13 @@ func (s *Store) dropUnusableCheck(key *driver.Key) {
 
 // pauseArg returns the argument with which a script refuses after a loss of data: the
 // restart check if key has one, and otherwise the grace period in ms.
-func (s *Store) pauseArg(key *driver.Key, grace gracePeriod) any {
+// With always, the check also runs if the lock is held.
+func (s *Store) pauseArg(key *driver.Key, grace gracePeriod, always bool) any {
 	check := restart.CheckOf(key)
 	if check == nil {
 		return grace.ms
 	}
-	return &checkArg{history: s.history, pause: check.Pause, local: s.local}
+	return &checkArg{history: s.history, pause: check.Pause, local: s.local, always: always}
 }
 
 // remoteAge is the age of a client whose servers may be on another machine. It exceeds
@@ -51,7 +52,8 @@ type checkArg struct {
 	history *history
 	pause   time.Duration
 	local   bool
-	buf     [63]byte // has room for one run ID, and saves an allocation
+	always  bool
+	buf     [62]byte // has room for one run ID, and saves an allocation
 }
 
 func (a *checkArg) appendTo(text []byte) []byte {
@@ -60,7 +62,7 @@ func (a *checkArg) appendTo(text []byte) []byte {
 	if a.local {
 		age = min(now.Sub(a.history.created), remoteAge)
 	}
-	if a.history.wantsCheck(now) {
+	if a.always {
 		when = " always"
 	}
 	text = append(strconv.AppendInt(text, a.pause.Milliseconds(), 10), ' ')
@@ -90,13 +92,26 @@ const maxCheckedSends = 4
 
 func mustRepeat(err error) bool { return err == errNoUptime || err == errNoPause }
 
-// recordCheck notes the result of an acquire that began at the given time.
-func (s *Store) recordCheck(r *driver.AcquireRequest, began time.Time, err error) {
-	replied := err == nil || err == errNoPause || errors.Is(err, driver.ErrHeld) || errors.Is(err, restart.ErrRestarted)
-	if replied && checksRestart(&r.Key) && r.From == "" { // a handover is not checked
-		s.history.recordReply(began)
+// isChecked reports whether the check applies to r. It does not to a handover.
+func isChecked(r *driver.AcquireRequest) bool { return checksRestart(&r.Key) && r.From == "" }
+
+// recordCheck notes the result of an acquire that began at the given time, if it has been
+// through the check.
+func (s *Store) recordCheck(r *driver.AcquireRequest, began time.Time, res *acquireResult) {
+	reported := res.err == errNoPause || errors.Is(res.err, restart.ErrRestarted)
+	passed := res.err == nil || (res.checksHeld && errors.Is(res.err, driver.ErrHeld))
+	if !isChecked(r) || !(reported || passed) {
+		return
 	}
+	c := checkedCommand{began: began}
+	if s.local && passed {
+		c.exemption = time.Since(began) + time.Second // Redis rounds its start down
+	}
+	s.history.recordReply(c)
 }
+
+// replyRestart begins the report on a server that has just started.
+const replyRestart = "restart"
 
 // readCheck returns the error for a refusal by lua/lib/restart.lua. Otherwise it returns
 // the script's usual reply, which a report on a held lock contains.
@@ -108,7 +123,7 @@ func (s *Store) readCheck(reply any, key *driver.Key) (any, error) {
 	case len(list) == 2 && list[0] == "no uptime":
 		s.recordNoUptime(key, fmt.Sprint(list[1]))
 		return nil, errNoUptime
-	case (len(list) == 4 || len(list) == 5) && list[0] == "restart":
+	case (len(list) == 4 || len(list) == 5) && list[0] == replyRestart:
 		return s.readReport(list, check.Pause)
 	}
 	return reply, nil

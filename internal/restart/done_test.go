@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -65,10 +66,15 @@ func restartCleanly(worlds ...*testenv.World) func() {
 	}
 }
 
+// requireQueue fails the test if the Locker stops using the wait queue.
+func requireQueue(t *testing.T) lock.Option {
+	return lock.WithObserver(func(e lock.Event) { assert.NotEqual(t, lock.FellBack, e.Kind, e.Err) })
+}
+
 func TestWaiterSeesDoneMarkInPause(t *testing.T) {
 	for kind, newLocker := range onceLockers {
 		inBubble(t, kind, func(t *testing.T, w *testenv.World) {
-			rival := newLocker(w.Client, lock.WithMaxWait(5*time.Second))
+			rival := newLocker(w.Client, lock.WithMaxWait(5*time.Second), requireQueue(t))
 			requireWaiterSeesDoneMark(t, newLocker(w.Proxy.Client(t)), rival, restartCleanly(w))
 		})
 	}
@@ -108,7 +114,7 @@ func TestDoneMarkInPauseDoesNotAdmitOrHurryOtherWaiters(t *testing.T) {
 			first := newLocker(redistest.MiniClient(t, w.Mini))
 			require.NoError(t, first.Once(t.Context(), "job", 5*time.Second, nothing))
 			began := restart(w, redistest.LoadedSnapshot)
-			l := newLocker(w.Client)
+			l := newLocker(w.Client, requireQueue(t))
 			require.NoError(t, l.Do(t.Context(), "job", nothing))
 			require.Equal(t, testenv.TTL+time.Second, time.Since(began).Round(10*time.Millisecond))
 			require.Less(t, w.Commands(), 50)

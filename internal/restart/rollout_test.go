@@ -201,6 +201,43 @@ func TestHeldLockIsCheckedTenTimesASecond(t *testing.T) {
 	}
 }
 
+func TestSlowRepliesCauseNoFurtherChecks(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		holder, rival := w.Direct(t), w.Locker(t)
+		for i := range 10 {
+			defer testenv.Release(t, testenv.Acquire(t, holder, fmt.Sprint(i)))
+		}
+		require.Zero(t, pauseLeft(t, rival))
+		time.Sleep(time.Second)
+		w.Proxy.Latency(200 * time.Millisecond)
+		calls := countInfo(w)
+		var wg sync.WaitGroup
+		for i := range 10 {
+			wg.Go(func() { assert.ErrorIs(t, rival.TryDo(t.Context(), fmt.Sprint(i), nothing), lock.ErrHeld) })
+		}
+		wg.Wait()
+		require.EqualValues(t, 1, calls.Load())
+	})
+}
+
+// The delay makes the client seem younger than the server, so its first call gets no report.
+func TestStalledCallOfLocalClientIsNoSignOfRollout(t *testing.T) {
+	inBubble(t, "", func(t *testing.T, w *testenv.World) {
+		time.Sleep(700 * time.Millisecond)
+		l := w.Locker(t)
+		time.Sleep(400 * time.Millisecond)
+		restart(w, redistest.LoadedNothing)
+		time.Sleep(20 * time.Second)
+		var stall sync.Once
+		replyToInfo(w, func(*server.Peer) bool {
+			stall.Do(func() { time.Sleep(600 * time.Millisecond) })
+			return false
+		})
+		require.Zero(t, pauseLeft(t, l))
+		require.Zero(t, pauseLeft(t, l))
+	})
+}
+
 func TestYoungServerCostsOneMoreCommandPerClient(t *testing.T) {
 	for _, loaded := range []redistest.Loaded{redistest.LoadedNothing, redistest.LoadedSnapshot, redistest.LoadedAOF} {
 		inBubble(t, string(loaded), func(t *testing.T, w *testenv.World) {
@@ -334,7 +371,7 @@ func TestClusterCountsFromStart(t *testing.T) {
 	onServers(t, func(t *testing.T, kind redistest.Kind) {
 		c := redistest.StartCluster(t, kind, 3)
 		rdb := c.Client(t)
-		l := lock.New(rdb, lock.WithTTL(2*time.Second))
+		l, wrapped := lock.New(rdb, lock.WithTTL(2*time.Second)), lock.New(opaque{rdb}, lock.WithTTL(2*time.Second))
 		names := map[bool]string{}
 		for i := 0; len(names) < 2; i++ {
 			primary := testenv.Must(rdb.MasterForKey(t.Context(), l.Key(fmt.Sprint(i))))
@@ -344,7 +381,9 @@ func TestClusterCountsFromStart(t *testing.T) {
 		c.Servers[0].Restart(t)
 		awaitUptime(t, c.Servers[0], 3)
 		awaitClusterUp(t, c.Servers...)
-		require.NoError(t, try(t, l, names[false]))
-		require.NoError(t, try(t, l, names[true]))
+		for _, l := range []*lock.Locker{l, wrapped} {
+			require.NoError(t, try(t, l, names[false]))
+			require.NoError(t, try(t, l, names[true]))
+		}
 	})
 }
