@@ -8,8 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
@@ -132,7 +132,7 @@ func TestClaimsAreServedInOrder(t *testing.T) {
 		releaser := w.Direct(t)
 		holder := testenv.Must(releaser.Claim(t.Context(), "n", "first", time.Hour))
 		var results []<-chan claimResult
-		for _, token := range []string{"second", "", uuid.NewString(), "fifth"} {
+		for _, token := range []string{"second", "", uuid.New().String(), "fifth"} {
 			results = append(results, startClaim(t.Context(), w.Locker(t), token))
 		}
 		for _, result := range results {
@@ -150,7 +150,7 @@ func TestClaimsAreServedInOrder(t *testing.T) {
 }
 
 func TestClaimStopsWaitingWhenItsTokenHolds(t *testing.T) {
-	tokens := []string{"mine", uuid.NewString(), uuid.NewString() + ":retry"}
+	tokens := []string{"mine", uuid.New().String(), uuid.New().String() + ":retry"}
 	for _, token := range tokens {
 		for _, owner := range []string{"", "me"} {
 			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
@@ -371,7 +371,7 @@ func TestExtendClaimPropagatesHookPanic(t *testing.T) {
 func TestClaimOnSemaphoreTakesOnePermitPerToken(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		two := func() *lock.Locker { return semaphore.New(w.Proxy.Client(t), 2) }
-		holder, first, second, token := two(), two(), two(), uuid.NewString()
+		holder, first, second, token := two(), two(), two(), uuid.New().String()
 		permits := lock.Locks{testenv.Acquire(t, holder, "n"), testenv.Acquire(t, holder, "n")}
 		results := []<-chan claimResult{startClaim(t.Context(), first, token), startClaim(t.Context(), second, token)}
 		for i, result := range results {
@@ -427,7 +427,7 @@ func TestReleaseClaimStopsWhenItReturns(t *testing.T) {
 }
 
 func TestClaimCanBeInspectedAndBroken(t *testing.T) {
-	for _, token := range []string{"", "mine", uuid.NewString(), "job:42", "é\xff"} {
+	for _, token := range []string{"", "mine", uuid.New().String(), "job:42", "é\xff"} {
 		for _, owner := range []string{"", "me 1"} {
 			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 				l, admin, ctx := w.Locker(t, lock.WithOwner(owner)), w.Direct(t), t.Context()
@@ -516,7 +516,7 @@ func TestExtendClaimWithGracePeriodNeedsMover(t *testing.T) {
 
 func TestClaimWithExclusiveRefusesSemaphore(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		for _, token := range []string{"", uuid.NewString()} {
+		for _, token := range []string{"", uuid.New().String()} {
 			_, err := semaphore.New(w.Client, 2, lock.WithExclusive()).Claim(t.Context(), "n", token, time.Minute)
 			require.ErrorIs(t, err, semaphore.ErrPlaces)
 		}

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
@@ -223,7 +223,7 @@ func TestRaiseFenceValidatesAndRetries(t *testing.T) {
 func TestRaiseFenceOnServers(t *testing.T) {
 	onServers(t, func(t *testing.T, rdb redis.UniversalClient) {
 		l := lock.New(rdb, lock.WithFencing())
-		name, seen := uuid.NewString(), lock.Fence(1<<53) // the servers are shared
+		name, seen := uuid.New().String(), lock.Fence(1<<53) // the servers are shared
 		require.NoError(t, l.RaiseFence(t.Context(), name, seen))
 		require.NoError(t, l.RaiseFence(t.Context(), name, seen-1))
 		lk := testenv.Acquire(t, l, name)

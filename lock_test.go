@@ -11,8 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
@@ -32,7 +32,7 @@ func TestAcquireSetsUUIDWithNXAndPX(t *testing.T) {
 		lk := testenv.Acquire(t, l, "n")
 
 		token := testenv.Must(w.Mini.Get("lock:n"))
-		require.NoError(t, uuid.Validate(token))
+		require.Equal(t, testenv.Must(uuid.Parse(token)).String(), token)
 		require.Equal(t, [][]string{{"SET", "lock:n", token, "PX", "5000", "NX"}}, sets())
 		require.Equal(t, 1, w.Proxy.Count(testenv.Runs("set_nx")), "in a script that also checks for a restart")
 		require.Equal(t, 1, w.Commands())
@@ -48,7 +48,7 @@ func TestAcquireSetsUUIDWithNXAndPX(t *testing.T) {
 		// Without that check, the client sends the command itself.
 		lk = testenv.Acquire(t, l.With(lock.WithGracePeriod(0)), "n")
 		token = testenv.Must(w.Mini.Get("lock:n"))
-		require.NoError(t, uuid.Validate(token))
+		require.Equal(t, testenv.Must(uuid.Parse(token)).String(), token)
 		commands := w.Proxy.Commands()
 		require.Equal(t, []string{"set", "lock:n", token, "px", "5000", "nx"}, commands[len(commands)-1].Args)
 		testenv.Release(t, lk)
@@ -225,7 +225,7 @@ func TestAcquireReleaseAllocations(t *testing.T) {
 		`if redis.call("get", KEYS[1]) == ARGV[1] then return redis.call("del", KEYS[1]) end return 0`)
 	var failed error
 	raw := testing.AllocsPerRun(500, func() {
-		token := uuid.NewString()
+		token := uuid.New().String()
 		if err := rdb.SetNX(ctx, "lock:raw", token, testenv.TTL).Err(); err != nil {
 			failed = err
 		}

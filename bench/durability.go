@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
@@ -65,7 +65,7 @@ func durability(s *env) {
 // which is the least that WithReplicas could cost.
 func rawWaitingOn(rdb *redis.Client) func(ctx context.Context, key string) error {
 	return func(ctx context.Context, key string) error {
-		token, pipe := uuid.NewString(), rdb.Pipeline()
+		token, pipe := uuid.New().String(), rdb.Pipeline()
 		set, wait := pipe.SetNX(ctx, key, token, ttl), pipe.Do(ctx, "wait", 1, time.Second.Milliseconds())
 		if _, err := pipe.Exec(ctx); err != nil {
 			return err

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/rueidis"
 	"github.com/redis/rueidis/rueidislock"
@@ -210,7 +210,7 @@ for _ in range(10000):
 func openRetryingRaw(url string, contextTimeout bool) *session {
 	rdb := goRedis(url, contextTimeout)
 	acquire := func(ctx context.Context, name string) (releaser, error) {
-		held := rawLock{rdb, name, uuid.NewString()}
+		held := rawLock{rdb, name, uuid.New().String()}
 		for {
 			if err := held.acquire(ctx); err == nil || ctx.Err() != nil {
 				return held, err

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"uuid"
 
 	"github.com/bsm/redislock"
 	"github.com/go-redsync/redsync/v4"
 	redsyncredis "github.com/go-redsync/redsync/v4/redis"
 	"github.com/go-redsync/redsync/v4/redis/goredis/v9"
-	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/rueidis"
 	"github.com/redis/rueidis/rueidislock"
@@ -288,7 +288,7 @@ func (l rawLock) Release(ctx context.Context) error {
 // rawOn returns a function that acquires and releases a raw lock.
 func rawOn(rdb redis.Cmdable) func(ctx context.Context, key string) error {
 	return func(ctx context.Context, key string) error {
-		l := rawLock{rdb, key, uuid.NewString()}
+		l := rawLock{rdb, key, uuid.New().String()}
 		if err := l.acquire(ctx); err != nil {
 			return err
 		}
@@ -296,7 +296,7 @@ func rawOn(rdb redis.Cmdable) func(ctx context.Context, key string) error {
 	}
 }
 
-func newName() string { return "bench:" + uuid.NewString() }
+func newName() string { return "bench:" + uuid.New().String() }
 
 // on binds once to ctx and a new name.
 func on(ctx context.Context, once func(context.Context, string) error) func() error {

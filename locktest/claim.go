@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -24,7 +24,7 @@ var claimTests = []test{
 			requireHeld(t, one, n)
 			_, err := other.TryClaim(testContext(t), n, "", time.Hour)
 			require.ErrorIs(t, err, lock.ErrHeld)
-			require.ErrorIs(t, other.ReleaseClaim(testContext(t), n, uuid.NewString()), lock.ErrLost)
+			require.ErrorIs(t, other.ReleaseClaim(testContext(t), n, uuid.New().String()), lock.ErrLost)
 			requireHeld(t, other, n)
 			require.NoError(t, other.ReleaseClaim(testContext(t), n, c.Token))
 			require.ErrorIs(t, one.ReleaseClaim(testContext(t), n, c.Token), lock.ErrLost)
@@ -72,7 +72,7 @@ var claimTests = []test{
 		for _, l := range []*lock.Locker{b.locker(t), b.locker(t)} {
 			ctx, token := testContext(t), ""
 			if reuse {
-				token = uuid.NewString()
+				token = uuid.New().String()
 			}
 			all.Go(func() {
 				for range 5 {

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -54,7 +54,7 @@ func TestClaimVotesAgainIfNodeFailsBeforeExtension(t *testing.T) {
 
 // Another library may reuse its token, so only a UUID is deleted in the background.
 func TestReleaseClaimRetriesFailedNodeOnlyForUUID(t *testing.T) {
-	for token, left := range map[string]int{uuid.NewString(): 0, "theirs": 1} {
+	for token, left := range map[string]int{uuid.New().String(): 0, "theirs": 1} {
 		inVirtualTime(t, 3, func(t *testing.T, w *world) {
 			for _, m := range w.minis {
 				require.NoError(t, m.Set("lock:n", token))

@@ -28,8 +28,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
 )
 
@@ -126,7 +126,7 @@ func runDemo(ctx context.Context, c config, url string, out io.Writer) (err erro
 		return err
 	}
 	defer srv.close()
-	d := &demo{config: c, out: out, server: srv, rdb: srv.client(), prefix: "{quickstart-" + uuid.NewString() + "}:"}
+	d := &demo{config: c, out: out, server: srv, rdb: srv.client(), prefix: "{quickstart-" + uuid.New().String() + "}:"}
 	defer d.rdb.Close()
 	defer func() { err = errors.Join(err, d.cleanUp(ctx)) }()
 

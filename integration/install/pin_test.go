@@ -86,7 +86,8 @@ func TestAddonsBuildAgainstPin(t *testing.T) {
 			run(t, sources, "tar", "-xf", archive)
 			run(t, dir, "cp", "go.mod", "go.sum", temp)
 			run(t, temp, "go", "mod", "edit", "-replace", library+"="+filepath.Join(sources, commit))
-			run(t, dir, "go", "build", "-modfile="+filepath.Join(temp, "go.mod"), "./...")
+			// With -mod=mod, because the pinned commit may have a dependency that the working tree does not.
+			run(t, dir, "go", "build", "-mod=mod", "-modfile="+filepath.Join(temp, "go.mod"), "./...")
 		})
 	}
 }

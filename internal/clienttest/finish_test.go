@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -81,7 +81,7 @@ var endings = []ending{
 		}
 	}},
 	{name: "ReleaseClaim", take: func(t *testing.T, l *lock.Locker, name string) lastCalls {
-		claim := testenv.Must(l.Claim(t.Context(), name, uuid.NewString(), time.Minute))
+		claim := testenv.Must(l.Claim(t.Context(), name, uuid.New().String(), time.Minute))
 		return func(ctx context.Context) error { return l.ReleaseClaim(ctx, name, claim.Token) }
 	}},
 }

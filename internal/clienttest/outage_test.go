@@ -16,8 +16,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -40,7 +40,7 @@ type plainLoop struct{ rdb redis.UniversalClient }
 const compareAndDelete = `if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0`
 
 func (p plainLoop) TryDo(ctx context.Context, name string, fn func(context.Context) error) error {
-	key, token := "lock:"+name, uuid.NewString()
+	key, token := "lock:"+name, uuid.New().String()
 	err := p.rdb.Do(ctx, "set", key, token, "px", testenv.TTL.Milliseconds(), "nx").Err()
 	if err != nil {
 		return err
@@ -341,7 +341,7 @@ func TestOutageOfSentinelCostsLikePlainLoop(t *testing.T) {
 				rdb := s.Client(t, func(o *redis.FailoverOptions) {
 					o.Dialer, o.ContextTimeoutEnabled = m.dial, inline
 				})
-				require.NoError(t, newSection(rdb).TryDo(context.Background(), uuid.NewString(), noWork))
+				require.NoError(t, newSection(rdb).TryDo(context.Background(), uuid.New().String(), noWork))
 				return m.cost(1)
 			}
 			ours := measure(func(rdb redis.UniversalClient) section { return lock.New(rdb) })

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
 	"github.com/alicebob/miniredis/v2/server"
-	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
@@ -60,7 +60,7 @@ func requireGrant(t *testing.T, held *lock.Lock, waiter *testenv.Waiter) *lock.L
 	testenv.Release(t, held)
 	lk := waiter.Lock(t)
 	require.Zero(t, time.Since(start))
-	require.EqualValues(t, 8, uuid.MustParse(testenv.Lease(lk).Token).Version(), "queue-aware")
+	require.EqualValues(t, 8, uuid.MustParse(testenv.Lease(lk).Token)[6]>>4, "queue-aware")
 	return lk
 }
 

@@ -4,8 +4,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -15,11 +15,11 @@ import (
 )
 
 func TestLongClaimReportsHeldAfterOneRoundTrip(t *testing.T) {
-	for name, token := range map[string]string{"random": "", "own": uuid.NewString()} {
+	for name, token := range map[string]string{"random": "", "own": uuid.New().String()} {
 		t.Run(name, func(t *testing.T) {
 			onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
 				l := newLocker(w.Client)
-				testenv.Must(l.Claim(t.Context(), "n", uuid.NewString(), time.Hour))
+				testenv.Must(l.Claim(t.Context(), "n", uuid.New().String(), time.Hour))
 				w.Proxy.Latency(80 * time.Millisecond)
 				_, err := l.Claim(timeout(t, 120*time.Millisecond), "n", token, time.Hour)
 				assert.Equal(t, []error{lock.ErrHeld}, sentinelsOf(err), "%v", err)

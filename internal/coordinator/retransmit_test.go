@@ -8,8 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -35,7 +35,7 @@ func onEachClaim(t *testing.T, f func(t *testing.T, w *testenv.World, l, other *
 	for call, method := range map[string]func(
 		*lock.Locker, context.Context, string, string, time.Duration,
 	) (lock.Claim, error){"Claim": (*lock.Locker).Claim, "TryClaim": (*lock.Locker).TryClaim} {
-		for kind, token := range map[string]string{"random": "", "own": uuid.NewString()} {
+		for kind, token := range map[string]string{"random": "", "own": uuid.New().String()} {
 			t.Run(call+"/"+kind, func(t *testing.T) {
 				onEachStore(t, func(t *testing.T, w *testenv.World, newLocker constructor) {
 					l := newLocker(w.Client)
@@ -144,7 +144,7 @@ func TestOwnTokenDoesNotWaitForItsOwnPermit(t *testing.T) {
 			testenv.Must(l.Claim(t.Context(), "n", "", longClaim))
 		}
 		time.AfterFunc(outage, w.Proxy.On(redistest.Any(), stillLoading).Skip(1).Off)
-		testenv.Must(l.Claim(t.Context(), "n", uuid.NewString(), longClaim))
+		testenv.Must(l.Claim(t.Context(), "n", uuid.New().String(), longClaim))
 		require.Less(t, w.Elapsed(), outage+500*ms)
 	})
 }

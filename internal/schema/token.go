@@ -1,13 +1,11 @@
 package schema
 
 import (
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"strings"
 	"unicode"
-
-	"github.com/google/uuid"
+	"uuid"
 )
 
 // NoToken never holds a key. An acquire that takes over from it succeeds only if
@@ -42,18 +40,12 @@ func CheckToken(token string) error {
 
 // NewToken returns a random version 8 UUID, which tells waiters that its
 // holder's release serves the wait queue.
-func NewToken() string { return newToken(0x80) }
+func NewToken() string {
+	id := uuid.NewV4()
+	id[6] = id[6]&0x0f | 0x80
+	return id.String()
+}
 
 // NewQueueUnawareToken returns a random version 4 UUID, which tells waiters that
 // its holder's release only publishes a message.
-func NewQueueUnawareToken() string { return newToken(0x40) }
-
-// newToken fills the UUID in place, which saves the allocation of
-// uuid.NewRandom.
-func newToken(version byte) string {
-	var id uuid.UUID
-	rand.Read(id[:]) // never fails
-	id[6] = id[6]&0x0f | version
-	id[8] = id[8]&0x3f | 0x80 // variant of RFC 9562
-	return id.String()
-}
+func NewQueueUnawareToken() string { return uuid.NewV4().String() }

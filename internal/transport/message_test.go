@@ -8,8 +8,8 @@ import (
 	"testing"
 	"testing/fstest"
 	"testing/synctest"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -102,7 +102,7 @@ func TestMessageWithdrawnAtEveryRead(t *testing.T) {
 func withdrawAtEveryRead(t *testing.T, rdb redis.UniversalClient, write func(string) *transport.Message, n int) {
 	client := transport.New(rdb)
 	for at := 1; ; at++ {
-		tag, ms := "{"+uuid.NewString()+"}", make([]*transport.Message, n)
+		tag, ms := "{"+uuid.New().String()+"}", make([]*transport.Message, n)
 		for i := range ms {
 			ms[i] = write(fmt.Sprint(tag, i))
 		}
