@@ -37,7 +37,7 @@ func (m *Memory) ListenForGrants(
 // returns its entry.
 func (m *Memory) enqueueLocked(r *driver.AcquireRequest) string {
 	if key := r.Key.Lock; m.positionLocked(key, r.Token) < 0 {
-		w := waiter{Waiter: driver.Waiter{Owner: r.Owner, Since: time.Now()}, token: r.Token}
+		w := waiter{Owner: r.Owner, Since: time.Now(), token: r.Token}
 		m.waiters[key] = append(m.waiters[key], w)
 	}
 	return r.Token

@@ -112,7 +112,7 @@ func (q *quorum) renewAll(ctx context.Context, rs []request, done func(k int, pa
 	responses := make([]response, len(rs)*len(q.nodes))
 	for k := range rs {
 		own := responses[k*len(q.nodes):][:len(q.nodes)]
-		b.tallies[k] = tally{count: count{need: q.need, pending: q.all, responses: own}}
+		b.tallies[k] = tally{need: q.need, pending: q.all, responses: own}
 	}
 	borrowed := borrow.New(ctx, &q.contextKeys)
 	defer borrowed.Detach()

@@ -86,7 +86,7 @@ func (in *inspector) lookup(ctx context.Context, name string) ([]entry, error) {
 	var found []entry
 	var denied [len(kinds)]error
 	selected := in.opts.kind()
-	free := entry{Info: lock.Info{Name: name}}
+	free := entry{Name: name}
 	for k := range kind(len(in.lockers)) {
 		if selected != plainKind && k != selected {
 			continue

@@ -57,7 +57,7 @@ func watch(ctx context.Context, o *options) error {
 func printChanges(before, now snapshot, asJSON bool) (err error) {
 	all := snapshot{}
 	for id, e := range before {
-		all[id] = entry{Info: lock.Info{Name: e.Name}, kind: e.kind, permits: e.permits} // free, unless in now
+		all[id] = entry{Name: e.Name, kind: e.kind, permits: e.permits} // free, unless in now
 	}
 	maps.Copy(all, now)
 	for _, id := range slices.Sorted(maps.Keys(all)) {

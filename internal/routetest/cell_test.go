@@ -44,7 +44,7 @@ type actor struct {
 }
 
 func newActor(name string, base *lock.Locker, options []routeOption) *actor {
-	a := &actor{Locker: base, name: name, leaseTerms: leaseTerms{ttl: testenv.TTL}}
+	a := &actor{Locker: base, name: name, ttl: testenv.TTL}
 	for _, o := range options {
 		a.Locker = a.With(o.apply(a))
 	}

@@ -42,7 +42,7 @@ func TestWaitInQueueRestartsWithEachReply(t *testing.T) {
 // A review that runs late must not take its own delay for the server's silence.
 func TestWaitAllowsForBusyProcess(t *testing.T) {
 	b := budget{start: time.Now().Add(-2 * time.Second), limit: time.Second, queued: true}
-	p := &pool{primary: &primary{settings: settings{dialLimit: searchLimit}}}
+	p := &pool{primary: &primary{dialLimit: searchLimit}}
 	require.Positive(t, b.wait(new(Message), p.state(b.start.Add(b.limit)), true).left())
 }
 
