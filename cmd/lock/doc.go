@@ -22,8 +22,8 @@
 // it outlasts the retries of other machines. A crash near the start blocks the name for that long.
 //
 // A run pauses if Redis has just started and may have lost locks. At a loopback address or a Unix socket, it does so
-// only if it began before Redis did, or if Redis 7 or later has loaded a snapshot. On a cluster, the first case needs
-// --cluster.
+// only if it began before Redis did, or if Redis 7 or later has loaded a snapshot. On a cluster, pass --cluster, or a
+// run counts as having begun after Redis.
 //
 // Do not nest runs of one name. The inner run tries once and never waits, because it could be waiting for the
 // outer one. It therefore exits with 75 if either run is a writer, and with -s or --permits whenever a writer is

@@ -41,7 +41,7 @@ func checkRestart(ctx context.Context, c redis.UniversalClient, o *options, info
 	case info["aof_enabled"] == "1":
 		f = finding{Level: "ok", What: "a restart is covered by the append-only file",
 			Why: "The file must outlive the server, so in a container it needs a volume. " +
-				"A start without it, such as the first, causes the pause."}
+				"A start without it, such as the first, can cause the pause."}
 	case err != nil:
 		f = finding{"warn", "a restart is not covered, because scripts cannot read INFO: " + err.Error(),
 			"Unless Redis keeps an append-only file, a restart can allow two holders.",
