@@ -26,17 +26,21 @@ import (
 // client has the README's options, and gets the slot map with CLUSTER SHARDS.
 type hungShard struct {
 	primary  *redistest.Proxy
+	replica  *redistest.Proxy
 	rdb      *redis.ClusterClient
 	promoted atomic.Bool
 	stalls   atomic.Int64       // how many more queries for the map hang
 	queries  chan time.Duration // the timeout of each query, or zero if it has none
+
+	asked atomic.Pointer[redis.Client] // if set, each query needs a reply from this node
 }
 
 func newHungShard(t *testing.T, configure ...func(*redis.ClusterOptions)) *hungShard {
 	t.Cleanup(func() { time.Sleep(2 * time.Minute) }) // lets timers and dials run out
 	data := redistest.Mini(t)
 	s := &hungShard{primary: redistest.ProxyMini(t, data), queries: make(chan time.Duration, 1000)}
-	nodes := map[string]*redistest.Proxy{"127.0.0.1:1": s.primary, "127.0.0.1:2": redistest.ProxyMini(t, data)}
+	s.replica = redistest.ProxyMini(t, data)
+	nodes := map[string]*redistest.Proxy{"127.0.0.1:1": s.primary, "127.0.0.1:2": s.replica}
 	o := &redis.ClusterOptions{
 		Addrs: []string{"127.0.0.1:1"}, ContextTimeoutEnabled: true, PoolSize: 1000,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
@@ -71,11 +75,19 @@ func (s *hungShard) supplyMap(ctx context.Context, cmd redis.Cmder, send func() 
 		case <-time.After(s.rdb.Options().ReadTimeout): // go-redis then asks another node
 		}
 	}
-	primary := redis.Node{Endpoint: "127.0.0.1", Port: 1, Role: "master", Health: "online"}
-	if s.promoted.Load() {
-		primary.Port = 2
+	if node := s.asked.Load(); node != nil && node.Ping(ctx).Err() != nil {
+		<-ctx.Done()
+		return ctx.Err()
 	}
-	shards.SetVal([]redis.ClusterShard{{Slots: []redis.SlotRange{{End: 16383}}, Nodes: []redis.Node{primary}}})
+	nodes := []redis.Node{
+		{Endpoint: "127.0.0.1", Port: 1, Role: "master", Health: "online"},
+		{Endpoint: "127.0.0.1", Port: 2, Role: "replica", Health: "online"},
+	}
+	if s.promoted.Load() {
+		nodes = nodes[:1]
+		nodes[0].Port = 2
+	}
+	shards.SetVal([]redis.ClusterShard{{Slots: []redis.SlotRange{{End: 16383}}, Nodes: nodes}})
 	return nil
 }
 
@@ -201,5 +213,34 @@ func TestReloadForWaitersHasTimeout(t *testing.T) {
 		testenv.Release(t, waiter.Lock(t))
 		require.NotEmpty(t, timeouts)
 		require.NotContains(t, timeouts, time.Duration(0))
+	})
+}
+
+func TestNodesArePingedOnlyAfterReloadTimesOut(t *testing.T) {
+	for stalls := range 2 {
+		synctest.Test(t, func(t *testing.T) {
+			s := newHungShard(t)
+			r := s.reloader(t)
+			s.stalls.Store(int64(stalls))
+			s.timeoutsAfter(r.Start)
+			require.Equal(t, stalls, s.replica.Connections())
+		})
+	}
+}
+
+// A new connection to a distant node takes longer than a timeout that was measured on a near one.
+func TestReloadReachesDistantNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newHungShard(t)
+		r := s.reloader(t)
+		require.NoError(t, s.rdb.ForEachSlave(t.Context(), func(_ context.Context, replica *redis.Client) error {
+			s.asked.Store(replica)
+			return nil
+		}))
+		s.replica.Latency(600 * time.Millisecond)
+		s.primary.Latency(time.Hour)
+		s.promoted.Store(true)
+		require.Equal(t, []time.Duration{time.Second, time.Second}, s.timeoutsAfter(r.Start))
+		require.Equal(t, "127.0.0.1:2", testenv.Must(s.rdb.MasterForKey(t.Context(), "n")).Options().Addr)
 	})
 }

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -96,12 +97,43 @@ func (r *Reloader) run() {
 // then leaves the reload to go-redis. So a node that is merely slow still supplies the map.
 func (r *Reloader) reload() {
 	timeout := max(sched.Timeout, reloadRoundTrips*time.Duration(r.roundTrip.Load()))
-	for left := min(settingsOf(r.cluster).readTimeout, setupLimit); left > timeout; left -= timeout {
+	for end := time.Now().Add(min(settingsOf(r.cluster).readTimeout, setupLimit)); time.Until(end) > timeout; {
 		if r.endsWithin(timeout) {
 			return
 		}
+		r.connectToAll(end)
 	}
 	r.lazy.ReloadState(context.Background())
+}
+
+// connectToAll pings each known node until the deadline, and waits for half of them to reply.
+//
+// A reload that timed out may have asked a healthy node that is much farther away than the
+// measured one. Each attempt would then be cut short in its handshake. The pings leave open
+// connections, on which a reload takes only one or two round trips.
+func (r *Reloader) connectToAll(deadline time.Time) {
+	var mu sync.Mutex // guards nodes
+	var nodes []*redis.Client
+	_ = r.cluster.ForEachShard(withoutIO, func(_ context.Context, node *redis.Client) error {
+		mu.Lock()
+		defer mu.Unlock()
+		nodes = append(nodes, node)
+		return nil
+	})
+	replied := make(chan bool, len(nodes))
+	for _, node := range nodes {
+		go func() {
+			ctx, cancel := context.WithDeadline(context.Background(), deadline)
+			defer cancel()
+			res := result{err: node.Ping(ctx).Err()}
+			replied <- res.isReply()
+		}()
+	}
+	for pending, need := len(nodes), len(nodes)/2; pending > 0 && need > 0; pending-- {
+		if <-replied {
+			need--
+		}
+	}
 }
 
 // endsWithin reloads, and reports whether that succeeded or failed before the timeout.
