@@ -67,6 +67,14 @@ var restartMutants = []Mutant{
 		Package: restart, Run: "TestPauseEndsByClientClockIfUptimeStandsStill",
 	},
 	{
+		Name: "any known run ID takes the shortcut past a pause",
+		File: "lua/lib/restart.lua",
+		Old:  " and string.find(check, run_id, 1, true)",
+		New:  "",
+
+		Package: restart, Run: "TestPauseEndsByClientClockIfUptimeStandsStill",
+	},
+	{
 		Name: "promoted server that copied nothing taken for a copy",
 		File: "lua/lib/loaded.lua",
 		Old:  "'second_repl_offset') > 1",

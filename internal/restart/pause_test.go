@@ -190,6 +190,22 @@ func replyToInfo(w *testenv.World, reply func(*server.Peer) bool) {
 	})
 }
 
+func TestPauseEndsOnServerWithShortOrNoRunID(t *testing.T) {
+	for _, runID := range []string{"run_id:7\r\n", ""} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := w.Direct(t)
+			time.Sleep(time.Minute)
+			replyToInfo(w, func(peer *server.Peer) bool {
+				peer.WriteBulk("# Server\r\n" + runID + "uptime_in_seconds:0\r\n")
+				return true
+			})
+			require.ErrorIs(t, l.TryDo(t.Context(), "a", nothing), lock.ErrGracePeriod)
+			time.Sleep(testenv.TTL + time.Second)
+			require.NoError(t, l.TryDo(t.Context(), "a", nothing))
+		})
+	}
+}
+
 func TestNoPauseAfterClockWasSetBack(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Direct(t)
