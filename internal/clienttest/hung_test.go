@@ -8,6 +8,7 @@ import (
 	"net"
 	"runtime"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -141,8 +142,8 @@ func TestTimeoutsOfReload(t *testing.T) {
 		"all attempts fail":        {stalls: 4, want: []time.Duration{sec, sec, sec, sec, 0}},
 		"fast link":                {roundTrip: 120 * ms, want: []time.Duration{sec}},
 		"slow link":                {roundTrip: 130 * ms, want: []time.Duration{1040 * ms}},
-		"time for one attempt":     {roundTrip: 620 * ms, stalls: 1, want: []time.Duration{4960 * ms, 0}},
-		"time for no attempt":      {roundTrip: 630 * ms, want: []time.Duration{0}},
+		"slowest link":             {roundTrip: 175 * ms, want: []time.Duration{1400 * ms}},
+		"link too slow":            {roundTrip: 176 * ms, want: []time.Duration{0}},
 		"ReadTimeout over 1 s":     {readTimeout: 1001 * ms, want: []time.Duration{sec}},
 		"ReadTimeout of 1 s":       {readTimeout: sec, want: []time.Duration{0}},
 		"no ContextTimeoutEnabled": {ignoresContext: true, want: []time.Duration{0}},
@@ -214,6 +215,21 @@ func TestReloadForWaitersHasTimeout(t *testing.T) {
 		require.NotEmpty(t, timeouts)
 		require.NotContains(t, timeouts, time.Duration(0))
 	})
+}
+
+func TestReloadHasNoTimeoutSoonAfterRefusedDial(t *testing.T) {
+	for delay, want := range map[time.Duration]time.Duration{5 * time.Second: 0, 6 * time.Second: time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newHungShard(t)
+			r := s.reloader(t)
+			s.primary.RefuseAll()
+			require.Error(t, s.rdb.Get(t.Context(), "n").Err()) // uses up the open connection
+			m := &transport.Message{Cmder: redis.NewCmd(t.Context(), "pttl", "n")}
+			require.ErrorIs(t, transport.New(s.rdb).Process(t.Context(), m, 0), syscall.ECONNREFUSED)
+			time.Sleep(delay)
+			require.Equal(t, []time.Duration{want}, s.timeoutsAfter(r.Start), delay)
+		})
+	}
 }
 
 func TestNodesArePingedOnlyAfterReloadTimesOut(t *testing.T) {

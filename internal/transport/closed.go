@@ -23,8 +23,8 @@ func (c *Client) finish(ctx context.Context, res result, ms ...*Message) result 
 	if since := ms[0].marker.silentSince; since != nil && ms[0].marker.used && res.isReply() {
 		since.Store(0)
 	}
-	if c.reloader != nil && res.isReply() {
-		c.reloader.observeReply(ms[0])
+	if c.reloader != nil {
+		c.reloader.observe(ms[0], &res)
 	}
 	if res.err == nil || res.err == redis.Nil {
 		for _, m := range ms {

@@ -2,8 +2,10 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -19,6 +21,10 @@ const (
 	// reloadRoundTrips is how many round trips a reload may need on a new connection: for
 	// the dial, TLS, the handshake, CLUSTER SHARDS and, on Redis 6.2, CLUSTER SLOTS.
 	reloadRoundTrips = 8
+
+	// slowLink is the longest round trip at which reloads get a timeout. On a slower link,
+	// a holder has no time for a second attempt, so the first must not be cut short.
+	slowLink = 175 * time.Millisecond
 )
 
 // A Reloader reloads the slot map of a cluster client in the background.
@@ -27,7 +33,7 @@ const (
 // ReloadState, it waits a whole ReadTimeout for a hung node, by default 5 s, so holders learn
 // too late of their new primary. A Reloader calls ForEachMaster instead, which reloads under
 // a context, and starts over after a timeout. That timeout grows with the measured round
-// trip, because a fixed one would end every reload on a slow link.
+// trip. On a very slow link, and after a crash, the reload is left to go-redis.
 //
 // That does not help against a reload that go-redis has started by itself, as it does
 // after each ClusterStateReloadInterval.
@@ -37,6 +43,7 @@ type Reloader struct {
 
 	requests  atomic.Int64 // zero unless run is active, and over one if it must reload again
 	roundTrip atomic.Int64 // of the last command that got a reply, in nanoseconds; zero if there was none
+	refused   atomic.Int64 // Unix nanoseconds at which a command's dial was last refused
 }
 
 type lazyReloader interface{ ReloadState(context.Context) }
@@ -63,17 +70,25 @@ func ReloaderOf(rdb redis.UniversalClient) *Reloader {
 	return reloaders.Get(cluster, func() *Reloader { return &Reloader{lazy: cluster, cluster: cluster} })
 }
 
-// observeReply measures the round trip of m, which has just got its reply.
-func (r *Reloader) observeReply(m *Message) {
-	if sent := m.Sent(); !sent.IsZero() {
+// observe notes the result that m has just got.
+func (r *Reloader) observe(m *Message, res *result) {
+	if errors.Is(res.err, syscall.ECONNREFUSED) {
+		r.refused.Store(time.Now().UnixNano())
+	} else if sent := m.Sent(); res.isReply() && !sent.IsZero() {
 		r.roundTrip.Store(int64(max(time.Since(sent), 1)))
 	}
 }
 
+// sawCrash reports whether a node has lately refused a connection. go-redis soon moves on
+// from such a node, so a timeout could only cut short a reload that is about to succeed.
+func (r *Reloader) sawCrash() bool {
+	return time.Since(time.Unix(0, r.refused.Load())) < setupLimit
+}
+
 // Start requests a reload. It does not wait.
 func (r *Reloader) Start() {
-	switch {
-	case r.cluster == nil, r.roundTrip.Load() == 0:
+	switch roundTrip := time.Duration(r.roundTrip.Load()); {
+	case r.cluster == nil, roundTrip == 0, roundTrip > slowLink:
 		// Before the first reply there may be no map, and all commands wait for its first load.
 		r.lazy.ReloadState(context.Background())
 	case r.requests.Add(1) == 1:
@@ -97,7 +112,8 @@ func (r *Reloader) run() {
 // then leaves the reload to go-redis. So a node that is merely slow still supplies the map.
 func (r *Reloader) reload() {
 	timeout := max(sched.Timeout, reloadRoundTrips*time.Duration(r.roundTrip.Load()))
-	for end := time.Now().Add(min(settingsOf(r.cluster).readTimeout, setupLimit)); time.Until(end) > timeout; {
+	end := time.Now().Add(min(settingsOf(r.cluster).readTimeout, setupLimit))
+	for time.Until(end) > timeout && !r.sawCrash() {
 		if r.endsWithin(timeout) {
 			return
 		}
