@@ -114,13 +114,13 @@ func TestOtherSubcommandsWorkInPause(t *testing.T) {
 	requireOneExplanation(t, s.expect(`lock doctor --ttl 1m`, 0, "warn  this server grants no lock", "WithGracePeriod(0)"))
 }
 
-// The address exists only in the test's network namespace.
+// The address exists only in the test's network namespace, in which redistest cannot start Redis 6.2.
 func TestRunPausesOnNewServerUnlessAddressIsLoopback(t *testing.T) {
 	redistest.Isolate(t, func() {
 		const remote = "192.0.2.1"
 		require.NoError(t, exec.CommandContext(t.Context(), "ip", "addr", "add", remote, "dev", "lo").Run())
+		s := newUnconnectedShell(t)
 		for _, kind := range []redistest.Kind{redistest.Redis7, redistest.Redis88, redistest.Valkey9} {
-			s := newUnconnectedShell(t)
 			s.use(redistest.Start(t, kind, "--bind", "127.0.0.1", remote, "--protected-mode", "no"))
 			s.expect(`lock run -n --ttl 1m j true`, 0)
 			s.expect(`lock doctor`, 0, "On a loopback address or a Unix socket")

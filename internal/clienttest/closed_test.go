@@ -153,7 +153,11 @@ func TestCallsSurviveClosedConnections(t *testing.T) {
 				case "TryDo":
 					err = l.TryDo(ctx, "free", noWork)
 				case "wrapped TryDo": // the first call of a Locker that cannot reach the client itself
-					err = lock.New(&struct{ houseClient }{houseClient{p.rdb}}).TryDo(ctx, "free", noWork)
+					wrapped := lock.New(&struct{ houseClient }{houseClient{p.rdb}})
+					if p.fault != "restart" { // it cannot see the address either, so a new, empty server would pause
+						wrapped = wrapped.With(lock.WithGracePeriod(0))
+					}
+					err = wrapped.TryDo(ctx, "free", noWork)
 				case "Do":
 					err = l.Do(ctx, "free", noWork)
 				case "Release":
