@@ -36,7 +36,9 @@ const (
 // trip. On a very slow link, and after a crash, the reload is left to go-redis.
 //
 // That does not help against a reload that go-redis has started by itself, as it does
-// after each ClusterStateReloadInterval.
+// after each ClusterStateReloadInterval. And if a near primary goes silent while the other
+// nodes are about 300 ms away, the first attempt wastes a second, which can cost a holder its
+// lock. Avoiding that would need a connection to every node before each reload.
 type Reloader struct {
 	lazy    lazyReloader
 	cluster *redis.ClusterClient // nil if its reloads cannot be given a timeout
