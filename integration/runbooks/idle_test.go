@@ -117,7 +117,7 @@ func (s *site) awaitHealthy() {
 	for _, node := range s.nodes {
 		s.await(func(c *assert.CollectT) {
 			require.Contains(c, s.admins[node].ClusterInfo(s.t.Context()).Val(), "cluster_state:ok")
-			require.NotRegexp(c, "disconnected|fail", s.admins[node].ClusterNodes(s.t.Context()).Val())
+			require.NotRegexp(c, `disconnected|\bfail\b`, s.admins[node].ClusterNodes(s.t.Context()).Val())
 		})
 	}
 }
