@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -43,6 +45,13 @@ func (c *Cluster) StartReplica(tb testing.TB, primary *Server) *Server {
 			return err
 		})
 	}
+	await(tb, func(ctx context.Context) error { // a replica takes over only the slots that it knows of
+		info, err := replica.text(ctx, "CLUSTER", "INFO")
+		if err == nil && !strings.Contains(info, "cluster_slots_assigned:"+strconv.Itoa(slotCount)) {
+			err = errors.New(replica.addr + " does not know all slots")
+		}
+		return err
+	})
 	primary.AwaitReplica(tb)
 	return replica
 }
