@@ -60,23 +60,25 @@ func TestOtherLeftoversGetOnlyGraceTime(t *testing.T) {
 			s.script("worker", idle)
 			s.script("hangup", `until [ -s pid ]; do sleep 0.05; done; kill -HUP $RUN; sleep 60`)
 			out := s.expect(c.before+`export RUN=$$; exec lock run `+c.args, c.status, "stopped the processes")
+			require.Regexp(t, `left running: .*\w \(PID \d+\)`, out)
 			require.NotContains(t, out, waitMessage)
 			require.Empty(t, processState(s.pid("pid")))
 		})
 	}
 }
 
-// tee ends only when the daemon has closed the pipe.
-func TestDaemonIsStoppedWhileWorkWaitsForIt(t *testing.T) {
-	for name, line := range map[string]string{
-		"stubborn":   `setsid -f ./daemon`,
-		"late":       `(sleep 3; setsid -f ./daemon) &`,
-		"respawning": `setsid -f sh -c "trap : TERM; while :; do ./daemon; done"`,
+// The work outlasts the grace time twice, and then uses the daemon.
+func TestDaemonIsStoppedAfterWork(t *testing.T) {
+	for name, job := range map[string]string{
+		"started by the command": `setsid -f ./agent; ./work &`,
+		"started by the work":    `(setsid -f ./agent; ./work) &`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newShell(t)
-			s.script("daemon", stubborn)
-			s.expect(`lock run j bash -c 'exec > >(tee log); `+line+`'`, 0, "tee (PID", "stopped the processes")
+			s.script("agent", `trap 'echo >served' USR1; `+stubborn)
+			s.script("work", `sleep 5.5; [ ! -e cleaned ] && kill -USR1 $(cat pid); until [ -e served ]; do sleep 0.05; done`)
+			s.expect(`lock run j -c '`+job+`'`, 0, waitMessage, "left running: agent (PID ")
+			require.FileExists(t, s.path("served"))
 			require.FileExists(t, s.path("cleaned"))
 			require.Empty(t, processState(s.pid("pid")))
 		})
@@ -129,6 +131,6 @@ func TestOtherSignalsDoNotEndWaitForBackgroundWork(t *testing.T) {
 }
 
 func TestMessageAboutBackgroundWorkIsShort(t *testing.T) {
-	require.Equal(t, "a, b, c", describeWork([]string{"a", "b", "c"}))
-	require.Equal(t, "a, b, c and 1 other", describeWork([]string{"a", "b", "c", "d"}))
+	require.Equal(t, "a, b, c", listProcesses([]string{"a", "b", "c"}))
+	require.Equal(t, "a, b, c and 1 other", listProcesses([]string{"a", "b", "c", "d"}))
 }

@@ -2,8 +2,10 @@
 
 package main
 
-// If the command succeeds, the work that it has left in the background keeps the lock, as under
-// flock. Each time the grace time ends, the supervisor starts it again unless only daemons are left.
+// This file decides what happens to the processes that outlast the command. They get the grace
+// time, and are then stopped. But if the command has succeeded, its background work keeps the lock,
+// as under flock: the grace time starts again and again, until only daemons are left. The daemons
+// are not stopped before that, because the work may be using them, as it does an ssh-agent.
 
 import (
 	"os/signal"
@@ -13,8 +15,8 @@ import (
 	"time"
 )
 
-// shownWork is how many processes the message about background work lists.
-const shownWork = 3
+// shownProcesses is how many processes a message lists.
+const shownProcesses = 3
 
 // stopSignals end the wait for background work.
 var stopSignals = []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGABRT}
@@ -34,7 +36,7 @@ func (s *supervisor) hasWork() bool {
 
 // onlyDaemons reports whether a scan shows that no work is left. One that finds nothing at all
 // does not: it can miss a process whose parent forks and exits, or that a signal has just killed.
-func onlyDaemons(work []string, daemons []int) bool { return len(work) == 0 && len(daemons) > 0 }
+func onlyDaemons(work, daemons []string) bool { return len(work) == 0 && len(daemons) > 0 }
 
 // keepsWaitingForWork reports whether the grace time starts again.
 func (s *supervisor) keepsWaitingForWork() bool {
@@ -45,34 +47,20 @@ func (s *supervisor) keepsWaitingForWork() bool {
 	if onlyDaemons(work, daemons) {
 		return false
 	}
-	s.stopDaemons(daemons)
 	if len(work) > 0 && !s.announced {
 		s.announced = true
 		s.job.returnTerminal()         // or Ctrl-C could not end the wait
 		signal.Ignore(syscall.SIGTTOU) // or the write would stop the job under "stty tostop"
-		go warnf("the command has exited; keeping the lock until its background work ends: %s", describeWork(work))
+		go warnf("the command has exited; keeping the lock until its background work ends: %s", listProcesses(work))
 	}
 	return true
 }
 
-// stopDaemons sends SIGTERM to each new daemon, and SIGKILL to those that it has seen before. That
-// cannot wait until the work ends, because the tee of "exec > >(tee log)" waits for the daemons.
-func (s *supervisor) stopDaemons(daemons []int) {
-	for _, pid := range daemons {
-		if s.leftovers = true; slices.Contains(s.daemons, pid) {
-			signalAll([]int{pid}, syscall.SIGKILL)
-		} else {
-			signalAll([]int{pid}, syscall.SIGTERM, syscall.SIGCONT)
-		}
+func listProcesses(all []string) string {
+	if more := len(all) - shownProcesses; more > 0 {
+		return strings.Join(all[:shownProcesses], ", ") + " and " + count(more, "other")
 	}
-	s.daemons = daemons
-}
-
-func describeWork(work []string) string {
-	if more := len(work) - shownWork; more > 0 {
-		return strings.Join(work[:shownWork], ", ") + " and " + count(more, "other")
-	}
-	return strings.Join(work, ", ")
+	return strings.Join(all, ", ")
 }
 
 // endWaitForWork ends the wait if sig asks to stop. If the wait has not begun, the command

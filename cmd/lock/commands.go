@@ -78,9 +78,9 @@ SIGKILL, they are killed too, but only on Linux. The command cannot be
 suspended.
 
 If the command succeeds, work that it has left in the background keeps the lock
-until it ends. A daemon, which is a process that has left the session, gets
---grace to finish and is then stopped. The same applies to background work if
-the command fails, or if you pass --grace or --single-child.
+until it ends. Daemons, which are processes that have left the session, are
+stopped after that work, but get at least --grace. Background work gets only
+--grace if the command fails, or if you pass --grace or --single-child.
 
 SIGTERM, SIGHUP, SIGINT, SIGQUIT, SIGABRT, SIGUSR1, SIGUSR2 and SIGWINCH are
 forwarded to the same processes, or only to the command with --single-child.

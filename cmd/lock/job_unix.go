@@ -45,7 +45,7 @@ type processTree interface {
 	onlyInherited() bool
 	// leftovers describes the members that are still in the session of this process or of
 	// the command, and their descendants. The daemons are all others but the guard.
-	leftovers(command, guard int) (work []string, daemons []int)
+	leftovers(command, guard int) (work, daemons []string)
 }
 
 // trackDescendants is false only in tests of the process group fallback.
@@ -151,8 +151,8 @@ func (j *job) guardPID() int {
 	return j.guard.pid
 }
 
-// leftovers describes the work that the command has left in the background, and returns its daemons.
-func (j *job) leftovers() (work []string, daemons []int) {
+// leftovers describes the work that the command has left in the background, and its daemons.
+func (j *job) leftovers() (work, daemons []string) {
 	switch {
 	case j.tree != nil:
 		return j.tree.leftovers(j.pid, j.guardPID())

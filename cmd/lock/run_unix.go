@@ -73,13 +73,13 @@ func run(ctx context.Context, o *options) error {
 	}
 	m.warn(ctx)
 	stopReaping() // the supervisor needs the command's status
-	status, leftovers := 0, false
+	status, leftovers := 0, []string(nil)
 	if err = o.refreshLease(ctx, lk, began); err == nil {
 		status, leftovers, err = supervise(ctx, lk, o, argv)
 	}
 	released := o.release(ctx, l, lk, began)
-	if leftovers { // only now, because the write may block
-		warnf("stopped the processes that the command left running, so that none outlives the lock")
+	if len(leftovers) > 0 { // only now, because the write may block
+		warnf("stopped the processes that the command left running: %s", listProcesses(leftovers))
 	}
 	awaitedRelease := released != nil && o.retryWindow() > 0
 	switch {

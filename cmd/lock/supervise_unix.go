@@ -32,7 +32,6 @@ type supervisor struct {
 	awaitsWork bool           // background work may outlast the grace time: see background_unix.go
 	announced  bool           // that wait has been reported
 	workSignal syscall.Signal // that ended that wait, or zero
-	daemons    []int          // that have had SIGTERM during that wait, and are due for SIGKILL
 
 	interrupted bool      // this process has received SIGINT
 	cancelled   bool      // Ctrl-C ended the wait for helpers
@@ -41,12 +40,14 @@ type supervisor struct {
 	graceEnd    time.Time // zero until the job is being terminated
 	killed      time.Time // when SIGKILL was first sent
 	reason      error     // why the command was stopped, if it was
-	leftovers   bool      // it exited by itself, and left processes that had to be stopped
+	leftovers   []string  // the processes that outlasted the command, and had to be stopped
 }
 
 // supervise runs a command, and returns its exit status once all its processes
-// are gone. It also reports whether it stopped any that the command left behind.
-func supervise(ctx context.Context, lk *lock.Lock, o *options, argv []string) (status int, leftovers bool, _ error) {
+// are gone. It also describes those that the command left behind, if it has stopped them.
+func supervise(
+	ctx context.Context, lk *lock.Lock, o *options, argv []string,
+) (status int, leftovers []string, _ error) {
 	// These handlers stay installed, so that no signal prevents the release.
 	signals, children := watchSignals()
 	defer signal.Ignore(syscall.SIGTTOU) // or a write under "stty tostop" would spin
@@ -58,12 +59,12 @@ func supervise(ctx context.Context, lk *lock.Lock, o *options, argv []string) (s
 	j := newJob(o.environment(lk))
 	switch {
 	case ctx.Err() != nil:
-		return 0, false, context.Cause(ctx)
+		return 0, nil, context.Cause(ctx)
 	case !lk.Valid():
-		return 0, false, exitf(exitLost, "command not started: %v", context.Cause(lk.Context()))
+		return 0, nil, exitf(exitLost, "command not started: %v", context.Cause(lk.Context()))
 	}
 	if err := j.start(argv); err != nil {
-		return 0, false, err
+		return 0, nil, err
 	}
 	s := &supervisor{
 		job: j, lock: lk, grace: o.grace, maxHold: o.maxHold, singleChild: o.singleChild, filter: filter,
@@ -73,7 +74,7 @@ func supervise(ctx context.Context, lk *lock.Lock, o *options, argv []string) (s
 	s.wait(signals, children)
 	j.returnTerminal()
 	if s.reason != nil {
-		return 0, false, exitf(exitLost, "command stopped: %v", s.reason)
+		return 0, nil, exitf(exitLost, "command stopped: %v", s.reason)
 	}
 	if s.cancelled { // so that a calling script stops too
 		return 0, s.leftovers, errInterrupt
@@ -149,7 +150,7 @@ func (s *supervisor) enforce() time.Duration {
 		if !s.cleaningUp() {
 			if s.job.exited { // perhaps only the guard is left
 				work, daemons := s.job.leftovers()
-				s.leftovers = s.leftovers || len(work)+len(daemons) > 0
+				s.leftovers = append(work, daemons...)
 			}
 			s.job.signal(syscall.SIGTERM, syscall.SIGCONT)
 		}

@@ -71,7 +71,7 @@ func (t procTree) onlyInherited() bool { return len(t.inherited) > 0 && len(t.me
 
 // leftovers accepts the command's own session for the sake of "lock run NAME setsid ./job". A
 // member that is not below the guard is the orphan of an inherited child, and so no work.
-func (t procTree) leftovers(command, guard int) (work []string, daemons []int) {
+func (t procTree) leftovers(command, guard int) (work, daemons []string) {
 	own := readProcess(os.Getpid()).session
 	guarded, working := map[int]bool{guard: true}, map[int]bool{}
 	for _, pid := range t.members() {
@@ -81,11 +81,11 @@ func (t procTree) leftovers(command, guard int) (work []string, daemons []int) {
 		}
 		guarded[pid] = guard == 0 || guarded[p.parent]
 		working[pid] = guarded[pid] && (p.session == own || p.session == command || working[p.parent])
-		switch {
+		switch description := fmt.Sprintf("%s (PID %d)", p.name, pid); {
 		case !working[pid]:
-			daemons = append(daemons, pid)
+			daemons = append(daemons, description)
 		case !p.zombie:
-			work = append(work, fmt.Sprintf("%s (PID %d)", p.name, pid))
+			work = append(work, description)
 		}
 	}
 	return work, daemons
