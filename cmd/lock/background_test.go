@@ -3,12 +3,15 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock/internal/redistest"
 )
 
 const waitMessage = "keeping the lock until its background work ends"
@@ -63,6 +66,23 @@ func TestOtherLeftoversGetOnlyGraceTime(t *testing.T) {
 			require.Regexp(t, `left running: .*\w \(PID \d+\)`, out)
 			require.NotContains(t, out, waitMessage)
 			require.Empty(t, processState(s.pid("pid")))
+		})
+	}
+}
+
+func TestFirstProcessStopsHelperAfterGraceTime(t *testing.T) {
+	for _, flags := range []string{"--mount-proc", ""} { // without its own /proc, the job is a process group
+		t.Run(flags, func(t *testing.T) {
+			s := newShell(t)
+			if out, err := s.command(`unshare -pf --mount-proc true`).CombinedOutput(); err != nil {
+				redistest.Missing(t, fmt.Sprintf("PID namespaces need root and unshare: %v: %s", err, out))
+			}
+			s.script("proxy", `sleep 1; echo >served; `+stubborn)
+			out := s.expect(`unshare -pf `+flags+` lock run j -c './proxy &'`, 0, "stopped the processes")
+			require.NotContains(t, out, waitMessage)
+			require.FileExists(t, s.path("served"))
+			require.FileExists(t, s.path("cleaned"))
+			s.expect(`lock run -n j true`, 0)
 		})
 	}
 }

@@ -8,6 +8,7 @@ package main
 // are not stopped before that, because the work may be using them, as it does an ssh-agent.
 
 import (
+	"os"
 	"os/signal"
 	"slices"
 	"strings"
@@ -20,6 +21,10 @@ const shownProcesses = 3
 
 // stopSignals end the wait for background work.
 var stopSignals = []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGABRT}
+
+// awaitsWork reports whether background work may outlast the grace time. A container's script
+// expects its helpers, such as a proxy, to end with the first process, and so does not stop them.
+func (o *options) awaitsWork() bool { return !o.given["grace"] && !o.singleChild && os.Getpid() != 1 }
 
 func (s *supervisor) mayAwaitWork() bool {
 	return s.awaitsWork && s.job.exited && s.job.exitStatus() == 0 && s.graceEnd.IsZero()

@@ -80,7 +80,8 @@ suspended.
 If the command succeeds, work that it has left in the background keeps the lock
 until it ends. Daemons, which are processes that have left the session, are
 stopped after that work, but get at least --grace. Background work gets only
---grace if the command fails, or if you pass --grace or --single-child.
+--grace if the command fails, if you pass --grace or --single-child, or if
+lock run is a container's first process.
 
 SIGTERM, SIGHUP, SIGINT, SIGQUIT, SIGABRT, SIGUSR1, SIGUSR2 and SIGWINCH are
 forwarded to the same processes, or only to the command with --single-child.

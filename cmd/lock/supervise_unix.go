@@ -69,7 +69,7 @@ func supervise(
 	s := &supervisor{
 		job: j, lock: lk, grace: o.grace, maxHold: o.maxHold, singleChild: o.singleChild, filter: filter,
 		margin: min(o.ttl/20, time.Second), started: time.Now(),
-		received: map[os.Signal]time.Time{}, awaitsWork: !o.given["grace"] && !o.singleChild,
+		received: map[os.Signal]time.Time{}, awaitsWork: o.awaitsWork(),
 	}
 	s.wait(signals, children)
 	j.returnTerminal()
