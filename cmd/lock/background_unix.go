@@ -6,6 +6,7 @@ package main
 // time, and are then stopped. But if the command has succeeded, its background work keeps the lock,
 // as under flock: the grace time starts again and again, until only daemons are left. The daemons
 // are not stopped before that, because the work may be using them, as it does an ssh-agent.
+// With -o, they are all left running instead.
 
 import (
 	"os"
@@ -21,6 +22,18 @@ const shownProcesses = 3
 
 // stopSignals end the wait for background work.
 var stopSignals = []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGABRT}
+
+// closeHint ends the messages about those processes.
+const closeHint = "; pass -o to release the lock without waiting for them or stopping them"
+
+// mayDetach reports whether the lock may be released now, whatever is still running. A job
+// that was told to stop must be gone first, because a step of it may outlast the command. But
+// a command that succeeds after a signal other than SIGTERM has handled it, as for a reload.
+func (s *supervisor) mayDetach() bool {
+	stopped := !s.graceEnd.IsZero() || !s.terminated.IsZero() || s.job.guardKilled ||
+		(s.signalled && s.job.exitStatus() != 0)
+	return s.detaches && s.job.exited && !stopped
+}
 
 // awaitsWork reports whether background work may outlast the grace time. A container's script
 // expects its helpers, such as a proxy, to end with the first process, and so does not stop them.
@@ -56,9 +69,22 @@ func (s *supervisor) keepsWaitingForWork() bool {
 		s.announced = true
 		s.job.returnTerminal()         // or Ctrl-C could not end the wait
 		signal.Ignore(syscall.SIGTTOU) // or the write would stop the job under "stty tostop"
-		go warnf("the command has exited; keeping the lock until its background work ends: %s", listProcesses(work))
+		go warnf("the command has exited; keeping the lock until its background work ends: %s",
+			listProcesses(work)+closeHint)
 	}
 	return true
+}
+
+// reportLeftovers names the processes that the supervisor has stopped, if there are any.
+func (o *options) reportLeftovers(leftovers []string) {
+	if len(leftovers) == 0 {
+		return
+	}
+	list := listProcesses(leftovers)
+	if !o.close {
+		list += closeHint
+	}
+	warnf("stopped the processes that the command left running: %s", list)
 }
 
 func listProcesses(all []string) string {
@@ -77,5 +103,5 @@ func (s *supervisor) endWaitForWork(sig syscall.Signal) {
 	if !s.helpersEnd.IsZero() && s.mayAwaitWork() && !onlyDaemons(s.job.leftovers()) {
 		s.workSignal, s.helpersEnd = sig, time.Now()
 	}
-	s.awaitsWork = false
+	s.awaitsWork, s.signalled = false, true
 }

@@ -27,6 +27,7 @@ type options struct {
 	shell, reason, user                       string
 	noWait, fence, semaphore, yes, now, probe bool
 	shared, exclusive, readWrite, singleChild bool
+	close                                     bool
 }
 
 // subcommand describes a subcommand for parsing, help and completion. The zero
@@ -82,6 +83,11 @@ until it ends. Daemons, which are processes that have left the session, are
 stopped after that work, but get at least --grace. Background work gets only
 --grace if the command fails, if you pass --grace or --single-child, or if
 lock run is a container's first process.
+
+With -o, the lock is released when the command exits, with any status, and
+whatever it has started keeps running. The flag has no effect if lock run stops
+the command or gets SIGTERM, or if the command fails after a forwarded SIGHUP,
+SIGINT, SIGQUIT or SIGABRT.
 
 SIGTERM, SIGHUP, SIGINT, SIGQUIT, SIGABRT, SIGUSR1, SIGUSR2 and SIGWINCH are
 forwarded to the same processes, or only to the command with --single-child.
@@ -161,6 +167,7 @@ func (o *options) runFlags() []flagSpec {
 		{"max-hold", "", "TIME", "stop the command after this time", setDuration(&o.maxHold)},
 		{"min-hold", "", "TIME", "keep the name locked at least this long", setDuration(&o.minHold)},
 		{"grace", "", "TIME", "time to exit (default TTL/4, at most TTL/2)", setDuration(&o.grace)},
+		{"close", "o", "", "let background processes outlive the lock", setBool(&o.close)},
 		{"single-child", "", "", "forward signals only to the command itself", setBool(&o.singleChild)},
 		{"grace-period", "", "TIME", "pause after data loss; caps --ttl; 0 disables",
 			setDuration(&o.gracePeriod)},

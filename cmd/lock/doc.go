@@ -30,6 +30,10 @@
 // waiting or no permit is free. If only the outer of two nested runs has --fence, the command inherits the outer
 // LOCK_FENCE.
 //
+// Background work that never ends keeps the lock. That includes the tee of "exec > >(tee log)" if a daemon keeps its
+// pipe open, so redirect the daemon's output. A process that -o leaves running keeps the command's environment. If it
+// calls lock run with the same name, unset LOCK_HELD, or that run counts as nested.
+//
 // A plain lock and a read-write lock have separate keys, so each run checks the other lock of its name once it holds
 // its own. It polls while the other has a holder, and ignores the other's --min-hold. A plain run keeps its lock
 // meanwhile, and so can starve runs with -s or -x: on a busy name, pass -x to every writer. To break the reader that a
@@ -76,8 +80,9 @@
 //
 // # Differences from flock
 //
-//   - A daemon, which is a process that has left the session, keeps the lock only for --grace, and is then stopped.
-//     So is whatever a failed command leaves behind.
+//   - Without -o, a daemon, which is a process that has left the session, is stopped after --grace, or after any
+//     background work. Whatever a failed command leaves behind gets only --grace.
+//   - With -o, a signal or a lost lock that stops the command also stops whatever it has started.
 //   - SIGTERM and SIGHUP would kill only flock itself. lock run forwards them, and holds the lock until the command
 //     exits.
 //   - The command resumes after Ctrl-Z.

@@ -26,7 +26,7 @@ const guardName = "lock-guard"
 // group of its own, as timeout(1) does, that group is therefore orphaned: in the background, a
 // read from the terminal fails instead of stopping it.
 type guard struct {
-	pid     int
+	process *os.Process
 	socket  *os.File // its end tells either process that the other is gone
 	decoder *gob.Decoder
 }
@@ -67,7 +67,7 @@ func startGuard(env []string) *guard {
 		return nil
 	}
 	_ = g.socket.SetReadDeadline(time.Time{})
-	g.pid = c.Process.Pid
+	g.process = c.Process
 	return g
 }
 

@@ -30,6 +30,7 @@ type job struct {
 
 	exited        bool // the command itself has exited, with status
 	status        syscall.WaitStatus
+	guardKilled   bool // which kills the command too
 	childless     bool // this process has no children left
 	stopped       bool
 	needsTerminal bool // it was stopped for using the terminal in the background
@@ -143,12 +144,20 @@ func (j *job) kill(since time.Time) time.Duration {
 	return min(time.Since(since), time.Second)
 }
 
+// detach lets the job's processes outlive this one, by ending the guard, which would kill them.
+func (j *job) detach() {
+	if j.guard != nil {
+		_ = j.guard.process.Kill() // it fails if the guard has exited
+		_, _ = j.guard.process.Wait()
+	}
+}
+
 // guardPID returns zero if there is no guard.
 func (j *job) guardPID() int {
 	if j.guard == nil {
 		return 0
 	}
-	return j.guard.pid
+	return j.guard.process.Pid
 }
 
 // leftovers describes the work that the command has left in the background, and its daemons.
@@ -202,7 +211,7 @@ func (j *job) noteStatus(pid int, status syscall.WaitStatus) {
 	case pid == j.pid && !j.exited:
 		j.exited, j.status = true, status
 	case pid == j.guardPID() && status.Signaled():
-		j.guard = nil // this process has adopted its children
+		j.guard, j.guardKilled = nil, true // this process has adopted its children
 	}
 }
 
@@ -211,6 +220,7 @@ func isStop(status syscall.WaitStatus) bool { return !status.Exited() && !status
 // noteGuardGone notes that no further report will come. Unless the command has exited, the
 // guard was killed, which kills the command too.
 func (j *job) noteGuardGone() {
+	j.guardKilled = j.guardKilled || !j.exited
 	j.noteStatus(j.pid, syscall.WaitStatus(syscall.SIGKILL))
 	j.reports = nil
 }

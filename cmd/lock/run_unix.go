@@ -78,9 +78,7 @@ func run(ctx context.Context, o *options) error {
 		status, leftovers, err = supervise(ctx, lk, o, argv)
 	}
 	released := o.release(ctx, l, lk, began)
-	if len(leftovers) > 0 { // only now, because the write may block
-		warnf("stopped the processes that the command left running: %s", listProcesses(leftovers))
-	}
+	o.reportLeftovers(leftovers) // only now, because the write may block
 	awaitedRelease := released != nil && o.retryWindow() > 0
 	switch {
 	case err != nil:

@@ -29,11 +29,13 @@ type supervisor struct {
 
 	received map[os.Signal]time.Time // when this process last received each signal
 
-	awaitsWork bool           // background work may outlast the grace time: see background_unix.go
+	detaches   bool           // other processes may outlast the lock: see background_unix.go
+	awaitsWork bool           // background work may outlast the grace time
 	announced  bool           // that wait has been reported
 	workSignal syscall.Signal // that ended that wait, or zero
 
-	interrupted bool      // this process has received SIGINT
+	signalled   bool      // this process has received one of stopSignals
+	interrupted bool      // it has received SIGINT
 	cancelled   bool      // Ctrl-C ended the wait for helpers
 	terminated  time.Time // when this process last received SIGTERM, or zero
 	helpersEnd  time.Time // until when processes may outlast the command; zero until that is decided
@@ -43,8 +45,8 @@ type supervisor struct {
 	leftovers   []string  // the processes that outlasted the command, and had to be stopped
 }
 
-// supervise runs a command, and returns its exit status once all its processes
-// are gone. It also describes those that the command left behind, if it has stopped them.
+// supervise runs a command, and returns its exit status once all its processes are gone
+// or detached. It also describes those that the command left behind, if it has stopped them.
 func supervise(
 	ctx context.Context, lk *lock.Lock, o *options, argv []string,
 ) (status int, leftovers []string, _ error) {
@@ -69,7 +71,7 @@ func supervise(
 	s := &supervisor{
 		job: j, lock: lk, grace: o.grace, maxHold: o.maxHold, singleChild: o.singleChild, filter: filter,
 		margin: min(o.ttl/20, time.Second), started: time.Now(),
-		received: map[os.Signal]time.Time{}, awaitsWork: o.awaitsWork(),
+		received: map[os.Signal]time.Time{}, detaches: o.close, awaitsWork: o.awaitsWork(),
 	}
 	s.wait(signals, children)
 	j.returnTerminal()
@@ -93,6 +95,10 @@ func (s *supervisor) wait(signals, children <-chan os.Signal) {
 			flushSignals()
 		}
 		s.receiveAll(signals)
+		if s.mayDetach() {
+			s.job.detach()
+			return
+		}
 		if s.finished() {
 			return
 		}
