@@ -45,7 +45,8 @@ func TestEveryCallFailsWithoutDefault(t *testing.T) {
 	strict := lock.Default().With(lock.WithGracePeriod(time.Hour), lock.WithMajority(3), lock.WithFencing())
 	for _, l := range []*lock.Locker{lock.Default(), strict} {
 		for method, call := range reflect.ValueOf(l).Methods() {
-			if method.Name == "With" || method.Name == "Key" { // they return no error
+			switch method.Name {
+			case "With", "Key", "MinHold", "RetryWindow", "TimeToStop": // they return no error
 				continue
 			}
 			var args []reflect.Value

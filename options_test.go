@@ -35,6 +35,18 @@ func TestOptionsPanicIfInvalid(t *testing.T) {
 	require.NotPanics(t, func() { lock.New(rdb, lock.WithLogger(nil), lock.WithTTL(10*time.Millisecond)) })
 }
 
+func TestLockerReportsOptions(t *testing.T) {
+	report := func(l *lock.Locker) string {
+		window, isSet := l.RetryWindow()
+		return fmt.Sprint(l.MinHold(), window, isSet, l.TimeToStop())
+	}
+	l := lock.New(redistest.MiniClient(t, redistest.Mini(t)))
+	v := l.With(lock.WithMinHold(time.Hour), lock.WithRetryWindow(time.Minute), lock.WithTTL(30*time.Second))
+	require.Equal(t, "0s 0s false 1s", report(l))
+	require.Equal(t, "1h0m0s 1m0s true 3s", report(v))
+	require.Equal(t, "1h0m0s 0s true 0s", report(v.With(lock.WithRetryWindow(0), lock.WithTimeToStop(0))))
+}
+
 func TestWithSharesWatchdogNotOptions(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t)
