@@ -419,6 +419,24 @@ func TestScheduledKeyIsRolledBackAfterOutageLongerThanTTL(t *testing.T) {
 	}
 }
 
+// The server runs the first acquire when it resumes. The call has ended after 24 s, and its key lasts for 48 s.
+func TestScheduledKeyIsRolledBackAfterStallLongerThanWindow(t *testing.T) {
+	for stall, remains := range map[time.Duration]bool{
+		30 * time.Second: false, 70 * time.Second: false, 80 * time.Second: true,
+	} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			l := w.Locker(t, lock.WithRetryWindow(24*time.Second), lock.WithMinHold(50*time.Second))
+			testenv.Release(t, testenv.Acquire(t, l, "other")) // opens the connection
+			w.Proxy.Silence()
+			time.AfterFunc(stall, w.Proxy.Heal)
+			_, err := l.TryAcquire(t.Context(), "job")
+			require.ErrorIs(t, err, lock.ErrUnknown)
+			time.Sleep(stall + 3*time.Second - w.Elapsed())
+			require.Equal(t, remains, w.Mini.Exists("lock:job"), stall)
+		})
+	}
+}
+
 func TestScheduledJobDoesNotTakeLingeringLease(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		l := w.Locker(t, lock.WithLinger(time.Second))

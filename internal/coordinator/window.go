@@ -95,7 +95,14 @@ func (req *Request) keyTTL() time.Duration {
 	if req.window == 0 {
 		return req.Terms.TTL
 	}
-	kept := max(req.holdOptions().Min, req.DoneFor) // a request has at most one of them
+	return req.keyTTLFor(req.holdOptions().Min)
+}
+
+// longestKeyTTL returns keyTTL as of the start of the window.
+func (req *Request) longestKeyTTL() time.Duration { return req.keyTTLFor(req.Hold.Min) }
+
+func (req *Request) keyTTLFor(minHold time.Duration) time.Duration {
+	kept := max(minHold, req.DoneFor) // a request has at most one of them
 	return max(req.Terms.TTL, min(2*req.window, kept).Truncate(time.Millisecond))
 }
 
@@ -143,6 +150,6 @@ func (a *attemptSeries) deleteOwnKey(cmd *command) {
 	}
 	req := driver.ReleaseRequest{Key: a.request.Key, Token: a.abandoned[i], TTL: a.request.rollbackTTL()}
 	inDoubt := lease.InDoubt{Last: time.Now()}
-	a.coordinator.startRollback(&rollback{req: req, ttl: a.request.keyTTL(), inDoubt: inDoubt, written: true})
+	a.coordinator.startRollback(&rollback{req: req, ttl: a.request.longestKeyTTL(), inDoubt: inDoubt, written: true})
 	cmd.reply, cmd.err = driver.AcquireReply{}, errOwnKey
 }
