@@ -13,6 +13,8 @@ import (
 // that is left. When the hook returns, the call tries again, even if it is a Try call.
 // The wait counts towards the minimum hold, as a retry window does.
 //
+// A Try call also calls the hook, with zero, before any other retry that only its window allows.
+//
 // The types are unnamed so that modules can share them without an import.
 type (
 	pauseHookKey = struct{ LockPause struct{} }
@@ -30,4 +32,11 @@ func (a *attemptSeries) hookForPause(ctx context.Context) pauseHook {
 		return nil
 	}
 	return pauseHookOf(ctx)
+}
+
+// notifyRetry reports a retry that only the window allows to the hook of ctx, if it has one.
+func notifyRetry(ctx context.Context) {
+	if hook := pauseHookOf(ctx); hook != nil {
+		hook(0)
+	}
 }
