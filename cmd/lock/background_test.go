@@ -34,7 +34,7 @@ func TestBackgroundWorkKeepsLock(t *testing.T) {
 			out := s.expect(line, 0)
 			require.Contains(t, s.read("shown"), "held by")
 			require.Equal(t, 1, strings.Count(out, waitMessage), out)
-			require.Regexp(t, waitMessage+`: .+; pass -o `, out)
+			require.Regexp(t, waitMessage+`: .+; .* pass -o`, out)
 			require.Equal(t, name != "group fallback", strings.Contains(out, "work (PID "), out)
 			s.expect(`lock run -n j true`, 0)
 		})
@@ -64,7 +64,7 @@ func TestOtherLeftoversGetOnlyGraceTime(t *testing.T) {
 			s.script("worker", idle)
 			s.script("hangup", `until [ -s pid ]; do sleep 0.05; done; kill -HUP $RUN; sleep 60`)
 			out := s.expect(c.before+`export RUN=$$; exec lock run `+c.args, c.status, "stopped the processes")
-			require.Regexp(t, `left running: .*\w \(PID \d+\).*; pass -o `, out)
+			require.Regexp(t, `left running: .*\w \(PID \d+\).*; .* pass -o`, out)
 			require.NotContains(t, out, waitMessage)
 			require.Empty(t, processState(s.pid("pid")))
 		})
@@ -81,6 +81,7 @@ func TestFirstProcessStopsHelperAfterGraceTime(t *testing.T) {
 			s.script("proxy", `sleep 1; echo >served; `+stubborn)
 			out := s.expect(`unshare -pf `+flags+` lock run j -c './proxy &'`, 0, "stopped the processes")
 			require.NotContains(t, out, waitMessage)
+			require.NotContains(t, out, "pass -o", "the processes would die with the container")
 			require.FileExists(t, s.path("served"))
 			require.FileExists(t, s.path("cleaned"))
 			s.expect(`lock run -n j true`, 0)
@@ -98,12 +99,20 @@ func TestDaemonIsStoppedAfterWork(t *testing.T) {
 			s := newShell(t)
 			s.script("agent", `trap 'echo >served' USR1; `+stubborn)
 			s.script("work", `sleep 5.5; [ ! -e cleaned ] && kill -USR1 $(cat pid); until [ -e served ]; do sleep 0.05; done`)
-			s.expect(`lock run j -c '`+job+`'`, 0, waitMessage, "left running: agent (PID ")
+			s.expect(`lock run j -c '`+job+`'`, 0, "after that: agent (PID ", "left running: agent (PID ")
 			require.FileExists(t, s.path("served"))
 			require.FileExists(t, s.path("cleaned"))
 			require.Empty(t, processState(s.pid("pid")))
 		})
 	}
+}
+
+// The work ends just after the grace time of 10 s. The agent must not get another 10 s.
+func TestDaemonIsStoppedSoonAfterWork(t *testing.T) {
+	s := newShell(t)
+	s.script("agent", `sleep 19; touch late; sleep 60`)
+	s.expect(`lock run --ttl 40s j -c 'setsid -f ./agent; sleep 11 &'`, 0, waitMessage)
+	require.NoFileExists(t, s.path("late"))
 }
 
 func TestWaitForBackgroundWorkEnds(t *testing.T) {

@@ -4,7 +4,7 @@ package main
 
 // This file decides what happens to the processes that outlast the command. They get the grace
 // time, and are then stopped. But if the command has succeeded, its background work keeps the lock,
-// as under flock: the grace time starts again and again, until only daemons are left. The daemons
+// as under flock: the supervisor goes on waiting until only daemons are left. The daemons
 // are not stopped before that, because the work may be using them, as it does an ssh-agent.
 // With -o, they are all left running instead.
 
@@ -20,19 +20,43 @@ import (
 // shownProcesses is how many processes a message lists.
 const shownProcesses = 3
 
+// workInterval is how often the wait checks whether only daemons are left, which no event reports.
+const workInterval = time.Second
+
 // stopSignals end the wait for background work.
 var stopSignals = []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGABRT}
 
-// closeHint ends the messages about those processes.
-const closeHint = "; pass -o to release the lock without waiting for them or stopping them"
-
 // mayDetach reports whether the lock may be released now, whatever is still running. A job
 // that was told to stop must be gone first, because a step of it may outlast the command. But
-// a command that succeeds after a signal other than SIGTERM has handled it, as for a reload.
+// a command that succeeds after SIGHUP has taken it for a request to reload.
 func (s *supervisor) mayDetach() bool {
-	stopped := !s.graceEnd.IsZero() || !s.terminated.IsZero() || s.job.guardKilled ||
-		(s.signalled && s.job.exitStatus() != 0)
+	stopped := !s.graceEnd.IsZero() || s.job.guardKilled || (s.hungUp && s.job.exitStatus() != 0)
 	return s.detaches && s.job.exited && !stopped
+}
+
+// detach leaves the job's processes running if mayDetach, and reports whether it has. A signal
+// to the process group can kill the command before the handler here has run, so it waits for that.
+func (s *supervisor) detach(signals <-chan os.Signal) bool {
+	if s.mayDetach() && slices.Contains(stopSignals, syscall.Signal(s.job.exitStatus()-128)) {
+		select {
+		case sig := <-signals:
+			s.receive(sig)
+		case <-time.After(handlerDelay):
+		}
+	}
+	if !s.mayDetach() {
+		return false
+	}
+	s.job.detach()
+	return true
+}
+
+// closeHint ends the messages about other processes, unless the flag would not help.
+func (o *options) closeHint() string {
+	if o.close || os.Getpid() == 1 {
+		return ""
+	}
+	return "; to leave such processes running without the lock, pass -o"
 }
 
 // awaitsWork reports whether background work may outlast the grace time. A container's script
@@ -56,7 +80,7 @@ func (s *supervisor) hasWork() bool {
 // does not: it can miss a process whose parent forks and exits, or that a signal has just killed.
 func onlyDaemons(work, daemons []string) bool { return len(work) == 0 && len(daemons) > 0 }
 
-// keepsWaitingForWork reports whether the grace time starts again.
+// keepsWaitingForWork reports whether the wait goes on after the grace time.
 func (s *supervisor) keepsWaitingForWork() bool {
 	if !s.mayAwaitWork() {
 		return false
@@ -69,22 +93,13 @@ func (s *supervisor) keepsWaitingForWork() bool {
 		s.announced = true
 		s.job.returnTerminal()         // or Ctrl-C could not end the wait
 		signal.Ignore(syscall.SIGTTOU) // or the write would stop the job under "stty tostop"
-		go warnf("the command has exited; keeping the lock until its background work ends: %s",
-			listProcesses(work)+closeHint)
+		list := listProcesses(work)
+		if len(daemons) > 0 { // the work may be waiting for them
+			list += "; daemons are stopped after that: " + listProcesses(daemons)
+		}
+		go warnf("the command has exited; keeping the lock until its background work ends: %s%s", list, s.hint)
 	}
 	return true
-}
-
-// reportLeftovers names the processes that the supervisor has stopped, if there are any.
-func (o *options) reportLeftovers(leftovers []string) {
-	if len(leftovers) == 0 {
-		return
-	}
-	list := listProcesses(leftovers)
-	if !o.close {
-		list += closeHint
-	}
-	warnf("stopped the processes that the command left running: %s", list)
 }
 
 func listProcesses(all []string) string {
@@ -94,14 +109,19 @@ func listProcesses(all []string) string {
 	return strings.Join(all, ", ")
 }
 
-// endWaitForWork ends the wait if sig asks to stop. If the wait has not begun, the command
+// noteSignal ends the wait if sig asks to stop. If the wait has not begun, the command
 // may have exited because of sig, so its status stands, and its leftovers get the grace time.
-func (s *supervisor) endWaitForWork(sig syscall.Signal) {
+func (s *supervisor) noteSignal(sig syscall.Signal) {
 	if !slices.Contains(stopSignals, sig) {
 		return
 	}
 	if !s.helpersEnd.IsZero() && s.mayAwaitWork() && !onlyDaemons(s.job.leftovers()) {
 		s.workSignal, s.helpersEnd = sig, time.Now()
 	}
-	s.awaitsWork, s.signalled = false, true
+	s.awaitsWork = false
+	if sig == syscall.SIGHUP {
+		s.hungUp = true
+	} else {
+		s.detaches = false
+	}
 }

@@ -6,6 +6,8 @@ import (
 	"os"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -32,7 +34,7 @@ func TestCloseLeavesProcessesRunning(t *testing.T) {
 		"background work": {job: `./service &`},
 		"daemon":          {job: `setsid -f ./service`},
 		"failed command":  {job: `./service & exit 3`, status: 3},
-		"killed command":  {job: `./service & kill -KILL $$`, status: 128 + int(syscall.SIGKILL)},
+		"killed command":  {job: `./service & kill $$`, status: 128 + int(syscall.SIGTERM)},
 	} {
 		for _, tool := range []string{"flock -o", "lock run --ttl 1h -o", "lock-group run --ttl 1h --close"} {
 			t.Run(name+"/"+tool, func(t *testing.T) {
@@ -66,6 +68,7 @@ func TestCloseStillStopsJob(t *testing.T) {
 		status int
 	}{
 		"SIGTERM":  {act: send(syscall.SIGTERM)},
+		"SIGQUIT":  {act: func(p *session) { p.press("\x1c") }},
 		"SIGHUP":   {act: send(syscall.SIGHUP), status: 128 + int(syscall.SIGHUP)},
 		"SIGKILL":  {act: send(syscall.SIGKILL), status: 128 + int(syscall.SIGKILL)},
 		"Ctrl-C":   {act: func(p *session) { p.press("\x03") }, status: exitStopped},
@@ -81,7 +84,7 @@ func TestCloseStillStopsJob(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newShell(t)
 			s.script("step", stubborn)
-			s.script("job", `echo $PPID >guard; trap "exit 0" TERM; ./step & wait`)
+			s.script("job", `echo $PPID >guard; trap "exit 0" TERM QUIT; ./step & wait`)
 			p := s.start(`exec lock run -o --grace 1s ` + c.flags + ` j ./job`)
 			step := s.pid("pid")
 			c.act(p)
@@ -95,7 +98,7 @@ func TestCloseStillStopsJob(t *testing.T) {
 	}
 }
 
-func TestCloseAppliesAfterHandledSignal(t *testing.T) {
+func TestCloseAppliesAfterReload(t *testing.T) {
 	s := newShortShell(t)
 	s.script("service", service)
 	p := s.start(`exec lock run -o j -c 'trap "exit 0" HUP; ./service & wait'`)
@@ -103,4 +106,18 @@ func TestCloseAppliesAfterHandledSignal(t *testing.T) {
 	require.NoError(t, p.cmd.Process.Signal(syscall.SIGHUP))
 	p.exits(0)
 	s.requireServes()
+}
+
+func TestCloseWaitsForSignalThatKilledCommand(t *testing.T) {
+	for delay, want := range map[time.Duration]bool{handlerDelay - 1: false, handlerDelay + 1: true} {
+		synctest.Test(t, func(t *testing.T) {
+			signals := make(chan os.Signal, 1)
+			defer time.AfterFunc(delay, func() { signals <- syscall.SIGTERM }).Stop()
+			s := &supervisor{ // with singleChild, no signal is sent after the exit
+				job: &job{exited: true, status: syscall.WaitStatus(syscall.SIGTERM)}, detaches: true, singleChild: true,
+				received: map[os.Signal]time.Time{},
+			}
+			require.Equal(t, want, s.detach(signals))
+		})
+	}
 }

@@ -79,15 +79,16 @@ SIGKILL, they are killed too, but only on Linux. The command cannot be
 suspended.
 
 If the command succeeds, work that it has left in the background keeps the lock
-until it ends. Daemons, which are processes that have left the session, are
-stopped after that work, but get at least --grace. Background work gets only
---grace if the command fails, if you pass --grace or --single-child, or if
-lock run is a container's first process.
+until it ends. A daemon is a process that has left the session, as with setsid.
+Daemons are stopped once --grace has passed and all background work has ended.
+That work is itself stopped after --grace if the command fails, if you pass
+--grace or --single-child, or if lock run is a container's first process.
 
 With -o, the lock is released when the command exits, with any status, and
-whatever it has started keeps running. The flag has no effect if lock run stops
-the command or gets SIGTERM, or if the command fails after a forwarded SIGHUP,
-SIGINT, SIGQUIT or SIGABRT.
+whatever it has started keeps running. Those processes are still stopped if,
+while the command runs, the lock is lost, --max-hold passes, or lock run gets
+SIGTERM, SIGINT, SIGQUIT, SIGABRT or SIGKILL. After SIGHUP, they are stopped
+only if the command fails.
 
 SIGTERM, SIGHUP, SIGINT, SIGQUIT, SIGABRT, SIGUSR1, SIGUSR2 and SIGWINCH are
 forwarded to the same processes, or only to the command with --single-child.

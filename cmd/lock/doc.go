@@ -30,9 +30,11 @@
 // waiting or no permit is free. If only the outer of two nested runs has --fence, the command inherits the outer
 // LOCK_FENCE.
 //
-// Background work that never ends keeps the lock. That includes the tee of "exec > >(tee log)" if a daemon keeps its
-// pipe open, so redirect the daemon's output. A process that -o leaves running keeps the command's environment. If it
-// calls lock run with the same name, unset LOCK_HELD, or that run counts as nested.
+// Background work that never ends keeps the lock. For example, after "exec > >(tee log) 2>&1", tee runs until every
+// process has closed its pipe. So in such a script, start a daemon with ">/dev/null 2>&1", or the run never ends.
+//
+// In nested runs, -o leaves a process running only if every run has the flag. If that process later calls lock run
+// with the same name, it must unset LOCK_HELD first. Otherwise its run counts as nested, and does not wait.
 //
 // A plain lock and a read-write lock have separate keys, so each run checks the other lock of its name once it holds
 // its own. It polls while the other has a holder, and ignores the other's --min-hold. A plain run keeps its lock
@@ -80,9 +82,10 @@
 //
 // # Differences from flock
 //
-//   - Without -o, a daemon, which is a process that has left the session, is stopped after --grace, or after any
-//     background work. Whatever a failed command leaves behind gets only --grace.
-//   - With -o, a signal or a lost lock that stops the command also stops whatever it has started.
+//   - Without -o, a daemon, which is a process that has left the session, is stopped once --grace has passed and
+//     all background work has ended. Whatever a failed command leaves behind is stopped after --grace.
+//   - Even with -o, the command's processes are stopped if the lock is lost, or if lock run is told to stop while the
+//     command runs.
 //   - SIGTERM and SIGHUP would kill only flock itself. lock run forwards them, and holds the lock until the command
 //     exits.
 //   - The command resumes after Ctrl-Z.

@@ -147,7 +147,7 @@ func (j *job) kill(since time.Time) time.Duration {
 // detach lets the job's processes outlive this one, by ending the guard, which would kill them.
 func (j *job) detach() {
 	if j.guard != nil {
-		_ = j.guard.process.Kill() // it fails if the guard has exited
+		_ = j.guard.process.Kill() // both calls fail only if the guard has been reaped
 		_, _ = j.guard.process.Wait()
 	}
 }

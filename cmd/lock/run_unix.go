@@ -78,7 +78,9 @@ func run(ctx context.Context, o *options) error {
 		status, leftovers, err = supervise(ctx, lk, o, argv)
 	}
 	released := o.release(ctx, l, lk, began)
-	o.reportLeftovers(leftovers) // only now, because the write may block
+	if len(leftovers) > 0 { // only now, because the write may block
+		warnf("stopped the processes that the command left running: %s%s", listProcesses(leftovers), o.closeHint())
+	}
 	awaitedRelease := released != nil && o.retryWindow() > 0
 	switch {
 	case err != nil:
@@ -138,7 +140,7 @@ func pressedCtrlC(interrupts <-chan os.Signal) bool {
 	select {
 	case <-interrupts:
 		return true
-	case <-time.After(250 * time.Millisecond):
+	case <-time.After(handlerDelay):
 		return false
 	}
 }

@@ -16,6 +16,9 @@ import (
 // copy. systemd, for example, signals the main process and then all others.
 const repeatWindow = time.Second
 
+// handlerDelay is how long a busy machine can take to run a signal's handler in this process.
+const handlerDelay = 250 * time.Millisecond
+
 // watchSignals handles the signals that could end or stop this process, and SIGCHLD. That one
 // has its own channel, because a burst could displace the others.
 func watchSignals() (signals, children chan os.Signal) {
@@ -67,7 +70,7 @@ func (s *supervisor) receiveFromGuard(sig os.Signal, signals <-chan os.Signal) {
 // forward passes a signal on to the job.
 func (s *supervisor) forward(received os.Signal) {
 	sig := received.(syscall.Signal)
-	s.endWaitForWork(sig)
+	s.noteSignal(sig)
 	switch sig {
 	case syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU:
 		if s.job.tree != nil { // the job shares the group that got the signal

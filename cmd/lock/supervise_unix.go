@@ -32,9 +32,10 @@ type supervisor struct {
 	detaches   bool           // other processes may outlast the lock: see background_unix.go
 	awaitsWork bool           // background work may outlast the grace time
 	announced  bool           // that wait has been reported
+	hint       string         // ends that report
 	workSignal syscall.Signal // that ended that wait, or zero
 
-	signalled   bool      // this process has received one of stopSignals
+	hungUp      bool      // this process has received SIGHUP
 	interrupted bool      // it has received SIGINT
 	cancelled   bool      // Ctrl-C ended the wait for helpers
 	terminated  time.Time // when this process last received SIGTERM, or zero
@@ -71,7 +72,7 @@ func supervise(
 	s := &supervisor{
 		job: j, lock: lk, grace: o.grace, maxHold: o.maxHold, singleChild: o.singleChild, filter: filter,
 		margin: min(o.ttl/20, time.Second), started: time.Now(),
-		received: map[os.Signal]time.Time{}, detaches: o.close, awaitsWork: o.awaitsWork(),
+		received: map[os.Signal]time.Time{}, detaches: o.close, awaitsWork: o.awaitsWork(), hint: o.closeHint(),
 	}
 	s.wait(signals, children)
 	j.returnTerminal()
@@ -95,11 +96,7 @@ func (s *supervisor) wait(signals, children <-chan os.Signal) {
 			flushSignals()
 		}
 		s.receiveAll(signals)
-		if s.mayDetach() {
-			s.job.detach()
-			return
-		}
-		if s.finished() {
+		if s.detach(signals) || s.finished() {
 			return
 		}
 		next := s.enforce()
@@ -187,8 +184,11 @@ func (s *supervisor) timeLeft() (time.Duration, error) {
 	}
 	if s.job.exited { // a helper may still be writing, such as the tee of "exec > >(tee log)"
 		now := time.Now()
-		if s.helpersEnd.IsZero() || (left > 0 && !now.Before(s.helpersEnd) && s.keepsWaitingForWork()) {
+		switch {
+		case s.helpersEnd.IsZero():
 			s.helpersEnd = now.Add(s.grace)
+		case left > 0 && !now.Before(s.helpersEnd) && s.keepsWaitingForWork():
+			s.helpersEnd = now.Add(min(s.grace, workInterval))
 		}
 		left = min(left, s.helpersEnd.Sub(now))
 	}
