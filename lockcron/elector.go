@@ -34,14 +34,18 @@ type electionKey = struct{ LockElection string }
 // [Campaign]. The zero value is never the leader. An Elector is safe for
 // concurrent use.
 type Elector struct {
+	name    string
+	began   time.Time
 	startup chan struct{} // closed once IsLeader need not wait
 	once    sync.Once     // closes startup
 
 	held   atomic.Pointer[lock.Lock] // nil unless this process leads
 	failed atomic.Pointer[error]     // the latest failure, if any
 
-	last     atomic.Pointer[lock.Lock] // the latest lock with which this process led
-	expected atomic.Pointer[time.Time] // until when it expects to lead again: see awaitElection
+	// These are for the pause after a restart: see awaitElection.
+	last      atomic.Pointer[lock.Lock] // the latest lock with which this process led
+	sawLeader atomic.Bool               // it has known of a leader, which may be itself
+	expected  atomic.Pointer[time.Time] // until when IsLeader waits for an election
 }
 
 // Campaign returns an Elector for gocron.WithDistributedElector. The process
@@ -56,6 +60,9 @@ type Elector struct {
 // a job that the old leader has just run becomes due there too. Make the job
 // idempotent, or call [lock.Locker.Once] in it with a name for each run.
 //
+// In an outage, the leader steps down before another can take over, so that a short
+// job can finish. [lock.WithTimeToStop] sets that gap.
+//
 // Canceling ctx lets another process lead at once, even if a job is still
 // running here. So do not pass a context that a signal cancels, and shut down
 // in this order, as the example does:
@@ -65,15 +72,15 @@ type Elector struct {
 //  2. Cancel ctx.
 //  3. Call l.Wait, so that the lock is released before the process exits.
 func Campaign(ctx context.Context, l *lock.Locker, name string) *Elector {
-	l, name = l.With(lock.WithTimeToStop(0)), strings.Clone(name)
+	name = strings.Clone(name)
 	ctx = context.WithValue(ctx, electionKey{name}, true)
-	e := &Elector{startup: make(chan struct{})}
+	e := &Elector{name: name, began: time.Now(), startup: make(chan struct{})}
 	go func() {
 		defer e.endStartup()
 		defer e.expected.Store(nil)
 		defer time.AfterFunc(startupTimeout, e.endStartup).Stop()
 		for ctx.Err() == nil {
-			err := e.campaign(ctx, l, name)
+			err := e.campaign(ctx, l)
 			e.failed.Store(&err)
 			if driver.IsPermanent(err) {
 				e.endStartup()
@@ -87,32 +94,46 @@ func Campaign(ctx context.Context, l *lock.Locker, name string) *Elector {
 func (e *Elector) endStartup() { e.once.Do(func() { close(e.startup) }) }
 
 // campaign competes for the lock until it fails or ctx ends. It never returns nil.
-func (e *Elector) campaign(ctx context.Context, l *lock.Locker, name string) (err error) {
+func (e *Elector) campaign(ctx context.Context, l *lock.Locker) (err error) {
 	defer func() {
 		if p := recover(); p != nil { // from a client hook; no caller could recover it
 			err = driver.Permanent(fmt.Errorf("panic: %v", p))
 		}
 	}()
+	ctx = onPause(ctx, func(left time.Duration) { e.awaitElection(ctx, left) })
+	lead := func(term context.Context) error { return e.lead(ctx, term, l.TimeToStop()) }
 	// leader.Run reports neither a holder nor an outage, so try once first.
-	err = l.With(lock.WithExclusive(), lock.WithLinger(0), lock.WithRetryWindow(0)).TryDo(ctx, name, e.lead)
+	first := l.With(lock.WithExclusive(), lock.WithLinger(0), lock.WithRetryWindow(0), lock.WithMaxWait(0))
+	err = first.TryDo(ctx, e.name, lead)
 	if !errors.Is(err, lock.ErrHeld) && !errors.Is(err, lock.ErrLost) {
 		return err
 	}
-	e.failed.Store(nil)
-	e.endStartup()
-	return leader.Run(onPause(ctx, func(left time.Duration) { e.awaitElection(ctx, left) }), l, name, e.lead)
+	e.elected()
+	return leader.Run(ctx, l, e.name, lead)
 }
 
-func (e *Elector) lead(ctx context.Context) error {
-	lk, _ := lock.FromContext(ctx)
+// elected records that an election has a result, which ends any wait of IsLeader.
+func (e *Elector) elected() {
 	e.failed.Store(nil)
+	e.sawLeader.Store(true)
+	e.expected.Store(nil)
+	e.endStartup()
+}
+
+// lead leads until term ends. A job may still be running then, so after an expiry or a Break, it delays
+// the release by the time to stop. After any other loss, the key is gone and a delay would not help.
+func (e *Elector) lead(campaign, term context.Context, timeToStop time.Duration) error {
+	lk, _ := lock.FromContext(term)
 	e.held.Store(lk)
 	defer e.held.Store(nil)
 	e.last.Store(lk)
-	e.expected.Store(nil)
-	e.endStartup()
-	<-ctx.Done()
-	return context.Cause(ctx)
+	e.elected()
+	<-term.Done()
+	cause := context.Cause(term)
+	if expired := !time.Now().Before(lk.Deadline()); expired || errors.Is(cause, lock.ErrBroken) {
+		sleep(campaign, timeToStop)
+	}
+	return cause
 }
 
 // IsLeader returns nil if this process is the leader, and otherwise an error
@@ -120,22 +141,30 @@ func (e *Elector) lead(ctx context.Context) error {
 //
 // During the first five seconds after [Campaign], IsLeader waits until the
 // first election has a result or ctx ends, so that a job that is due at startup
-// is not skipped. If a grace period or the pause after a restart delays the
-// election for longer than that, the job is still skipped. In the process that was
-// leading when Redis restarted, IsLeader waits for the whole pause.
+// is not skipped. If an outage or a grace period delays the election for longer
+// than that, the job is still skipped. IsLeader also waits for the whole pause after
+// a restart of Redis, if this process was leading or has not seen a leader yet.
 func (e *Elector) IsLeader(ctx context.Context) error {
+	began := time.Now()
 	if e.startup != nil {
 		select {
 		case <-e.startup:
 		case <-ctx.Done():
 		}
 	}
-	e.awaitReelection(ctx)
+	if err := e.awaitExpected(ctx); err != nil {
+		err = &lock.Error{Op: "acquire", Name: e.name, Err: err}
+		logSkip(ctx, err)
+		return err
+	}
 	if lk := e.held.Load(); lk != nil && lk.Valid() && lk.Context().Err() == nil {
+		logIfLate(ctx, e.name, began)
 		return nil
 	}
 	if err := e.failed.Load(); err != nil {
-		logSkip(ctx, *err)
+		if !errors.Is(*err, context.Canceled) { // the campaign has not ended
+			logSkip(ctx, *err)
+		}
 		return *err
 	}
 	return errNotLeader

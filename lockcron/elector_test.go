@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/lockcron"
 	"github.com/lock/lock/locktest"
 )
@@ -151,5 +152,52 @@ func TestIsLeaderAfterCancel(t *testing.T) {
 		cancel()
 		assert.Error(t, e.IsLeader(t.Context()))
 		require.NoError(t, l.Wait(t.Context()))
+	})
+}
+
+func TestCampaignLeavesTimeToStop(t *testing.T) {
+	for name, end := range map[string]func(*testing.T, *crashable, *redistest.Proxy){
+		"cut off": func(_ *testing.T, _ *crashable, link *redistest.Proxy) { link.RefuseAll() },
+		"broken": func(t *testing.T, server *crashable, _ *redistest.Proxy) {
+			require.NoError(t, server.locker().Break(t.Context(), "cron", ""))
+		},
+	} {
+		for want, opts := range map[time.Duration][]lock.Option{
+			time.Second: nil, 2500 * time.Millisecond: {lock.WithTimeToStop(2500 * time.Millisecond)},
+		} {
+			t.Run(name+"/"+want.String(), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					server := newCrashable(t)
+					captureLog(t)
+					link := redistest.ProxyMini(t, server.mini)
+					first := lockcron.Campaign(t.Context(), lock.New(link.Client(t), opts...), "cron")
+					require.NoError(t, first.IsLeader(t.Context()))
+					next := lockcron.Campaign(t.Context(), server.locker(), "cron")
+					end(t, server, link)
+					for first.IsLeader(t.Context()) == nil {
+						time.Sleep(time.Millisecond)
+					}
+					stopped := time.Now()
+					link.Heal() // so that a release could succeed
+					for first.IsLeader(t.Context()) != nil && next.IsLeader(t.Context()) != nil {
+						time.Sleep(time.Millisecond)
+					}
+					require.InDelta(t, want, time.Since(stopped), float64(2*time.Millisecond))
+				})
+			})
+		}
+	}
+}
+
+// Any process could lead at once, so waiting would only skip runs.
+func TestCampaignRejoinsAtOnceIfKeyIsGone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := locktest.New(t)
+		captureLog(t)
+		e := campaign(t, store)
+		require.NoError(t, e.IsLeader(t.Context()))
+		store.Lose("cron")
+		time.Sleep(3600 * time.Millisecond) // until a renewal has noticed, and a little longer
+		require.NoError(t, e.IsLeader(t.Context()))
 	})
 }

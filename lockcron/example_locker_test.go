@@ -37,7 +37,7 @@ func runBilling(
 	// interval needs a variant with another minimum hold.
 	hourly := lockcron.Locker(locker.With(
 		lock.WithMinHold(50*time.Minute),  // or a process that stalls can repeat a run
-		lock.WithRetryWindow(time.Minute), // retry during an outage instead of skipping the run
+		lock.WithRetryWindow(time.Minute), // the default covers an outage of 30 s
 	))
 	scheduler, err := gocron.NewScheduler(
 		gocron.WithLocation(time.UTC),       // the same in all processes

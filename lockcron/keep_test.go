@@ -17,19 +17,21 @@ import (
 
 // The job is due every minute and takes 100 s, so the run at 120 must be skipped.
 func TestLongJobBlocksNextRunAfterOutage(t *testing.T) {
-	silence := func(c *crashable, from, until int) {
-		c.sleepUntil(from)
-		c.proxy.Silence()
-		c.sleepUntil(until)
-		c.proxy.Heal()
-	}
 	for name, outage := range map[string]func(*crashable){
-		"silence":            func(c *crashable) { silence(c, 70, 81) },
-		"twice":              func(c *crashable) { silence(c, 70, 81); silence(c, 90, 101) },
-		"until the next run": func(c *crashable) { silence(c, 70, 119) },
-		"long restart":       func(c *crashable) { c.crash(70, 81) },
-		"short restart":      func(c *crashable) { c.crash(70, 71) },
-		"run in the pause":   func(c *crashable) { c.crash(104, 115) },
+		"silence":            func(c *crashable) { c.stall(70, 81) },
+		"twice":              func(c *crashable) { c.stall(70, 81); c.stall(90, 101) },
+		"until the next run": func(c *crashable) { c.stall(70, 119) },
+		"past the next run":  func(c *crashable) { c.stall(110, 125) },
+		"just past it": func(c *crashable) {
+			c.sleepUntil(105)
+			c.proxy.RefuseAll()
+			c.sleepUntil(120)
+			time.AfterFunc(900*time.Millisecond, c.proxy.Heal)
+		},
+		"slow loading":     func(c *crashable) { c.restart(110, 125, redistest.LoadedAOF) },
+		"long restart":     func(c *crashable) { c.crash(70, 81) },
+		"short restart":    func(c *crashable) { c.crash(70, 71) },
+		"run in the pause": func(c *crashable) { c.crash(104, 115) },
 	} {
 		for _, hold := range []time.Duration{0, 50 * time.Second} {
 			t.Run(name+"/"+hold.String(), func(t *testing.T) {
@@ -52,6 +54,22 @@ func TestLongJobBlocksNextRunAfterOutage(t *testing.T) {
 			})
 		}
 	}
+}
+
+// With a grace period of zero, both would share one queue in the process, which Inspect does not see.
+func TestLongJobBlocksItsOwnProcessInOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := newCrashable(t)
+		locker := lockcron.Locker(server.locker(lock.WithMinHold(10*time.Second), lock.WithGracePeriod(0)))
+		lk, err := locker.Lock(t.Context(), "job")
+		require.NoError(t, err)
+		go server.restart(11, 23, redistest.LoadedAOF)
+		server.sleepUntil(19) // the job has not lost its lock yet
+		require.False(t, runs(t, locker))
+		require.Equal(t, 19, server.now())
+		server.sleepUntil(25)
+		require.ErrorIs(t, lk.Unlock(t.Context()), lock.ErrLost)
+	})
 }
 
 // At the end of the pause, the job would have to compete with a run that is waiting for it.

@@ -3,94 +3,92 @@
 // the job first. With [Campaign], the processes elect a leader, which runs all
 // jobs. The [glossary] defines the terms that this package uses.
 //
-// gocron does not cancel a job whose lock is lost. After an outage, [Locker] acquires the lock
-// again, which keeps out the next run if Redis is back by then. It does not do so after a flush,
-// which looks like [lock.Locker.BreakNow]. If the job must stop, call [lock.Locker.TryDo] in
-// the job, with [lock.WithMinHold], instead of using [Locker].
+// gocron does not cancel a job whose lock is lost. [Locker] therefore ignores [lock.WithTimeToStop].
+// If an outage ends the lock while the job runs, Locker acquires it again, so that the next run normally
+// does not overlap. It does not do so after a flush, which looks like [lock.Locker.BreakNow].
+// If the job must stop, call [lock.Locker.TryDo] in the job, with [lock.WithMinHold], instead of using [Locker].
 // If you keep Locker too, the job finds its own name held: TryDo skips every run,
 // and Do waits for itself.
 //
-// Because they cannot stop a job, Locker and Campaign ignore [lock.WithTimeToStop], and
-// keep a lock for as long as they can in an outage.
+// # Late and missed runs
 //
-// # Missed runs
+// With [Locker], a run that is due in an outage or a grace period is retried for 30 s, or for just
+// under half of the minimum hold if that is less. It starts about a second after Redis is back, unless a pause
+// follows. To choose another time, set [lock.WithRetryWindow] to at most a minute or, with a minimum
+// hold, to less than half of that hold. Zero turns the retries off.
 //
-// A run that is due in [the pause after a restart] starts when the pause ends, and several
-// such runs of a job become one. With [Locker], the delay counts towards any minimum hold, but
-// at least half of the hold follows the late start. That half must cover any delay of the schedulers,
-// and can block the next run of a frequent job. With [Campaign], the previous leader runs the job, so the
-// run is missed if that process has exited, or Redis was down for over a minute.
+// A run that is due in [the pause after a restart] starts when the pause ends, whatever the window.
+// With [Campaign], only the previous leader, or a process that has not seen a leader yet, can start that run.
+// A previous leader no longer counts if Redis returns more than a minute after its lease has ended.
 //
-// Otherwise gocron skips a run that it cannot lock, and does not retry it. With
-// [Locker], set [lock.WithRetryWindow] to retry during an outage or a grace period. Make it at
-// most a minute or, with a minimum hold, less than half of that hold. A run is still missed if it is due before the
-// lease of a crashed holder has expired or, with [Campaign], while no process
-// leads. For work that must happen, schedule the job more often and call
+// If a job is due again while a run waits, it normally runs only once. A run is missed if it is
+// due before the lease of a crashed holder has expired or, with [Campaign], at any other time
+// when no process leads. For work that must happen, schedule the job more often and call
 // [lock.Locker.Once] in the job instead of using [Locker]. If you name its runs
 // by date, use the date in the schedule's time zone.
 //
-// Under [gocron.WithLimitConcurrentJobs], a run that is retrying or waiting counts
-// towards the limit, although its job has not started.
+// This package logs to slog.Default() when a run starts over a second late, or is skipped because
+// of an error or a shutdown. It does not log a run that is left to another process, or that is due
+// while its job is still running. Nor does an [Elector] that is waiting for leadership log anything.
 //
-// gocron skips a run after any error, as if the lock were held. This package
-// therefore logs the error to slog.Default(), once for each skipped run, unless
-// the lock was held or the context was cancelled. An [Elector] that is waiting
-// for leadership logs nothing.
+// # Schedulers that start runs late
+//
+// Under [gocron.WithLimitConcurrentJobs], a run that is retrying or waiting counts towards the
+// limit, and so delays others. If runs can start over 0.9 s late, give the Locker a
+// [lock.WithMinHold] of most of the time between two runs, or they can be repeated. The hold
+// then prevents repeated runs, instead of the marks that [Locker] describes. It has its own rules:
+//
+//   - Give each job its own name with [gocron.WithName], or only one of them runs.
+//   - If jobs have different intervals, pass each its own variant of the Locker with
+//     WithDistributedJobLocker, or the hold makes the more frequent job miss runs.
+//   - Do not use Job.RunNow or [gocron.WithStartImmediately]. Such a run is skipped
+//     during the hold, and otherwise starts a hold that can skip the next one.
+//     Instead, have the job's function lock a second name with [lock.Locker.Do], and call
+//     that function yourself, as in [runs by hand].
+//   - A wait for Redis counts towards the hold, but at least half of the hold follows a late start.
+//     Make that half longer than any scheduler's delay. It can block the next run of a frequent job.
 //
 // [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 // [the pause after a restart]: https://github.com/lock/lock/blob/main/docs/guarantees.md#after-a-restart
+// [runs by hand]: https://github.com/lock/lock/blob/main/docs/usage.md#runs-by-hand
 package lockcron
 
 import (
 	"context"
-	"errors"
-	"log/slog"
 	"strings"
 	"time"
 
 	"github.com/go-co-op/gocron/v2"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/access"
 )
 
-// Locker adapts l for [gocron.WithDistributedLocker] or [gocron.WithDistributedJobLocker], so
-// that each run of a job goes to one process, however short the job is. It ignores [lock.WithMaxWait].
+// Locker adapts l for [gocron.WithDistributedLocker] or [gocron.WithDistributedJobLocker], so that each
+// run of a job goes to one process. It retries a run during a short outage, and ignores [lock.WithMaxWait].
 //
 //	scheduler, err := gocron.NewScheduler(gocron.WithDistributedLocker(lockcron.Locker(lock.New(rdb))))
 //
 // Schedule jobs with cron expressions in one time zone, or else use [Campaign]. Every process
 // would run an interval job, such as [gocron.DurationJob] or "@every 1h".
 //
-// A job locks its name, which by default is that of its function. Jobs that share a name wait for
-// each other, provided that they use l or its variants. If they are due together, one process runs
-// them all, and drops those that are still waiting when it shuts down. A run is skipped if the same
-// job is still running or waiting, or if another process holds the name. So is one that has waited
-// for over 30 s behind a job that then failed to get or keep its lock.
+// A job locks its name, which by default is that of its function. A run is skipped if the same job
+// is still running, or if another process holds the name. Jobs that share a name wait for each other,
+// provided that they use l or its variants. If they are due together, one process runs all of its jobs
+// with that name, and the others skip theirs. So use [gocron.WithName] if processes schedule different
+// work with one function.
 //
 // The first process to run a job marks the current second, and the others then skip that job for
-// that second, even after Job.RunNow. A mark has the key of the job's lock, followed by "@due:",
-// the second and a hash tag. It lasts for two minutes, so the machines' clocks may differ by almost
-// that much. But a process that starts a run over 0.9 s late by its own clock can repeat it.
-//
-// If runs can be that late, as under [gocron.WithLimitConcurrentJobs], give l a [lock.WithMinHold]
-// of most of the time between two runs. That hold replaces the marks, and has its own rules:
-//
-//   - Give each job its own name with [gocron.WithName], or only one of them runs.
-//   - If jobs have different intervals, pass each its own variant of l with
-//     WithDistributedJobLocker, or the hold makes the more frequent job miss runs.
-//   - Do not use Job.RunNow or [gocron.WithStartImmediately]. Such a run is skipped
-//     during the hold, and otherwise starts a hold that can skip the next one.
-//     Instead, have the job's function lock a second name with [lock.Locker.Do], and call
-//     that function yourself, as in [runs by hand].
-//
-// [runs by hand]: https://github.com/lock/lock/blob/main/docs/usage.md#runs-by-hand
+// that second, even after Job.RunNow. A mark lasts for two minutes, which covers differences between
+// the machines' clocks. But a process that starts a run over 0.9 s late by its own clock can
+// repeat it. If that can happen, as under [gocron.WithLimitConcurrentJobs], give l a minimum
+// hold: see the package's documentation.
 func Locker(l *lock.Locker) gocron.Locker {
 	l = l.With(lock.WithMaxWait(0), lock.WithTimeToStop(0)) // WithMaxWait would end the wait for a pause
-	if access.HasMinHold(l) {
+	l = withRetryWindow(l)
+	if l.MinHold() > 0 {
 		return &holdLocker{locker: l}
 	}
-	return markLocker{l}
+	return &markLocker{locker: l}
 }
 
 // holdLocker leaves it to the minimum hold to keep a run from being repeated. Marks could
@@ -100,25 +98,20 @@ type holdLocker struct {
 	names  jobNames
 }
 
-// Lock returns an error if another process runs the job or locking fails.
+// Lock returns an error if another process runs the job, the job is still running, or locking fails.
 func (h *holdLocker) Lock(ctx context.Context, name string) (gocron.Lock, error) {
-	h.names.warnIfShared(ctx, strings.Clone(name))
-	lk, err := tryAcquire(ctx, h.locker, name)
+	began, name := time.Now(), strings.Clone(name)
+	h.names.warnIfShared(ctx, name)
+	_, remove, err := join(ctx, h.locker, name) // Redis does not list a waiter of the holder's own Locker
 	if err != nil {
+		return nil, err
+	}
+	lk, err := acquireForRun(ctx, h.locker, name)
+	if err != nil {
+		remove()
 		logSkip(ctx, err)
 		return nil, err
 	}
-	return keep(h.locker, lk, func(error) {}), nil
-}
-
-// tryAcquire waits for the pause after a restart, but not for a holder.
-func tryAcquire(ctx context.Context, l *lock.Locker, name string) (*lock.Lock, error) {
-	return l.TryAcquire(onPause(ctx, func(left time.Duration) { sleep(ctx, left) }), name)
-}
-
-// logSkip logs why a run is skipped, unless that is contention or a shutdown.
-func logSkip(ctx context.Context, err error) {
-	if !errors.Is(err, lock.ErrHeld) && !errors.Is(err, context.Canceled) {
-		slog.WarnContext(ctx, "lock: skipping a scheduled run", "error", err)
-	}
+	logIfLate(ctx, name, began)
+	return queuedLock{keep(h.locker, lk, func(error) { remove() }), remove}, nil
 }

@@ -19,8 +19,8 @@ const (
 	// Redis. It also limits the keys of a job that is due every second.
 	markLifetime = 2 * time.Minute
 
-	// maxDelay limits each of two waits that an outage adds to a run: for jobs
-	// ahead of it that fail, and for its mark.
+	// maxDelay is how long a run may wait behind jobs that fail to get or keep their lock, before
+	// it is skipped. The rest of markLifetime is left for the run's own retries.
 	maxDelay = markLifetime / 4
 
 	// earlyTimer is how long before the due time a scheduler's timer may fire. A timer
@@ -32,58 +32,67 @@ const (
 // run was due. But each process starts it when its own clock shows that time, so they agree
 // on the second even if their clocks differ.
 //
-// A process marks the second only while it holds the job's lock. So one that finds the lock
-// held leaves the run to the others, and the nodes of a Redlock cannot disagree on a mark.
-type markLocker struct{ locker *lock.Locker }
+// A process marks the second only after it has acquired the job's lock. So one that finds the lock
+// held leaves the run to the others, and processes do not split a Redlock's votes on a mark.
+type markLocker struct {
+	locker *lock.Locker
+	names  jobNames
+}
 
 // Lock returns an error if another process has the run, the job is still running, or locking fails.
-func (m markLocker) Lock(ctx context.Context, name string) (gocron.Lock, error) {
+func (m *markLocker) Lock(ctx context.Context, name string) (gocron.Lock, error) {
 	began, name := time.Now(), strings.Clone(name)
-	q, remove, err := awaitFront(ctx, m.locker, name)
-	if err != nil {
-		return nil, &lock.Error{Op: "acquire", Name: name, Err: err}
-	}
-	lk, err := m.acquire(ctx, q, name, began)
-	if err == nil {
-		return queuedLock{keep(m.locker, lk, func(lost error) { q.advance(lost); remove() }), remove}, nil
-	}
-	defer remove()
-	if errors.Is(err, lock.ErrHeld) || ctx.Err() != nil {
-		q.advance(nil)
-	} else {
-		q.advance(err)
-	}
-	logSkip(ctx, err)
-	return nil, err
-}
-
-// A queuedLock lets its job queue again as soon as it has finished, because a release can be slow.
-type queuedLock struct {
-	*keptLock
-	remove func()
-}
-
-// Unlock releases the lock.
-func (l queuedLock) Unlock(ctx context.Context) error {
-	l.remove()
-	return l.keptLock.Unlock(ctx)
-}
-
-// acquire locks name for the job at the front of q, unless another process has the run.
-func (m markLocker) acquire(ctx context.Context, q *queue, name string, began time.Time) (*lock.Lock, error) {
-	due := began.Add(earlyTimer).Unix()
-	switch {
-	case q.marked == due: // no other process will run this job, so it must not give up
-		return m.locker.Acquire(ctx, name)
-	case !q.failedAt.Before(began) && time.Since(began) > maxDelay:
-		return nil, q.failure // another process may have run the job, and its mark can expire
-	}
-	lk, err := tryAcquire(ctx, m.locker, name)
+	m.names.warnIfShared(ctx, name)
+	q, remove, err := join(ctx, m.locker, name)
 	if err != nil {
 		return nil, err
 	}
-	detached := context.WithoutCancel(ctx) // a shutdown must not drop a run that is marked
-	if !m.mark(detached, lk, due) {
+	lk, err := m.acquireAtFront(ctx, q, name, began)
+	if err != nil {
+		remove()
+		logSkip(ctx, err)
+		return nil, err
+	}
+	return queuedLock{keep(m.locker, lk, func(lost error) { q.advance(lost); remove() }), remove}, nil
+}
+
+// acquireAtFront waits for the jobs ahead in q, and then locks name. After a success, call q.advance.
+func (m *markLocker) acquireAtFront(ctx context.Context, q *queue, name string, began time.Time) (*lock.Lock, error) {
+	waited, err := q.awaitFront(ctx)
+	if err != nil {
+		return nil, &lock.Error{Op: "acquire", Name: name, Err: err}
+	}
+	atFront := time.Now()
+	lk, err := m.acquire(ctx, q, name, began)
+	switch held := errors.Is(err, lock.ErrHeld); {
+	case err == nil:
+		logIfLate(ctx, name, atFront)
+	case held || ctx.Err() != nil:
+		q.advance(nil)
+		if held && waited {
+			m.names.warnOfDrop(ctx, name)
+		}
+	default:
+		q.advance(err)
+	}
+	return lk, err
+}
+
+// acquire locks name for the job at the front of q, unless another process has the run.
+func (m *markLocker) acquire(ctx context.Context, q *queue, name string, began time.Time) (*lock.Lock, error) {
+	due := began.Add(earlyTimer).Unix()
+	switch {
+	case q.marked == due: // no other process will run this job, so it must not give up
+		return m.acquireMarked(ctx, name)
+	case !q.failedAt.Before(began) && time.Since(began) > maxDelay:
+		return nil, q.failure // another process may have run the job, and its mark can expire
+	}
+	lk, err := acquireForRun(ctx, m.locker, name)
+	if err != nil {
+		return nil, err
+	}
+	detached := context.WithoutCancel(ctx)
+	if !m.mark(ctx, lk, due) {
 		_ = lk.Release(detached)
 		return nil, &lock.Error{Op: "acquire", Name: name, Err: lock.ErrHeld}
 	}
@@ -91,26 +100,55 @@ func (m markLocker) acquire(ctx context.Context, q *queue, name string, began ti
 		return lk, nil
 	}
 	_ = lk.Release(detached)
-	return m.locker.Acquire(ctx, name)
+	return m.acquireMarked(ctx, name)
 }
 
-// mark marks a second for the holder of lk, and reports false if another process has done so. It
-// retries for half of the lease. Then the job runs unmarked, because every process could fail alike.
-func (m markLocker) mark(ctx context.Context, lk *lock.Lock, due int64) bool {
-	limit := min(max(time.Until(lk.Deadline())/2, 0), maxDelay)
-	ctx, cancel := context.WithTimeout(ctx, limit)
+// acquireMarked waits for the lock of a run that this process has marked. Its error never
+// matches ErrHeld, which would say that the run is left to another process.
+func (m *markLocker) acquireMarked(ctx context.Context, name string) (*lock.Lock, error) {
+	lk, err := m.locker.Acquire(ctx, name)
+	if errors.Is(err, lock.ErrHeld) && ctx.Err() != nil {
+		err = &lock.Error{Op: "acquire", Name: name, Err: ctx.Err()}
+	}
+	return lk, err
+}
+
+// markContext returns a context that ends with ctx, but not before least has elapsed.
+func markContext(ctx context.Context, least time.Duration) (context.Context, context.CancelFunc) {
+	earliest := time.Now().Add(least)
+	marking, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		sleep(marking, time.Until(earliest))
+		cancel()
+	})
+	return marking, func() {
+		stop()
+		cancel()
+	}
+}
+
+// mark marks a second for the holder of lk, and reports false if another process has done so.
+//
+// Another process may retry the lock for a whole window, and must find the mark then. So mark retries
+// for twice as long. If that fails, the job runs unmarked, because every process could fail alike.
+// It retries for half of the lease in any case, even after a shutdown, because the run may be marked already.
+func (m *markLocker) mark(ctx context.Context, lk *lock.Lock, due int64) bool {
+	least := min(max(time.Until(lk.Deadline())/2, 0), defaultWindow)
+	window, _ := m.locker.RetryWindow()
+	window = min(max(2*window, least), markLifetime/2)
+	ctx, cancel := markContext(ctx, least)
 	defer cancel()
 	// The mark is in the lock's cluster slot, so that a job depends on only one node.
 	key := m.locker.Key(lk.Name())
 	suffix := fmt.Sprintf("@due:%d{%s}", due, key)
 	marks := m.locker.With(
-		lock.WithMinHold(markLifetime), lock.WithRetryWindow(limit), lock.WithObserver(nil), lock.WithKey(nil),
+		lock.WithMinHold(markLifetime), lock.WithRetryWindow(window), lock.WithObserver(nil), lock.WithKey(nil),
 		access.WithoutFencing.(lock.Option), // a fence counter would never expire
 	)
 	if marks.Key(lk.Name()) != key { // the user's WithKey function may not preserve the suffix
 		marks = marks.With(lock.WithKey(func(string) string { return key + suffix }))
 	}
-	mark, err := marks.TryAcquire(ctx, lk.Name()+suffix)
+	mark, _, err := tryAcquire(ctx, marks, lk.Name()+suffix)
 	switch {
 	case err == nil:
 		_ = mark.Release(ctx) // after a failure, it is retried in the background

@@ -3,6 +3,8 @@ package lockcron_test
 import (
 	"context"
 	"fmt"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -12,6 +14,7 @@ import (
 	"time"
 
 	"github.com/go-co-op/gocron/v2"
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -93,6 +96,25 @@ func TestRunBelongsToItsDueSecond(t *testing.T) {
 	}
 }
 
+// These are keys that a release has stored. Never change them, or derive them from the code.
+func TestStoredFormats(t *testing.T) {
+	for key, opt := range map[string]lock.Option{
+		"lock:job@due:946684800{lock:job}":             lock.WithPrefix(""),
+		"app:lock:job@due:946684800{app:lock:job}":     lock.WithPrefix("app:"),
+		"{app}:lock:job@due:946684800{{app}:lock:job}": lock.WithPrefix("{app}:"),
+		"mutex/job@due:946684800{mutex/job}":           lock.WithKey(func(name string) string { return "mutex/" + name }),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			server := newCrashable(t)
+			require.NoError(t, server.mini.Set(key, "6f0b1c52-7d1e-8a43-9c55-0e2f4b7a9d10:kept"))
+			require.False(t, runs(t, lockcron.Locker(server.locker(opt))), key)
+			server.mini.Del(key)
+			require.True(t, runs(t, lockcron.Locker(server.locker(opt))), key)
+			require.Equal(t, []string{key}, server.mini.Keys())
+		})
+	}
+}
+
 func TestMarksExpireAndHaveNoCounter(t *testing.T) {
 	for _, fencing := range []lock.Option{lock.WithFencing(), lock.WithClockFencing()} {
 		synctest.Test(t, func(t *testing.T) {
@@ -127,7 +149,7 @@ func TestMinHoldRunsEveryTickAfterStall(t *testing.T) {
 			time.Sleep(2310 * time.Millisecond)
 			server.proxy.Heal()
 		})
-		require.Equal(t, []int{12, 20, 30}, got)
+		require.Equal(t, []int{13, 20, 30}, got)
 	})
 }
 
@@ -163,15 +185,19 @@ func isMark(args []string) bool {
 }
 
 func TestFailedMarkDoesNotDropRun(t *testing.T) {
+	const never = time.Hour
+	denied := redistest.ReplyError("NOPERM No permissions to access a key")
 	for name, c := range map[string]struct {
-		fault      redistest.Action
-		ttl, delay time.Duration
-		losesLock  bool
+		fault                redistest.Action
+		ttl, shutdown, delay time.Duration
+		losesLock            bool
 	}{
-		"refused":   {redistest.ReplyError("NOPERM No permissions to access a key"), 10 * time.Second, 0, false},
-		"no reply":  {redistest.SwallowReply(), 10 * time.Second, 4900 * time.Millisecond, false},
-		"long TTL":  {redistest.SwallowReply(), time.Hour, 30 * time.Second, false},
-		"lost lock": {redistest.SwallowReply(), 10 * time.Second, 4900 * time.Millisecond, true},
+		"refused":            {denied, 10 * time.Second, never, 0, false},
+		"no reply":           {redistest.SwallowReply(), 10 * time.Second, never, time.Minute, false},
+		"lost lock":          {redistest.SwallowReply(), 10 * time.Second, never, time.Minute, true},
+		"early shutdown":     {redistest.SwallowReply(), 10 * time.Second, time.Second, 4900 * time.Millisecond, false},
+		"late shutdown":      {redistest.SwallowReply(), 10 * time.Second, 7 * time.Second, 7 * time.Second, false},
+		"shutdown, long TTL": {redistest.SwallowReply(), time.Hour, time.Second, 30 * time.Second, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -180,13 +206,52 @@ func TestFailedMarkDoesNotDropRun(t *testing.T) {
 				if c.losesLock {
 					time.AfterFunc(time.Second, func() { server.mini.Del("lock:job") })
 				}
-				lk, err := lockcron.Locker(server.locker(lock.WithTTL(c.ttl))).Lock(t.Context(), "job")
+				ctx, cancel := context.WithCancel(t.Context())
+				defer time.AfterFunc(c.shutdown, cancel).Stop()
+				lk, err := lockcron.Locker(server.locker(lock.WithTTL(c.ttl))).Lock(ctx, "job")
 				require.NoError(t, err)
+				defer func() { assert.NoError(t, lk.Unlock(t.Context())) }()
 				require.Contains(t, logged.String(), "cannot mark")
-				require.Equal(t, c.delay, time.Since(server.began).Truncate(100*time.Millisecond))
+				if c.shutdown == never { // the last attempt is completed
+					require.WithinRange(t, time.Now(), server.began.Add(c.delay), server.began.Add(c.delay+2*time.Second))
+				} else {
+					require.Equal(t, c.delay, time.Since(server.began).Truncate(100*time.Millisecond))
+				}
 				require.True(t, server.mini.Exists("lock:job"))
-				require.NoError(t, lk.Unlock(t.Context()))
 			})
+		})
+	}
+}
+
+// The user has the manual's rules, with the keys of locks narrowed to one name.
+func TestDocumentedPermissionsAllowMarks(t *testing.T) {
+	page, err := os.ReadFile("../docs/clients.md")
+	require.NoError(t, err)
+	expand := strings.NewReplacer("~PREFIXlock:*", "~lock:job", "PREFIX", "", "NAME", "job", `\|`, "|")
+	rules := []string{"--user", "app", "on", ">secret"}
+	for _, row := range []string{"Locks", "Wait queue", "Notifications", "Marks of lockcron"} {
+		match := regexp.MustCompile(`\n\| ` + row + " \\| `(.+)`").FindStringSubmatch(string(page))
+		require.NotNil(t, match, row)
+		rules = append(rules, strings.Fields(expand.Replace(match[1]))...)
+	}
+	server, logged := redistest.Start(t, redistest.Redis7, rules...), captureLog(t)
+	rdb := server.Client(t, func(o *redis.Options) { o.Username, o.Password = "app", "secret" })
+	require.True(t, runs(t, lockcron.Locker(lock.New(rdb))))
+	require.Empty(t, logged.String())
+	require.Len(t, server.Client(t).Keys(t.Context(), "lock:job@due:*").Val(), 1)
+}
+
+func TestMarkIsRetriedForTwoWindows(t *testing.T) {
+	for window, want := range map[time.Duration]time.Duration{
+		0: wholeLease / 2, 2 * time.Second: wholeLease / 2, 3 * time.Second: 6 * time.Second,
+		29 * time.Second: 58 * time.Second, 31 * time.Second: time.Minute,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			server := newCrashable(t)
+			captureLog(t)
+			server.proxy.On(isMark, redistest.ReplyError("LOADING"))
+			require.True(t, runs(t, lockcron.Locker(server.locker(lock.WithRetryWindow(window)))))
+			require.Equal(t, want, time.Since(server.began), window)
 		})
 	}
 }
@@ -244,8 +309,10 @@ func TestJobsThatShareNameAllRun(t *testing.T) {
 							gocron.WithLimitConcurrentJobs(limit, gocron.LimitModeWait))()
 					}
 					time.Sleep(109 * time.Second)
+					synctest.Wait()
 					require.Equal(t, map[string]int{"a": 10, "b": 10, "c": 10}, c.runs)
-					require.Empty(t, logged.String())
+					require.Equal(t, 3, strings.Count(logged.String(), "several jobs share a name"), "once in each process")
+					require.LessOrEqual(t, strings.Count(logged.String(), "\n"), 3+9, "and once for each job")
 				})
 			})
 		}
@@ -335,6 +402,7 @@ func TestNextRunWaitsForSlowRelease(t *testing.T) {
 
 func TestQueueOfName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		captureLog(t)
 		locker := lockcron.Locker(lock.NewWithStore(locktest.New(t)))
 		long, err := locker.Lock(t.Context(), "job")
 		require.NoError(t, err)

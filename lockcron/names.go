@@ -12,6 +12,7 @@ import (
 type jobNames struct {
 	first   sync.Map // from a name to the *namedJob that used it first
 	warning sync.Once
+	dropped sync.Map // the jobs that warnOfDrop has reported
 }
 
 type namedJob struct {
@@ -40,4 +41,16 @@ func (n *jobNames) warnIfShared(ctx context.Context, name string) {
 				"unless they should exclude each other, give each its own gocron.WithName", "name", name)
 		})
 	}
+}
+
+// warnOfDrop reports a run that has waited behind another job of its name, and then found that
+// another process has the name. If every process schedules the same jobs, that loses nothing
+// and happens at each run. So it warns only once for each job.
+func (n *jobNames) warnOfDrop(ctx context.Context, name string) {
+	if _, seen := n.dropped.LoadOrStore(ctx.Done(), true); seen {
+		return
+	}
+	context.AfterFunc(ctx, func() { n.dropped.Delete(ctx.Done()) })
+	slog.WarnContext(ctx, "lock: skipping a queued run, because another process has its name; "+
+		"unless every process schedules this job, give it its own gocron.WithName", "name", name)
 }

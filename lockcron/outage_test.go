@@ -92,7 +92,7 @@ func TestShutdownEndsRetryWindow(t *testing.T) {
 		bill := func(string) { t.Error("the job ran without the lock") }
 		require.NoError(t, runBilling(ctx, lock.NewWithStore(store), now, []string{"acme"}, bill))
 		require.Equal(t, 5*time.Second, time.Since(began))
-		require.NotContains(t, logged.String(), "skipping")
+		require.Regexp(t, "skipping a scheduled run.*context canceled", logged.String())
 	})
 }
 
@@ -108,40 +108,20 @@ func TestCampaignReportsOutageDespiteRetryWindow(t *testing.T) {
 // wholeLease is the default TTL, less its allowance for clock drift.
 const wholeLease = 9898 * time.Millisecond
 
-// withEachTimeToStop runs f in virtual time, with the default time to stop and with the longest.
-func withEachTimeToStop(t *testing.T, f func(t *testing.T, store *locktest.Memory, opts ...lock.Option)) {
-	longest := lock.WithTimeToStop(2500 * time.Millisecond)
-	for name, opts := range map[string][]lock.Option{"default": nil, "longest": {longest}} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { f(t, locktest.New(t), opts...) })
-		})
-	}
-}
-
 // The outage ends after the deadline of a holder with a time to stop.
 func TestLockerKeepsLockThroughOutageOfAlmostTTL(t *testing.T) {
-	withEachTimeToStop(t, func(t *testing.T, store *locktest.Memory, opts ...lock.Option) {
-		l := lock.NewWithStore(store, opts...)
-		defer func() { assert.NoError(t, l.Wait(t.Context())) }()
-		held, err := lockcron.Locker(l).Lock(t.Context(), "job")
-		require.NoError(t, err)
-		store.Silence()
-		time.Sleep(wholeLease - time.Millisecond)
-		store.Heal()
-		time.Sleep(wholeLease)
-		require.NoError(t, held.Unlock(t.Context()))
-	})
-}
-
-func TestCampaignLeadsForWholeLeaseInOutage(t *testing.T) {
-	withEachTimeToStop(t, func(t *testing.T, store *locktest.Memory, opts ...lock.Option) {
-		e := campaign(t, store, opts...)
-		require.NoError(t, e.IsLeader(t.Context()))
-		store.Silence()
-		defer store.Heal()
-		time.Sleep(wholeLease - time.Millisecond)
-		require.NoError(t, e.IsLeader(t.Context()))
-		time.Sleep(time.Millisecond)
-		require.Error(t, e.IsLeader(t.Context()))
-	})
+	for _, opts := range [][]lock.Option{nil, {lock.WithTimeToStop(2500 * time.Millisecond)}} {
+		synctest.Test(t, func(t *testing.T) {
+			store := locktest.New(t)
+			l := lock.NewWithStore(store, opts...)
+			defer func() { assert.NoError(t, l.Wait(t.Context())) }()
+			held, err := lockcron.Locker(l).Lock(t.Context(), "job")
+			require.NoError(t, err)
+			store.Silence()
+			time.Sleep(wholeLease - time.Millisecond)
+			store.Heal()
+			time.Sleep(wholeLease)
+			require.NoError(t, held.Unlock(t.Context()))
+		})
+	}
 }

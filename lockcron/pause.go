@@ -7,7 +7,8 @@ import (
 
 // pauseKey is the context key for a function that waits out the pause after a restart. A
 // call that meets the pause calls it, and then tries again, even if it is a Try call. The
-// wait counts towards the minimum hold. The type is unnamed, as electionKey is.
+// wait counts towards the minimum hold. A Try call also calls it, with zero, before any other
+// retry that only its window allows. The type is unnamed, as electionKey is.
 type pauseKey = struct{ LockPause struct{} }
 
 func onPause(ctx context.Context, wait func(left time.Duration)) context.Context {
@@ -24,9 +25,9 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Only the process that was leading when Redis went down knows which runs have happened.
-// So it delays the runs that are due in the pause, and the others let it win the election.
 const (
+	// headStart is how long a process holds back after an outage, so that the previous
+	// holder of a lock can acquire it again.
 	headStart = time.Second
 
 	// lastLeaderFor is how long after its lease a process assumes that no other has led.
@@ -34,21 +35,34 @@ const (
 )
 
 // awaitElection waits until this process may compete again after a pause.
+//
+// Only the process that was leading when Redis went down knows which runs have happened. So it
+// delays the runs that are due in the pause, and the others let it win the election. But if the
+// service has started together with Redis, there is no such process. So one that has seen no
+// leader delays its runs too. It can repeat a run of a leader that exits during the pause.
 func (e *Elector) awaitElection(ctx context.Context, left time.Duration) {
-	if last := e.last.Load(); last != nil && time.Since(last.Deadline()) < lastLeaderFor {
-		e.expected.Store(new(time.Now().Add(left + headStart)))
-	} else {
-		left += headStart
+	switch last := e.last.Load(); {
+	case last != nil && time.Since(last.Deadline()) < lastLeaderFor:
+	case !e.sawLeader.Load():
+		// The oldest process has the most runs waiting, so its age saves it up to half of the delay.
+		age := min((time.Since(e.began) + left).Minutes(), 1)
+		left += headStart - time.Duration(age*float64(headStart/2))
+	default:
+		sleep(ctx, left+headStart)
+		return
 	}
+	e.expected.Store(new(time.Now().Add(left + headStart)))
 	sleep(ctx, left)
 }
 
-// awaitReelection waits while this process expects to lead again after a pause.
-func (e *Elector) awaitReelection(ctx context.Context) {
+// awaitExpected waits while this process expects an election after a pause. It fails if ctx ends first.
+func (e *Elector) awaitExpected(ctx context.Context) error {
 	for {
-		until := e.expected.Load()
-		if until == nil || !time.Now().Before(*until) || !sleep(ctx, 10*time.Millisecond) {
-			return
+		if until := e.expected.Load(); until == nil || !time.Now().Before(*until) {
+			return nil
+		}
+		if !sleep(ctx, 10*time.Millisecond) {
+			return ctx.Err()
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -47,13 +48,26 @@ func (c *crashable) locker(opts ...lock.Option) *lock.Locker {
 }
 
 // crash makes the server refuse all commands from one time, and start empty at another.
-func (c *crashable) crash(from, until int) {
+func (c *crashable) crash(from, until int) { c.restart(from, until, redistest.LoadedNothing) }
+
+// restart is crash for a server that may keep its data.
+func (c *crashable) restart(from, until int, loaded redistest.Loaded) {
 	c.sleepUntil(from)
 	down := c.proxy.On(func([]string) bool { return true }, redistest.ReplyError("LOADING Redis is starting"))
 	c.sleepUntil(until)
-	c.mini.FlushAll()
-	redistest.UptimeOf(c.mini).Restart(redistest.LoadedNothing)
+	if loaded == redistest.LoadedNothing {
+		c.mini.FlushAll()
+	}
+	redistest.UptimeOf(c.mini).Restart(loaded)
 	down.Off()
+}
+
+// stall makes the server hold back all commands between two times.
+func (c *crashable) stall(from, until int) {
+	c.sleepUntil(from)
+	c.proxy.Silence()
+	c.sleepUntil(until)
+	c.proxy.Heal()
 }
 
 // schedule runs a short job in three processes until the given time, and returns when it ran.
@@ -97,7 +111,9 @@ func TestLockerWaitsForPause(t *testing.T) {
 		crashes [][2]int
 		first   int // when the run that is due at 60 starts
 	}{
-		"no window":        {nil, [][2]int{{58, 59}}, 70},
+		"default window":   {nil, [][2]int{{58, 59}}, 70},
+		"no window":        {[]lock.Option{lock.WithRetryWindow(0)}, [][2]int{{58, 59}}, 70},
+		"past the window":  {[]lock.Option{lock.WithMinHold(0)}, [][2]int{{58, 85}}, 96},
 		"long TTL":         {[]lock.Option{lock.WithTTL(2 * time.Minute)}, [][2]int{{58, 59}}, 90},
 		"WithMaxWait":      {[]lock.Option{lock.WithMaxWait(time.Second)}, [][2]int{{58, 59}}, 70},
 		"shorter window":   {[]lock.Option{lock.WithRetryWindow(3 * time.Second)}, [][2]int{{58, 59}}, 70},
@@ -124,10 +140,11 @@ func TestLockerWaitsForPause(t *testing.T) {
 
 func TestLockerMergesRunsInPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server := newCrashable(t)
+		server, logged := newCrashable(t), captureLog(t)
 		opts := []lock.Option{lock.WithMinHold(4 * time.Second)}
 		runs := server.schedule("*/5 * * * * *", 32, opts, func() { server.crash(6, 6) })
 		require.Equal(t, []int{5, 17, 20, 25, 30}, runs)
+		require.Regexp(t, `^.*may replace runs of its job.* name=job delay=7s\n$`, logged.String())
 	})
 }
 
@@ -136,11 +153,11 @@ func TestShutdownEndsWaitForPause(t *testing.T) {
 		server, logged := newCrashable(t), captureLog(t)
 		require.Empty(t, server.schedule("0 * * * * *", 63, nil, func() { server.crash(58, 59) }))
 		require.Equal(t, 63, server.now())
-		require.Empty(t, logged.String())
+		require.Equal(t, 3, strings.Count(logged.String(), "skipping a scheduled run"))
 	})
 }
 
-func TestLockerWaitsForNothingButPause(t *testing.T) {
+func TestLockerWithoutWindowWaitsForNothingButPause(t *testing.T) {
 	for name, refusal := range map[string]error{
 		"grace period":          &lock.GracePeriodError{Remaining: time.Second},
 		"one node of a Redlock": fmt.Errorf("no quorum: %w", restart.ErrRestarted),
@@ -149,7 +166,7 @@ func TestLockerWaitsForNothingButPause(t *testing.T) {
 			store := locktest.New(t)
 			store.Fail(1, refusal)
 			captureLog(t)
-			_, err := lockcron.Locker(lock.NewWithStore(store)).Lock(t.Context(), "job")
+			_, err := lockcron.Locker(lock.NewWithStore(store, lock.WithRetryWindow(0))).Lock(t.Context(), "job")
 			require.ErrorIs(t, err, refusal)
 		})
 	}

@@ -40,37 +40,38 @@ var queues = struct {
 	byID map[queueID]*queue
 }{byID: map[queueID]*queue{}}
 
-// awaitFront waits until the job of ctx is at the front of its queue. It returns ErrHeld if the
-// job is already there. After a success, call both advance and remove.
-func awaitFront(ctx context.Context, l *lock.Locker, name string) (q *queue, remove func(), err error) {
-	job := ctx.Done()
-	if q = join(queueID{access.CoreOf(l), l.Key(name)}, job); q == nil {
-		return nil, nil, lock.ErrHeld
-	}
-	select {
-	case q.front <- struct{}{}:
-		return q, sync.OnceFunc(func() { q.remove(job) }), nil
-	case <-ctx.Done():
-		q.remove(job)
-		return nil, nil, ctx.Err()
-	}
-}
-
-// join adds a job to a queue, or returns nil if it is already there.
-func join(id queueID, job <-chan struct{}) *queue {
+// join adds the job of ctx to the queue of name. It returns ErrHeld if the job is already there.
+// After a success, call remove at least once.
+func join(ctx context.Context, l *lock.Locker, name string) (q *queue, remove func(), err error) {
+	id, job := queueID{access.CoreOf(l), l.Key(name)}, ctx.Done()
 	queues.Lock()
 	defer queues.Unlock()
-	q := queues.byID[id]
-	switch {
+	switch q = queues.byID[id]; {
 	case q == nil:
 		q = &queue{id: id, jobs: map[<-chan struct{}]bool{}, front: make(chan struct{}, 1)}
 		queues.byID[id] = q
 	case q.jobs[job]:
-		return nil
+		return nil, nil, &lock.Error{Op: "acquire", Name: name, Err: lock.ErrHeld}
 	}
 	q.users++
 	q.jobs[job] = true
-	return q
+	return q, sync.OnceFunc(func() { q.remove(job) }), nil
+}
+
+// awaitFront waits until a job that has joined is at the front, and reports whether another
+// was ahead of it. After a success, call advance.
+func (q *queue) awaitFront(ctx context.Context) (waited bool, err error) {
+	select {
+	case q.front <- struct{}{}:
+		return false, nil
+	default:
+	}
+	select {
+	case q.front <- struct{}{}:
+		return true, nil
+	case <-ctx.Done():
+		return true, ctx.Err()
+	}
 }
 
 // remove removes a job. The queue lasts a second longer, for other runs of the marked second.
@@ -85,4 +86,16 @@ func (q *queue) remove(job <-chan struct{}) {
 			delete(queues.byID, q.id)
 		}
 	})
+}
+
+// A queuedLock lets its job queue again as soon as it has finished, because a release can be slow.
+type queuedLock struct {
+	*keptLock
+	remove func()
+}
+
+// Unlock releases the lock.
+func (l queuedLock) Unlock(ctx context.Context) error {
+	l.remove()
+	return l.keptLock.Unlock(ctx)
 }

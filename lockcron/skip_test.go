@@ -1,12 +1,17 @@
 package lockcron_test
 
 import (
+	"context"
+	"fmt"
 	"log"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/go-co-op/gocron/v2"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -26,7 +31,7 @@ func captureLog(t *testing.T) *strings.Builder {
 
 func TestLockerLogsSkipUnlessHeld(t *testing.T) {
 	store, logged := locktest.New(t), captureLog(t)
-	locker := lockcron.Locker(lock.NewWithStore(store))
+	locker := lockcron.Locker(lock.NewWithStore(store, lock.WithRetryWindow(0)))
 	store.Take("job", time.Hour)
 	_, err := locker.Lock(t.Context(), "job")
 	require.ErrorIs(t, err, lock.ErrHeld)
@@ -38,6 +43,59 @@ func TestLockerLogsSkipUnlessHeld(t *testing.T) {
 		require.ErrorIs(t, err, refusal)
 		require.Contains(t, logged.String(), refusal.Error())
 	}
+}
+
+// Each process has its own work, and the name of the function that all jobs share.
+func TestLockerLogsOneTimeJobsThatShareName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, logged := newCrashable(t), captureLog(t)
+		server.proxy.Latency(time.Millisecond)
+		c := &tally{t: t, length: time.Second / 4, runs: map[string]int{}}
+		due := gocron.OneTimeJob(gocron.OneTimeJobStartDateTime(time.Now().Add(time.Second)))
+		for process := range 2 {
+			s, err := gocron.NewScheduler(gocron.WithDistributedLocker(lockcron.Locker(server.locker())))
+			require.NoError(t, err)
+			for order := range 3 {
+				_, err = s.NewJob(due, gocron.NewTask(c.job, fmt.Sprint(process, order)))
+				require.NoError(t, err)
+			}
+			s.Start()
+			defer func() { assert.NoError(t, s.Shutdown()) }()
+		}
+		server.sleepUntil(5)
+		synctest.Wait()
+		require.Len(t, c.runs, 3)
+		require.Len(t, regexp.MustCompile("several jobs share.*gocron.WithName").FindAllString(logged.String(), -1), 2)
+		require.Equal(t, 2, strings.Count(logged.String(), "skipping a queued run"), "the first has not queued")
+	})
+}
+
+func TestLockerLogsJobsThatShutdownFindsQueued(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		logged := captureLog(t)
+		c := &tally{t: t, length: 4 * time.Second, runs: map[string]int{}}
+		locker := lockcron.Locker(lock.NewWithStore(locktest.New(t)))
+		stop := startScheduler(t, locker, everyTen, c.job, []string{"a", "b", "c", "d", "e"})
+		time.Sleep(15 * time.Second)
+		stop()
+		require.Len(t, c.runs, 2)
+		require.Equal(t, 3, strings.Count(logged.String(), "skipping a scheduled run"))
+	})
+}
+
+// No other process will run a job whose second this one has marked.
+func TestLockerLogsMarkedRunThatShutdownDrops(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, logged := locktest.New(t), captureLog(t)
+		locker := lockcron.Locker(lock.NewWithStore(store))
+		require.True(t, runs(t, locker))
+		store.Take("job", time.Hour)
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Second, cancel)
+		_, err := locker.Lock(ctx, "job")
+		require.ErrorIs(t, err, context.Canceled)
+		require.Contains(t, logged.String(), "skipping a scheduled run")
+	})
 }
 
 func TestCampaignReportsRefusalThenLeads(t *testing.T) {

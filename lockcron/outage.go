@@ -1,0 +1,69 @@
+package lockcron
+
+// This file has the steps with which a run outlasts an outage.
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/lock/lock"
+	"github.com/lock/lock/internal/access"
+)
+
+// defaultWindow is the retry window of a Locker that has none, and no short minimum hold.
+const defaultWindow = 30 * time.Second
+
+var errGaveWay = errors.New("another caller waits for the lock after an outage, and may be the job's previous run")
+
+// withRetryWindow returns l with the default retry window, unless it has a window of its own.
+// A retry must come before the end of another process's minimum hold, or it would repeat the run.
+func withRetryWindow(l *lock.Locker) *lock.Locker {
+	if _, isSet := l.RetryWindow(); isSet {
+		return l
+	}
+	window := defaultWindow
+	if hold := l.MinHold(); hold > 0 {
+		window = min(window, (hold-1)/2)
+	}
+	return l.With(lock.WithRetryWindow(window))
+}
+
+// tryAcquire retries during the window of l and waits for the pause after a restart, but does not
+// wait for a holder. It reports whether it has needed the window, and has met no pause.
+func tryAcquire(ctx context.Context, l *lock.Locker, name string) (lk *lock.Lock, retried bool, err error) {
+	paused := false
+	lk, err = l.TryAcquire(onPause(ctx, func(left time.Duration) {
+		retried, paused = true, paused || left > 0
+		sleep(ctx, left)
+	}), name)
+	return lk, retried && !paused, err
+}
+
+// acquireForRun is tryAcquire for a job's lock.
+//
+// An outage that makes a run retry may also have cost the previous run its lock. If that job is still
+// running, it is about to acquire the lock again (see keptLock). So such a run keeps the lock
+// unused for a moment, and gives way if anybody has queued for it by then. Releasing it first
+// could lose the run, because the processes that found it held have given up. After a pause,
+// the previous run has had its time.
+func acquireForRun(ctx context.Context, l *lock.Locker, name string) (*lock.Lock, error) {
+	lk, retried, err := tryAcquire(ctx, l, name)
+	if err != nil || !retried {
+		return lk, err
+	}
+	sleep(ctx, headStart)
+	switch info, _ := l.Inspect(ctx, name); { // a failure shows no waiter
+	case ctx.Err() != nil:
+		err = ctx.Err()
+	case info.Waiting > 0:
+		err = errGaveWay
+	case !lk.Valid():
+		err = context.Cause(lk.Context())
+	default:
+		return lk, nil
+	}
+	access.SetMinHold(lk, 0)
+	_ = lk.Release(ctx)
+	return nil, &lock.Error{Op: "acquire", Name: name, Err: err}
+}
