@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -105,6 +106,18 @@ func TestDaemonIsStoppedAfterWork(t *testing.T) {
 			require.Empty(t, processState(s.pid("pid")))
 		})
 	}
+}
+
+// Each step starts the next and exits, which a scan of the processes must not take for the end.
+func TestChainOfStepsKeepsLockBesideDaemon(t *testing.T) {
+	s := newShell(t)
+	s.script("step", `if [ -e stop ]; then echo >finished; else ./step & fi`)
+	p := s.start(`lock run --ttl 4s j -c 'setsid -f sleep 600; ./step &'`)
+	s.await("output", waitMessage)
+	time.Sleep(5 * workInterval) // the length of the work
+	s.write("stop", "")
+	p.exits(0)
+	require.FileExists(t, s.path("finished"))
 }
 
 // The work ends just after the grace time of 10 s. The agent must not get another 10 s.

@@ -77,7 +77,7 @@ func (s *supervisor) hasWork() bool {
 }
 
 // onlyDaemons reports whether a scan shows that no work is left. One that finds nothing at all
-// does not: it can miss a process whose parent forks and exits, or that a signal has just killed.
+// does not, because a signal may just have killed the work.
 func onlyDaemons(work, daemons []string) bool { return len(work) == 0 && len(daemons) > 0 }
 
 // keepsWaitingForWork reports whether the wait goes on after the grace time.

@@ -6,6 +6,7 @@ import (
 	"os"
 	"strconv"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -45,38 +46,57 @@ func newProcessTree() processTree {
 	return t
 }
 
-func (t procTree) members() []int {
-	children := map[int][]int{}
-	entries, _ := os.ReadDir("/proc")
-	for _, entry := range entries {
-		pid, err := strconv.Atoi(entry.Name())
-		if err != nil {
-			continue
-		}
-		if p := readProcess(pid); !t.inherited[p.process] {
-			children[p.parent] = append(children[p.parent], pid)
-		}
-	}
-	pids := children[os.Getpid()]
-	for i := 0; i < len(pids); i++ {
-		pids = append(pids, children[pids[i]]...)
-		delete(children, pids[i]) // a reused ID must not cause a cycle
+func (t procTree) members() (pids []int) {
+	var all processList
+	all.update()
+	for _, p := range t.membersOf(&all) {
+		pids = append(pids, p.pid)
 	}
 	return pids
+}
+
+// membersOf returns the members in all, parents first.
+func (t procTree) membersOf(all *processList) []processInfo {
+	children := map[int][]processInfo{}
+	for _, p := range all.processes {
+		if !t.inherited[p.process] {
+			children[p.parent] = append(children[p.parent], p)
+		}
+	}
+	found := children[os.Getpid()]
+	for i := 0; i < len(found); i++ {
+		found = append(found, children[found[i].pid]...)
+		delete(children, found[i].pid) // a reused ID must not cause a cycle
+	}
+	return found
 }
 
 // onlyInherited cannot be misled by a concurrent fork: every member descends
 // from a child, which stays in /proc until this process reaps it.
 func (t procTree) onlyInherited() bool { return len(t.inherited) > 0 && len(t.members()) == 0 }
 
-// leftovers accepts the command's own session for the sake of "lock run NAME setsid ./job". A
-// member that is not below the guard is the orphan of an inherited child, and so no work.
+// leftovers looks again if it finds only daemons and a process has just exited, because that may
+// have been work that forked first. On a busy machine one always has, so there is a time limit.
 func (t procTree) leftovers(command, guard int) (work, daemons []string) {
+	const limit = 100 * time.Millisecond
+	var all processList
+	complete := all.update()
+	for began := time.Now(); ; complete = all.update() {
+		work, daemons = classify(t.membersOf(&all), command, guard)
+		if complete || !onlyDaemons(work, daemons) || time.Since(began) > limit {
+			return work, daemons
+		}
+	}
+}
+
+// classify accepts the command's own session for the sake of "lock run NAME setsid ./job". A
+// member that is not below the guard is the orphan of an inherited child, and so no work.
+func classify(members []processInfo, command, guard int) (work, daemons []string) {
 	own := readProcess(os.Getpid()).session
 	guarded, working := map[int]bool{guard: true}, map[int]bool{}
-	for _, pid := range t.members() {
-		p := readProcess(pid)
-		if p.pid == 0 || pid == guard {
+	for _, p := range members {
+		pid := p.pid
+		if pid == guard {
 			continue
 		}
 		guarded[pid] = guard == 0 || guarded[p.parent]
@@ -97,6 +117,34 @@ type processInfo struct {
 	name            string
 	parent, session int
 	zombie          bool
+}
+
+// A processList has the processes of the machine, each as it was when first listed.
+type processList struct {
+	processes []processInfo
+	listed    map[int]bool
+}
+
+// update adds the processes that are new in /proc. It reports whether all of them are still running.
+func (l *processList) update() (complete bool) {
+	if l.listed == nil {
+		l.listed = map[int]bool{}
+	}
+	complete = true
+	entries, _ := os.ReadDir("/proc")
+	for _, entry := range entries {
+		pid, err := strconv.Atoi(entry.Name())
+		if err != nil || l.listed[pid] {
+			continue
+		}
+		l.listed[pid] = true
+		p := readProcess(pid)
+		if p.pid != 0 {
+			l.processes = append(l.processes, p)
+		}
+		complete = complete && p.pid != 0 && !p.zombie
+	}
+	return complete
 }
 
 // readProcess returns zeros if the process is gone.
