@@ -13,23 +13,23 @@
 // # Late and missed runs
 //
 // With [Locker], a run that is due in an outage or a grace period is retried for 30 s, or for just
-// under half of the minimum hold if that is less. It starts about a second after Redis is back, unless a pause
-// follows. To choose another time, set [lock.WithRetryWindow] to at most a minute or, with a minimum
-// hold, to less than half of that hold. Zero turns the retries off.
+// under half of the minimum hold if that is less. To choose another time, set [lock.WithRetryWindow]
+// to at most a minute or, with a minimum hold, to less than half of that hold. Zero turns the retries
+// off. A run that has retried starts 1.5 s after it gets the lock. It is skipped if another caller is
+// waiting for the lock by then, because that may be the previous run.
 //
 // A run that is due in [the pause after a restart] starts when the pause ends, whatever the window.
 // With [Campaign], only the previous leader, or a process that has not seen a leader yet, can start that run.
 // A previous leader no longer counts if Redis returns more than a minute after its lease has ended.
 //
-// If a job is due again while a run waits, it normally runs only once. A run is missed if it is
-// due before the lease of a crashed holder has expired or, with [Campaign], at any other time
-// when no process leads. For work that must happen, schedule the job more often and call
+// If a job is due again while a run waits, it runs only once, unless [gocron.WithSingletonMode] queues its
+// runs. A run is missed if it is due before the lease of a crashed holder has expired or, with [Campaign],
+// at any other time when no process leads. For work that must happen, schedule the job more often and call
 // [lock.Locker.Once] in the job instead of using [Locker]. If you name its runs
 // by date, use the date in the schedule's time zone.
 //
-// This package logs to slog.Default() when a run starts over a second late, or is skipped because
-// of an error or a shutdown. It does not log a run that is left to another process, or that is due
-// while its job is still running. Nor does an [Elector] that is waiting for leadership log anything.
+// This package logs to slog.Default() when a run starts over a second late, or is skipped. It does not
+// log a run that simply finds the lock held. Nor does an [Elector] log that another process leads.
 //
 // # Schedulers that start runs late
 //
@@ -47,6 +47,8 @@
 //     that function yourself, as in [runs by hand].
 //   - A wait for Redis counts towards the hold, but at least half of the hold follows a late start.
 //     Make that half longer than any scheduler's delay. It can block the next run of a frequent job.
+//   - Under a limit on concurrent jobs, the retries of several jobs can add up to more than the hold.
+//     If a repeated run is worse than a missed one, turn the retries off.
 //
 // [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
 // [the pause after a restart]: https://github.com/lock/lock/blob/main/docs/guarantees.md#after-a-restart

@@ -149,7 +149,7 @@ func TestMinHoldRunsEveryTickAfterStall(t *testing.T) {
 			time.Sleep(2310 * time.Millisecond)
 			server.proxy.Heal()
 		})
-		require.Equal(t, []int{13, 20, 30}, got)
+		require.Equal(t, []int{14, 20, 30}, got)
 	})
 }
 

@@ -11,8 +11,14 @@ import (
 	"github.com/lock/lock/internal/access"
 )
 
-// defaultWindow is the retry window of a Locker that has none, and no short minimum hold.
-const defaultWindow = 30 * time.Second
+const (
+	// defaultWindow is the retry window of a Locker that has none, and no short minimum hold.
+	defaultWindow = 30 * time.Second
+
+	// holdBack is how long a running job may need to queue for its lock once Redis is back.
+	// go-redis can take a second to dial again, and the library a quarter of one to retry.
+	holdBack = 1500 * time.Millisecond
+)
 
 var errGaveWay = errors.New("another caller waits for the lock after an outage, and may be the job's previous run")
 
@@ -52,7 +58,7 @@ func acquireForRun(ctx context.Context, l *lock.Locker, name string) (*lock.Lock
 	if err != nil || !retried {
 		return lk, err
 	}
-	sleep(ctx, headStart)
+	sleep(ctx, holdBack)
 	switch info, _ := l.Inspect(ctx, name); { // a failure shows no waiter
 	case ctx.Err() != nil:
 		err = ctx.Err()

@@ -26,8 +26,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 }
 
 const (
-	// headStart is how long a process holds back after an outage, so that the previous
-	// holder of a lock can acquire it again.
+	// headStart is how long after a pause only the previous leader competes.
 	headStart = time.Second
 
 	// lastLeaderFor is how long after its lease a process assumes that no other has led.

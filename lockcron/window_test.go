@@ -25,11 +25,11 @@ func TestRunStartsAfterShortOutage(t *testing.T) {
 		outage        func(*crashable)
 		until, within int
 	}{
-		"restart":       {func(c *crashable) { c.restart(59, 62, redistest.LoadedAOF) }, 62, 1},
+		"restart":       {func(c *crashable) { c.restart(59, 62, redistest.LoadedAOF) }, 62, 2},
 		"empty restart": {func(c *crashable) { c.crash(59, 62) }, 62, 11},
-		"short stall":   {func(c *crashable) { c.stall(59, 63) }, 63, 1},
-		"long stall":    {func(c *crashable) { c.stall(59, 66) }, 66, 1},
-		"stall of TTLs": {func(c *crashable) { c.stall(59, 82) }, 82, 1},
+		"short stall":   {func(c *crashable) { c.stall(59, 63) }, 63, 2},
+		"long stall":    {func(c *crashable) { c.stall(59, 66) }, 66, 2},
+		"stall of TTLs": {func(c *crashable) { c.stall(59, 82) }, 82, 2},
 	} {
 		for _, hold := range []time.Duration{0, 50 * time.Second} {
 			t.Run(name+"/"+hold.String(), func(t *testing.T) {
@@ -151,9 +151,29 @@ func TestRunThatGivesWayLeavesNoHold(t *testing.T) {
 		_, err := lockcron.Locker(server.locker(lock.WithMinHold(time.Hour))).Lock(t.Context(), "job")
 		require.Error(t, err)
 		waiter.Wait()
-		require.Equal(t, 3, server.now())
+		require.Less(t, server.now(), 5)
 		require.Regexp(t, "skipping a scheduled run.*previous run", logged.String())
 	})
+}
+
+func TestRunGivesWayOnlyToEarlyWaiter(t *testing.T) {
+	for arrival, want := range map[time.Duration]bool{1490 * time.Millisecond: false, 1550 * time.Millisecond: true} {
+		synctest.Test(t, func(t *testing.T) {
+			store := locktest.New(t)
+			captureLog(t)
+			store.Fail(2, lock.ErrUnknown)
+			var waiter sync.WaitGroup
+			defer waiter.Wait()
+			waiter.Go(func() {
+				time.Sleep(arrival)
+				assert.NoError(t, lock.NewWithStore(store).Do(t.Context(), "job", func(context.Context) error { return nil }))
+			})
+			lk, err := lockcron.Locker(lock.NewWithStore(store)).Lock(t.Context(), "job")
+			if require.Equal(t, want, err == nil, arrival); want {
+				require.NoError(t, lk.Unlock(t.Context()))
+			}
+		})
+	}
 }
 
 func TestShutdownSkipsRunThatHoldsBack(t *testing.T) {
