@@ -26,7 +26,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 }
 
 const (
-	// headStart is how long after a pause only the previous leader competes.
+	// headStart is how long a standby waits after a pause, so that the previous leader wins.
 	headStart = time.Second
 
 	// lastLeaderFor is how long after its lease a process assumes that no other has led.
