@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/lock/lock"
-	"github.com/lock/lock/internal/access"
 )
 
 const (
@@ -39,10 +38,10 @@ func withRetryWindow(l *lock.Locker) *lock.Locker {
 // wait for a holder. It reports whether it has needed the window, and has met no pause.
 func tryAcquire(ctx context.Context, l *lock.Locker, name string) (lk *lock.Lock, retried bool, err error) {
 	paused := false
-	lk, err = l.TryAcquire(onPause(ctx, func(left time.Duration) {
-		retried, paused = true, paused || left > 0
-		sleep(ctx, left)
-	}), name)
+	lk, err = l.With(lock.WithRetryHook(func(ctx context.Context, pause time.Duration) {
+		retried, paused = true, paused || pause > 0
+		sleep(ctx, pause)
+	})).TryAcquire(ctx, name)
 	return lk, retried && !paused, err
 }
 
@@ -69,7 +68,7 @@ func acquireForRun(ctx context.Context, l *lock.Locker, name string) (*lock.Lock
 	default:
 		return lk, nil
 	}
-	access.SetMinHold(lk, 0)
+	lk.SetMinHold(0)
 	_ = lk.Release(ctx)
 	return nil, &lock.Error{Op: "acquire", Name: name, Err: err}
 }

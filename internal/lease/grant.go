@@ -198,8 +198,10 @@ func (g *Grant) Marked() bool {
 func (g *Grant) SetMinHold(d time.Duration) {
 	g.Lease.mu.Lock()
 	defer g.Lease.unlock()
-	g.minHoldEnd = time.Time{}
-	g.limitLocked(HoldOptions{Min: d}, time.Now())
+	if g.ended != ErrReleased { // the retries of a release must do the same as its first attempt
+		g.minHoldEnd = time.Time{}
+		g.limitLocked(HoldOptions{Min: d}, time.Now())
+	}
 }
 
 // Keep returns for how long a release leaves the key, or zero, and whether that
@@ -207,7 +209,7 @@ func (g *Grant) SetMinHold(d time.Duration) {
 func (g *Grant) Keep() (d time.Duration, minHold bool) {
 	g.Lease.mu.Lock()
 	defer g.Lease.unlock()
-	if g.minHoldEnd.IsZero() {
+	if g.minHoldEnd.IsZero() || g.doneFor > 0 {
 		return g.doneFor, false
 	}
 	return max(0, time.Until(g.minHoldEnd)), true
