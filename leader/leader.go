@@ -34,6 +34,7 @@ import (
 	"time"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/capture"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/sched"
 )
@@ -66,9 +67,7 @@ func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context
 	}
 	name = strings.Clone(name)
 	l = l.With(lock.WithMaxWait(0), lock.WithLinger(0), lock.WithExclusive())
-	// This marker keeps lockprom and lockotel from reporting the lock as stuck.
-	// The key's type is unnamed so that modules can share it without an import.
-	ctx = context.WithValue(ctx, struct{ LockElection string }{name}, true)
+	ctx = AsElection(ctx, name)
 	var pause sched.Backoff
 	var failures observe.Throttle
 	var logger *slog.Logger
@@ -103,6 +102,13 @@ func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context
 			return ctx.Err()
 		}
 	}
+}
+
+// AsElection returns a context whose calls on the named lock count as a leader election,
+// so that lockprom and lockotel do not report a long hold or wait as stuck. [Run] does
+// this itself. Use AsElection only if you compete for leadership without Run.
+func AsElection(ctx context.Context, name string) context.Context {
+	return context.WithValue(ctx, capture.ElectionKey{Name: strings.Clone(name)}, true)
 }
 
 // onlyStopped reports whether err says no more than one of the reasons to stop. In

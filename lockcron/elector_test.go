@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/capture"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/lockcron"
 	"github.com/lock/lock/locktest"
@@ -98,7 +99,7 @@ func TestCampaignMarksElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var marked atomic.Bool
 		campaign(t, locktest.New(t), lock.WithObserver(func(e lock.Event) {
-			marked.Store(e.Context.Value(struct{ LockElection string }{"cron"}) != nil)
+			marked.Store(capture.Read(e.Context, "cron", false).Election)
 		}))
 		time.Sleep(time.Second)
 		require.True(t, marked.Load())

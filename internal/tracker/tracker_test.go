@@ -45,7 +45,7 @@ func TestOldestExcludesLongLived(t *testing.T) {
 		tr := tracker.New()
 		tr.LongLived = func(name string) bool { return name == "batch" }
 		l := newLocker(t, tr)
-		election := context.WithValue(t.Context(), struct{ LockElection string }{"cron"}, true)
+		election := leader.AsElection(t.Context(), "cron")
 		for range 2 {
 			go l.Do(t.Context(), "batch", hang)
 			go l.Do(election, "cron", hang)
