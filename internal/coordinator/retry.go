@@ -16,6 +16,12 @@ import (
 // failing Redis; at most one more try follows.
 const RetryBudget = time.Second
 
+// IsFinal reports whether err must not be retried: it is permanent, or a hook has panicked.
+func IsFinal(err error) bool {
+	_, panicked := errwrap.Panicked(err)
+	return panicked || driver.IsPermanent(err)
+}
+
 // Retry repeats step after retryable errors until ctx ends or RetryBudget is
 // spent. The budget always allows a second call, because the first may have
 // spent it on a dead connection. step receives the number of consecutive calls
@@ -39,9 +45,8 @@ func retryUntil(ctx context.Context, end time.Time, step func(unanswered int) er
 		} else if unknown != nil { // this call had no effect, but an earlier one may have
 			err = fmt.Errorf("%w; earlier error: %w", err, unknown)
 		}
-		_, panicked := errwrap.Panicked(err)
 		late := again && !time.Now().Before(end)
-		if panicked || driver.IsPermanent(err) || late || !sched.Sleep(ctx, backoff.Next(0)) {
+		if IsFinal(err) || late || !sched.Sleep(ctx, backoff.Next(0)) {
 			return errwrap.WithContext(ctx, err)
 		}
 	}
