@@ -12,7 +12,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "ReleaseClaim hides a delete in doubt",
-		File: "claimer.go",
+		File: "claim_held.go",
 		Old:  "c.inDoubt != nil && (err == nil || errors.Is(err, ErrLost))",
 		New:  "false",
 
@@ -38,7 +38,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "cancelled ReleaseClaim resends a delete in doubt",
-		File: "claimer.go",
+		File: "claim_held.go",
 		Old:  "c.store.Release(step, r)",
 		New:  "c.store.Release(ctx, r)",
 
@@ -46,7 +46,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "ExtendClaim takes a free key",
-		File: "claimer.go",
+		File: "claim_held.go",
 		Old:  ":= c.send(ctx, schema.NoToken, c.ttl)",
 		New:  ":= c.send(ctx, \"\", c.ttl)",
 
@@ -54,7 +54,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "ExtendClaim ignores the grace period",
-		File: "claimer.go",
+		File: "claim_held.go",
 		Old:  "if !c.moves {\n\t\treturn c.renew",
 		New:  "if true {\n\t\treturn c.renew",
 
@@ -70,7 +70,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "claim keeps the TTL that it waited under",
-		File: "claimer.go",
+		File: "claim_acquire.go",
 		Old:  "claim, err := c.extendGrant(ctx, g)",
 		New:  "claim, err := c.claimOf(g, nil)",
 
@@ -78,7 +78,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "long claim takes the fence of its extension",
-		File: "claimer.go",
+		File: "claim_acquire.go",
 		Old:  "claim.Fence = c.first.Fence",
 		New:  "",
 
@@ -86,7 +86,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "long claim takes a free key with its whole TTL",
-		File: "claimer.go",
+		File: "claim_acquire.go",
 		Old:  "c.moves && c.ttl <= maxOneStepTTL",
 		New:  "c.moves",
 
@@ -110,7 +110,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "claim extended after its grant has expired",
-		File: "claimer.go",
+		File: "claim_acquire.go",
 		Old:  "case err == nil && c.hasFirstKey():",
 		New:  "case err == nil:",
 
