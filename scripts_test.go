@@ -136,12 +136,12 @@ func TestScriptsAcceptDocumentedCalls(t *testing.T) {
 		requireHeldThenFreed("pass", all)
 
 		// A grace period of 0 means that no key is an epoch key.
-		require.Equal(t, "0", run("acquire", one, token, 10000, owner, 0, "", "", 0))
+		require.Equal(t, "0", run("acquire", one, token, 10000, owner, 0, "", "", "", 0))
 		require.EqualValues(t, 1, run("renew", one, token, 10000, 0, owner))
 		require.IsType(t, []any{}, run("prolong", one, token, 10000, key, "", 0, 0, "", 0, owner))
 		require.EqualValues(t, 0, run("release", one, "other", "3fa85f64", key, 0, 10000))
 		require.EqualValues(t, 0, run("hold", one, "other", "3fa85f64", key, 10000, ":done", 0, 10000))
-		requireHeldThenFreed("pass", all, "", "", 0, 10000)
+		requireHeldThenFreed("pass", all, "", "", "", 0, 10000)
 		require.Equal(t, "1", rdb.Get(ctx, counter).Val())
 
 		fence := run("enter", all, token, 10000, entry, "new", "clock", 1, "", owner)

@@ -12,10 +12,11 @@
 --   4   how many fences to reserve
 --   5   fence mode: "counter", "clock" or ""
 --   6   the token that hands the lock over, or ""
---   7   grace period in ms, restart check (see lib/restart.lua), or 0
---   8   the number of permits; required for a semaphore
---   9   1 if that number must be 1 even after a Resize, else 0
---   10  with a majority: the number of servers (see lib/majority.lua)
+--   7   restart check (see lib/restart.lua), or ""; a handover ignores it
+--   8   grace period in ms, or 0
+--   9   the number of permits; required for a semaphore
+--   10  1 if that number must be 1 even after a Resize, else 0
+--   11  with a majority: the number of servers (see lib/majority.lua)
 -- Replies:
 --   fence           acquired; the last fence reserved, "0" without fencing
 --   {fence}         the token already held the lock; the holder's last fence
@@ -31,12 +32,12 @@
 local token, ttl_ms, owner_suffix = ARGV[1], ARGV[2], ARGV[3]
 local fence_count, fence_mode = ARGV[4], ARGV[5] or ''
 local handover_token = ARGV[6] ~= '' and ARGV[6]
-local grace_ms, permits, exclusive = tonumber(ARGV[7]) or 0, tonumber(ARGV[8]), ARGV[9] == '1'
-local restart_check = not handover_token and not tonumber(ARGV[7] or 0) and ARGV[7]
+local restart_check = not handover_token and ARGV[7] ~= '' and ARGV[7]
+local grace_ms, permits, exclusive = tonumber(ARGV[8]) or 0, tonumber(ARGV[9]), ARGV[10] == '1'
 
 local lock_key = KEYS[1]
 local counter_key = fence_mode ~= '' and KEYS[2]
-local majority = ARGV[10] and {key = KEYS[#KEYS], servers = tonumber(ARGV[10])}
+local majority = ARGV[11] and {key = KEYS[#KEYS], servers = tonumber(ARGV[11])}
 local epoch_key = grace_ms > 0 and KEYS[majority and #KEYS - 1 or #KEYS]
 
 --@include lib/counter.lua

@@ -16,10 +16,11 @@
 --   7   queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua)
 --   8   owner suffix (see lib/value.lua), or ""
 --   9   1 if a waiter need not repeat the restart check (see lib/restart.lua), else 0
---   10  grace period in ms, restart check (see lib/restart.lua), or 0
---   11  the number of permits; required for a semaphore
---   12  1 if that number must be 1 even after a Resize, else 0
---   13  with a majority: the number of servers (see lib/majority.lua)
+--   10  restart check, or ""
+--   11  grace period in ms, or 0
+--   12  the number of permits; required for a semaphore
+--   13  1 if that number must be 1 even after a Resize, else 0
+--   14  with a majority: the number of servers (see lib/majority.lua)
 -- Replies:
 --   fence           acquired; the last fence reserved, "0" without fencing
 --   {fence}         the token already held the lock; the holder's last fence
@@ -42,11 +43,11 @@
 
 local token, ttl_ms, entry, attempt = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local fence_mode, fence_count, unaware, owner_suffix = ARGV[5], ARGV[6], ARGV[7], ARGV[8]
-local grace_ms, permits, exclusive = tonumber(ARGV[10]) or 0, tonumber(ARGV[11]), ARGV[12] == '1'
-local checked, restart_check = ARGV[9] == '1', not tonumber(ARGV[10] or 0) and ARGV[10]
+local checked, restart_check = ARGV[9] == '1', ARGV[10] ~= '' and ARGV[10]
+local grace_ms, permits, exclusive = tonumber(ARGV[11]) or 0, tonumber(ARGV[12]), ARGV[13] == '1'
 
 local lock_key, queue_key = KEYS[1], KEYS[2]
-local majority = ARGV[13] and {key = KEYS[#KEYS], servers = tonumber(ARGV[13])}
+local majority = ARGV[14] and {key = KEYS[#KEYS], servers = tonumber(ARGV[14])}
 local epoch_key = grace_ms > 0 and KEYS[majority and #KEYS - 1 or #KEYS]
 local counter_key = KEYS[3] ~= epoch_key and KEYS[3]
 

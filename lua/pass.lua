@@ -14,10 +14,10 @@
 --   3  release channel
 --   4  the caller's queue entry, or ""
 --   5  queue-unaware clients: "listen", "poll" or "" (see lib/fairness.lua)
---   6  grace period in ms, to restore a lost key (see lib/restore.lua); or 0;
---      or, for a semaphore with key 3, the restart check (see lib/restart.lua)
---   7  with a grace period: TTL in ms
---   8  with a majority: the number of servers (see lib/majority.lua)
+--   6  for a semaphore with key 3, the restart check (see lib/restart.lua); or ""
+--   7  grace period in ms, to restore a lost key (see lib/restore.lua); or 0
+--   8  with a grace period: TTL in ms
+--   9  with a majority: the number of servers (see lib/majority.lua)
 -- Replies:
 --   n > 0, or a list  released; see announce_release in lib/publish.lua
 --   1                 also: the caller's entry was removed, or the key has an
@@ -33,10 +33,11 @@
 
 local token, message, channel = ARGV[1], ARGV[2], ARGV[3]
 local entry, unaware = ARGV[4] or '', ARGV[5] or ''
-local grace_ms, ttl_ms = tonumber(ARGV[6]) or 0, ARGV[7]
+local restart_check = ARGV[6] ~= '' and ARGV[6]
+local grace_ms, ttl_ms = tonumber(ARGV[7]) or 0, ARGV[8]
 
 local lock_key, queue_key = KEYS[1], KEYS[2]
-local majority = ARGV[8] and {key = KEYS[#KEYS], servers = tonumber(ARGV[8])}
+local majority = ARGV[9] and {key = KEYS[#KEYS], servers = tonumber(ARGV[9])}
 local epoch_key = grace_ms > 0 and KEYS[majority and #KEYS - 1 or #KEYS]
 local counter_key = KEYS[3] ~= epoch_key and KEYS[3]
 
@@ -70,9 +71,9 @@ end
 
 -- A snapshot can bring back the entry of a token that has been granted a permit since.
 -- With another permit, its renewals would succeed while its own passes to someone else.
-if queued and not tonumber(ARGV[6] or 0) then
+if queued and restart_check then
 --@include lib/restart.lua
-  local refusal = restart_refusal(ARGV[6])
+  local refusal = restart_refusal(restart_check)
   if refusal and refusal[1] == 'restart' and refusal[2] > 0 and refusal[4] ~= 'all' then
     delete_lock(lock)
     return announce_release(channel, message)

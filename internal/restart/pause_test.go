@@ -291,7 +291,7 @@ func TestWaiterChecksAgainBeforeItTakesFreeLock(t *testing.T) {
 			waiter := testenv.Wait(t, rival, "a")
 			defer poll(t, lock.New(w.Client), "other", 10*time.Millisecond)()
 			time.Sleep(5 * time.Second)
-			skipsCheck := func(args []string) bool { return testenv.Runs("enter")(args) && args[len(args)-4] == "1" }
+			skipsCheck := func(args []string) bool { return testenv.Runs("enter")(args) && args[len(args)-5] == "1" }
 			require.NotZero(t, w.Proxy.Count(skipsCheck))
 
 			w.Mini.FlushAll() // the subscription has not noticed yet

@@ -9,9 +9,9 @@
 --   then  epoch key; only with a grace period
 --   then  majority key; only with a majority
 -- Arguments:
---   1-9  as for lua/acquire.lua; the number of permits is 1 for a writer
---   10   1 if the caller joins the readers that hold the lock, else 0
---   11   with a majority: the number of servers (see lua/lib/majority.lua)
+--   1-10  as for lua/acquire.lua; the number of permits is 1 for a writer
+--   11    1 if the caller joins the readers that hold the lock, else 0
+--   12    with a majority: the number of servers (see lua/lib/majority.lua)
 -- Replies:
 --   as for lua/acquire.lua, or the error "SIDE of the token is ..."
 -- Retry:
@@ -20,15 +20,15 @@
 local caller = {
   token = ARGV[1], ttl_ms = ARGV[2], owner_suffix = ARGV[3],
   fence_count = ARGV[4], fence_mode = ARGV[5], handover_token = ARGV[6] ~= '' and ARGV[6],
-  permits = ARGV[8], joins = ARGV[10] == '1',
+  permits = ARGV[9], joins = ARGV[11] == '1',
 }
-local grace_ms = tonumber(ARGV[7]) or 0
-caller.restart_check = not caller.handover_token and not tonumber(ARGV[7]) and ARGV[7]
+caller.restart_check = not caller.handover_token and ARGV[7] ~= '' and ARGV[7]
+local grace_ms = tonumber(ARGV[8]) or 0
 
 local lock_key = KEYS[1]
 local counter_key = caller.fence_mode ~= '' and KEYS[2]
 local queue_key = not caller.handover_token and KEYS[counter_key and 3 or 2]
-local majority = ARGV[11] and {key = KEYS[#KEYS], servers = tonumber(ARGV[11])}
+local majority = ARGV[12] and {key = KEYS[#KEYS], servers = tonumber(ARGV[12])}
 local epoch_key = grace_ms > 0 and KEYS[majority and #KEYS - 1 or #KEYS]
 
 if grace_ms > 0 then

@@ -16,14 +16,14 @@
 
 local caller = {
   token = ARGV[1], ttl_ms = ARGV[2], fence_mode = ARGV[5], fence_count = ARGV[6],
-  owner_suffix = ARGV[8], permits = ARGV[11], entry = ARGV[3],
+  owner_suffix = ARGV[8], permits = ARGV[12], entry = ARGV[3],
 }
-local entry, attempt, grace_ms = caller.entry, ARGV[4], tonumber(ARGV[10]) or 0
-local checked, restart_check = ARGV[9] == '1', not tonumber(ARGV[10]) and ARGV[10]
+local entry, attempt, grace_ms = caller.entry, ARGV[4], tonumber(ARGV[11]) or 0
+local checked, restart_check = ARGV[9] == '1', ARGV[10] ~= '' and ARGV[10]
 caller.restart_check = checked and restart_check -- otherwise it runs below
 
 local lock_key, queue_key = KEYS[1], KEYS[2]
-local majority = ARGV[13] and {key = KEYS[#KEYS], servers = tonumber(ARGV[13])}
+local majority = ARGV[14] and {key = KEYS[#KEYS], servers = tonumber(ARGV[14])}
 local epoch_key = grace_ms > 0 and KEYS[majority and #KEYS - 1 or #KEYS]
 local counter_key = KEYS[3] ~= epoch_key and KEYS[3]
 
