@@ -114,7 +114,7 @@ func TestChainOfStepsKeepsLockBesideDaemon(t *testing.T) {
 	s.script("step", `if [ -e stop ]; then echo >finished; else ./step & fi`)
 	p := s.start(`lock run --ttl 4s j -c 'setsid -f sleep 600; ./step &'`)
 	s.await("output", waitMessage)
-	time.Sleep(5 * workInterval) // the length of the work
+	time.Sleep(5 * time.Second) // the length of the work, which is checked every second
 	s.write("stop", "")
 	p.exits(0)
 	require.FileExists(t, s.path("finished"))

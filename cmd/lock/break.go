@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/cmd/lock/internal/supervise"
 )
 
 var errNotBroken = exitf(exitFailure, "nothing was broken")
@@ -88,7 +89,7 @@ func breakTarget(e entry, now bool) (lock.Info, error) {
 // confirmBreak asks the user, and returns an error unless the answer is yes.
 func confirmBreak(ctx context.Context, e entry, target lock.Info, now bool) error {
 	switch {
-	case !isTerminal(os.Stdin):
+	case !supervise.IsTerminal(os.Stdin):
 		return usagef("standard input is not a terminal: pass --yes to confirm")
 	case len(e.Readers) > 1 && now:
 		fmt.Printf("Any reader that is still running will overlap with the next writer. Free all %d? [y/N] ",

@@ -3,11 +3,10 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"syscall"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -54,7 +53,7 @@ func TestCloseLeavesNoGuard(t *testing.T) {
 	s := newShortShell(t)
 	s.script("service", service)
 	s.expect(`lock run -o j -c 'echo $PPID >guard; ./service &'`, 0)
-	require.Zero(t, readProcess(s.pid("guard")), "not even a zombie")
+	require.NoDirExists(t, fmt.Sprint("/proc/", s.pid("guard")), "not even a zombie")
 	s.requireServes()
 }
 
@@ -106,18 +105,4 @@ func TestCloseAppliesAfterReload(t *testing.T) {
 	require.NoError(t, p.cmd.Process.Signal(syscall.SIGHUP))
 	p.exits(0)
 	s.requireServes()
-}
-
-func TestCloseWaitsForSignalThatKilledCommand(t *testing.T) {
-	for delay, want := range map[time.Duration]bool{handlerDelay - 1: false, handlerDelay + 1: true} {
-		synctest.Test(t, func(t *testing.T) {
-			signals := make(chan os.Signal, 1)
-			defer time.AfterFunc(delay, func() { signals <- syscall.SIGTERM }).Stop()
-			s := &supervisor{ // with singleChild, no signal is sent after the exit
-				job: &job{exited: true, status: syscall.WaitStatus(syscall.SIGTERM)}, detaches: true, singleChild: true,
-				received: map[os.Signal]time.Time{},
-			}
-			require.Equal(t, want, s.detach(signals))
-		})
-	}
 }

@@ -28,6 +28,8 @@ type options struct {
 	noWait, fence, semaphore, yes, now, probe bool
 	shared, exclusive, readWrite, singleChild bool
 	close                                     bool
+
+	processGroup bool // has no flag: see runMain
 }
 
 // subcommand describes a subcommand for parsing, help and completion. The zero

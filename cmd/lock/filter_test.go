@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"fmt"
 	"os"
-	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
@@ -14,17 +13,21 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/lock/lock/cmd/lock/internal/supervise"
 )
 
 // logSignals acts as a command that writes the names of its signals to the file
 // "signals", until SIGTERM. A shell's traps would merge two that arrive together.
 func logSignals() {
 	signals := make(chan os.Signal, 16)
-	notify(signals, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGWINCH, syscall.SIGUSR1, syscall.SIGTERM)
+	supervise.Notify(signals, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGWINCH, syscall.SIGUSR1, syscall.SIGTERM)
 	log, err := os.Create("signals")
 	run := os.Getppid()
-	if args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", run)); bytes.HasPrefix(args, []byte(guardName)) {
-		run = readProcess(run).parent
+	if args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", run)); bytes.HasPrefix(args, []byte("lock-guard")) {
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", run))
+		_, parent, _ := strings.Cut(string(status), "PPid:")
+		_, _ = fmt.Sscan(parent, &run)
 	}
 	if err != nil || os.WriteFile("run", fmt.Appendln(nil, run), 0o600) != nil {
 		os.Exit(1)
@@ -186,14 +189,5 @@ func TestSingleChildInBackground(t *testing.T) {
 			p.press("\n7\n")
 			p.exits(c.status)
 		})
-	}
-}
-
-func TestFilterIsReadyOnlyAfterZeroByte(t *testing.T) {
-	for output, ready := range map[string]bool{`\0`: true, `hello\n`: false} {
-		var f signalFilter
-		f.startProcess(exec.Command("sh", "-c", "printf '"+output+"'; exec cat"))
-		t.Cleanup(f.stop)
-		require.Equal(t, ready, f.queries != nil, output)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
 )
 
 func (s *shell) awaitDeath(pid int) {
@@ -35,7 +36,10 @@ func TestKilledRunTakesDescendantsWithIt(t *testing.T) {
 				c := s.command(`exec lock run --ttl 1h j ./job`)
 				require.NoError(t, c.Start())
 				step, guard := s.pid("pid"), s.pid("guard")
-				require.Eventually(t, func() bool { return readProcess(guard).session == guard }, patience, time.Millisecond)
+				require.Eventually(t, func() bool {
+					session, _ := unix.Getsid(guard)
+					return session == guard
+				}, patience, time.Millisecond)
 				require.NoError(t, syscall.Kill(sign*c.Process.Pid, syscall.SIGKILL))
 				require.Error(t, c.Wait())
 				s.awaitDeath(step)
@@ -104,7 +108,7 @@ func TestSignalToParentReachesCommandOnce(t *testing.T) {
 	require.NoError(t, p.cmd.Process.Signal(syscall.SIGTERM)) // as systemd does, without KillMode=mixed
 	s.await("log", "TERM")
 	require.NoError(t, syscall.Kill(guard, syscall.SIGTERM))
-	time.Sleep(repeatWindow) // after which a further one is no copy
+	time.Sleep(time.Second) // after which a further one is no copy
 	require.NoError(t, syscall.Kill(guard, syscall.SIGUSR1))
 	s.await("log", "USR1")
 	require.Equal(t, "TERM\nUSR1\n", s.read("log"))

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"text/tabwriter"
 	"time"
+
+	"github.com/lock/lock/cmd/lock/internal/supervise"
 )
 
 // tablePage is how many locks are buffered in order to sort and align them.
@@ -117,7 +119,7 @@ type progress struct {
 // start updates the line twice a second until stop is called.
 func (p *progress) start() (stop func()) {
 	var ticks <-chan time.Time
-	if isTerminal(os.Stderr) {
+	if supervise.IsTerminal(os.Stderr) {
 		ticks = time.Tick(500 * time.Millisecond)
 	}
 	began, done := time.Now(), make(chan struct{})

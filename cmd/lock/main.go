@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/signal"
 	"strings"
 	"syscall"
 
@@ -13,19 +12,18 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/cmd/lock/internal/supervise"
 )
 
 // Exit statuses, other than those passed on from a command.
 const (
-	exitFailure       = 1
-	exitUsage         = 64
-	exitUnreachable   = 69
-	exitLost          = 70
-	exitHeld          = 75
-	exitGracePeriod   = 76
-	exitNotExecutable = 126
-	exitNotFound      = 127
-	exitStopped       = 130
+	exitFailure     = 1
+	exitUsage       = 64
+	exitUnreachable = 69
+	exitLost        = 70
+	exitHeld        = 75
+	exitGracePeriod = 76
+	exitStopped     = 130
 )
 
 // exitError is an error with an exit status. Its message may be empty.
@@ -51,10 +49,13 @@ func usagef(format string, args ...any) error { return exitf(exitUsage, format, 
 // script only if the current command did so; exit status 130 is not enough.
 var errInterrupt = exitf(exitStopped, "")
 
-func main() {
+func main() { runMain(false) }
+
+// runMain runs the program. Tests set processGroup to get the supervision that is used outside Linux.
+func runMain(processGroup bool) {
 	redis.SetLogger(&logging.VoidLogger{})
 	ctx := signalContext()
-	err := execute(ctx, os.Args[1:])
+	err := execute(ctx, os.Args[1:], processGroup)
 	if err == nil {
 		return
 	}
@@ -70,7 +71,7 @@ func main() {
 	os.Exit(exitStatus(err))
 }
 
-func execute(ctx context.Context, args []string) error {
+func execute(ctx context.Context, args []string, processGroup bool) error {
 	if words, ok := completions(args); ok {
 		_, err := fmt.Println(strings.Join(words, "\n"))
 		return err
@@ -85,6 +86,7 @@ func execute(ctx context.Context, args []string) error {
 		_, err := fmt.Print(helpText(cmd))
 		return err
 	}
+	o.processGroup = processGroup
 	return cmd.action(ctx, o)
 }
 
@@ -109,7 +111,7 @@ func exitStatus(err error) int {
 func signalContext() context.Context {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	signals := make(chan os.Signal, 1)
-	notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT)
+	supervise.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT)
 	go func() {
 		if s := <-signals; s == os.Interrupt {
 			cancel(errInterrupt)
@@ -118,14 +120,4 @@ func signalContext() context.Context {
 		}
 	}()
 	return ctx
-}
-
-// notify is like signal.Notify, but ignored signals stay ignored, which nohup
-// relies on.
-func notify(c chan<- os.Signal, signals ...os.Signal) {
-	for _, s := range signals {
-		if !signal.Ignored(s) {
-			signal.Notify(c, s)
-		}
-	}
 }

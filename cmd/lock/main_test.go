@@ -34,8 +34,7 @@ const patience = 45 * time.Second
 // lock-group is the command as it behaves outside Linux.
 func TestMain(m *testing.M) {
 	if name := filepath.Base(os.Args[0]); name == "lock" || name == "lock-group" {
-		trackDescendants = name == "lock"
-		main()
+		runMain(name == "lock-group")
 		return
 	}
 	if filepath.Base(os.Args[0]) == "log-signals" {
@@ -160,7 +159,10 @@ func (s *shell) command(script string) *exec.Cmd {
 }
 
 func shellStatus(c *exec.Cmd) int {
-	return (&job{status: c.ProcessState.Sys().(syscall.WaitStatus)}).exitStatus()
+	if status := c.ProcessState.Sys().(syscall.WaitStatus); status.Signaled() {
+		return 128 + int(status.Signal())
+	}
+	return c.ProcessState.ExitCode()
 }
 
 // expect runs a script, checks its status and parts of its combined output, and

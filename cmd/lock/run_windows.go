@@ -1,10 +1,13 @@
 package main
 
-import "context"
+import (
+	"context"
+	"os"
+)
 
 func run(context.Context, *options) error {
 	return usagef("run is not supported on Windows: it needs Unix signals to stop the command")
 }
 
-// reapOrphans does nothing, because Windows has no zombies.
-func reapOrphans() (stop func()) { return func() {} }
+// raiseInterrupt exits, because a Windows process cannot die of a signal.
+func raiseInterrupt() { os.Exit(exitStopped) }

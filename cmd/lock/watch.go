@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/cmd/lock/internal/supervise"
 )
 
 // snapshot holds the entries in use, by name and kind.
@@ -18,7 +19,7 @@ func watch(ctx context.Context, o *options) error {
 	if o.every == 0 {
 		return usagef("--every must be positive")
 	}
-	defer reapOrphans()()
+	defer supervise.ReapOrphans()()
 	in, err := newInspector(ctx, o)
 	if err != nil {
 		return err

@@ -1,6 +1,6 @@
 //go:build unix
 
-package main
+package supervise
 
 import (
 	"io"
@@ -101,7 +101,7 @@ func init() {
 	signal.Notify(make(chan os.Signal, 1)) // survive whatever else the group gets
 	// The ID is 0 if the group began in another PID namespace.
 	if group, err := syscall.Getpgid(os.Getppid()); err != nil || group == 0 || syscall.Setpgid(0, group) != nil {
-		os.Exit(exitFailure)
+		os.Exit(1)
 	}
 	_, _ = os.Stdout.Write([]byte{filterReady})
 	eachSignal(os.Stdin, func(sig syscall.Signal) {

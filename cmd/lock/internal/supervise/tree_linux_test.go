@@ -1,13 +1,17 @@
-package main
+package supervise
 
 import (
+	"os/exec"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
 func TestMembersIncludesReusedID(t *testing.T) {
-	pid := newShell(t).start(`read`).cmd.Process.Pid
+	c := exec.CommandContext(t.Context(), "sleep", "60")
+	require.NoError(t, c.Start())
+	t.Cleanup(func() { _ = c.Wait() })
+	pid := c.Process.Pid
 	child := readProcess(pid).process
 	require.NotContains(t, procTree{map[process]bool{child: true}}.members(), pid)
 

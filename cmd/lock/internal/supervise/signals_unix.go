@@ -1,6 +1,6 @@
 //go:build unix
 
-package main
+package supervise
 
 // This file has the supervisor's handling of the signals that it receives.
 
@@ -24,7 +24,7 @@ const handlerDelay = 250 * time.Millisecond
 func watchSignals() (signals, children chan os.Signal) {
 	signals, children = make(chan os.Signal, 16), make(chan os.Signal, 1)
 	signal.Notify(children, syscall.SIGCHLD)
-	notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGABRT,
+	Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGABRT,
 		syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
 	return signals, children
 }
@@ -93,7 +93,7 @@ func (s *supervisor) forward(received os.Signal) {
 	switch {
 	case mayHaveIt && s.filter.submit(sig):
 	case mayHaveIt && inForeground(): // the sender is unknown, so assume the terminal
-	case s.singleChild:
+	case s.SingleChild:
 		s.job.signalCommand(sig)
 	default:
 		s.job.signal(sig)

@@ -1,6 +1,6 @@
 //go:build unix
 
-package main
+package supervise
 
 import (
 	"encoding/gob"
@@ -37,9 +37,7 @@ type report struct {
 	PID        int
 	WaitStatus syscall.WaitStatus
 	Signal     syscall.Signal // that the guard has received, as from "kill $PPID"
-
-	Failure    string
-	ExitStatus int // for the failure
+	Failure    StartError
 }
 
 // startGuard returns a guard that is ready to start a command with env, or else nil.
@@ -87,7 +85,7 @@ func (g *guard) start(argv []string) (pid int, _ <-chan report, _ error) {
 		return 0, nil, fmt.Errorf("%s has died while it started the command: %v", guardName, err)
 	}
 	if started.PID == 0 {
-		return 0, nil, exitf(started.ExitStatus, "%s", started.Failure)
+		return 0, nil, &started.Failure
 	}
 	reports := make(chan report)
 	go func() {
@@ -124,7 +122,7 @@ func runGuard(socket *os.File) {
 		return
 	}
 	if err := j.startChild(argv); err != nil {
-		send(report{Failure: err.Error(), ExitStatus: exitStatus(err)})
+		send(report{Failure: *err.(*StartError)})
 		return
 	}
 	send(report{PID: j.pid})

@@ -1,6 +1,6 @@
 //go:build unix
 
-package main
+package supervise
 
 import (
 	"errors"
@@ -49,14 +49,25 @@ type processTree interface {
 	leftovers(command, guard int) (work, daemons []string)
 }
 
-// trackDescendants is false only in tests of the process group fallback.
-var trackDescendants = true
+// The statuses with which a shell reports that it could not start a command.
+const (
+	exitNotExecutable = 126
+	exitNotFound      = 127
+)
+
+// A StartError reports that a command is missing or cannot be executed.
+type StartError struct {
+	Status  int // as a shell reports it
+	Message string
+}
+
+func (e *StartError) Error() string { return e.Message }
 
 // newJob returns a job with env that excludes the current children of this process. That
 // takes time, so check for an interruption between newJob and start.
-func newJob(env []string) *job {
+func newJob(env []string, processGroup bool) *job {
 	j := &job{env: env}
-	if trackDescendants {
+	if !processGroup {
 		j.tree = newProcessTree()
 	}
 	if j.tree != nil {
@@ -74,7 +85,7 @@ func (j *job) start(argv []string) (err error) {
 	return err
 }
 
-// startChild starts a command the way a shell does.
+// startChild starts a command the way a shell does. Any error is a *StartError.
 func (j *job) startChild(argv []string) error {
 	attr := new(syscall.SysProcAttr)
 	runtime.LockOSThread() // the parent-death signal is tied to the thread
@@ -82,7 +93,7 @@ func (j *job) startChild(argv []string) error {
 	if j.tree == nil {
 		attr.Setpgid = true
 		// In a pipeline, another command may need the terminal.
-		attr.Foreground = inForeground() && isTerminal(os.Stdin) && isTerminal(os.Stdout)
+		attr.Foreground = inForeground() && IsTerminal(os.Stdin) && IsTerminal(os.Stdout)
 	}
 	start := func(name string, args []string) (*exec.Cmd, error) {
 		c := exec.Command(name, args...)
@@ -104,13 +115,13 @@ func (j *job) startChild(argv []string) error {
 		setForegroundGroup(syscall.Getpgrp())
 	}
 	if errors.Is(err, os.ErrPermission) {
-		return exitf(exitNotExecutable, "%v", err)
+		return &StartError{exitNotExecutable, err.Error()}
 	}
 	if _, missing := os.Stat(c.Path); c.Err == nil && missing == nil && errors.Is(err, os.ErrNotExist) {
-		return exitf(exitNotFound,
-			"%s exists, but its interpreter does not; check its #! line, also for a carriage return", c.Path)
+		return &StartError{exitNotFound,
+			c.Path + " exists, but its interpreter does not; check its #! line, also for a carriage return"}
 	}
-	return exitf(exitNotFound, "%v", err)
+	return &StartError{exitNotFound, err.Error()}
 }
 
 // signal sends signals to all processes of the job. The guard gets only SIGCONT.
@@ -225,9 +236,9 @@ func (j *job) noteGuardGone() {
 	j.reports = nil
 }
 
-// reapOrphans collects children that exit until stop returns. The first process
+// ReapOrphans collects children that exit until stop returns. The first process
 // of a container adopts every orphan there, even while it has no job.
-func reapOrphans() (stop func()) {
+func ReapOrphans() (stop func()) {
 	children, done := make(chan os.Signal, 1), make(chan struct{})
 	signal.Notify(children, syscall.SIGCHLD)
 	go func() {
@@ -294,7 +305,7 @@ func (j *job) returnTerminal() {
 		return
 	}
 	setForegroundGroup(syscall.Getpgrp())
-	if j.exitStatus() == exitStopped {
+	if j.exitStatus() == 128+int(syscall.SIGINT) {
 		_ = syscall.Kill(0, syscall.SIGINT)
 	}
 }

@@ -1,24 +1,21 @@
 //go:build unix
 
-package main
+package supervise
 
-// This file decides what happens to the processes that outlast the command. They get the grace
-// time, and are then stopped. But if the command has succeeded, its background work keeps the lock,
-// as under flock: the supervisor goes on waiting until only daemons are left. The daemons
-// are not stopped before that, because the work may be using them, as it does an ssh-agent.
-// With -o, they are all left running instead.
+// This file handles the processes that are still running when the command exits.
+//
+// By default, they get the grace time and are then stopped. With Config.AwaitWork, if the command has
+// succeeded, the supervisor first waits until its background work has ended, as flock does. It does not
+// wait for daemons, but stops them only after the work, which may be using one, such as an ssh-agent.
+// With Config.Detach, they are all left running.
 
 import (
 	"os"
 	"os/signal"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 )
-
-// shownProcesses is how many processes a message lists.
-const shownProcesses = 3
 
 // workInterval is how often the wait checks whether only daemons are left, which no event reports.
 const workInterval = time.Second
@@ -31,7 +28,7 @@ var stopSignals = []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGH
 // a command that succeeds after SIGHUP has taken it for a request to reload.
 func (s *supervisor) mayDetach() bool {
 	stopped := !s.graceEnd.IsZero() || s.job.guardKilled || (s.hungUp && s.job.exitStatus() != 0)
-	return s.detaches && s.job.exited && !stopped
+	return s.Detach && s.job.exited && !stopped
 }
 
 // detach leaves the job's processes running if mayDetach, and reports whether it has. A signal
@@ -51,20 +48,8 @@ func (s *supervisor) detach(signals <-chan os.Signal) bool {
 	return true
 }
 
-// closeHint ends the messages about other processes, unless the flag would not help.
-func (o *options) closeHint() string {
-	if o.close || os.Getpid() == 1 {
-		return ""
-	}
-	return "; to leave such processes running without the lock, pass -o"
-}
-
-// awaitsWork reports whether background work may outlast the grace time. A container's script
-// expects its helpers, such as a proxy, to end with the first process, and so does not stop them.
-func (o *options) awaitsWork() bool { return !o.given["grace"] && !o.singleChild && os.Getpid() != 1 }
-
 func (s *supervisor) mayAwaitWork() bool {
-	return s.awaitsWork && s.job.exited && s.job.exitStatus() == 0 && s.graceEnd.IsZero()
+	return s.AwaitWork && s.job.exited && s.job.exitStatus() == 0 && s.graceEnd.IsZero()
 }
 
 // hasWork reports whether the supervisor is waiting for background work.
@@ -93,20 +78,9 @@ func (s *supervisor) keepsWaitingForWork() bool {
 		s.announced = true
 		s.job.returnTerminal()         // or Ctrl-C could not end the wait
 		signal.Ignore(syscall.SIGTTOU) // or the write would stop the job under "stty tostop"
-		list := listProcesses(work)
-		if len(daemons) > 0 { // the work may be waiting for them
-			list += "; daemons are stopped after that: " + listProcesses(daemons)
-		}
-		go warnf("the command has exited; keeping the lock until its background work ends: %s%s", list, s.hint)
+		go s.OnWait(work, daemons)
 	}
 	return true
-}
-
-func listProcesses(all []string) string {
-	if more := len(all) - shownProcesses; more > 0 {
-		return strings.Join(all[:shownProcesses], ", ") + " and " + count(more, "other")
-	}
-	return strings.Join(all, ", ")
 }
 
 // noteSignal ends the wait if sig asks to stop. If the wait has not begun, the command
@@ -118,10 +92,10 @@ func (s *supervisor) noteSignal(sig syscall.Signal) {
 	if !s.helpersEnd.IsZero() && s.mayAwaitWork() && !onlyDaemons(s.job.leftovers()) {
 		s.workSignal, s.helpersEnd = sig, time.Now()
 	}
-	s.awaitsWork = false
+	s.AwaitWork = false
 	if sig == syscall.SIGHUP {
 		s.hungUp = true
 	} else {
-		s.detaches = false
+		s.Detach = false
 	}
 }

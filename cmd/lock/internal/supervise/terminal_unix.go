@@ -1,6 +1,6 @@
 //go:build unix
 
-package main
+package supervise
 
 import (
 	"os"
@@ -11,19 +11,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func isTerminal(f *os.File) bool {
+// IsTerminal reports whether f is a terminal.
+func IsTerminal(f *os.File) bool {
 	_, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
 	return err == nil
 }
 
-// raiseInterrupt kills this process with SIGINT, unless that is ignored.
-func raiseInterrupt() {
-	if signal.Ignored(os.Interrupt) || os.Getpid() == 1 {
-		return
+// PressedCtrlC reports whether the terminal has interrupted this process. It
+// waits briefly: on a busy machine, the command can handle the signal and exit
+// before the handler here has run.
+func PressedCtrlC(interrupts <-chan os.Signal) bool {
+	if !inForeground() {
+		return false
 	}
-	signal.Reset(os.Interrupt)
-	_ = syscall.Kill(os.Getpid(), syscall.SIGINT)
-	time.Sleep(time.Second) // another thread may be the one to receive it
+	select {
+	case <-interrupts:
+		return true
+	case <-time.After(handlerDelay):
+		return false
+	}
 }
 
 // foregroundGroup returns the foreground process group of the controlling

@@ -1,6 +1,6 @@
 //go:build unix
 
-package main
+package supervise
 
 import (
 	"context"
@@ -9,30 +9,61 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
-
-	"github.com/lock/lock"
 )
 
 // pollInterval is how often a stopped or terminating job is checked.
 const pollInterval = 20 * time.Millisecond
 
+// ErrMaxHold is the reason for stopping a command that has run for [Config.MaxHold].
+var ErrMaxHold = errors.New("the time limit was exceeded")
+
+// A Lease is a held lock.
+type Lease interface {
+	// Context is cancelled, with a cause, when the lock is lost.
+	Context() context.Context
+	// Deadline returns when the lease ends unless it is renewed.
+	Deadline() time.Time
+}
+
+// Config describes how to run a command. BeforeStart and OnWait must not be nil.
+type Config struct {
+	Env     []string
+	Grace   time.Duration // time between SIGTERM and SIGKILL, and for processes that outlast the command
+	Margin  time.Duration // time for SIGKILL to act before the lease ends
+	MaxHold time.Duration // when to stop the command; zero means never
+
+	SingleChild  bool // forward signals only to the command
+	Detach       bool // other processes may outlast the lock
+	AwaitWork    bool // background work may outlast Grace
+	ProcessGroup bool // use a process group even where descendants can be tracked
+
+	// BeforeStart is called after the preparations, which take time. If it fails, Run returns its error.
+	BeforeStart func() error
+	// OnWait is called at most once, in its own goroutine, when background work has outlasted Grace.
+	OnWait func(work, daemons []string)
+}
+
+// Result describes how a command has ended.
+type Result struct {
+	Status      int      // as a shell reports it; 128+N also if signal N ended the wait for background work
+	Stopped     error    // why the command was stopped, if it was
+	Interrupted bool     // Ctrl-C ended the wait for the processes that outlasted the command
+	Leftovers   []string // the processes that outlasted the command, and had to be stopped
+}
+
 // supervisor keeps a job from outliving its lock. It never waits for output to be
 // written, because a full pipe or a paused terminal would block it.
 type supervisor struct {
-	job            *job
-	lock           *lock.Lock
-	grace, maxHold time.Duration
-	margin         time.Duration // time for SIGKILL to act before the lease ends
-	singleChild    bool          // forward signals only to the command
-	filter         signalFilter  // runs only with singleChild and a terminal
-	started        time.Time
+	Config // signals turn off Detach and AwaitWork
+
+	job     *job
+	lease   Lease
+	filter  signalFilter // runs only with SingleChild and a terminal
+	started time.Time
 
 	received map[os.Signal]time.Time // when this process last received each signal
 
-	detaches   bool           // other processes may outlast the lock: see background_unix.go
-	awaitsWork bool           // background work may outlast the grace time
-	announced  bool           // that wait has been reported
-	hint       string         // ends that report
+	announced  bool           // the wait for background work has been reported
 	workSignal syscall.Signal // that ended that wait, or zero
 
 	hungUp      bool      // this process has received SIGHUP
@@ -46,50 +77,38 @@ type supervisor struct {
 	leftovers   []string  // the processes that outlasted the command, and had to be stopped
 }
 
-// supervise runs a command, and returns its exit status once all its processes are gone
-// or detached. It also describes those that the command left behind, if it has stopped them.
-func supervise(
-	ctx context.Context, lk *lock.Lock, o *options, argv []string,
-) (status int, leftovers []string, _ error) {
+// Run runs a command, and returns once all its processes are gone or detached. An error means
+// that the command could not be started, and is usually a [*StartError].
+func Run(lease Lease, argv []string, c Config) (Result, error) {
 	// These handlers stay installed, so that no signal prevents the release.
 	signals, children := watchSignals()
 	defer signal.Ignore(syscall.SIGTTOU) // or a write under "stty tostop" would spin
 	var filter signalFilter
-	if o.singleChild && foregroundGroup() != -1 {
+	if c.SingleChild && foregroundGroup() != -1 {
 		filter.start()
 		defer filter.stop()
 	}
-	j := newJob(o.environment(lk))
-	switch {
-	case ctx.Err() != nil:
-		return 0, nil, context.Cause(ctx)
-	case !lk.Valid():
-		return 0, nil, exitf(exitLost, "command not started: %v", context.Cause(lk.Context()))
+	j := newJob(c.Env, c.ProcessGroup)
+	if err := c.BeforeStart(); err != nil {
+		return Result{}, err
 	}
 	if err := j.start(argv); err != nil {
-		return 0, nil, err
+		return Result{}, err
 	}
 	s := &supervisor{
-		job: j, lock: lk, grace: o.grace, maxHold: o.maxHold, singleChild: o.singleChild, filter: filter,
-		margin: min(o.ttl/20, time.Second), started: time.Now(),
-		received: map[os.Signal]time.Time{}, detaches: o.close, awaitsWork: o.awaitsWork(), hint: o.closeHint(),
+		Config: c, job: j, lease: lease, filter: filter, started: time.Now(), received: map[os.Signal]time.Time{},
 	}
 	s.wait(signals, children)
 	j.returnTerminal()
-	if s.reason != nil {
-		return 0, nil, exitf(exitLost, "command stopped: %v", s.reason)
-	}
-	if s.cancelled { // so that a calling script stops too
-		return 0, s.leftovers, errInterrupt
-	}
+	status := j.exitStatus()
 	if s.workSignal != 0 {
-		return 128 + int(s.workSignal), s.leftovers, nil
+		status = 128 + int(s.workSignal)
 	}
-	return j.exitStatus(), s.leftovers, nil
+	return Result{Status: status, Stopped: s.reason, Interrupted: s.cancelled, Leftovers: s.leftovers}, nil
 }
 
 func (s *supervisor) wait(signals, children <-chan os.Signal) {
-	lost := s.lock.Context().Done()
+	lost := s.lease.Context().Done()
 	for {
 		s.job.reap()
 		if s.job.exited {
@@ -149,7 +168,7 @@ func (s *supervisor) enforce() time.Duration {
 		if !s.job.exited || s.hasWork() {
 			s.reason = reason
 		}
-		s.graceEnd = time.Now().Add(s.grace)
+		s.graceEnd = time.Now().Add(s.Grace)
 		if !s.cleaningUp() {
 			if s.job.exited { // perhaps only the guard is left
 				work, daemons := s.job.leftovers()
@@ -158,7 +177,7 @@ func (s *supervisor) enforce() time.Duration {
 			s.job.signal(syscall.SIGTERM, syscall.SIGCONT)
 		}
 	}
-	left := min(time.Until(s.graceEnd), time.Until(s.lock.Deadline())-s.margin)
+	left := min(time.Until(s.graceEnd), time.Until(s.lease.Deadline())-s.Margin)
 	if left > 0 {
 		return min(left, pollInterval)
 	}
@@ -170,25 +189,25 @@ func (s *supervisor) enforce() time.Duration {
 
 // cleaningUp reports whether all processes of the job have received SIGTERM within the
 // grace time. A second one makes many programs skip their cleanup.
-func (s *supervisor) cleaningUp() bool { return !s.singleChild && time.Since(s.terminated) < s.grace }
+func (s *supervisor) cleaningUp() bool { return !s.SingleChild && time.Since(s.terminated) < s.Grace }
 
 // timeLeft returns how long the job may run before it is terminated, and why.
 func (s *supervisor) timeLeft() (time.Duration, error) {
-	if cause := context.Cause(s.lock.Context()); cause != nil {
+	if cause := context.Cause(s.lease.Context()); cause != nil {
 		return 0, cause
 	}
-	left := time.Until(s.lock.Deadline()) - max(s.grace, s.margin)
+	left := time.Until(s.lease.Deadline()) - max(s.Grace, s.Margin)
 	reason := errors.New("the lock could not be renewed in time")
-	if hold := s.maxHold - time.Since(s.started); s.maxHold > 0 && hold < left {
-		left, reason = hold, errors.New("--max-hold exceeded")
+	if hold := s.MaxHold - time.Since(s.started); s.MaxHold > 0 && hold < left {
+		left, reason = hold, ErrMaxHold
 	}
 	if s.job.exited { // a helper may still be writing, such as the tee of "exec > >(tee log)"
 		now := time.Now()
 		switch {
 		case s.helpersEnd.IsZero():
-			s.helpersEnd = now.Add(s.grace)
+			s.helpersEnd = now.Add(s.Grace)
 		case left > 0 && !now.Before(s.helpersEnd) && s.keepsWaitingForWork():
-			s.helpersEnd = now.Add(min(s.grace, workInterval))
+			s.helpersEnd = now.Add(min(s.Grace, workInterval))
 		}
 		left = min(left, s.helpersEnd.Sub(now))
 	}
