@@ -58,7 +58,8 @@
 // reach only the command's process group.
 //
 // On Linux with /proc, the command's parent is a second process, lock-guard, which kills all descendants if lock run
-// dies. It passes signals on to lock run. If both get SIGKILL, only the command itself is killed.
+// dies. It passes signals on to lock run. Its process name is "exe", so find it with "pgrep -f lock-guard". If both
+// get SIGKILL, only the command itself is killed, and even that survives if it has changed its user.
 //
 // With --single-child and a terminal, ps shows a further process, signal-filter, which detects the signals that were
 // sent to the whole process group.
