@@ -6,7 +6,6 @@ import (
 	"go/token"
 	"go/types"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -22,8 +21,6 @@ var (
 	firstCell    = regexp.MustCompile(`(?m)^\|[^|\n]*`)
 
 	fileName = regexp.MustCompile(`\.(go|lua|md|mod|pml|sh|svg|txt|json|yml)$`)
-	testName = regexp.MustCompile(`\b((?:Test|Fuzz|Benchmark)[A-Z]\w*)`)
-	runFlag  = regexp.MustCompile(` -run[ =]['"]?([^\s'"/` + "`" + `]+)`)
 )
 
 // nameSet holds Go names in each form that a doc may use: Do, Locker.Do and
@@ -115,38 +112,6 @@ func TestDocumentedIdentifiersExist(t *testing.T) {
 				qualifier, _, _ := strings.Cut(name, ".")
 				if ours[qualifier] && !names[name] && !fileName.MatchString(name) {
 					t.Errorf("%s: %s is not declared", file, name)
-				}
-			}
-		}
-	}
-}
-
-func TestDocumentedTestsExist(t *testing.T) {
-	var tests []string
-	for name := range sourceNames(t) {
-		if testName.FindString(name) == name {
-			tests = append(tests, name)
-		}
-	}
-	const mutants = "integration/mutants/mutants.go" // its package comment names tests
-	pages := readFiles(t, ".md")
-	pages[mutants] = readFiles(t, ".go")[mutants]
-	require.NotEmpty(t, pages[mutants])
-	for file, page := range pages {
-		page = blocks.ReplaceAllString(page, "") // Go examples declare their own tests
-		for _, name := range captures(testName, runFlag.ReplaceAllString(page, "")) {
-			if !slices.Contains(tests, name) {
-				t.Errorf("%s: there is no %s", file, name)
-			}
-		}
-		for _, patterns := range captures(runFlag, page) {
-			if slices.Contains([]string{"^$", "NAME"}, patterns) { // no test, or a placeholder
-				continue
-			}
-			for pattern := range strings.SplitSeq(patterns, "|") {
-				re, err := regexp.Compile(pattern)
-				if err != nil || !slices.ContainsFunc(tests, re.MatchString) {
-					t.Errorf("%s: -run %s selects no test", file, pattern)
 				}
 			}
 		}

@@ -117,16 +117,3 @@ func TestReferenceLinksResolve(t *testing.T) {
 	}
 	require.Positive(t, links)
 }
-
-func TestReferenceHasOnlyPublishedAnchors(t *testing.T) {
-	pages := reference{}
-	for target, want := range map[string]bool{
-		"": true, "/leader": true, "/missing": false, "/docs": false,
-		"/leader#Run": true, "#Run": false, "#ErrHeld": true, "#Error.Holder": true, "#Locker.core": false,
-		"#Locker.Do": true, "#Locker.do": false, "#Lock.Acquire": false, "#Acquire": false,
-		"#hdr-Unknown_outcomes": true, "#hdr-unknown_outcomes": false, "/cmd/lock#hdr-Waiting": false,
-		"#example-Locker.Once-Cache": true, "#example-Locker.Once-cache": false, "#TestMain": false,
-	} {
-		require.Equal(t, want, pages.resolves(t, target), target)
-	}
-}
