@@ -12,7 +12,7 @@ import (
 	"github.com/lock/lock/internal/redistest"
 )
 
-// These tests confirm the warnings of "Data in Redis" in docs/usage.md, and of
+// These tests confirm the warnings of examples/transfer/README.md, and of
 // "A value in Redis" in docs/fencing.md.
 
 // incrementBoth moves 1 between two keys without reading them.

@@ -28,6 +28,7 @@ var packages = map[string]string{
 	"context":   "context",
 	"debug":     "runtime/debug",
 	"errors":    "errors",
+	"exec":      "os/exec",
 	"fmt":       "fmt",
 	"http":      "net/http",
 	"log":       "log",
@@ -66,14 +67,20 @@ func read(t *testing.T) (all []block) {
 	t.Helper()
 	guides, err := filepath.Glob("../../docs/*.md")
 	require.NoError(t, err)
-	for _, guide := range append(guides, "../../README.md") {
+	for _, guide := range append(guides, "../../README.md", "../../examples/transfer/README.md") {
 		text, err := os.ReadFile(guide)
 		require.NoError(t, err)
 		for _, found := range blocks.FindAllSubmatch(text, -1) {
-			all = append(all, block{filepath.Base(guide), string(found[1])})
+			all = append(all, block{strings.TrimPrefix(guide, "../../"), string(found[1])})
 		}
 	}
 	return all
+}
+
+// isSetting reports whether the block creates a client or the strict Locker for production.
+// The code for Redlock shares their page, but needs no special servers.
+func (b block) isSetting() bool {
+	return slices.Contains(settingPages, b.guide) && !strings.Contains(b.code, "redlock.")
 }
 
 // fragmentTest makes a test of statements, and lets other tests call them: see testdata/frame.go.
@@ -189,11 +196,11 @@ func (m module) goCommand(args ...string) *exec.Cmd {
 }
 
 func TestDocumentedCodeRuns(t *testing.T) {
-	m := newModule(t, "frame.go", "functions.go", "jobs.go", "daily.go")
+	m := newModule(t, "frame.go", "functions.go", "child.go", "jobs.go", "daily.go")
 	server := redistest.Start(t, redistest.Redis7)
 	guideOf := map[string]string{}
 	for i, b := range read(t) {
-		if b.guide == productionPage { // TestProductionSettings has the servers for it
+		if b.isSetting() { // TestProductionSettings has the servers for it
 			continue
 		}
 		name, text := b.source(t, i)

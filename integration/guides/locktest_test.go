@@ -40,11 +40,11 @@ func commentBlocks(t *testing.T) (all []string) {
 }
 
 // productionOptions returns the source of a list of options for each Locker in
-// docs/production.md. A Locker that follows another in a block is its variant.
+// settingPages. A Locker that follows another in a block is its variant.
 func productionOptions(t *testing.T) (lists []string) {
 	t.Helper()
 	for _, b := range read(t) {
-		if b.guide != productionPage {
+		if !b.isSetting() {
 			continue
 		}
 		var options []string

@@ -3,7 +3,6 @@ package guides
 import (
 	"flag"
 	"fmt"
-	"io/fs"
 	"regexp"
 	"strings"
 	"testing"
@@ -14,16 +13,19 @@ import (
 )
 
 var failover = flag.Bool("failover", false,
-	"also take the code of docs/production.md through failovers, restarts and a flush, which takes two minutes")
+	"also take the manual's settings through failovers, restarts and a flush, which takes two minutes")
 
-const productionPage = "production.md"
+const productionPage = "docs/production.md"
+
+// settingPages have the settings for each kind of Redis.
+var settingPages = []string{productionPage, "docs/replication.md"}
 
 var (
 	commandBlocks = regexp.MustCompile("(?ms)^```text\n(.*?)^```")
 	unitBlocks    = regexp.MustCompile("(?ms)^```ini\n(.*?)^```")
 )
 
-// testAddresses points the page's clients at the servers of the test.
+// testAddresses points the pages' clients at the servers of the test.
 var testAddresses = strings.NewReplacer(
 	`os.Getenv("REDIS_URL")`, `"redis://" + addrs[0]`,
 	`[]string{"node1:26379", "node2:26379", "node3:26379"}`, "addrs",
@@ -49,19 +51,24 @@ return nil
 }},
 `
 
-// The page's code and commands run as they are printed, apart from the
+// The pages' code and commands run as they are printed, apart from the
 // addresses. testdata/production.go has the assertions.
 func TestProductionSettings(t *testing.T) {
 	redistest.Start(t, redistest.Redis7).Kill() // without a server, skip here and not unseen in the module
-	page, err := fs.ReadFile(repository, "docs/"+productionPage)
-	require.NoError(t, err)
-	_, rest, _ := strings.Cut(string(page), "\n## "+strictSection+"\n")
-	strict := captures(blocks, rest)
+	pages := readFiles(t, ".md")
+	bodies := map[string]string{}
+	for _, name := range settingPages {
+		for _, section := range strings.Split(pages[name], "\n## ")[1:] {
+			title, body, _ := strings.Cut(section, "\n")
+			bodies[title] = body
+		}
+	}
+	delete(bodies, "Redlock") // TestDocumentedCodeRuns runs its code
+	strict := captures(blocks, bodies[strictSection])
 	require.Len(t, strict, 1)
 	var sections strings.Builder
-	for section := range strings.SplitSeq(string(page), "\n## ") {
-		title, _, _ := strings.Cut(section, "\n")
-		code, commands := captures(blocks, section), strings.Join(captures(commandBlocks, section), "")
+	for title, body := range bodies {
+		code, commands := captures(blocks, body), strings.Join(captures(commandBlocks, body), "")
 		if len(code) == 0 || title == strictSection {
 			fmt.Fprintf(&sections, "%q: {commands: %q},\n", title, commands)
 			continue
@@ -74,7 +81,7 @@ func TestProductionSettings(t *testing.T) {
 	}
 	m := newModule(t, "production.go", "restart.go", "settings.go", "sites.go")
 	m.write(block{productionPage, "var page = map[string]section{\n" + sections.String() + "}"}.source(t, 0))
-	units := captures(unitBlocks, readFiles(t, ".md")["docs/operations.md"])
+	units := captures(unitBlocks, pages["docs/operations.md"])
 	require.Len(t, units, 1)
 	m.write("unit_test.go", fmt.Sprintf("package guides\nconst systemdUnit = %q\n", units[0]))
 	out, err := m.goCommand("test", "-v", "-parallel=20", fmt.Sprint("-failover=", *failover)).CombinedOutput()

@@ -67,7 +67,7 @@ func TestDocumentedWaitOutlastsPauseAndCrashedHolder(t *testing.T) {
 	const tooShort = 5 * time.Second
 	waits := map[string]time.Duration{
 		"README":     documentedWait(t, "README.md", "# lock"),
-		"one server": documentedWait(t, "docs/"+productionPage, "## One server"),
+		"one server": documentedWait(t, productionPage, "## One server"),
 		"too short":  tooShort,
 	}
 	for name, c := range map[string]struct {

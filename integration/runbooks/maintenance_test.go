@@ -27,7 +27,7 @@ func find(t *testing.T, path, pattern string) string {
 	return string(found[1])
 }
 
-const productionPage, operationsPage = "../../docs/production.md", "../../docs/operations.md"
+const replicationPage, operationsPage = "../../docs/replication.md", "../../docs/operations.md"
 
 func TestShopFollowsManual(t *testing.T) {
 	code := func(path string) []string {
@@ -35,13 +35,13 @@ func TestShopFollowsManual(t *testing.T) {
 		text = regexp.MustCompile(`//.*`).ReplaceAllString(text, "")
 		return strings.Fields(strings.NewReplacer(":=", "=", "{app}", "app").Replace(text))
 	}
-	require.Equal(t, code(productionPage), code("shop_test.go"))
+	require.Equal(t, code(replicationPage), code("shop_test.go"))
 }
 
 func TestShopSurvivesMaintenance(t *testing.T) {
 	var wg sync.WaitGroup // the cases mostly wait, so -parallel should not limit them
 	for setting, p := range map[string]procedure{"down-after-milliseconds": sentinel, "cluster-node-timeout": cluster} {
-		ms, err := strconv.Atoi(find(t, productionPage, setting+` (\d+)\n`))
+		ms, err := strconv.Atoi(find(t, replicationPage, setting+` (\d+)\n`))
 		require.NoError(t, err)
 		for name, test := range map[string]func(*shop){
 			"replica killed": killReplica, "rolling restart": p.restartUnderShop, "primary killed": killPrimary,

@@ -1,6 +1,6 @@
 package guides
 
-// These tests run runDaily of "Scheduled jobs" in docs/usage.md. Virtual time
+// These tests run runDaily of docs/jobs.md. Virtual time
 // starts at midnight UTC on January 1, and days are numbered as in that month.
 
 import (

@@ -1,7 +1,7 @@
 package guides
 
 // These tests run the code in the package comment of locktest, which supplies the
-// adapted tests and the variable faults. docs/production.md supplies production.
+// adapted tests and the variable faults. The manual's settings supply production.
 
 import (
 	"context"

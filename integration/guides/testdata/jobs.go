@@ -1,6 +1,6 @@
 package guides
 
-// These tests run the code of "Scheduled jobs" and "Runs by hand" in docs/usage.md, except runDaily: see daily.go.
+// These tests run the code of docs/jobs.md, except runDaily: see daily.go.
 
 import (
 	"context"

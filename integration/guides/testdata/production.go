@@ -1,7 +1,7 @@
 package guides
 
-// This file checks what docs/production.md says about its code.
-// TestProductionSettings generates the variable page from it, and systemdUnit from docs/operations.md.
+// This file checks what docs/production.md and docs/replication.md say about their code.
+// TestProductionSettings generates the variable page from them, and systemdUnit from docs/operations.md.
 
 import (
 	"context"
@@ -50,10 +50,11 @@ const (
 func succeed(context.Context) error { return nil }
 
 func newTrial(t *testing.T, title string) *trial {
-	common := page["Configuring Redis"].commands
+	common, replication := page["Configuring Redis"].commands, page["The strict Locker"].commands
 	require.NotEmpty(t, common)
+	require.NotEmpty(t, replication)
 	r := &trial{site: sites[title](t), t: t}
-	r.configure(t, page[title].commands+common)
+	r.configure(t, page[title].commands+common+replication)
 	for _, p := range []*process{&r.holder, &r.rival} {
 		require.NoError(t, page[title].connect(r.addrs, p))
 		t.Cleanup(func() { _ = p.client.Close() })

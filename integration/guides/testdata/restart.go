@@ -1,6 +1,6 @@
 package guides
 
-// This file takes the code of docs/production.md through a restart in which the primary
+// This file takes the manual's settings through a restart in which the primary
 // loads its data for longer than a TTL.
 
 import (

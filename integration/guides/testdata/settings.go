@@ -1,6 +1,6 @@
 package guides
 
-// This file runs settings of docs/production.md beside the failures that they prevent.
+// This file runs settings of docs/replication.md beside the failures that they prevent.
 
 import (
 	"context"

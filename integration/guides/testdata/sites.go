@@ -1,6 +1,6 @@
 package guides
 
-// This file starts the servers for each section of docs/production.md.
+// This file starts the servers for each section of docs/production.md and docs/replication.md.
 
 import (
 	"context"
