@@ -149,7 +149,7 @@ func ExampleLocker_TryDo() {
 
 // Several machines start the same job, and one of them runs it. Once neither schedules
 // nor retries, so for a daily job, copy the loop in the manual:
-// https://github.com/lock/lock/blob/main/docs/usage.md#if-every-run-must-succeed
+// https://github.com/lock/lock/blob/main/docs/jobs.md#if-every-run-must-succeed
 func ExampleLocker_Once() {
 	rdb, stop := newClient()
 	defer stop()

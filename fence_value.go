@@ -77,7 +77,7 @@ func (f Fence) Get(ctx context.Context, rdb redis.UniversalClient, key string) *
 // accepted, so use [WithClockFencing], and [WithMajority] or [WithReplicas] if there are
 // replicas.
 //
-// [transaction]: https://github.com/lock/lock/blob/main/docs/usage.md#data-in-redis
+// [transaction]: https://github.com/lock/lock/blob/main/examples/transfer/README.md
 // [second key]: https://github.com/lock/lock/blob/main/docs/fencing.md#a-value-in-redis
 func (f Fence) Set(ctx context.Context, rdb redis.UniversalClient, key string, value any) error {
 	reply, err := f.run(ctx, rdb, setScript, key, value)

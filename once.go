@@ -38,7 +38,7 @@ import (
 // runs and any caller's delay. If a run must happen, call Once again after a failure, and
 // at start-up for the last run that was due, as [this loop] does.
 //
-// [this loop]: https://github.com/lock/lock/blob/main/docs/usage.md#if-every-run-must-succeed
+// [this loop]: https://github.com/lock/lock/blob/main/docs/jobs.md#if-every-run-must-succeed
 func (l *Locker) Once(ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error) error {
 	return l.once(ctx, name, keep, fn, false)
 }

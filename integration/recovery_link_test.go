@@ -16,7 +16,7 @@ import (
 	"github.com/lock/lock/internal/testenv"
 )
 
-// A site is a deployment, with the client options that docs/production.md gives for it.
+// A site is a deployment, with the client options that docs/replication.md gives for it.
 type site struct {
 	options redis.UniversalOptions
 	addrs   []string // of all its servers

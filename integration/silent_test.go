@@ -33,7 +33,7 @@ var defaultClients = flag.Bool("default-clients", false, "use go-redis's default
 type replicated struct {
 	primary, replica *redistest.Server
 	colocated        []*redistest.Server // other servers on the primary's machine
-	// client returns a client with the timeouts of docs/production.md.
+	// client returns a client with the timeouts of docs/replication.md.
 	client func(t *testing.T) redis.UniversalClient
 	// connect points a worker's configuration at the servers.
 	connect func(c *worker.Config)

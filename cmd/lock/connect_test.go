@@ -163,7 +163,7 @@ func TestRunOutlastsStallInSentinelHandshake(t *testing.T) {
 }
 
 // The Sentinel in the URL is on the primary's machine. The TTL and the Sentinels' settings
-// are those of docs/production.md, and the jobs are at different points of their renewal
+// are those of docs/replication.md, and the jobs are at different points of their renewal
 // cycles. One has a --grace that is 2 s above the default, which shows the margin.
 func TestRunSurvivesSilentMachine(t *testing.T) {
 	for name, begin := range outages {

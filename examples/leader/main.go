@@ -4,7 +4,7 @@
 // stop the leader with Ctrl-C: another one takes over immediately.
 //
 // If the primary can fail over, use the variant jobs of the strict Locker in
-// docs/production.md, because two primaries can issue the same fence. Then also have
+// docs/replication.md, because two primaries can issue the same fence. Then also have
 // lead retry a write that fails without ErrStale, or a failover ends its term, and
 // nobody leads for a whole grace period.
 //

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// These have the proportion of the 5 s and 30 s in docs/production.md.
+	// These have the proportion of the 5 s and 30 s in docs/replication.md.
 	downAfter = 3 * time.Second
 	period    = 18 * time.Second // also the TTL
 

@@ -24,7 +24,7 @@ const (
 	permits     = 4
 )
 
-// strictLockers runs the code of docs/production.md, with a cluster's prefix.
+// strictLockers runs the code of docs/replication.md, with a cluster's prefix.
 // TestShopFollowsManual compares the two.
 func strictLockers(rdb redis.UniversalClient) (requests, jobs, uploads, read, write *lock.Locker) {
 	strict := []lock.Option{

@@ -1,7 +1,7 @@
 // Package runbooks runs the commands of docs/operations.md against a primary
 // with two replicas, while a service holds locks. It also takes each of those
 // servers away from a service that uses WithMajority, and from one that uses the
-// strict Locker of docs/production.md.
+// strict Locker of docs/replication.md.
 package runbooks
 
 import (
@@ -84,7 +84,7 @@ func standaloneSite(t *testing.T, kind redistest.Kind) *site {
 	return s
 }
 
-// sentinelSite and clusterSite use the client timeouts of docs/production.md.
+// sentinelSite and clusterSite use the client timeouts of docs/replication.md.
 func sentinelSite(t *testing.T, kind redistest.Kind) *site {
 	t.Helper()
 	s := standaloneSite(t, kind)

@@ -78,7 +78,7 @@ func (c *Config) client(rec *history.Recorder) redis.UniversalClient {
 	if drawn.ClientSideCache {
 		o.ClientSideCacheConfig = &redis.ClientSideCacheConfig{}
 	}
-	if c.Cluster || c.Sentinel != "" { // as docs/production.md advises, for a silent machine
+	if c.Cluster || c.Sentinel != "" { // as docs/replication.md advises, for a silent machine
 		o.Dialer, o.DialTimeout = (&net.Dialer{Timeout: o.DialTimeout}).DialContext, 0
 		o.ReadTimeout, o.DialerRetries, o.MaxRetries = time.Second, 1, -1
 	}

@@ -96,7 +96,7 @@ type user struct {
 	staleMaps *atomic.Int64 // how often the old primary has supplied the map since it was replaced
 }
 
-// newUser returns a user whose client has the timeouts of docs/production.md, but
+// newUser returns a user whose client has the timeouts of docs/replication.md, but
 // reloads its map only once a minute. The old primary is its first address.
 func (s *failingShard) newUser(name string, kind lockerKind) *user {
 	u := &user{failingShard: s, name: name, kind: kind, staleMaps: new(atomic.Int64)}

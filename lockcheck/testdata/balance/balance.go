@@ -19,7 +19,7 @@ var (
 	rdb    *redis.Client
 )
 
-// The example of "Data in Redis" in docs/usage.md.
+// The example of "Data in Redis" in examples/transfer/README.md.
 func move(ctx context.Context, id, from, to string, amount int64) (outcome string, err error) {
 	keys := []string{"{bank}:outcome:" + id, "{bank}:balance:" + from, "{bank}:balance:" + to}
 	err = locker.DoAll(ctx, []string{"account:" + from, "account:" + to}, func(ctx context.Context) error {
