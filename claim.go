@@ -18,6 +18,10 @@ import (
 //
 // Prefer [Locker.Do], unless the lock is meant to expire at a fixed time, or a
 // different request or process has to release it.
+//
+// A token of your own has up to 256 bytes. It must not be "-", and must not contain a space,
+// a control character, ":broken", ":done" or ":kept". For a semaphore, it must be exactly 36
+// bytes long, and Redlock accepts none. In those two cases, the error matches [errors.ErrUnsupported].
 type Claim struct {
 	Name     string
 	Token    string    // anyone who has it can release the claim
@@ -34,24 +38,20 @@ type Claim struct {
 // [Locker.ReleaseClaim] is running for it, or after that call has failed with
 // [ErrUnknown]. During the pause after a restart of Redis, use ExtendClaim, because Claim waits.
 //
-// A claim of over a minute takes two round trips. It is acquired for the Locker's TTL and
-// then extended, so that an acquire which the network delays blocks name only for that TTL.
-//
 // If Claim fails with ErrUnknown, a token of your own may hold name for ttl, so call
 // Claim again, or ReleaseClaim. Test for ErrUnknown first, because the error can also
 // match [ErrHeld] or [ErrNotReplicated].
 //
 // ttl must be between 10 ms and ten years. With [WithGracePeriod], it must not exceed the
-// period, and the claim cannot be extended during one. The [usage guide] says how to
-// avoid both limits.
+// period, and the claim cannot be extended during one. The [manual] says how to avoid both limits.
 //
-// A token has up to 256 bytes. It must not be "-", and must not contain a space, a
-// control character, ":broken", ":done" or ":kept".
+// If the caller stalls or loses its network while it waits, name can stay blocked for ttl.
+// For a claim of over a minute, which takes two round trips, the Locker's TTL applies instead.
 //
-// The error matches [errors.ErrUnsupported] if the Locker has [WithMinHold], if you pass
-// a token on Redlock, or if a token for a semaphore is not exactly 36 bytes long.
+// The error matches [errors.ErrUnsupported] if the Locker has [WithMinHold]. [Claim] has
+// the rules for a token.
 //
-// [usage guide]: https://github.com/lock/lock/blob/main/docs/usage.md#claims
+// [manual]: https://github.com/lock/lock/blob/main/docs/replication.md#the-strict-locker
 func (l *Locker) Claim(ctx context.Context, name, token string, ttl time.Duration) (Claim, error) {
 	return l.claim(ctx, name, token, ttl, false)
 }

@@ -10,21 +10,14 @@ import (
 )
 
 // Once runs fn unless a job with this name has already succeeded in any process. While fn
-// runs, other callers wait, for up to the time set by [WithMaxWait]. If it fails, the next
-// caller runs its own fn. A success leaves a done mark that lasts for keep, between 10 ms
-// and ten years. Once returns:
+// runs, other callers wait, as in [Locker.Do]. If it fails, the next caller runs its own fn.
+// A success leaves a done mark that lasts for keep, between 10 ms and ten years. Once returns:
 //
 //   - nil: fn succeeded and the mark is stored.
-//   - [ErrDone]: the job succeeded earlier, and fn did not run. Test for it before
-//     ErrHeld, which it also matches.
-//   - [ErrNotMarked]: fn succeeded, but the mark is not confirmed, so the job may run again.
-//     Test for it before ErrLost, which it can also match.
-//   - An error of [Locker.Do].
-//
-// If Redis is unreachable when fn succeeds, Once retries the mark until the key expires,
-// normally within one TTL, and then returns ErrNotMarked. It returns that sooner if ctx ends,
-// but tries for at least a second. The retries then continue in the background, so call
-// [Locker.Wait] before the process exits.
+//   - [ErrDone]: the job succeeded earlier. Test for it before ErrHeld, which it also matches.
+//   - [ErrNotMarked]: fn succeeded, but the mark is not confirmed. Test for it before ErrLost,
+//     which it can also match.
+//   - An error of Do.
 //
 // A nil result from fn counts as a success even if its context has ended. So an
 // interrupted job must return an error, such as its context's.
@@ -35,8 +28,7 @@ import (
 //
 // The mark keeps the name locked, so give each run its own name, which its callers share.
 // Runs with different names can overlap. Keep the mark for longer than the time between
-// runs and any caller's delay. If a run must happen, call Once again after a failure, and
-// at start-up for the last run that was due, as [this loop] does.
+// runs and any caller's delay. If a run must happen, repeat the call as [this loop] does.
 //
 // [this loop]: https://github.com/lock/lock/blob/main/docs/jobs.md#if-every-run-must-succeed
 func (l *Locker) Once(ctx context.Context, name string, keep time.Duration, fn func(ctx context.Context) error) error {

@@ -51,9 +51,8 @@ import (
 // and lead should then return promptly. Run logs errors from lead to the
 // logger of l, at most once a minute. If lead fails after ctx has ended, Run
 // logs that error and returns ctx's error. An error that is or wraps the
-// context's error or cause counts as a clean stop, and is not logged. But
-// an error that directly wraps several, as [errors.Join] does, is logged if any
-// of them would be.
+// context's error or cause counts as a clean stop, and is not logged, unless
+// it is joined with another error.
 //
 // Run ignores WithMaxWait and WithLinger. It returns an error if l is the read
 // side of a read-write lock or a semaphore with several permits, because those
