@@ -15,7 +15,7 @@ import (
 
 // Extend moves [Lock.Deadline] to at least ttl from now. Most callers never
 // need it, because a lock is renewed automatically. Call it before a planned
-// pause in which renewals cannot run, or to give the recipient of a
+// stall in which renewals cannot run, or to give the recipient of a
 // [Lock.Handover] more time.
 //
 // Extend never shortens the lease, and later renewals use the Locker's TTL

@@ -18,7 +18,7 @@ import (
 )
 
 // Fence is a fencing token: a number that increases with every grant of a name,
-// though not always by one. No lock can stop a paused holder from resuming
+// though not always by one. No lock can stop a stalled holder from resuming
 // after its lease has ended. A resource is safe from such a holder if it
 // remembers the highest fence it has seen and rejects lower ones (see
 // Kleppmann, "How to do distributed locking", 2016).

@@ -17,7 +17,7 @@
 // If a leader needs longer to stop, set [lock.WithTimeToStop], so that it does not
 // overlap with its successor.
 //
-// As with any lock, a process can be paused between checking its context and
+// As with any lock, a process can stall between checking its context and
 // acting. Where that matters, have the resource that the leader writes to check
 // a [fencing token], as the example does.
 //

@@ -20,7 +20,7 @@
 // replication or failover is involved. Only Inspect, List and Break wait for every
 // node, and List scans the nodes one after another.
 //
-// Like a single server, Redlock does not protect against a process that pauses
+// Like a single server, Redlock does not protect against a process that stalls
 // between its last check and its write, or against a node's clock jumping. It
 // also assumes that a node which has forgotten a grant does not vote again until
 // that lease has ended. A restarted node therefore pauses, while the others go on

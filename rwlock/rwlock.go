@@ -50,7 +50,7 @@
 //     library cannot detect the mistake. The call usually succeeds, so tests may
 //     pass, but it deadlocks whenever a writer is waiting.
 //   - Only writers get fences, whichever fencing option you use. A reader's
-//     fence is zero, so nothing protects a reader whose process is paused.
+//     fence is zero, so nothing protects a reader whose process stalls.
 //   - An error that matches ErrHeld names only one holder. If a reader is
 //     refused because a writer is waiting, the error names one of the current
 //     readers.

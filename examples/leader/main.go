@@ -1,6 +1,6 @@
 // Command leader runs a control loop in one process at a time. The leader
 // updates a setting with fenced writes, so a former leader that resumes after a
-// pause cannot overwrite its successor's value. Start several processes, and
+// stall cannot overwrite its successor's value. Start several processes, and
 // stop the leader with Ctrl-C: another one takes over immediately.
 //
 // If the primary can fail over, use the variant jobs of the strict Locker in

@@ -22,7 +22,7 @@ const (
 )
 
 // partition is part 3. The holder, A, is cut off from Redis and must be notified before B
-// acquires the lock. A then writes anyway, as a paused process might, and the write must
+// acquires the lock. A then writes anyway, as a stalled process might, and the write must
 // be refused because B has a newer fence.
 func (d *demo) partition(ctx context.Context) error {
 	d.printf("\n3. A holder is cut off from Redis: locks expire after %v unless renewed", leaseTTL)

@@ -1,5 +1,5 @@
 // Package sqlfence protects the rows of an SQL table from a stale holder, such
-// as a process that was paused while its lease expired, and from two holders
+// as a process that stalled while its lease expired, and from two holders
 // that got the same fence from two Redis primaries.
 //
 // Each row stores a fence. A holder's first statement requires a strictly lower
