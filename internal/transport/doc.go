@@ -113,6 +113,9 @@
 //     main pool is exhausted too, their wait for it counts as a setup of 6 s.
 //   - Extend, Handover, ExtendClaim and, on Redlock, the calls that need every
 //     node keep their limit in a queue. Tens of thousands at once can fail.
+//   - WithLinger adds up to 2 s to a Try call, or 1 s to WithMaxWait. On a cluster or
+//     a wrapper, WithMajority and WithReplicas add up to 1 s to a Try call.
+//   - After a half-open subscription, a contended lock is granted slowly for up to about 5 s.
 //
 // # What this package assumes of go-redis
 //

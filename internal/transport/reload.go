@@ -39,6 +39,9 @@ const (
 // after each ClusterStateReloadInterval. And if a near primary goes silent while the other
 // nodes are about 300 ms away, the first attempt wastes a second, which can cost a holder its
 // lock. Avoiding that would need a connection to every node before each reload.
+//
+// With ContextTimeoutEnabled, holders normally survive a hung primary if round trips take
+// at most about 150 ms.
 type Reloader struct {
 	lazy    lazyReloader
 	cluster *redis.ClusterClient // nil if its reloads cannot be given a timeout

@@ -63,7 +63,8 @@ local function restart_refusal(check, held)
   if not uptime_s then
     return {'no uptime', info.err or 'INFO has no uptime_in_seconds'}
   end
-  -- A clock that was set back can keep the uptime negative for hours.
+  -- A clock that was set back can keep the uptime negative for hours. One that is set
+  -- back soon after the start can cause a pause although nothing was lost.
   if uptime_s < 0 or uptime_s > YOUNG_S then
     return nil
   end
