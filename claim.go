@@ -45,8 +45,8 @@ type Claim struct {
 // ttl must be between 10 ms and ten years. With [WithGracePeriod], it must not exceed the
 // period, and the claim cannot be extended during one. The [manual] says how to avoid both limits.
 //
-// If the caller stalls or loses its network while it waits, name can stay blocked for ttl.
-// For a claim of over a minute, which takes two round trips, the Locker's TTL applies instead.
+// A claim of over a minute takes two round trips. It is acquired for the Locker's TTL and
+// then extended, so that a delayed acquire blocks name only for that TTL.
 //
 // The error matches [errors.ErrUnsupported] if the Locker has [WithMinHold]. [Claim] has
 // the rules for a token.

@@ -29,8 +29,8 @@ var (
 	errNotExtended         = fmt.Errorf("%w: the token holds the lock, but the extension has failed", ErrUnknown)
 )
 
-// claim implements Claim or, if noWait is set, TryClaim. If the caller dies while
-// waiting, the name stays blocked for at most the Locker's TTL or firstTTL.
+// claim implements Claim or, if noWait is set, TryClaim. The Locker's TTL limits how
+// long the name stays blocked if the caller dies while waiting.
 //
 // After a failed call, a random token is deleted in the background, but a caller's is not.
 // What remains lasts for firstTTL, unless an extension or a transfer is in doubt. It can then
@@ -86,21 +86,25 @@ func (l *Locker) claim(ctx context.Context, name, token string, ttl time.Duratio
 // withRandomToken acquires an ordinary lock and stops renewing it.
 //
 // A waiter may be granted the lock and never learn of it. So a claim that is longer
-// than firstTTL waits under the Locker's TTL, and is then extended.
+// than the Locker's TTL waits under the latter, and is then extended. That also lets
+// callers with different TTLs share their Locker's queue entry, and keeps a rollback short.
 func (c *claimer) withRandomToken(ctx context.Context) (Claim, error) {
 	c.req.Claim = true
-	if c.firstTTL() == c.ttl {
+	if c.ttl <= c.req.Terms.TTL {
 		c.req.Terms.TTL = c.ttl
 		return c.claimOf(c.acquireDetached(ctx, c.req))
 	}
 	c.req.ExtensionConfirms = c.moves
+	if c.firstTTL() == c.ttl {
+		c.req.FreeTTL = c.ttl
+	}
 	for backoff := (sched.Backoff{}); ; sched.Sleep(ctx, backoff.Next(0)) {
 		g, err := c.acquireDetached(ctx, c.withTimeLeft(c.req))
 		if err == nil || errors.Is(err, ErrHeld) {
 			c.inDoubt = nil // earlier tokens are being rolled back
 		}
-		if err != nil {
-			return Claim{}, err
+		if err != nil || g.Lease.Terms.TTL == c.ttl {
+			return c.claimOf(g, err)
 		}
 		claim, err := c.extendGrant(ctx, g)
 		if c.final(ctx, err) || (c.req.NoWait && !c.req.InRetryWindow()) {

@@ -335,14 +335,54 @@ func TestClaimRollsBackRandomTokens(t *testing.T) {
 }
 
 func TestClaimRollbackEndsLongBeforeTTL(t *testing.T) {
+	type call func(*lock.Locker, context.Context, string, string, time.Duration) (lock.Claim, error)
+	for name, claim := range map[string]call{"TryClaim": (*lock.Locker).TryClaim, "Claim": (*lock.Locker).Claim} {
+		for _, ttl := range []time.Duration{time.Minute, time.Hour} {
+			t.Run(name+"/"+ttl.String(), func(t *testing.T) {
+				testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+					l := w.Locker(t, lock.WithMaxWait(3*time.Second))
+					testenv.Must(w.Direct(t).Claim(t.Context(), "n", "theirs", time.Hour))
+					w.Proxy.On(testenv.SetNX, redistest.DropReply()).Times(1)
+					_, err := claim(l, t.Context(), "n", "", ttl)
+					require.ErrorIs(t, err, lock.ErrHeld)
+					returned := time.Now()
+					require.NoError(t, l.Wait(t.Context()))
+					require.GreaterOrEqual(t, w.Elapsed(), testenv.TTL-100*time.Millisecond)
+					require.LessOrEqual(t, time.Since(returned), testenv.TTL+100*time.Millisecond)
+				})
+			})
+		}
+	}
+}
+
+// If each caller needed an entry of its own, a Locker whose callers time out would never reach the front.
+func TestClaimInheritsQueueEntryDespiteOtherTTL(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-		l := w.Locker(t)
-		testenv.Must(w.Direct(t).Claim(t.Context(), "n", "theirs", time.Hour))
-		w.Proxy.On(testenv.SetNX, redistest.DropReply()).Times(1)
-		_, err := l.TryClaim(t.Context(), "n", "", time.Hour)
-		require.ErrorIs(t, err, lock.ErrHeld)
-		require.NoError(t, l.Wait(t.Context()))
-		require.InDelta(t, testenv.TTL, w.Elapsed(), float64(100*time.Millisecond))
+		holder, l := testenv.Acquire(t, w.Direct(t), "n"), w.Locker(t)
+		claim := func(l *lock.Locker, ttl time.Duration) <-chan error {
+			result := make(chan error, 1)
+			go func() {
+				c, err := l.Claim(t.Context(), "n", "", ttl)
+				if err == nil {
+					err = l.ReleaseClaim(t.Context(), "n", c.Token)
+				}
+				result <- err
+			}()
+			synctest.Wait()
+			return result
+		}
+		first, second := claim(l.With(lock.WithMaxWait(time.Second)), 30*time.Second), claim(l, time.Minute)
+		rival := testenv.Wait(t, w.Direct(t), "n")
+		require.ErrorIs(t, <-first, lock.ErrHeld)
+		synctest.Wait()
+
+		testenv.Release(t, holder)
+		next := rival.Lock(t)
+		synctest.Wait()
+		served := len(second) == 1
+		testenv.Release(t, next)
+		require.NoError(t, <-second)
+		require.True(t, served, "the rival has overtaken the second claim")
 	})
 }
 
