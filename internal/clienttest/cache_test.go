@@ -48,6 +48,8 @@ func onCachingClients(t *testing.T, test func(t *testing.T, c cachingClient)) {
 			ClientSideCacheConfig: &redis.ClientSideCacheConfig{}, Protocol: 3,
 		})
 		t.Cleanup(func() { _ = rdb.Close() })
+		// Such a client is never local, so a Try call would fail in the new server's pause.
+		require.NoError(t, lock.New(rdb).Do(t.Context(), "first", noWork))
 		test(t, cachingClient{rdb, s.Primary(t).Client(t)})
 	})
 }
