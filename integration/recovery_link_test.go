@@ -12,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
+	"github.com/lock/lock/internal/loopback"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 )
@@ -65,6 +66,9 @@ func (s site) connect(t *testing.T, configure func(*redis.UniversalOptions)) *tl
 	s.options.PoolSize, s.options.ContextTimeoutEnabled = 20, true
 	configure(&s.options)
 	c.rdb = redis.NewUniversalClient(&s.options)
+	if s.options.MasterName != "" {
+		loopback.SetSentinels(c.rdb.(*redis.Client), s.options.Addrs) // or its Lockers would pause on the new server
+	}
 	t.Cleanup(func() { _ = c.rdb.Close() })
 	return c
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock/integration/history"
+	"github.com/lock/lock/internal/loopback"
 )
 
 // ClientOptions holds the go-redis options that decide which connection or server gets a
@@ -88,7 +89,11 @@ func (c *Config) client(rec *history.Recorder) redis.UniversalClient {
 		return redis.NewClusterClient(o.Cluster())
 	case c.Sentinel != "":
 		o.MasterName = c.Sentinel
-		return redis.NewUniversalClient(o) // a cluster client, if it routes reads to replicas
+		rdb := redis.NewUniversalClient(o) // a cluster client, if it routes reads to replicas
+		if plain, ok := rdb.(*redis.Client); ok {
+			loopback.SetSentinels(plain, o.Addrs) // or a fault could begin in the new servers' pause
+		}
+		return rdb
 	default:
 		simple := o.Simple()
 		if c.Remote {
