@@ -6,7 +6,7 @@ require (
 	github.com/alicebob/miniredis/v2 v2.41.0
 	github.com/go-co-op/gocron/v2 v2.23.2
 	github.com/redis/go-redis/v9 v9.24.1
-	github.com/lock/lock v0.0.0-20270108103254-de945af07c3e
+	github.com/lock/lock v0.0.0-20270108135026-c47ecfa3f785
 	github.com/stretchr/testify v1.12.1
 )
 
