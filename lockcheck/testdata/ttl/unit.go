@@ -26,6 +26,7 @@ func everyFunction(ctx context.Context, l *lock.Locker, lk *lock.Lock, m *lockte
 	l.TryClaim(ctx, "n", "t", 30)    // want `has no unit`
 	l.ExtendClaim(ctx, "n", "t", 30) // want `has no unit`
 	lk.Extend(ctx, 30)               // want `has no unit`
+	lk.SetMinHold(30)                // want `has no unit`
 	m.Take("n", 30)                  // want `has no unit`
 }
 
