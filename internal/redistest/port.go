@@ -18,10 +18,11 @@ func (p reservedPort) number() string {
 }
 
 // reserveAnyPort picks a port below those that the kernel gives to clients,
-// because a connection could take one of those while the server is down.
+// because a connection could take one of those while the server is down. The
+// cluster bus of Redis 6.2 uses the port that is 10000 higher, which must be below them too.
 func reserveAnyPort() (p reservedPort, err error) {
 	for range 100 {
-		addr := net.JoinHostPort("127.0.0.1", strconv.Itoa(10000+rand.IntN(20000)))
+		addr := net.JoinHostPort("127.0.0.1", strconv.Itoa(10000+rand.IntN(12000)))
 		if p, err = reservePort(addr); err == nil {
 			break
 		}
