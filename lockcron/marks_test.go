@@ -197,7 +197,7 @@ func TestFailedMarkDoesNotDropRun(t *testing.T) {
 		"lost lock":          {redistest.SwallowReply(), 10 * time.Second, never, time.Minute, true},
 		"early shutdown":     {redistest.SwallowReply(), 10 * time.Second, time.Second, 4900 * time.Millisecond, false},
 		"late shutdown":      {redistest.SwallowReply(), 10 * time.Second, 7 * time.Second, 7 * time.Second, false},
-		"shutdown, long TTL": {redistest.SwallowReply(), time.Hour, time.Second, 30 * time.Second, false},
+		"shutdown, long TTL": {redistest.SwallowReply(), time.Hour, time.Second, 5 * time.Second, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -220,6 +220,31 @@ func TestFailedMarkDoesNotDropRun(t *testing.T) {
 				require.True(t, server.mini.Exists("lock:job"))
 			})
 		})
+	}
+}
+
+// Redis stops replying between the lock and the mark.
+func TestShutdownEndsMarkWithinSixSeconds(t *testing.T) {
+	for _, ttl := range []time.Duration{time.Second, 10 * time.Second, 30 * time.Second, time.Hour} {
+		for _, shutdown := range []time.Duration{time.Millisecond, 9 * time.Second, 40 * time.Second} {
+			synctest.Test(t, func(t *testing.T) {
+				server := newCrashable(t)
+				captureLog(t)
+				marking := server.proxy.On(isMark, redistest.HoldRequest())
+				go func() {
+					<-marking.Hit(1)
+					server.proxy.Silence()
+				}()
+				defer server.proxy.Heal()
+				ctx, cancel := context.WithTimeout(t.Context(), shutdown)
+				defer cancel()
+				lk, err := lockcron.Locker(server.locker(lock.WithTTL(ttl))).Lock(ctx, "job")
+				assert.LessOrEqual(t, time.Since(server.began), shutdown+6*time.Second, "TTL %v", ttl)
+				if err == nil {
+					assert.Error(t, lk.Unlock(t.Context()))
+				}
+			})
+		}
 	}
 }
 
