@@ -17,6 +17,10 @@ const (
 	// holdBack is how long a running job may need to queue for its lock once Redis is back.
 	// go-redis can take a second to dial again, and the library a quarter of one to retry.
 	holdBack = 1500 * time.Millisecond
+
+	// A run that has waited for longOutage holds back twice as long, because the running job first has to
+	// subscribe, and its Locker's subscriber has backed off to 2 s by then.
+	longOutage = 4 * time.Second
 )
 
 var errGaveWay = errors.New("another caller waits for the lock after an outage, and may be the job's previous run")
@@ -53,11 +57,17 @@ func tryAcquire(ctx context.Context, l *lock.Locker, name string) (lk *lock.Lock
 // could lose the run, because the processes that found it held have given up. After a pause,
 // the previous run has had its time.
 func acquireForRun(ctx context.Context, l *lock.Locker, name string) (*lock.Lock, error) {
+	began := time.Now()
 	lk, retried, err := tryAcquire(ctx, l, name)
 	if err != nil || !retried {
 		return lk, err
 	}
-	sleep(ctx, holdBack)
+	long := time.Since(began) >= longOutage
+	if sleep(ctx, holdBack) && long && !sleep(ctx, holdBack) { // a shutdown ends the extra time, but not the run
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		defer cancel()
+	}
 	switch info, _ := l.Inspect(ctx, name); { // a failure shows no waiter
 	case ctx.Err() != nil:
 		err = ctx.Err()

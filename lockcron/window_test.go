@@ -28,8 +28,8 @@ func TestRunStartsAfterShortOutage(t *testing.T) {
 		"restart":       {func(c *crashable) { c.restart(59, 62, redistest.LoadedAOF) }, 62, 2},
 		"empty restart": {func(c *crashable) { c.crash(59, 62) }, 62, 11},
 		"short stall":   {func(c *crashable) { c.stall(59, 63) }, 63, 2},
-		"long stall":    {func(c *crashable) { c.stall(59, 66) }, 66, 2},
-		"stall of TTLs": {func(c *crashable) { c.stall(59, 82) }, 82, 2},
+		"long stall":    {func(c *crashable) { c.stall(59, 66) }, 66, 3},
+		"stall of TTLs": {func(c *crashable) { c.stall(59, 82) }, 82, 3},
 	} {
 		for _, hold := range []time.Duration{0, 50 * time.Second} {
 			t.Run(name+"/"+hold.String(), func(t *testing.T) {
@@ -118,6 +118,39 @@ func TestOnlyRunThatNeedsWindowHoldsBack(t *testing.T) {
 			store.Fail(failures, lock.ErrUnknown)
 			require.True(t, runs(t, lockcron.Locker(lock.NewWithStore(store))))
 			require.EqualValues(t, want, time.Since(began)/time.Second, "after %d failures", failures)
+		})
+	}
+}
+
+func TestRunHoldsBackLongerAfterLongOutage(t *testing.T) {
+	const ms = time.Millisecond
+	for outage, want := range map[time.Duration]time.Duration{3990 * ms: 1500 * ms, 4000 * ms: 3000 * ms} {
+		synctest.Test(t, func(t *testing.T) {
+			store, began := locktest.New(t), time.Now()
+			captureLog(t)
+			store.Silence()
+			time.AfterFunc(outage, store.Heal)
+			require.True(t, runs(t, lockcron.Locker(lock.NewWithStore(store))))
+			require.Equal(t, outage+want, time.Since(began))
+		})
+	}
+}
+
+// The run gets its lock at 5 s, and would start at 8 s.
+func TestShutdownDropsRunOnlyInFirstHalfOfLongHoldBack(t *testing.T) {
+	for shutdown, wantRun := range map[time.Duration]bool{6490 * time.Millisecond: false, 6510 * time.Millisecond: true} {
+		synctest.Test(t, func(t *testing.T) {
+			store, began := locktest.New(t), time.Now()
+			captureLog(t)
+			store.Silence()
+			time.AfterFunc(5*time.Second, store.Heal)
+			ctx, cancel := context.WithTimeout(t.Context(), shutdown)
+			defer cancel()
+			lk, err := lockcron.Locker(lock.NewWithStore(store)).Lock(ctx, "job")
+			require.Equal(t, shutdown, time.Since(began))
+			if require.Equal(t, wantRun, err == nil, err); wantRun {
+				require.NoError(t, lk.Unlock(t.Context()))
+			}
 		})
 	}
 }
