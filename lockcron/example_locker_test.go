@@ -36,7 +36,7 @@ func runBilling(
 	// The adapter needs no options, but these cover more faults. A job with another
 	// interval needs a variant with another minimum hold.
 	hourly := lockcron.Locker(locker.With(
-		lock.WithMinHold(50*time.Minute),  // or a process that stalls can repeat a run
+		lock.WithMinHold(50*time.Minute),  // or a stall of over 10 s can repeat a run
 		lock.WithRetryWindow(time.Minute), // the default covers an outage of 30 s
 	))
 	scheduler, err := gocron.NewScheduler(

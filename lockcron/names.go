@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 )
 
 // jobNames detects jobs that share a name, and therefore a lock. gocron does not
@@ -12,11 +13,12 @@ import (
 type jobNames struct {
 	first   sync.Map // from a name to the *namedJob that used it first
 	warning sync.Once
-	dropped sync.Map // the jobs that warnOfDrop has reported
+	warned  sync.Map // each jobWarning that warnOnce has logged
 }
 
 type namedJob struct {
 	removed <-chan struct{}
+	shared  atomic.Bool // another job has used its name
 }
 
 // warnIfShared warns, only once, if a job other than that of ctx has the name. It does
@@ -36,6 +38,7 @@ func (n *jobNames) warnIfShared(ctx context.Context, name string) {
 	select {
 	case <-first.removed: // its entry is about to be deleted
 	default:
+		first.shared.Store(true)
 		n.warning.Do(func() {
 			slog.WarnContext(ctx, "lock: several jobs share a name, and therefore a lock; "+
 				"unless they should exclude each other, give each its own gocron.WithName", "name", name)
@@ -43,14 +46,31 @@ func (n *jobNames) warnIfShared(ctx context.Context, name string) {
 	}
 }
 
-// warnOfDrop reports a run that has waited behind another job of its name, and then found that
-// another process has the name. If every process schedules the same jobs, that loses nothing
-// and happens at each run. So it warns only once for each job.
-func (n *jobNames) warnOfDrop(ctx context.Context, name string) {
-	if _, seen := n.dropped.LoadOrStore(ctx.Done(), true); seen {
+// isShared reports whether warnIfShared has seen several jobs with the name.
+func (n *jobNames) isShared(name string) bool {
+	entry, ok := n.first.Load(name)
+	return ok && entry.(*namedJob).shared.Load()
+}
+
+// These skips lose nothing if every process schedules the same jobs, and can happen at each run.
+const (
+	skippedQueued = "lock: skipping a queued run, because another process has its name; " +
+		"unless every process schedules this job, give it its own gocron.WithName"
+	skippedLate = "lock: skipping a run that a stall or an outage may have delayed, " +
+		"because its job has run since that began"
+)
+
+type jobWarning struct {
+	job     <-chan struct{}
+	message string
+}
+
+// warnOnce logs a message, unless it has done so for the job of ctx.
+func (n *jobNames) warnOnce(ctx context.Context, name, message string) {
+	w := jobWarning{ctx.Done(), message}
+	if _, seen := n.warned.LoadOrStore(w, true); seen {
 		return
 	}
-	context.AfterFunc(ctx, func() { n.dropped.Delete(ctx.Done()) })
-	slog.WarnContext(ctx, "lock: skipping a queued run, because another process has its name; "+
-		"unless every process schedules this job, give it its own gocron.WithName", "name", name)
+	context.AfterFunc(ctx, func() { n.warned.Delete(w) })
+	slog.WarnContext(ctx, message, "name", name)
 }

@@ -40,45 +40,69 @@ func withRetryWindow(l *lock.Locker) *lock.Locker {
 
 // tryAcquire retries during the window of l and waits for the pause after a restart, but does not
 // wait for a holder. It reports whether it has needed the window, and has met no pause.
-func tryAcquire(ctx context.Context, l *lock.Locker, name string) (lk *lock.Lock, retried bool, err error) {
-	paused := false
-	lk, err = l.With(lock.WithRetryHook(func(ctx context.Context, pause time.Duration) {
+func tryAcquire(ctx context.Context, l *lock.Locker, d *delays, name string) (lk *lock.Lock, retried bool, err error) {
+	began, paused := time.Now(), false
+	l = l.With(lock.WithRetryHook(func(ctx context.Context, pause time.Duration) {
 		retried, paused = true, paused || pause > 0
 		sleep(ctx, pause)
-	})).TryAcquire(ctx, name)
+	}))
+	err = d.call(func() (err error) {
+		lk, err = l.TryAcquire(ctx, name)
+		return err
+	})
+	if retried { // even if other calls have succeeded meanwhile, as on another node of a cluster
+		d.note(began)
+	}
 	return lk, retried && !paused, err
 }
 
-// acquireForRun is tryAcquire for a job's lock.
+// acquireForRun is tryAcquire for the lock of a run that has been waiting for Redis since began.
 //
 // An outage that makes a run retry may also have cost the previous run its lock. If that job is still
 // running, it is about to acquire the lock again (see keptLock). So such a run keeps the lock
 // unused for a moment, and gives way if anybody has queued for it by then. Releasing it first
 // could lose the run, because the processes that found it held have given up. After a pause,
 // the previous run has had its time.
-func acquireForRun(ctx context.Context, l *lock.Locker, name string) (*lock.Lock, error) {
-	began := time.Now()
-	lk, retried, err := tryAcquire(ctx, l, name)
+//
+// Such a run first calls check, whose error skips it at once.
+func acquireForRun(
+	ctx context.Context, l *lock.Locker, d *delays, name string, began time.Time, check func(context.Context) error,
+) (*lock.Lock, error) {
+	lk, retried, err := tryAcquire(ctx, l, d, name)
 	if err != nil || !retried {
 		return lk, err
 	}
-	long := time.Since(began) >= longOutage
-	if sleep(ctx, holdBack) && long && !sleep(ctx, holdBack) { // a shutdown ends the extra time, but not the run
-		var cancel context.CancelFunc
+	defer d.note(began)
+	if err := giveWay(ctx, l, lk, time.Since(began), check); err != nil {
+		lk.SetMinHold(0)
+		_ = lk.Release(ctx)
+		return nil, &lock.Error{Op: "acquire", Name: name, Err: err}
+	}
+	return lk, nil
+}
+
+// giveWay holds back a run that has waited for lk, and returns why it must be skipped, or nil.
+func giveWay(
+	ctx context.Context, l *lock.Locker, lk *lock.Lock, waited time.Duration, check func(context.Context) error,
+) error {
+	holding, cancel := context.WithTimeout(ctx, holdBack)
+	defer cancel()
+	if err := check(holding); err != nil {
+		return err
+	}
+	<-holding.Done()
+	if ctx.Err() == nil && waited >= longOutage && !sleep(ctx, holdBack) {
+		// If the job is shut down or updated in the extra time, it starts at once, with a cancelled context.
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
 	}
-	switch info, _ := l.Inspect(ctx, name); { // a failure shows no waiter
+	switch info, _ := l.Inspect(ctx, lk.Name()); { // a failure shows no waiter
 	case ctx.Err() != nil:
-		err = ctx.Err()
+		return ctx.Err()
 	case info.Waiting > 0:
-		err = errGaveWay
+		return errGaveWay
 	case !lk.Valid():
-		err = context.Cause(lk.Context())
-	default:
-		return lk, nil
+		return context.Cause(lk.Context())
 	}
-	lk.SetMinHold(0)
-	_ = lk.Release(ctx)
-	return nil, &lock.Error{Op: "acquire", Name: name, Err: err}
+	return nil
 }
