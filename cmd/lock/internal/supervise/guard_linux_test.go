@@ -27,7 +27,7 @@ func TestRunStopsStepIfGuardDiesBeforeItReportsCommand(t *testing.T) {
 	r, err := Run(endlessLease{}, []string{"true"}, Config{
 		Detach: true,
 		BeforeStart: func() error {
-			guard := procTree{}.members()
+			guard := procTree{}.members(0)
 			require.Len(t, guard, 1)
 			require.NoError(t, syscall.Kill(guard[0], syscall.SIGKILL))
 			return step.Start()

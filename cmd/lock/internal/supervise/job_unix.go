@@ -31,6 +31,7 @@ type job struct {
 	exited        bool // the command itself has exited, with status
 	status        syscall.WaitStatus
 	guardKilled   bool // which kills the command too
+	guardDone     bool // the guard has exited because it had no descendants left
 	childless     bool // this process has no children left
 	stopped       bool
 	needsTerminal bool // it was stopped for using the terminal in the background
@@ -40,10 +41,10 @@ type job struct {
 // it inherited through exec, such as the tee of "lock run ... > >(tee log)".
 type processTree interface {
 	// members returns their IDs, parents first, including zombies.
-	members() []int
+	members(guard int) []int
 	// onlyInherited reports whether children were inherited, and no others
-	// remain.
-	onlyInherited() bool
+	// remain. If it cannot tell, it returns false.
+	onlyInherited(guardDone bool) bool
 	// leftovers describes the members that are still in the session of this process or of
 	// the command, and their descendants. The daemons are all others but the guard.
 	leftovers(command, guard int) (work, daemons []string)
@@ -132,7 +133,7 @@ func (j *job) startChild(argv []string) error {
 func (j *job) signal(signals ...syscall.Signal) {
 	targets := []int{-j.pid}
 	if j.tree != nil {
-		targets = j.tree.members()
+		targets = j.tree.members(j.guardPID())
 	}
 	if i := slices.Index(targets, j.guardPID()); i >= 0 {
 		targets = slices.Delete(targets, i, i+1)
@@ -153,10 +154,11 @@ func signalAll(pids []int, signals ...syscall.Signal) {
 }
 
 // kill sends SIGKILL, which was first sent at since, and returns when to repeat it. That
-// catches processes forked meanwhile. It backs off in case one cannot be killed.
+// catches processes forked meanwhile. It backs off in case one cannot be killed, but
+// slowly, because each level of hidden processes needs a round of its own.
 func (j *job) kill(since time.Time) time.Duration {
 	j.signal(syscall.SIGKILL)
-	return min(time.Since(since), time.Second)
+	return min(time.Since(since)/8, time.Second)
 }
 
 // detach lets the job's processes outlive this one, by ending the guard, which would kill them.
@@ -232,7 +234,9 @@ func (j *job) noteStatus(pid int, status syscall.WaitStatus) {
 		j.noteStop(status.StopSignal())
 	case pid == j.pid && !j.exited:
 		j.exited, j.status = true, status
-	case pid == j.guardPID() && status.Signaled():
+	case pid == j.guardPID() && status.ExitStatus() == 0:
+		j.guardDone = true
+	case pid == j.guardPID():
 		j.guard, j.guardKilled = nil, true // this process has adopted its children
 	}
 }
@@ -274,7 +278,7 @@ func (j *job) done() bool {
 	case j.tree == nil:
 		return syscall.Kill(-j.pid, 0) == syscall.ESRCH
 	default:
-		return j.childless || j.tree.onlyInherited()
+		return j.childless || j.tree.onlyInherited(j.guardDone)
 	}
 }
 

@@ -2,8 +2,10 @@ package supervise
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -31,12 +33,17 @@ func signalThread(id int, sig syscall.Signal) error { return unix.Tgkill(os.Getp
 
 // procTree is a processTree that reads /proc. This process is a subreaper, so
 // descendants stay in its tree even after setsid or their parent's exit.
-type procTree struct{ inherited map[process]bool }
+type procTree struct {
+	inherited map[process]bool
+	// With hidepid, the start time of a process can be hidden at any moment. The inherited
+	// processes are then also identified by these handles, which are pidfds since Linux 5.3.
+	handles map[int]*os.Process
+}
 
 // process identifies a process even if its ID is reused.
 type process struct {
 	pid     int
-	started string // in clock ticks since boot
+	started string // in clock ticks since boot; "" if the process is hidden
 }
 
 // newProcessTree returns nil if /proc is missing or belongs to another PID
@@ -49,55 +56,69 @@ func newProcessTree() processTree {
 	if self, _ := os.Readlink("/proc/self"); self != strconv.Itoa(os.Getpid()) {
 		return nil
 	}
-	t := procTree{map[process]bool{}}
+	t := procTree{map[process]bool{}, map[int]*os.Process{}}
 	// Usually there are no children, and /proc need not be read.
 	err := unix.Waitid(unix.P_ALL, 0, new(unix.Siginfo), unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil)
 	if err != unix.ECHILD {
-		for _, pid := range t.members() {
-			t.inherited[readProcess(pid).process] = true
+		all := processList{withHidden: procHides()}
+		for _, p := range t.scan(&all, 0) {
+			t.inherited[p.process] = true
+			if all.withHidden {
+				t.handles[p.pid], _ = os.FindProcess(p.pid) // it cannot fail on Unix
+			}
 		}
 	}
 	return t
 }
 
-func (t procTree) members() (pids []int) {
-	var all processList
-	all.update()
-	for _, p := range t.membersOf(&all) {
+func (t procTree) isInherited(p processInfo) bool {
+	if handle := t.handles[p.pid]; handle != nil {
+		return !errors.Is(handle.Signal(syscall.Signal(0)), os.ErrProcessDone)
+	}
+	return t.inherited[p.process]
+}
+
+func (t procTree) members(guard int) (pids []int) {
+	for _, p := range t.scan(&processList{withHidden: procHides()}, guard) {
 		pids = append(pids, p.pid)
 	}
 	return pids
 }
 
-// membersOf returns the members in all, parents first.
-func (t procTree) membersOf(all *processList) []processInfo {
-	children := map[int][]processInfo{}
-	for _, p := range all.processes {
-		if !t.inherited[p.process] {
-			children[p.parent] = append(children[p.parent], p)
-		}
-	}
-	found := children[os.Getpid()]
+// scan updates all, and returns the members in it, parents first. If there is a guard, the job is
+// below it, so any other hidden child is the orphan of an inherited process that could not list it.
+func (t procTree) scan(all *processList, guard int) []processInfo {
+	all.update()
+	seen := map[int]bool{} // a process can be listed under two parents, and a reused ID can cause a cycle
+	found := slices.DeleteFunc(all.childrenOf(os.Getpid(), seen), func(p processInfo) bool {
+		return t.isInherited(p) || (guard != 0 && p.pid != guard && p.started == "")
+	})
 	for i := 0; i < len(found); i++ {
-		found = append(found, children[found[i].pid]...)
-		delete(children, found[i].pid) // a reused ID must not cause a cycle
+		found = append(found, all.childrenOf(found[i].pid, seen)...)
 	}
 	return found
 }
 
 // onlyInherited cannot be misled by a concurrent fork: every member descends
 // from a child, which stays in /proc until this process reaps it.
-func (t procTree) onlyInherited() bool { return len(t.inherited) > 0 && len(t.members()) == 0 }
+func (t procTree) onlyInherited(guardDone bool) bool {
+	if len(t.inherited) == 0 {
+		return false
+	}
+	// Once the guard is done, a hidden child can only be inherited, or the orphan of an inherited one.
+	all := processList{withHidden: !guardDone && procHides()}
+	return len(t.scan(&all, 0)) == 0 && (!all.withHidden || procListsChildren())
+}
 
 // leftovers looks again if it finds only daemons and a process has just exited, because that may
 // have been work that forked first. On a busy machine one always has, so there is a time limit.
 func (t procTree) leftovers(command, guard int) (work, daemons []string) {
 	const limit = 100 * time.Millisecond
-	var all processList
-	complete := all.update()
-	for began := time.Now(); ; complete = all.update() {
-		work, daemons = classify(t.membersOf(&all), command, guard)
-		if complete || !onlyDaemons(work, daemons) || time.Since(began) > limit {
+	all := processList{withHidden: procHides()}
+	members := t.scan(&all, guard)
+	for began := time.Now(); ; members = t.scan(&all, guard) {
+		work, daemons = classify(members, command, guard)
+		if all.complete || !onlyDaemons(work, daemons) || time.Since(began) > limit {
 			return work, daemons
 		}
 	}
@@ -135,16 +156,19 @@ type processInfo struct {
 
 // A processList has the processes of the machine, each as it was when first listed.
 type processList struct {
-	processes []processInfo
-	listed    map[int]bool
+	withHidden bool                  // also look for the children that hidepid hides
+	children   map[int][]processInfo // by parent
+	listed     map[int]bool
+	asked      int  // threads that count towards maxThreads, since the last update began
+	complete   bool // all processes that are new since the last update began were still running
 }
 
-// update adds the processes that are new in /proc. It reports whether all of them are still running.
-func (l *processList) update() (complete bool) {
+// update adds the processes that are new in /proc.
+func (l *processList) update() {
 	if l.listed == nil {
-		l.listed = map[int]bool{}
+		l.listed, l.children = map[int]bool{}, map[int][]processInfo{}
 	}
-	complete = true
+	l.complete, l.asked = true, 0
 	entries, _ := os.ReadDir("/proc")
 	for _, entry := range entries {
 		pid, err := strconv.Atoi(entry.Name())
@@ -152,16 +176,32 @@ func (l *processList) update() (complete bool) {
 			continue
 		}
 		l.listed[pid] = true
-		p := readProcess(pid)
-		if p.pid != 0 {
-			l.processes = append(l.processes, p)
-		}
-		complete = complete && p.pid != 0 && !p.zombie
+		l.add(readProcess(pid))
 	}
-	return complete
 }
 
-// readProcess returns zeros if the process is gone.
+func (l *processList) add(p processInfo) {
+	if p.pid != 0 {
+		l.children[p.parent] = append(l.children[p.parent], p)
+	}
+	l.complete = l.complete && p.pid != 0 && !p.zombie
+}
+
+// childrenOf returns the children of parent that are not in seen, and adds them to it.
+func (l *processList) childrenOf(parent int, seen map[int]bool) (children []processInfo) {
+	if l.withHidden {
+		l.addHidden(parent)
+	}
+	for _, p := range l.children[parent] {
+		if !seen[p.pid] {
+			seen[p.pid] = true
+			children = append(children, p)
+		}
+	}
+	return children
+}
+
+// readProcess returns zeros if the process is gone or hidden.
 func readProcess(pid int) processInfo {
 	const parentField, sessionField, startField = 1, 3, 19 // counted from state
 	// The format is "pid (name) state parent ...", and name may contain ")".

@@ -13,9 +13,9 @@ func TestMembersIncludesReusedID(t *testing.T) {
 	t.Cleanup(func() { _ = c.Wait() })
 	pid := c.Process.Pid
 	child := readProcess(pid).process
-	require.NotContains(t, procTree{map[process]bool{child: true}}.members(), pid)
+	require.NotContains(t, procTree{inherited: map[process]bool{child: true}}.members(0), pid)
 
 	earlier := readProcess(1).process
 	earlier.pid = pid
-	require.Contains(t, procTree{map[process]bool{earlier: true}}.members(), pid)
+	require.Contains(t, procTree{inherited: map[process]bool{earlier: true}}.members(0), pid)
 }
