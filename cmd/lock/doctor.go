@@ -70,7 +70,10 @@ func doctor(ctx context.Context, o *options) error {
 			report(finding{Level: "ok", What: fmt.Sprintf("node %d:", i)})
 		}
 		var runIDs []string
-		_, err := e.handshake(ctx)
+		clusterNode, err := e.handshake(ctx)
+		if clusterNode && len(endpoints) == 1 && e.single != nil && e.single.DB != 0 { // as connect refuses it
+			return usagef("the server is a cluster node: %s", clusterDatabaseHint)
+		}
 		if err == nil {
 			runIDs, err = examinePrimaries(ctx, e, clients[i], o, report)
 		}

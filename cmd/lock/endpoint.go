@@ -61,6 +61,9 @@ func (o *options) endpoints() (all []endpoint, err error) {
 		if !ok {
 			return nil, invalid(explainText(text))
 		}
+		if o.cluster && hasDatabase(u) {
+			return nil, invalid(clusterDatabaseHint)
+		}
 		if u.Scheme == "redis" && o.tls != (tlsOptions{}) {
 			u.Scheme = "rediss"
 		}
@@ -105,6 +108,14 @@ func parseURL(text string) (u *url.URL, ok bool) {
 		return nil, false
 	}
 	return u, true
+}
+
+// hasDatabase reports whether u has a database number other than 0. go-redis ignores the
+// path of a cluster's URL, so URLs that differ only in that number would share their locks.
+func hasDatabase(u *url.URL) bool {
+	const nonzero = "123456789"
+	return strings.ContainsAny(u.Query().Get("db"), nonzero) ||
+		(u.Scheme != "unix" && strings.ContainsAny(u.Path, nonzero))
 }
 
 func newEndpoint(u *url.URL, cluster bool) (e endpoint, err error) {

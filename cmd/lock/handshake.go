@@ -53,6 +53,7 @@ func (e endpoint) serverMode(ctx context.Context) (string, error) {
 		c = redis.NewFailoverClient(&o)
 	default:
 		o := *e.single
+		o.DB = 0 // a cluster node may refuse SELECT, which would hide its mode
 		o.Protocol, o.MaxRetries, o.DialerRetries, o.ContextTimeoutEnabled = 2, -1, 1, true
 		c = redis.NewClient(&o)
 	}

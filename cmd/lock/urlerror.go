@@ -20,6 +20,9 @@ const (
 	oneURLHint   = "several Sentinels or cluster nodes go in one URL, with addr=HOST:PORT for each further one"
 	listHint     = "for Sentinels, use " + sentinelForm +
 		"; for a cluster, --cluster and addr= likewise; for a Redlock, one --url per node"
+
+	clusterDatabaseHint = "the lock command uses only database 0 on a cluster; " +
+		"remove the database number, and use --prefix to separate environments"
 )
 
 var (
