@@ -89,6 +89,9 @@ func doctor(ctx context.Context, o *options) error {
 		for _, f := range o.checkPeriod(ctx, clients[i]) {
 			report(f.finding)
 		}
+		for _, f := range e.checkBalancer(ctx, runIDs) {
+			report(f)
+		}
 	}
 	if o.probe && !bad {
 		report(probe(ctx, o, clients))
