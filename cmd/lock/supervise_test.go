@@ -74,7 +74,7 @@ func TestRunStopsLeftoversEarly(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newShell(t)
-			s.script("worker", idle)
+			s.script("worker", "kill -STOP $$; "+idle) // lock run resumes it only after the wait has begun
 			p := s.start(`exec lock run --ttl 1h ` + c.flags + ` j ` + leavesWorker)
 			worker := s.pid("pid")
 			c.act(p)
