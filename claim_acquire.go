@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/capability"
 	"github.com/lock/lock/internal/coordinator"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/redisstore"
@@ -138,7 +139,7 @@ func (c *claimer) extendGrant(ctx context.Context, g *lease.Grant) (claim Claim,
 			c.coordinator.RollBackDetached(g.Lease, c.ttl, c.req.Hold.Observer)
 		}
 	}()
-	if quorum, ok := c.store.(voteAwaiter); ok {
+	if quorum, ok := c.store.(capability.VoteAwaiter); ok {
 		quorum.AwaitVote(ctx, c.token, time.Until(g.Deadline()))
 	}
 	c.first, _ = c.claimOf(g, nil)
@@ -270,9 +271,4 @@ func (c *claimer) acquireDetached(ctx context.Context, req coordinator.Request) 
 	c.from = originOf(g)
 	releaser := c.coordinator.NewReleaser(g)
 	return g, releaser.Detach()
-}
-
-// voteAwaiter is the store of package redlock.
-type voteAwaiter interface {
-	AwaitVote(ctx context.Context, token string, ttl time.Duration)
 }

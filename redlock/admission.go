@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/sched"
 )
 
@@ -40,6 +41,8 @@ func (unreachableError) Unwrap() error { return ErrNoQuorum }
 // Unanswered reports this as an outage, so that a waiting caller's next try stays
 // queued: see driver.Unanswered and driver.AcquireRequest.Persistent.
 func (unreachableError) Unanswered() bool { return true }
+
+var _ errwrap.UnansweredError = unreachableError{}
 
 // enter waits for the caller's turn. Unless it fails, leave must follow.
 func (q *quorum) enter(ctx context.Context, p sched.Priority) error {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/capability"
 )
 
 // identities tracks which nodes are known to be distinct servers. A server
@@ -127,7 +128,7 @@ func (q *quorum) confirm(ctx context.Context, r request, i int, others set) erro
 // PipelinePoolDisabled reports whether any node's client lacks a pipeline pool.
 func (q *quorum) PipelinePoolDisabled() bool {
 	return slices.ContainsFunc(q.nodes, func(n *node) bool {
-		s, ok := n.Store.(interface{ PipelinePoolDisabled() bool })
+		s, ok := n.Store.(capability.PoolReporter)
 		return ok && s.PipelinePoolDisabled()
 	})
 }

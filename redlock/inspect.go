@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/capability"
 )
 
 // each calls ask concurrently for all nodes and waits for every reply.
@@ -84,11 +85,6 @@ func (q *quorum) Inspect(ctx context.Context, key driver.Key) (whole driver.Info
 	return whole, nil
 }
 
-// conditionalBreaker is a node that can restrict a break to one holder.
-type conditionalBreaker interface {
-	BreakIf(ctx context.Context, r driver.BreakRequest, match func(driver.Info) bool) error
-}
-
 // Break breaks the holder's lease on all nodes. It needs a quorum of them, as then
 // the lease cannot be renewed.
 //
@@ -107,7 +103,7 @@ func (q *quorum) Break(ctx context.Context, r driver.BreakRequest) error {
 		if err := seen.Nodes[i].Err; err != nil {
 			return err
 		}
-		breaker, ok := in.(conditionalBreaker)
+		breaker, ok := in.(capability.ConditionalBreaker)
 		if !ok {
 			return driver.Permanent(errors.ErrUnsupported)
 		}

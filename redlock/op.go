@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/capability"
 )
 
 // To audit this package, read the voting in op.go, vote.go and count.go, and then
@@ -139,6 +140,6 @@ func raise(s driver.Store, ctx context.Context, r request) (result, error) {
 }
 
 func queueLength(s driver.Store, ctx context.Context, r request) (result, error) {
-	n, err := s.(queueCounter).QueueLength(ctx, r.key, r.limit)
+	n, err := s.(capability.QueueCounter).QueueLength(ctx, r.key, r.limit)
 	return result{waiting: n}, err
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/borrow"
+	"github.com/lock/lock/internal/capability"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/refusal"
 	"github.com/lock/lock/internal/sched"
@@ -208,7 +209,16 @@ type quorum struct {
 	queues    map[string]*waitQueue     // the queues that this process uses, by key
 }
 
-var _ driver.Queuer = (*quorum)(nil)
+var (
+	_ driver.FenceRaiser = (*quorum)(nil)
+	_ driver.KeySharer   = (*quorum)(nil)
+	_ driver.Queuer      = (*quorum)(nil)
+	_ driver.Inspector   = (*quorum)(nil)
+
+	_ capability.PoolReporter       = (*quorum)(nil)
+	_ capability.ContextKeyRecorder = (*quorum)(nil)
+	_ capability.VoteAwaiter        = (*quorum)(nil)
+)
 
 func newQuorum(stores []driver.Store) *quorum {
 	q := &quorum{

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/capability"
 )
 
 // The waiters of a key should all queue on one node, and not on a slow one. So a
@@ -25,11 +26,6 @@ const (
 	minSamples = 4
 )
 
-// queueCounter is a node that can be surveyed.
-type queueCounter interface {
-	QueueLength(ctx context.Context, key driver.Key, limit time.Duration) (int, error)
-}
-
 // survey returns the nodes on which to queue for key, best first, and a rank for
 // every node: the length of its queue, or -1 if it is slow.
 func (q *quorum) survey(ctx context.Context, key driver.Key) (nodes []int, rank [maxNodes]int) {
@@ -41,7 +37,7 @@ func (q *quorum) survey(ctx context.Context, key driver.Key) (nodes []int, rank 
 			continue
 		}
 		nodes = append(nodes, i)
-		if _, ok := n.Store.(queueCounter); ok && !slow.has(i) {
+		if _, ok := n.Store.(capability.QueueCounter); ok && !slow.has(i) {
 			asked.add(i)
 		}
 	}

@@ -125,6 +125,11 @@ type store struct {
 	holders int // how many it admits at once
 }
 
+var (
+	_ driver.ReadWriter = store{}
+	_ driver.KeySharer  = store{}
+)
+
 // Places implements [driver.Semaphore].
 func (s store) Places() int { return s.holders }
 

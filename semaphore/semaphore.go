@@ -133,6 +133,11 @@ type store struct {
 	n int
 }
 
+var (
+	_ driver.Semaphore = store{}
+	_ driver.KeySharer = store{}
+)
+
 // Places implements [driver.Semaphore].
 func (s store) Places() int { return s.n }
 

@@ -12,16 +12,11 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/capability"
 	"github.com/lock/lock/internal/lease"
 	"github.com/lock/lock/internal/observe"
 	"github.com/lock/lock/internal/refusal"
 )
-
-// A connectionError is a *pubsub.ConnectionError, whose Hub judges whether it will last.
-type connectionError interface {
-	error
-	NoteReply(roundTrip time.Duration) (lasts time.Duration)
-}
 
 // subscriptionFailed decides when to subscribe again, and starts any fallback that err calls for.
 //
@@ -31,7 +26,7 @@ type connectionError interface {
 // costs about 5% of a busy name's throughput. Until then, the waiter can time out. Faster
 // polling would cure that, but could overload the server.
 func (a *attemptSeries) subscriptionFailed(ctx context.Context, err error) {
-	if _, ok := errors.AsType[connectionError](err); ok {
+	if _, ok := errors.AsType[capability.ConnectionError](err); ok {
 		if persistent := a.recordConnectionError(err); persistent {
 			a.setUnaware(true)
 		}
@@ -50,11 +45,11 @@ func (a *attemptSeries) subscriptionWorks() {
 	a.setUnaware(false)
 }
 
-// recordConnectionError records the connectionError in err, unless commands fail too. Other
+// recordConnectionError records the capability.ConnectionError in err, unless commands fail too. Other
 // Lockers may have to poll as well, so this one then pauses for them. It warns of a
 // persistent failure.
 func (a *attemptSeries) recordConnectionError(err error) (persistent bool) {
-	failure, ok := errors.AsType[connectionError](err)
+	failure, ok := errors.AsType[capability.ConnectionError](err)
 	replied := errors.Is(a.errs.shared, driver.ErrHeld) || (a.errs.shared == nil && a.contention.released)
 	if !ok || !replied {
 		return false
@@ -78,10 +73,10 @@ func (a *attemptSeries) setUnaware(unaware bool) {
 	}
 }
 
-// grantsError returns a connectionError if the grant subscription has lost its connection
+// grantsError returns a capability.ConnectionError if the grant subscription has lost its connection
 // and cannot get another, and otherwise nil.
 func (a *attemptSeries) grantsError() error {
-	if s, ok := a.coordinator.store.(interface{ SubscriptionFailure(key string) error }); ok && a.sub.toGrants {
+	if s, ok := a.coordinator.store.(capability.SubscriptionMonitor); ok && a.sub.toGrants {
 		return s.SubscriptionFailure(a.request.Key.Lock)
 	}
 	return nil

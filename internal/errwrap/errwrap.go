@@ -132,6 +132,12 @@ func InPlaceOfOwn(ctx context.Context, err error) error {
 	return WithContext(ctx, Hide(err, own...))
 }
 
+// UnansweredError is an error that decides the result of driver.Unanswered.
+type UnansweredError interface {
+	error
+	Unanswered() bool
+}
+
 // CommandError is the error of a command that was passed to a Redis client.
 type CommandError interface {
 	error
@@ -153,6 +159,8 @@ func Blocked(err error) bool {
 func Panic(value any) error { return &panicError{value} }
 
 type panicError struct{ value any }
+
+var _ CommandError = (*panicError)(nil)
 
 func (e *panicError) Error() string  { return fmt.Sprint("panic: ", e.value) }
 func (e *panicError) HookPanic() any { return e.value }

@@ -2,6 +2,7 @@ package errwrap
 
 import (
 	"fmt"
+	"net"
 	"os"
 )
 
@@ -11,6 +12,8 @@ import (
 func Timeoutf(format string, args ...any) error { return &timeoutError{fmt.Sprintf(format, args...)} }
 
 type timeoutError struct{ text string }
+
+var _ net.Error = (*timeoutError)(nil)
 
 func (e *timeoutError) Error() string { return e.text }
 func (*timeoutError) Unwrap() error   { return os.ErrDeadlineExceeded }

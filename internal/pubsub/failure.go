@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lock/lock/internal/capability"
 	"github.com/lock/lock/internal/errwrap"
 	"github.com/lock/lock/internal/refusal"
 	"github.com/lock/lock/internal/sched"
@@ -58,6 +59,8 @@ type overlap struct {
 	lastReply time.Time
 	total     time.Duration
 }
+
+var _ capability.ConnectionError = (*ConnectionError)(nil)
 
 // Error returns the text of the cause.
 func (e *ConnectionError) Error() string { return e.cause.Error() }

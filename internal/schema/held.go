@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lock/lock/driver"
+	"github.com/lock/lock/internal/errwrap"
 )
 
 // HeldError adds the holder's details to an error that matches driver.ErrHeld.
@@ -46,3 +47,5 @@ func (h *HeldError) Unwrap() error { return h.err }
 // HideIfExternal implements errwrap.Mark, so that an external error cannot
 // supply the holder of this lock.
 func (h *HeldError) HideIfExternal() {}
+
+var _ errwrap.Mark = (*HeldError)(nil)

@@ -100,9 +100,7 @@ func (c *Client) hasLostSlot(key string) bool {
 // Primaries returns a Client for each primary of a cluster, or just c for a
 // single server.
 func (c *Client) Primaries(ctx context.Context) ([]*Client, error) {
-	cluster, ok := c.inner.(interface {
-		ForEachMaster(context.Context, func(context.Context, *redis.Client) error) error
-	})
+	cluster, ok := c.inner.(primaryLister)
 	if !ok {
 		return []*Client{c}, nil
 	}
@@ -132,7 +130,7 @@ func (c *Client) Primaries(ctx context.Context) ([]*Client, error) {
 // That may be stale: use it for grouping, not for routing.
 func (c *Client) Node(ctx context.Context, key string) (node *redis.Client) {
 	defer func() { _ = recover() }() // loading the slot map runs hooks, which may panic
-	if cluster, ok := c.inner.(primaryFinder); ok {
+	if cluster, ok := c.inner.(PrimaryFinder); ok {
 		node, _ = cluster.MasterForKey(ctx, key)
 	}
 	return node

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"encoding"
 	"errors"
 	"slices"
 	"strings"
@@ -173,6 +174,11 @@ const (
 )
 
 var errWithdrawn = errors.New("request withdrawn by the caller")
+
+var (
+	_ encoding.BinaryMarshaler = (*WriteMarker)(nil)
+	_ encoding.TextMarshaler   = (*WriteMarker)(nil)
+)
 
 // MarshalBinary is called by go-redis when it writes the command.
 func (p *WriteMarker) MarshalBinary() ([]byte, error) {

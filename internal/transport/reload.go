@@ -51,8 +51,6 @@ type Reloader struct {
 	refused   atomic.Int64 // Unix nanoseconds at which a command's dial was last refused
 }
 
-type lazyReloader interface{ ReloadState(context.Context) }
-
 // reloaders gives all users of a client one Reloader. A second one would use up its timeout
 // while it waits for the reload of the first.
 var reloaders weakmap.Map[redis.ClusterClient, Reloader]

@@ -25,15 +25,10 @@ func (c *Client) WithReplicas(n int) *Client {
 	return &waiting
 }
 
-// primaryFinder is the part of a cluster client that maps keys to nodes.
-type primaryFinder interface {
-	MasterForKey(context.Context, string) (*redis.Client, error)
-}
-
 // CanWait reports whether WithReplicas works. It does not if a wrapper hides
 // the type of the client.
 func (c *Client) CanWait() bool {
-	_, findsPrimaries := c.inner.(primaryFinder)
+	_, findsPrimaries := c.inner.(PrimaryFinder)
 	return findsPrimaries || !c.IsCluster()
 }
 
@@ -51,7 +46,7 @@ const waitLateness = 120 * time.Millisecond
 func (c *Client) sendAndWait(ctx context.Context, ms []*Message, limit time.Duration) result {
 	target, server := c.withTimeout(limit), c.inner
 	if c.IsCluster() {
-		primary, err := c.inner.(primaryFinder).MasterForKey(ctx, ms[0].Key())
+		primary, err := c.inner.(PrimaryFinder).MasterForKey(ctx, ms[0].Key())
 		if err != nil {
 			return result{err: err}
 		}
