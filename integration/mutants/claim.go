@@ -12,7 +12,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "ReleaseClaim hides a delete in doubt",
-		File: "claim_held.go",
+		File: "claim_extend_release.go",
 		Old:  "c.inDoubt != nil && (err == nil || errors.Is(err, ErrLost))",
 		New:  "false",
 
@@ -20,7 +20,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "cancelled ReleaseClaim is repeated",
-		File: "budget.go",
+		File: "release_context.go",
 		Old:  "err := release(budget, undelayed)\n",
 		New: "err := release(ctx, ctx)\n" +
 			"\tif errors.Is(err, context.Canceled) {\n" +
@@ -30,7 +30,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "ReleaseClaim delays the cancellation of every delete",
-		File: "budget.go",
+		File: "release_context.go",
 		Old:  "release(budget, undelayed)",
 		New:  "release(budget, budget)",
 
@@ -38,7 +38,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "cancelled ReleaseClaim resends a delete in doubt",
-		File: "claim_held.go",
+		File: "claim_extend_release.go",
 		Old:  "c.store.Release(step, r)",
 		New:  "c.store.Release(ctx, r)",
 
@@ -46,7 +46,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "ExtendClaim takes a free key",
-		File: "claim_held.go",
+		File: "claim_extend_release.go",
 		Old:  ":= c.send(ctx, schema.NoToken, c.ttl)",
 		New:  ":= c.send(ctx, \"\", c.ttl)",
 
@@ -54,7 +54,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "ExtendClaim ignores the grace period",
-		File: "claim_held.go",
+		File: "claim_extend_release.go",
 		Old:  "if !c.moves {\n\t\treturn c.renew",
 		New:  "if true {\n\t\treturn c.renew",
 
@@ -62,7 +62,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "late claim accepted",
-		File: "claimer.go",
+		File: "claim_command.go",
 		Old:  "!c.req.Terms.Usable(sent, ttl, time.Now())",
 		New:  "false",
 
@@ -102,7 +102,7 @@ var claimMutants = []Mutant{
 	},
 	{
 		Name: "Redlock cleans up after ExtendClaim",
-		File: "claimer.go",
+		File: "claim_command.go",
 		Old:  "func() bool { return false }",
 		New:  "func() bool { return true }",
 

@@ -1,5 +1,7 @@
 package lock
 
+// This file has the state of a call on a claim, and the commands that several calls share.
+
 import (
 	"cmp"
 	"context"

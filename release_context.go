@@ -1,5 +1,7 @@
 package lock
 
+// This file has the contexts for releases, done marks and rollbacks, which can outlast the caller's.
+
 import (
 	"context"
 	"errors"
