@@ -59,12 +59,13 @@ func printHelp(_ context.Context, o *options) (err error) {
 // printManual prints all help texts as a roff page.
 func printManual(_ context.Context, o *options) error {
 	roff := strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "\n.", "\n\\&.")
-	page := ".TH LOCK 1\n.SH NAME\nlock \\- " + summary + "\n"
+	var page strings.Builder
+	page.WriteString(".TH LOCK 1\n.SH NAME\nlock \\- " + summary + "\n")
 	for _, cmd := range append([]subcommand{{}}, o.subcommands()...) {
 		title := strings.ToUpper(cmp.Or(cmd.name, "description"))
-		page += ".SH " + title + "\n.nf\n" + roff.Replace(helpText(cmd)) + ".fi\n"
+		page.WriteString(".SH " + title + "\n.nf\n" + roff.Replace(helpText(cmd)) + ".fi\n")
 	}
-	_, err := fmt.Print(page)
+	_, err := fmt.Print(page.String())
 	return err
 }
 

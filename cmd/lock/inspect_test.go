@@ -144,7 +144,7 @@ func TestListHintsAtPrefix(t *testing.T) {
 func TestListSortsRows(t *testing.T) {
 	s := newShell(t)
 	s.hold(semaphore.New(s.server.Client(t), 2, lock.WithPrefix(s.prefix)), "c")
-	for _, name := range strings.Fields("f b e a d") {
+	for name := range strings.FieldsSeq("f b e a d") {
 		s.hold(s.locker(), name)
 	}
 	require.Equal(t, "NAME a b c d e f\n", s.expect(`lock ls | cut -d ' ' -f 1 | xargs`, 0))

@@ -25,13 +25,14 @@ func countReaders(readers []lock.Info) string {
 	for _, r := range readers {
 		states[state(r)]++
 	}
-	text := count(len(readers), "reader")
+	var text strings.Builder
+	text.WriteString(count(len(readers), "reader"))
 	for _, s := range []string{"broken", "kept"} {
 		if states[s] > 0 {
-			text += fmt.Sprintf(" (%d %s)", states[s], s)
+			fmt.Fprintf(&text, " (%d %s)", states[s], s)
 		}
 	}
-	return text
+	return text.String()
 }
 
 // oldestFirst sorts a copy of readers by time of acquisition, because a stuck

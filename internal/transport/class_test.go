@@ -189,7 +189,7 @@ func TestClassifyRealServerReplies(t *testing.T) {
 			t.Parallel()
 			rdb := redistest.Start(t, kind).Client(t, func(o *redis.Options) { o.MaxRetries = -1 })
 			do := func(command string, before ...any) error {
-				for _, arg := range strings.Fields(command) {
+				for arg := range strings.FieldsSeq(command) {
 					before = append(before, arg)
 				}
 				return rdb.Do(t.Context(), before...).Err()

@@ -18,8 +18,8 @@ func TestDetachWaitsForSignalThatKilledCommand(t *testing.T) {
 			signals := make(chan os.Signal, 1)
 			defer time.AfterFunc(delay, func() { signals <- syscall.SIGTERM }).Stop()
 			s := &supervisor{ // with SingleChild, no signal is sent after the exit
-				job:      &job{exited: true, status: syscall.WaitStatus(syscall.SIGTERM)},
-				Config:   Config{Detach: true, SingleChild: true},
+				job:    &job{exited: true, status: syscall.WaitStatus(syscall.SIGTERM)},
+				Detach: true, SingleChild: true,
 				received: map[os.Signal]time.Time{},
 			}
 			require.Equal(t, want, s.detach(signals))
