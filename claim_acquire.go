@@ -234,8 +234,9 @@ func (c *claimer) withOwnToken(ctx context.Context) (Claim, error) {
 		}
 		c.first = Claim{} // a key from the wait has another fence
 		wait.LastHeld = coordinator.RefusedAt(sent, err)
-		// The token may get the key during the wait, from a command in doubt or from
-		// another call. If it is the holder now and was refused, it has been broken.
+		// A command in doubt, or another call, may give the key to the caller's token during the
+		// wait. StopAt then ends the wait. But if Redis has just refused the token although it is the
+		// holder, its claim has been broken, and the caller must wait for that key to expire.
 		if wait.StopAt = schema.TokenHash(c.token); wait.StopAt == c.reply.Holder && errors.Is(err, ErrHeld) {
 			wait.StopAt = ""
 		}

@@ -202,7 +202,7 @@ func (m *multiAcquisition) waitHolding(ctx context.Context, req *coordinator.Req
 			}
 		}
 	}
-	// Indexing a slice literal here makes Go 1.26's collector crash if acquire panics:
+	// Indexing a slice literal here makes Go 1.27's collector crash if acquire panics:
 	// it scans the dead array on this stack frame.
 	sched.Concurrently(2, func(k int) {
 		if k == 0 {

@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	// checkInterval is how often a client has the server checked although the lock is held.
+	// checkInterval is how often a client asks for the restart check even if the lock turns out to be held.
 	checkInterval = 100 * time.Millisecond
 
-	// youngFor is how long after its start lua/lib/restart.lua can report a server.
+	// youngFor exceeds every uptime at which lua/lib/restart.lua reports that a server has just started.
 	youngFor = 151 * time.Second
 
 	// maxRuns bounds history.runs. A run that is dropped is learned again from its next report.

@@ -29,8 +29,9 @@ func (c *Client) Pipeline(ctx context.Context, ms []*Message) []error {
 	sendCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	pool := &c.primary.pools[pipelinePool]
-	// Unless the route is Piped, use the pool for single commands if sendOn has a way
-	// to: as one command, as a pipeline on a Conn, or as a few commands in parallel.
+	// Every route but Piped prefers the pool that single commands use. sendOn can use that pool
+	// in three cases: there is only one command, the client can pipeline on a Conn, or a probed
+	// batch is small enough to be sent as parallel commands.
 	switch route := ms[0].Route; {
 	case route == Piped:
 	case len(ms) == 1, c.cloneable != nil, route == Probed && len(ms) <= maxParallel:
