@@ -58,7 +58,7 @@ func runBilling(
 	<-ctx.Done()
 
 	err = scheduler.Shutdown()
-	release, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	release, cancel := context.WithTimeout(context.Background(), 15*time.Second) // longer than the TTL
 	defer cancel()
 	return errors.Join(err, locker.Wait(release))
 }

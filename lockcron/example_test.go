@@ -52,7 +52,7 @@ func schedule(
 
 	err = errors.Join(err, scheduler.Shutdown()) // 1. Wait for running jobs.
 	resign()                                     // 2. Let another process lead.
-	release, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	release, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 	defer cancel()
-	return errors.Join(err, locker.Wait(release)) // 3. Wait for the release.
+	return errors.Join(err, locker.Wait(release)) // 3. Wait for the release, for longer than the TTL.
 }

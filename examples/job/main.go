@@ -77,7 +77,9 @@ func run(ctx context.Context, locker *lock.Locker, job func(ctx context.Context,
 	}
 }
 
-// drain lets background releases finish before the process exits.
+// drain lets background releases finish before the process exits. A service should wait for
+// longer than its TTL. But this TTL is minutes long, and the scheduler can start a failed
+// job again only after it has exited. A lock that is left behind expires by itself.
 func drain(locker *lock.Locker) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()

@@ -59,7 +59,7 @@ func (t task) run(ctx context.Context, rdb *redis.Client, done io.Writer) error 
 
 // drain waits for a Locker's background cleanup. Call it before a process exits.
 func drain(ctx context.Context, locker *lock.Locker) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 15*time.Second) // longer than the TTL
 	defer cancel()
 	_ = locker.Wait(ctx) // any remaining keys expire with their TTL
 }

@@ -78,7 +78,7 @@ func run(ctx context.Context, w *worker) {
 	loops.Go(func() { w.consume(ctx, w.readNew) })
 	loops.Go(func() { w.consume(ctx, w.takeOver) })
 	loops.Wait()
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second) // longer than the TTL
 	defer cancel()
 	if err := w.locker.Wait(ctx); err != nil { // lets background releases finish
 		log.Print("a lock may stay held until its TTL expires: ", err)

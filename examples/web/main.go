@@ -67,7 +67,9 @@ func serve(ctx context.Context, listener net.Listener, locker *lock.Locker, tran
 	shutdown, cancel := context.WithTimeout(context.Background(), requestTimeout+5*time.Second)
 	defer cancel()
 	err = errors.Join(err, server.Shutdown(shutdown))
-	return errors.Join(err, locker.Wait(shutdown)) // lets background releases finish
+	release, cancel := context.WithTimeout(context.Background(), 15*time.Second) // longer than the TTL
+	defer cancel()
+	return errors.Join(err, locker.Wait(release)) // lets background releases finish
 }
 
 func handler(locker *lock.Locker, transfer transferFunc) http.Handler {

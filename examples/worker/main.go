@@ -75,7 +75,7 @@ func serve(ctx context.Context, locker *lock.Locker, outbox string, deliver deli
 
 // drain lets background releases finish before the process exits.
 func drain(locker *lock.Locker) {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second) // longer than the TTL
 	defer cancel()
 	if err := locker.Wait(ctx); err != nil {
 		log.Print("a lock may stay held until its TTL expires: ", err)
