@@ -91,3 +91,24 @@ func TestAddonsBuildAgainstPin(t *testing.T) {
 		})
 	}
 }
+
+// A user can upgrade the library without an add-on. The API check does not
+// cover that, because add-ons also import internal packages.
+func TestAddonsOfLastReleaseBuildAgainstWorkingTree(t *testing.T) {
+	requireHistory(t)
+	release, err := releases.Last(repoRoot)
+	require.NoError(t, err)
+	root, err := filepath.Abs(repoRoot)
+	require.NoError(t, err)
+	sources, archive := cacheDir(t, "lock-addons"), filepath.Join(t.TempDir(), "source.tar")
+	run(t, repoRoot, "git", "archive", "--prefix="+release+"/", "-o", archive, release)
+	run(t, sources, "tar", "-xf", archive)
+	for _, addon := range addons {
+		t.Run(addon, func(t *testing.T) {
+			dir := filepath.Join(sources, release, addon)
+			run(t, dir, "go", "mod", "edit", "-replace", library+"="+root)
+			// With -mod=mod, because the working tree may need newer dependencies than the release.
+			run(t, dir, "go", "build", "-mod=mod", "./...")
+		})
+	}
+}
