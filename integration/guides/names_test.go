@@ -104,6 +104,9 @@ func TestDocumentedIdentifiersExist(t *testing.T) {
 	names := sourceNames(t)
 	ours := names.qualifiers()
 	for file, page := range readFiles(t, ".md") {
+		if file == "CHANGELOG.md" { // a past release may name what a later one has removed
+			page, _, _ = strings.Cut(page, "\nFirst version: ")
+		}
 		page = removedTable.ReplaceAllStringFunc(page, func(table string) string {
 			return firstCell.ReplaceAllString(table, "")
 		})
