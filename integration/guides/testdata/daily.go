@@ -34,6 +34,32 @@ func TestDailyJobSurvivesOutage(t *testing.T) {
 	testenv.RequireJobSurvivesOutage(t, process)
 }
 
+// A pollCounter counts the calls of Err.
+type pollCounter struct {
+	context.Context
+	polls atomic.Int32
+}
+
+func (c *pollCounter) Err() error {
+	c.polls.Add(1)
+	return c.Context.Err()
+}
+
+// One long timer would fire hours late on a machine that has slept. Virtual time
+// cannot jump, so this counts how often the loop checks whether to go on waiting.
+func TestDailyJobWakesEveryMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, runs := testenv.NewWorld(t, true).Locker(t), 0
+		ctx := &pollCounter{Context: testenv.CancelAfter(t, 10*time.Hour, nil)}
+		runDaily(ctx, l, func(context.Context, time.Time) error {
+			runs++
+			return nil
+		})
+		require.Equal(t, 1, runs)
+		require.GreaterOrEqual(t, ctx.polls.Load(), int32(10*60))
+	})
+}
+
 func TestDailyJobIsRetriedAfterPanic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
