@@ -83,6 +83,8 @@
 //
 // # Differences from flock
 //
+//   - flock returns when the command exits, whereas lock run also waits for the command's background work, even for
+//     an idle helper. Pass -o to leave that work running, or --grace to stop it after that time.
 //   - Without -o, a daemon, which is a process that has left the session, is stopped once --grace has passed and
 //     all background work has ended. Whatever a failed command leaves behind is stopped after --grace.
 //   - Even with -o, the command's processes are stopped if the lock is lost, or if lock run is told to stop while the

@@ -1,6 +1,6 @@
 package guides
 
-// These tests run runChild of docs/usage.md.
+// These tests run runChild of docs/command.md.
 
 import (
 	"context"
