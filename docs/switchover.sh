@@ -14,8 +14,11 @@
 # "Replacing a server" in operations.md.
 #
 # Under Sentinel, the script pauses writes until the old primary is a replica. It
-# also changes three timing settings, which it prints and later restores. After a
-# successful run, follow any warning that it has printed.
+# also changes three timing settings, which it prints and later restores.
+#
+# After a successful run, follow any warning that the script has printed, and edit the
+# configuration files as it describes. It does not save the new roles itself, because
+# the official Redis 8 image does not start again after CONFIG REWRITE.
 #
 # A server with two addresses
 #
@@ -27,7 +30,7 @@
 # 1. Check that every Sentinel has "resolve-hostnames yes", or it will find no replicas
 #    and cannot fail over.
 # 2. On every server, run "CONFIG SET replica-announce-ip HOST" with its own host name,
-#    and then "CONFIG REWRITE".
+#    and add that setting to its configuration file.
 # 3. Run "CLIENT KILL TYPE replica" on the primary, so that the replicas reconnect under
 #    those names.
 # 4. Reset the Sentinels. If they still list the primary by its IP address, run this
@@ -173,9 +176,10 @@ move_replicas() {
 }
 
 # A stalled replica may still act on its promotion when it resumes. No client
-# is sent to it, but it stops replicating.
+# is sent to it, but it stops replicating, and Sentinel may have saved that role.
 give_up_on_replica() {
-  give_up "the replica did not take over; once it replies, run REPLICAOF ${primary%:*} ${primary##*:} on it"
+  give_up "the replica did not take over; once it replies, run REPLICAOF ${primary%:*} ${primary##*:} on it," \
+    "and check that its configuration file has that setting"
 }
 
 switch_standalone() {
@@ -253,8 +257,21 @@ switch_with_sentinel() {
   unpause
   move_replicas
   restore_settings
-  # Sentinel saves the role only of the servers that it reconfigures itself.
-  ok server "$primary" CONFIG REWRITE || say "warning: add replicaof to the configuration file of $primary"
+}
+
+# Sentinel saves the role only of the servers that it reconfigures itself, which
+# excludes the old primary, and only if their files are writable.
+print_roles_to_save() {
+  local each
+  say "save the new roles now, or a restart can bring back $primary as a second primary:"
+  for each in $primary $replicas; do
+    if [[ $each == "$new_primary" ]]; then
+      say "  the configuration file of $each must have no replicaof line"
+    else
+      say "  the configuration file of $each must have: replicaof ${new_primary%:*} ${new_primary##*:}"
+    fi
+  done
+  say "  remove any --replicaof argument too, because it overrides the file"
 }
 
 # find_monitored_servers sets $primary, $replicas and $sentinels. It also sets
@@ -383,4 +400,5 @@ sentinel) switch_with_sentinel "$2" "$3" ;;
 *) usage ;;
 esac
 say "the primary is now $new_primary"
+print_roles_to_save
 exit 0 # even if the terminal has closed

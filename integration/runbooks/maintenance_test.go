@@ -79,7 +79,7 @@ func (p procedure) restartUnderShop(sh *shop) {
 	if sh.sentinels != nil { // the script would refuse to switch
 		sh.awaitSentinelLinks()
 	}
-	sh.run(p.command, switched)
+	sh.saveRoles(sh.run(p.command, switched))
 	sh.awaitNewPrimary()
 	sh.restartReplicas(sh.servers[0])
 	sh.requireNoFailure("switchover, and former primary restarted")

@@ -155,13 +155,15 @@ func (p procedure) restartAll(tr *traffic) {
 		restart(replica, tr.servers[0])
 	}
 	began := time.Now()
+	out := tr.run(p.command, switched)
 	// The script also spends time before and after it interrupts the primary.
-	if _, rest, ok := strings.Cut(tr.run(p.command, switched), "writes were paused for "); ok {
+	if _, rest, ok := strings.Cut(out, "writes were paused for "); ok {
 		paused, err := time.ParseDuration(strings.Fields(rest)[0] + "ms")
 		require.NoError(tr.t, err)
 		began = time.Now().Add(-paused)
 	}
 	tr.checkFailover("switchover", began)
+	tr.saveRoles(out)
 	restart(tr.servers[0], tr.awaitNewPrimary())
 }
 

@@ -58,13 +58,19 @@ func newSite(t *testing.T, primary *redistest.Server, startReplica func() *redis
 
 func standaloneSite(t *testing.T, kind redistest.Kind) *site {
 	t.Helper()
-	primary := redistest.Start(t, kind)
+	return startStandalone(t, kind)
+}
+
+// startStandalone adds args to the command line of each server.
+func startStandalone(t *testing.T, kind redistest.Kind, args ...string) *site {
+	t.Helper()
+	primary := redistest.Start(t, kind, args...)
 	s := newSite(t, primary, func() *redistest.Server {
 		// At a restart, an argument would override the role that Sentinel has saved.
-		replica := redistest.Start(t, kind)
+		replica := redistest.Start(t, kind, args...)
 		admin := replica.Client(t)
 		require.NoError(t, admin.Do(t.Context(), "REPLICAOF", "127.0.0.1", port(primary)).Err())
-		require.NoError(t, admin.ConfigRewrite(t.Context()).Err())
+		saveLine(t, admin, "replicaof", "replicaof 127.0.0.1 "+port(primary))
 		return replica
 	})
 	s.addressFile = filepath.Join(t.TempDir(), "address")
@@ -87,7 +93,12 @@ func standaloneSite(t *testing.T, kind redistest.Kind) *site {
 // sentinelSite and clusterSite use the client timeouts of docs/replication.md.
 func sentinelSite(t *testing.T, kind redistest.Kind) *site {
 	t.Helper()
-	s := standaloneSite(t, kind)
+	return standaloneSite(t, kind).addSentinels()
+}
+
+func (s *site) addSentinels() *site {
+	t := s.t
+	t.Helper()
 	s.do(s.servers[1], "CONFIG", "SET", "replica-priority", 1) // Sentinel prefers it
 	sentinels := redistest.Monitor(t, 3, s.servers[0], s.servers[1:]...)
 	s.sentinels = sentinels.All
@@ -176,6 +187,36 @@ func (s *site) run(text string, status int) string {
 	s.t.Logf("%s took %v\n%s", code, time.Since(began).Round(time.Millisecond), out)
 	require.Equal(s.t, status, cmd.ProcessState.ExitCode(), "%v", err)
 	return string(out)
+}
+
+// saveRoles edits the configuration files as the script's output says. A cluster saves its roles itself.
+func (s *site) saveRoles(out string) {
+	s.t.Helper()
+	if s.nodes != nil {
+		return
+	}
+	for _, server := range s.servers {
+		advice := `file of ` + regexp.QuoteMeta(server.Addr()) + ` must have(?:: (.*)| no replicaof line)\n`
+		found := regexp.MustCompile(advice).FindStringSubmatch(out)
+		require.NotNil(s.t, found, "the script has printed no role for %s", server.Addr())
+		saveLine(s.t, s.admins[server], "replicaof", found[1])
+	}
+}
+
+// saveLine puts line in a server's configuration file, in place of any that begin with prefix.
+func saveLine(t *testing.T, admin *redis.Client, prefix, line string) {
+	t.Helper()
+	path, text := readConfig(t, admin)
+	text = regexp.MustCompile(`(?m)^`+prefix+` .*\n`).ReplaceAllString(text, "")
+	require.NoError(t, os.WriteFile(path, []byte(text+line+"\n"), 0o600))
+}
+
+func readConfig(t *testing.T, admin *redis.Client) (path, text string) {
+	t.Helper()
+	path = admin.InfoMap(t.Context(), "server").Item("Server", "config_file")
+	content, err := os.ReadFile(path)
+	require.NoError(t, err)
+	return path, string(content)
 }
 
 // stallAt suspends a server just before the script sends the given command.

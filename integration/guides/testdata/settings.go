@@ -5,6 +5,7 @@ package guides
 import (
 	"context"
 	"fmt"
+	"os"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -63,7 +64,7 @@ func (r *trial) write(n int, prefix string, ttl time.Duration) {
 	require.EqualValues(r.t, 2, replicas.Val())
 }
 
-// saveSettings ends the page's procedure for the append-only file, so that a restart keeps it on.
+// saveSettings ends the page's procedure for the append-only file, so that a restart keeps it and the other settings.
 func (r *trial) saveSettings() {
 	for _, server := range r.servers {
 		if server != r.primary { // its first copy starts another rewrite
@@ -71,8 +72,24 @@ func (r *trial) saveSettings() {
 		}
 		r.awaitInfo(server, "persistence", "aof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0")
 		r.awaitInfo(server, "persistence", "aof_last_bgrewrite_status:ok")
-		enter(r.t, server, "CONFIG REWRITE")
+		r.save(server)
 	}
+}
+
+// save adds the current values of the settings that the pages change to a server's configuration file.
+func (r *trial) save(server *redistest.Server) {
+	t, admin := r.t, server.Client(r.t)
+	path := admin.InfoMap(t.Context(), "server").Item("Server", "config_file")
+	text, err := os.ReadFile(path)
+	require.NoError(t, err)
+	for _, s := range page {
+		for _, found := range regexp.MustCompile(`CONFIG SET (\S+)`).FindAllStringSubmatch(s.commands, -1) {
+			values, err := admin.ConfigGet(t.Context(), found[1]).Result()
+			require.NoError(t, err)
+			text = fmt.Appendln(text, found[1], values[found[1]])
+		}
+	}
+	require.NoError(t, os.WriteFile(path, text, 0o600))
 }
 
 // awaitAppend waits until the primary has written its buffer to any append-only file. With the default

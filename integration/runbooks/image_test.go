@@ -1,0 +1,125 @@
+package runbooks
+
+// This file follows the manual on servers that start as in the official Redis 8 image. Its entrypoint
+// passes --loadmodule for each bundled module. CONFIG REWRITE copies those arguments into the
+// configuration file, so the next start loads each module twice, and fails.
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock/internal/redistest"
+)
+
+// imageArguments builds a module, and returns what the entrypoint would add for it.
+func imageArguments(t *testing.T) []string {
+	t.Helper()
+	gcc, module := redistest.Program(t, "gcc", "gcc"), filepath.Join(t.TempDir(), "module.so")
+	out, err := exec.CommandContext(t.Context(), gcc, "-shared", "-fPIC", "-o", module, "testdata/module.c").
+		CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	return []string{"--loadmodule", module}
+}
+
+// readManual returns the text of the script and of all pages.
+func readManual(t *testing.T) (text string) {
+	t.Helper()
+	paths, err := filepath.Glob("../../docs/*.md")
+	require.NoError(t, err)
+	for _, path := range append(paths, "../../docs/switchover.sh") {
+		content, err := os.ReadFile(path)
+		require.NoError(t, err)
+		text += string(content) + "\n"
+	}
+	return text
+}
+
+// The other tests run only code blocks, so this one covers the steps in the prose.
+func TestManualMentionsConfigRewriteOnlyWithWarning(t *testing.T) {
+	rewrite := regexp.MustCompile(`(?i)config\s+rewrite`)
+	for _, paragraph := range regexp.MustCompile(`\n#?\n`).Split(readManual(t), -1) {
+		if rewrite.MatchString(paragraph) {
+			assert.Contains(t, paragraph, "Redis 8 image")
+		}
+	}
+}
+
+func TestImageRestartsWithSettingsAndUser(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Redis88, imageArguments(t)...)
+	s, ctx, admin := &site{t: t}, t.Context(), server.Client(t)
+	require.NoError(t, admin.Set(ctx, "earlier", "data", 0).Err())
+	var settings [][]string
+	for _, command := range regexp.MustCompile(`(?m)^(CONFIG|ACL) [A-Z]+\b.*$`).FindAllString(readManual(t), -1) {
+		var args []any
+		for word := range strings.FieldsSeq(command) {
+			args = append(args, word)
+		}
+		require.NoError(t, admin.Do(ctx, args...).Err(), command)
+		if setting, ok := strings.CutPrefix(command, "CONFIG SET "); ok {
+			settings = append(settings, strings.Fields(setting))
+		}
+	}
+	s.await(func(c *assert.CollectT) {
+		for _, want := range []string{
+			"aof_enabled:1", "aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0", "aof_last_bgrewrite_status:ok",
+		} {
+			require.Contains(c, admin.Info(ctx, "persistence").Val(), want)
+		}
+	})
+	state := func() []string {
+		all := admin.ACLList(ctx).Val()
+		for _, setting := range settings {
+			all = append(all, admin.ConfigGet(ctx, setting[0]).Val()[setting[0]])
+		}
+		return all
+	}
+	before := state()
+	for _, setting := range settings {
+		saveLine(t, admin, setting[0], strings.Join(setting, " "))
+	}
+	user := slices.IndexFunc(before, func(line string) bool { return strings.HasPrefix(line, "user svc ") })
+	require.NotEqual(t, -1, user, "the manual creates no user")
+	saveLine(t, admin, "user svc", before[user])
+
+	server.Restart(t)
+	require.Equal(t, before, state())
+	require.Equal(t, "data", admin.Get(ctx, "earlier").Val())
+}
+
+// requireRestartsAs restarts a server, which must at once have the given primary, or none.
+func (s *site) requireRestartsAs(server *redistest.Server, primaryPort string) {
+	s.t.Helper()
+	server.Restart(s.t)
+	require.NotEmpty(s.t, s.info(server, "role"))
+	require.Equal(s.t, primaryPort, s.info(server, "master_port"))
+}
+
+func TestImageRestartsInNewRolesAfterSwitchover(t *testing.T) {
+	t.Parallel()
+	s := startStandalone(t, redistest.Redis88, imageArguments(t)...)
+	s.saveRoles(s.run(standalone.command, switched))
+	primary := s.awaitNewPrimary()
+	s.requireRestartsAs(s.servers[0], port(primary))
+	s.requireRestartsAs(s.servers[2], port(primary))
+	s.requireRestartsAs(primary, "")
+}
+
+// Sentinel rewrites the files of the other servers, which is why the manual says to bypass the entrypoint.
+func TestImageRestartsAsReplicaAfterSentinelSwitchover(t *testing.T) {
+	t.Parallel()
+	s := startStandalone(t, redistest.Redis88, imageArguments(t)...).addSentinels()
+	s.saveRoles(s.run(sentinel.command, switched))
+	primary := s.awaitNewPrimary()
+	s.requireRestartsAs(s.servers[0], port(primary))
+	_, config := readConfig(t, s.admins[primary])
+	require.Contains(t, config, "loadmodule", "if Sentinel is harmless, update docs/replication.md")
+}
