@@ -20,6 +20,22 @@
 # configuration files as it describes. It does not save the new roles itself, because
 # the official Redis 8 image does not start again after CONFIG REWRITE.
 #
+# If the script does not finish
+#
+# After exit status 1, nothing was switched: fix the cause that the script names, and run
+# it again. Status 2 means that a server or Sentinel failed at the decisive moment. In that
+# case, or if the script is killed, finish the switchover yourself:
+#
+# 1. Run ROLE on every server.
+# 2. If a replica was promoted, attach the others to it with REPLICAOF, the old primary
+#    first. With Sentinel, do so within a minute, because the old primary then accepts
+#    writes again. If none was promoted, stop the failed Sentinel so that it cannot
+#    promote one later.
+# 3. Run CLIENT UNPAUSE on the old primary.
+# 4. If the script was killed under Sentinel, restore the settings that it printed, or the
+#    next run refuses to start.
+# 5. Save the roles, as in "Planned switchover" in operations.md.
+#
 # A server with two addresses
 #
 # If Sentinel knows a server by both its host name and its IP address, it can make that
@@ -57,7 +73,7 @@ USAGE
 
 say() { echo "switchover: $*" >&2; }
 give_up() { say "not switched: $*"; exit 1; }
-unfinished() { say "UNFINISHED: $*"; exit 2; }
+unfinished() { say "UNFINISHED: $*; see \"If the script does not finish\" at the top of this script"; exit 2; }
 
 # Once it has changed something, the script must reach its end, even if its
 # terminal closes. Every wait has a time limit.
