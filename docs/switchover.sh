@@ -16,8 +16,8 @@
 # Under Sentinel, the script pauses writes until the old primary is a replica. It
 # also changes three timing settings, which it prints and later restores.
 #
-# After a successful run, follow any warning that the script has printed, and edit the
-# configuration files as it describes. It does not save the new roles itself, because
+# After a successful run, follow any warnings, and save the roles that the script prints
+# in the servers' configuration files. The script does not save them itself, because
 # the official Redis 8 image does not start again after CONFIG REWRITE.
 #
 # If the script does not finish

@@ -31,8 +31,8 @@
 //
 // To enable persistence, run CONFIG SET appendonly yes and CONFIG SET
 // appendfsync always, and wait until INFO persistence shows that the rewrite
-// has finished. Then put both settings in the configuration file. If you only
-// edit the file, a node that has data restarts empty.
+// has finished. Then add both settings to the configuration file or the server's
+// arguments. If you add them before that, a node that has data restarts empty.
 //
 // If the protected resource can check a fence, a single server with fencing is
 // simpler and safer. Choose Redlock for availability, when waiting for one

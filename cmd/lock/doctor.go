@@ -271,7 +271,8 @@ func judge(info map[string]string, cluster bool) (all []finding) {
 			"To keep them and avoid the pause after a restart, or if you use Sentinel, "+
 				"run CONFIG SET appendonly yes, "+
 				"and wait until INFO persistence shows that the rewrite has finished. "+
-				"Then put the setting in the configuration file. If you only edit the file, Redis restarts empty. "+
+				"Then add the setting to the configuration file or the server's arguments. "+
+				"If you add it before that, Redis restarts empty. "+
 				fsyncAdvice)
 	} else if info["aof_enabled"] == "1" {
 		add("ok",
