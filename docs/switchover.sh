@@ -238,6 +238,7 @@ failover_has_ended() {
 
 switch_with_sentinel() {
   local each reply
+  local -A reported_id=() # by address; each server is asked once, because a stalled one takes two seconds
   leader=$1 name=$2
   find_monitored_servers
   for each in $sentinels; do require_distinct_servers "$each"; done
@@ -317,8 +318,9 @@ require_distinct_servers() {
   # A Sentinel that lists host names will soon also list each address in $attached.
   if grep -qE '^[^:]*[[:alpha:]][^:]*:[0-9]+ ' <<<"$entries"; then entries+=$'\n'$attached; fi
   while read -r address listed_id; do
-    id=$(server "$address" INFO server </dev/null 2>/dev/null | field run_id)
-    id=${id:-$listed_id}
+    [[ ${reported_id[$address]+asked} ]] ||
+      reported_id[$address]=$(server "$address" INFO server </dev/null 2>/dev/null | field run_id)
+    id=${reported_id[$address]:-$listed_id}
     [[ $id ]] || continue
     [[ ${seen[$id]:-$address} == "$address" ]] ||
       give_up "the Sentinel $1 lists one server as both ${seen[$id]} and $address;" \
