@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,12 +16,13 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/script"
+	"github.com/lock/lock/internal/testenv"
 )
 
 const (
 	processes = 4
 	sample    = 100 * time.Millisecond
-	cycleCost = 4 // the commands that an acquisition and its release may take
 )
 
 // waiting tracks many waiters that compete for a few names.
@@ -42,11 +44,13 @@ func TestManyWaitersThroughRestart(t *testing.T) {
 
 	w := &waiting{names: make([]atomic.Int32, names), tenthServed: make(chan struct{})}
 	lockers, clients := make([]*lock.Locker, processes), make([]*redis.Client, processes)
+	var contenders [processes]contention
 	for i := range lockers {
 		clients[i] = server.Client(t, contextTimeout)
+		clients[i].AddHook(contenders[i].hook())
 		lockers[i] = lock.New(clients[i], lock.WithTTL(3*time.Second))
 	}
-	m := measure(server.Client(t, func(o *redis.Options) { o.MaxRetries = -1 }), &w.served)
+	m := measure(server.Client(t, func(o *redis.Options) { o.MaxRetries = -1 }))
 	impatient, giveUp := context.WithCancel(t.Context())
 	defer giveUp()
 	began := time.Now()
@@ -71,7 +75,7 @@ func TestManyWaitersThroughRestart(t *testing.T) {
 	for _, l := range lockers {
 		require.NoError(t, l.Wait(within(t, time.Minute)))
 	}
-	commands, peak, calls := m.stop()
+	commands, calls := m.stop()
 	t.Logf("%s: %d waiters in %d processes on %d names", about(t, admin), n, processes, names)
 	t.Logf("server down after %v for %v; all done after %v",
 		down.Sub(began).Round(time.Millisecond), up.Sub(down).Round(time.Millisecond), took.Round(time.Millisecond))
@@ -79,16 +83,13 @@ func TestManyWaitersThroughRestart(t *testing.T) {
 		w.served.Load(), servedBefore, w.gaveUp.Load(), w.lost.Load(), w.other.Load())
 	t.Logf("%d commands including those in scripts (%.1f per cycle); %d scripts since the restart",
 		commands, float64(commands)/float64(w.served.Load()), calls)
-	t.Logf("at most %d commands in %v beyond those of completed cycles", peak, sample)
 	require.EqualValues(t, n, w.served.Load()+w.gaveUp.Load())
 	require.Zero(t, w.other.Load())
 	require.Zero(t, w.overlaps.Load())
 	// There must be no thundering herd: only each process's queue head contends in Redis.
-	// After the restart, each head tries, subscribes and tries again, at a few commands
-	// per script. A release wakes at most one goroutine per process. The peak leaves out
-	// completed cycles, because their rate depends only on the speed of the machine.
-	heads := processes * names
-	require.Less(t, peak, 14*heads)
+	for i := range contenders {
+		require.Equal(t, 1, contenders[i].peak, "concurrent attempts of process %d on one name", i)
+	}
 	require.Less(t, commands, 10*n)
 	require.Empty(t, lockKeys(t, admin))
 	for _, rdb := range clients {
@@ -126,18 +127,46 @@ func (w *waiting) visit(ctx context.Context, l *lock.Locker, name, n int) {
 	}
 }
 
-// meter samples the server's command count. Its own commands are negligible.
-type meter struct {
-	rdb    *redis.Client
-	served *atomic.Int64
-	quit   chan struct{}
-	ended  chan struct{}
-
-	total, peak, last, lastServed, calls float64
+// contention counts a client's commands that are trying to acquire the same lock.
+type contention struct {
+	mu       sync.Mutex
+	inFlight map[string]int // by key
+	peak     int
 }
 
-func measure(rdb *redis.Client, served *atomic.Int64) *meter {
-	m := &meter{rdb: rdb, served: served, quit: make(chan struct{}), ended: make(chan struct{})}
+func (c *contention) hook() testenv.Hook {
+	c.inFlight = map[string]int{}
+	return func(_ context.Context, cmd redis.Cmder, send func() error) error {
+		if args := cmd.Args(); strings.HasPrefix(cmd.Name(), "eval") {
+			switch script.NameOf(fmt.Sprint(args[1])) {
+			case "set_nx", "acquire", "enter":
+				key := fmt.Sprint(args[3])
+				c.add(key, 1)
+				defer c.add(key, -1)
+			}
+		}
+		return send()
+	}
+}
+
+func (c *contention) add(key string, delta int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.inFlight[key] += delta
+	c.peak = max(c.peak, c.inFlight[key])
+}
+
+// meter samples the server's command count. Its own commands are negligible.
+type meter struct {
+	rdb   *redis.Client
+	quit  chan struct{}
+	ended chan struct{}
+
+	total, last, calls float64
+}
+
+func measure(rdb *redis.Client) *meter {
+	m := &meter{rdb: rdb, quit: make(chan struct{}), ended: make(chan struct{})}
 	go m.run()
 	return m
 }
@@ -167,17 +196,14 @@ func (m *meter) poll() {
 	if now < m.last {
 		m.last = 0 // a restart reset the counter
 	}
-	served := float64(m.served.Load())
 	m.total += now - m.last
-	m.peak = max(m.peak, now-m.last-cycleCost*(served-m.lastServed))
-	m.last, m.lastServed = now, served
+	m.last = now
 	m.calls, _ = info(ctx, m.rdb, "commandstats", "cmdstat_evalsha:calls=")
 }
 
-// stop returns the total number of commands, the most in one sample beyond those of completed
-// cycles, and the number of script calls since the server last started.
-func (m *meter) stop() (total, peak, calls int) {
+// stop returns the total number of commands, and the number of script calls since the server last started.
+func (m *meter) stop() (total, calls int) {
 	close(m.quit)
 	<-m.ended
-	return int(m.total), int(m.peak), int(m.calls)
+	return int(m.total), int(m.calls)
 }
