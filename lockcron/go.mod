@@ -7,7 +7,7 @@ require (
 	github.com/go-co-op/gocron/v2 v2.23.2
 	github.com/google/uuid v1.6.0
 	github.com/redis/go-redis/v9 v9.24.1
-	github.com/lock/lock v0.0.0-20270108135026-c47ecfa3f785
+	github.com/lock/lock v0.0.0-20270109053630-afef752180e7
 	github.com/stretchr/testify v1.12.1
 )
 
