@@ -16,6 +16,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/script"
 	"github.com/lock/lock/internal/testenv"
 )
@@ -130,30 +131,48 @@ func (w *waiting) visit(ctx context.Context, l *lock.Locker, name, n int) {
 // contention counts a client's commands that are trying to acquire the same lock.
 type contention struct {
 	mu       sync.Mutex
-	inFlight map[string]int // by key
+	inFlight map[*attempt]bool
 	peak     int
 }
 
+type attempt struct {
+	key   string
+	began time.Time
+}
+
 func (c *contention) hook() testenv.Hook {
-	c.inFlight = map[string]int{}
+	c.inFlight = map[*attempt]bool{}
 	return func(_ context.Context, cmd redis.Cmder, send func() error) error {
 		if args := cmd.Args(); strings.HasPrefix(cmd.Name(), "eval") {
 			switch script.NameOf(fmt.Sprint(args[1])) {
 			case "set_nx", "acquire", "enter":
-				key := fmt.Sprint(args[3])
-				c.add(key, 1)
-				defer c.add(key, -1)
+				a := &attempt{fmt.Sprint(args[3]), time.Now()}
+				c.begin(a)
+				defer c.end(a)
 			}
 		}
 		return send()
 	}
 }
 
-func (c *contention) add(key string, delta int) {
+// begin ignores old attempts, because a caller that gets no reply in time retries beside its last one.
+func (c *contention) begin(a *attempt) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.inFlight[key] += delta
-	c.peak = max(c.peak, c.inFlight[key])
+	c.inFlight[a] = true
+	n := 0
+	for other := range c.inFlight {
+		if other.key == a.key && a.began.Sub(other.began) < sched.Timeout/10 {
+			n++
+		}
+	}
+	c.peak = max(c.peak, n)
+}
+
+func (c *contention) end(a *attempt) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.inFlight, a)
 }
 
 // meter samples the server's command count. Its own commands are negligible.
