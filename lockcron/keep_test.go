@@ -134,5 +134,6 @@ func TestJobReacquiresOnRealServer(t *testing.T) {
 	locked := func() bool { return rdb.Exists(t.Context(), "lock:job").Val() == 1 }
 	require.Eventually(t, locked, time.Minute, 10*time.Millisecond)
 	require.ErrorIs(t, lk.Unlock(t.Context()), lock.ErrLost)
+	require.NoError(t, l.Wait(t.Context())) // an acquire that Unlock has interrupted is rolled back in the background
 	assert.False(t, locked())
 }
