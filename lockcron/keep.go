@@ -15,15 +15,16 @@ type keptLock struct {
 	stop          context.CancelFunc
 	watcher       sync.WaitGroup // writes latest
 	ended         sync.Once
+	onFinish      func()
 	onEnd         func(lost error)
 }
 
 // keep keeps the name of lk locked until Unlock. It calls onEnd once: after the release, or as
 // soon as the lock is lost for good, so that Break and WithMaxHold make way for the next run.
-// The argument is nil unless lk was lost.
-func keep(l *lock.Locker, lk *lock.Lock, onEnd func(lost error)) *keptLock {
+// The argument is nil unless lk was lost. Unlock first calls onFinish, because the release can be slow.
+func keep(l *lock.Locker, lk *lock.Lock, onFinish func(), onEnd func(lost error)) *keptLock {
 	ctx, stop := context.WithCancel(context.Background())
-	k := &keptLock{first: lk, latest: lk, stop: stop, onEnd: onEnd}
+	k := &keptLock{first: lk, latest: lk, stop: stop, onFinish: onFinish, onEnd: onEnd}
 	k.watcher.Go(func() {
 		for {
 			select {
@@ -54,6 +55,7 @@ func (k *keptLock) end() {
 
 // Unlock releases the lock. The error says whether it was lost at any time.
 func (k *keptLock) Unlock(ctx context.Context) error {
+	k.onFinish()
 	defer k.end()
 	k.stop()
 	k.watcher.Wait()

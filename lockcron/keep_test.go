@@ -40,7 +40,7 @@ func TestLongJobBlocksNextRunAfterOutage(t *testing.T) {
 					c := &tally{t: t, length: 100 * time.Second, runs: map[string]int{}}
 					var stops []func()
 					for range 3 {
-						locker := lockcron.Locker(server.locker(lock.WithMinHold(hold)))
+						locker := server.locker(lock.WithMinHold(hold))
 						stops = append(stops, startScheduler(t, locker, "0 * * * * *", c.job, []string{""}))
 					}
 					outage(server)
@@ -60,7 +60,7 @@ func TestLongJobBlocksNextRunAfterOutage(t *testing.T) {
 func TestLongJobBlocksItsOwnProcessInOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newCrashable(t)
-		locker := lockcron.Locker(server.locker(lock.WithMinHold(10*time.Second), lock.WithGracePeriod(0)))
+		locker := lockcron.Adapter(server.locker(lock.WithMinHold(10*time.Second), lock.WithGracePeriod(0)))
 		lk, err := locker.Lock(t.Context(), "job")
 		require.NoError(t, err)
 		go server.restart(11, 23, redistest.LoadedAOF)
@@ -76,7 +76,7 @@ func TestLongJobBlocksItsOwnProcessInOutage(t *testing.T) {
 func TestJobReacquiresDuringPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newCrashable(t)
-		lk, err := lockcron.Locker(server.locker()).Lock(t.Context(), "job")
+		lk, err := lockcron.Adapter(server.locker()).Lock(t.Context(), "job")
 		require.NoError(t, err)
 		server.crash(5, 20)
 		server.sleepUntil(21)
@@ -94,7 +94,7 @@ func TestHungJobCanBeFreed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				l := newCrashable(t).locker(lock.WithMaxHold(time.Hour))
-				locker := lockcron.Locker(l)
+				locker := lockcron.Adapter(l)
 				hung, err := locker.Lock(t.Context(), "job")
 				require.NoError(t, err)
 				require.NoError(t, free(t.Context(), l))
@@ -111,7 +111,7 @@ func TestUnlockDuringOutageEndsReacquiring(t *testing.T) {
 		store := locktest.New(t)
 		l := lock.NewWithStore(store)
 		captureLog(t)
-		lk, err := lockcron.Locker(l).Lock(t.Context(), "job")
+		lk, err := lockcron.Adapter(l).Lock(t.Context(), "job")
 		require.NoError(t, err)
 		store.Silence()
 		time.Sleep(time.Minute)
@@ -126,7 +126,7 @@ func TestJobReacquiresOnRealServer(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	rdb := server.Client(t)
 	l := lock.New(server.Client(t), lock.WithTTL(5*time.Second))
-	lk, err := lockcron.Locker(l).Lock(t.Context(), "job")
+	lk, err := lockcron.Adapter(l).Lock(t.Context(), "job")
 	require.NoError(t, err)
 	server.Kill()
 	time.Sleep(1500 * time.Millisecond) // the length of the outage; uptime counts in whole seconds

@@ -48,11 +48,11 @@ func runScheduler(args []string) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	l := lock.New(rdb, lock.WithMinHold(period/2))
-	option := gocron.WithDistributedLocker(lockcron.Locker(l))
+	var options []gocron.SchedulerOption
 	if args[1] == "elector" {
-		option = gocron.WithDistributedElector(lockcron.Campaign(ctx, lock.New(rdb), "cron"))
+		options = append(options, gocron.WithDistributedElector(lockcron.Campaign(ctx, lock.New(rdb), "cron")))
 	}
-	s, err := gocron.NewScheduler(option)
+	s, err := lockcron.NewScheduler(l, options...)
 	if err != nil {
 		return err
 	}

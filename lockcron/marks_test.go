@@ -32,9 +32,9 @@ const (
 
 // startScheduler runs task on a cron expression with seconds, once for each argument, until stop.
 func startScheduler(
-	t *testing.T, locker gocron.Locker, cron string, task func(string), args []string, opts ...gocron.SchedulerOption,
+	t *testing.T, l *lock.Locker, cron string, task func(string), args []string, opts ...gocron.SchedulerOption,
 ) (stop func()) {
-	s, err := gocron.NewScheduler(append(opts, gocron.WithDistributedLocker(locker), gocron.WithStopTimeout(time.Hour))...)
+	s, err := lockcron.NewScheduler(l, append(opts, gocron.WithStopTimeout(time.Hour))...)
 	require.NoError(t, err)
 	for _, arg := range args {
 		_, err = s.NewJob(gocron.CronJob(cron, true), gocron.NewTask(task, arg))
@@ -73,8 +73,7 @@ func TestShortJobRunsOncePerTick(t *testing.T) {
 			var count atomic.Int32
 			job := func(string) { count.Add(1); time.Sleep(5 * time.Millisecond) }
 			for i := range time.Duration(3) {
-				locker := lateLocker{lockcron.Locker(lock.NewWithStore(store)), i * 10 * time.Millisecond}
-				defer startScheduler(t, locker, cron, job, []string{""})()
+				defer startScheduler(t, lock.NewWithStore(store), cron, job, []string{""}, lateBy(i*10*time.Millisecond))()
 			}
 			time.Sleep(20*period + period/2)
 			require.EqualValues(t, 20, count.Load(), cron)
@@ -83,15 +82,15 @@ func TestShortJobRunsOncePerTick(t *testing.T) {
 	}
 }
 
-func TestRunBelongsToItsDueSecond(t *testing.T) {
+func TestUntimedRunBelongsToCurrentSecond(t *testing.T) {
 	const ms = time.Millisecond
 	for offset, same := range map[time.Duration]bool{-101 * ms: false, -100 * ms: true, 899 * ms: true, 900 * ms: false} {
 		synctest.Test(t, func(t *testing.T) {
 			store, due := locktest.New(t), time.Now().Add(time.Second)
 			time.Sleep(time.Until(due.Add(min(offset, 0))))
-			require.True(t, runs(t, lockcron.Locker(lock.NewWithStore(store))))
+			require.True(t, runs(t, lockcron.Adapter(lock.NewWithStore(store))))
 			time.Sleep(time.Until(due.Add(max(offset, 0))))
-			require.Equal(t, !same, runs(t, lockcron.Locker(lock.NewWithStore(store))), offset)
+			require.Equal(t, !same, runs(t, lockcron.Adapter(lock.NewWithStore(store))), offset)
 		})
 	}
 }
@@ -107,9 +106,9 @@ func TestStoredFormats(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			server := newCrashable(t)
 			require.NoError(t, server.mini.Set(key, "6f0b1c52-7d1e-8a43-9c55-0e2f4b7a9d10:kept"))
-			require.False(t, runs(t, lockcron.Locker(server.locker(opt))), key)
+			require.False(t, runs(t, lockcron.Adapter(server.locker(opt))), key)
 			server.mini.Del(key)
-			require.True(t, runs(t, lockcron.Locker(server.locker(opt))), key)
+			require.True(t, runs(t, lockcron.Adapter(server.locker(opt))), key)
 			require.Equal(t, []string{key}, server.mini.Keys())
 		})
 	}
@@ -120,7 +119,7 @@ func TestMarksExpireAndHaveNoCounter(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			server := newCrashable(t)
 			var names sync.Map
-			locker := lockcron.Locker(server.locker(fencing, lock.WithObserver(func(e lock.Event) { names.Store(e.Name, 0) })))
+			locker := lockcron.Adapter(server.locker(fencing, lock.WithObserver(func(e lock.Event) { names.Store(e.Name, 0) })))
 			for range 200 {
 				time.Sleep(time.Second)
 				require.True(t, runs(t, locker))
@@ -153,26 +152,15 @@ func TestMinHoldRunsEveryTickAfterStall(t *testing.T) {
 	})
 }
 
-func TestMinHoldReplacesMarks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		store := locktest.New(t)
-		for range 2 {
-			require.True(t, runs(t, lockcron.Locker(lock.NewWithStore(store, lock.WithMinHold(time.Second/4)))))
-			time.Sleep(time.Second / 2)
-		}
-	})
-}
-
-// A process with a minimum hold locks the job's name, and nothing else.
 func TestJobAndPlainLockExcludeEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := locktest.New(t)
-		plain, locker := lock.NewWithStore(store), lockcron.Locker(lock.NewWithStore(store))
+		plain, locker := lock.NewWithStore(store), lockcron.Adapter(lock.NewWithStore(store))
 		require.NoError(t, plain.Do(t.Context(), "job", func(context.Context) error {
 			require.False(t, runs(t, locker))
 			return nil
 		}))
-		lk, err := lockcron.Locker(lock.NewWithStore(store)).Lock(t.Context(), "job")
+		lk, err := lockcron.Adapter(lock.NewWithStore(store)).Lock(t.Context(), "job")
 		require.NoError(t, err, "a process that was refused has left a mark")
 		_, err = plain.TryAcquire(t.Context(), "job")
 		require.ErrorIs(t, err, lock.ErrHeld)
@@ -208,7 +196,7 @@ func TestFailedMarkDoesNotDropRun(t *testing.T) {
 				}
 				ctx, cancel := context.WithCancel(t.Context())
 				defer time.AfterFunc(c.shutdown, cancel).Stop()
-				lk, err := lockcron.Locker(server.locker(lock.WithTTL(c.ttl))).Lock(ctx, "job")
+				lk, err := lockcron.Adapter(server.locker(lock.WithTTL(c.ttl))).Lock(ctx, "job")
 				require.NoError(t, err)
 				defer func() { assert.NoError(t, lk.Unlock(t.Context())) }()
 				require.Contains(t, logged.String(), "cannot mark")
@@ -238,7 +226,7 @@ func TestShutdownEndsMarkWithinSixSeconds(t *testing.T) {
 				defer server.proxy.Heal()
 				ctx, cancel := context.WithTimeout(t.Context(), shutdown)
 				defer cancel()
-				lk, err := lockcron.Locker(server.locker(lock.WithTTL(ttl))).Lock(ctx, "job")
+				lk, err := lockcron.Adapter(server.locker(lock.WithTTL(ttl))).Lock(ctx, "job")
 				assert.LessOrEqual(t, time.Since(server.began), shutdown+6*time.Second, "TTL %v", ttl)
 				if err == nil {
 					assert.Error(t, lk.Unlock(t.Context()))
@@ -261,7 +249,7 @@ func TestDocumentedPermissionsAllowMarks(t *testing.T) {
 	}
 	server, logged := redistest.Start(t, redistest.Redis7, rules...), captureLog(t)
 	rdb := server.Client(t, func(o *redis.Options) { o.Username, o.Password = "app", "secret" })
-	require.True(t, runs(t, lockcron.Locker(lock.New(rdb))))
+	require.True(t, runs(t, lockcron.Adapter(lock.New(rdb))))
 	require.Empty(t, logged.String())
 	require.Len(t, server.Client(t).Keys(t.Context(), "lock:job@due:*").Val(), 1)
 }
@@ -275,7 +263,7 @@ func TestMarkIsRetriedForTwoWindows(t *testing.T) {
 			server := newCrashable(t)
 			captureLog(t)
 			server.proxy.On(isMark, redistest.ReplyError("LOADING"))
-			require.True(t, runs(t, lockcron.Locker(server.locker(lock.WithRetryWindow(window)))))
+			require.True(t, runs(t, lockcron.Adapter(server.locker(lock.WithRetryWindow(window)))))
 			require.Equal(t, want, time.Since(server.began), window)
 		})
 	}
@@ -293,7 +281,7 @@ func TestMarkIsInSlotOfLock(t *testing.T) {
 		"tagged key": lock.New(rdb, lock.WithKey(func(name string) string { return "mutex:{" + name + "}" })),
 		"writer":     write,
 	} {
-		require.True(t, runs(t, lockcron.Locker(l)), name)
+		require.True(t, runs(t, lockcron.Adapter(l)), name)
 		node, err := rdb.MasterForKey(t.Context(), l.Key("job"))
 		require.NoError(t, err)
 		marks := node.Keys(t.Context(), l.Key("job")+"@due:*").Val()
@@ -329,9 +317,8 @@ func TestJobsThatShareNameAllRun(t *testing.T) {
 					store, logged := locktest.New(t), captureLog(t)
 					c := &tally{t: t, length: length, runs: map[string]int{}}
 					for i := range time.Duration(3) {
-						locker := lateLocker{lockcron.Locker(lock.NewWithStore(store)), i * 5 * time.Millisecond}
-						defer startScheduler(t, locker, everyTen, c.job, []string{"a", "b", "c"},
-							gocron.WithLimitConcurrentJobs(limit, gocron.LimitModeWait))()
+						defer startScheduler(t, lock.NewWithStore(store), everyTen, c.job, []string{"a", "b", "c"},
+							lateBy(i*5*time.Millisecond), gocron.WithLimitConcurrentJobs(limit, gocron.LimitModeWait))()
 					}
 					time.Sleep(109 * time.Second)
 					synctest.Wait()
@@ -348,37 +335,37 @@ func TestJobsThatShareNameAllRun(t *testing.T) {
 func TestJobOfMarkedSecondWaitsForLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := locktest.New(t)
-		locker := lockcron.Locker(lock.NewWithStore(store))
+		locker := lockcron.Adapter(lock.NewWithStore(store))
 		require.True(t, runs(t, locker))
 		store.Take("job", time.Second/2)
 		require.True(t, runs(t, locker))
 	})
 }
 
-func TestJobsWithTheirOwnAdaptersAllRun(t *testing.T) {
+func TestJobsOnVariantsOfLockerAllRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := lock.NewWithStore(locktest.New(t))
-		require.True(t, runs(t, lockcron.Locker(l)))
-		require.True(t, runs(t, lockcron.Locker(l.With(lock.WithTTL(time.Minute)))))
+		require.True(t, runs(t, lockcron.Adapter(l)))
+		require.True(t, runs(t, lockcron.Adapter(l.With(lock.WithTTL(time.Minute)))))
 	})
 }
 
 func TestSlowMarkIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server, logged := newCrashable(t), captureLog(t)
-		require.True(t, runs(t, lockcron.Locker(server.locker())))
+		require.True(t, runs(t, lockcron.Adapter(server.locker())))
 		time.AfterFunc(3*time.Second, server.proxy.On(isMark, redistest.ReplyError("LOADING")).Off)
-		require.False(t, runs(t, lockcron.Locker(server.locker())))
+		require.False(t, runs(t, lockcron.Adapter(server.locker())))
 		require.Empty(t, logged.String())
 	})
 }
 
-// The first job gives up at the end of its window, just before Redis is back.
+// The first job gives up at the end of its window, just before Redis is back. The marks of both last for two minutes.
 func TestQueuedJobGivesUpAfterLongOutage(t *testing.T) {
-	for window, wantRun := range map[time.Duration]bool{29 * time.Second: true, 31 * time.Second: false} {
+	for window, wantRun := range map[time.Duration]bool{59 * time.Second: true, 61 * time.Second: false} {
 		synctest.Test(t, func(t *testing.T) {
 			server, logged := newCrashable(t), captureLog(t)
-			locker := lockcron.Locker(server.locker(lock.WithRetryWindow(window)))
+			locker := lockcron.Adapter(server.locker(lock.WithRetryWindow(window)))
 			down := server.proxy.On(redistest.Arg("lock:job"), redistest.ReplyError("LOADING"))
 			time.AfterFunc(window+time.Second, down.Off)
 			go func() {
@@ -399,7 +386,7 @@ func TestQueuedJobGivesUpAfterLostLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newCrashable(t)
 		captureLog(t)
-		locker := lockcron.Locker(server.locker())
+		locker := lockcron.Adapter(server.locker())
 		long, err := locker.Lock(context.WithoutCancel(t.Context()), "job")
 		require.NoError(t, err)
 		server.crash(1, 13)
@@ -414,7 +401,7 @@ func TestQueuedJobGivesUpAfterLostLock(t *testing.T) {
 func TestNextRunWaitsForSlowRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newCrashable(t)
-		locker := lockcron.Locker(server.locker())
+		locker := lockcron.Adapter(server.locker())
 		lk, err := locker.Lock(t.Context(), "job")
 		require.NoError(t, err)
 		time.Sleep(time.Second)
@@ -428,7 +415,7 @@ func TestNextRunWaitsForSlowRelease(t *testing.T) {
 func TestQueueOfName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		captureLog(t)
-		locker := lockcron.Locker(lock.NewWithStore(locktest.New(t)))
+		locker := lockcron.Adapter(lock.NewWithStore(locktest.New(t)))
 		long, err := locker.Lock(t.Context(), "job")
 		require.NoError(t, err)
 		time.Sleep(time.Minute)
@@ -453,7 +440,7 @@ func TestJobsThatShareNameOnRealServer(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7)
 	var machines []gocron.Locker
 	for range 3 {
-		machines = append(machines, lockcron.Locker(lock.New(server.Client(t), lock.WithFencing())))
+		machines = append(machines, lockcron.Adapter(lock.New(server.Client(t), lock.WithFencing())))
 	}
 	c := &tally{t: t, length: 5 * time.Millisecond, runs: map[string]int{}}
 	for range 3 {

@@ -26,7 +26,7 @@ const (
 var errGaveWay = errors.New("another caller waits for the lock after an outage, and may be the job's previous run")
 
 // withRetryWindow returns l with the default retry window, unless it has a window of its own.
-// A retry must come before the end of another process's minimum hold, or it would repeat the run.
+// The window stays under half of any minimum hold, as lock.WithRetryWindow requires.
 func withRetryWindow(l *lock.Locker) *lock.Locker {
 	if _, isSet := l.RetryWindow(); isSet {
 		return l
@@ -40,23 +40,17 @@ func withRetryWindow(l *lock.Locker) *lock.Locker {
 
 // tryAcquire retries during the window of l and waits for the pause after a restart, but does not
 // wait for a holder. It reports whether it has needed the window, and has met no pause.
-func tryAcquire(ctx context.Context, l *lock.Locker, d *delays, name string) (lk *lock.Lock, retried bool, err error) {
-	began, paused := time.Now(), false
+func tryAcquire(ctx context.Context, l *lock.Locker, name string) (lk *lock.Lock, retried bool, err error) {
+	paused := false
 	l = l.With(lock.WithRetryHook(func(ctx context.Context, pause time.Duration) {
 		retried, paused = true, paused || pause > 0
 		sleep(ctx, pause)
 	}))
-	err = d.call(func() (err error) {
-		lk, err = l.TryAcquire(ctx, name)
-		return err
-	})
-	if retried { // even if other calls have succeeded meanwhile, as on another node of a cluster
-		d.note(began)
-	}
+	lk, err = l.TryAcquire(ctx, name)
 	return lk, retried && !paused, err
 }
 
-// acquireForRun is tryAcquire for the lock of a run that has been waiting for Redis since began.
+// acquireForRun is tryAcquire for the lock of a run.
 //
 // An outage that makes a run retry may also have cost the previous run its lock. If that job is still
 // running, it is about to acquire the lock again (see keptLock). So such a run keeps the lock
@@ -64,31 +58,31 @@ func tryAcquire(ctx context.Context, l *lock.Locker, d *delays, name string) (lk
 // could lose the run, because the processes that found it held have given up. After a pause,
 // the previous run has had its time.
 //
-// Such a run first calls check, whose error skips it at once.
+// Such a run is skipped at once if isMarked reports that another process has had it.
 func acquireForRun(
-	ctx context.Context, l *lock.Locker, d *delays, name string, began time.Time, check func(context.Context) error,
+	ctx context.Context, l *lock.Locker, name string, isMarked func(context.Context) bool,
 ) (*lock.Lock, error) {
-	lk, retried, err := tryAcquire(ctx, l, d, name)
+	began := time.Now()
+	lk, retried, err := tryAcquire(ctx, l, name)
 	if err != nil || !retried {
 		return lk, err
 	}
-	defer d.note(began)
-	if err := giveWay(ctx, l, lk, time.Since(began), check); err != nil {
+	if err := giveWay(ctx, l, lk, time.Since(began), isMarked); err != nil {
 		lk.SetMinHold(0)
 		_ = lk.Release(ctx)
-		return nil, &lock.Error{Op: "acquire", Name: name, Err: err}
+		return nil, err
 	}
 	return lk, nil
 }
 
 // giveWay holds back a run that has waited for lk, and returns why it must be skipped, or nil.
 func giveWay(
-	ctx context.Context, l *lock.Locker, lk *lock.Lock, waited time.Duration, check func(context.Context) error,
+	ctx context.Context, l *lock.Locker, lk *lock.Lock, waited time.Duration, isMarked func(context.Context) bool,
 ) error {
 	holding, cancel := context.WithTimeout(ctx, holdBack)
 	defer cancel()
-	if err := check(holding); err != nil {
-		return err
+	if isMarked(holding) {
+		return lock.ErrHeld
 	}
 	<-holding.Done()
 	if ctx.Err() == nil && waited >= longOutage && !sleep(ctx, holdBack) {

@@ -64,13 +64,13 @@ func (w *retryWatcher) Acquire(ctx context.Context, r driver.AcquireRequest) (dr
 	return w.Store.Acquire(ctx, r)
 }
 
-func TestLockerExampleRunsOnceThroughRestart(t *testing.T) {
+func TestSchedulerExampleRunsOnceThroughRestart(t *testing.T) {
 	server := redistest.Start(t, redistest.Redis7, "--appendonly", "yes")
 	server.Kill()
 	requireOneRun(t, func() *redis.Client { return server.Client(t) }, func() { server.Restart(t) })
 }
 
-func TestLockerExampleRunsOnceThroughFailover(t *testing.T) {
+func TestSchedulerExampleRunsOnceThroughFailover(t *testing.T) {
 	sentinels := redistest.StartSentinel(t)
 	primary := sentinels.Primary(t)
 	failovers := func(quorum int) {
@@ -109,13 +109,13 @@ func TestCampaignReportsOutageDespiteRetryWindow(t *testing.T) {
 const wholeLease = 9898 * time.Millisecond
 
 // The outage ends after the deadline of a holder with a time to stop.
-func TestLockerKeepsLockThroughOutageOfAlmostTTL(t *testing.T) {
+func TestSchedulerKeepsLockThroughOutageOfAlmostTTL(t *testing.T) {
 	for _, opts := range [][]lock.Option{nil, {lock.WithTimeToStop(2500 * time.Millisecond)}} {
 		synctest.Test(t, func(t *testing.T) {
 			store := locktest.New(t)
 			l := lock.NewWithStore(store, opts...)
 			defer func() { assert.NoError(t, l.Wait(t.Context())) }()
-			held, err := lockcron.Locker(l).Lock(t.Context(), "job")
+			held, err := lockcron.Adapter(l).Lock(t.Context(), "job")
 			require.NoError(t, err)
 			store.Silence()
 			time.Sleep(wholeLease - time.Millisecond)

@@ -72,18 +72,18 @@ func (c *crashable) stall(from, until int) {
 
 // schedule runs a short job in three processes until the given time, and returns when it ran.
 func (c *crashable) schedule(cron string, until int, opts []lock.Option, meanwhile func()) []int {
-	return c.scheduleWith(cron, until, func() gocron.SchedulerOption {
-		return gocron.WithDistributedLocker(lockcron.Locker(c.locker(opts...)))
+	return c.scheduleWith(cron, until, func() (gocron.Scheduler, error) {
+		return lockcron.NewScheduler(c.locker(opts...))
 	}, meanwhile)
 }
 
 func (c *crashable) scheduleWith(
-	cron string, until int, option func() gocron.SchedulerOption, meanwhile func(),
+	cron string, until int, newScheduler func() (gocron.Scheduler, error), meanwhile func(),
 ) (runs []int) {
 	var mu sync.Mutex
 	var schedulers []gocron.Scheduler
 	for range 3 {
-		s, err := gocron.NewScheduler(option())
+		s, err := newScheduler()
 		require.NoError(c.t, err)
 		_, err = s.NewJob(gocron.CronJob(cron, true), gocron.NewTask(func() {
 			mu.Lock()
@@ -103,7 +103,7 @@ func (c *crashable) scheduleWith(
 }
 
 // With the default TTL, the pause ends 11 s after a start on a whole second.
-func TestLockerWaitsForPause(t *testing.T) {
+func TestSchedulerWaitsForPause(t *testing.T) {
 	const everyMinute = "0 * * * * *"
 	hold := lock.WithMinHold(55 * time.Second)
 	for name, c := range map[string]struct {
@@ -138,7 +138,7 @@ func TestLockerWaitsForPause(t *testing.T) {
 	}
 }
 
-func TestLockerMergesRunsInPause(t *testing.T) {
+func TestSchedulerMergesRunsInPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server, logged := newCrashable(t), captureLog(t)
 		opts := []lock.Option{lock.WithMinHold(4 * time.Second)}
@@ -157,7 +157,7 @@ func TestShutdownEndsWaitForPause(t *testing.T) {
 	})
 }
 
-func TestLockerWithoutWindowWaitsForNothingButPause(t *testing.T) {
+func TestSchedulerWithoutWindowWaitsForNothingButPause(t *testing.T) {
 	for name, refusal := range map[string]error{
 		"grace period":          &lock.GracePeriodError{Remaining: time.Second},
 		"one node of a Redlock": fmt.Errorf("no quorum: %w", restart.ErrRestarted),
@@ -166,7 +166,7 @@ func TestLockerWithoutWindowWaitsForNothingButPause(t *testing.T) {
 			store := locktest.New(t)
 			store.Fail(1, refusal)
 			captureLog(t)
-			_, err := lockcron.Locker(lock.NewWithStore(store, lock.WithRetryWindow(0))).Lock(t.Context(), "job")
+			_, err := lockcron.Adapter(lock.NewWithStore(store, lock.WithRetryWindow(0))).Lock(t.Context(), "job")
 			require.ErrorIs(t, err, refusal)
 		})
 	}
@@ -179,7 +179,7 @@ func TestLateRunKeepsHalfOfItsHold(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			server := newCrashable(t)
-			locker := lockcron.Locker(server.locker(lock.WithMinHold(hold)))
+			locker := lockcron.Adapter(server.locker(lock.WithMinHold(hold)))
 			server.crash(5, 5)
 			lk, err := locker.Lock(t.Context(), "job")
 			require.NoError(t, err)
@@ -218,8 +218,8 @@ func TestCampaignRunsEachTickOnceThroughPause(t *testing.T) {
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
 				captureLog(t)
-				runs := server.scheduleWith("0 * * * * *", 190, func() gocron.SchedulerOption {
-					return gocron.WithDistributedElector(lockcron.Campaign(ctx, server.locker(), "cron"))
+				runs := server.scheduleWith("0 * * * * *", 190, func() (gocron.Scheduler, error) {
+					return gocron.NewScheduler(gocron.WithDistributedElector(lockcron.Campaign(ctx, server.locker(), "cron")))
 				}, func() { server.crash(c.crash[0], c.crash[1]) })
 				require.Equal(t, c.want, runs)
 			})

@@ -8,10 +8,12 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"syscall"
@@ -26,8 +28,11 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/lockcron"
 )
+
+var timed = flag.Bool("timed", false, "also run the tests that need a quiet machine")
 
 // planEnv makes TestSchedulerProcess run a scheduler. Its value is a plan in JSON.
 const planEnv = "LOCKCRON_PLAN"
@@ -40,6 +45,7 @@ type plan struct {
 	Limit   uint   // on concurrent jobs; zero for none
 	Long    bool   // a job runs until the shutdown
 	Waiting string // the name of another lock, for which the process waits throughout
+	Calls   bool   // it also calls Do 20 times a second, and logs each call that fails within a second
 }
 
 // TestSchedulerProcess is the process of a fleet. It reads the times at which its jobs are due, and then
@@ -58,11 +64,15 @@ func TestSchedulerProcess(t *testing.T) {
 			assert.ErrorIs(t, err, context.Canceled)
 		}()
 	}
-	options := []gocron.SchedulerOption{gocron.WithDistributedLocker(lockcron.Locker(l))}
+	if p.Calls {
+		debug.SetGCPercent(100) // as in a user's process
+		go keepCalling(ctx, l.With(lock.WithMaxWait(time.Second)))
+	}
+	var options []gocron.SchedulerOption
 	if p.Limit > 0 {
 		options = append(options, gocron.WithLimitConcurrentJobs(p.Limit, gocron.LimitModeWait))
 	}
-	s, err := gocron.NewScheduler(options...)
+	s, err := lockcron.NewScheduler(l, options...)
 	require.NoError(t, err)
 	fmt.Println("ready")
 	var due []time.Time
@@ -85,6 +95,16 @@ func TestSchedulerProcess(t *testing.T) {
 	require.NoError(t, s.Shutdown())
 }
 
+func keepCalling(ctx context.Context, l *lock.Locker) {
+	for range time.Tick(50 * time.Millisecond) {
+		go func() {
+			if err := l.Do(ctx, uuid.NewString(), func(context.Context) error { return nil }); err != nil && ctx.Err() == nil {
+				fmt.Fprintln(os.Stderr, "call failed:", err)
+			}
+		}()
+	}
+}
+
 // A fleet is several processes with one plan.
 type fleet struct {
 	t         *testing.T
@@ -94,11 +114,12 @@ type fleet struct {
 	lines     chan string // of all processes
 	readers   sync.WaitGroup
 	runs      map[string]int // by job, as far as await has read
+	lead      time.Duration  // the time in which the processes add their jobs
 }
 
 // startFleet returns when all processes are ready.
 func startFleet(t *testing.T, size int, p plan) *fleet {
-	f := &fleet{t: t, lines: make(chan string, 4*size*p.Jobs+100), runs: map[string]int{}}
+	f := &fleet{t: t, lines: make(chan string, 4*size*p.Jobs+100), runs: map[string]int{}, lead: 3 * time.Second}
 	text, err := json.Marshal(p)
 	require.NoError(t, err)
 	for range size {
@@ -123,7 +144,7 @@ func startFleet(t *testing.T, size int, p plan) *fleet {
 
 // schedule makes the jobs due soon, and again after each of the given times. It returns the first due time.
 func (f *fleet) schedule(again ...time.Duration) time.Time {
-	due := []time.Time{time.Now().Add(3 * time.Second).Truncate(time.Second)}
+	due := []time.Time{time.Now().Add(f.lead).Truncate(time.Second)}
 	for _, d := range again {
 		due = append(due, due[0].Add(d))
 	}
@@ -175,7 +196,7 @@ func (f *fleet) requireOneRunEach(jobs int) {
 }
 
 func TestStalledProcessRepeatsNoRun(t *testing.T) {
-	for _, late := range []time.Duration{1500 * time.Millisecond, 10 * time.Second} {
+	for _, late := range []time.Duration{1500 * time.Millisecond, 20 * time.Second} {
 		t.Run(late.String(), func(t *testing.T) {
 			t.Parallel()
 			server := redistest.Start(t, redistest.Redis7)
@@ -188,8 +209,49 @@ func TestStalledProcessRepeatsNoRun(t *testing.T) {
 			require.NoError(t, f.processes[0].Process.Signal(syscall.SIGCONT))
 			f.await(1)
 			f.requireOneRunEach(1)
-			require.Equal(t, 1, strings.Count(f.logs[0].String(), skippedLate))
+			require.Empty(t, f.logs[0].String())
 		})
+	}
+}
+
+// The TTL is long, because the race detector can stall these processes for longer than the default.
+func TestManyJobsAtOneTickRunOnce(t *testing.T) {
+	testenv.SkipIfShort(t, "it keeps the machine busy")
+	const size, jobs = 3, 10000
+	f := startFleet(t, size, plan{Addr: redistest.Start(t, redistest.Redis7).Addr(), TTL: 5 * time.Minute, Jobs: jobs})
+	f.lead = 15 * time.Second
+	f.schedule()
+	f.await(size * jobs)
+	f.requireOneRunEach(jobs)
+}
+
+// One process has 3,000 jobs at one tick, with and without a stall of 9 s.
+func TestStallAddsNoLoad(t *testing.T) {
+	testenv.SkipIfShort(t, "it keeps the machine busy")
+	const jobs = 3000
+	measure := func(stall bool) (checks int, memory int64) {
+		proxy := redistest.ProxyTo(t, redistest.Start(t, redistest.Redis7).Addr())
+		f := startFleet(t, 1, plan{Addr: proxy.Listen(t), TTL: 10 * time.Second, Jobs: jobs, Calls: true})
+		f.lead = 8 * time.Second
+		if due := f.schedule(); stall {
+			time.Sleep(time.Until(due) - 200*time.Millisecond)
+			require.NoError(t, f.processes[0].Process.Signal(syscall.SIGSTOP))
+			time.Sleep(9 * time.Second)
+			require.NoError(t, f.processes[0].Process.Signal(syscall.SIGCONT))
+		}
+		f.await(jobs)
+		f.requireOneRunEach(jobs)
+		if *timed { // one call can be in flight when the stall begins
+			require.LessOrEqual(t, strings.Count(f.logs[0].String(), "call failed"), 1, f.logs[0])
+		}
+		return proxy.Count(isCheck), int64(f.processes[0].ProcessState.SysUsage().(*syscall.Rusage).Maxrss)
+	}
+	_, healthy := measure(false)
+	checks, stalled := measure(true)
+	t.Logf("memory after a stall: %.2f times that without one", float64(stalled)/float64(healthy))
+	require.Zero(t, checks)
+	if *timed {
+		require.LessOrEqual(t, stalled, healthy*3/2)
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/lock/lock/locktest"
 )
 
-func TestLockerExampleRunsEachJobOncePerHour(t *testing.T) {
+func TestSchedulerExampleRunsEachJobOncePerHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store, logged := locktest.New(t), captureLog(t)
 		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Hour+time.Minute)
@@ -41,8 +41,8 @@ func TestLockerExampleRunsEachJobOncePerHour(t *testing.T) {
 	})
 }
 
-// This confirms the documentation of Locker on runs by hand. The job is due at 1:00 and 2:00.
-func TestRunByHand(t *testing.T) {
+// The job is due at 1:00 and 2:00.
+func TestRunByHandUnderMinHold(t *testing.T) {
 	for name, c := range map[string]struct {
 		at     time.Duration
 		runNow bool
@@ -66,8 +66,7 @@ func TestRunByHand(t *testing.T) {
 						return nil
 					}))
 				}
-				hourly := lockcron.Locker(locker.With(lock.WithMinHold(50 * time.Minute)))
-				s, err := gocron.NewScheduler(gocron.WithDistributedLocker(hourly), gocron.WithLocation(time.UTC))
+				s, err := lockcron.NewScheduler(locker.With(lock.WithMinHold(50*time.Minute)), gocron.WithLocation(time.UTC))
 				require.NoError(t, err)
 				job, err := s.NewJob(gocron.CronJob("0 * * * *", false), gocron.NewTask(work), gocron.WithName("job"))
 				require.NoError(t, err)
@@ -115,11 +114,10 @@ func TestCampaignExampleRunsThroughFrequentDeployments(t *testing.T) {
 	})
 }
 
-func TestLockerWarnsOnceOfSharedName(t *testing.T) {
+func TestSchedulerWarnsOnceOfSharedName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		logged := captureLog(t)
-		locker := lockcron.Locker(lock.NewWithStore(locktest.New(t), lock.WithMinHold(time.Second)))
-		s, err := gocron.NewScheduler(gocron.WithDistributedLocker(locker))
+		s, err := lockcron.NewScheduler(lock.NewWithStore(locktest.New(t)))
 		require.NoError(t, err)
 		defer func() { assert.NoError(t, s.Shutdown()) }()
 		warnings := func() int {

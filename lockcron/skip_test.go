@@ -29,9 +29,9 @@ func captureLog(t *testing.T) *strings.Builder {
 	return out
 }
 
-func TestLockerLogsSkipUnlessHeld(t *testing.T) {
+func TestSchedulerLogsSkipUnlessHeld(t *testing.T) {
 	store, logged := locktest.New(t), captureLog(t)
-	locker := lockcron.Locker(lock.NewWithStore(store, lock.WithRetryWindow(0)))
+	locker := lockcron.Adapter(lock.NewWithStore(store, lock.WithRetryWindow(0)))
 	store.Take("job", time.Hour)
 	_, err := locker.Lock(t.Context(), "job")
 	require.ErrorIs(t, err, lock.ErrHeld)
@@ -46,14 +46,14 @@ func TestLockerLogsSkipUnlessHeld(t *testing.T) {
 }
 
 // Each process has its own work, and the name of the function that all jobs share.
-func TestLockerLogsOneTimeJobsThatShareName(t *testing.T) {
+func TestSchedulerLogsOneTimeJobsThatShareName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server, logged := newCrashable(t), captureLog(t)
 		server.proxy.Latency(time.Millisecond)
 		c := &tally{t: t, length: time.Second / 4, runs: map[string]int{}}
 		due := gocron.OneTimeJob(gocron.OneTimeJobStartDateTime(time.Now().Add(time.Second)))
 		for process := range 2 {
-			s, err := gocron.NewScheduler(gocron.WithDistributedLocker(lockcron.Locker(server.locker())))
+			s, err := lockcron.NewScheduler(server.locker())
 			require.NoError(t, err)
 			for order := range 3 {
 				_, err = s.NewJob(due, gocron.NewTask(c.job, fmt.Sprint(process, order)))
@@ -66,16 +66,15 @@ func TestLockerLogsOneTimeJobsThatShareName(t *testing.T) {
 		synctest.Wait()
 		require.Len(t, c.runs, 3)
 		require.Len(t, regexp.MustCompile("several jobs share.*gocron.WithName").FindAllString(logged.String(), -1), 2)
-		require.Equal(t, 2, strings.Count(logged.String(), "skipping a queued run"), "the first has not queued")
+		require.Equal(t, 2, strings.Count(logged.String(), "another process has its name"), "not for the first job")
 	})
 }
 
-func TestLockerLogsJobsThatShutdownFindsQueued(t *testing.T) {
+func TestSchedulerLogsJobsThatShutdownFindsQueued(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		logged := captureLog(t)
 		c := &tally{t: t, length: 4 * time.Second, runs: map[string]int{}}
-		locker := lockcron.Locker(lock.NewWithStore(locktest.New(t)))
-		stop := startScheduler(t, locker, everyTen, c.job, []string{"a", "b", "c", "d", "e"})
+		stop := startScheduler(t, lock.NewWithStore(locktest.New(t)), everyTen, c.job, []string{"a", "b", "c", "d", "e"})
 		time.Sleep(15 * time.Second)
 		stop()
 		require.Len(t, c.runs, 2)
@@ -84,10 +83,10 @@ func TestLockerLogsJobsThatShutdownFindsQueued(t *testing.T) {
 }
 
 // No other process will run a job whose second this one has marked.
-func TestLockerLogsMarkedRunThatShutdownDrops(t *testing.T) {
+func TestSchedulerLogsMarkedRunThatShutdownDrops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store, logged := locktest.New(t), captureLog(t)
-		locker := lockcron.Locker(lock.NewWithStore(store))
+		locker := lockcron.Adapter(lock.NewWithStore(store))
 		require.True(t, runs(t, locker))
 		store.Take("job", time.Hour)
 		ctx, cancel := context.WithCancel(t.Context())

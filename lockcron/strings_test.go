@@ -39,14 +39,3 @@ func TestCampaignKeepsNoCallerMemory(t *testing.T) {
 		require.Equal(t, []string{"cron"}, store.Held())
 	})
 }
-
-func TestLockerKeepsNoCallerMemory(t *testing.T) {
-	store := locktest.New(t)
-	locker := lockcron.Locker(lock.NewWithStore(store))
-	withReusedName(t, "job", func(name string) {
-		lk, err := locker.Lock(t.Context(), name)
-		require.NoError(t, err)
-		t.Cleanup(func() { require.NoError(t, lk.Unlock(context.Background())) })
-	})
-	require.Equal(t, []string{"job"}, store.Held())
-}

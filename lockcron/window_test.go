@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/go-co-op/gocron/v2"
+	"github.com/google/uuid"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -59,7 +60,7 @@ func TestMarkOutlastsRetriesOfOthers(t *testing.T) {
 				var count atomic.Int32
 				var all sync.WaitGroup
 				for _, late := range []time.Duration{0, 750 * time.Millisecond} {
-					locker := lockcron.Locker(server.locker(lock.WithTTL(30 * time.Second)))
+					locker := lockcron.Adapter(server.locker(lock.WithTTL(30 * time.Second)))
 					all.Go(func() {
 						if lk, err := (lateLocker{locker, late}).Lock(t.Context(), "job"); err == nil {
 							count.Add(1)
@@ -96,7 +97,7 @@ func TestRetryWindow(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				server, logged := newCrashable(t), captureLog(t)
 				server.proxy.On(redistest.Arg("lock:job"), redistest.ReplyError("LOADING"))
-				_, err := lockcron.Locker(server.locker(c.opts...)).Lock(t.Context(), "job")
+				_, err := lockcron.Adapter(server.locker(c.opts...)).Lock(t.Context(), "job")
 				require.ErrorContains(t, err, "LOADING")
 				if c.want == 0 { // a call without a window repeats an attempt that is in doubt
 					require.Less(t, time.Since(server.began), 10*time.Millisecond)
@@ -116,7 +117,7 @@ func TestOnlyRunThatNeedsWindowHoldsBack(t *testing.T) {
 			store, began := locktest.New(t), time.Now()
 			captureLog(t)
 			store.Fail(failures, lock.ErrUnknown)
-			require.True(t, runs(t, lockcron.Locker(lock.NewWithStore(store))))
+			require.True(t, runs(t, lockcron.Adapter(lock.NewWithStore(store))))
 			require.EqualValues(t, want, time.Since(began)/time.Second, "after %d failures", failures)
 		})
 	}
@@ -130,7 +131,7 @@ func TestRunHoldsBackLongerAfterLongOutage(t *testing.T) {
 			captureLog(t)
 			store.Silence()
 			time.AfterFunc(outage, store.Heal)
-			require.True(t, runs(t, lockcron.Locker(lock.NewWithStore(store))))
+			require.True(t, runs(t, lockcron.Adapter(lock.NewWithStore(store))))
 			require.Equal(t, outage+want, time.Since(began))
 		})
 	}
@@ -146,7 +147,7 @@ func TestShutdownDropsRunOnlyInFirstHalfOfLongHoldBack(t *testing.T) {
 			time.AfterFunc(5*time.Second, store.Heal)
 			ctx, cancel := context.WithTimeout(t.Context(), shutdown)
 			defer cancel()
-			lk, err := lockcron.Locker(lock.NewWithStore(store)).Lock(ctx, "job")
+			lk, err := lockcron.Adapter(lock.NewWithStore(store)).Lock(ctx, "job")
 			require.Equal(t, shutdown, time.Since(began))
 			if require.Equal(t, wantRun, err == nil, err); wantRun {
 				require.NoError(t, lk.Unlock(t.Context()))
@@ -159,7 +160,7 @@ func TestOnlyLateRunIsLogged(t *testing.T) {
 	for stall, want := range map[time.Duration]bool{990 * time.Millisecond: false, 1001 * time.Millisecond: true} {
 		synctest.Test(t, func(t *testing.T) {
 			server, logged := newCrashable(t), captureLog(t)
-			locker := lockcron.Locker(server.locker())
+			locker := lockcron.Adapter(server.locker())
 			require.True(t, runs(t, locker)) // opens the connection
 			server.sleepUntil(5)
 			server.proxy.Silence()
@@ -181,7 +182,7 @@ func TestRunThatGivesWayLeavesNoHold(t *testing.T) {
 			time.Sleep(2500 * time.Millisecond)
 			assert.NoError(t, server.locker().Do(t.Context(), "job", func(context.Context) error { return nil }))
 		})
-		_, err := lockcron.Locker(server.locker(lock.WithMinHold(time.Hour))).Lock(t.Context(), "job")
+		_, err := lockcron.Adapter(server.locker(lock.WithMinHold(time.Hour))).Lock(t.Context(), "job")
 		require.Error(t, err)
 		waiter.Wait()
 		require.Less(t, server.now(), 5)
@@ -201,7 +202,7 @@ func TestRunGivesWayOnlyToEarlyWaiter(t *testing.T) {
 				time.Sleep(arrival)
 				assert.NoError(t, lock.NewWithStore(store).Do(t.Context(), "job", func(context.Context) error { return nil }))
 			})
-			lk, err := lockcron.Locker(lock.NewWithStore(store)).Lock(t.Context(), "job")
+			lk, err := lockcron.Adapter(lock.NewWithStore(store)).Lock(t.Context(), "job")
 			if require.Equal(t, want, err == nil, arrival); want {
 				require.NoError(t, lk.Unlock(t.Context()))
 			}
@@ -216,7 +217,7 @@ func TestShutdownSkipsRunThatHoldsBack(t *testing.T) {
 		synctest.Wait()
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(2500*time.Millisecond, cancel)
-		_, err := lockcron.Locker(server.locker()).Lock(ctx, "job")
+		_, err := lockcron.Adapter(server.locker()).Lock(ctx, "job")
 		require.ErrorIs(t, err, context.Canceled)
 		require.Equal(t, 2500*time.Millisecond, time.Since(server.began))
 		require.Empty(t, server.mini.Keys())
@@ -243,24 +244,10 @@ func TestRunThatLosesLockWhileItHoldsBackIsSkipped(t *testing.T) {
 		go server.restart(0, 2, redistest.LoadedAOF)
 		synctest.Wait()
 		time.AfterFunc(2400*time.Millisecond, server.mini.FlushAll)
-		_, err := lockcron.Locker(server.locker(lock.WithTTL(time.Second))).Lock(t.Context(), "job")
+		_, err := lockcron.Adapter(server.locker(lock.WithTTL(time.Second))).Lock(t.Context(), "job")
 		require.ErrorIs(t, err, lock.ErrLost)
 		require.Contains(t, logged.String(), "skipping a scheduled run")
 	})
-}
-
-// A refusalWatcher reports each run that its Locker refuses.
-type refusalWatcher struct {
-	gocron.Locker
-	onRefusal func()
-}
-
-func (w refusalWatcher) Lock(ctx context.Context, name string) (gocron.Lock, error) {
-	lk, err := w.Locker.Lock(ctx, name)
-	if err != nil {
-		w.onRefusal()
-	}
-	return lk, err
 }
 
 // Three schedulers have twenty jobs each, which become due in the outage.
@@ -277,8 +264,8 @@ func TestJobsRunOnceThroughOutageOnRealServer(t *testing.T) {
 			var decided sync.WaitGroup
 			var schedulers []gocron.Scheduler
 			for range 3 {
-				locker := refusalWatcher{lockcron.Locker(lock.New(server.Client(t))), decided.Done}
-				s, err := gocron.NewScheduler(gocron.WithDistributedLocker(locker))
+				skipped := gocron.WithEventListeners(gocron.AfterLockError(func(uuid.UUID, string, error) { decided.Done() }))
+				s, err := lockcron.NewScheduler(lock.New(server.Client(t)), gocron.WithGlobalJobOptions(skipped))
 				require.NoError(t, err)
 				schedulers = append(schedulers, s)
 			}

@@ -1,6 +1,8 @@
 package compat
 
 import (
+	"crypto/rand"
+	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -17,69 +19,83 @@ func buildScheduler(t *testing.T, root string) version {
 	t.Helper()
 	temp := t.TempDir()
 	run(t, filepath.Join(repoRoot, "lockcron"), "cp", "go.mod", "go.sum", temp)
-	program := filepath.Join(temp, "scheduler")
+	program, source := filepath.Join(temp, "scheduler"), testenv.Must(filepath.Abs("testdata/scheduler"))
+	constructor := "with_scheduler.go"
+	if _, err := os.Stat(filepath.Join(root, "lockcron", "scheduler.go")); err != nil {
+		constructor = "with_locker.go"
+	}
 	run(t, filepath.Join(root, "lockcron"), "go", "build", "-mod=mod", "-modfile="+filepath.Join(temp, "go.mod"),
-		"-ldflags=-s", "-o", program, testenv.Must(filepath.Abs("testdata/scheduler/main.go")))
+		"-ldflags=-s", "-o", program, filepath.Join(source, "main.go"), filepath.Join(source, constructor))
 	return version{program: program}
 }
 
 func TestSchedulersShareJobsWithRelease(t *testing.T) {
 	old, this := buildScheduler(t, lastRelease(t)), buildScheduler(t, repoRoot)
 	for name, scenario := range map[string]func(t *testing.T, a, b version){
-		"RunningJob": runningJob, "MarkedRun": markedRun, "MinHold": heldRun, "Campaign": campaign,
+		"RunningJob": runningJob, "Campaign": campaign,
+		"NoMinHold": sharedRun(0), "MinHold": sharedRun(ttl),
 	} {
 		for order, v := range map[string][2]version{"OldToNew": {old, this}, "NewToOld": {this, old}} {
 			t.Run(name+"/"+order, func(t *testing.T) {
+				t.Parallel()
 				server := redistest.Start(t, redistest.Redis7)
 				scenario(t, v[0].on(server), v[1].on(server))
 			})
 		}
 	}
+	t.Run("LateProcess/OldToNew", func(t *testing.T) {
+		t.Parallel()
+		server := redistest.Start(t, redistest.Redis7)
+		first, second := old.on(server).start(t, config{}), this.on(server).start(t, config{})
+		require.Equal(t, [2]bool{true, false}, round(t, first, second, tick{}, tick{Late: 3 * time.Second}, 0))
+	})
 }
 
-// dueSecond returns the second to which lockcron assigns a run that starts now.
-func dueSecond() int64 { return time.Now().Add(100 * time.Millisecond).Unix() }
+// A tick has a scheduler run a cron job once. See testdata/scheduler.
+type tick struct {
+	Op, Job string
+	Due     time.Time
+	Late    time.Duration
+	Endless bool
+}
 
-func awaitNextSecond(t *testing.T) {
+// round has two processes schedule a job, the second for gap later than the first, and reports which of them ran
+// it. The release knows a run by the second in which it starts, so a round that a busy machine delays is repeated.
+func round(t *testing.T, first, second *process, a, b tick, gap time.Duration) (ran [2]bool) {
 	t.Helper()
-	current := dueSecond()
-	await(t, "the next second", func() bool { return dueSecond() > current })
+	await(t, "a round that is on time", func() bool {
+		a.Op, a.Job, a.Due = "Tick", rand.Text(), time.Now().Add(1500*time.Millisecond).Truncate(time.Second)
+		b.Op, b.Job, b.Due = a.Op, a.Job, a.Due.Add(gap)
+		require.NoError(t, first.in.Encode(a))
+		require.NoError(t, second.in.Encode(b))
+		var replies [2]struct {
+			Err string
+			Ran bool
+			At  time.Time
+		}
+		for i, p := range []*process{first, second} {
+			require.NoError(t, p.out.Decode(&replies[i]))
+			require.Empty(t, replies[i].Err)
+			ran[i] = replies[i].Ran
+		}
+		const slack = 250 * time.Millisecond
+		return replies[0].At.Before(a.Due.Add(slack)) && replies[1].At.Before(b.Due.Add(b.Late+slack))
+	})
+	return ran
 }
 
 func runningJob(t *testing.T, a, b version) {
 	first, second := a.start(t, config{}), b.start(t, config{})
-	require.True(t, first.do("Lock").Ran)
-	awaitNextSecond(t)
-	require.False(t, second.do("Lock").Ran)
-	first.do("Unlock")
-	require.True(t, second.do("Lock").Ran)
+	require.Equal(t, [2]bool{true, false}, round(t, first, second, tick{Endless: true}, tick{}, time.Second))
+	require.Equal(t, [2]bool{true, true}, round(t, first, second, tick{}, tick{}, time.Second))
 }
 
-// A round counts only if it fits into a second, which a busy machine can prevent.
-func markedRun(t *testing.T, a, b version) {
-	first, second := a.start(t, config{}), b.start(t, config{})
-	await(t, "a round within one second", func() bool {
-		awaitNextSecond(t)
-		due := dueSecond()
-		require.True(t, first.do("Lock").Ran)
-		first.do("Unlock")
-		repeated := second.do("Lock").Ran
-		sameSecond := dueSecond() == due
-		require.False(t, repeated && sameSecond)
-		if repeated {
-			second.do("Unlock")
-		}
-		return sameSecond
-	})
-}
-
-func heldRun(t *testing.T, a, b version) {
-	first, second := a.start(t, config{MinHold: ttl}), b.start(t, config{MinHold: ttl})
-	require.True(t, first.do("Lock").Ran)
-	require.False(t, second.do("Lock").Ran)
-	first.do("Unlock")
-	awaitNextSecond(t)
-	require.False(t, second.do("Lock").Ran)
+// sharedRun has the second process reach a run when the first has finished it.
+func sharedRun(hold time.Duration) func(t *testing.T, a, b version) {
+	return func(t *testing.T, a, b version) {
+		first, second := a.start(t, config{MinHold: hold}), b.start(t, config{MinHold: hold})
+		require.Equal(t, [2]bool{true, false}, round(t, first, second, tick{}, tick{Late: 500 * time.Millisecond}, 0))
+	}
 }
 
 func campaign(t *testing.T, a, b version) {

@@ -16,7 +16,7 @@ import (
 	"github.com/lock/lock/lockcron"
 )
 
-func ExampleLocker() {
+func ExampleNewScheduler() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	locker := lock.New(redis.NewClient(&redis.Options{Addr: "localhost:6379"}))
@@ -33,23 +33,18 @@ func ExampleLocker() {
 func runBilling(
 	ctx context.Context, locker *lock.Locker, due gocron.JobDefinition, customers []string, bill func(string),
 ) error {
-	// The adapter needs no options, but these cover more faults. A job with another
-	// interval needs a variant with another minimum hold.
-	hourly := lockcron.Locker(locker.With(
-		lock.WithMinHold(50*time.Minute),  // or a stall of over 10 s can repeat a run
-		lock.WithRetryWindow(time.Minute), // the default covers an outage of 30 s
-	))
-	scheduler, err := gocron.NewScheduler(
+	scheduler, err := lockcron.NewScheduler(locker,
 		gocron.WithLocation(time.UTC),       // the same in all processes
 		gocron.WithStopTimeout(time.Minute), // longer than any job
 	)
 	if err != nil {
 		return err
 	}
+	// A job needs no options. This one rides out an outage of a minute, instead of 30 s.
+	patient := scheduler.With(lock.WithRetryWindow(time.Minute))
 	for _, customer := range customers {
-		_, err := scheduler.NewJob(due, gocron.NewTask(bill, customer),
-			gocron.WithDistributedJobLocker(hourly),
-			gocron.WithName("bill:"+customer)) // a lock for each customer
+		// Each customer's job has its own name, and therefore its own lock.
+		_, err := patient.NewJob(due, gocron.NewTask(bill, customer), gocron.WithName("bill:"+customer))
 		if err != nil {
 			return errors.Join(err, scheduler.Shutdown())
 		}

@@ -1,0 +1,5 @@
+package main
+
+import "github.com/lock/lock/lockcron"
+
+var newScheduler = lockcron.NewScheduler

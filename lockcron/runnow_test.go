@@ -1,0 +1,165 @@
+package lockcron_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-co-op/gocron/v2"
+	"github.com/stretchr/testify/require"
+)
+
+func TestRunNowNearTickRunsBesideIt(t *testing.T) {
+	const ms = time.Millisecond
+	for _, offset := range []time.Duration{-1500 * ms, -150 * ms, -50 * ms, 50 * ms, 1500 * ms} {
+		t.Run(offset.String(), func(t *testing.T) {
+			onEachStore(t, func(t *testing.T, w *world) {
+				logged := captureLog(t)
+				w.add(w.process(), minutely, "job", 5*ms)
+				s := w.process(lateBy(10 * ms))
+				w.add(s, minutely, "job", 5*ms)
+				w.sleepUntil(time.Minute + offset)
+				require.NoError(t, s.Jobs()[0].RunNow())
+				w.sleepUntil(130 * time.Second)
+				require.Len(t, w.runs("job"), 3)
+				require.Empty(t, logged.String())
+			})
+		})
+	}
+}
+
+func TestRunNowRunsIntervalJob(t *testing.T) {
+	onEachStore(t, func(t *testing.T, w *world) {
+		w.add(w.process(), gocron.DurationJob(time.Minute), "job", 0)
+		w.sleepUntil(17 * time.Second)
+		job := w.add(w.process(), gocron.DurationJob(time.Minute), "job", 0)
+		w.sleepUntil(90 * time.Second)
+		require.NoError(t, job.RunNow())
+		w.sleepUntil(150 * time.Second)
+		require.Equal(t, seconds(60, 90, 120), w.runs("job"))
+	})
+}
+
+func TestRunNowInEveryProcessRunsOncePerSecond(t *testing.T) {
+	onEachStore(t, func(t *testing.T, w *world) {
+		jobs := []gocron.Job{w.add(w.process(), hourly, "job", 0), w.add(w.process(), hourly, "job", 0)}
+		for i, at := range seconds(10, 10.999, 11, 11.5, 11.7) {
+			w.sleepUntil(at)
+			require.NoError(t, jobs[i%2].RunNow())
+		}
+		w.sleepUntil(20 * time.Second)
+		require.Equal(t, seconds(10, 11, 11.7), w.runs("job"))
+		require.InDelta(t, 110*time.Second, w.servers[0].mini.TTL("lock:job@due:manual:946684810{lock:job}"), 1e7)
+	})
+}
+
+func TestRunNowNeedsLock(t *testing.T) {
+	onEachStore(t, func(t *testing.T, w *world) {
+		w.add(w.process(), minutely, "job", 20*time.Second)
+		job := w.add(w.process(lateBy(time.Second)), minutely, "job", 0)
+		w.sleepUntil(70 * time.Second)
+		require.NoError(t, job.RunNow())
+		w.sleepUntil(110 * time.Second)
+		require.Equal(t, seconds(60), w.runs("job"))
+	})
+}
+
+// busyAround returns a job that is due every minute in two processes. The scheduler
+// of the returned one drops whatever is due between two times.
+func busyAround(w *world, from, until time.Duration) gocron.Job {
+	w.add(w.process(), minutely, "job", 0)
+	s := w.process(gocron.WithLimitConcurrentJobs(1, gocron.LimitModeReschedule), lateBy(10*time.Millisecond))
+	w.add(s, w.at(from), "long", until-from)
+	return w.add(s, minutely, "job", 0)
+}
+
+func TestRunNowAfterDroppedTickRuns(t *testing.T) {
+	onEachStore(t, func(t *testing.T, w *world) {
+		job := busyAround(w, 50*time.Second, 70*time.Second)
+		w.sleepUntil(80 * time.Second)
+		require.NoError(t, job.RunNow())
+		w.sleepUntil(130 * time.Second)
+		require.Equal(t, seconds(60, 80, 120), w.runs("job"))
+	})
+}
+
+func TestTickAfterDroppedRunNowIsNotRepeated(t *testing.T) {
+	for _, at := range seconds(55, 59.5) {
+		onRedis(t, func(t *testing.T, w *world) {
+			job := busyAround(w, 50*time.Second, 59900*time.Millisecond)
+			w.sleepUntil(at)
+			require.NoError(t, job.RunNow())
+			w.sleepUntil(130 * time.Second)
+			require.Equal(t, seconds(60, 120), w.runs("job"))
+		})
+	}
+}
+
+// The tick at 60 is queued in one process and has run in the other. Then RunNow is queued too, or fails.
+func TestQueuedTickDoesNotPassForRunNow(t *testing.T) {
+	onRedis(t, func(t *testing.T, w *world) {
+		w.add(w.process(), minutely, "job", 0)
+		stall := make(chan struct{})
+		s := w.process(limit(1), gocron.WithSchedulerMonitor(monitor{onRemove: func() { <-stall }}))
+		w.add(s, w.at(50*time.Second), "long", 30*time.Second)
+		job := w.add(s, minutely, "job", 0)
+		w.sleepUntil(65 * time.Second)
+		require.NoError(t, job.RunNow())
+		require.NoError(t, s.RemoveJob(w.add(s, hourly, "removed", 0).ID()))
+		require.ErrorIs(t, job.RunNow(), gocron.ErrJobRunNowFailed)
+		close(stall)
+		w.sleepUntil(110 * time.Second)
+		require.Equal(t, seconds(60, 80), w.runs("job"))
+	})
+}
+
+// A monitor gets gocron's own Job, whose RunNow this package cannot see.
+func TestRunNowOfMonitorRuns(t *testing.T) {
+	for name, def := range everyMinute {
+		t.Run(name, func(t *testing.T) {
+			onEachStore(t, func(t *testing.T, w *world) {
+				logged := captureLog(t)
+				var job gocron.Job
+				w.add(w.process(), def, "job", 0)
+				watcher := gocron.WithSchedulerMonitor(monitor{onAdd: func(j gocron.Job) { job = j }})
+				w.add(w.process(watcher, lateBy(time.Millisecond)), def, "job", 0)
+				for _, at := range seconds(10, 70, 80) {
+					w.sleepUntil(at)
+					require.NoError(t, job.RunNow())
+				}
+				w.sleepUntil(130 * time.Second)
+				require.Equal(t, seconds(10, 60, 70, 80, 120), w.runs("job"))
+				require.Equal(t, 1, strings.Count(logged.String(), noScheduledTime))
+			})
+		})
+	}
+}
+
+// A monitor calls its functions, if they are set, and ignores all other events.
+type monitor struct {
+	onAdd    func(gocron.Job)
+	onRemove func()
+}
+
+func (m monitor) JobRegistered(j gocron.Job) {
+	if m.onAdd != nil {
+		m.onAdd(j)
+	}
+}
+
+func (m monitor) JobUnregistered(gocron.Job) {
+	if m.onRemove != nil {
+		m.onRemove()
+	}
+}
+
+func (monitor) SchedulerStarted()                                   {}
+func (monitor) SchedulerStopped()                                   {}
+func (monitor) SchedulerShutdown()                                  {}
+func (monitor) JobStarted(gocron.Job)                               {}
+func (monitor) JobRunning(gocron.Job)                               {}
+func (monitor) JobFailed(gocron.Job, error)                         {}
+func (monitor) JobCompleted(gocron.Job)                             {}
+func (monitor) JobExecutionTime(gocron.Job, time.Duration)          {}
+func (monitor) JobSchedulingDelay(gocron.Job, time.Time, time.Time) {}
+func (monitor) ConcurrencyLimitReached(string, gocron.Job)          {}

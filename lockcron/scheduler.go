@@ -1,0 +1,129 @@
+package lockcron
+
+import (
+	"errors"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-co-op/gocron/v2"
+	"github.com/google/uuid"
+
+	"github.com/lock/lock"
+)
+
+// A Scheduler is a [gocron.Scheduler] that gives each run of a job to one process. It has all methods of
+// that interface, and is safe for concurrent use. Create it with [NewScheduler]; the zero value is unusable.
+type Scheduler struct {
+	plainScheduler
+	locker *lock.Locker
+	shared *shared
+}
+
+// plainScheduler keeps the embedded field unexported, because jobs that were added through it would not lock.
+type plainScheduler = gocron.Scheduler
+
+// shared is what the views of a Scheduler have in common.
+type shared struct {
+	timetables       *registry[uuid.UUID, timetable] // by job ID
+	started          atomic.Pointer[time.Time]       // by the latest call of Start
+	warnedSharedName sync.Once
+}
+
+// NewScheduler is like [gocron.NewScheduler], but its jobs lock their names with l, and mark their scheduled
+// times. Give all processes the same jobs and time zone.
+//
+// Give each job its own name with [gocron.WithName]. The default is the name of its function. Jobs with one
+// name wait for each other, provided that they use l or its variants. If they are due together, one process
+// runs all of its jobs with that name, and the others skip theirs. But if a process has several interval
+// jobs with one name, it runs them even if other processes have done so in that interval.
+//
+// A run is skipped if its job is still running, or if another process holds the name. A run by Job.RunNow or
+// [gocron.WithStartImmediately] is also skipped if another process has started such a run in the same second.
+//
+// A job that must run in every process needs [gocron.WithDisabledDistributedJobLocker]. A job with
+// [gocron.WithDistributedJobLocker] uses that locker instead of l, and an elector replaces l for all jobs.
+//
+// The Scheduler ignores [lock.WithMaxWait] and [lock.WithTimeToStop]. It needs no [lock.WithMinHold], but
+// obeys one. Do not lock a job's name inside the job, because it is already held.
+func NewScheduler(l *lock.Locker, opts ...gocron.SchedulerOption) (*Scheduler, error) {
+	if l == nil {
+		return nil, errors.New("lockcron: NewScheduler needs a Locker, but got nil")
+	}
+	plain, err := gocron.NewScheduler(opts...)
+	if err != nil {
+		return nil, err
+	}
+	return &Scheduler{plain, l, &shared{timetables: newRegistry[uuid.UUID](newTimetable)}}, nil
+}
+
+// With returns a view of s whose NewJob and Update give a job a variant of the Locker, as [lock.Locker.With]
+// does. Its other methods act on the whole scheduler. To keep a job's options, update it through the view.
+func (s *Scheduler) With(opts ...lock.Option) *Scheduler {
+	return &Scheduler{s.plainScheduler, s.locker.With(opts...), s.shared}
+}
+
+// NewJob adds a job that locks its name.
+func (s *Scheduler) NewJob(def gocron.JobDefinition, task gocron.Task, opts ...gocron.JobOption) (gocron.Job, error) {
+	j, opts := s.newJob(opts)
+	return j.attach(s.plainScheduler.NewJob(def, task, opts...))
+}
+
+// Update replaces a job with one that locks its name.
+func (s *Scheduler) Update(
+	id uuid.UUID, def gocron.JobDefinition, task gocron.Task, opts ...gocron.JobOption,
+) (gocron.Job, error) {
+	defer runtime.KeepAlive(s.shared.timetables.get(id)) // gocron gives the old job's queued runs to the new one
+	j, opts := s.newJob(opts)
+	return j.attach(s.plainScheduler.Update(id, def, task, opts...))
+}
+
+// newJob returns the locker for a job, and the options that install it.
+func (s *Scheduler) newJob(opts []gocron.JobOption) (*job, []gocron.JobOption) {
+	l := s.locker.With(lock.WithMaxWait(0), lock.WithTimeToStop(0)) // WithMaxWait would end the wait for a pause
+	j := &job{locker: withRetryWindow(l), shared: s.shared, created: time.Now(), attached: make(chan struct{})}
+	return j, append([]gocron.JobOption{gocron.WithDistributedJobLocker(j)}, opts...)
+}
+
+// attach completes j with the result of adding it to gocron.
+func (j *job) attach(plain gocron.Job, err error) (gocron.Job, error) {
+	if plain == nil { // err is nil too if the scheduler has shut down
+		return nil, err
+	}
+	j.plain, j.times = plain, j.shared.timetables.get(plain.ID())
+	j.queue = queues.get(queueID{j.locker.Base(), j.locker.Key(plain.Name())})
+	close(j.attached)
+	return handle{plain, j.shared}, nil
+}
+
+// Jobs returns all jobs.
+func (s *Scheduler) Jobs() []gocron.Job {
+	jobs := s.plainScheduler.Jobs()
+	for i, plain := range jobs {
+		jobs[i] = handle{plain, s.shared}
+	}
+	return jobs
+}
+
+// Start begins to schedule the jobs.
+func (s *Scheduler) Start() {
+	s.shared.started.Store(new(time.Now()))
+	s.plainScheduler.Start()
+}
+
+// A handle is a gocron.Job whose RunNow is recorded, so that the run does not pass for a scheduled one.
+type handle struct {
+	gocron.Job
+	shared *shared
+}
+
+// RunNow runs the job once, now.
+func (h handle) RunNow() error {
+	withdraw := h.shared.timetables.get(h.ID()).addByHand()
+	err := h.Job.RunNow()
+	if err != nil {
+		withdraw()
+	}
+	return err
+}

@@ -1,0 +1,154 @@
+package lockcron
+
+// gocron does not tell a locker for which time a run was scheduled. But it prunes the past from Job.NextRuns
+// only after Lock has returned, so until then the list begins with the times that are due. gocron does not
+// document that. TestGocronListsDueTimesDuringLock pins it, and a run without a time uses the current second.
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/go-co-op/gocron/v2"
+)
+
+const (
+	// earlyTimer is how long before the scheduled time a timer may fire.
+	earlyTimer = 100 * time.Millisecond
+
+	// maxPending limits the runs that a timetable reads and keeps. gocron's queues are as long.
+	maxPending = 1000
+)
+
+// A run is what a call of Lock is for.
+type run struct {
+	kind runKind
+	due  time.Time
+	next time.Time // when the job is due after that; zero for its last run, and for a run by hand
+}
+
+type runKind int
+
+const (
+	scheduled runKind = iota
+	byHand            // by Job.RunNow
+	untimed           // gocron has given no time, so due and next are the time of the call
+)
+
+// A timetable has the runs of a job that are due, and that no call of Lock has taken yet. gocron drops some
+// runs without a call, and queues others. So a call takes the newest run, which is right in the first case,
+// and leaves the older ones for the calls that follow in the second.
+type timetable struct {
+	mu      sync.Mutex // never held during a call of gocron, whose callbacks may call RunNow
+	pending []run      // oldest first
+	latest  time.Time  // the latest scheduled time that has become due
+	next    time.Time  // the one after it, or zero
+
+	// The wall clock and the monotonic clock, as of the last read.
+	wall, monotonic time.Time
+}
+
+func newTimetable() *timetable {
+	now := time.Now()
+	return &timetable{wall: now.Round(0), monotonic: now}
+}
+
+// take removes the newest run, and returns it.
+func (t *timetable) take() run {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.pending) == 0 {
+		now := time.Now().Add(earlyTimer)
+		return run{untimed, now, now}
+	}
+	r := t.pending[len(t.pending)-1]
+	t.pending = t.pending[:len(t.pending)-1]
+	return r
+}
+
+// dropOldest stands in for take in a call that will run nothing.
+func (t *timetable) dropOldest() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.pending = t.pending[min(1, len(t.pending)):]
+}
+
+// addByHand adds a run by hand, and returns a function that removes it.
+func (t *timetable) addByHand() (withdraw func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := run{kind: byHand, due: time.Now()}
+	t.addLocked(r)
+	return func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if i := slices.Index(t.pending, r); i >= 0 {
+			t.pending = slices.Delete(t.pending, i, i+1)
+		}
+	}
+}
+
+func (t *timetable) addLocked(r run) {
+	i, _ := slices.BinarySearchFunc(t.pending, r, func(a, b run) int { return a.due.Compare(b.due) })
+	t.pending = slices.Insert(t.pending, i, r)
+	t.pending = t.pending[max(len(t.pending)-maxPending, 0):]
+}
+
+// read adds the times of job that have become due, unless ctx ends first.
+func (t *timetable) read(ctx context.Context, job gocron.Job) {
+	now := t.now()
+	reply := make(chan []time.Time, 1)
+	go func() { reply <- timesThrough(ctx, job, now) }() // a scheduler that is stopping does not reply
+	select {
+	case times := <-reply:
+		t.merge(times, now)
+	case <-ctx.Done():
+	}
+}
+
+// now returns the latest time for which a timer can have fired. Timers follow the
+// monotonic clock, so they fire early after the wall clock has been set back.
+func (t *timetable) now() time.Time {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	byTimer := t.wall.Add(now.Sub(t.monotonic))
+	t.wall, t.monotonic = now.Round(0), now
+	return slices.MaxFunc([]time.Time{t.wall, byTimer}, time.Time.Compare).Add(earlyTimer)
+}
+
+// merge adds those of gocron's times that are due by now, unless it has seen them before.
+func (t *timetable) merge(times []time.Time, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	isNew := func(due time.Time) bool { return due.After(t.latest) && !due.After(now) }
+	if isNew(t.next) && !slices.ContainsFunc(times, isNew) { // gocron has pruned it unread, or updated the job
+		times = slices.Insert(times, 0, t.next)
+	}
+	times = append(times, time.Time{})
+	for i, due := range times {
+		if isNew(due) {
+			t.addLocked(run{scheduled, due, times[i+1]})
+			t.latest = due
+		} else if due.IsZero() || due.After(t.latest) {
+			t.next = due
+			return
+		}
+	}
+}
+
+// timesThrough returns the scheduled times of job, at least up to the first one after now.
+func timesThrough(ctx context.Context, job gocron.Job, now time.Time) []time.Time {
+	for n := 2; ctx.Err() == nil; {
+		switch times, err := job.NextRuns(n); {
+		case errors.Is(err, gocron.ErrSchedulerBusy): // it has waited for a second
+		case len(times) < n || times[n-1].After(now) || n > maxPending:
+			return times
+		default:
+			n *= 2
+		}
+	}
+	return nil
+}
