@@ -40,7 +40,7 @@ func runBilling(
 	if err != nil {
 		return err
 	}
-	// A job needs no options. This one rides out an outage of a minute, instead of 30 s.
+	// Lock options are optional. With this one, a run is retried during an outage of a minute, instead of 30 s.
 	patient := scheduler.With(lock.WithRetryWindow(time.Minute))
 	for _, customer := range customers {
 		// Each customer's job has its own name, and therefore its own lock.

@@ -381,6 +381,24 @@ func TestQueuedJobGivesUpAfterLongOutage(t *testing.T) {
 	}
 }
 
+// The first job is removed while it retries, which says nothing about other processes.
+func TestQueuedJobRunsAfterRemovalOfAnother(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := newCrashable(t)
+		captureLog(t)
+		locker := lockcron.Adapter(server.locker(lock.WithRetryWindow(90 * time.Second)))
+		time.AfterFunc(71*time.Second, server.proxy.On(redistest.Arg("lock:job"), redistest.ReplyError("LOADING")).Off)
+		removed, remove := context.WithCancel(t.Context())
+		time.AfterFunc(70*time.Second, remove)
+		go func() {
+			_, err := locker.Lock(removed, "job")
+			assert.ErrorIs(t, err, context.Canceled)
+		}()
+		synctest.Wait()
+		require.True(t, runs(t, locker))
+	})
+}
+
 // Another process runs the second job while the first has no lock, and its mark then expires.
 func TestQueuedJobGivesUpAfterLostLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -135,6 +135,20 @@ func TestRunNowOfMonitorRuns(t *testing.T) {
 	}
 }
 
+// The job is still running at 120. A later call without a time of its own must not get that one.
+func TestTickThatFindsJobRunningIsForgotten(t *testing.T) {
+	onRedis(t, func(t *testing.T, w *world) {
+		captureLog(t)
+		var job gocron.Job
+		watcher := gocron.WithSchedulerMonitor(monitor{onAdd: func(j gocron.Job) { job = j }})
+		w.add(w.process(watcher), minutely, "job", 70*time.Second)
+		w.sleepUntil(140 * time.Second)
+		require.NoError(t, job.RunNow())
+		w.sleepUntil(150 * time.Second)
+		require.Contains(t, w.servers[0].mini.Keys(), "lock:job@due:946684940{lock:job}")
+	})
+}
+
 // A monitor calls its functions, if they are set, and ignores all other events.
 type monitor struct {
 	onAdd    func(gocron.Job)

@@ -32,21 +32,21 @@ type shared struct {
 }
 
 // NewScheduler is like [gocron.NewScheduler], but its jobs lock their names with l, and mark their scheduled
-// times. Give all processes the same jobs and time zone.
+// times. Give all processes the same jobs and time zone. Before exiting, call Shutdown and [lock.Locker.Wait].
 //
-// Give each job its own name with [gocron.WithName]. The default is the name of its function. Jobs with one
+// Give each job its own name with [gocron.WithName]. The default is its function's name. Jobs with one
 // name wait for each other, provided that they use l or its variants. If they are due together, one process
-// runs all of its jobs with that name, and the others skip theirs. But if a process has several interval
-// jobs with one name, it runs them even if other processes have done so in that interval.
+// runs all of its jobs with that name, and the others skip theirs. But interval jobs that share a name
+// within a process run in every process.
 //
-// A run is skipped if its job is still running, or if another process holds the name. A run by Job.RunNow or
-// [gocron.WithStartImmediately] is also skipped if another process has started such a run in the same second.
+// A run is skipped if its job is still running, or another process holds the name. Job.RunNow is also skipped
+// if another process has called it in the same second. Do not lock a job's name inside the job, as it is held.
 //
-// A job that must run in every process needs [gocron.WithDisabledDistributedJobLocker]. A job with
-// [gocron.WithDistributedJobLocker] uses that locker instead of l, and an elector replaces l for all jobs.
+// To run a job in every process, add it with [gocron.WithDisabledDistributedJobLocker]. To use another locker,
+// pass [gocron.WithDistributedJobLocker] to NewJob; a locker in opts has no effect. With an elector, no job locks.
 //
-// The Scheduler ignores [lock.WithMaxWait] and [lock.WithTimeToStop]. It needs no [lock.WithMinHold], but
-// obeys one. Do not lock a job's name inside the job, because it is already held.
+// The Scheduler ignores [lock.WithMaxWait] and [lock.WithTimeToStop]. Set [lock.WithMinHold] only to limit
+// how often a name runs: it skips every run that is due during the hold, even by RunNow or of another job.
 func NewScheduler(l *lock.Locker, opts ...gocron.SchedulerOption) (*Scheduler, error) {
 	if l == nil {
 		return nil, errors.New("lockcron: NewScheduler needs a Locker, but got nil")
@@ -58,8 +58,8 @@ func NewScheduler(l *lock.Locker, opts ...gocron.SchedulerOption) (*Scheduler, e
 	return &Scheduler{plain, l, &shared{timetables: newRegistry[uuid.UUID](newTimetable)}}, nil
 }
 
-// With returns a view of s whose NewJob and Update give a job a variant of the Locker, as [lock.Locker.With]
-// does. Its other methods act on the whole scheduler. To keep a job's options, update it through the view.
+// With returns a view of s that adds opts to the Locker of each job that you add or update through it.
+// Its other methods act on all jobs of s. Like [lock.Locker.With], it panics on an invalid option.
 func (s *Scheduler) With(opts ...lock.Option) *Scheduler {
 	return &Scheduler{s.plainScheduler, s.locker.With(opts...), s.shared}
 }
@@ -70,7 +70,7 @@ func (s *Scheduler) NewJob(def gocron.JobDefinition, task gocron.Task, opts ...g
 	return j.attach(s.plainScheduler.NewJob(def, task, opts...))
 }
 
-// Update replaces a job with one that locks its name.
+// Update replaces a job. Pass all of its options again, and use the view through which you added it.
 func (s *Scheduler) Update(
 	id uuid.UUID, def gocron.JobDefinition, task gocron.Task, opts ...gocron.JobOption,
 ) (gocron.Job, error) {

@@ -26,7 +26,7 @@ const (
 type run struct {
 	kind runKind
 	due  time.Time
-	next time.Time // when the job is due after that; zero for its last run, and for a run by hand
+	next time.Time // when the job is due after that; zero if it never is, and for a run by hand
 }
 
 type runKind int
