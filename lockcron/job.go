@@ -31,12 +31,11 @@ type job struct {
 // Lock returns an error if another process has the run, the job is still running, or locking fails.
 // It has the steps within this process, and leaves those in Redis to acquire.
 func (j *job) Lock(ctx context.Context, name string) (gocron.Lock, error) {
-	// Find out which run this is. gocron forgets the times that are past when Lock returns, so read them again then.
+	// Find out which run this is, unless the previous one has not finished.
 	<-j.attached
-	if j.times.read(ctx, j.plain); ctx.Err() != nil {
-		return nil, skip(ctx, name, ctx.Err())
+	if err := j.times.read(ctx, j.plain); err != nil {
+		return nil, skip(ctx, name, err)
 	}
-	defer j.times.read(ctx, j.plain)
 	if !j.busy.CompareAndSwap(false, true) {
 		j.times.dropOldest()
 		return nil, skip(ctx, name, lock.ErrHeld)
@@ -46,6 +45,11 @@ func (j *job) Lock(ctx context.Context, name string) (gocron.Lock, error) {
 	if r.kind == untimed {
 		warnOnce(ctx, &j.warnedUntimed, noScheduledTime, name)
 	}
+	defer func() {
+		if r.nextMayBeDue() { // gocron forgets the times that are past when Lock returns
+			_ = j.times.read(ctx, j.plain)
+		}
+	}()
 
 	// Wait for the other jobs with this name.
 	if err := j.queue.enter(ctx); err != nil {
@@ -60,7 +64,14 @@ func (j *job) Lock(ctx context.Context, name string) (gocron.Lock, error) {
 
 	// Compete with the other processes.
 	began := time.Now()
-	lk, err := j.acquire(ctx, name, r, j.marksFor(r, isShared))
+	lk, err := j.acquire(ctx, name, r, isShared)
+	if errors.Is(err, errMarked) && r.nextMayBeDue() && j.times.read(ctx, j.plain) == nil {
+		// The others may have skipped a newer run, because that attempt held the lock. So try that run instead.
+		j.times.add(r)
+		if newest := j.times.take(); newest != r {
+			lk, err = j.acquire(ctx, name, newest, isShared)
+		}
+	}
 	if err != nil {
 		if isShared && errors.Is(err, lock.ErrHeld) {
 			warnOnce(ctx, &j.warnedSkipped, skippedShared, name)
@@ -76,53 +87,46 @@ func (j *job) Lock(ctx context.Context, name string) (gocron.Lock, error) {
 //
 // The lock comes first. So a process that finds it held leaves the run to the
 // others, and processes do not split a Redlock's votes on a mark.
-func (j *job) acquire(ctx context.Context, name string, r run, marks []string) (*lock.Lock, error) {
-	// 1. If this process has set the marks already, for another run in the same second, no other will run this one.
-	missing := slices.DeleteFunc(slices.Clone(marks), j.queue.owns)
-	if len(marks) > 0 && len(missing) == 0 {
+func (j *job) acquire(ctx context.Context, name string, r run, sharedName bool) (*lock.Lock, error) {
+	// 1. If this process has set the marks for another run in the same second, no other will run this one.
+	// So it waits for the lock, unless it has a minimum hold, which is meant to skip such a run.
+	marks := slices.DeleteFunc(j.marksFor(r, sharedName), j.queue.owns)
+	if len(marks) == 0 && j.locker.MinHold() == 0 {
 		return j.acquireMarked(ctx, name)
 	}
 
-	// 2. If another process may have had the run, and its mark may have expired, do not risk repeating it.
-	if r.markMayHaveExpired() && j.queue.failedAt.After(r.due) {
+	// 2. If another process may have had the run, and its mark may expire before the retries end, skip the run.
+	if !r.next.IsZero() && time.Since(r.next) > markMargin/2 && j.queue.failedAt.After(r.due) {
 		return nil, j.queue.failure
 	}
 
-	// 3. If the next run is near, look for the mark first. Other processes would skip that run on finding the lock held.
-	isMarked := func(ctx context.Context) bool { return len(missing) > 0 && j.isMarked(ctx, name, missing[0]) }
-	if r.isNearerToNext() && isMarked(ctx) {
-		return nil, lock.ErrHeld
-	}
-
-	// 4. Lock the name.
+	// 3. Lock the name.
+	isMarked := func(ctx context.Context) bool { return len(marks) > 0 && j.isMarked(ctx, name, marks[0]) }
 	lk, err := acquireForRun(ctx, j.locker, name, isMarked)
-	if err != nil || len(missing) == 0 {
-		return lk, err
+	if err != nil {
+		return nil, err
 	}
 
-	// 5. Set the marks. If one exists, another process has had the run.
+	// 4. Set the marks. If one exists, another process has had the run.
 	lifetime := j.markLifetime(r)
-	if !j.mark(ctx, lk, missing, lifetime) {
-		discard(ctx, lk)
-		return nil, lock.ErrHeld
+	if !j.mark(ctx, lk, marks, lifetime) {
+		discard(context.WithoutCancel(ctx), lk)
+		return nil, errMarked
 	}
-	j.queue.own(missing, lifetime)
+	j.queue.own(marks, lifetime)
 
-	// 6. If an outage has ended the lock meanwhile, acquire it again.
+	// 5. If an outage has ended the lock meanwhile, acquire it again.
 	if !lk.Valid() {
-		discard(ctx, lk)
+		discard(context.WithoutCancel(ctx), lk)
 		return j.acquireMarked(ctx, name)
 	}
 	return lk, nil
 }
 
-// acquireMarked locks name for a run that this process has marked. It waits for the holder, which
-// may only be looking for the mark. It does not wait with a minimum hold, which is meant to skip runs.
+// acquireMarked waits for the lock of a run that this process has marked, because the holder may only be
+// about to find that mark. With a minimum hold, it gives up long before the hold of another run has ended.
 func (j *job) acquireMarked(ctx context.Context, name string) (*lock.Lock, error) {
-	if j.locker.MinHold() > 0 {
-		return acquireForRun(ctx, j.locker, name, func(context.Context) bool { return false })
-	}
-	lk, err := j.locker.Acquire(ctx, name)
+	lk, err := j.locker.With(lock.WithMaxWait(min(j.locker.MinHold()/2, defaultWindow))).Acquire(ctx, name)
 	if err != nil && ctx.Err() != nil {
 		return nil, ctx.Err() // ErrHeld would say that the run is left to another process
 	}
@@ -132,5 +136,5 @@ func (j *job) acquireMarked(ctx context.Context, name string) (*lock.Lock, error
 // discard releases a lock under which no job has run, so it leaves no minimum hold.
 func discard(ctx context.Context, lk *lock.Lock) {
 	lk.SetMinHold(0)
-	_ = lk.Release(context.WithoutCancel(ctx))
+	_ = lk.Release(ctx)
 }

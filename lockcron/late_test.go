@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/go-co-op/gocron/v2"
+	"github.com/jonboulle/clockwork"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -106,29 +107,51 @@ func TestQueuedRunIsSkippedOnlyIfItsMarkMayHaveExpired(t *testing.T) {
 	}
 }
 
-func TestOnlyRunNearerToNextLooksForMarkFirst(t *testing.T) {
-	for late, wantCheck := range map[time.Duration]bool{30 * time.Second: false, 30001 * time.Millisecond: true} {
-		onRedis(t, func(t *testing.T, w *world) {
-			w.add(w.process(lateBy(late)), minutely, "job", 0)
-			w.sleepUntil(100 * time.Second)
-			require.Len(t, w.runs("job"), 1)
-			require.Equal(t, wantCheck, w.servers[0].proxy.Count(isCheck) > 0, late)
+// The late process reaches the run at 10 just before the next is due, and holds the lock when the other tries.
+func TestLateProcessTakesRunThatItHasBlocked(t *testing.T) {
+	for mode, opts := range map[string][]gocron.SchedulerOption{
+		"plain": nil, "singleton": {gocron.WithGlobalJobOptions(queued)}, "limit": {limit(2)},
+	} {
+		t.Run(mode, func(t *testing.T) {
+			onRedis(t, func(t *testing.T, w *world) {
+				logged := captureLog(t)
+				link := redistest.ProxyMini(t, w.servers[0].mini)
+				slow := lock.New(link.Client(t))
+				require.True(t, runs(t, lockcron.Adapter(slow))) // opens the connection
+				link.On(redistest.Any(), redistest.DelayReply(300*time.Millisecond))
+				w.add(w.process(), w.at(seconds(10, 20)...), "job", 0)
+				late := &lateOnce{Clock: clockwork.NewRealClock(), by: 9800 * time.Millisecond}
+				w.add(w.scheduler(slow, append(opts, gocron.WithClock(late))...), w.at(seconds(10, 20)...), "job", 0)
+				w.sleepUntil(40 * time.Second)
+				require.Len(t, w.runs("job"), 2)
+				require.Greater(t, w.runs("job")[1], 20*time.Second)
+				require.NotContains(t, logged.String(), noScheduledTime)
+			})
 		})
 	}
 }
 
-// The late process reaches the run at 10 just before the next is due, and its replies are slow.
-func TestLateProcessDoesNotBlockNextRun(t *testing.T) {
-	onRedis(t, func(t *testing.T, w *world) {
-		link := redistest.ProxyMini(t, w.servers[0].mini)
-		slow := lock.New(link.Client(t))
-		_, err := slow.Inspect(t.Context(), "job") // opens the connection
-		require.NoError(t, err)
-		link.On(redistest.Any(), redistest.DelayReply(300*time.Millisecond))
-		w.add(w.process(), gocron.CronJob(everyTen, true), "job", 0)
-		w.add(w.scheduler(slow, lateBy(9800*time.Millisecond)), gocron.CronJob(everyTen, true), "job", 0)
-		w.sleepUntil(25 * time.Second)
-		require.Equal(t, seconds(10, 20), w.runs("job"))
+// A lateOnce delays only its first timer.
+type lateOnce struct {
+	clockwork.Clock
+	by time.Duration
+}
+
+func (c *lateOnce) AfterFunc(d time.Duration, f func()) clockwork.Timer {
+	d, c.by = d+c.by, 0
+	return c.Clock.AfterFunc(d, f)
+}
+
+// Nothing that a late run does waits for all nodes.
+func TestSilentNodeOfRedlockDelaysNoLateRun(t *testing.T) {
+	onEachStore(t, func(t *testing.T, w *world) {
+		if len(w.servers) > 1 {
+			w.servers[2].proxy.Silence()
+			defer w.servers[2].proxy.Heal()
+		}
+		w.add(w.process(lateBy(50*time.Second)), minutely, "job", 0)
+		w.sleepUntil(110500 * time.Millisecond)
+		require.Len(t, w.runs("job"), 1)
 	})
 }
 
@@ -142,19 +165,6 @@ func TestMarkedRunDoesNotHoldBack(t *testing.T) {
 		w.sleepUntil(25 * time.Second)
 		require.Equal(t, seconds(10, 20), w.runs("job"))
 	})
-}
-
-func TestLateRunGoesAheadIfCheckFails(t *testing.T) {
-	for _, fault := range []redistest.Action{redistest.SwallowReply(), redistest.ReplyError("NOPERM No permissions")} {
-		onRedis(t, func(t *testing.T, w *world) {
-			captureLog(t)
-			checks := w.servers[0].proxy.On(isCheck, fault)
-			w.add(w.process(lateBy(40*time.Second)), minutely, "job", 0)
-			w.sleepUntil(110 * time.Second)
-			require.Len(t, w.runs("job"), 1)
-			require.Positive(t, checks.Hits())
-		})
-	}
 }
 
 // Three processes have ten short jobs, which are due at 60 and 120, and run two at a time.

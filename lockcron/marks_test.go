@@ -342,6 +342,31 @@ func TestJobOfMarkedSecondWaitsForLock(t *testing.T) {
 	})
 }
 
+// The lock is lost while the run is being marked, and another process has it for a while.
+func TestMarkedRunWaitsForLockUnlessMinHoldCouldEnd(t *testing.T) {
+	const s = time.Second
+	for _, c := range []struct {
+		hold, taken time.Duration
+		wantRun     bool
+	}{
+		{0, 5 * time.Minute, true},
+		{20 * s, 9 * s, true}, {20 * s, 11 * s, false},
+		{time.Hour, 29 * s, true}, {time.Hour, 31 * s, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			server := newCrashable(t)
+			captureLog(t)
+			down := server.proxy.On(isMark, redistest.ReplyError("LOADING"))
+			time.AfterFunc(s, func() { assert.NoError(t, server.mini.Set("lock:job", "other")) })
+			time.AfterFunc(8*s, down.Off)
+			time.AfterFunc(8*s+c.taken, func() { server.mini.Del("lock:job") })
+			defer time.Sleep(c.taken)
+			locker := lockcron.Adapter(server.locker(lock.WithMinHold(c.hold), lock.WithTTL(3*s)))
+			require.Equal(t, c.wantRun, runs(t, locker), c)
+		})
+	}
+}
+
 func TestJobsOnVariantsOfLockerAllRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := lock.NewWithStore(locktest.New(t))

@@ -68,8 +68,7 @@ func acquireForRun(
 		return lk, err
 	}
 	if err := giveWay(ctx, l, lk, time.Since(began), isMarked); err != nil {
-		lk.SetMinHold(0)
-		_ = lk.Release(ctx)
+		discard(ctx, lk)
 		return nil, err
 	}
 	return lk, nil

@@ -220,7 +220,7 @@ func TestManyJobsAtOneTickRunOnce(t *testing.T) {
 	const size, jobs = 3, 10000
 	f := startFleet(t, size, plan{Addr: redistest.Start(t, redistest.Redis7).Addr(), TTL: 5 * time.Minute, Jobs: jobs})
 	f.lead = 15 * time.Second
-	f.schedule()
+	f.schedule(time.Hour)
 	f.await(size * jobs)
 	f.requireOneRunEach(jobs)
 }
@@ -233,7 +233,7 @@ func TestStallAddsNoLoad(t *testing.T) {
 		proxy := redistest.ProxyTo(t, redistest.Start(t, redistest.Redis7).Addr())
 		f := startFleet(t, 1, plan{Addr: proxy.Listen(t), TTL: 10 * time.Second, Jobs: jobs, Calls: true})
 		f.lead = 8 * time.Second
-		if due := f.schedule(); stall {
+		if due := f.schedule(time.Hour); stall {
 			time.Sleep(time.Until(due) - 200*time.Millisecond)
 			require.NoError(t, f.processes[0].Process.Signal(syscall.SIGSTOP))
 			time.Sleep(9 * time.Second)

@@ -135,17 +135,23 @@ func TestRunNowOfMonitorRuns(t *testing.T) {
 	}
 }
 
-// The job is still running at 120. A later call without a time of its own must not get that one.
-func TestTickThatFindsJobRunningIsForgotten(t *testing.T) {
+// The job is still running at 120, 180 and 240. Only the last of those is left for calls without a time of their own.
+func TestTicksThatFindJobRunningDoNotPileUp(t *testing.T) {
 	onRedis(t, func(t *testing.T, w *world) {
 		captureLog(t)
 		var job gocron.Job
 		watcher := gocron.WithSchedulerMonitor(monitor{onAdd: func(j gocron.Job) { job = j }})
-		w.add(w.process(watcher), minutely, "job", 70*time.Second)
-		w.sleepUntil(140 * time.Second)
-		require.NoError(t, job.RunNow())
-		w.sleepUntil(150 * time.Second)
-		require.Contains(t, w.servers[0].mini.Keys(), "lock:job@due:946684940{lock:job}")
+		s := w.process(watcher)
+		id := w.add(s, minutely, "job", 190*time.Second).ID()
+		w.sleepUntil(260 * time.Second)
+		_, err := s.Update(id, hourly, w.task("job", 0), gocron.WithName("job"))
+		require.NoError(t, err)
+		for range 2 {
+			require.NoError(t, job.RunNow())
+			time.Sleep(time.Second)
+		}
+		require.ElementsMatch(t, []string{"lock:job@due:946685040{lock:job}", "lock:job@due:946685061{lock:job}"},
+			w.servers[0].mini.Keys())
 	})
 }
 

@@ -120,10 +120,11 @@ type handle struct {
 
 // RunNow runs the job once, now.
 func (h handle) RunNow() error {
-	withdraw := h.shared.timetables.get(h.ID()).addByHand()
+	times, r := h.shared.timetables.get(h.ID()), run{kind: byHand, due: time.Now()}
+	times.add(r)
 	err := h.Job.RunNow()
 	if err != nil {
-		withdraw()
+		times.remove(r)
 	}
 	return err
 }

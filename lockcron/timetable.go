@@ -37,6 +37,10 @@ const (
 	untimed           // gocron has given no time, so due and next are the time of the call
 )
 
+func (r run) nextMayBeDue() bool {
+	return r.kind != scheduled || !r.next.IsZero() && time.Until(r.next) <= earlyTimer
+}
+
 // A timetable has the runs of a job that are due, and that no call of Lock has taken yet. gocron drops some
 // runs without a call, and queues others. So a call takes the newest run, which is right in the first case,
 // and leaves the older ones for the calls that follow in the second.
@@ -68,26 +72,25 @@ func (t *timetable) take() run {
 	return r
 }
 
-// dropOldest stands in for take in a call that will run nothing.
+// dropOldest stands in for take in a call that runs nothing. It leaves the newest run for a concurrent call.
 func (t *timetable) dropOldest() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.pending = t.pending[min(1, len(t.pending)):]
+	if len(t.pending) > 1 {
+		t.pending = t.pending[1:]
+	}
 }
 
-// addByHand adds a run by hand, and returns a function that removes it.
-func (t *timetable) addByHand() (withdraw func()) {
+func (t *timetable) remove(r run) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	r := run{kind: byHand, due: time.Now()}
+	t.pending = slices.DeleteFunc(t.pending, func(other run) bool { return other == r })
+}
+
+func (t *timetable) add(r run) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	t.addLocked(r)
-	return func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		if i := slices.Index(t.pending, r); i >= 0 {
-			t.pending = slices.Delete(t.pending, i, i+1)
-		}
-	}
 }
 
 func (t *timetable) addLocked(r run) {
@@ -96,8 +99,8 @@ func (t *timetable) addLocked(r run) {
 	t.pending = t.pending[max(len(t.pending)-maxPending, 0):]
 }
 
-// read adds the times of job that have become due, unless ctx ends first.
-func (t *timetable) read(ctx context.Context, job gocron.Job) {
+// read adds the times of job that have become due. It fails only if ctx ends.
+func (t *timetable) read(ctx context.Context, job gocron.Job) error {
 	now := t.now()
 	reply := make(chan []time.Time, 1)
 	go func() { reply <- timesThrough(ctx, job, now) }() // a scheduler that is stopping does not reply
@@ -106,6 +109,7 @@ func (t *timetable) read(ctx context.Context, job gocron.Job) {
 		t.merge(times, now)
 	case <-ctx.Done():
 	}
+	return ctx.Err()
 }
 
 // now returns the latest time for which a timer can have fired. Timers follow the
@@ -127,7 +131,7 @@ func (t *timetable) merge(times []time.Time, now time.Time) {
 	if isNew(t.next) && !slices.ContainsFunc(times, isNew) { // gocron has pruned it unread, or updated the job
 		times = slices.Insert(times, 0, t.next)
 	}
-	times = append(times, time.Time{})
+	times = append(times, time.Time{}) // the next time of a run that is the last
 	for i, due := range times {
 		if isNew(due) {
 			t.addLocked(run{scheduled, due, times[i+1]})

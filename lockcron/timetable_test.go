@@ -32,7 +32,7 @@ func TestTimerMayFireSlightlyEarly(t *testing.T) {
 	for early, want := range map[time.Duration]runKind{100 * ms: scheduled, 101 * ms: untimed} {
 		synctest.Test(t, func(t *testing.T) {
 			times := newTimetable()
-			times.read(t.Context(), secondlyJob{first: time.Now().Add(early)})
+			require.NoError(t, times.read(t.Context(), secondlyJob{first: time.Now().Add(early)}))
 			require.Equal(t, want, times.take().kind, early)
 		})
 	}
@@ -43,7 +43,7 @@ func TestRunKeepsItsTimeAfterClockIsSetBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		times, due := newTimetable(), time.Now().Add(5*time.Second)
 		times.wall, times.monotonic = times.wall.Add(-5*time.Second), times.monotonic.Add(-10*time.Second)
-		times.read(t.Context(), secondlyJob{first: due})
+		require.NoError(t, times.read(t.Context(), secondlyJob{first: due}))
 		require.Equal(t, run{scheduled, due, due.Add(time.Second)}, times.take())
 		require.Empty(t, times.pending)
 	})
@@ -52,7 +52,7 @@ func TestRunKeepsItsTimeAfterClockIsSetBack(t *testing.T) {
 func TestReadWaitsForBusyScheduler(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		times, due := newTimetable(), time.Now()
-		times.read(t.Context(), secondlyJob{first: due, busyUntil: due.Add(time.Minute)})
+		require.NoError(t, times.read(t.Context(), secondlyJob{first: due, busyUntil: due.Add(time.Minute)}))
 		require.Equal(t, run{scheduled, due, due.Add(time.Second)}, times.take())
 	})
 }
@@ -62,7 +62,8 @@ func TestReadEndsWithItsContext(t *testing.T) {
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond)
 		defer cancel()
-		newTimetable().read(ctx, secondlyJob{first: began, busyUntil: began.Add(time.Hour)})
+		err := newTimetable().read(ctx, secondlyJob{first: began, busyUntil: began.Add(time.Hour)})
+		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.Equal(t, 2500*time.Millisecond, time.Since(began))
 		time.Sleep(time.Second) // synctest fails if the call is still being repeated then
 	})
@@ -72,7 +73,7 @@ func TestTimetableKeepsNewestThousandRuns(t *testing.T) {
 	for _, due := range []int{1000, 1001} {
 		synctest.Test(t, func(t *testing.T) {
 			times, now := newTimetable(), time.Now()
-			times.read(t.Context(), secondlyJob{first: now.Add(time.Duration(1-due) * time.Second)})
+			require.NoError(t, times.read(t.Context(), secondlyJob{first: now.Add(time.Duration(1-due) * time.Second)}))
 			for i := range time.Duration(1000) {
 				require.Equal(t, now.Add(-i*time.Second), times.take().due)
 			}
@@ -85,7 +86,8 @@ func TestCallThatRunsNothingLeavesNewestRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		times := newTimetable()
 		times.dropOldest()
-		times.read(t.Context(), secondlyJob{first: time.Now().Add(-time.Second)})
+		require.NoError(t, times.read(t.Context(), secondlyJob{first: time.Now().Add(-time.Second)}))
+		times.dropOldest()
 		times.dropOldest()
 		require.Equal(t, time.Now(), times.take().due)
 		require.Empty(t, times.pending)
