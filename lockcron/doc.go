@@ -17,9 +17,8 @@
 //
 // A run that is due in an outage or a grace period is retried for 30 s, or for just under half of any
 // minimum hold if that is less. To choose another time, set [lock.WithRetryWindow] to at most a minute.
-// Zero turns the retries off, but a run always waits for the pause after a restart. A waiting run counts
-// towards [gocron.WithLimitConcurrentJobs]. gocron drops the runs of its job that are due meanwhile, unless
-// it is set to queue them.
+// Zero turns the retries off, but a run still waits for the pause after a restart. A waiting run counts towards
+// [gocron.WithLimitConcurrentJobs]. If the job is due again meanwhile, gocron drops or queues those runs.
 //
 // gocron cannot stop a job whose lock is lost. So if an outage ends the lock, the process acquires it
 // again. To leave time for that, a run that has retried starts up to 3 s after it gets the lock. It is
@@ -27,11 +26,11 @@
 //
 // # Limits
 //
-// Make jobs idempotent. A run can be repeated if its mark cannot be written, is lost, or expires too soon.
-// A mark lasts until at least two minutes after the job is next due, or for an hour if it is never due again.
-// A run is missed if it is due before the lease of a crashed holder has expired. A run that is still queued a
-// minute after the next was due is skipped if another process may have had it. After a flush of Redis, or in
-// the last seconds of a long outage, a run can overlap with the previous one.
+// Make jobs idempotent. A run can be repeated if its mark cannot be written, is lost, or expires before a process
+// reaches the run. A mark lasts until at least two minutes after the job is next due, or for an hour if it is never
+// due again. A run is missed if it is due before the lease of a crashed holder has expired. So is one that is still
+// queued a minute after the next was due, if its process has meanwhile skipped that name or lost its lock.
+// After a flush of Redis, or in the last seconds of a long outage, a run can overlap with the previous one.
 // [The manual] has more on intervals, and on jobs that must succeed or stop when their lock is lost.
 //
 // The package logs to slog.Default() when a run waits over a second for Redis, or a failure skips it.

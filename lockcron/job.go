@@ -92,7 +92,7 @@ func (j *job) acquire(ctx context.Context, name string, r run, sharedName bool) 
 	// So it waits for the lock, unless it has a minimum hold, which is meant to skip such a run.
 	marks := slices.DeleteFunc(j.marksFor(r, sharedName), j.queue.owns)
 	if len(marks) == 0 && j.locker.MinHold() == 0 {
-		return j.acquireMarked(ctx, name)
+		return j.acquireMarked(ctx, name, r)
 	}
 
 	// 2. If another process may have had the run, and its mark may expire before the retries end, skip the run.
@@ -118,16 +118,19 @@ func (j *job) acquire(ctx context.Context, name string, r run, sharedName bool) 
 	// 5. If an outage has ended the lock meanwhile, acquire it again.
 	if !lk.Valid() {
 		discard(context.WithoutCancel(ctx), lk)
-		return j.acquireMarked(ctx, name)
+		return j.acquireMarked(ctx, name, r)
 	}
 	return lk, nil
 }
 
 // acquireMarked waits for the lock of a run that this process has marked, because the holder may only be
-// about to find that mark. With a minimum hold, it gives up long before the hold of another run has ended.
-func (j *job) acquireMarked(ctx context.Context, name string) (*lock.Lock, error) {
-	lk, err := j.locker.With(lock.WithMaxWait(min(j.locker.MinHold()/2, defaultWindow))).Acquire(ctx, name)
-	if err != nil && ctx.Err() != nil {
+// about to find that mark. With a minimum hold, the wait is limited, as another run may hold the name for long.
+func (j *job) acquireMarked(ctx context.Context, name string, r run) (*lock.Lock, error) {
+	hold := j.locker.MinHold()
+	lk, err := j.locker.With(lock.WithMaxWait(min(hold/2, defaultWindow))).Acquire(ctx, name)
+	if err == nil {
+		lk.SetMinHold(min(hold, hold-time.Since(r.due))) // a whole hold from now would skip the next run
+	} else if ctx.Err() != nil {
 		return nil, ctx.Err() // ErrHeld would say that the run is left to another process
 	}
 	return lk, err

@@ -343,7 +343,7 @@ func TestJobOfMarkedSecondWaitsForLock(t *testing.T) {
 }
 
 // The lock is lost while the run is being marked, and another process has it for a while.
-func TestMarkedRunWaitsForLockUnlessMinHoldCouldEnd(t *testing.T) {
+func TestMarkedRunWaitsForLockWithinLimitOfMinHold(t *testing.T) {
 	const s = time.Second
 	for _, c := range []struct {
 		hold, taken time.Duration
@@ -363,6 +363,9 @@ func TestMarkedRunWaitsForLockUnlessMinHoldCouldEnd(t *testing.T) {
 			defer time.Sleep(c.taken)
 			locker := lockcron.Adapter(server.locker(lock.WithMinHold(c.hold), lock.WithTTL(3*s)))
 			require.Equal(t, c.wantRun, runs(t, locker), c)
+			if c.wantRun { // the hold counts from when the run was due
+				require.InDelta(t, max(c.hold-time.Since(server.began), 0), server.mini.TTL("lock:job"), float64(s/5), c)
+			}
 		})
 	}
 }

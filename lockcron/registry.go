@@ -10,8 +10,7 @@ import (
 // grow for ever, because gocron also removes jobs by itself.
 type registry[K comparable, V any] struct {
 	create func() *V
-
-	mu     sync.Mutex
+	mu     sync.Mutex // guards values
 	values map[K]weak.Pointer[V]
 }
 

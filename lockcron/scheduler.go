@@ -46,7 +46,7 @@ type shared struct {
 // pass [gocron.WithDistributedJobLocker] to NewJob; a locker in opts has no effect. With an elector, no job locks.
 //
 // The Scheduler ignores [lock.WithMaxWait] and [lock.WithTimeToStop]. Set [lock.WithMinHold] only to limit
-// how often a name runs: it skips every run that is due during the hold, even by RunNow or of another job.
+// how often a name runs: it skips runs that are due during the hold, including RunNow and other jobs with that name.
 func NewScheduler(l *lock.Locker, opts ...gocron.SchedulerOption) (*Scheduler, error) {
 	if l == nil {
 		return nil, errors.New("lockcron: NewScheduler needs a Locker, but got nil")
@@ -118,7 +118,6 @@ type handle struct {
 	shared *shared
 }
 
-// RunNow runs the job once, now.
 func (h handle) RunNow() error {
 	times, r := h.shared.timetables.get(h.ID()), run{kind: byHand, due: time.Now()}
 	times.add(r)
