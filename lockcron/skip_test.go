@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/lockcron"
 	"github.com/lock/lock/locktest"
 )
@@ -22,8 +23,8 @@ import (
 var refusals = []error{&lock.GracePeriodError{Remaining: time.Minute}, lock.ErrNotReplicated}
 
 // captureLog collects the output of slog's default logger until the test ends.
-func captureLog(t *testing.T) *strings.Builder {
-	out, previous := new(strings.Builder), log.Writer()
+func captureLog(t *testing.T) *testenv.LogBuffer {
+	out, previous := new(testenv.LogBuffer), log.Writer()
 	log.SetOutput(out)
 	t.Cleanup(func() { log.SetOutput(previous) })
 	return out

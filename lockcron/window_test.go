@@ -167,7 +167,7 @@ func TestOnlyLateRunIsLogged(t *testing.T) {
 			time.AfterFunc(stall, server.proxy.Heal)
 			require.True(t, runs(t, locker))
 			require.Equal(t, 6, server.now())
-			require.Equal(t, want, logged.Len() > 0, logged)
+			require.Equal(t, want, logged.String() != "", logged)
 		})
 	}
 }
