@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"crypto/fips140"
 	"crypto/sha1" // the hash that Lua scripts can compute
 	"encoding/hex"
 	"os"
@@ -84,7 +85,8 @@ func ParseValue(value string) (i driver.Info, token string) {
 
 // TokenHash identifies a holder without revealing its token.
 func TokenHash(token string) string {
-	sum := sha1.Sum([]byte(token))
+	var sum [sha1.Size]byte
+	fips140.WithoutEnforcement(func() { sum = sha1.Sum([]byte(token)) }) // it must equal the scripts' hash
 	return hex.EncodeToString(sum[:8])
 }
 

@@ -2,6 +2,7 @@
 package script
 
 import (
+	"crypto/fips140"
 	"crypto/sha1" // Redis identifies scripts by SHA-1
 	"encoding/hex"
 	"io/fs"
@@ -34,7 +35,8 @@ const replicateEffects = "pcall(redis.replicate_commands);"
 // not contain block comments, multi-line strings, or "--" inside a string.
 func Load(name string, sources ...fs.FS) *Script {
 	text := replicateEffects + strings.Join(expand(sources, "lua/"+name+".lua", map[string]bool{}), "\n")
-	sum := sha1.Sum([]byte(text))
+	var sum [sha1.Size]byte
+	fips140.WithoutEnforcement(func() { sum = sha1.Sum([]byte(text)) }) // a name, which protects nothing
 	s := &Script{text: text, sha: hex.EncodeToString(sum[:])}
 	names.Store(s.text, name)
 	names.Store(s.sha, name)
