@@ -13,7 +13,7 @@ import (
 // acquire.go, renew.go, release.go and fence.go. token.go restores a lost token, and
 // identity.go detects a server that is listed twice. survey.go chooses the node on
 // which waiters queue, queue.go waits in that node's queue, and subscribe.go listens
-// for releases on all nodes.
+// for releases on all nodes. health.go logs the nodes that keep failing.
 
 // request holds the arguments of any operation, so that all share the voting
 // code. Each uses only some fields. Package driver documents them.
@@ -61,6 +61,9 @@ type result struct {
 // op is an operation that a vote runs on each node.
 type op struct {
 	call func(driver.Store, context.Context, request) (result, error)
+	// monitor, if set, records every outcome in the node's health. It is not set for the
+	// wait queue's operations, because a node that refuses those can still vote.
+	monitor func(q *quorum, i int, err error)
 	// after, if set, is called for every reply, even after the caller has
 	// stopped waiting.
 	after func(v *vote, i int, reply result, err error)
@@ -68,13 +71,16 @@ type op struct {
 
 // opRollback undoes a failed vote. opRelease ends a lease that was held.
 var (
-	opAcquire  = &op{acquire, func(v *vote, i int, _ result, err error) { v.q.endAcquire(&v.req, i, err) }}
-	opEnqueue  = &op{enqueue, (*vote).afterEnqueue}
-	opRenew    = &op{renew, nil}
-	opRollback = &op{release, func(v *vote, i int, _ result, err error) { v.ensureReleased(i, err) }}
-	opRelease  = &op{release, func(v *vote, i int, _ result, err error) { v.afterRelease(i, err) }}
-	opRaise    = &op{raise, nil}
-	opSurvey   = &op{queueLength, nil}
+	opAcquire = &op{call: acquire, monitor: (*quorum).monitorAcquire,
+		after: func(v *vote, i int, _ result, err error) { v.q.endAcquire(&v.req, i, err) }}
+	opRollback = &op{call: release, monitor: (*quorum).monitor,
+		after: func(v *vote, i int, _ result, err error) { v.ensureReleased(i, err) }}
+	opRelease = &op{call: release, monitor: (*quorum).monitor,
+		after: func(v *vote, i int, _ result, err error) { v.afterRelease(i, err) }}
+	opRenew   = &op{call: renew, monitor: (*quorum).monitor}
+	opRaise   = &op{call: raise, monitor: (*quorum).monitor}
+	opEnqueue = &op{call: enqueue, after: (*vote).afterEnqueue}
+	opSurvey  = &op{call: queueLength}
 )
 
 func acquire(s driver.Store, ctx context.Context, r request) (result, error) {

@@ -3,6 +3,7 @@ package redlock
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"math/bits"
 	"slices"
 	"sync"
@@ -47,6 +48,7 @@ type node struct {
 	samples   atomic.Int64 // replies that roundTrip is based on
 	failed    atomic.Int32 // consecutive commands without a reply, sent or not
 	missed    atomic.Int64 // consecutive commands sent without a reply
+	health    health
 	sweeper   *sched.Sweeper
 	quorum    *quorum
 
@@ -175,6 +177,7 @@ func (q *quorum) cleanUp(i int, r request, until time.Time, inDoubt bool) {
 			r.keep = max(time.Until(keep), time.Millisecond)
 		}
 		_, err := release(n.Store, ctx, r)
+		q.monitor(i, err)
 		switch {
 		case !releaseIsFinal(err):
 			return sched.Failed
@@ -194,6 +197,8 @@ type quorum struct {
 	all   set
 	busy  sched.Counter // node calls in flight
 	ids   identities
+
+	logger *slog.Logger // nil: slog.Default()
 
 	admission   admission
 	contextKeys borrow.Keys // that the nodes' hooks look up
@@ -215,6 +220,7 @@ var (
 	_ driver.Queuer      = (*quorum)(nil)
 	_ driver.Inspector   = (*quorum)(nil)
 
+	_ capability.LoggerSetter       = (*quorum)(nil)
 	_ capability.PoolReporter       = (*quorum)(nil)
 	_ capability.ContextKeyRecorder = (*quorum)(nil)
 	_ capability.VoteAwaiter        = (*quorum)(nil)

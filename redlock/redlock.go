@@ -20,6 +20,14 @@
 // replication or failover is involved. Only Inspect, List and Break wait for every
 // node, and List scans the nodes one after another.
 //
+// Alert on the warning "lock: a Redlock node keeps failing", because calls still
+// succeed while a minority of the nodes fails. A Locker logs it when a node rejects the
+// password, has refused three commands since its last grant, or has not replied to any
+// command in time for 30 s. That takes longer if the Locker sends few commands, and a
+// process that makes only one short call can miss a failing node. The warning has the
+// node's index, the error, and the address of a single server. Each Locker logs it at
+// most once a minute for each node, to the logger passed to [New].
+//
 // Like a single server, Redlock does not protect against a process that stalls
 // between its last check and its write, or against a node's clock jumping. It
 // also assumes that a node which has forgotten a grant does not vote again until

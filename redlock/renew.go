@@ -183,6 +183,7 @@ func (b *batch) send(ctx context.Context, i int) {
 		if len(rs) == 1 && driver.Unanswered(0, err) > 0 { // a single renewal may have a shorter limit
 			unanswered.Store(true)
 		}
+		b.q.monitor(i, err)
 		b.record(ctx, k, i, errwrap.Background(err)) // the timeout is not that of ctx
 	})
 	err := limited.Err()

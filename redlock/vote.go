@@ -80,6 +80,9 @@ func (v *vote) call(i int) {
 		n.finish(err)
 		n.recordReply(driver.Unanswered(0, err) == 0)
 		n.recordLatency(time.Since(sent), err)
+		if v.op.monitor != nil {
+			v.op.monitor(v.q, i, err)
+		}
 		v.record(i, reply, err)
 	}()
 	reply, err = v.op.call(n.Store, v.ctx, r)

@@ -41,20 +41,16 @@ func escape(s string) string {
 	return b.String()
 }
 
-// credentials matches what can carry a password into an error: a URL given as
-// some other argument, or a server's reply to an AUTH that it does not know.
-var credentials = regexp.MustCompile(`(?i)(://)\S*(@)|(password=)\S+|(args beginning with: ).*`)
-
 // placeholder matches the credentials of the sample URLs in hints.
 var placeholder = regexp.MustCompile(`^(://(USER)?:PASSWORD@|password=PASSWORD'?[;:]?)$`)
 
-// redact removes passwords from a diagnostic.
+// redact removes passwords from a diagnostic, but keeps the placeholders.
 func redact(s string) string {
-	return credentials.ReplaceAllStringFunc(s, func(match string) string {
+	return observe.Credentials.ReplaceAllStringFunc(s, func(match string) string {
 		if placeholder.MatchString(match) {
 			return match
 		}
-		return credentials.ReplaceAllString(match, "${1}${3}${4}xxxxx${2}")
+		return observe.Redact(match)
 	})
 }
 

@@ -7,6 +7,7 @@ package capability
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/lock/lock/driver"
@@ -17,6 +18,12 @@ import (
 type PoolReporter interface {
 	// PipelinePoolDisabled reports whether renewals depend on the main pool alone.
 	PipelinePoolDisabled() bool
+}
+
+// A LoggerSetter logs warnings that concern no single call.
+type LoggerSetter interface {
+	// SetLogger is called before any request, with the logger of the new Locker. Nil means slog.Default().
+	SetLogger(logger *slog.Logger)
 }
 
 // A PrimaryLocator knows which server has a key.
