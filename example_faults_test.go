@@ -277,58 +277,239 @@ func TestTokenExampleRefreshesOnceForManyCallers(t *testing.T) {
 
 // These tests run the example of a cache under faults.
 
-func TestCacheExampleSurvivesCrashOfRebuilder(t *testing.T) {
-	const ms = time.Millisecond
-	slowQuery := func(context.Context) (string, error) {
-		time.Sleep(time.Second)
-		return "42 EUR", nil
+// A cacheFleet is several processes whose caches share a slow database.
+type cacheFleet struct {
+	caches        []*priceCache
+	queryTime     time.Duration
+	failure       error // of every query
+	queries, busy atomic.Int32
+}
+
+func newCacheFleet(t *testing.T, w *testenv.World, processes int, queryTime time.Duration) *cacheFleet {
+	f := &cacheFleet{queryTime: queryTime}
+	for range processes {
+		rdb := w.Proxy.Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = w.Inline })
+		cache := newPriceCache(rdb, func(ctx context.Context) (string, error) {
+			f.queries.Add(1)
+			assert.EqualValues(t, 1, f.busy.Add(1), "queries at once")
+			defer f.busy.Add(-1)
+			if !sched.Sleep(ctx, f.queryTime) {
+				return "", ctx.Err()
+			}
+			return "42 EUR", f.failure
+		})
+		t.Cleanup(func() { testenv.Settle(t, cache.locker) })
+		f.caches = append(f.caches, cache)
 	}
-	for _, crashAfter := range []time.Duration{ms, 600 * ms, 700 * ms, 999 * ms} {
+	return f
+}
+
+// serve sends 100 requests a second to the processes in turn, and returns their errors in that order.
+// Each client leaves after its patience.
+func (f *cacheFleet) serve(t *testing.T, requests int, patience time.Duration) []error {
+	errs := make([]error, requests)
+	var clients sync.WaitGroup
+	for i := range errs {
+		clients.Go(func() {
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			defer cancel()
+			began := time.Now()
+			var price string
+			if price, errs[i] = f.caches[i%len(f.caches)].get(ctx); errs[i] == nil {
+				assert.Equal(t, "42 EUR", price)
+			}
+			assert.LessOrEqual(t, time.Since(began), patience)
+		})
+		time.Sleep(10 * time.Millisecond)
+	}
+	clients.Wait()
+	return errs
+}
+
+func TestCacheExampleOutlastsImpatientClients(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		f := newCacheFleet(t, w, 4, 1500*time.Millisecond)
+		errs := f.serve(t, 800, time.Second)
+		for _, err := range errs[:50] {
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+		}
+		require.NoError(t, errors.Join(errs[55:]...), "these clients were still there when the query ended")
+		require.EqualValues(t, 1, f.queries.Load())
+	})
+}
+
+func TestCacheExampleRunsOneQueryForEachDeletion(t *testing.T) {
+	for _, queryTime := range []time.Duration{100 * time.Millisecond, 1500 * time.Millisecond} {
 		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-			var requests sync.WaitGroup
-			crashing := w.Proxy.Client(t)
-			time.AfterFunc(crashAfter, func() { _ = crashing.Close() })
-			requests.Go(func() {
-				_, err := newPriceCache(crashing, slowQuery).get(t.Context())
-				assert.Error(t, err)
-			})
-			others := []*priceCache{newPriceCache(w.Client, slowQuery), newPriceCache(w.Proxy.Client(t), slowQuery)}
-			for i := range 50 {
-				time.Sleep(time.Duration(1+2*i) * ms)
-				requests.Go(func() {
-					price, err := others[i%2].get(t.Context())
-					assert.NoError(t, err)
-					assert.Equal(t, "42 EUR", price)
+			f := newCacheFleet(t, w, 4, queryTime)
+			var deletions atomic.Int32
+			for i := range 10 {
+				time.AfterFunc(time.Duration(i+1)*700*time.Millisecond, func() {
+					if w.Mini.Del("cache:price") {
+						deletions.Add(1)
+					}
 				})
 			}
-			requests.Wait()
+			require.NoError(t, errors.Join(f.serve(t, 750, 2*queryTime)...))
+			require.GreaterOrEqual(t, deletions.Load(), int32(3))
+			require.Equal(t, 1+deletions.Load(), f.queries.Load())
 		})
 	}
 }
 
-// Forty requests a second ask for a record that does not exist.
-func TestCacheExampleNeedsAbsenceCached(t *testing.T) {
-	for _, absence := range []error{nil, errors.New("no such record")} {
-		synctest.Test(t, func(t *testing.T) {
-			cache := newPriceCache(testenv.NewWorld(t, true).Client, func(context.Context) (string, error) {
-				time.Sleep(100 * time.Millisecond)
-				return "", absence
+// Every query is invalidated before it ends, and again before most waiting processes have seen its result.
+func TestCacheExampleServesAllProcessesDespiteFrequentInvalidations(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Proxy.Latency(5 * time.Millisecond)
+		f := newCacheFleet(t, w, 20, 500*time.Millisecond)
+		for i := range 100 {
+			time.AfterFunc(time.Duration(i)*25*time.Millisecond, func() {
+				assert.NoError(t, f.caches[0].invalidate(t.Context()))
 			})
-			var requests sync.WaitGroup
-			var timeouts atomic.Int32
-			for range 120 {
-				time.Sleep(25 * time.Millisecond)
-				requests.Go(func() {
-					if _, err := cache.get(t.Context()); errors.Is(err, lock.ErrHeld) {
-						timeouts.Add(1)
-					} else {
-						assert.ErrorIs(t, err, absence)
-					}
-				})
-			}
-			requests.Wait()
-			testenv.Settle(t, cache.locker)
-			assert.Equal(t, absence != nil, timeouts.Load() > 0, "%d timeouts", timeouts.Load())
+		}
+		require.NoError(t, errors.Join(f.serve(t, 250, 700*time.Millisecond)...))
+		require.LessOrEqual(t, f.queries.Load(), int32(3))
+	})
+}
+
+// If the count of invalidations expired during the query, it would start again and reach the same value.
+func TestCacheExampleNoticesInvalidationAnHourAfterPreviousOne(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		f := newCacheFleet(t, w, 1, 3*time.Second)
+		require.NoError(t, f.caches[0].invalidate(t.Context()))
+		time.Sleep(time.Hour - time.Second)
+		time.AfterFunc(2*time.Second, func() { assert.NoError(t, f.caches[0].invalidate(t.Context())) })
+		require.NoError(t, f.serve(t, 1, time.Minute)[0])
+		time.Sleep(time.Second)
+		require.NoError(t, f.serve(t, 1, time.Minute)[0])
+		require.EqualValues(t, 2, f.queries.Load())
+	})
+}
+
+func TestCacheExampleReturnsQueryErrorThatMatchesErrLost(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		f := newCacheFleet(t, w, 1, time.Millisecond)
+		f.failure = lock.ErrLost // of the query's own lock
+		require.ErrorIs(t, f.serve(t, 1, time.Second)[0], lock.ErrLost)
+		require.EqualValues(t, 2, f.queries.Load())
+	})
+}
+
+func TestCacheExampleSharesErrorOfFailingQuery(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		f := newCacheFleet(t, w, 4, 1500*time.Millisecond)
+		f.failure = errors.New("the database is down")
+		for _, err := range f.serve(t, 400, time.Minute) {
+			require.ErrorIs(t, err, f.failure)
+		}
+		require.LessOrEqual(t, f.queries.Load(), int32(6), "one for each process, and two that began again")
+		f.failure = nil
+		require.NoError(t, errors.Join(f.serve(t, 200, 2*time.Second)...))
+	})
+}
+
+// The lock would need two seconds to pass through all processes.
+func TestCacheExampleRunsOneQueryForFiftyProcesses(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		w.Proxy.Latency(20 * time.Millisecond)
+		f := newCacheFleet(t, w, 50, 500*time.Millisecond)
+		require.NoError(t, errors.Join(f.serve(t, 100, time.Second)...))
+		require.EqualValues(t, 1, f.queries.Load())
+	})
+}
+
+func TestCacheExampleServesCallersAfterStallHasInterruptedQuery(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		f := newCacheFleet(t, w, 1, 3*time.Second)
+		time.AfterFunc(200*time.Millisecond, w.Proxy.Silence)
+		time.AfterFunc(2400*time.Millisecond, w.Proxy.Heal)
+		require.NoError(t, errors.Join(f.serve(t, 10, 10*time.Second)...))
+		require.EqualValues(t, 2, f.queries.Load())
+	})
+}
+
+// The old price is stored late, because of a slow query or a slow network.
+func TestCacheExampleDoesNotKeepPriceFromBeforeInvalidation(t *testing.T) {
+	for _, delays := range [][2]time.Duration{{3 * time.Second, 0}, {0, 3 * time.Second}} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			w.Proxy.On(redistest.Arg("old"), redistest.DelayRequest(delays[1]))
+			var price atomic.Pointer[string]
+			price.Store(new("old"))
+			cache := newPriceCache(w.Client, func(context.Context) (string, error) {
+				defer time.Sleep(delays[0])
+				return *price.Load(), nil
+			})
+			defer testenv.Settle(t, cache.locker)
+			_, err := cache.get(testenv.CancelAfter(t, time.Second, nil))
+			require.ErrorIs(t, err, context.Canceled)
+			price.Store(new("new"))
+			require.NoError(t, cache.invalidate(t.Context()))
+			time.Sleep(2600 * time.Millisecond) // until just over half a second after it is stored
+			require.Equal(t, "new", testenv.Must(cache.get(t.Context())))
+		})
+	}
+}
+
+func TestCacheExampleRunsOneQueryForFiftyLockersOnRealServer(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Redis7)
+	var queries atomic.Int32
+	var requests sync.WaitGroup
+	for range 50 {
+		cache := newPriceCache(server.Client(t), func(context.Context) (string, error) {
+			queries.Add(1)
+			time.Sleep(time.Second)
+			return "42 EUR", nil
+		})
+		t.Cleanup(func() { testenv.Settle(t, cache.locker) })
+		for range 4 {
+			requests.Go(func() {
+				price, err := cache.get(testenv.Within(t))
+				assert.NoError(t, err)
+				assert.Equal(t, "42 EUR", price)
+			})
+		}
+	}
+	requests.Wait()
+	require.EqualValues(t, 1, queries.Load())
+}
+
+func TestCacheExampleSurvivesCrashOfRebuilder(t *testing.T) {
+	const ms, queryTime = time.Millisecond, priceTimeout - time.Millisecond
+	for _, crashAfter := range []time.Duration{ms, 700 * ms, queryTime - ms} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			crashing := newCacheFleet(t, w, 1, queryTime)
+			time.AfterFunc(crashAfter, func() { _ = crashing.caches[0].rdb.Close() })
+			var request sync.WaitGroup
+			request.Go(func() { assert.Error(t, crashing.serve(t, 1, time.Minute)[0]) })
+			synctest.Wait()
+			others := newCacheFleet(t, w, 3, queryTime)
+			require.NoError(t, errors.Join(others.serve(t, 50, crashAfter+2100*ms+queryTime)...))
+			require.EqualValues(t, 1, others.queries.Load())
+			request.Wait()
+		})
+	}
+}
+
+func TestCacheExampleRecoversFromBrokenQuery(t *testing.T) {
+	for want, fault := range map[string]func(context.Context){
+		"panic: bug":           func(context.Context) { panic("bug") },
+		"deadline exceeded":    func(ctx context.Context) { <-ctx.Done() },
+		"rebuilding the price": func(context.Context) { time.Sleep(time.Hour) },
+	} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			var queries atomic.Int32
+			cache := newPriceCache(w.Client, func(ctx context.Context) (string, error) {
+				if queries.Add(1) == 1 {
+					fault(ctx)
+				}
+				return "42 EUR", ctx.Err()
+			})
+			_, err := cache.get(t.Context())
+			require.ErrorContains(t, err, want)
+			require.LessOrEqual(t, w.Elapsed(), 3*priceTimeout)
+			require.Equal(t, "42 EUR", testenv.Must(cache.get(testenv.CancelAfter(t, time.Second, nil))))
+			time.Sleep(time.Hour) // until the first query has returned
 		})
 	}
 }
