@@ -1,6 +1,6 @@
 // Package semaphore lets up to n holders run a critical section at a time,
 // across all processes that share a Redis. Use it to limit concurrent calls to
-// a service, to share licences, or to assign numbered partitions to workers.
+// a service, or to share licences.
 //
 //	four := semaphore.New(rdb, 4) // once; share it like any Locker
 //	err := four.Do(ctx, "thumbnails", func(ctx context.Context) error {
