@@ -28,7 +28,8 @@
 // the writer dies, those readers are delayed by less than a second, or by about
 // two seconds if the writer's connection stays open. If the dead writer is
 // granted the lock before its death is noticed, the readers wait until that
-// lease expires.
+// lease expires. If a reader dies, a waiting writer and the readers behind it
+// wait until the dead reader's lease expires.
 //
 // If the first waiter does not contact Redis for 1.5 s, all waiters have to
 // queue again, and new readers can then get ahead of a live writer. A client
