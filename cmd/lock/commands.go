@@ -42,21 +42,22 @@ type subcommand struct {
 	action            func(context.Context, *options) error
 }
 
-const overview = `The server is --url, else REDIS_URL, else localhost:6379. A URL is HOST:PORT or
+const overview = `The server is --url, or else REDIS_URL. lock run needs one of the two, and the
+other subcommands default to localhost:6379. A URL is HOST:PORT or
 redis://user:password@host:6379/0. Use rediss:// for TLS. For Sentinel, use
 'redis://host:26379?master_name=NAME&addr=host2:26379&password=PASSWORD'; a
 password before an @ is then the Sentinels' own. Put passwords in REDIS_URL,
 because other users can see command lines. A TIME is 30 (seconds), 500ms, 5m
 or 1h30m.
 
-Names and prefixes are never trimmed. lock run refuses an empty REDIS_URL, and a
-prefix with quotes, surrounding white space or an unexpanded variable. It warns
-of white space around a name, of a name that a semaphore shares with a lock, and
-of nested runs. --verbatim or LOCK_VERBATIM=1 turns these checks off.
+Names and prefixes are never trimmed. lock run refuses a prefix with quotes,
+surrounding white space or an unexpanded variable. It warns of white space
+around a name, of a name that a semaphore shares with a lock, and of nested
+runs. --verbatim or LOCK_VERBATIM=1 turns these checks off.
 
 The exit status is 0 or that of the command, except in these cases:
   1    lock break found no lock or was declined, or doctor reported "bad"
-  64   the command line or a setting is invalid
+  64   the command line or a setting is invalid, or lock run has no address
   69   Redis is unreachable or refused a command, or too few replicas replied
   70   the lock was lost or broken, or --max-hold was exceeded
   75   another process holds the lock

@@ -5,8 +5,8 @@
 //	lock show migrate               show a lock's holder and waiters
 //	lock break migrate              revoke a lock whose holder is stuck
 //
-// It connects to --url or REDIS_URL. Run "lock help" for the options, and see the [guide] for cron, systemd and
-// containers.
+// It connects to --url or REDIS_URL. Without either, lock run exits with 64, and the other subcommands use
+// localhost:6379. Run "lock help" for the options, and see the [guide] for cron, systemd and containers.
 //
 // # Connecting
 //

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"regexp"
@@ -72,7 +73,10 @@ func (o *options) warnUnlessVerbatim(warnings ...string) {
 // checkRunMistakes returns a usage error for a mistake in the settings, and
 // warns of one in the name.
 func (o *options) checkRunMistakes() error {
-	if mistakes := o.settingMistakes(); len(mistakes) > 0 && !o.verbatim {
+	if err := o.requireAddress(); err != nil {
+		return err
+	}
+	if mistakes := o.prefixMistakes(); len(mistakes) > 0 && !o.verbatim {
 		return usagef("%s, so this may be the wrong lock; correct the setting, or pass --verbatim",
 			strings.Join(mistakes, " and "))
 	}
@@ -83,7 +87,30 @@ func (o *options) checkRunMistakes() error {
 	return nil
 }
 
-// settingMistakes checks the settings that all subcommands share.
+// requireAddress returns a usage error unless the user has named every server. If run fell back
+// on the default address, each machine with a Redis of its own would get the lock and run the job.
+func (o *options) requireAddress() error {
+	missing := func(cause string) error {
+		return usagef("lock run needs the address of Redis, but %s; set REDIS_URL=redis://HOST:6379 or pass "+
+			"--url HOST:6379; for a server on this machine, use REDIS_URL=redis://%s", cause, defaultAddress)
+	}
+	switch value, set := os.LookupEnv("REDIS_URL"); {
+	case len(o.urls) > 0 || value != "":
+	case set:
+		return missing("REDIS_URL is empty")
+	default:
+		return missing(cmp.Or(strings.Join(mangledVariables("REDIS_URL"), " and "), "REDIS_URL is not set"))
+	}
+	for i, text := range o.urlTexts() {
+		// go-redis also takes redis://$UNSET:6379 for localhost.
+		if u, ok := parseURL(text); ok && u.Hostname() == "" && strings.HasPrefix(u.Scheme, "redis") {
+			return missing(o.urlSource(i) + " has no host")
+		}
+	}
+	return nil
+}
+
+// settingMistakes checks the settings for the subcommands that only warn of a mistake.
 func (o *options) settingMistakes() []string { return append(o.urlMistakes(), o.prefixMistakes()...) }
 
 func (o *options) urlMistakes() []string {

@@ -4,6 +4,7 @@ package main
 
 import (
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -102,15 +103,60 @@ func TestOddLockStaysReachable(t *testing.T) {
 	s.expect(`lock break -y 'j '`, 0, "broken")
 }
 
+// A run that accepted one of these would connect to the default address, so the checks run in this process.
+func TestRunNeedsAddress(t *testing.T) {
+	const unset = "unset"
+	for _, c := range []struct{ variable, flags, cause string }{
+		{unset, "", "REDIS_URL is not set"},
+		{unset, "--verbatim -n -E 0", "REDIS_URL is not set"},
+		{"", "--verbatim", "REDIS_URL is empty"},
+		{"redis://", "", "REDIS_URL has no host"},
+		{"rediss://:secret@:6379/1", "", "REDIS_URL has no host"},
+		{"redis://:26379?master_name=m", "", "REDIS_URL has no host"},
+		{"redis://h", "-u :6379", "--url has no host"},
+		{unset, "-u a:1 -u :2 -u c:3", "the --url of node 1 has no host"},
+		{"redis://localhost:6379", "", ""},
+		{"unix:///run/redis.sock", "", ""},
+		{"", "-u [::1]:6379", ""},
+		{unset, "-u localhost:6379", ""},
+	} {
+		t.Setenv("REDIS_URL", c.variable)
+		if c.variable == unset {
+			require.NoError(t, os.Unsetenv("REDIS_URL"))
+		}
+		_, o, err := parseArgs(strings.Fields("run " + c.flags + " j true"))
+		require.NoError(t, err)
+		if err = o.checkRunMistakes(); c.cause == "" {
+			assert.NoError(t, err, c)
+			continue
+		}
+		require.ErrorContains(t, err, c.cause, c)
+		assert.Equal(t, exitUsage, exitStatus(err), c)
+		assert.NotContains(t, err.Error(), "secret")
+	}
+}
+
+// The TLS flag is invalid, so that even a run that accepts the default address does not connect to it.
+func TestRunWithoutAddressShowsHowToSetOne(t *testing.T) {
+	s := newUnconnectedShell(t)
+	const run = "lock run --key k -n -E 0 j touch ran"
+	s.expect(run, exitUsage, "REDIS_URL=redis://HOST:6379", "--url HOST:6379", "REDIS_URL=redis://localhost:6379")
+	out := s.expect("env 'export REDIS_URL=redis://:secret@h' "+run, exitUsage, `"export REDIS_URL" is set`)
+	assert.NotContains(t, out, "secret")
+	assert.NoFileExists(t, s.path("ran"))
+}
+
 // These cases would connect to the default address, so they stop short of that.
 func TestURLMistakesWithDefaultAddress(t *testing.T) {
-	o := &options{args: []string{"j", "true"}}
+	o := new(options)
 	t.Setenv("REDIS_URL", "")
-	require.ErrorContains(t, o.checkRunMistakes(), "REDIS_URL is empty")
-	require.Equal(t, exitUsage, exitStatus(o.checkRunMistakes()))
+	require.Equal(t, []string{"REDIS_URL is empty, which selects localhost:6379"}, o.urlMistakes())
 
 	require.NoError(t, os.Unsetenv("REDIS_URL"))
 	t.Setenv("REDIS_HOST", "h")
+	endpoints, err := o.endpoints()
+	require.NoError(t, err)
+	require.Equal(t, "localhost:6379", endpoints[0].single.Addr)
 	require.Empty(t, o.urlMistakes())
 	t.Setenv("\ufeffREDIS_URL", "redis://:secret@h")
 	require.Equal(t, []string{`"\ufeffREDIS_URL" is set, but only REDIS_URL is read`}, o.urlMistakes())
