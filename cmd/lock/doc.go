@@ -50,7 +50,9 @@
 //
 // The command's processes get SIGTERM when --max-hold passes, or when the lock is broken or cannot be renewed. If
 // renewals keep failing, it comes --grace before the lease would expire. SIGKILL follows after --grace, or sooner if
-// the lease would expire.
+// the lease would expire. If the command survives SIGKILL for two seconds, as on a hung disk, lock run prints one
+// warning. It goes on waiting, and keeps the lock if it still has it. On Linux with /proc, the same applies to the
+// command's descendants. Elsewhere, lock run waits only a second for those, because they may be zombies.
 //
 // SIGTERM, SIGINT, SIGHUP, SIGQUIT and SIGABRT end the wait for background work, and the exit status is then 128 plus
 // the signal's number. If the command exits after such a signal, what it leaves behind gets only --grace, and after

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -27,6 +28,7 @@ func (o *options) runCommand(
 		Env: o.environment(lk), Grace: o.grace, Margin: min(o.ttl/20, time.Second), MaxHold: o.maxHold,
 		SingleChild: o.singleChild, Detach: o.close, AwaitWork: o.awaitsWork(), ProcessGroup: o.processGroup,
 		BeforeStart: func() error { return checkStart(ctx, lk) }, OnWait: o.warnOfWork,
+		OnSurvival: func(processes []string) { warnOfSurvivors(lk, processes) },
 	})
 	switch failure, ok := errors.AsType[*supervise.StartError](err); {
 	case ok:
@@ -58,6 +60,14 @@ func (o *options) warnOfWork(work, daemons []string) {
 		list += "; daemons are stopped after that: " + listProcesses(daemons)
 	}
 	warnf("the command has exited; keeping the lock until its background work ends: %s%s", list, o.closeHint())
+}
+
+func warnOfSurvivors(lk *lock.Lock, processes []string) {
+	state := "the lock is still held, and is released when the command has ended"
+	if !lk.Valid() {
+		state = "the lock is lost, so the command may overlap with the next holder"
+	}
+	warnf("SIGKILL has had no effect on %s; %s", cmp.Or(listProcesses(processes), "the command"), state)
 }
 
 // closeHint ends the messages about other processes, unless the flag would not help.

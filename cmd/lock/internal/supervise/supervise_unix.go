@@ -7,12 +7,16 @@ import (
 	"errors"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 )
 
 // pollInterval is how often a stopped or terminating job is checked.
 const pollInterval = 20 * time.Millisecond
+
+// killPatience is how long a job may survive SIGKILL before that is reported.
+const killPatience = 2 * time.Second
 
 // ErrMaxHold is the reason for stopping a command that has run for [Config.MaxHold].
 var ErrMaxHold = errors.New("the time limit was exceeded")
@@ -25,7 +29,7 @@ type Lease interface {
 	Deadline() time.Time
 }
 
-// Config describes how to run a command. BeforeStart and OnWait must not be nil.
+// Config describes how to run a command. Its functions must not be nil.
 type Config struct {
 	Env     []string
 	Grace   time.Duration // time between SIGTERM and SIGKILL, and for processes that outlast the command
@@ -41,6 +45,9 @@ type Config struct {
 	BeforeStart func() error
 	// OnWait is called at most once, in its own goroutine, when background work has outlasted Grace.
 	OnWait func(work, daemons []string)
+	// OnSurvival is called at most once, in its own goroutine, when SIGKILL has had no effect. The list
+	// may be empty, because a process looks dead once its first thread has exited.
+	OnSurvival func(processes []string)
 }
 
 // Result describes how a command has ended.
@@ -73,6 +80,7 @@ type supervisor struct {
 	helpersEnd  time.Time // until when processes may outlast the command; zero until that is decided
 	graceEnd    time.Time // zero until the job is being terminated
 	killed      time.Time // when SIGKILL was first sent
+	survived    bool      // it has been reported that SIGKILL had no effect
 	reason      error     // why the command was stopped, if it was
 	leftovers   []string  // the processes that outlasted the command, and had to be stopped
 }
@@ -184,7 +192,20 @@ func (s *supervisor) enforce() time.Duration {
 	if s.killed.IsZero() {
 		s.killed = time.Now()
 	}
-	return s.job.kill(s.killed)
+	next := s.job.kill(s.killed)
+	s.reportSurvival()
+	return next
+}
+
+// reportSurvival explains why Run does not return. A process survives SIGKILL while it waits for
+// a hung disk, or if this one may not signal it.
+func (s *supervisor) reportSurvival() {
+	if s.survived || time.Since(s.killed) < killPatience {
+		return
+	}
+	s.survived = true
+	signal.Ignore(syscall.SIGTTOU) // or the write would spin under "stty tostop"
+	go s.OnSurvival(slices.Concat(s.job.leftovers()))
 }
 
 // cleaningUp reports whether all processes of the job have received SIGTERM within the
