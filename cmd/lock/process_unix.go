@@ -70,7 +70,8 @@ func warnOfSurvivors(lk *lock.Lock, processes []string) {
 	warnf("SIGKILL has had no effect on %s; %s", cmp.Or(listProcesses(processes), "the command"), state)
 }
 
-// closeHint ends the messages about other processes, unless the flag would not help.
+// closeHint returns the advice to pass -o, for a message about background processes. It is empty if the run
+// has that flag, or is a container's first process, whose exit ends all the others.
 func (o *options) closeHint() string {
 	if o.close || os.Getpid() == 1 {
 		return ""

@@ -316,7 +316,7 @@ func (j *job) resume() {
 // returnTerminal takes back a borrowed terminal, and passes on a Ctrl-C that
 // the calling script has missed meanwhile.
 func (j *job) returnTerminal() {
-	if foregroundGroup() != j.pid {
+	if j.pid == 0 || foregroundGroup() != j.pid { // a group outside this PID namespace also has the ID 0
 		return
 	}
 	setForegroundGroup(syscall.Getpgrp())

@@ -57,3 +57,20 @@ func TestAwaitSignalsGivesUpOnThreadThatBlocksSignals(t *testing.T) {
 	awaitSignals(time.Millisecond)
 	require.Empty(t, signals)
 }
+
+// Each thread that awaitSignals has waited for keeps its SIGCHLD pending.
+func TestAwaitSignalsHasOneDeadlineForAllThreads(t *testing.T) {
+	for range 4 {
+		delayHandler(t, syscall.SIGQUIT, func(string) bool { return false })
+	}
+	awaitSignals(50 * time.Millisecond)
+	pending := fmt.Sprintf("SigPnd:\t%016x", 1<<(syscall.SIGQUIT-1)|1<<(syscall.SIGCHLD-1))
+	awaited := 0
+	for _, thread := range threads() {
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/self/task/%d/status", thread)) // the thread may have exited
+		if strings.Contains(string(status), pending) {
+			awaited++
+		}
+	}
+	require.LessOrEqual(t, awaited, 1)
+}

@@ -29,21 +29,22 @@ func watchSignals() (signals, children chan os.Signal) {
 	return signals, children
 }
 
-// flushSignals waits until the signals received so far are in their channels,
-// which signal.Stop does. A signal sent to the whole process group can end the
-// command sooner than that.
+// flushSignals waits until every signal whose handler has run is in its channel. Without that wait,
+// a signal to the whole process group could end the command before the supervisor has seen the signal.
+// It relies on signal.Stop, which returns only when the runtime has no signal left to deliver.
 func flushSignals() {
 	c := make(chan os.Signal, 1)
 	signal.Notify(c, syscall.SIGCHLD)
 	signal.Stop(c)
 }
 
-// awaitSignals is flushSignals for signals that are still pending in the kernel, which delivers
-// them before SIGCHLD. A message from another process, unlike that signal, can overtake them.
+// awaitSignals is like flushSignals, but also waits for the signals that are still pending in the kernel.
+// A message from another process can overtake those, whereas a SIGCHLD is delivered after them.
 //
 // A thread can also take a signal, and lose its processor before the handler has run. It handles no other
-// signal until then, so each thread gets a SIGCHLD of its own. The wait for each has a limit, because a
-// thread may exit, or belong to a C library that blocks signals.
+// signal until then, so each thread gets a SIGCHLD of its own. A thread may never handle it, because it
+// exits, or belongs to a C library that blocks signals. The caller may have to send SIGKILL, so limit
+// applies to all threads together.
 func awaitSignals(limit time.Duration) {
 	c := make(chan os.Signal, 1)
 	signal.Notify(c, syscall.SIGCHLD)
@@ -51,11 +52,13 @@ func awaitSignals(limit time.Duration) {
 	if syscall.Kill(os.Getpid(), syscall.SIGCHLD) == nil {
 		<-c
 	}
+	deadline := time.After(limit)
 	for _, thread := range threads() {
 		if signalThread(thread, syscall.SIGCHLD) == nil {
 			select {
 			case <-c:
-			case <-time.After(limit):
+			case <-deadline:
+				return
 			}
 		}
 	}
