@@ -85,6 +85,8 @@
 //
 // # Differences from flock
 //
+//   - A name is text, and not a file. If a script locks "$0", then ./job and /opt/job are different locks, and both
+//     can run at once. Use a fixed name.
 //   - flock returns when the command exits, whereas lock run also waits for the command's background work, even for
 //     an idle helper. Pass -o to leave that work running, or --grace to stop it after that time.
 //   - Without -o, a daemon, which is a process that has left the session, is stopped once --grace has passed and

@@ -21,6 +21,9 @@ const (
 	listHint     = "for Sentinels, use " + sentinelForm +
 		"; for a cluster, --cluster and addr= likewise; for a Redlock, one --url per node"
 
+	tlsOptionsHint = "the lock command takes no ssl or tls options in a URL; give it a URL without them, " +
+		"which for TLS starts with rediss://, and pass --cacert, --cert, --key or --insecure as needed"
+
 	clusterDatabaseHint = "the lock command uses only database 0 on a cluster; " +
 		"remove the database number, and use --prefix to separate environments"
 )
@@ -29,6 +32,7 @@ var (
 	urlListPattern  = regexp.MustCompile(`(?i)[,;\s]rediss?://|@[\w.-]+:\d+[,;\s].*@`)
 	schemePattern   = regexp.MustCompile(`^(rediss?|unix)$`)
 	passwordOption  = regexp.MustCompile(`(?s)([?&]password=).*`)
+	tlsOption       = regexp.MustCompile(`(?i)(^|&)(ssl|tls)\w*(=|&|$)`) // as in Python's ssl_cert_reqs
 	userinfoPattern = regexp.MustCompile(`(?s)^([\w+-]+://)?.*@`)
 )
 
@@ -86,6 +90,9 @@ func explainRejected(u url.URL, text string, cluster bool) string {
 	u.RawQuery = ""
 	if _, err := newEndpoint(&u, cluster); err != nil {
 		return explainText(text)
+	}
+	if tlsOption.MatchString(query) {
+		return tlsOptionsHint
 	}
 	const cause = "an option after the ? is unknown, has an invalid value or is for another kind of server; "
 	if strings.Contains(query, "password=") || strings.Contains(query, "@") {

@@ -37,6 +37,12 @@ func TestEndpointsNameFault(t *testing.T) {
 		},
 		"an option after the ?": {
 			"a:1?master_name=m&addr=b:1,c:1", "a:1?addr=b:1", "h:1?masterName=m", "h:1?master_name=", "h:1?db=one",
+			"h:1?masterName=ssl", "h:1?client_name=tls&x=1",
+		},
+		"--cacert, --cert, --key or --insecure": {
+			"rediss://:secret@h:1/0?ssl_cert_reqs=required", "rediss://h?db=1&ssl_ca_certs=/secret.pem", "h:1?ssl=True",
+			"rediss://h?ssl_cert_reqs=CERT_NONE&ssl_keyfile=k&ssl_password=secret", "h:1?ssl", "h:1?tls=true",
+			"h:1?master_name=m&password=secret&ssl=true",
 		},
 		"USER:PASSWORD@": {"h:1?password=secret", "h:1?master_name=m&password=secret&timeout=3"},
 		"use HOST:PORT":  {"redis://u:secret", "redis://u:secret@h:x", "h:65536"},
