@@ -11,8 +11,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/alicebob/miniredis/v2"
-	"github.com/alicebob/miniredis/v2/server"
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -178,21 +176,16 @@ func TestDoctorSamplesNoServerWithoutInfo(t *testing.T) {
 func TestPlaceholderRunIDIsNoPrimary(t *testing.T) {
 	id := strings.Repeat("a", runIDLen)
 	for field, want := range map[string]string{"": "", "run_id:proxy-1": "", "run_id:" + id: id} {
-		m := miniredis.RunT(t)
-		m.Server().SetPreHook(func(peer *server.Peer, command string, _ ...string) bool {
-			if command == "INFO" {
-				peer.WriteBulk("role:master\r\n" + field)
-			}
-			return command == "INFO"
-		})
-		assert.Equal(t, want, primaryRunID(t.Context(), redis.Options{Addr: m.Addr()}), field)
+		assert.Equal(t, want, primaryRunID(parseInfo("role:master\r\n"+field)), field)
 	}
 }
 
 func TestSampleTakesOneConnectionAndTwoCommands(t *testing.T) {
 	p := redistest.ProxyTo(t, redistest.Shared(t, redistest.Redis7).Addr())
 	o := testenv.Must(redis.ParseURL("redis://" + p.Listen(t) + "/1?min_idle_conns=3&pipeline_min_idle_conns=3"))
-	require.NotEmpty(t, primaryRunID(t.Context(), *o))
+	c := newSampleClient(*o)
+	defer c.Close()
+	require.NoError(t, c.Info(t.Context()).Err())
 	assert.Equal(t, 1, p.Connections())
 	assert.Len(t, p.Commands(), 2, "HELLO and INFO")
 }
