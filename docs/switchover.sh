@@ -16,9 +16,12 @@
 # Under Sentinel, the script pauses writes until the old primary is a replica. It
 # also changes three timing settings, which it prints and later restores.
 #
-# After a successful run, follow any warnings, and save the roles that the script prints
-# in the servers' configuration files. The script does not save them itself, because
-# the official Redis 8 image does not start again after CONFIG REWRITE.
+# After a successful run, follow any warnings. Under Sentinel, the script saves each server's
+# configuration with CONFIG REWRITE, as Sentinel does. That overwrites any edit of the file that
+# is still waiting for a restart. With the official Redis 8 image, bypass the entrypoint before
+# any server restarts, as in "Sentinel" in replication.md. Without Sentinel, the script does not
+# send that command, because that image would not start again. Save the roles that it prints in
+# the servers' configuration files yourself.
 #
 # If the script does not finish
 #
@@ -34,7 +37,7 @@
 # 3. Run CLIENT UNPAUSE on the old primary.
 # 4. If the script was killed under Sentinel, restore the settings that it printed, or the
 #    next run refuses to start.
-# 5. Save the roles, as in "Planned switchover" in operations.md.
+# 5. Save the roles, as in "Standalone servers" in operations.md, even under Sentinel.
 #
 # A server with two addresses
 #
@@ -52,6 +55,8 @@
 # 4. Reset the Sentinels. If they still list the primary by its IP address, run this
 #    script, and then reset them again.
 set -uo pipefail
+
+readonly ping_period=repl-ping-replica-period never=1000000000 # see stop_pings
 
 usage() {
   cat >&2 <<'USAGE'
@@ -152,9 +157,10 @@ has_reached() {
     (($(field master_repl_offset <<<"$info") >= $3))
 }
 
+# require_masterauth ADVICE
 # A primary that has never been a replica may lack the password to become one.
 require_masterauth() {
-  local user password replica
+  local user password replica advice="set them on $primary with CONFIG SET, $1"
   # Only a standalone switchover can go on without CONFIG, and FAILOVER undoes
   # itself if the password is wrong.
   user=$(server "$primary" CONFIG GET masteruser | value masteruser) || return 0
@@ -162,9 +168,9 @@ require_masterauth() {
   [[ $password ]] || user=default
   for replica in $replicas; do
     [[ $password || -z $(server "$replica" CONFIG GET masterauth | value masterauth) ]] ||
-      give_up "$primary lacks the settings masteruser and masterauth that $replica has"
+      give_up "$primary lacks the settings masteruser and masterauth that $replica has; $advice"
     printf %s "$password" | ok server "$replica" -x AUTH ${user:+"$user"} ||
-      give_up "$replica does not accept the settings masteruser and masterauth of $primary"
+      give_up "$replica does not accept the settings masteruser and masterauth of $primary; $advice"
   done
 }
 
@@ -209,7 +215,7 @@ switch_standalone() {
   grep -qxF "$new_primary" <<<"$replicas" || give_up "$new_primary is not among the replicas: ${replicas//$'\n'/ }"
   advance_replication
   require_sync
-  require_masterauth
+  require_masterauth "and save them in its configuration file, or it cannot replicate after a restart"
   require_replicaof
 
   ignore_signals
@@ -244,7 +250,7 @@ switch_with_sentinel() {
   for each in $sentinels; do require_distinct_servers "$each"; done
   advance_replication
   require_sync
-  require_masterauth
+  require_masterauth "and the switchover will save them"
   require_replicaof
 
   ignore_signals
@@ -276,12 +282,28 @@ switch_with_sentinel() {
   restore_settings
 }
 
-# Sentinel saves the role only of the servers that it reconfigures itself, which
-# excludes the old primary, and only if their files are writable.
+# Sentinel saves the configuration only of the servers that it reconfigures itself, which
+# excludes the old primary. Nor does it report a file that it could not write.
+save_roles() {
+  local each period unsaved=()
+  for each in $primary $replicas; do
+    # The temporary value of stop_pings must not reach the file.
+    period=$(server "$each" CONFIG GET $ping_period) && [[ $period != *$never* ]] &&
+      ok server "$each" CONFIG REWRITE || unsaved+=("$each")
+  done
+  if ((${#unsaved[@]} == 0)); then
+    say "saved every server's configuration; remove any replicaof from arguments and included files, or it can undo that"
+  else
+    say "warning: could not save the configuration of ${unsaved[*]}; save any masteruser and masterauth yourself"
+    print_roles_to_save "${unsaved[@]}"
+  fi
+}
+
+# print_roles_to_save ADDRESS...
 print_roles_to_save() {
   local each
-  say "save the new roles now, or a restart can bring back $primary as a second primary:"
-  for each in $primary $replicas; do
+  say "save the new roles now, or a restart can bring back a second primary or leave none:"
+  for each; do
     if [[ $each == "$new_primary" ]]; then
       say "  the configuration file of $each must have no replicaof line"
     else
@@ -351,7 +373,7 @@ change_settings() {
 # The setting also keeps out a second run, which would take the temporary values
 # for the originals. So it is changed first, atomically, and restored last.
 stop_pings() {
-  local setting=repl-ping-replica-period never=1000000000 old reply
+  local setting=$ping_period old reply
   old=$(server "$primary" CONFIG GET $setting | value $setting) || give_up "cannot read the settings of $primary"
   reply=$(printf '%s\n' MULTI "CONFIG GET $setting" "CONFIG SET $setting $never" EXEC | server "$primary")
   [[ "$old $reply" != *$never* ]] ||
@@ -418,5 +440,6 @@ sentinel) switch_with_sentinel "$2" "$3" ;;
 *) usage ;;
 esac
 say "the primary is now $new_primary"
-print_roles_to_save
+# shellcheck disable=SC2086 # $replicas is a list
+if [[ $1 == sentinel ]]; then save_roles; else print_roles_to_save "$primary" $replicas; fi
 exit 0 # even if the terminal has closed

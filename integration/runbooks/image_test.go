@@ -44,7 +44,7 @@ func readManual(t *testing.T) (text string) {
 
 // The other tests run only code blocks, so this one covers the steps in the prose.
 func TestManualMentionsConfigRewriteOnlyWithWarning(t *testing.T) {
-	rewrite := regexp.MustCompile(`(?i)config\s+rewrite`)
+	rewrite := regexp.MustCompile(`(?im)^(#|[^ ]).*config\s+rewrite`) // the script's code is indented
 	for _, paragraph := range regexp.MustCompile(`\n#?\n`).Split(readManual(t), -1) {
 		if rewrite.MatchString(paragraph) {
 			assert.Contains(t, paragraph, "Redis 8 image")
@@ -95,14 +95,6 @@ func TestImageRestartsWithSettingsAndUser(t *testing.T) {
 	require.Equal(t, "data", admin.Get(ctx, "earlier").Val())
 }
 
-// requireRestartsAs restarts a server, which must at once have the given primary, or none.
-func (s *site) requireRestartsAs(server *redistest.Server, primaryPort string) {
-	s.t.Helper()
-	server.Restart(s.t)
-	require.NotEmpty(s.t, s.info(server, "role"))
-	require.Equal(s.t, primaryPort, s.info(server, "master_port"))
-}
-
 func TestImageRestartsInNewRolesAfterSwitchover(t *testing.T) {
 	t.Parallel()
 	s := startStandalone(t, redistest.Redis88, imageArguments(t)...)
@@ -113,13 +105,13 @@ func TestImageRestartsInNewRolesAfterSwitchover(t *testing.T) {
 	s.requireRestartsAs(primary, "")
 }
 
-// Sentinel rewrites the files of the other servers, which is why the manual says to bypass the entrypoint.
-func TestImageRestartsAsReplicaAfterSentinelSwitchover(t *testing.T) {
+// The script and Sentinel rewrite the files, which is why the manual says to bypass the entrypoint.
+func TestSentinelSwitchoverSavesModules(t *testing.T) {
 	t.Parallel()
 	s := startStandalone(t, redistest.Redis88, imageArguments(t)...).addSentinels()
-	s.saveRoles(s.run(sentinel.command, switched))
-	primary := s.awaitNewPrimary()
-	s.requireRestartsAs(s.servers[0], port(primary))
-	_, config := readConfig(t, s.admins[primary])
-	require.Contains(t, config, "loadmodule", "if Sentinel is harmless, update docs/replication.md")
+	s.run(sentinel.command, switched)
+	for _, server := range s.servers {
+		_, config := readConfig(t, s.admins[server])
+		require.Contains(t, config, "loadmodule", "if a rewrite is harmless, update docs/replication.md")
+	}
 }

@@ -109,13 +109,7 @@ func TestSwitchoverRefusesMissingPermission(t *testing.T) {
 func TestSwitchoverRefusesMissingReplicationUser(t *testing.T) {
 	t.Parallel()
 	s := sentinelSite(t, redistest.Redis7)
-	for _, server := range s.servers {
-		s.do(server, "ACL", "SETUSER", "replica", "on", ">secret", "+psync", "+replconf", "+ping")
-		s.do(server, "ACL", "SETUSER", "default", "-psync", "-sync")
-	}
-	for _, replica := range s.servers[1:] {
-		s.do(replica, "CONFIG", "SET", "masteruser", "replica", "masterauth", "secret")
-	}
+	s.protectReplication()
 	sentinel.requireRefusal(s, "masteruser and masterauth")
 }
 

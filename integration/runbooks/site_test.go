@@ -189,10 +189,10 @@ func (s *site) run(text string, status int) string {
 	return string(out)
 }
 
-// saveRoles edits the configuration files as the script's output says. A cluster saves its roles itself.
+// saveRoles edits the configuration files as the script's output says. Only standalone servers need that.
 func (s *site) saveRoles(out string) {
 	s.t.Helper()
-	if s.nodes != nil {
+	if s.nodes != nil || s.sentinels != nil {
 		return
 	}
 	for _, server := range s.servers {
