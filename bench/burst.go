@@ -14,12 +14,18 @@ import (
 	"github.com/lock/lock/internal/redistest"
 )
 
-// overloaded is the size of burst from which the library must not be slower than
-// the raw commands. A smaller one is over too soon for a reliable ratio.
-const overloaded = 100_000
+const (
+	// overloaded is the size of burst from which its time is checked. A smaller one is over too
+	// soon for a reliable ratio.
+	overloaded = 100_000
+
+	// maxBurstRatio limits the library's time relative to that of the raw commands. It is meant
+	// to catch a collapse, because the ratio depends on the machine.
+	maxBurstRatio = 1.5
+)
 
 // burst measures many goroutines that start at once, each locking its own name.
-// It fails if a call of the library does.
+// It fails unless the result is acceptable.
 func burst(s *env) {
 	runs := min(s.rounds, 3)
 	s.Text = fmt.Sprintf("All goroutines start at once, and each locks its own name, with a default client and no "+
@@ -39,11 +45,16 @@ func burst(s *env) {
 				t.Add(n, (len(cores)+1)/2, []string{byHand, us}[i], brief(r.Took),
 					fmt.Sprintf("%.2f", r.Took.Seconds()/raw.Took.Seconds()), fmt.Sprint(r.PeakMB, " MB"), r.Failed)
 			}
-			if our.Failed > 0 || (n >= overloaded && our.Took > raw.Took) {
+			if !acceptableBurst(n, our, raw) {
 				check(fmt.Errorf("%d goroutines on cores %s: lock: %+v; raw: %+v", n, cores, our, raw))
 			}
 		}
 	}
+}
+
+// acceptableBurst reports whether no call of the library has failed, and the burst was not too slow.
+func acceptableBurst(goroutines int, our, raw burstResult) bool {
+	return our.Failed == 0 && (goroutines < overloaded || our.Took.Seconds() <= maxBurstRatio*raw.Took.Seconds())
 }
 
 // medianBurst returns the run with the median time, and the failures of all.
