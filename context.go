@@ -61,6 +61,12 @@ type group struct {
 
 func (lk *Lock) key() string { return lk.grant.Lease.Key.Lock }
 
+// isLastOfGroup reports whether lk is the last lock of a group. That lock's context
+// stands for the whole group, and ends with any of its locks.
+func (lk *Lock) isLastOfGroup() bool {
+	return lk.group != nil && lk == lk.group.locks[len(lk.group.locks)-1]
+}
+
 // byKey returns lk or an earlier lock of its group if it has the key, else nil.
 func (lk *Lock) byKey(key string) *Lock {
 	if key == lk.key() {
@@ -163,7 +169,10 @@ func (c *lockContext) checkLeases(now time.Duration) time.Duration {
 	if now < next {
 		return next
 	}
-	next = c.owner.validUntil()
+	next, held := c.owner.validUntil()
+	if !held {
+		next = never // that has cancelled c, so its leases need no further check
+	}
 	if c.enclosing != nil {
 		next = min(next, c.enclosing.ctx.checkLeases(now))
 	}
@@ -171,22 +180,22 @@ func (c *lockContext) checkLeases(now time.Duration) time.Duration {
 	return next
 }
 
-// validUntil checks the leases whose end cancels lk's context, and returns the earliest
-// deadline as a lease.Uptime. Once one has ended, there is no deadline left to wait for.
-func (lk *Lock) validUntil() time.Duration {
+// validUntil checks the leases whose end cancels lk's context. If all of them are still held,
+// it returns the earliest deadline as a lease.Uptime.
+func (lk *Lock) validUntil() (deadline time.Duration, held bool) {
 	locks := Locks{lk}
-	if lk.group != nil && !lk.endsGroup { // its context stands for the group
+	if lk.isLastOfGroup() {
 		locks = lk.group.locks
 	}
-	earliest, suspended := never, lease.SuspendedAtLeast()
+	deadline, suspended := never, lease.SuspendedAtLeast()
 	for _, member := range locks {
 		until, held := member.grant.ValidUntil(suspended)
 		if !held {
-			return never
+			return 0, false
 		}
-		earliest = min(earliest, until)
+		deadline = min(deadline, until)
 	}
-	return earliest
+	return deadline, true
 }
 
 const never time.Duration = math.MaxInt64

@@ -29,10 +29,11 @@
 // job never stops, the test fails and synctest then panics.
 //
 // Under synctest, create the Locker inside the function that you pass to
-// synctest.Test, because its timers belong to that test. Do not use a server such as
-// miniredis there, because a network connection stops virtual time. If a test uses a
-// server or [lock.WithLinger], end it with [lock.Locker.Wait], so that no goroutine
-// outlives the test.
+// synctest.Test, because its timers belong to that test. Use a holder's context only
+// inside that function too, because reading it elsewhere can crash the test binary.
+// Do not use a server such as miniredis there, because a network connection stops
+// virtual time. If a test uses a server or [lock.WithLinger], end it with
+// [lock.Locker.Wait], so that no goroutine outlives the test.
 //
 // To find misuse without running your code, use the static checker [lockcheck].
 // The [glossary] defines the terms that this package uses.
