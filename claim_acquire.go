@@ -1,6 +1,15 @@
 package lock
 
-// This file has the steps of Claim and TryClaim.
+// This file has the steps of Claim and TryClaim. Any client that makes claims must follow these rules:
+//
+//   - Never put a token that the caller chose in the queue, and never delete it in the background, because
+//     a delayed delete could end a later claim with the same token. Instead, wait under a random token.
+//     Then run acquire.lua with the caller's token, and the random one as argument 6.
+//   - If a claim has a long TTL, queue with a short TTL and extend the claim afterwards, because a release
+//     may grant the lock to a waiter that has died. That extension also confirms the grant.
+//   - For a claim of over a minute, take a free key in the same two steps: see maxOneStepTTL. Trust the
+//     extension only if its reply comes before the short key's deadline, and keep the first fence.
+//   - To extend a claim without ever taking a free key, run acquire.lua with "-" as argument 6.
 
 import (
 	"cmp"

@@ -35,6 +35,10 @@ groups:
         # another job holds it. The last term keeps that case quiet during a failover.
         # The "and on" clause restricts the alert to lockprom, because lockotel counts grants
         # under another name.
+        #
+        # The alert does not see claims, locks that WithMinHold keeps, or holders that have another
+        # job label. It can fire if a wait for such a lock lasts four minutes, so a leader and its
+        # standby need the same label.
         expr: |
           (
             sum by (job, group) (lock_waiting) > 0
@@ -85,8 +89,8 @@ groups:
         # every call times out.
         #
         # A very busy or lingering name adds many such grants, and can hide an overloaded name
-        # in its group. Read locks and calls of Once rarely produce such grants, so for them
-        # the threshold of 0.1% alone can fire the alert.
+        # in its group, so give it a group of its own. Read locks and calls of Once rarely produce
+        # such grants, so for them the threshold of 0.1% alone can fire the alert.
         #
         # The second half finds long waits that succeed. It uses the oldest wait to ignore
         # standby leaders, and waits that are over.
@@ -112,7 +116,8 @@ groups:
           description: A lock is overloaded or its holder is slow. Split the lock, or do less work under it.
           runbook: docs/operations.md#lockwaitslong
       - alert: LockStuck
-        # Waits count too, because the holder may not export metrics.
+        # Waits count too, because the holder may not export metrics. If callers never wait, as with
+        # TryDo, the holder's process must export them. A claim is seen only through its waiters.
         expr: |
           max by (job, group) (lock_oldest_hold_seconds) > 600
           or max by (job, group) (lock_oldest_wait_seconds) > 600
