@@ -6,9 +6,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/leader"
 )
@@ -115,4 +117,25 @@ func TestResultMustBeRecordedWithoutCancel(t *testing.T) {
 			require.Equal(t, want, sent)
 		})
 	}
+}
+
+// usage.md warns that these parts of go-redis ignore a context that has ended.
+func TestSomeWritesIgnoreEndedContext(t *testing.T) {
+	rdb := redistest.Start(t, redistest.Redis7).Client(t, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
+	conn := rdb.Conn()
+	defer conn.Close()
+	auto, err := rdb.AutoPipeline()
+	require.NoError(t, err)
+	defer auto.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	require.NoError(t, conn.Ping(ctx).Err())
+	require.NoError(t, rdb.Watch(ctx, func(tx *redis.Tx) error {
+		cancel()
+		return tx.Set(ctx, "watch", "", 0).Err()
+	}, "other"))
+	conn.Set(ctx, "conn", "", 0)
+	auto.Set(ctx, "auto", "", 0)
+	require.ErrorIs(t, rdb.Set(ctx, "plain", "", 0).Err(), context.Canceled)
+	require.ElementsMatch(t, []string{"watch", "conn", "auto"}, rdb.Keys(t.Context(), "*").Val())
 }

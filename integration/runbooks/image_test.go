@@ -95,6 +95,34 @@ func TestImageRestartsWithSettingsAndUser(t *testing.T) {
 	require.Equal(t, "data", admin.Get(ctx, "earlier").Val())
 }
 
+// The server begins as in production.md's Compose file, and then gets only the file of replication.md.
+func TestBypassingEntrypointKeepsData(t *testing.T) {
+	t.Parallel()
+	manual, ctx, dir := readManual(t), t.Context(), t.TempDir()
+	command := regexp.MustCompile(`(?m)^ +command: redis-server (.*)$`).FindStringSubmatch(manual)
+	require.NotNil(t, command, "the manual has no Compose file")
+	step := regexp.MustCompile(`(?m)^1\. .*Move every option.*write the lines (.*)$`).FindStringSubmatch(manual)
+	require.NotNil(t, step, "the manual does not move the arguments first")
+	var config string
+	for _, line := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(step[1], -1) {
+		config += line[1] + "\n"
+	}
+	require.Equal(t, command[1], strings.TrimSpace(regexp.MustCompile(`(.+)\n`).ReplaceAllString(config, "--$1 ")))
+
+	args := slices.Concat([]string{"--dir", dir}, strings.Fields(command[1]), imageArguments(t))
+	first := redistest.Start(t, redistest.Redis88, args...)
+	require.NoError(t, first.Client(t).Set(ctx, "before", "", 0).Err())
+	first.Kill()
+
+	file := filepath.Join(dir, "redis.conf")
+	require.NoError(t, os.WriteFile(file, []byte(config), 0o600))
+	second := redistest.Start(t, redistest.Redis88, "--dir", dir, "--include", file)
+	admin := second.Client(t)
+	require.NoError(t, admin.Set(ctx, "after", "", 0).Err())
+	second.Restart(t)
+	require.ElementsMatch(t, []string{"before", "after"}, admin.Keys(ctx, "*").Val())
+}
+
 func TestImageRestartsInNewRolesAfterSwitchover(t *testing.T) {
 	t.Parallel()
 	s := startStandalone(t, redistest.Redis88, imageArguments(t)...)
