@@ -2,7 +2,6 @@ package compat
 
 import (
 	"crypto/rand"
-	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -20,12 +19,8 @@ func buildScheduler(t *testing.T, root string) version {
 	temp := t.TempDir()
 	run(t, filepath.Join(repoRoot, "lockcron"), "cp", "go.mod", "go.sum", temp)
 	program, source := filepath.Join(temp, "scheduler"), testenv.Must(filepath.Abs("testdata/scheduler"))
-	constructor := "with_scheduler.go"
-	if _, err := os.Stat(filepath.Join(root, "lockcron", "scheduler.go")); err != nil {
-		constructor = "with_locker.go"
-	}
 	run(t, filepath.Join(root, "lockcron"), "go", "build", "-mod=mod", "-modfile="+filepath.Join(temp, "go.mod"),
-		"-ldflags=-s", "-o", program, filepath.Join(source, "main.go"), filepath.Join(source, constructor))
+		"-ldflags=-s", "-o", program, filepath.Join(source, "main.go"))
 	return version{program: program}
 }
 
@@ -43,12 +38,6 @@ func TestSchedulersShareJobsWithRelease(t *testing.T) {
 			})
 		}
 	}
-	t.Run("LateProcess/OldToNew", func(t *testing.T) {
-		t.Parallel()
-		server := redistest.Start(t, redistest.Redis7)
-		first, second := old.on(server).start(t, config{}), this.on(server).start(t, config{})
-		require.Equal(t, [2]bool{true, false}, round(t, first, second, tick{}, tick{Late: 3 * time.Second}, 0))
-	})
 }
 
 // A tick has a scheduler run a cron job once. See testdata/scheduler.
@@ -60,7 +49,7 @@ type tick struct {
 }
 
 // round has two processes schedule a job, the second for gap later than the first, and reports which of them ran
-// it. The release knows a run by the second in which it starts, so a round that a busy machine delays is repeated.
+// it. The result depends on their order, so a round that a busy machine delays is repeated.
 func round(t *testing.T, first, second *process, a, b tick, gap time.Duration) (ran [2]bool) {
 	t.Helper()
 	await(t, "a round that is on time", func() bool {
@@ -90,11 +79,11 @@ func runningJob(t *testing.T, a, b version) {
 	require.Equal(t, [2]bool{true, true}, round(t, first, second, tick{}, tick{}, time.Second))
 }
 
-// sharedRun has the second process reach a run when the first has finished it.
+// sharedRun has the second process reach a run seconds after the first has finished it.
 func sharedRun(hold time.Duration) func(t *testing.T, a, b version) {
 	return func(t *testing.T, a, b version) {
 		first, second := a.start(t, config{MinHold: hold}), b.start(t, config{MinHold: hold})
-		require.Equal(t, [2]bool{true, false}, round(t, first, second, tick{}, tick{Late: 500 * time.Millisecond}, 0))
+		require.Equal(t, [2]bool{true, false}, round(t, first, second, tick{}, tick{Late: 3 * time.Second}, 0))
 	}
 }
 

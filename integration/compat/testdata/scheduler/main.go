@@ -1,5 +1,5 @@
 // Command scheduler is the peer for lockcron. It makes one call for each line of input. It is built in
-// the lockcron module of either version, so it cannot import compat. Add one of the other two files.
+// the lockcron module of either version, so it cannot import compat.
 package main
 
 import (
@@ -51,7 +51,7 @@ func (c lateClock) AfterFunc(d time.Duration, f func()) clockwork.Timer {
 
 // runTick schedules a job, and returns when it has started or been skipped.
 func runTick(l *lock.Locker, tick Tick) (reply, error) {
-	s, err := newScheduler(l, gocron.WithLocation(time.UTC),
+	s, err := lockcron.NewScheduler(l, gocron.WithLocation(time.UTC),
 		gocron.WithClock(lateClock{clockwork.NewRealClock(), tick.Late}))
 	if err != nil {
 		return reply{}, err

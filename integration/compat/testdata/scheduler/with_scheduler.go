@@ -1,5 +1,0 @@
-package main
-
-import "github.com/lock/lock/lockcron"
-
-var newScheduler = lockcron.NewScheduler
