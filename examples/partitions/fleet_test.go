@@ -200,7 +200,7 @@ func (f *fleet) awaitBalance(members ...member) (owners map[int]int, took time.D
 }
 
 // checkBatches requires that no two batches of a partition overlap, and that none is skipped.
-// Only a kill or an outage may repeat one.
+// Only a kill or an outage may interrupt or repeat one.
 func (f *fleet) checkBatches() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -212,6 +212,10 @@ func (f *fleet) checkBatches() {
 		killedAt, killed := f.killed[last.worker]
 		want := last.offset
 		switch {
+		case e.kind == interrupted:
+			_, killed := f.killed[e.worker]
+			require.True(f.t, killed || f.outage, "%+v", e)
+			continue
 		case e.kind != started || !seen:
 			continue
 		case last.kind == started:

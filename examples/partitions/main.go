@@ -4,8 +4,12 @@
 //	REDIS_URL=redis://localhost:6379 PARTITIONS=64 go run ./examples/partitions
 //
 // Each worker registers in a sorted set once a second, computes its share from the list of
-// members, and calls leader.Run for each partition in that share. The list only balances the
-// load. If workers disagree about it, the locks still give each partition at most one owner.
+// members, and locks each partition in that share. The list only balances the load. If workers
+// disagree about it, the locks still give each partition at most one owner.
+//
+// A worker finishes its current batch and saves the checkpoint before it gives up a partition,
+// so a rolling deployment repeats no batch. Allow a worker at least batchTimeout plus ttl to shut
+// down. On Kubernetes, set terminationGracePeriodSeconds.
 //
 // Set PARTITIONS to the same value in every worker. Make your batches safe to repeat, because one
 // runs again if a crash, an outage or a lost lock keeps its checkpoint from being saved. A worker
@@ -14,6 +18,8 @@
 // The checkpoints are in Redis, so turn on its append-only file, and turn off eviction. Otherwise
 // partitions can start again from zero. If the primary can fail over, also make the changes that
 // the package comment of examples/leader describes.
+//
+// On a cluster, use redis.ParseClusterURL and redis.NewClusterClient.
 package main
 
 import (
@@ -39,8 +45,16 @@ import (
 )
 
 const (
-	ttl        = 10 * time.Second // the TTL of the locks and of each worker's membership
-	membersKey = "partitions:members"
+	// stream is part of the name of every key and lock. Change it before your first deployment, for
+	// example to "order-partition", because two streams with the same name share their workers and
+	// checkpoints. A later change abandons the checkpoints.
+	stream           = "partition"
+	lockPrefix       = stream + ":"
+	checkpointPrefix = stream + "s:checkpoint:"
+	membersKey       = stream + "s:members"
+
+	ttl          = 10 * time.Second // the TTL of the locks and of each worker's membership
+	batchTimeout = 30 * time.Second // a partition can wait this long for its batch before it moves
 )
 
 func main() {
@@ -63,13 +77,13 @@ func main() {
 
 // A processFunc handles the batch of a partition that starts at offset, and returns the next
 // offset. If there is no work, it waits for about a second, and returns the same offset. It must
-// return promptly when ctx ends, which is after 30 s at the latest. A blocking read, such as
-// XREAD BLOCK, needs a short timeout, and a separate client with a connection for each partition.
+// return promptly when ctx ends, which happens if the lock is lost, or after batchTimeout. A blocking read,
+// such as XREAD BLOCK, needs a short timeout, and a separate client with a connection for each partition.
 type processFunc func(ctx context.Context, partition int, offset int64) (next int64, err error)
 
-// run works on this worker's share until ctx ends. It returns an error only for a
-// permanent failure, such as a wrong password.
-func run(ctx context.Context, rdb *redis.Client, partitions int, process processFunc) error {
+// run works on this worker's share until ctx ends, and then finishes the current batches.
+// It returns an error only for a permanent failure, such as a wrong password.
+func run(ctx context.Context, rdb redis.UniversalClient, partitions int, process processFunc) error {
 	// After a crash, this ID keeps its share for a TTL. If each worker has a stable, unique name,
 	// use that instead, so that a worker in a crash loop does not hold several shares.
 	id := rand.Text()
@@ -109,7 +123,7 @@ return redis.call('ZRANGE', KEYS[1], 0, -1)`
 
 // join keeps id among the members until ctx ends, and calls changed with each new list of
 // them. While Redis does not reply, the worker keeps using the last list.
-func join(ctx context.Context, rdb *redis.Client, id string, changed func(members []string)) error {
+func join(ctx context.Context, rdb redis.UniversalClient, id string, changed func(members []string)) error {
 	// Only the client's timeouts limit these commands. If a heartbeat were cancelled, it
 	// could reach Redis after the ZREM, and register the worker again.
 	uncancelled := context.WithoutCancel(ctx)
@@ -155,37 +169,55 @@ func assign(partitions int, members []string) []string {
 	return owners
 }
 
-// own processes a partition whenever this worker holds the partition's lock, until ctx ends.
-// leader.Run logs errors, and the work resumes from the checkpoint.
-func own(ctx context.Context, rdb *redis.Client, locker *lock.Locker, p int, process processFunc) error {
-	checkpoint := fmt.Sprint("partitions:checkpoint:", p)
-	err := leader.Run(ctx, locker, fmt.Sprint("partition:", p), func(ctx context.Context) error {
-		held, _ := lock.FromContext(ctx)
-		offset, err := held.Fence().Get(ctx, rdb, checkpoint).Int64() // from now on, former owners cannot write
-		if err != nil && !errors.Is(err, redis.Nil) {
+// own processes a partition whenever this worker holds the partition's lock, until assigned ends.
+// After an error, the work resumes from the checkpoint.
+func own(assigned context.Context, rdb redis.UniversalClient, locker *lock.Locker, p int, process processFunc) error {
+	name := fmt.Sprint(lockPrefix, p)
+	election := leader.AsElection(assigned, name) // so that metrics do not report the long hold as stuck
+	for {
+		held, err := locker.With(lock.WithMaxWait(0)).Acquire(election, name)
+		if err != nil {
+			if assigned.Err() != nil {
+				return nil // a shutdown, or the partition has moved
+			}
+			return err // permanent, because a wait without a limit retries any other failure
+		}
+		// The lock's context ends if the lock is lost. It does not end when assigned does, so the batch can finish.
+		if err := held.Do(func(ctx context.Context) error { return work(ctx, assigned, rdb, p, process) }); err != nil {
+			log.Printf("%s: %v", name, err)
+		}
+		select {
+		case <-time.After(time.Second):
+		case <-assigned.Done():
+			return nil
+		}
+	}
+}
+
+// work processes batches until assigned ends or the lock is lost. ctx must be the lock's context.
+func work(ctx, assigned context.Context, rdb redis.UniversalClient, p int, process processFunc) error {
+	held, _ := lock.FromContext(ctx)
+	checkpoint := fmt.Sprint(checkpointPrefix, p)
+	offset, err := held.Fence().Get(ctx, rdb, checkpoint).Int64() // from now on, former owners cannot write
+	if err != nil && !errors.Is(err, redis.Nil) {
+		return err
+	}
+	for ctx.Err() == nil && assigned.Err() == nil {
+		batch, cancel := context.WithTimeout(ctx, batchTimeout)
+		offset, err = process(batch, p, offset)
+		cancel()
+		if err != nil {
 			return err
 		}
-		for ctx.Err() == nil {
-			batch, cancel := context.WithTimeout(ctx, 30*time.Second)
-			offset, err = process(batch, p, offset)
-			cancel()
-			if err != nil {
-				return err
-			}
-			// A finished batch is saved even if ctx has ended, so that the next owner does not repeat it.
-			save, cancel := context.WithTimeout(context.WithoutCancel(ctx), ttl)
-			err = held.Fence().Set(save, rdb, checkpoint, offset)
-			cancel()
-			if err != nil {
-				return err // lock.ErrStale means that another worker has taken over the partition
-			}
+		// A finished batch is saved even if the lock is lost, so that the next owner need not repeat it.
+		save, cancel := context.WithTimeout(context.WithoutCancel(ctx), ttl)
+		err = held.Fence().Set(save, rdb, checkpoint, offset)
+		cancel()
+		if err != nil {
+			return err // lock.ErrStale means that another worker has taken over the partition
 		}
-		return context.Cause(ctx)
-	})
-	if ctx.Err() != nil {
-		return nil // a shutdown, or the partition has moved
 	}
-	return err
+	return context.Cause(ctx)
 }
 
 // process stands in for real work, such as reading a stream.

@@ -9,6 +9,8 @@ import (
 	"log"
 	"math"
 	"math/rand/v2"
+	"os"
+	"regexp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -23,6 +25,7 @@ import (
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/testenv"
 )
 
@@ -76,6 +79,28 @@ func TestProcessesRebalance(t *testing.T) {
 			testRebalancing(t, processes(t, redistest.Start(t, redistest.Redis7), partitions), *timed)
 		})
 	}
+}
+
+// testRollingDeployment replaces four workers one by one. The fleet checks that no batch is interrupted or repeated.
+func testRollingDeployment(f *fleet) {
+	members := []member{f.start(), f.start(), f.start(), f.start()}
+	f.awaitBalance(members...)
+	for range len(members) {
+		members = append(members, f.start())
+		f.awaitBalance(members...)
+		members[0].stop()
+		members = members[1:]
+		f.awaitBalance(members...)
+	}
+}
+
+func TestRollingDeploymentRepeatsNoBatch(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *testenv.World) { testRollingDeployment(goroutines(t, w, 64)) })
+}
+
+func TestRollingDeploymentOfProcessesRepeatsNoBatch(t *testing.T) {
+	t.Parallel()
+	testRollingDeployment(processes(t, redistest.Start(t, redistest.Redis7), 64))
 }
 
 // Every heartbeat finds other members: some that do not exist, and not all of those that do.
@@ -229,6 +254,76 @@ func TestBatchThatHangsIsStartedAgain(t *testing.T) {
 		}))
 		require.EqualValues(t, 2, batches.Load())
 	})
+}
+
+func TestShutdownWaitsForOneBatch(t *testing.T) {
+	for duration, want := range map[time.Duration]error{
+		batchTimeout - time.Millisecond: nil, batchTimeout + time.Millisecond: context.DeadlineExceeded,
+	} {
+		inVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			var results []error
+			ctx := testenv.CancelAfter(t, time.Second, nil)
+			require.NoError(t, run(ctx, w.Client, 1, func(ctx context.Context, _ int, offset int64) (int64, error) {
+				sched.Sleep(ctx, duration)
+				results = append(results, ctx.Err())
+				return offset + 1, ctx.Err()
+			}))
+			require.Equal(t, []error{want}, results)
+			require.Equal(t, min(duration, batchTimeout), w.Elapsed())
+			require.Equal(t, want == nil, w.Mini.Exists(checkpointKey))
+			require.False(t, w.Mini.Exists("lock:partition:0"))
+		})
+	}
+}
+
+func TestLostLockCancelsBatch(t *testing.T) {
+	for _, stopping := range []bool{false, true} {
+		inVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			ctx, stop := context.WithCancel(t.Context())
+			var cause error
+			require.NoError(t, run(ctx, w.Client, 1, func(ctx context.Context, _ int, _ int64) (int64, error) {
+				defer stop()
+				if stopping {
+					stop()
+				}
+				w.Mini.Del("lock:partition:0")
+				<-ctx.Done()
+				cause = context.Cause(ctx)
+				return 0, cause
+			}))
+			require.ErrorIs(t, cause, lock.ErrLost)
+			require.Less(t, w.Elapsed(), ttl/2)
+		})
+	}
+}
+
+// The manual's Lockers for a primary that can fail over have such a limit.
+func TestOwnerOutwaitsLockersMaxWait(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		testenv.Must(w.Direct(t).TryClaim(t.Context(), "partition:0", "", time.Minute))
+		locker := w.Locker(t, lock.WithClockFencing(), lock.WithMaxWait(time.Second))
+		require.NoError(t, own(testenv.CancelAfter(t, 2*time.Minute, nil), w.Client, locker, 0, process))
+		require.True(t, w.Mini.Exists(checkpointKey))
+	})
+}
+
+// A copy with another value for the constant stream then shares nothing with this one.
+func TestOneConstantNamesAllKeysAndLocks(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		var keys []string
+		ownOnePartition(t, w, func(stop func(), offset int64) (int64, error) {
+			if keys = w.Mini.Keys(); offset > 0 {
+				stop()
+			}
+			return offset + 1, nil
+		})
+		require.Subset(t, keys, []string{"partitions:members", "lock:partition:0", checkpointKey})
+		for _, key := range keys {
+			require.Contains(t, key, stream)
+		}
+	})
+	code := regexp.MustCompile(`//.*`).ReplaceAllString(string(testenv.Must(os.ReadFile("main.go"))), "")
+	require.Len(t, regexp.MustCompile(`"\S*`+stream+`\S*"`).FindAllString(code, -1), 1)
 }
 
 func TestMissingPasswordIsFatal(t *testing.T) {
