@@ -13,7 +13,7 @@ import (
 )
 
 // increment adds 1 to the number at key.
-func increment(ctx context.Context, locker *lock.Locker, rdb *redis.Client, key string) error {
+func increment(ctx context.Context, locker *lock.Locker, rdb redis.UniversalClient, key string) error {
 	stored := false
 	err := locker.With(lock.WithClockFencing()).Do(ctx, key, func(ctx context.Context) error {
 		held, _ := lock.FromContext(ctx)
@@ -36,7 +36,7 @@ func increment(ctx context.Context, locker *lock.Locker, rdb *redis.Client, key 
 
 // repeatSet repeats a write whose outcome is unknown, and reports whether a repeat succeeded.
 // The lock may be lost by then, so the repeats need a context that does not end with it.
-func repeatSet(ctx context.Context, fence lock.Fence, rdb *redis.Client, key string, value int) bool {
+func repeatSet(ctx context.Context, fence lock.Fence, rdb redis.UniversalClient, key string, value int) bool {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	for ctx.Err() == nil {

@@ -76,7 +76,7 @@ func (n *namedLocks) RenewLockLease(_ context.Context, name string, _ time.Durat
 	return errNotLocked
 }
 
-func newNamedLocks(rdb *redis.Client) *namedLocks {
+func newNamedLocks(rdb redis.UniversalClient) *namedLocks {
 	return &namedLocks{locker: lock.New(rdb), holds: map[string]namedHold{}}
 }
 

@@ -31,7 +31,7 @@ type document struct {
 	unloaded chan struct{} // closed when the document has left the server
 }
 
-func newDocServer(rdb *redis.Client, addr string) *docServer {
+func newDocServer(rdb redis.UniversalClient, addr string) *docServer {
 	return &docServer{
 		addr: addr, locker: lock.New(rdb, lock.WithOwner(addr)), docs: map[string]*document{},
 		load: func(context.Context, *document) error { return nil },

@@ -15,7 +15,7 @@ import (
 )
 
 // newClient stands in for a service's client. It uses an in-memory Redis.
-func newClient() (rdb *redis.Client, stop func()) {
+func newClient() (rdb redis.UniversalClient, stop func()) {
 	server := miniredis.NewMiniRedis()
 	if err := server.Start(); err != nil {
 		panic(err)

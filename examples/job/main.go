@@ -7,6 +7,8 @@
 // the next day's. From 23:30, the command itself runs the next day's job.
 //
 //	REDIS_URL=redis://localhost:6379 go run ./examples/job
+//
+// On a cluster, use redis.ParseClusterURL and redis.NewClusterClient.
 package main
 
 import (

@@ -9,6 +9,8 @@
 // nobody leads for a whole grace period.
 //
 //	REDIS_URL=redis://localhost:6379 go run ./examples/leader
+//
+// On a cluster, use redis.ParseClusterURL and redis.NewClusterClient.
 package main
 
 import (
@@ -42,7 +44,7 @@ type planFunc func(ctx context.Context) (replicas int, err error)
 
 // run takes part in the election until ctx ends. It fails only if waiting cannot
 // help, as with a wrong password.
-func run(ctx context.Context, rdb *redis.Client, plan planFunc) error {
+func run(ctx context.Context, rdb redis.UniversalClient, plan planFunc) error {
 	locker := lock.New(rdb, lock.WithClockFencing(), lock.WithOwner(lock.ProcessOwner()))
 	defer drain(locker)
 	err := leader.Run(ctx, locker, "scaler", func(ctx context.Context) error {
@@ -56,7 +58,7 @@ func run(ctx context.Context, rdb *redis.Client, plan planFunc) error {
 
 // lead updates the setting once a second. After an error, leader.Run logs it and
 // rejoins the election. Returning nil would leave the election for good.
-func lead(ctx context.Context, rdb *redis.Client, plan planFunc) error {
+func lead(ctx context.Context, rdb redis.UniversalClient, plan planFunc) error {
 	log.Print("leading")
 	held, _ := lock.FromContext(ctx)
 	for {

@@ -10,7 +10,7 @@
 //
 // Without REDIS_URL, the server is embedded and the workers are goroutines. With it, the
 // workers are processes. Each run uses a unique key prefix and deletes its keys at the
-// end.
+// end. The program is meant for one server, and does not follow a cluster's redirections.
 //
 // To learn the library, read workers.go for the lock itself, then partition.go and
 // flush.go for failures.
@@ -80,7 +80,8 @@ server: yours is never flushed.
 With REDIS_URL (redis://[user:password@]host:port[/db]), it uses that server and
 the workers are processes. Otherwise the server is embedded and the workers are
 goroutines. It deletes its keys at the end. The exit status is 0 if all checks
-pass, and 1 if one fails or Redis is unreachable.
+pass, and 1 if one fails or Redis is unreachable. It does not support a cluster
+of several shards.
 
 Usage: quickstart [flags]`
 

@@ -4,6 +4,8 @@
 //
 //	REDIS_URL=redis://localhost:6379 go run ./examples/web -listen localhost:8080
 //	curl -i -X POST localhost:8080/accounts/42
+//
+// On a cluster, use redis.ParseClusterURL and redis.NewClusterClient.
 package main
 
 import (

@@ -3,6 +3,8 @@
 // in order. On SIGTERM or Ctrl-C, a worker finishes its current batch and exits.
 //
 //	REDIS_URL=redis://localhost:6379 go run ./examples/worker
+//
+// On a cluster, use redis.ParseClusterURL and redis.NewClusterClient.
 package main
 
 import (

@@ -196,8 +196,16 @@ func (m module) goCommand(args ...string) *exec.Cmd {
 }
 
 func TestDocumentedCodeRuns(t *testing.T) {
-	m := newModule(t, "frame.go", "functions.go", "child.go", "jobs.go", "daily.go")
-	server := redistest.Start(t, redistest.Redis7)
+	t.Run("server", func(t *testing.T) {
+		runDocumentedCode(t, redistest.Start(t, redistest.Redis7), false, "jobs.go", "daily.go") // these use no server
+	})
+	t.Run("cluster", func(t *testing.T) { // one shard, because some blocks create a client for one server
+		runDocumentedCode(t, redistest.StartCluster(t, redistest.Redis7, 1).Servers[0], true)
+	})
+}
+
+func runDocumentedCode(t *testing.T, server *redistest.Server, cluster bool, moreFiles ...string) {
+	m := newModule(t, append(moreFiles, "frame.go", "functions.go", "child.go")...)
 	guideOf := map[string]string{}
 	for i, b := range read(t) {
 		if b.isSetting() { // TestProductionSettings has the servers for it
@@ -213,7 +221,7 @@ func TestDocumentedCodeRuns(t *testing.T) {
 	runGo := func(args ...string) {
 		t.Helper()
 		cmd := m.goCommand(args...)
-		cmd.Env = append(cmd.Env, "GUIDES_REDIS="+server.Addr())
+		cmd.Env = append(cmd.Env, "GUIDES_REDIS="+server.Addr(), fmt.Sprint("GUIDES_CLUSTER=", cluster))
 		out, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s\n%v", out, guideOf)
 	}

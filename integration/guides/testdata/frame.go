@@ -19,7 +19,10 @@ import (
 )
 
 var (
-	rdb     = redis.NewClient(&redis.Options{Addr: os.Getenv("GUIDES_REDIS")})
+	addr = os.Getenv("GUIDES_REDIS")
+	rdb  = redis.NewUniversalClient(&redis.UniversalOptions{
+		Addrs: []string{addr}, IsClusterMode: os.Getenv("GUIDES_CLUSTER") == "true",
+	})
 	a, b, c = node(), node(), node()
 	locker  = lock.New(rdb)
 	db      = accounts()

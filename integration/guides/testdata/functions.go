@@ -31,7 +31,7 @@ func use(t *testing.T, client *redis.Client, opts ...lock.Option) {
 func balance(account string) string { return "{bank}:balance:" + account }
 
 func TestMoveAppliesEachIDOnce(t *testing.T) {
-	ctx, direct, proxy := t.Context(), rdb, redistest.ProxyTo(t, rdb.Options().Addr)
+	ctx, direct, proxy := t.Context(), rdb, redistest.ProxyTo(t, addr)
 	use(t, proxy.Client(t, func(o *redis.Options) { o.PoolSize = 1 })) // a read that bypasses tx gets no connection
 	require.NoError(t, direct.Set(ctx, balance("alice"), 100, time.Hour).Err())
 	require.NoError(t, direct.Set(ctx, balance("bob"), 0, time.Hour).Err())
