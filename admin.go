@@ -87,19 +87,26 @@ func (l *Locker) List(ctx context.Context, pattern string) iter.Seq2[Info, error
 //
 // The next waiter gets the lock when the holder releases it or the lease
 // expires. Code that ignores its context keeps running after that; if that is
-// unacceptable, stop its process first.
+// unacceptable, stop its process first. A [Claim] stays in place until it is released
+// or expires, but cannot be extended.
+//
+// For a stop button, or to let a newer request interrupt a running one, copy [this example]
+// instead. Break is too slow for that, and a late call would revoke the next holder's lock.
 //
 // Break refuses a reason that is longer than 200 bytes, or has characters that
 // [WithOwner] would replace. It adds the Locker's owner to the reason. The error is
 // an [*Error], and matches [ErrNotHeld] if the lock is free.
+//
+// [this example]: https://pkg.go.dev/github.com/lock/lock#example-package-NewestRequestWins
 func (l *Locker) Break(ctx context.Context, name, reason string) error {
 	return l.breakLock(ctx, name, reason, false)
 }
 
 // BreakNow deletes a lock's key and grants the lock to the next waiter at once.
-// Use it only if the holder is known to be dead: a live holder does not notice
-// until its next renewal, and until then there are two holders. During a grace
-// period, that renewal may restore the key, so use [Locker.Break].
+// Use it only if the holder is dead or its work has stopped. A live holder does not
+// notice until its next renewal, and until then there are two holders. The holder of a
+// [Claim] notices only when it extends or releases the claim. During a grace period, a
+// renewal may restore the key, so use [Locker.Break].
 //
 // BreakNow acts on whoever holds the name when the command arrives. That can be a
 // live waiter that has taken over since you called [Locker.List] or [Locker.Inspect].

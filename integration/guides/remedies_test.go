@@ -145,3 +145,71 @@ func TestLostLockIsReportedAfterSuccessAndCanBeRetried(t *testing.T) {
 	}), lock.ErrLost)
 	require.NoError(t, l.Do(ctx, "n", succeed))
 }
+
+// admitted returns how many callers the semaphore admits at once.
+func admitted(t *testing.T, permits *lock.Locker, name string) (n int) {
+	t.Helper()
+	for ; ; n++ {
+		held, err := permits.TryAcquire(t.Context(), name)
+		if err != nil {
+			require.ErrorIs(t, err, lock.ErrHeld)
+			return n
+		}
+		defer testenv.Release(t, held)
+	}
+}
+
+func TestStoredLimitLastsOnlyIfItIsPassedToNew(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		before, after := semaphore.New(w.Client, 10), semaphore.New(w.Client, 3)
+		defer testenv.Settle(t, before)
+		defer testenv.Settle(t, after)
+		running := testenv.Acquire(t, before, "tenant:7")
+		require.NoError(t, semaphore.Resize(t.Context(), w.Client, before.Key("tenant:7"), 3))
+		require.Equal(t, 2, admitted(t, after, "tenant:7"))
+		testenv.Release(t, running)
+
+		time.Sleep(24*time.Hour - time.Minute)
+		require.Equal(t, 3, admitted(t, before, "tenant:7"))
+		time.Sleep(2 * time.Minute)
+		require.Equal(t, 3, admitted(t, after, "tenant:7"))
+		require.Equal(t, 10, admitted(t, before, "tenant:7"), "Resize alone lasts for a day")
+	})
+}
+
+func TestOperatorEndsSomebodyElsesClaim(t *testing.T) {
+	const device, ttl = "device:7", 30 * time.Minute
+	for name, end := range map[string]func(context.Context, *lock.Locker, lock.Claim) error{
+		"ReleaseClaim": func(ctx context.Context, l *lock.Locker, c lock.Claim) error {
+			return l.ReleaseClaim(ctx, device, c.Token)
+		},
+		"BreakNow": func(ctx context.Context, l *lock.Locker, _ lock.Claim) error { return l.BreakNow(ctx, device) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+				ctx, holder, operator := t.Context(), w.Locker(t), w.Direct(t)
+				for _, token := range []string{"", "session-1"} {
+					claim := testenv.Must(holder.TryClaim(ctx, device, token, ttl))
+					require.NoError(t, end(ctx, operator, claim))
+					next := testenv.Must(operator.TryClaim(ctx, device, "", ttl))
+					_, err := holder.ExtendClaim(ctx, device, claim.Token, ttl)
+					require.ErrorIs(t, err, lock.ErrLost)
+					require.ErrorIs(t, holder.ReleaseClaim(ctx, device, claim.Token), lock.ErrLost)
+					require.NoError(t, operator.ReleaseClaim(ctx, device, next.Token))
+				}
+			})
+		})
+	}
+}
+
+func TestBreakLeavesClaimInPlace(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		ctx, l := t.Context(), w.Locker(t)
+		claim := testenv.Must(l.TryClaim(ctx, "n", "", 30*time.Minute))
+		require.NoError(t, w.Direct(t).Break(ctx, "n", "taken back"))
+		time.Sleep(29 * time.Minute)
+		require.ErrorIs(t, l.TryDo(ctx, "n", succeed), lock.ErrHeld)
+		_, err := l.ExtendClaim(ctx, "n", claim.Token, time.Hour)
+		require.ErrorIs(t, err, lock.ErrBroken)
+	})
+}
