@@ -110,8 +110,9 @@ func TestMinHoldSkipsSecondJobWithName(t *testing.T) {
 	})
 }
 
-// Twenty runs are due within 20 s, and each takes 10 s.
+// Twenty runs are due within 20 s, and each takes about 10 s.
 func TestBacklogRunsInFull(t *testing.T) {
+	const length = 10010 * time.Millisecond // gocron can add a run if one ends at the very instant that another is due
 	var due []time.Duration
 	for i := range time.Duration(20) {
 		due = append(due, (i+1)*time.Second)
@@ -121,9 +122,9 @@ func TestBacklogRunsInFull(t *testing.T) {
 			onEachStore(t, func(t *testing.T, w *world) {
 				logged := captureLog(t)
 				if singleton {
-					w.add(w.process(), w.at(due...), "job", 10*time.Second, queued)
+					w.add(w.process(), w.at(due...), "job", length, queued)
 				} else {
-					w.add(w.process(limit(1)), w.at(due...), "job", 10*time.Second)
+					w.add(w.process(limit(1)), w.at(due...), "job", length)
 				}
 				w.sleepUntil(time.Hour)
 				require.Len(t, w.runs("job"), 20)
