@@ -24,6 +24,9 @@ func TestIntervalJobRunsOncePerInterval(t *testing.T) {
 		"DurationJob":        gocron.DurationJob(time.Minute),
 		"@every":             gocron.CronJob("@every 1m", false),
 		"@every with a zone": gocron.CronJob("CRON_TZ=Asia/Tokyo @every 1m0.5s", false),
+		"newline":            gocron.CronJob("@every 1m\n", false),
+		"carriage return":    gocron.CronJob("TZ=UTC @every 60s\r\n", true),
+		"spaces":             gocron.CronJob(" \t@every +1m ", false),
 	} {
 		t.Run(name, func(t *testing.T) {
 			onEachStore(t, func(t *testing.T, w *world) {
@@ -32,6 +35,39 @@ func TestIntervalJobRunsOncePerInterval(t *testing.T) {
 				w.sleepUntil(time.Hour + 59*time.Second)
 				require.Len(t, w.runs("job"), 60)
 				require.Empty(t, logged.String())
+			})
+		})
+	}
+}
+
+func TestEveryOfUnderOneSecondRunsOncePerSecond(t *testing.T) {
+	for _, every := range []string{"1.9s", "500ms", "0", "-5m"} {
+		onRedis(t, func(t *testing.T, w *world) {
+			for i := range time.Duration(3) {
+				w.add(w.process(lateBy(i*100*time.Millisecond)), gocron.CronJob("@every "+every, false), "job", 0)
+			}
+			w.sleepUntil(10500 * time.Millisecond)
+			require.Len(t, w.runs("job"), 10, every)
+		})
+	}
+}
+
+// The processes start three hours apart.
+func TestLastIntervalRunsOnce(t *testing.T) {
+	const day = 24 * time.Hour
+	for name, def := range map[string]gocron.JobDefinition{
+		"DurationJob":       gocron.DurationJob(day),
+		"DurationRandomJob": gocron.DurationRandomJob(day, day+time.Minute),
+		"@every":            gocron.CronJob("@every 24h", false),
+	} {
+		t.Run(name, func(t *testing.T) {
+			onRedis(t, func(t *testing.T, w *world) {
+				for range 3 {
+					w.add(w.process(), def, "job", 0, gocron.WithStopAt(gocron.WithStopDateTime(w.began.Add(3*day))))
+					time.Sleep(3 * time.Hour)
+				}
+				w.sleepUntil(4 * day)
+				require.Len(t, w.runs("job"), 2)
 			})
 		})
 	}
@@ -112,6 +148,21 @@ func TestEveryStartRunsJobThatStartsImmediately(t *testing.T) {
 			require.NoError(t, s.Shutdown())
 		}
 		require.Equal(t, seconds(0, 300, 600, 900, 1200, 1500), w.runs("job"))
+	})
+}
+
+// The scheduler has been running for long, and the job has had its run of this hour.
+func TestAddedOrUpdatedJobStartsImmediately(t *testing.T) {
+	onRedis(t, func(t *testing.T, w *world) {
+		s, def := w.process(), gocron.DurationJob(time.Hour)
+		w.add(w.process(), def, "job", 0)
+		w.sleepUntil(70 * time.Minute)
+		job := w.add(s, def, "job", 0, atOnce)
+		w.sleepUntil(80 * time.Minute)
+		_, err := s.Update(job.ID(), def, w.task("job", 0), gocron.WithName("job"), atOnce)
+		require.NoError(t, err)
+		w.sleepUntil(90 * time.Minute)
+		require.Equal(t, []time.Duration{time.Hour, 70 * time.Minute, 80 * time.Minute}, w.runs("job"))
 	})
 }
 
