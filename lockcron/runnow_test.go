@@ -1,6 +1,7 @@
 package lockcron_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -24,6 +25,50 @@ func TestRunNowNearTickRunsBesideIt(t *testing.T) {
 				require.Len(t, w.runs("job"), 3)
 				require.Empty(t, logged.String())
 			})
+		})
+	}
+}
+
+// The other process is a little early, so it has the lock at each tick.
+func TestRunNowJustBeforeTickLeavesTickToOthers(t *testing.T) {
+	const ms = time.Millisecond
+	for name, def := range everyMinute {
+		for _, before := range []time.Duration{10 * ms, 50 * ms, 100 * ms, 101 * ms} {
+			t.Run(fmt.Sprint(name, "/", before), func(t *testing.T) {
+				onEachStore(t, func(t *testing.T, w *world) {
+					for _, server := range w.servers {
+						server.proxy.Latency(ms / 2)
+					}
+					w.add(w.process(), def, "job", ms)
+					job := w.add(w.process(lateBy(ms/4)), def, "job", ms)
+					for tick := time.Minute; tick <= 10*time.Minute; tick += time.Minute {
+						w.sleepUntil(tick - before)
+						require.NoError(t, job.RunNow())
+					}
+					time.Sleep(time.Second)
+					require.Len(t, w.runs("job"), 20)
+				})
+			})
+		}
+	}
+}
+
+// A call of a monitor's Job has no scheduled time.
+func TestMarksOfRunNowDoNotPileUp(t *testing.T) {
+	for _, ofMonitor := range []bool{false, true} {
+		onRedis(t, func(t *testing.T, w *world) {
+			captureLog(t)
+			var job gocron.Job
+			s := w.process(gocron.WithSchedulerMonitor(monitor{onAdd: func(j gocron.Job) { job = j }}))
+			if added := w.add(s, gocron.DurationJob(24*time.Hour), "job", 0); !ofMonitor {
+				job = added
+			}
+			for range 150 {
+				require.NoError(t, job.RunNow())
+				time.Sleep(time.Second)
+			}
+			require.Len(t, w.runs("job"), 150)
+			require.InDelta(t, 120, len(w.servers[0].mini.Keys()), 1, "of a monitor: %v", ofMonitor)
 		})
 	}
 }

@@ -18,6 +18,9 @@ const (
 	// earlyTimer is how long before the scheduled time a timer may fire.
 	earlyTimer = 100 * time.Millisecond
 
+	// runNowLag is how long gocron may take to call Lock after RunNow, unless it queues or drops the run.
+	runNowLag = time.Second
+
 	// maxPending limits the runs that a timetable reads and keeps. gocron's queues are as long.
 	maxPending = 1000
 )
@@ -59,7 +62,8 @@ func newTimetable() *timetable {
 	return &timetable{wall: now.Round(0), monotonic: now}
 }
 
-// take removes the newest run, and returns it.
+// take removes the newest run, and returns it. But after a recent RunNow, it passes over the times that are not
+// quite due. Otherwise the run by hand would be left for their tick, at which another process may hold the lock.
 func (t *timetable) take() run {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -67,8 +71,17 @@ func (t *timetable) take() run {
 		now := time.Now().Add(earlyTimer)
 		return run{untimed, now, now}
 	}
-	r := t.pending[len(t.pending)-1]
-	t.pending = t.pending[:len(t.pending)-1]
+	next, now := len(t.pending)-1, time.Now()
+	for i, r := range slices.Backward(t.pending) {
+		if !r.due.After(now) {
+			if r.kind == byHand && now.Sub(r.due) <= runNowLag {
+				next = i
+			}
+			break
+		}
+	}
+	r := t.pending[next]
+	t.pending = slices.Delete(t.pending, next, next+1)
 	return r
 }
 

@@ -38,6 +38,23 @@ func TestTimerMayFireSlightlyEarly(t *testing.T) {
 	}
 }
 
+// Two scheduled times are almost due. If RunNow was called long ago, gocron has probably dropped that call.
+func TestOnlyRecentRunNowGoesBeforeEarlyTimer(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct {
+		age, early time.Duration
+		want       runKind
+	}{{0, ms, byHand}, {1000 * ms, ms, byHand}, {1001 * ms, ms, scheduled}, {ms, 0, scheduled}} {
+		synctest.Test(t, func(t *testing.T) {
+			times, now := newTimetable(), time.Now()
+			times.add(run{kind: byHand, due: now.Add(-c.age)})
+			times.merge([]time.Time{now.Add(c.early), now.Add(50 * ms)}, times.now())
+			require.Equal(t, c.want, times.take().kind, c)
+			require.Len(t, times.pending, 2)
+		})
+	}
+}
+
 // The timer fires after 10 s, when the wall clock has advanced by only 5 s.
 func TestRunKeepsItsTimeAfterClockIsSetBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
