@@ -111,3 +111,51 @@ func TestCampaignReportsRefusalThenLeads(t *testing.T) {
 		})
 	}
 }
+
+// The context is that of a start-up hook, and ends before or after the first election.
+func TestEndedCampaignLogsEachSkippedRun(t *testing.T) {
+	for name, c := range map[string]struct {
+		lasts   time.Duration
+		standby bool
+	}{"already ended": {0, false}, "leader": {time.Second, false}, "standby": {time.Second, true}} {
+		for _, want := range []error{context.Canceled, context.DeadlineExceeded} {
+			t.Run(fmt.Sprint(name, "/", want), func(t *testing.T) {
+				onRedis(t, func(t *testing.T, w *world) {
+					logged := captureLog(t)
+					if c.standby {
+						require.NoError(t, w.servers[0].mini.Set("lock:cron", "leader"))
+					}
+					ctx, cancel := context.WithTimeout(t.Context(), c.lasts)
+					if want == context.Canceled {
+						cancel()
+						ctx, cancel = context.WithCancel(t.Context())
+						time.AfterFunc(c.lasts, cancel)
+					}
+					defer cancel()
+					synctest.Wait()
+					e := lockcron.Campaign(ctx, w.locker(), "cron")
+					w.add(w.process(gocron.WithDistributedElector(e)), minutely, "job", 0)
+					w.sleepUntil(210 * time.Second)
+					require.Empty(t, w.runs("job"))
+					require.Len(t, regexp.MustCompile("skipping a scheduled run.*Campaign").FindAllString(logged.String(), -1), 3)
+					require.ErrorIs(t, e.IsLeader(t.Context()), want)
+				})
+			})
+		}
+	}
+}
+
+func TestCampaignShutsDownWithoutLogging(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, logged := locktest.New(t), captureLog(t)
+		job := func() { time.Sleep(time.Second / 2) }
+		stopLeader := start(t, store, time.Second, job)
+		synctest.Wait()
+		stopStandby := start(t, store, time.Second, job)
+		time.Sleep(2100 * time.Millisecond)
+		stopStandby()
+		stopLeader()
+		time.Sleep(time.Minute)
+		require.Empty(t, logged.String())
+	})
+}
