@@ -99,3 +99,13 @@ func giveWay(
 	}
 	return nil
 }
+
+// sleep reports whether it has slept for all of d.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
