@@ -86,11 +86,12 @@ func TestUntimedRunBelongsToCurrentSecond(t *testing.T) {
 	const ms = time.Millisecond
 	for offset, same := range map[time.Duration]bool{-101 * ms: false, -100 * ms: true, 899 * ms: true, 900 * ms: false} {
 		synctest.Test(t, func(t *testing.T) {
+			captureLog(t)
 			store, due := locktest.New(t), time.Now().Add(time.Second)
 			time.Sleep(time.Until(due.Add(min(offset, 0))))
-			require.True(t, runs(t, lockcron.Adapter(lock.NewWithStore(store))))
+			require.True(t, runs(t, lockcron.UntimedAdapter(lock.NewWithStore(store))))
 			time.Sleep(time.Until(due.Add(max(offset, 0))))
-			require.Equal(t, !same, runs(t, lockcron.Adapter(lock.NewWithStore(store))), offset)
+			require.Equal(t, !same, runs(t, lockcron.UntimedAdapter(lock.NewWithStore(store))), offset)
 		})
 	}
 }
@@ -119,14 +120,15 @@ func TestMarksExpireAndHaveNoCounter(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			server := newCrashable(t)
 			var names sync.Map
-			locker := lockcron.Adapter(server.locker(fencing, lock.WithObserver(func(e lock.Event) { names.Store(e.Name, 0) })))
+			observer := lock.WithObserver(func(e lock.Event) { names.Store(e.Name, 0) })
+			locker := lockcron.AdapterEvery(server.locker(fencing, observer), time.Second)
 			for range 200 {
 				time.Sleep(time.Second)
 				require.True(t, runs(t, locker))
 			}
 			mark := fmt.Sprint("lock:job@due:", time.Now().Unix(), "{lock:job}") // in the slot of the lock
-			require.InDelta(t, 120, len(server.mini.Keys()), 2)
-			time.Sleep(119 * time.Second)
+			require.InDelta(t, 121, len(server.mini.Keys()), 2)
+			time.Sleep(120 * time.Second)
 			require.Contains(t, server.mini.Keys(), mark)
 			time.Sleep(2 * time.Second)
 			require.Equal(t, []string{"fence:{lock:job}:job"}, server.mini.Keys())
@@ -388,12 +390,12 @@ func TestSlowMarkIsRetried(t *testing.T) {
 	})
 }
 
-// The first job gives up at the end of its window, just before Redis is back. The marks of both last for two minutes.
+// The first job gives up at the end of its window, just before Redis is back. Both are due again after a second.
 func TestQueuedJobGivesUpAfterLongOutage(t *testing.T) {
-	for window, wantRun := range map[time.Duration]bool{59 * time.Second: true, 61 * time.Second: false} {
+	for window, wantRun := range map[time.Duration]bool{60 * time.Second: true, 62 * time.Second: false} {
 		synctest.Test(t, func(t *testing.T) {
 			server, logged := newCrashable(t), captureLog(t)
-			locker := lockcron.Adapter(server.locker(lock.WithRetryWindow(window)))
+			locker := lockcron.AdapterEvery(server.locker(lock.WithRetryWindow(window)), time.Second)
 			down := server.proxy.On(redistest.Arg("lock:job"), redistest.ReplyError("LOADING"))
 			time.AfterFunc(window+time.Second, down.Off)
 			go func() {
@@ -414,7 +416,7 @@ func TestQueuedJobRunsAfterRemovalOfAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newCrashable(t)
 		captureLog(t)
-		locker := lockcron.Adapter(server.locker(lock.WithRetryWindow(90 * time.Second)))
+		locker := lockcron.AdapterEvery(server.locker(lock.WithRetryWindow(90*time.Second)), time.Second)
 		time.AfterFunc(71*time.Second, server.proxy.On(redistest.Arg("lock:job"), redistest.ReplyError("LOADING")).Off)
 		removed, remove := context.WithCancel(t.Context())
 		time.AfterFunc(70*time.Second, remove)
@@ -432,7 +434,7 @@ func TestQueuedJobGivesUpAfterLostLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newCrashable(t)
 		captureLog(t)
-		locker := lockcron.Adapter(server.locker())
+		locker := lockcron.AdapterEvery(server.locker(), time.Second)
 		long, err := locker.Lock(context.WithoutCancel(t.Context()), "job")
 		require.NoError(t, err)
 		server.crash(1, 13)

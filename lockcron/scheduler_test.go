@@ -205,8 +205,9 @@ func TestMarkOfProcessOutlivesRemovedJob(t *testing.T) {
 func TestUpdateKeepsQueuedRun(t *testing.T) {
 	onEachStore(t, func(t *testing.T, w *world) {
 		logged := captureLog(t)
+		collect := monitor{onAdd: func(gocron.Job) { runtime.GC() }} // gocron has dropped the old job by then
 		for i := range time.Duration(2) {
-			s := w.process(limit(1))
+			s := w.process(limit(1), gocron.WithSchedulerMonitor(collect))
 			w.add(s, w.at(110*time.Second), fmt.Sprint("long", i), 20*time.Second+i*10*time.Second)
 			job := w.add(s, minutely, "job", 0)
 			time.AfterFunc(125*time.Second, func() {
