@@ -1,6 +1,7 @@
 package lockcron
 
 import (
+	"context"
 	"errors"
 	"runtime"
 	"sync"
@@ -29,6 +30,9 @@ type shared struct {
 	timetables       *registry[uuid.UUID, timetable] // by job ID
 	started          atomic.Pointer[time.Time]       // by the latest call of Start
 	warnedSharedName sync.Once
+
+	ctx    context.Context // ends at the shutdown, after which gocron's jobs no longer reply
+	cancel context.CancelFunc
 }
 
 // NewScheduler is like [gocron.NewScheduler], but its jobs lock their names with l, and mark their scheduled
@@ -55,7 +59,8 @@ func NewScheduler(l *lock.Locker, opts ...gocron.SchedulerOption) (*Scheduler, e
 	if err != nil {
 		return nil, err
 	}
-	return &Scheduler{plain, l, &shared{timetables: newRegistry[uuid.UUID](newTimetable)}}, nil
+	ctx, cancel := context.WithCancel(context.Background())
+	return &Scheduler{plain, l, &shared{timetables: newRegistry[uuid.UUID](newTimetable), ctx: ctx, cancel: cancel}}, nil
 }
 
 // With returns a view of s that adds opts to the Locker of each job that you add or update through it.
@@ -74,7 +79,12 @@ func (s *Scheduler) NewJob(def gocron.JobDefinition, task gocron.Task, opts ...g
 func (s *Scheduler) Update(
 	id uuid.UUID, def gocron.JobDefinition, task gocron.Task, opts ...gocron.JobOption,
 ) (gocron.Job, error) {
-	defer runtime.KeepAlive(s.shared.timetables.get(id)) // gocron gives the old job's queued runs to the new one
+	// gocron gives the old job's queued runs to the new one, but forgets their times.
+	times := s.shared.timetables.get(id)
+	defer runtime.KeepAlive(times)
+	if old := times.job.Load(); old != nil {
+		_ = times.read(s.shared.ctx, *old)
+	}
 	j, opts := s.newJob(opts)
 	return j.attach(s.plainScheduler.Update(id, def, task, opts...))
 }
@@ -92,6 +102,7 @@ func (j *job) attach(plain gocron.Job, err error) (gocron.Job, error) {
 		return nil, err
 	}
 	j.plain, j.times = plain, j.shared.timetables.get(plain.ID())
+	j.times.job.Store(&plain)
 	j.queue = queues.get(queueID{j.locker.Base(), j.locker.Key(plain.Name())})
 	close(j.attached)
 	return handle{plain, j.shared}, nil
@@ -110,6 +121,18 @@ func (s *Scheduler) Jobs() []gocron.Job {
 func (s *Scheduler) Start() {
 	s.shared.started.Store(new(time.Now()))
 	s.plainScheduler.Start()
+}
+
+// Shutdown stops the scheduler for good, and waits for running jobs: see [gocron.WithStopTimeout].
+func (s *Scheduler) Shutdown() error {
+	s.shared.cancel()
+	return s.plainScheduler.Shutdown()
+}
+
+// ShutdownWithContext is like Shutdown, but stops waiting when ctx ends.
+func (s *Scheduler) ShutdownWithContext(ctx context.Context) error {
+	s.shared.cancel()
+	return s.plainScheduler.ShutdownWithContext(ctx)
 }
 
 // A handle is a gocron.Job whose RunNow is recorded, so that the run does not pass for a scheduled one.

@@ -13,6 +13,7 @@ import (
 	"github.com/go-co-op/gocron/v2"
 	"github.com/google/uuid"
 	"github.com/jonboulle/clockwork"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -201,42 +202,48 @@ func TestMarkOfProcessOutlivesRemovedJob(t *testing.T) {
 	})
 }
 
-// In both processes, the run at 120 is queued behind a long job when the job is updated.
+// In both processes, the job's first or second run is queued behind a long job when the job is updated.
 func TestUpdateKeepsQueuedRun(t *testing.T) {
-	onEachStore(t, func(t *testing.T, w *world) {
-		logged := captureLog(t)
-		collect := monitor{onAdd: func(gocron.Job) { runtime.GC() }} // gocron has dropped the old job by then
-		for i := range time.Duration(2) {
-			s := w.process(limit(1), gocron.WithSchedulerMonitor(collect))
-			w.add(s, w.at(110*time.Second), fmt.Sprint("long", i), 20*time.Second+i*10*time.Second)
-			job := w.add(s, minutely, "job", 0)
-			time.AfterFunc(125*time.Second, func() {
-				if _, err := s.Update(job.ID(), minutely, w.task("updated", 0), gocron.WithName("job")); err != nil {
-					t.Error(err)
-				}
-				runtime.GC()
+	for name, def := range everyMinute {
+		for due, want := range map[time.Duration][]time.Duration{
+			time.Minute: seconds(70, 125), 2 * time.Minute: seconds(130, 185),
+		} {
+			t.Run(fmt.Sprint(name, "/", due), func(t *testing.T) {
+				onEachStore(t, func(t *testing.T, w *world) {
+					logged := captureLog(t)
+					collect := monitor{onAdd: func(gocron.Job) { runtime.GC() }} // gocron has dropped the old job by then
+					for i := range time.Duration(2) {
+						s := w.process(limit(1), gocron.WithSchedulerMonitor(collect))
+						w.add(s, w.at(due-10*time.Second), fmt.Sprint("long", i), (i+2)*10*time.Second)
+						id := w.add(s, def, "job", 0).ID()
+						time.AfterFunc(time.Until(w.began.Add(due+5*time.Second)), func() {
+							_, err := s.Update(id, gocron.DurationJob(time.Minute), w.task("updated", 0), gocron.WithName("job"))
+							assert.NoError(t, err)
+						})
+						time.Sleep(time.Second)
+					}
+					w.sleepUntil(due + 70*time.Second)
+					require.Equal(t, want, w.runs("updated"))
+					require.Empty(t, logged.String())
+				})
 			})
 		}
-		w.sleepUntil(190 * time.Second)
-		require.Equal(t, seconds(60), w.runs("job"))
-		require.Equal(t, seconds(130, 180), w.runs("updated"))
-		require.Empty(t, logged.String())
-	})
+	}
 }
 
-// The first run of a job has not been read when the update makes gocron forget its time.
-func TestUpdateKeepsQueuedFirstRun(t *testing.T) {
-	onEachStore(t, func(t *testing.T, w *world) {
-		captureLog(t)
-		s := w.process(limit(1))
-		w.add(s, w.at(50*time.Second), "long", 20*time.Second)
-		job := w.add(s, minutely, "job", 0)
-		w.sleepUntil(65 * time.Second)
-		_, err := s.Update(job.ID(), minutely, w.task("job", 0), gocron.WithName("job"))
-		require.NoError(t, err)
-		w.sleepUntil(130 * time.Second)
-		require.Equal(t, seconds(70, 120), w.runs("job"))
-	})
+func TestUpdateAfterShutdownIsPrompt(t *testing.T) {
+	for _, shutDown := range []func(gocron.Scheduler) error{
+		gocron.Scheduler.Shutdown, func(s gocron.Scheduler) error { return s.ShutdownWithContext(context.Background()) },
+	} {
+		onRedis(t, func(t *testing.T, w *world) {
+			s := w.process()
+			id := w.add(s, minutely, "job", 0).ID()
+			require.NoError(t, shutDown(s))
+			_, err := s.Update(id, hourly, w.task("job", 0))
+			require.NoError(t, err)
+			require.Zero(t, time.Since(w.began))
+		})
+	}
 }
 
 func TestFakeClockRunsEveryTick(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-co-op/gocron/v2"
@@ -48,6 +49,8 @@ func (r run) nextMayBeDue() bool {
 // runs without a call, and queues others. So a call takes the newest run, which is right in the first case,
 // and leaves the older ones for the calls that follow in the second.
 type timetable struct {
+	job atomic.Pointer[gocron.Job] // the latest with its ID
+
 	mu      sync.Mutex // never held during a call of gocron, whose callbacks may call RunNow
 	pending []run      // oldest first
 	latest  time.Time  // the latest scheduled time that has become due
