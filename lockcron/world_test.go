@@ -56,23 +56,25 @@ func onRedis(t *testing.T, test func(*testing.T, *world)) {
 	})
 }
 
-// onEachStore is like onRedis, and repeats test on a Redlock.
+// onRedlock is like onRedis, with three nodes.
+func onRedlock(t *testing.T, test func(*testing.T, *world)) {
+	synctest.Test(t, func(t *testing.T) {
+		servers := []*crashable{newCrashable(t), newCrashable(t), newCrashable(t)}
+		w := newWorld(t, func(opts ...lock.Option) *lock.Locker {
+			var nodes []redis.UniversalClient
+			for i, server := range servers {
+				nodes = append(nodes, server.proxy.Client(t, func(o *redis.Options) { o.Addr = fmt.Sprint("node:", i) }))
+			}
+			return redlock.New(nodes, lock.WithLogger(slog.New(slog.DiscardHandler))).With(opts...)
+		})
+		w.servers = servers
+		test(t, w)
+	})
+}
+
 func onEachStore(t *testing.T, test func(*testing.T, *world)) {
 	t.Run("Redis", func(t *testing.T) { onRedis(t, test) })
-	t.Run("Redlock", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
-			servers := []*crashable{newCrashable(t), newCrashable(t), newCrashable(t)}
-			w := newWorld(t, func(opts ...lock.Option) *lock.Locker {
-				var nodes []redis.UniversalClient
-				for i, server := range servers {
-					nodes = append(nodes, server.proxy.Client(t, func(o *redis.Options) { o.Addr = fmt.Sprint("node:", i) }))
-				}
-				return redlock.New(nodes, lock.WithLogger(slog.New(slog.DiscardHandler))).With(opts...)
-			})
-			w.servers = servers
-			test(t, w)
-		})
-	})
+	t.Run("Redlock", func(t *testing.T) { onRedlock(t, test) })
 }
 
 // process starts a scheduler with a Locker of its own.
@@ -86,7 +88,12 @@ func (w *world) scheduler(l *lock.Locker, opts ...gocron.SchedulerOption) *lockc
 	s, err := lockcron.NewScheduler(l, opts...)
 	require.NoError(w.t, err)
 	s.Start()
-	w.t.Cleanup(func() { assert.NoError(w.t, s.Shutdown()) })
+	w.t.Cleanup(func() {
+		if w.servers != nil {
+			synctest.Wait() // gocron times out if a second Shutdown follows the first at once
+		}
+		assert.NoError(w.t, s.Shutdown())
+	})
 	return s
 }
 
