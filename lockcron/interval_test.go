@@ -151,8 +151,8 @@ func TestEveryStartRunsJobThatStartsImmediately(t *testing.T) {
 	})
 }
 
-// The scheduler has been running for long, and the job has had its run of this hour.
-func TestAddedOrUpdatedJobStartsImmediately(t *testing.T) {
+// The job has had its run of this hour. Either the scheduler or the job is over half an interval old at each start.
+func TestAddedUpdatedOrRestartedJobStartsImmediately(t *testing.T) {
 	onRedis(t, func(t *testing.T, w *world) {
 		s, def := w.process(), gocron.DurationJob(time.Hour)
 		w.add(w.process(), def, "job", 0)
@@ -161,8 +161,11 @@ func TestAddedOrUpdatedJobStartsImmediately(t *testing.T) {
 		w.sleepUntil(80 * time.Minute)
 		_, err := s.Update(job.ID(), def, w.task("job", 0), gocron.WithName("job"), atOnce)
 		require.NoError(t, err)
-		w.sleepUntil(90 * time.Minute)
-		require.Equal(t, []time.Duration{time.Hour, 70 * time.Minute, 80 * time.Minute}, w.runs("job"))
+		w.sleepUntil(115 * time.Minute)
+		require.NoError(t, s.StopJobs())
+		s.Start()
+		w.sleepUntil(119 * time.Minute)
+		require.Equal(t, seconds(60*60, 70*60, 80*60, 115*60), w.runs("job"))
 	})
 }
 

@@ -211,9 +211,8 @@ func TestUpdateKeepsQueuedRun(t *testing.T) {
 			t.Run(fmt.Sprint(name, "/", due), func(t *testing.T) {
 				onEachStore(t, func(t *testing.T, w *world) {
 					logged := captureLog(t)
-					collect := monitor{onAdd: func(gocron.Job) { runtime.GC() }} // gocron has dropped the old job by then
 					for i := range time.Duration(2) {
-						s := w.process(limit(1), gocron.WithSchedulerMonitor(collect))
+						s := w.process(limit(1))
 						w.add(s, w.at(due-10*time.Second), fmt.Sprint("long", i), (i+2)*10*time.Second)
 						id := w.add(s, def, "job", 0).ID()
 						time.AfterFunc(time.Until(w.began.Add(due+5*time.Second)), func() {
@@ -229,6 +228,20 @@ func TestUpdateKeepsQueuedRun(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The old job has no timer left, so gocron has dropped it when it reports the new one.
+func TestQueuedRunOutlivesCollectionDuringUpdate(t *testing.T) {
+	onRedis(t, func(t *testing.T, w *world) {
+		s := w.process(limit(1), gocron.WithSchedulerMonitor(monitor{onAdd: func(gocron.Job) { runtime.GC() }}))
+		w.add(s, w.at(50*time.Second), "long", 20*time.Second)
+		id := w.add(s, w.at(time.Minute), "job", 0).ID()
+		w.sleepUntil(65 * time.Second)
+		_, err := s.Update(id, hourly, w.task("job", 0), gocron.WithName("job"))
+		require.NoError(t, err)
+		w.sleepUntil(80 * time.Second)
+		require.Contains(t, w.servers[0].mini.Keys(), "lock:job@due:946684860{lock:job}")
+	})
 }
 
 func TestUpdateAfterShutdownIsPrompt(t *testing.T) {
