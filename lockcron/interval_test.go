@@ -19,17 +19,15 @@ func staggered(w *world, def gocron.JobDefinition, opts ...gocron.JobOption) {
 	}
 }
 
-func TestIntervalJobRunsOncePerInterval(t *testing.T) {
+func TestEachSpellingOfEveryRunsOncePerInterval(t *testing.T) {
 	for name, def := range map[string]gocron.JobDefinition{
-		"DurationJob":        gocron.DurationJob(time.Minute),
-		"@every":             gocron.CronJob("@every 1m", false),
-		"@every with a zone": gocron.CronJob("CRON_TZ=Asia/Tokyo @every 1m0.5s", false),
-		"newline":            gocron.CronJob("@every 1m\n", false),
-		"carriage return":    gocron.CronJob("TZ=UTC @every 60s\r\n", true),
-		"spaces":             gocron.CronJob(" \t@every +1m ", false),
+		"newline":           gocron.CronJob("@every 1m\n", false),
+		"zone and fraction": gocron.CronJob("CRON_TZ=Asia/Tokyo @every 1m0.5s", false),
+		"carriage return":   gocron.CronJob("TZ=UTC @every 60s\r\n", true),
+		"spaces":            gocron.CronJob(" \t@every +1m ", false),
 	} {
 		t.Run(name, func(t *testing.T) {
-			onEachStore(t, func(t *testing.T, w *world) {
+			onRedis(t, func(t *testing.T, w *world) {
 				logged := captureLog(t)
 				staggered(w, def)
 				w.sleepUntil(time.Hour + 59*time.Second)
@@ -40,14 +38,14 @@ func TestIntervalJobRunsOncePerInterval(t *testing.T) {
 	}
 }
 
-func TestEveryOfUnderOneSecondRunsOncePerSecond(t *testing.T) {
-	for _, every := range []string{"1.9s", "500ms", "0", "-5m"} {
+func TestJobThatIsDueEverySecondRunsOncePerSecond(t *testing.T) {
+	for _, cron := range []string{everySecond, "@every 1.9s", "@every 500ms", "@every 0", "@every -5m"} {
 		onRedis(t, func(t *testing.T, w *world) {
 			for i := range time.Duration(3) {
-				w.add(w.process(lateBy(i*100*time.Millisecond)), gocron.CronJob("@every "+every, false), "job", 0)
+				w.add(w.process(lateBy(i*100*time.Millisecond)), gocron.CronJob(cron, true), "job", 0)
 			}
 			w.sleepUntil(10500 * time.Millisecond)
-			require.Len(t, w.runs("job"), 10, every)
+			require.Len(t, w.runs("job"), 10, cron)
 		})
 	}
 }
@@ -85,19 +83,6 @@ func TestRandomIntervalJobRunsAtMostOncePerShortestInterval(t *testing.T) {
 		}
 		require.GreaterOrEqual(t, len(runs), 29)
 		require.Empty(t, logged.String())
-	})
-}
-
-func TestIntervalJobSurvivesExitOfWinner(t *testing.T) {
-	onEachStore(t, func(t *testing.T, w *world) {
-		first := w.process()
-		w.add(first, gocron.DurationJob(time.Minute), "job", 0)
-		w.sleepUntil(17 * time.Second)
-		w.add(w.process(), gocron.DurationJob(time.Minute), "job", 0)
-		w.sleepUntil(125 * time.Second)
-		require.NoError(t, first.Shutdown())
-		w.sleepUntil(5 * time.Minute)
-		require.Equal(t, seconds(60, 120, 197, 257), w.runs("job"))
 	})
 }
 

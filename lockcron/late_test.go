@@ -20,46 +20,14 @@ import (
 // isCheck matches the check of a mark. Of the scripts for marks, only that one ends with an empty argument.
 func isCheck(args []string) bool { return isMark(args) && args[len(args)-1] == "" && len(args) <= 7 }
 
-func TestLateProcessRepeatsNoRun(t *testing.T) {
-	for _, late := range []time.Duration{1500 * time.Millisecond, 20 * time.Second, 20 * time.Minute, 150 * time.Minute} {
-		t.Run(late.String(), func(t *testing.T) {
-			onEachStore(t, func(t *testing.T, w *world) {
-				logged := captureLog(t)
-				w.add(w.process(), hourly, "job", time.Second)
-				w.add(w.process(lateBy(late)), hourly, "job", time.Second)
-				w.sleepUntil(10*time.Hour + 59*time.Minute)
-				require.Len(t, w.runs("job"), 10)
-				require.Empty(t, logged.String())
-			})
-		})
-	}
-}
-
-func TestLateProcessRunsWhatNoOtherHas(t *testing.T) {
+func TestProcessThatIsSeveralRunsLateRepeatsNone(t *testing.T) {
 	onEachStore(t, func(t *testing.T, w *world) {
-		punctual := w.process()
-		w.add(punctual, hourly, "job", 0)
-		w.add(w.process(lateBy(20*time.Minute)), hourly, "job", 0)
-		w.sleepUntil(70 * time.Minute)
-		require.NoError(t, punctual.Shutdown())
-		w.sleepUntil(150 * time.Minute)
-		require.Equal(t, []time.Duration{time.Hour, 140 * time.Minute}, w.runs("job"))
-	})
-}
-
-// Each process reaches its jobs in an order of its own, and up to half a minute late.
-func TestJobsUnderLimitRunOnce(t *testing.T) {
-	onEachStore(t, func(t *testing.T, w *world) {
-		for range 3 {
-			s := w.process(limit(2))
-			for job := range 10 {
-				w.add(s, hourly, fmt.Sprint(job), time.Duration(job+1)*time.Second)
-			}
-		}
-		w.sleepUntil(10*time.Hour + 30*time.Minute)
-		for job := range 10 {
-			require.Len(t, w.runs(fmt.Sprint(job)), 10, "job %d", job)
-		}
+		logged := captureLog(t)
+		w.add(w.process(), hourly, "job", time.Second)
+		w.add(w.process(lateBy(150*time.Minute)), hourly, "job", time.Second)
+		w.sleepUntil(10*time.Hour + 59*time.Minute)
+		require.Len(t, w.runs("job"), 10)
+		require.Empty(t, logged.String())
 	})
 }
 

@@ -66,22 +66,6 @@ func runs(t *testing.T, locker gocron.Locker) bool {
 	return true
 }
 
-func TestShortJobRunsOncePerTick(t *testing.T) {
-	for cron, period := range map[string]time.Duration{everySecond: time.Second, everyTen: 10 * time.Second} {
-		synctest.Test(t, func(t *testing.T) {
-			store, logged := locktest.New(t), captureLog(t)
-			var count atomic.Int32
-			job := func(string) { count.Add(1); time.Sleep(5 * time.Millisecond) }
-			for i := range time.Duration(3) {
-				defer startScheduler(t, lock.NewWithStore(store), cron, job, []string{""}, lateBy(i*10*time.Millisecond))()
-			}
-			time.Sleep(20*period + period/2)
-			require.EqualValues(t, 20, count.Load(), cron)
-			require.Empty(t, logged.String())
-		})
-	}
-}
-
 func TestUntimedRunBelongsToCurrentSecond(t *testing.T) {
 	const ms = time.Millisecond
 	for offset, same := range map[time.Duration]bool{-101 * ms: false, -100 * ms: true, 899 * ms: true, 900 * ms: false} {

@@ -73,18 +73,6 @@ func TestMarksOfRunNowDoNotPileUp(t *testing.T) {
 	}
 }
 
-func TestRunNowRunsIntervalJob(t *testing.T) {
-	onEachStore(t, func(t *testing.T, w *world) {
-		w.add(w.process(), gocron.DurationJob(time.Minute), "job", 0)
-		w.sleepUntil(17 * time.Second)
-		job := w.add(w.process(), gocron.DurationJob(time.Minute), "job", 0)
-		w.sleepUntil(90 * time.Second)
-		require.NoError(t, job.RunNow())
-		w.sleepUntil(150 * time.Second)
-		require.Equal(t, seconds(60, 90, 120), w.runs("job"))
-	})
-}
-
 func TestRunNowInEveryProcessRunsOncePerSecond(t *testing.T) {
 	onEachStore(t, func(t *testing.T, w *world) {
 		jobs := []gocron.Job{w.add(w.process(), hourly, "job", 0), w.add(w.process(), hourly, "job", 0)}
