@@ -27,11 +27,16 @@
 // # Limits
 //
 // Make jobs idempotent. A run can be repeated if its mark cannot be written, is lost, or expires before a process
-// reaches the run. A mark lasts until at least two minutes after the job is next due, or for an hour if it is never
-// due again. A run is missed if it is due before the lease of a crashed holder has expired. So is one that is still
+// reaches the run. A mark lasts until at least two minutes after the job is next due, or for at least an hour if it
+// is never due again. The mark of RunNow lasts for two minutes.
+//
+// A run is missed if it is due before the lease of a crashed holder has expired. So is one that is still
 // queued a minute after the next was due, if its process has meanwhile skipped that name or lost its lock.
+// A run can also be missed if a process shuts down or updates the job just as it gets the lock, because
+// the others have skipped the run by then. That process logs the skip.
+//
 // After a flush of Redis, or in the last seconds of a long outage, a run can overlap with the previous one.
-// [The manual] has more on intervals, and on jobs that must succeed or stop when their lock is lost.
+// [The manual] says what to expect of each schedule and option.
 //
 // The package logs to slog.Default() when a run waits over a second for Redis, or a failure skips it.
 //

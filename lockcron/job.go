@@ -87,6 +87,9 @@ func (j *job) Lock(ctx context.Context, name string) (gocron.Lock, error) {
 //
 // The lock comes first. So a process that finds it held leaves the run to the
 // others, and processes do not split a Redlock's votes on a mark.
+//
+// If a shutdown ends ctx while the lock is being granted, the run is lost. Finishing the attempt would start the
+// job with a cancelled context, keep a late process from taking the run, and could start a removed job 5 s late.
 func (j *job) acquire(ctx context.Context, name string, r run, sharedName bool) (*lock.Lock, error) {
 	// 1. If this process has set the marks for another run in the same second, no other will run this one.
 	// So it waits for the lock, unless it has a minimum hold, which is meant to skip such a run.

@@ -76,6 +76,9 @@ func (s *Scheduler) NewJob(def gocron.JobDefinition, task gocron.Task, opts ...g
 }
 
 // Update replaces a job. Pass all of its options again, and use the view through which you added it.
+//
+// If the job is acquiring its lock at that moment, that run can be missed, and gocron also
+// skips the next one in this process. So update only the jobs that have changed.
 func (s *Scheduler) Update(
 	id uuid.UUID, def gocron.JobDefinition, task gocron.Task, opts ...gocron.JobOption,
 ) (gocron.Job, error) {

@@ -52,6 +52,8 @@ var packages = map[string]string{
 	"rwlock":    "github.com/lock/lock/rwlock",
 	"semaphore": "github.com/lock/lock/semaphore",
 
+	"gocron":     "github.com/go-co-op/gocron/v2",
+	"lockcron":   "github.com/lock/lock/lockcron",
 	"lockotel":   "github.com/lock/lock/lockotel",
 	"lockprom":   "github.com/lock/lock/lockprom",
 	"prometheus": "github.com/prometheus/client_golang/prometheus",
@@ -146,7 +148,7 @@ func complete(t *testing.T, code string) string {
 }
 
 // moduleFiles returns the go.mod and go.sum for the manual's code. They are
-// those of this module plus the exporters, which only the manual imports.
+// those of this module plus the add-ons, which only the manual imports.
 func moduleFiles(t *testing.T) (mod, sum string) {
 	t.Helper()
 	root, err := filepath.Abs("../..")
@@ -154,10 +156,10 @@ func moduleFiles(t *testing.T) (mod, sum string) {
 	mods, sums := readFiles(t, ".mod"), readFiles(t, ".sum")
 	mod = strings.ReplaceAll(mods["integration/go.mod"], "=> ../", fmt.Sprintf("=> %q", root))
 	sum = sums["integration/go.sum"]
-	for _, exporter := range []string{"lockotel", "lockprom"} {
-		mod += fmt.Sprintf("require %s v0.0.0\n", packages[exporter])
-		mod += fmt.Sprintf("replace %s => %q\n", packages[exporter], filepath.Join(root, exporter))
-		sum += sums[exporter+"/go.sum"]
+	for _, addon := range []string{"lockcron", "lockotel", "lockprom"} {
+		mod += fmt.Sprintf("require %s v0.0.0\n", packages[addon])
+		mod += fmt.Sprintf("replace %s => %q\n", packages[addon], filepath.Join(root, addon))
+		sum += sums[addon+"/go.sum"]
 	}
 	return mod, sum
 }

@@ -11,12 +11,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/go-co-op/gocron/v2"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/testenv"
+	"github.com/lock/lock/lockcron"
+	"github.com/lock/lock/locktest"
 )
 
 func fragmentWith(t *testing.T, part string) testenv.JobProcess {
@@ -131,4 +134,30 @@ func TestJobWithSecondNameSurvivesOutage(t *testing.T) {
 			require.EqualValues(t, 2, runs.Load(), "outage at %v", at)
 		})
 	}
+}
+
+// Each process lives for 40 minutes, which is less than the interval, and overlaps with the next.
+func TestEvenIntervalSurvivesDeployments(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const every, deployments = 45 * time.Minute, 100
+		store, starts := locktest.New(t), make(chan time.Time, 2*deployments)
+		var processes sync.WaitGroup
+		for range deployments {
+			time.Sleep(23*time.Minute + time.Millisecond)
+			s, err := lockcron.NewScheduler(lock.NewWithStore(store))
+			require.NoError(t, err)
+			_, err = addEvenly(s, "refresh", every, gocron.NewTask(func() { starts <- time.Now() }))
+			require.NoError(t, err)
+			s.Start()
+			processes.Go(func() {
+				time.Sleep(40 * time.Minute)
+				assert.NoError(t, s.Shutdown())
+			})
+		}
+		processes.Wait()
+		require.GreaterOrEqual(t, len(starts), deployments*23/45)
+		for last := <-starts; len(starts) > 0; last = last.Add(every) {
+			require.Equal(t, every, (<-starts).Sub(last))
+		}
+	})
 }
