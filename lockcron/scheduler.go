@@ -47,7 +47,7 @@ type shared struct {
 // if another process has called it in the same second. Do not lock a job's name inside the job, as it is held.
 //
 // To run a job in every process, add it with [gocron.WithDisabledDistributedJobLocker]. To use another locker,
-// pass [gocron.WithDistributedJobLocker] to NewJob; a locker in opts has no effect. With an elector, no job locks.
+// pass [gocron.WithDistributedJobLocker] to NewJob; a locker in opts has no effect. With an elector, jobs take no lock.
 //
 // The Scheduler ignores [lock.WithMaxWait] and [lock.WithTimeToStop]. Set [lock.WithMinHold] only to limit
 // how often a name runs: it skips runs that are due during the hold, including RunNow and other jobs with that name.
@@ -75,7 +75,8 @@ func (s *Scheduler) NewJob(def gocron.JobDefinition, task gocron.Task, opts ...g
 	return j.attach(s.plainScheduler.NewJob(def, task, opts...))
 }
 
-// Update replaces a job. Pass all of its options again, and use the view through which you added it.
+// Update replaces a job. Pass all of its options again. If you added it
+// through [Scheduler.With], update it that way too.
 //
 // If the job is acquiring its lock at that moment, that run can be missed, and gocron also
 // skips the next one in this process. So update only the jobs that have changed.
@@ -86,7 +87,7 @@ func (s *Scheduler) Update(
 	times := s.shared.timetables.get(id)
 	defer runtime.KeepAlive(times)
 	if old := times.job.Load(); old != nil {
-		_ = times.read(s.shared.ctx, *old)
+		_ = times.readAsOf(s.shared.ctx, *old, time.Now()) // the timer of a later time is about to be stopped
 	}
 	j, opts := s.newJob(opts)
 	return j.attach(s.plainScheduler.Update(id, def, task, opts...))

@@ -244,6 +244,19 @@ func TestQueuedRunOutlivesCollectionDuringUpdate(t *testing.T) {
 	})
 }
 
+func TestUpdateJustBeforeTickLeavesItToOthers(t *testing.T) {
+	onRedis(t, func(t *testing.T, w *world) {
+		w.add(w.process(), minutely, "job", 0)
+		s := w.process()
+		id := w.add(s, minutely, "job", 0).ID()
+		w.sleepUntil(59950 * time.Millisecond)
+		_, err := s.Update(id, hourly, w.task("job", 0), gocron.WithName("job"), atOnce)
+		require.NoError(t, err)
+		w.sleepUntil(70 * time.Second)
+		require.Equal(t, seconds(59.95, 60), w.runs("job"))
+	})
+}
+
 func TestUpdateAfterShutdownIsPrompt(t *testing.T) {
 	for _, shutDown := range []func(gocron.Scheduler) error{
 		gocron.Scheduler.Shutdown, func(s gocron.Scheduler) error { return s.ShutdownWithContext(context.Background()) },

@@ -75,13 +75,9 @@ func (t *timetable) take() run {
 		return run{untimed, now, now}
 	}
 	next, now := len(t.pending)-1, time.Now()
-	for i, r := range slices.Backward(t.pending) {
-		if !r.due.After(now) {
-			if r.kind == byHand && now.Sub(r.due) <= runNowLag {
-				next = i
-			}
-			break
-		}
+	early := slices.IndexFunc(t.pending, func(r run) bool { return r.due.After(now) })
+	if early > 0 && t.pending[early-1].kind == byHand && now.Sub(t.pending[early-1].due) <= runNowLag {
+		next = early - 1
 	}
 	r := t.pending[next]
 	t.pending = slices.Delete(t.pending, next, next+1)
@@ -117,7 +113,10 @@ func (t *timetable) addLocked(r run) {
 
 // read adds the times of job that have become due. It fails only if ctx ends.
 func (t *timetable) read(ctx context.Context, job gocron.Job) error {
-	now := t.now()
+	return t.readAsOf(ctx, job, t.now())
+}
+
+func (t *timetable) readAsOf(ctx context.Context, job gocron.Job, now time.Time) error {
 	reply := make(chan []time.Time, 1)
 	go func() { reply <- timesThrough(ctx, job, now) }() // a scheduler that is stopping does not reply
 	select {
