@@ -81,7 +81,8 @@
 // If the token that blocks a vote is on less than a quorum, as when the holder's
 // other nodes are down, it may belong to a slow vote. The contender returns
 // ErrHeld only if it has seen that token for 100 ms, and still finds it after rolling
-// back its own vote. So contenders cannot all mistake each other for holders.
+// back its own vote. Even so, every contender can get ErrHeld if the replies
+// to two of them are a few hundred milliseconds late.
 //
 // A server listed under two addresses would vote twice. To detect that, votes
 // use a longer script until all nodes are known to be distinct. Up to
