@@ -1,13 +1,13 @@
 // Package lockcron runs the jobs of github.com/go-co-op/gocron in one process at a time. With [Campaign], the
 // processes elect a leader, which runs all jobs, and a run is missed if no process leads when it is due. With
-// [NewScheduler], they share the runs as follows. The [glossary] defines the terms that this package uses.
+// [NewScheduler], they share the runs as follows. See also the [glossary].
 //
 // # How a run is shared
 //
 // Every process schedules the same jobs. When a job is due, each process tries to lock the job's name, so
-// that two runs cannot overlap. The winner then leaves a mark in Redis for the scheduled time, and starts
-// the job. A process that finds the lock held or the time marked skips the run. The mark names the scheduled
-// time and not the current one, so a process that is late finds it too.
+// that two runs cannot overlap. The winner then leaves a key in Redis, called a mark, for the scheduled time, and
+// starts the job. A process that finds the lock held or the time marked skips the run. The mark names the
+// scheduled time and not the current one, so a process that is late finds it too.
 //
 // Each process counts the interval of a job such as [gocron.DurationJob] from its own start, so their
 // scheduled times differ. For such a job, time is divided into fixed intervals, which are marked too.
@@ -30,10 +30,11 @@
 // reaches the run. A mark lasts until at least two minutes after the job is next due, or for at least an hour if it
 // is never due again. The mark of RunNow lasts for two minutes.
 //
-// A run is missed if it is due before the lease of a crashed holder has expired. So is one that is still
-// queued a minute after the next was due, if its process has meanwhile skipped that name or lost its lock.
-// A run can also be missed if a process shuts down or updates the job just as it gets the lock, because
-// the others have skipped the run by then. That process logs the skip.
+// A run is missed if it is due before the lease of a crashed holder has expired. A queued run is dropped if the job's
+// next time is over a minute past, and its process has meanwhile skipped a run of that name or lost the lock.
+// A run can also be missed if a process shuts down or updates the job while it is acquiring the lock, because
+// the others have skipped the run by then. That can take seconds if many jobs are due. The process logs the skip.
+// On a Redlock, late replies can make all processes skip a run silently.
 //
 // After a flush of Redis, or in the last seconds of a long outage, a run can overlap with the previous one.
 // [The manual] says what to expect of each schedule and option.

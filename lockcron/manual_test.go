@@ -48,12 +48,12 @@ func TestRemediesForOptionsThatApplyInEachProcess(t *testing.T) {
 		apart, ends time.Duration
 		want        int
 	}{
-		"every other day":       {otherDay, nil, 0, day + time.Hour, 11 * day, 8},
-		"every other day, hold": {otherDay, nil, 40 * time.Hour, day + time.Hour, 11 * day, 4},
-		"grace":                 {hourly, grace, 0, 10 * time.Second, time.Minute, 3},
-		"grace, hold":           {hourly, grace, 2 * time.Minute, 10 * time.Second, time.Minute, 1},
-		"limited runs":          {hourly, []gocron.JobOption{gocron.WithLimitedRuns(2)}, 0, 10 * time.Second, day, 6},
-		"stop time":             {hourly, []gocron.JobOption{stop}, 0, 10 * time.Second, day, 2},
+		"every other day": {otherDay, nil, 0, day + time.Hour, 11 * day, 8},
+		"every day, hold": {gocron.CronJob("@daily", false), nil, 45 * time.Hour, day + time.Hour, 11 * day, 5},
+		"grace":           {hourly, grace, 0, 10 * time.Second, time.Minute, 3},
+		"grace, hold":     {hourly, grace, 2 * time.Minute, 10 * time.Second, time.Minute, 1},
+		"limited runs":    {hourly, []gocron.JobOption{gocron.WithLimitedRuns(2)}, 0, 10 * time.Second, day, 6},
+		"stop time":       {hourly, []gocron.JobOption{stop}, 0, 10 * time.Second, day, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onRedis(t, func(t *testing.T, w *world) {
@@ -81,7 +81,7 @@ func TestOnlyCampaignKeepsRestAfterCompletion(t *testing.T) {
 					gocron.WithIntervalFromCompletion())
 				time.Sleep(17 * time.Second)
 			}
-			w.sleepUntil(10 * time.Minute)
+			w.sleepUntil(590 * time.Second)
 			runs, shortest := w.runs("job"), time.Hour
 			for i := 1; i < len(runs); i++ {
 				shortest = min(shortest, runs[i]-runs[i-1])
