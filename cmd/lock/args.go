@@ -1,188 +1,135 @@
 package main
 
 import (
-	"errors"
-	"fmt"
-	"math"
-	"os"
+	"cmp"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 	"unicode"
+
+	"github.com/lock/lock/cmd/lock/internal/cli"
+	"github.com/lock/lock/cmd/lock/internal/connect"
+	"github.com/lock/lock/cmd/lock/internal/exit"
+	"github.com/lock/lock/cmd/lock/internal/output"
 )
 
-// flagSpec describes a flag. Package flag is not used because it stops at the
-// first positional argument, and its errors repeat values, including passwords.
-type flagSpec struct {
-	name, short string
-	value       string // the value's name in help; empty for a boolean
-	usage       string
-	set         func(string) error
+// dashes are what word processors and web pages make of -.
+const dashes = "‐‑‒–—―−－"
+
+var flagPattern = regexp.MustCompile(`^-(-.|\pL)`)
+
+// A parser reads one command line. Each flag stores its value in the package that declares it.
+type parser struct {
+	conn          *connect.Config
+	out           *output.Config
+	help, version bool
+	processGroup  bool // has no flag: see runMain
+
+	args  []string        // positional arguments after the subcommand
+	given map[string]bool // by long name, the flags that were given, except booleans set to false
 }
 
-var (
-	flagPattern = regexp.MustCompile(`^-(-.|\pL)`)
-	urlPattern  = regexp.MustCompile(`(?i)^rediss?://`)
-)
-
-// parseArgs parses a command line. Flags take one dash or two, and may appear
+// parse parses a command line. Flags take one dash or two, and may appear
 // anywhere before "--" or the command that run executes.
-func parseArgs(args []string) (cmd subcommand, o *options, err error) {
-	o = &options{
-		given: map[string]bool{}, prefix: os.Getenv("LOCK_PREFIX"),
-		ttl: 10 * time.Second, every: time.Second, conflictStatus: exitHeld,
-	}
-	o.verbatim, _ = strconv.ParseBool(strings.TrimSpace(os.Getenv("LOCK_VERBATIM"))) // false if invalid
+func (p *parser) parse(args []string) (cmd subcommand, err error) {
+	p.conn, p.out, p.given = connect.NewConfig(), output.NewConfig(), map[string]bool{}
 	for len(args) > 0 && err == nil {
 		arg := args[0]
 		args = args[1:]
-		atName := cmd.maxArgs > 0 && len(o.args) == 0
-		atCommand := cmd.name == "run" && len(o.args) == 1
+		atName := cmd.maxArgs > 0 && len(p.args) == 0
+		atCommand := cmd.name == "run" && len(p.args) == 1
 		switch word := strings.TrimSpace(arg); {
 		case word == "--":
 			if cmd.name != "" {
-				o.args, args = append(o.args, args...), nil
+				p.args, args = append(p.args, args...), nil
 			}
-		case word == "-h" && len(args) > 0 && o.isHost(args[0]):
-			err = o.unknownFlag(cmd, "h", false)
+		case word == "-h" && len(args) > 0 && p.isHost(args[0]):
+			err = p.unknownFlag(cmd, "h", false)
 		case atCommand && arg == "-c" && len(args) == 1: // the line may be empty
-			o.args, args = append(o.args, arg, args[0]), nil
+			p.args, args = append(p.args, arg, args[0]), nil
 		case flagPattern.MatchString(word):
-			args, err = o.parseFlag(cmd, strings.TrimLeftFunc(arg, unicode.IsSpace), args)
-		case urlPattern.MatchString(word) && (!atName || redact(word) != word):
-			err = usagef("pass the server as --url URL; if this is a lock's name, put -- before it")
+			args, err = p.parseFlag(cmd, strings.TrimLeftFunc(arg, unicode.IsSpace), args)
+		case connect.LooksLikeURL(word) && (!atName || output.Redact(word) != word):
+			err = exit.Usagef("pass the server as --url URL; if this is a lock's name, put -- before it")
 		case cmd.name == "":
-			cmd, err = o.findSubcommand(word)
-		case o.hasTypographicDash(cmd, word):
-			err = usagef("an argument starts with a typographic dash: type - or -- instead")
+			cmd, err = p.findSubcommand(word)
+		case p.hasTypographicDash(cmd, word):
+			err = exit.Usagef("an argument starts with a typographic dash: type - or -- instead")
 		case atCommand:
-			o.args, args = append(append(o.args, arg), args...), nil
-		case (word == "help" || word == "h") && len(args)+len(o.args) == 0 && !o.expectsName():
-			o.help = true
+			p.args, args = append(append(p.args, arg), args...), nil
+		case (word == "help" || word == "h") && len(args)+len(p.args) == 0 && !p.expectsName():
+			p.help = true
 		default:
-			o.args = append(o.args, arg)
+			p.args = append(p.args, arg)
 		}
 	}
+	p.conn.PrefixIsFlag = p.isRunFlag(p.conn.Prefix)
 	switch {
-	case err != nil || o.version:
-	case o.help && len(o.args) > 1: // as in "-h $UNSET run j cmd", where 0 would mean that cmd ran
-		err = usagef("-h and --help do not run a command; to select a server, use --url")
-	case o.help, cmd.name == "", cmd.name == "completion" && len(o.args) == 0:
-		o.help = true
-	case len(o.args) < cmd.minArgs, len(o.args) > cmd.maxArgs, cmd.minArgs > 0 && o.args[0] == "":
-		err = usagef("usage: %s", cmd.synopsis())
+	case err != nil || p.version:
+	case p.help && len(p.args) > 1: // as in "-h $UNSET run j cmd", where 0 would mean that cmd ran
+		err = exit.Usagef("-h and --help do not run a command; to select a server, use --url")
+	case p.help, cmd.name == "", cmd.name == "completion" && len(p.args) == 0:
+		p.help = true
+	case len(p.args) < cmd.minArgs, len(p.args) > cmd.maxArgs, cmd.minArgs > 0 && p.args[0] == "":
+		err = exit.Usagef("usage: %s", cmd.synopsis())
 	}
-	return cmd, o, err
+	return cmd, err
 }
 
 // isHost reports whether the argument after -h makes it redis-cli's -h HOST
 // rather than a request for help.
-func (o *options) isHost(arg string) bool {
-	_, err := o.findSubcommand(arg)
+func (p *parser) isHost(arg string) bool {
+	_, err := p.findSubcommand(arg)
 	return err != nil && !strings.HasPrefix(arg, "-")
 }
 
 // expectsName reports whether the flags show that a final "help" or "h" is a
 // lock's name, unlike in "lock break help".
-func (o *options) expectsName() bool { return o.given["shell"] || o.yes || o.json }
+func (p *parser) expectsName() bool { return p.given["shell"] || p.given["yes"] || p.out.JSON }
 
 // hasTypographicDash reports whether word is "--" or a flag whose dashes a word
 // processor has replaced.
-func (o *options) hasTypographicDash(cmd subcommand, word string) bool {
+func (p *parser) hasTypographicDash(cmd subcommand, word string) bool {
 	name, _, _ := strings.Cut(strings.TrimLeft(word, dashes+"-"), "=")
-	_, known := findFlag(append(o.globalFlags(), cmd.flags...), name)
+	_, known := findFlag(append(p.globalFlags(), cmd.Flags...), name)
 	known = known && name != "s" && name != "x" // releases without these flags accept such a lock name
 	return strings.IndexAny(word, dashes) == 0 && (known || name == "")
 }
 
 // parseFlag sets the flag arg, and returns rest without the flag's value.
-func (o *options) parseFlag(cmd subcommand, arg string, rest []string) ([]string, error) {
+func (p *parser) parseFlag(cmd subcommand, arg string, rest []string) ([]string, error) {
 	name, value, hasValue := strings.Cut(strings.TrimPrefix(arg[1:], "-"), "=")
-	f, ok := findFlag(append(o.globalFlags(), cmd.flags...), strings.TrimSpace(name))
+	f, ok := findFlag(append(p.globalFlags(), cmd.Flags...), strings.TrimSpace(name))
 	if !ok {
-		return nil, o.unknownFlag(cmd, name, strings.HasPrefix(arg, "--"))
+		return nil, p.unknownFlag(cmd, name, strings.HasPrefix(arg, "--"))
 	}
-	if f.value != "" && !hasValue {
+	if f.Value != "" && !hasValue {
 		if len(rest) == 0 {
-			return nil, usagef("missing value: use --%s %s", f.name, f.value)
+			return nil, exit.Usagef("missing value: use --%s %s", f.Name, f.Value)
 		}
 		value, rest = rest[0], rest[1:]
 	}
-	if err := f.set(value); err != nil {
-		return nil, usagef("--%s %v", f.name, err)
+	if err := f.Set(value); err != nil {
+		return nil, exit.Usagef("--%s %v", f.Name, err)
 	}
-	o.given[f.name] = true
+	on, _ := strconv.ParseBool(cmp.Or(value, "true")) // Set has checked a boolean
+	p.given[f.Name] = on || f.Value != ""
 	return rest, nil
 }
 
-func findFlag(flags []flagSpec, name string) (flagSpec, bool) {
-	i := slices.IndexFunc(flags, func(f flagSpec) bool { return name == f.name || name == f.short })
+// isRunFlag reports whether word is "--" or a flag that run accepts.
+func (p *parser) isRunFlag(word string) bool {
+	name, _, _ := strings.Cut(strings.TrimLeft(word, "-"), "=")
+	run, _ := p.findSubcommand("run")
+	_, known := findFlag(append(p.globalFlags(), run.Flags...), name)
+	return word == "--" || (known && strings.HasPrefix(word, "-"))
+}
+
+func findFlag(flags []cli.Flag, name string) (cli.Flag, bool) {
+	i := slices.IndexFunc(flags, func(f cli.Flag) bool { return name == f.Name || name == f.Short })
 	if i < 0 || name == "" {
-		return flagSpec{}, false
+		return cli.Flag{}, false
 	}
 	return flags[i], true
-}
-
-func setString(p *string) func(string) error {
-	return func(s string) error {
-		*p = s
-		return nil
-	}
-}
-
-func setBool(p *bool) func(string) error {
-	return func(s string) (err error) {
-		if s == "" {
-			*p = true
-		} else if *p, err = strconv.ParseBool(s); err != nil {
-			return errors.New("must be true or false")
-		}
-		return nil
-	}
-}
-
-func setInt(p *int, low, high int64) func(string) error {
-	return func(s string) error {
-		n, err := strconv.ParseInt(strings.TrimSpace(s), 0, 64)
-		if err != nil || n < low || n > high {
-			return fmt.Errorf("must be a number from %d to %d", low, high)
-		}
-		*p = int(n)
-		return nil
-	}
-}
-
-// setServers accepts the numbers that lock.WithMajority does.
-func setServers(p *int) func(string) error {
-	return func(s string) error {
-		if err := setInt(p, 0, math.MaxInt32)(s); err != nil || *p == 1 || *p == 2 {
-			return errors.New("must be 0 (none) or at least 3: count the primary and every replica")
-		}
-		return nil
-	}
-}
-
-// setExitStatus also accepts -1 for 255, as a shell's exit does.
-func setExitStatus(p *int) func(string) error {
-	return func(s string) error {
-		if s == "-1" {
-			s = "255"
-		}
-		return setInt(p, 0, 255)(s)
-	}
-}
-
-// setDuration accepts a Go duration, or a number of seconds as flock does.
-func setDuration(p *time.Duration) func(string) error {
-	return func(s string) (err error) {
-		if s = strings.TrimSpace(s); strings.Trim(s, "0123456789.") == "" {
-			s += "s"
-		}
-		if *p, err = time.ParseDuration(s); err != nil || *p < 0 {
-			return errors.New("must be a time such as 30s, 1.5s, 5m or 24h")
-		}
-		return nil
-	}
 }

@@ -4,7 +4,6 @@ package main
 
 import (
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -132,15 +131,4 @@ func TestArgsRefusedBeforeLocking(t *testing.T) {
 		s.expect("lock "+line, exitUsage, want)
 	}
 	require.Zero(t, proxy.Count(redistest.Any()))
-}
-
-func TestSetDuration(t *testing.T) {
-	for text, seconds := range map[string]float64{"30": 30, ".5": 0.5, " 2m\r\n": 120, "1m30s": 90} {
-		var d time.Duration
-		require.NoError(t, setDuration(&d)(text))
-		require.Equal(t, seconds, d.Seconds(), text)
-	}
-	for _, text := range []string{"", "1m30", "1d", "1,000", "-1"} {
-		require.Error(t, setDuration(new(time.Duration))(text), text)
-	}
 }

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/lock/lock/cmd/lock/internal/exit"
 )
 
 // completionFlag, as the last argument, asks for the words that may follow.
@@ -27,10 +29,10 @@ if [[ $funcstack[1] == _lock ]]; then _lock; else compdef _lock lock; fi`,
 }`,
 }
 
-func printCompletion(_ context.Context, o *options) error {
-	script, ok := completionScripts[o.args[0]]
+func printCompletion(_ context.Context, args []string) error {
+	script, ok := completionScripts[args[0]]
 	if !ok {
-		return usagef("the shell must be bash, zsh, fish or pwsh")
+		return exit.Usagef("the shell must be bash, zsh, fish or pwsh")
 	}
 	_, err := fmt.Println(strings.Replace(script, "%s", completionFlag, 1))
 	return err
@@ -38,24 +40,24 @@ func printCompletion(_ context.Context, o *options) error {
 
 // completions returns the words that may follow args, and whether args asks for
 // them.
-func completions(args []string) (words []string, ok bool) {
+func (p *parser) completions(args []string) (words []string, ok bool) {
 	if len(args) == 0 || args[len(args)-1] != completionFlag {
 		return nil, false
 	}
-	cmd, o, _ := parseArgs(args[:len(args)-1]) // the line is incomplete
-	if cmd.name == "run" && len(o.args) > 1 {
+	cmd, _ := p.parse(args[:len(args)-1]) // the line is incomplete
+	if cmd.name == "run" && len(p.args) > 1 {
 		return nil, true // the rest belongs to the command
 	}
 	if cmd.name == "completion" {
 		words = slices.Sorted(maps.Keys(completionScripts))
 	}
-	for _, c := range o.subcommands() {
+	for _, c := range p.subcommands() {
 		if cmd.name == "" || cmd.name == "help" || cmd.name == c.name {
 			words = append(words, c.name)
 		}
 	}
-	for _, f := range slices.Concat(cmd.flags, o.globalFlags()) {
-		words = append(words, "--"+f.name)
+	for _, f := range slices.Concat(cmd.Flags, p.globalFlags()) {
+		words = append(words, "--"+f.Name)
 	}
 	return words, true
 }

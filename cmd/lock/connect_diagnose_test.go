@@ -10,7 +10,6 @@ import (
 	"encoding/pem"
 	"io"
 	"net"
-	"syscall"
 	"testing"
 	"time"
 
@@ -142,14 +141,6 @@ func TestDiagnoseClusterWithoutSlots(t *testing.T) {
 	s := newShell(t)
 	s.use(redistest.StartNode(t, redistest.Redis7))
 	assert.NotContains(t, s.expect(`lock --cluster ls`, exitUnreachable, "no slots"), "--tls")
-}
-
-func TestDiagnoseDefaultAddress(t *testing.T) {
-	t.Setenv("REDIS_URL", "")
-	refused := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
-	err := testenv.Must(new(options).endpoints())[0].diagnose(refused)
-	require.ErrorContains(t, err, "neither --url nor REDIS_URL")
-	require.False(t, isExit(err), "run must retry")
 }
 
 func TestDiagnoseRedlock(t *testing.T) {

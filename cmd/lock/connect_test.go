@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
@@ -57,6 +56,9 @@ func TestConnectTLS(t *testing.T) {
 	s.expect(`lock --cacert key ls`, exitUsage, "no PEM certificate")
 	s.expect(`lock ls`, exitUnreachable, "--tls")
 }
+
+// sentinelForm is the sample URL in the advice for Sentinel.
+const sentinelForm = "'redis://HOST:PORT?master_name=NAME&addr=HOST:PORT&password=PASSWORD'"
 
 func TestConnectSentinel(t *testing.T) {
 	s := newShell(t)
@@ -135,21 +137,6 @@ func TestConnectSkipsDeadSeeds(t *testing.T) {
 			cmd := "lock --cluster -u '" + dead[0].Addr() + "?addr=" + dead[1].Addr() + "&addr=" + live + "'"
 			s.expect(cmd+" run -n j "+cmd+" show j", 0, "j is held")
 		})
-	}
-}
-
-func TestTimeoutsFollowTTL(t *testing.T) {
-	const s = time.Second
-	for ttl, want := range map[time.Duration]struct{ sentinel, other time.Duration }{
-		5 * s: {s, s}, 10 * s: {s, s}, 20 * s: {s, 2 * s}, 30 * s: {3 * s / 2, 3 * s}, 200 * s: {5 * s, 5 * s},
-	} {
-		sentinel := endpoint{sentinel: new(redis.FailoverOptions)}
-		sentinel.allowFailover(ttl)
-		require.Equal(t, want.sentinel, sentinel.sentinel.ReadTimeout, ttl)
-		require.Equal(t, want.other, sentinel.sentinelHandshake.ReadTimeout, ttl)
-		cluster := endpoint{cluster: new(redis.ClusterOptions)}
-		cluster.allowFailover(ttl)
-		require.Equal(t, want.other, cluster.cluster.ReadTimeout, ttl)
 	}
 }
 

@@ -11,21 +11,22 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock/internal/redistest"
-	"github.com/lock/lock/internal/testenv"
 )
 
 const severalPrimaries = "reach different primaries"
 
-// firstSample is the number of the first connection that checkBalancer makes. The
+// balancerSamples is how many connections the check for a balancer makes.
+const balancerSamples = 16
+
+// firstSample is the number of the first connection that the check makes. The
 // handshake and the other checks each make one before it.
 const firstSample = 2
 
-// midway is the number of a connection in the middle of checkBalancer.
+// midway is the number of a connection in the middle of the check.
 const midway = firstSample + balancerSamples/2
 
 // balancer returns a proxy that sends its nth connection, counted from 0, to pick(n).
@@ -171,21 +172,4 @@ func TestDoctorSamplesNoServerWithoutInfo(t *testing.T) {
 	p := redistest.ProxyTo(t, redistest.Start(t, redistest.Redis7, "--rename-command", "INFO", "").Addr())
 	s.expect("lock doctor -u "+p.Listen(t), 0)
 	assert.Equal(t, firstSample, p.Connections())
-}
-
-func TestPlaceholderRunIDIsNoPrimary(t *testing.T) {
-	id := strings.Repeat("a", runIDLen)
-	for field, want := range map[string]string{"": "", "run_id:proxy-1": "", "run_id:" + id: id} {
-		assert.Equal(t, want, primaryRunID(parseInfo("role:master\r\n"+field)), field)
-	}
-}
-
-func TestSampleTakesOneConnectionAndTwoCommands(t *testing.T) {
-	p := redistest.ProxyTo(t, redistest.Shared(t, redistest.Redis7).Addr())
-	o := testenv.Must(redis.ParseURL("redis://" + p.Listen(t) + "/1?min_idle_conns=3&pipeline_min_idle_conns=3"))
-	c := newSampleClient(*o)
-	defer c.Close()
-	require.NoError(t, c.Info(t.Context()).Err())
-	assert.Equal(t, 1, p.Connections())
-	assert.Len(t, p.Commands(), 2, "HELLO and INFO")
 }

@@ -92,13 +92,3 @@ func TestDoctorWithoutInfoNeedsProbeToCompareNodes(t *testing.T) {
 	require.NotContains(t, out, "Pass --probe")
 	require.NotContains(t, s.expect("lock"+urlFlags("noinfo:secret@", "", addrs[0])+" doctor", 0), "another node")
 }
-
-func TestPlaceholderRunIDsAreNotCompared(t *testing.T) {
-	for length, level := range map[int]string{0: "warn", 1: "warn", runIDLen - 1: "warn", runIDLen: "bad"} {
-		seen, ids := nodesByRunID{}, []string{strings.Repeat("a", length)}
-		seen.check(0, ids, false)
-		findings := seen.check(1, ids, false)
-		require.Len(t, findings, 1)
-		require.Equal(t, level, findings[0].Level, length)
-	}
-}

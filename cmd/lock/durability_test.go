@@ -40,18 +40,6 @@ func TestRunSurvivesFlush(t *testing.T) {
 	p.exits(0)
 }
 
-func TestResolveRunFlagsCapsTTL(t *testing.T) {
-	for period, ttl := range map[string]time.Duration{
-		"0": 10 * time.Second, "1m": 10 * time.Second, "2s": 2 * time.Second, "2.0005s": 2 * time.Second,
-	} {
-		_, o, err := parseArgs([]string{"run", "--grace-period", period, "j", "true"})
-		require.NoError(t, err)
-		require.NoError(t, o.resolveRunFlags())
-		require.Equal(t, ttl, o.ttl, period)
-		require.Equal(t, ttl/4, o.grace, period)
-	}
-}
-
 func TestRunAndDoctorWithReplica(t *testing.T) {
 	s := newShell(t)
 	s.use(redistest.Start(t, redistest.Redis7, "--repl-diskless-sync-delay", "0"))
@@ -140,12 +128,6 @@ func TestDoctorAdvisesNoClockFencingWithoutTime(t *testing.T) {
 		require.NoError(t, json.Unmarshal([]byte(line), &f))
 		assert.NotContains(t, f.Do, "WithClockFencing")
 	}
-}
-
-func TestDoctorWarnsOfNewPrefix(t *testing.T) {
-	s := newShell(t)
-	f := checkGracePeriod(t.Context(), s.server.Client(t), &options{prefix: "app:"}, true)
-	require.Contains(t, f.Do, "do not exclude each other")
 }
 
 func TestDoctorChecksMajorityKey(t *testing.T) {

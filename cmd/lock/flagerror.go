@@ -5,20 +5,22 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/lock/lock/cmd/lock/internal/exit"
 )
 
 // unknownFlag returns the usage error for a flag that cmd lacks. long reports
 // whether it had two dashes.
-func (o *options) unknownFlag(cmd subcommand, name string, long bool) error {
+func (p *parser) unknownFlag(cmd subcommand, name string, long bool) error {
 	if i := strings.IndexFunc(name, unicode.IsSpace); i >= 0 {
 		name = name[:i]
-		if f, ok := findFlag(append(o.globalFlags(), cmd.flags...), name); ok {
-			return usagef("--%s and what follows it are one argument: separate them with a plain, unquoted space",
-				f.name)
+		if f, ok := findFlag(append(p.globalFlags(), cmd.Flags...), name); ok {
+			return exit.Usagef("--%s and what follows it are one argument: separate them with a plain, unquoted space",
+				f.Name)
 		}
 	}
 	name, _, _ = strings.Cut(name, ":") // it may be --pass:PASSWORD
-	hint := cmp.Or(o.flagOwners(cmd, name), foreignFlag(name))
+	hint := cmp.Or(p.flagOwners(cmd, name), foreignFlag(name))
 	switch {
 	case len(name) <= 1:
 	case long:
@@ -27,12 +29,12 @@ func (o *options) unknownFlag(cmd subcommand, name string, long bool) error {
 		name = string([]rune(name)[0]) + "..." // it may be -aPASSWORD
 		hint = cmp.Or(hint, "separate options and values with spaces, as in -n -E 0")
 	}
-	return usagef("unexpected option -%s: %s", name, cmp.Or(hint, "see lock help"))
+	return exit.Usagef("unexpected option -%s: %s", name, cmp.Or(hint, "see lock help"))
 }
 
 // flagOwners names the subcommands that have a flag, or returns "".
-func (o *options) flagOwners(cmd subcommand, name string) string {
-	switch _, selects := findFlag(cmd.flags, "read-write"); {
+func (p *parser) flagOwners(cmd subcommand, name string) string {
+	switch _, selects := findFlag(cmd.Flags, "read-write"); {
 	case cmd.name == "run" && name == "semaphore":
 		return "use --permits N"
 	case cmd.name == "run" && name == "read-write":
@@ -41,8 +43,8 @@ func (o *options) flagOwners(cmd subcommand, name string) string {
 		return "use --read-write"
 	}
 	var owners []string
-	for _, c := range o.subcommands() {
-		if _, ok := findFlag(c.flags, name); ok {
+	for _, c := range p.subcommands() {
+		if _, ok := findFlag(c.Flags, name); ok {
 			owners = append(owners, "lock "+c.name)
 		}
 	}

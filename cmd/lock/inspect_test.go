@@ -4,6 +4,7 @@ package main
 
 import (
 	"encoding/json"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/cmd/lock/internal/connect"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 	"github.com/lock/lock/semaphore"
@@ -27,11 +29,18 @@ func TestShowHeldLock(t *testing.T) {
 		s.expect(`lock --json ls`, 0))
 }
 
+// jsonEntry is a line of lock ls --json, or the output of lock show --json.
+type jsonEntry struct {
+	Name    string
+	Readers []struct{ Owner string }
+	Waiters []struct{ Reads bool }
+}
+
 func TestShowSuggestsName(t *testing.T) {
 	s := newShell(t)
 	s.use(redistest.Start(t, redistest.Redis7))
 	s.hold(s.locker(), "job")
-	s.hold(s.locker().With(namesAreKeys), "mutex")
+	s.hold(s.locker().With(connect.NamesAreKeys), "mutex")
 	s.hold(s.locker().With(lock.WithPrefix("")), "nightly")
 	s.expect(`lock --prefix= show lock:nightly`, 0, "did you mean nightly?")
 	s.expect(`lock --prefix= break -y ${LOCK_PREFIX}lock:job`, exitFailure, `--prefix "`+s.prefix+`" job?`)
@@ -134,7 +143,8 @@ func TestListHintsAtPrefix(t *testing.T) {
 	s := newShortShell(t)
 	s.hold(s.locker(), "j")
 	for _, pattern := range []string{"", "j", "'j*'"} {
-		s.expect(`lock ls --prefix other: `+pattern+` 2>&1 >list`, 0, freeHint)
+		s.expect(`lock ls --prefix other: `+pattern+` 2>&1 >list`, 0,
+			" If you expected a holder, check the URL and its database, the prefix and --keys.")
 		require.Regexp(t, `^NAME.*\n$`, s.read("list"))
 		require.Empty(t, s.expect(`lock ls --json --prefix other: `+pattern, 0))
 		require.Empty(t, s.expect(`lock ls `+pattern+` 2>&1 >list`, 0))
@@ -154,11 +164,14 @@ func TestListPrintsEveryPage(t *testing.T) {
 	s := newShell(t)
 	s.use(redistest.Start(t, redistest.Redis7))
 	pipe := s.server.Client(t).Pipeline()
-	for i := range tablePage + 1 {
+	const locks = 1500
+	for i := range locks {
 		pipe.Set(t.Context(), s.prefix+"lock:"+strconv.Itoa(i), "x", time.Hour)
 	}
 	testenv.Must(pipe.Exec(t.Context()))
-	require.Equal(t, tablePage+2, strings.Count(s.expect(`lock ls`, 0), "\n"))
+	rows := slices.Collect(strings.Lines(s.expect(`lock ls`, 0)))[1:]
+	require.Len(t, rows, locks)
+	require.False(t, slices.IsSorted(rows), "each page is sorted on its own, so these locks fit on one")
 }
 
 func TestListShowsProgress(t *testing.T) {

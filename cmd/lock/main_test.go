@@ -30,6 +30,17 @@ import (
 // patience bounds every wait. Only a failing test reaches it.
 const patience = 45 * time.Second
 
+// The exit statuses that lock help lists.
+const (
+	exitFailure     = 1
+	exitUsage       = 64
+	exitUnreachable = 69
+	exitLost        = 70
+	exitHeld        = 75
+	exitGracePeriod = 76
+	exitStopped     = 130
+)
+
 // TestMain acts as the command when the binary is called through a symlink.
 // lock-group is the command as it behaves outside Linux.
 func TestMain(m *testing.M) {

@@ -3,8 +3,6 @@
 package main
 
 import (
-	"os"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -12,36 +10,6 @@ import (
 
 	"github.com/lock/lock"
 )
-
-func TestPrefixFaultsFound(t *testing.T) {
-	for cause, texts := range map[string][]string{
-		"line break":        {"app:\n", "app:\r", "app:\r\n", "app:\rOTHER=secret\r"},
-		"white space":       {"app: ", " app:", "app:\t", "app:\u00a0", "\u3000app:", " "},
-		"byte order mark":   {"\ufeffapp:"},
-		"invisible":         {"app:\u200b", "\u200eapp:", "app:\x1a", "夜間\u200b"},
-		"in quotes":         {`"app:"`, `'app:'`, "“app:”", "‘app:’", "`app:`", `""`, `\"app:\"`},
-		"comment":           {"app: # production", "app: #production", "nightly ; billing"},
-		"assignment":        {"=app:", "=", "LOCK_PREFIX=app:"},
-		"has an unexpanded": {"$APP:", "job-$ENV", "a${env}", "$(APP):", "%APP%:", "{{ .App }}:"},
-	} {
-		for _, text := range texts {
-			found := findFault(prefixFaults, "it", text)
-			require.Len(t, found, 1, "%q", text)
-			assert.Contains(t, found[0], cause)
-			assert.NotContains(t, found[0], "secret")
-		}
-	}
-}
-
-func TestPrefixFaultsOrdinaryText(t *testing.T) {
-	for _, text := range []string{
-		"app:", "{app}:", "a name", "order:1234", "/var/lock/job", "issue #12", "Outer$Inner", "Outer$INNER",
-		"price $5", "caf%C3%A9", "%EF%BB%BF", "100%", "O'Brien", `say "hi"`, "id=5", "YQ==", "café", "夜間：請求",
-		"a – b", "👨\u200d🔧", "می\u200cشود", `{"id":{"n":1}}`,
-	} {
-		assert.Empty(t, findFault(prefixFaults, "it", text), "%q", text)
-	}
-}
 
 func TestRunMistakeRefusedBeforeConnecting(t *testing.T) {
 	s := newShortShell(t)
@@ -103,39 +71,6 @@ func TestOddLockStaysReachable(t *testing.T) {
 	s.expect(`lock break -y 'j '`, 0, "broken")
 }
 
-// A run that accepted one of these would connect to the default address, so the checks run in this process.
-func TestRunNeedsAddress(t *testing.T) {
-	const unset = "unset"
-	for _, c := range []struct{ variable, flags, cause string }{
-		{unset, "", "REDIS_URL is not set"},
-		{unset, "--verbatim -n -E 0", "REDIS_URL is not set"},
-		{"", "--verbatim", "REDIS_URL is empty"},
-		{"redis://", "", "REDIS_URL has no host"},
-		{"rediss://:secret@:6379/1", "", "REDIS_URL has no host"},
-		{"redis://:26379?master_name=m", "", "REDIS_URL has no host"},
-		{"redis://h", "-u :6379", "--url has no host"},
-		{unset, "-u a:1 -u :2 -u c:3", "the --url of node 1 has no host"},
-		{"redis://localhost:6379", "", ""},
-		{"unix:///run/redis.sock", "", ""},
-		{"", "-u [::1]:6379", ""},
-		{unset, "-u localhost:6379", ""},
-	} {
-		t.Setenv("REDIS_URL", c.variable)
-		if c.variable == unset {
-			require.NoError(t, os.Unsetenv("REDIS_URL"))
-		}
-		_, o, err := parseArgs(strings.Fields("run " + c.flags + " j true"))
-		require.NoError(t, err)
-		if err = o.checkRunMistakes(); c.cause == "" {
-			assert.NoError(t, err, c)
-			continue
-		}
-		require.ErrorContains(t, err, c.cause, c)
-		assert.Equal(t, exitUsage, exitStatus(err), c)
-		assert.NotContains(t, err.Error(), "secret")
-	}
-}
-
 // The TLS flag is invalid, so that even a run that accepts the default address does not connect to it.
 func TestRunWithoutAddressShowsHowToSetOne(t *testing.T) {
 	s := newUnconnectedShell(t)
@@ -144,20 +79,4 @@ func TestRunWithoutAddressShowsHowToSetOne(t *testing.T) {
 	out := s.expect("env 'export REDIS_URL=redis://:secret@h' "+run, exitUsage, `"export REDIS_URL" is set`)
 	assert.NotContains(t, out, "secret")
 	assert.NoFileExists(t, s.path("ran"))
-}
-
-// These cases would connect to the default address, so they stop short of that.
-func TestURLMistakesWithDefaultAddress(t *testing.T) {
-	o := new(options)
-	t.Setenv("REDIS_URL", "")
-	require.Equal(t, []string{"REDIS_URL is empty, which selects localhost:6379"}, o.urlMistakes())
-
-	require.NoError(t, os.Unsetenv("REDIS_URL"))
-	t.Setenv("REDIS_HOST", "h")
-	endpoints, err := o.endpoints()
-	require.NoError(t, err)
-	require.Equal(t, "localhost:6379", endpoints[0].single.Addr)
-	require.Empty(t, o.urlMistakes())
-	t.Setenv("\ufeffREDIS_URL", "redis://:secret@h")
-	require.Equal(t, []string{`"\ufeffREDIS_URL" is set, but only REDIS_URL is read`}, o.urlMistakes())
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/lock/lock/cmd/lock/internal/serverinfo"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/testenv"
 )
@@ -18,7 +19,7 @@ func (s *shell) reports(parts ...string) {
 	s.t.Helper()
 	admin := s.server.Client(s.t)
 	writes := func() string {
-		return parseInfo(admin.Info(s.t.Context(), "persistence").Val())["rdb_changes_since_last_save"]
+		return serverinfo.Parse(admin.Info(s.t.Context(), "persistence").Val())["rdb_changes_since_last_save"]
 	}
 	before := writes()
 	require.NotContains(s.t, s.expect(`lock show j`, 0, parts...), "check the URL")
@@ -104,17 +105,6 @@ func TestShowReportsNoOutageBeneathGrantedLock(t *testing.T) {
 	s.reports("enough for WithMajority(3)", "If a process uses WithMajority(5)")
 }
 
-func TestReplicasThatLoadAreNoMajority(t *testing.T) {
-	s := periodState{epoch: "id 1", majorities: map[int]string{3: "id 1 2"}, now: time.Now(),
-		info: parseInfo("master_replid:id\nmaster_repl_offset:9\nconnected_slaves:2\n" +
-			"slave0:ip=a,port=1,state=online,offset=0,lag=0\nslave1:ip=b,port=1,state=online,offset=0,lag=0")}
-	for _, free := range []bool{true, false} {
-		require.Contains(t, describePeriod(s.judge(), free), "missing for WithMajority(3), with 1 server up.")
-	}
-	s.info["slave1"] = "ip=b,port=1,state=online,offset=5,lag=0"
-	require.Empty(t, describePeriod(s.judge(), true))
-}
-
 func TestReplicaThatHasJustReconnectedIsUp(t *testing.T) {
 	s := newShell(t)
 	s.use(redistest.Start(t, redistest.Redis7))
@@ -128,29 +118,4 @@ func TestReplicaThatHasJustReconnectedIsUp(t *testing.T) {
 		}, patience, time.Millisecond)
 		require.NotRegexp(t, `majority is missing|\(0 up\)`, s.expect(`lock `+command, 0))
 	}
-}
-
-func TestMajorityThatWasNeverFoundIsOnlyPossibleCause(t *testing.T) {
-	findings := judgeMajority(nil, replicaLinks{listed: 1, up: 1})
-	require.Contains(t, describePeriod(findings, true), "with 2 servers up. That matters only if")
-	require.Empty(t, describePeriod(findings, false))
-	require.Equal(t, freeHint, hintUnlessExplained(findings))
-}
-
-func TestOnlyRecentPeriodExplainsFreeLock(t *testing.T) {
-	require.Equal(t, explainsFree, periodBegan(recentPeriod-time.Second).explains)
-	require.Equal(t, explainsNone, periodBegan(recentPeriod).explains)
-}
-
-func TestPeriodIgnoresOutdatedKeys(t *testing.T) {
-	s := periodState{
-		epoch: "id 5000", majorities: map[int]string{3: "id 1000 2000", maxServers: "id 5000 7000"},
-		info: map[string]string{"master_replid": "id"}, now: time.UnixMilli(9000),
-	}
-	text := describePeriod(s.judge(), true)
-	require.Contains(t, text, "The last grace period began 2s ago.")
-	require.NotContains(t, text, "WithMajority(3)")
-
-	s.now = time.UnixMilli(4999) // the clock was set back
-	require.Contains(t, describePeriod(s.judge(), true), "A grace period has yet to begin")
 }

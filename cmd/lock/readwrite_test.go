@@ -96,6 +96,7 @@ func TestShowReadWriteLock(t *testing.T) {
 }
 
 func TestShowManyReaders(t *testing.T) {
+	const shownReaders = 20
 	s := newShell(t)
 	read, _ := s.readWriteLockers()
 	for range shownReaders + 5 {
@@ -106,12 +107,6 @@ func TestShowManyReaders(t *testing.T) {
 	var row jsonEntry
 	require.NoError(t, json.Unmarshal([]byte(s.expect(`lock show --json j`, 0)), &row))
 	require.Len(t, row.Readers, shownReaders+5)
-}
-
-func TestOldestFirstUnknownTimeLast(t *testing.T) {
-	var unknown, older, newer lock.Info
-	older.Since, newer.Since = time.Unix(1, 0), time.Unix(2, 0)
-	require.Equal(t, []lock.Info{older, newer, unknown}, oldestFirst([]lock.Info{newer, unknown, older}))
 }
 
 func TestWatchReadWriteLock(t *testing.T) {

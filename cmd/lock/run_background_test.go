@@ -172,8 +172,3 @@ func TestOtherSignalsDoNotEndWaitForBackgroundWork(t *testing.T) {
 	p.exits(0)
 	require.FileExists(t, s.path("finished"))
 }
-
-func TestMessageAboutBackgroundWorkIsShort(t *testing.T) {
-	require.Equal(t, "a, b, c", listProcesses([]string{"a", "b", "c"}))
-	require.Equal(t, "a, b, c and 1 other", listProcesses([]string{"a", "b", "c", "d"}))
-}

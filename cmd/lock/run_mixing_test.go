@@ -13,17 +13,25 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/lock/lock/cmd/lock/internal/connect"
 	"github.com/lock/lock/internal/redistest"
 	"github.com/lock/lock/internal/schema"
 	"github.com/lock/lock/internal/testenv"
 )
 
+// checksOtherKinds matches the script with which a run begins to look for other kinds of lock with its name.
+func checksOtherKinds(args []string) bool {
+	return redistest.Cmd("EVAL")(args) && strings.Contains(args[1], "redis.acl_check_cmd('PTTL', key)")
+}
+
 func TestRunWarnsOfOtherKind(t *testing.T) {
 	s := newShell(t)
-	flags := map[string]kind{"": plainKind, "-s": readWriteKind, "-x": readWriteKind, "--permits 2": semaphoreKind}
+	flags := map[string]connect.Kind{
+		"": connect.Plain, "-s": connect.ReadWrite, "-x": connect.ReadWrite, "--permits 2": connect.Semaphore,
+	}
 	for first, held := range flags {
 		for second, k := range flags {
-			if (k == semaphoreKind) != (held == semaphoreKind) {
+			if (k == connect.Semaphore) != (held == connect.Semaphore) {
 				line := "lock run " + first + " j env -u LOCK_HELD lock run " + second + " j true"
 				s.expect(line, 0, "j is also in use as a "+held.String())
 				assert.Empty(t, s.expect("LOCK_VERBATIM=1 "+line, 0))
@@ -159,7 +167,7 @@ func TestPlainRunWithNoWaitChecksTwice(t *testing.T) {
 	proxy := s.proxy()
 	var checks atomic.Int32
 	proxy.On(func(args []string) bool {
-		if redistest.Arg(readableKeys)(args) && checks.Add(1) == 2 {
+		if checksOtherKinds(args) && checks.Add(1) == 2 {
 			assert.NoError(t, reader.Release(t.Context()))
 		}
 		return false
@@ -215,7 +223,7 @@ func TestRunWarningToFullPipeDoesNotBlock(t *testing.T) {
 func TestRunThatLosesLockDuringCheckIsNotStarted(t *testing.T) {
 	s := newShell(t)
 	proxy := s.proxy()
-	proxy.On(redistest.Arg(readableKeys), redistest.ReplyError("ERR proxy failed")).Times(1)
+	proxy.On(checksOtherKinds, redistest.ReplyError("ERR proxy failed")).Times(1)
 	proxy.On(testenv.Renewals, redistest.DelayReply(time.Minute))
 	s.expect(`lock run -n --ttl 800ms j touch ran`, exitUnreachable, "command not started")
 	require.NoFileExists(t, s.path("ran"))

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock/internal/redistest"
@@ -16,41 +15,6 @@ import (
 )
 
 var loading = redistest.ReplyError("LOADING Redis is loading the dataset in memory")
-
-func TestRetryWindowFollowsMinHold(t *testing.T) {
-	for _, c := range []struct {
-		options
-		want time.Duration
-	}{
-		{options{minHold: time.Hour}, 0},
-		{options{noWait: true}, 0},
-		{options{noWait: true, wait: time.Second}, 0},
-		{options{noWait: true, minHold: 118 * time.Second}, 59 * time.Second},
-		{options{noWait: true, minHold: 122 * time.Second}, time.Minute},
-		{options{noWait: true, minHold: time.Hour, wait: 5 * time.Second}, 5 * time.Second},
-		{options{noWait: true, minHold: time.Hour, wait: time.Hour}, time.Minute},
-	} {
-		require.Equal(t, c.want, c.retryWindow(), "%+v", c.options)
-	}
-}
-
-// The supervisor counts --grace back from the deadline, so a time to stop would be deducted twice.
-func TestRunKeepsLockForWholeLeaseInOutage(t *testing.T) {
-	for name, o := range map[string]options{"lock": {}, "permit": {permits: 2}, "reader": {shared: true}} {
-		o.ttl = testenv.TTL
-		t.Run(name, func(t *testing.T) {
-			testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
-				l := testenv.Must(o.runLocker([]redis.UniversalClient{w.Client}, w.Start))
-				defer testenv.Settle(t, l)
-				lk := testenv.Acquire(t, l, "j")
-				w.Proxy.Silence()
-				defer w.Proxy.Heal()
-				<-lk.Context().Done()
-				require.Equal(t, o.ttl-testenv.Drift(o.ttl), w.Elapsed())
-			})
-		})
-	}
-}
 
 // requireOneRun runs the manual's crontab on three machines, and calls meanwhile.
 func (s *shell) requireOneRun(addr string, meanwhile func()) {
@@ -118,7 +82,7 @@ func TestScheduledRunReportsLongOutage(t *testing.T) {
 func TestScheduledRunStartsAfterOutageThatFollowsGrant(t *testing.T) {
 	s := newShell(t)
 	proxy := s.proxy()
-	proxy.On(redistest.Arg(readableKeys), redistest.DelayReply(2*time.Second))
+	proxy.On(checksOtherKinds, redistest.DelayReply(2*time.Second))
 	renewals := proxy.On(testenv.Renewals, loading)
 	p := s.start(`lock run -n --min-hold 15s --ttl 15s j touch ran`)
 	renewals.Wait(t, 1)

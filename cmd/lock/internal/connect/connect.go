@@ -1,26 +1,67 @@
-package main
+// Package connect turns the global flags into Redis clients and Lockers. It parses URLs, sets up TLS,
+// explains a failed handshake, and finds typing mistakes that would select the wrong server or lock.
+package connect
 
 import (
+	"cmp"
 	"context"
-	"log/slog"
+	"os"
+	"strings"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/cmd/lock/internal/cli"
+	"github.com/lock/lock/cmd/lock/internal/exit"
+	"github.com/lock/lock/cmd/lock/internal/output"
 	"github.com/lock/lock/redlock"
 	"github.com/lock/lock/rwlock"
 	"github.com/lock/lock/semaphore"
 )
 
-// connect returns a client for each URL. A single URL that turns out to be a
-// cluster node gets a cluster client. A retry may help unless the error is an
-// exitError.
-func (o *options) connect(ctx context.Context) ([]redis.UniversalClient, error) {
-	endpoints, err := o.endpoints()
-	if err != nil {
-		return nil, err
+// Config holds the settings that clients and Lockers are made from.
+type Config struct {
+	urls                      []string
+	TLS                       TLS
+	Prefix                    string
+	PrefixGiven, PrefixIsFlag bool // whether --prefix was given, and whether Prefix looks like an option
+	Cluster                   bool // Connect also sets it if it finds a cluster node
+	Keys                      bool // names are complete keys
+
+	// These have no global flag. A subcommand that supports one declares the flag itself.
+	TTL                                     time.Duration // the clients' timeouts follow from it
+	Permits                                 int
+	Shared, Exclusive, Semaphore, ReadWrite bool
+}
+
+// NewConfig returns the defaults, which depend on the environment.
+func NewConfig() *Config { return &Config{Prefix: os.Getenv("LOCK_PREFIX"), TTL: 10 * time.Second} }
+
+// Flags returns the flags that set c, except those of c.TLS.
+func (c *Config) Flags() []cli.Flag {
+	return []cli.Flag{
+		cli.Func("url", "u", "URL", "Redis server; repeat for the nodes of a Redlock", func(s string) error {
+			c.urls = append(c.urls, s)
+			return nil
+		}),
+		cli.Bool(&c.Cluster, "cluster", "", "require a Redis Cluster"),
+		cli.String(&c.Prefix, "prefix", "", "TEXT", "key prefix (default $LOCK_PREFIX)").Record(&c.PrefixGiven),
+		cli.Bool(&c.Keys, "keys", "", "treat names as complete keys, as in WithKey"),
 	}
-	if err := o.checkKind(len(endpoints)); err != nil {
+}
+
+// IsRedlock reports whether --url was repeated.
+func (c *Config) IsRedlock() bool { return len(c.urls) > 1 }
+
+// HasHashTag reports whether the prefix, if it is valid, puts all keys in one cluster slot.
+func (c *Config) HasHashTag() bool { return strings.Contains(c.Prefix, "{") }
+
+// Connect returns a new client for each URL, once a majority of the servers has replied. A single URL that
+// turns out to be a cluster node gets a cluster client. A retry may help unless the error has an exit status.
+func (c *Config) Connect(ctx context.Context) ([]redis.UniversalClient, error) {
+	endpoints, err := c.Endpoints()
+	if err := cmp.Or(err, c.CheckKind()); err != nil {
 		return nil, err
 	}
 	clusterNode, err := handshakeQuorum(ctx, endpoints)
@@ -28,51 +69,49 @@ func (o *options) connect(ctx context.Context) ([]redis.UniversalClient, error) 
 		return nil, err
 	}
 	if clusterNode && len(endpoints) == 1 {
-		o.cluster = true
-		if endpoints, err = o.endpoints(); err != nil {
-			return nil, usagef("the server is a cluster node: %v", err)
+		c.Cluster = true
+		if endpoints, err = c.Endpoints(); err != nil {
+			return nil, exit.Usagef("the server is a cluster node: %v", err)
 		}
 	}
 	if clusterNode && len(endpoints) > 1 {
-		warnf("repeating --url makes a Redlock of independent servers; %s", oneURLHint)
+		output.Warnf("repeating --url makes a Redlock of independent servers; %s", OneURLHint)
 	}
-	return newClients(endpoints), nil
+	return NewClients(endpoints), nil
 }
 
-// newClients returns a client for each endpoint. It does no I/O.
-func newClients(endpoints []endpoint) (clients []redis.UniversalClient) {
+// NewClients returns a client for each endpoint. It does no I/O.
+func NewClients(endpoints []Endpoint) (clients []redis.UniversalClient) {
 	for _, e := range endpoints {
 		clients = append(clients, e.client())
 	}
 	return clients
 }
 
-// newLocker returns a Locker of a kind for the flags.
-func (o *options) newLocker(
-	clients []redis.UniversalClient, k kind, extra ...lock.Option,
-) (l *lock.Locker, err error) {
+// NewLocker returns a Locker of a kind. Several clients form a Redlock.
+func (c *Config) NewLocker(clients []redis.UniversalClient, k Kind, extra ...lock.Option) (l *lock.Locker, err error) {
 	defer func() { // the constructors panic on invalid options
 		if p := recover(); p != nil {
-			err = usagef("%v", p)
+			err = exit.Usagef("%v", p)
 		}
 	}()
 	opts := []lock.Option{
-		lock.WithOwner(lock.ProcessOwner()), lock.WithPrefix(o.prefix), lock.WithTTL(o.ttl),
-		lock.WithLogger(slog.New(slog.NewTextHandler(logWriter{o.noWait}, nil))),
+		lock.WithOwner(lock.ProcessOwner()), lock.WithPrefix(c.Prefix), lock.WithTTL(c.TTL),
+		lock.WithLogger(output.Logger(false)),
 		lock.WithTimeToStop(0), // the supervisor has --grace for that
 	}
-	if o.keys {
-		opts = append(opts, namesAreKeys)
+	if c.Keys {
+		opts = append(opts, NamesAreKeys)
 	}
 	opts = append(opts, extra...)
 	switch {
 	case len(clients) > 1:
 		return redlock.New(clients, opts...), nil
-	case k == semaphoreKind: // only acquiring needs the right number of permits
-		return semaphore.New(clients[0], max(o.permits, 1), opts...), nil
-	case k == readWriteKind: // either side inspects and breaks the whole lock
+	case k == Semaphore: // only acquiring needs the right number of permits
+		return semaphore.New(clients[0], max(c.Permits, 1), opts...), nil
+	case k == ReadWrite: // either side inspects and breaks the whole lock
 		read, write := rwlock.New(clients[0], opts...)
-		if o.shared {
+		if c.Shared {
 			return read, nil
 		}
 		return write, nil
@@ -81,4 +120,5 @@ func (o *options) newLocker(
 	}
 }
 
-var namesAreKeys = lock.WithKey(func(name string) string { return name })
+// NamesAreKeys is the option that --keys sets.
+var NamesAreKeys = lock.WithKey(func(name string) string { return name })

@@ -1,4 +1,4 @@
-package main
+package connect
 
 import (
 	"cmp"
@@ -13,32 +13,33 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/lock/lock/cmd/lock/internal/exit"
 	"github.com/lock/lock/internal/loopback"
 )
 
 const defaultAddress = "localhost:6379"
 
-// endpoint is a parsed URL. Exactly one of single, cluster and sentinel is set.
-type endpoint struct {
-	single   *redis.Options
-	cluster  *redis.ClusterOptions
-	sentinel *redis.FailoverOptions
-	implicit bool // no URL was given
+// An Endpoint is a parsed URL. Exactly one of Single, Cluster and Sentinel is set.
+type Endpoint struct {
+	Single   *redis.Options
+	Cluster  *redis.ClusterOptions
+	Sentinel *redis.FailoverOptions
 
-	sentinelHandshake *redis.FailoverOptions // sentinel with longer timeouts: see allowFailover
+	implicit          bool                   // no URL was given
+	sentinelHandshake *redis.FailoverOptions // Sentinel with longer timeouts: see allowFailover
 }
 
 // urlTexts returns the URLs as they were typed, or the default address.
-func (o *options) urlTexts() []string {
-	if len(o.urls) > 0 {
-		return o.urls
+func (c *Config) urlTexts() []string {
+	if len(c.urls) > 0 {
+		return c.urls
 	}
 	return []string{cmp.Or(os.Getenv("REDIS_URL"), defaultAddress)}
 }
 
 // urlSource names the setting from which the i-th of urlTexts comes.
-func (o *options) urlSource(i int) string {
-	switch len(o.urls) {
+func (c *Config) urlSource(i int) string {
+	switch len(c.urls) {
 	case 0:
 		return "REDIS_URL"
 	case 1:
@@ -48,38 +49,43 @@ func (o *options) urlSource(i int) string {
 	}
 }
 
-// endpoints parses --url or REDIS_URL. Several endpoints form a Redlock.
-func (o *options) endpoints() (all []endpoint, err error) {
-	if len(o.urls) == 2 {
-		return nil, usagef("a Redlock needs at least three nodes; %s", oneURLHint)
+// Endpoints parses --url or REDIS_URL. Several endpoints form a Redlock.
+func (c *Config) Endpoints() (all []Endpoint, err error) {
+	if len(c.urls) == 2 {
+		return nil, exit.Usagef("a Redlock needs at least three nodes; %s", OneURLHint)
 	}
-	for i, text := range o.urlTexts() {
+	for i, text := range c.urlTexts() {
 		invalid := func(cause string) error {
-			return usagef("invalid URL in %s: %s", o.urlSource(i), cause)
+			return exit.Usagef("invalid URL in %s: %s", c.urlSource(i), cause)
 		}
 		u, ok := parseURL(text)
 		if !ok {
 			return nil, invalid(explainText(text))
 		}
-		if o.cluster && hasDatabase(u) {
-			return nil, invalid(clusterDatabaseHint)
+		if c.Cluster && hasDatabase(u) {
+			return nil, invalid(ClusterDatabaseHint)
 		}
-		if u.Scheme == "redis" && o.tls != (tlsOptions{}) {
+		if u.Scheme == "redis" && c.TLS != (TLS{}) {
 			u.Scheme = "rediss"
 		}
-		e, err := newEndpoint(u, o.cluster)
+		e, err := newEndpoint(u, c.Cluster)
 		if err != nil {
-			return nil, invalid(explainRejected(*u, text, o.cluster))
+			return nil, invalid(explainRejected(*u, text, c.Cluster))
 		}
-		if err := o.tls.apply(e.tlsConfig()); err != nil {
+		if err := c.TLS.apply(e.tlsConfig()); err != nil {
 			return nil, err
 		}
-		e.allowFailover(o.ttl)
-		e.implicit = len(o.urls) == 0 && os.Getenv("REDIS_URL") == ""
+		e.allowFailover(c.TTL)
+		e.implicit = len(c.urls) == 0 && os.Getenv("REDIS_URL") == ""
 		all = append(all, e)
 	}
 	return all, nil
 }
+
+var urlPattern = regexp.MustCompile(`(?i)^rediss?://`)
+
+// LooksLikeURL reports whether word may be a URL that was passed without --url.
+func LooksLikeURL(word string) bool { return urlPattern.MatchString(word) }
 
 var hostPattern = regexp.MustCompile(`^([\pL\w.-]*|\[.*\])(:\d*)?$`)
 
@@ -118,44 +124,44 @@ func hasDatabase(u *url.URL) bool {
 		(u.Scheme != "unix" && strings.ContainsAny(u.Path, nonzero))
 }
 
-func newEndpoint(u *url.URL, cluster bool) (e endpoint, err error) {
+func newEndpoint(u *url.URL, cluster bool) (e Endpoint, err error) {
 	switch {
 	case cluster:
-		e.cluster, err = redis.ParseClusterURL(u.String())
+		e.Cluster, err = redis.ParseClusterURL(u.String())
 	case u.Query().Get("master_name") != "":
-		e.sentinel, err = redis.ParseFailoverURL(u.String())
-		if err == nil && (e.sentinel.RouteByLatency || e.sentinel.RouteRandomly) {
+		e.Sentinel, err = redis.ParseFailoverURL(u.String())
+		if err == nil && (e.Sentinel.RouteByLatency || e.Sentinel.RouteRandomly) {
 			err = errors.ErrUnsupported // NewFailoverClient would panic
 		}
 	default:
-		e.single, err = redis.ParseURL(u.String())
+		e.Single, err = redis.ParseURL(u.String())
 	}
 	return e, err
 }
 
-func (e endpoint) tlsConfig() *tls.Config {
+func (e Endpoint) tlsConfig() *tls.Config {
 	switch {
-	case e.cluster != nil:
-		return e.cluster.TLSConfig
-	case e.sentinel != nil:
-		return e.sentinel.TLSConfig
+	case e.Cluster != nil:
+		return e.Cluster.TLSConfig
+	case e.Sentinel != nil:
+		return e.Sentinel.TLSConfig
 	default:
-		return e.single.TLSConfig
+		return e.Single.TLSConfig
 	}
 }
 
 // client returns a new client. It does no I/O.
-func (e endpoint) client() redis.UniversalClient {
+func (e Endpoint) client() redis.UniversalClient {
 	switch {
-	case e.cluster != nil:
-		o := *e.cluster
+	case e.Cluster != nil:
+		o := *e.Cluster
 		o.ContextTimeoutEnabled = true
 		return redis.NewClusterClient(&o)
-	case e.sentinel != nil:
-		c := redis.NewFailoverClient(new(*e.sentinel))
-		loopback.SetSentinels(c, e.sentinel.SentinelAddrs)
+	case e.Sentinel != nil:
+		c := redis.NewFailoverClient(new(*e.Sentinel))
+		loopback.SetSentinels(c, e.Sentinel.SentinelAddrs)
 		return c
 	default:
-		return redis.NewClient(new(*e.single))
+		return redis.NewClient(new(*e.Single))
 	}
 }

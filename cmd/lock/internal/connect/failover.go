@@ -1,4 +1,4 @@
-package main
+package connect
 
 import (
 	"cmp"
@@ -13,16 +13,16 @@ import (
 // allowFailover gives e the settings with which go-redis leaves a silent machine
 // before a lease of ttl expires, unless the URL has its own. docs/clients.md
 // explains them.
-func (e *endpoint) allowFailover(ttl time.Duration) {
-	if o := e.cluster; o != nil {
+func (e *Endpoint) allowFailover(ttl time.Duration) {
+	if o := e.Cluster; o != nil {
 		timeout := clampTimeout(ttl / 10) // with less, renewals back off sooner and can miss the new primary
 		o.Dialer, o.DialTimeout = nodeDialer(cmp.Or(o.DialTimeout, timeout), o.TLSConfig)
 		o.ReadTimeout, o.DialerRetries = cmp.Or(o.ReadTimeout, timeout), cmp.Or(o.DialerRetries, 1)
 	}
-	if o := e.sentinel; o != nil {
+	if o := e.Sentinel; o != nil {
 		// Finding the new primary can take four timeouts, and must end before the job
 		// gets SIGTERM. The handshake has no lease to lose, so it can outlast a longer stall.
-		e.sentinel, e.sentinelHandshake = withTimeout(*o, clampTimeout(ttl/20)), withTimeout(*o, clampTimeout(ttl/10))
+		e.Sentinel, e.sentinelHandshake = withTimeout(*o, clampTimeout(ttl/20)), withTimeout(*o, clampTimeout(ttl/10))
 	}
 }
 

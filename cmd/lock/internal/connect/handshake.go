@@ -1,4 +1,4 @@
-package main
+package connect
 
 import (
 	"context"
@@ -8,19 +8,21 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/cmd/lock/internal/exit"
 )
 
-const (
-	handshakeTimeout = 5 * time.Second
-	searchTimeout    = 15 * time.Second // for a client that may have to skip dead nodes
-)
+const handshakeTimeout = 5 * time.Second
 
-// handshake finds the configuration mistakes that the library would take for an
-// outage and retry forever. Those are returned as an exitError; any other error
+// SearchTimeout limits a step that may have to skip dead nodes.
+const SearchTimeout = 15 * time.Second
+
+// Handshake finds the configuration mistakes that the library would take for an
+// outage and retry forever. Those errors have an exit status, and any other
 // may be temporary. It also reports whether the server is a cluster node.
-func (e endpoint) handshake(ctx context.Context) (clusterNode bool, err error) {
-	timeout := searchTimeout
-	if e.single != nil {
+func (e Endpoint) Handshake(ctx context.Context) (clusterNode bool, err error) {
+	timeout := SearchTimeout
+	if e.Single != nil {
 		timeout = handshakeTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -30,29 +32,29 @@ func (e endpoint) handshake(ctx context.Context) (clusterNode bool, err error) {
 	case err != nil:
 		return false, e.diagnose(err)
 	case mode == "sentinel":
-		return false, exitf(exitUnreachable, "the server is a Sentinel: use %s", sentinelForm)
+		return false, exit.Errorf(exit.Unreachable, "the server is a Sentinel: use %s", sentinelForm)
 	}
 	return mode == "cluster", nil
 }
 
 // serverMode asks with HELLO, which needs no ACL permission. It uses a separate
 // client without retries, so that a timeout does not hide the first error.
-func (e endpoint) serverMode(ctx context.Context) (string, error) {
+func (e Endpoint) serverMode(ctx context.Context) (string, error) {
 	var c *redis.Client
 	switch {
-	case e.cluster != nil:
-		o := *e.cluster
+	case e.Cluster != nil:
+		o := *e.Cluster
 		o.DialerRetries, o.ContextTimeoutEnabled = 1, true
 		cluster := redis.NewClusterClient(&o)
 		defer cluster.Close()
 		_, err := cluster.MasterForKey(ctx, "lock")
 		return "cluster", err
-	case e.sentinel != nil:
+	case e.Sentinel != nil:
 		o := *e.sentinelHandshake
 		o.Protocol, o.MaxRetries, o.DialerRetries, o.ContextTimeoutEnabled = 2, -1, 1, true
 		c = redis.NewFailoverClient(&o)
 	default:
-		o := *e.single
+		o := *e.Single
 		o.DB = 0 // a cluster node may refuse SELECT, which would hide its mode
 		o.Protocol, o.MaxRetries, o.DialerRetries, o.ContextTimeoutEnabled = 2, -1, 1, true
 		c = redis.NewClient(&o)
@@ -68,9 +70,9 @@ func (e endpoint) serverMode(ctx context.Context) (string, error) {
 }
 
 // handshakeQuorum returns as soon as a majority of the handshakes has succeeded
-// or can no longer succeed. Its error is an exitError only if configuration
+// or can no longer succeed. Its error has an exit status only if configuration
 // mistakes alone rule out a majority.
-func handshakeQuorum(ctx context.Context, endpoints []endpoint) (clusterNode bool, err error) {
+func handshakeQuorum(ctx context.Context, endpoints []Endpoint) (clusterNode bool, err error) {
 	type result struct {
 		clusterNode bool
 		err         error
@@ -78,7 +80,7 @@ func handshakeQuorum(ctx context.Context, endpoints []endpoint) (clusterNode boo
 	results := make(chan result, len(endpoints))
 	for i, e := range endpoints {
 		go func() {
-			clusterNode, err := e.handshake(ctx)
+			clusterNode, err := e.Handshake(ctx)
 			if err != nil && len(endpoints) > 1 {
 				err = fmt.Errorf("node %d: %w", i, err)
 			}
@@ -107,10 +109,10 @@ func handshakeQuorum(ctx context.Context, endpoints []endpoint) (clusterNode boo
 	}
 }
 
-// joinFailures reports every failure, in an exitError only if all of them are.
+// joinFailures reports every failure, with an exit status only if all of them have one.
 func joinFailures(failures []error) error {
 	joined := errors.Join(failures...)
-	if slices.ContainsFunc(failures, func(err error) bool { return !isExit(err) }) {
+	if slices.ContainsFunc(failures, func(err error) bool { return !exit.HasStatus(err) }) {
 		return errors.New(joined.Error())
 	}
 	return joined

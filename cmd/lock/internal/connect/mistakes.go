@@ -1,4 +1,4 @@
-package main
+package connect
 
 import (
 	"cmp"
@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/lock/lock/cmd/lock/internal/exit"
 )
 
 // The checks in this file find typing mistakes that select another lock than
@@ -18,7 +20,6 @@ import (
 const (
 	quotes    = "\"'`‘’‚“”„«»"
 	invisible = `\pZ\p{Cc}\p{Cf}`
-	dashes    = "‐‑‒–—―−－" // what word processors and web pages make of -
 )
 
 // variablePattern matches ${NAME}, $(NAME), $NAME, %NAME% and {{ name }}, but
@@ -60,62 +61,43 @@ func findFault(faults []fault, source, text string) []string {
 	return nil
 }
 
-// warnUnlessVerbatim prints warnings about something that the user may intend.
-func (o *options) warnUnlessVerbatim(warnings ...string) {
-	if o.verbatim {
-		return
-	}
-	for _, w := range warnings {
-		warnf("warning: %s; if that is intended, pass --verbatim", w)
-	}
-}
+// NameMistakes describes the mistake in a lock's name, if it has one.
+func NameMistakes(name string) []string { return findFault(nameFaults, "the name", name) }
 
-// checkRunMistakes returns a usage error for a mistake in the settings, and
-// warns of one in the name.
-func (o *options) checkRunMistakes() error {
-	if err := o.requireAddress(); err != nil {
-		return err
-	}
-	if mistakes := o.prefixMistakes(); len(mistakes) > 0 && !o.verbatim {
-		return usagef("%s, so this may be the wrong lock; correct the setting, or pass --verbatim",
-			strings.Join(mistakes, " and "))
-	}
-	if !o.usesPrefix() && o.given["prefix"] && o.prefix != "" {
-		o.warnUnlessVerbatim("--prefix is not added to a key given with --keys")
-	}
-	o.warnUnlessVerbatim(findFault(nameFaults, "the name", o.args[0])...)
-	return nil
-}
-
-// requireAddress returns a usage error unless the user has named every server. If run fell back
+// RequireAddress returns a usage error unless the user has named every server. If run fell back
 // on the default address, each machine with a Redis of its own would get the lock and run the job.
-func (o *options) requireAddress() error {
+func (c *Config) RequireAddress() error {
 	missing := func(cause string) error {
-		return usagef("lock run needs the address of Redis, but %s; set REDIS_URL=redis://HOST:6379 or pass "+
+		return exit.Usagef("lock run needs the address of Redis, but %s; set REDIS_URL=redis://HOST:6379 or pass "+
 			"--url HOST:6379; for a server on this machine, use REDIS_URL=redis://%s", cause, defaultAddress)
 	}
 	switch value, set := os.LookupEnv("REDIS_URL"); {
-	case len(o.urls) > 0 || value != "":
+	case len(c.urls) > 0 || value != "":
 	case set:
 		return missing("REDIS_URL is empty")
 	default:
 		return missing(cmp.Or(strings.Join(mangledVariables("REDIS_URL"), " and "), "REDIS_URL is not set"))
 	}
-	for i, text := range o.urlTexts() {
+	for i, text := range c.urlTexts() {
 		// go-redis also takes redis://$UNSET:6379 for localhost.
 		if u, ok := parseURL(text); ok && u.Hostname() == "" && strings.HasPrefix(u.Scheme, "redis") {
-			return missing(o.urlSource(i) + " has no host")
+			return missing(c.urlSource(i) + " has no host")
 		}
 	}
 	return nil
 }
 
-// settingMistakes checks the settings for the subcommands that only warn of a mistake.
-func (o *options) settingMistakes() []string { return append(o.urlMistakes(), o.prefixMistakes()...) }
+// Mistakes checks the settings for the subcommands that only warn of a mistake.
+func (c *Config) Mistakes() []string {
+	if c.Keys {
+		return c.urlMistakes()
+	}
+	return append(c.urlMistakes(), c.PrefixMistakes()...)
+}
 
-func (o *options) urlMistakes() []string {
+func (c *Config) urlMistakes() []string {
 	switch value, set := os.LookupEnv("REDIS_URL"); {
-	case len(o.urls) > 0 || value != "":
+	case len(c.urls) > 0 || value != "":
 		return nil
 	case set:
 		return []string{"REDIS_URL is empty, which selects " + defaultAddress}
@@ -124,30 +106,18 @@ func (o *options) urlMistakes() []string {
 	}
 }
 
-// usesPrefix reports whether any key has the prefix. With --keys, only the key
-// of a grace period does.
-func (o *options) usesPrefix() bool { return !o.keys || o.gracePeriod > 0 }
-
-func (o *options) prefixMistakes() []string {
+// PrefixMistakes describes the mistakes in --prefix or LOCK_PREFIX.
+func (c *Config) PrefixMistakes() []string {
 	switch _, set := os.LookupEnv("LOCK_PREFIX"); {
-	case !o.usesPrefix():
-		return nil
-	case o.given["prefix"] && o.isFlag(o.prefix): // as in --prefix $UNSET -n
+	case c.PrefixGiven && c.PrefixIsFlag: // as in --prefix $UNSET -n
 		return []string{"--prefix has no value and has consumed the next option"}
-	case o.given["prefix"]:
-		return findFault(prefixFaults, "--prefix", o.prefix)
+	case c.PrefixGiven:
+		return findFault(prefixFaults, "--prefix", c.Prefix)
 	case set:
-		return findFault(prefixFaults, "LOCK_PREFIX", o.prefix)
+		return findFault(prefixFaults, "LOCK_PREFIX", c.Prefix)
 	default:
 		return mangledVariables("LOCK_PREFIX")
 	}
-}
-
-// isFlag reports whether word is "--" or a flag of run.
-func (o *options) isFlag(word string) bool {
-	name, _, _ := strings.Cut(strings.TrimLeft(word, "-"), "=")
-	_, known := findFlag(append(o.globalFlags(), o.runFlags()...), name)
-	return word == "--" || (known && strings.HasPrefix(word, "-"))
 }
 
 // mangledVariables finds the variables whose names would be want, had an env
@@ -155,7 +125,7 @@ func (o *options) isFlag(word string) bool {
 func mangledVariables(want string) (mistakes []string) {
 	for _, entry := range os.Environ() {
 		name, _, _ := strings.Cut(entry, "=")
-		if strings.TrimPrefix(trimInvisible(name), "export ") == want {
+		if strings.TrimPrefix(TrimInvisible(name), "export ") == want {
 			mistakes = append(mistakes, fmt.Sprintf("%q is set, but only %s is read", name, want))
 		}
 	}
@@ -164,7 +134,8 @@ func mangledVariables(want string) (mistakes []string) {
 
 var invisibleEnds = regexp.MustCompile(`^[` + invisible + `]+|[` + invisible + `]+$`)
 
-func trimInvisible(s string) string { return invisibleEnds.ReplaceAllString(s, "") }
+// TrimInvisible removes white space and invisible characters from both ends of s.
+func TrimInvisible(s string) string { return invisibleEnds.ReplaceAllString(s, "") }
 
 var firstLinePattern = regexp.MustCompile(`^\s*[^\r\n]*[\r\n]*`)
 

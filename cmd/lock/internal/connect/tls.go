@@ -1,4 +1,4 @@
-package main
+package connect
 
 import (
 	"cmp"
@@ -7,10 +7,13 @@ import (
 	"os"
 	"path/filepath"
 	"sync/atomic"
+
+	"github.com/lock/lock/cmd/lock/internal/cli"
+	"github.com/lock/lock/cmd/lock/internal/exit"
 )
 
-// tlsOptions holds the TLS flags, which are named as in redis-cli.
-type tlsOptions struct {
+// TLS holds the TLS flags, which are named as in redis-cli.
+type TLS struct {
 	enabled, insecure                            bool
 	caFile, caDir, certFile, keyFile, serverName string
 
@@ -19,33 +22,49 @@ type tlsOptions struct {
 	roots *x509.CertPool
 }
 
+// Flags returns the flags that set t.
+func (t *TLS) Flags() []cli.Flag {
+	return []cli.Flag{
+		cli.Bool(&t.enabled, "tls", "", "use TLS; implied by the next six options"),
+		cli.String(&t.caFile, "cacert", "", "FILE", "trusted CA certificates"),
+		cli.String(&t.caDir, "cacertdir", "", "DIR", "directory of trusted CA certificates"),
+		cli.String(&t.certFile, "cert", "", "FILE", "client certificate"),
+		cli.String(&t.keyFile, "key", "", "FILE", "private key of the client certificate"),
+		cli.String(&t.serverName, "sni", "", "HOST", "server name to send and verify"),
+		cli.Bool(&t.insecure, "insecure", "", "do not verify the server's certificate"),
+	}
+}
+
+// Roots returns the certificates of --cacert and --cacertdir, as Config.Endpoints last read them.
+func (t *TLS) Roots() *x509.CertPool { return t.roots }
+
 // apply adds the flags to the configuration of a URL, which is nil without TLS.
-func (o *tlsOptions) apply(config *tls.Config) (err error) {
-	if *o == (tlsOptions{}) {
+func (t *TLS) apply(config *tls.Config) (err error) {
+	if *t == (TLS{}) {
 		return nil
 	}
 	if config == nil {
-		return usagef("the TLS options do not apply to a Unix socket")
+		return exit.Usagef("the TLS options do not apply to a Unix socket")
 	}
-	config.ServerName = cmp.Or(o.serverName, config.ServerName)
-	config.InsecureSkipVerify = config.InsecureSkipVerify || o.insecure
-	if o.certFile != "" {
-		if o.cert == nil {
-			c := &clientCertificate{certFile: o.certFile, keyFile: cmp.Or(o.keyFile, o.certFile)}
+	config.ServerName = cmp.Or(t.serverName, config.ServerName)
+	config.InsecureSkipVerify = config.InsecureSkipVerify || t.insecure
+	if t.certFile != "" {
+		if t.cert == nil {
+			c := &clientCertificate{certFile: t.certFile, keyFile: cmp.Or(t.keyFile, t.certFile)}
 			if err := c.load(); err != nil {
-				return usagef("--cert and --key: %v", err)
+				return exit.Usagef("--cert and --key: %v", err)
 			}
-			o.cert = c
+			t.cert = c
 		}
-		config.GetClientCertificate = o.cert.get
-	} else if o.keyFile != "" {
-		return usagef("--key is a TLS private key and needs --cert; for Redis keys, use --keys")
+		config.GetClientCertificate = t.cert.get
+	} else if t.keyFile != "" {
+		return exit.Usagef("--key is a TLS private key and needs --cert; for Redis keys, use --keys")
 	}
-	canRead := o.roots == nil || o.caFile == "" || isRegularFile(o.caFile)
-	if canRead && (o.caFile != "" || o.caDir != "") {
-		o.roots, err = o.loadRoots()
+	canRead := t.roots == nil || t.caFile == "" || isRegularFile(t.caFile)
+	if canRead && (t.caFile != "" || t.caDir != "") {
+		t.roots, err = t.loadRoots()
 	}
-	config.RootCAs = cmp.Or(o.roots, config.RootCAs)
+	config.RootCAs = cmp.Or(t.roots, config.RootCAs)
 	return err
 }
 
@@ -79,30 +98,30 @@ func isRegularFile(name string) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-func (o *tlsOptions) loadRoots() (*x509.CertPool, error) {
+func (t *TLS) loadRoots() (*x509.CertPool, error) {
 	roots := x509.NewCertPool()
-	if o.caFile != "" {
-		data, err := os.ReadFile(o.caFile)
+	if t.caFile != "" {
+		data, err := os.ReadFile(t.caFile)
 		if err != nil {
-			return nil, usagef("--cacert: %v", err)
+			return nil, exit.Usagef("--cacert: %v", err)
 		}
 		if !roots.AppendCertsFromPEM(data) {
-			return nil, usagef("--cacert: no PEM certificate in %s", o.caFile)
+			return nil, exit.Usagef("--cacert: no PEM certificate in %s", t.caFile)
 		}
 	}
-	if o.caDir != "" {
-		files, err := os.ReadDir(o.caDir)
+	if t.caDir != "" {
+		files, err := os.ReadDir(t.caDir)
 		if err != nil {
-			return nil, usagef("--cacertdir: %v", err)
+			return nil, exit.Usagef("--cacertdir: %v", err)
 		}
 		found := false
 		for _, file := range files {
 			// Subdirectories and unreadable private keys are normal here.
-			data, _ := os.ReadFile(filepath.Join(o.caDir, file.Name()))
+			data, _ := os.ReadFile(filepath.Join(t.caDir, file.Name()))
 			found = roots.AppendCertsFromPEM(data) || found
 		}
 		if !found {
-			return nil, usagef("--cacertdir: no PEM certificate in %s", o.caDir)
+			return nil, exit.Usagef("--cacertdir: no PEM certificate in %s", t.caDir)
 		}
 	}
 	return roots, nil

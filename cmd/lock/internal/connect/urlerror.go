@@ -1,4 +1,4 @@
-package main
+package connect
 
 import (
 	"net/url"
@@ -17,14 +17,17 @@ const (
 	encodeHint   = "percent-encode special characters in a password " +
 		"(/ as %2F, # as %23, ? as %3F, & as %26, % as %25, + as %2B, ; as %3B, a space as %20)"
 	passwordHint = "use redis://USER:PASSWORD@HOST:PORT, or for Sentinels " + sentinelForm
-	oneURLHint   = "several Sentinels or cluster nodes go in one URL, with addr=HOST:PORT for each further one"
 	listHint     = "for Sentinels, use " + sentinelForm +
 		"; for a cluster, --cluster and addr= likewise; for a Redlock, one --url per node"
 
 	tlsOptionsHint = "the lock command takes no ssl or tls options in a URL; give it a URL without them, " +
 		"which for TLS starts with rediss://, and pass --cacert, --cert, --key or --insecure as needed"
+)
 
-	clusterDatabaseHint = "the lock command uses only database 0 on a cluster; " +
+// Advice that lock doctor also gives.
+const (
+	OneURLHint          = "several Sentinels or cluster nodes go in one URL, with addr=HOST:PORT for each further one"
+	ClusterDatabaseHint = "the lock command uses only database 0 on a cluster; " +
 		"remove the database number, and use --prefix to separate environments"
 )
 

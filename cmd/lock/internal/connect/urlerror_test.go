@@ -1,6 +1,4 @@
-//go:build linux
-
-package main
+package connect
 
 import (
 	"fmt"
@@ -9,6 +7,9 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/lock/lock/cmd/lock/internal/exit"
+	"github.com/lock/lock/cmd/lock/internal/output"
 )
 
 func TestEndpointsNameFault(t *testing.T) {
@@ -48,11 +49,11 @@ func TestEndpointsNameFault(t *testing.T) {
 		"use HOST:PORT":  {"redis://u:secret", "redis://u:secret@h:x", "h:65536"},
 	} {
 		for _, url := range urls {
-			_, err := (&options{urls: []string{url}}).endpoints()
+			_, err := (&Config{urls: []string{url}}).Endpoints()
 			require.Error(t, err, url)
-			assert.Equal(t, exitUsage, exitStatus(err), url)
-			assert.Contains(t, redact(err.Error()), cause, url)
-			_, clusterErr := (&options{urls: []string{url}, cluster: true}).endpoints()
+			assert.Equal(t, 64, exit.Status(err), url)
+			assert.Contains(t, output.Redact(err.Error()), cause, url)
+			_, clusterErr := (&Config{urls: []string{url}, Cluster: true}).Endpoints()
 			assert.NotContains(t, fmt.Sprint(err, clusterErr), "secret", url)
 			if !strings.Contains(url, "secret") {
 				assert.NotContains(t, err.Error(), "percent-encode", url)
@@ -63,25 +64,13 @@ func TestEndpointsNameFault(t *testing.T) {
 
 func TestEndpointsNameSource(t *testing.T) {
 	t.Setenv("REDIS_URL", `"redis://h"`)
-	for want, o := range map[string]*options{
+	for want, c := range map[string]*Config{
 		"in REDIS_URL: it is in quotes": {},
 		"in the --url of node 2":        {urls: []string{"a:1", "b:1", ""}},
 		"addr=HOST:PORT":                {urls: []string{"a:1", "b:1"}},
-		"another kind of server":        {urls: []string{"a:1?master_name=m"}, cluster: true},
+		"another kind of server":        {urls: []string{"a:1?master_name=m"}, Cluster: true},
 	} {
-		_, err := o.endpoints()
+		_, err := c.Endpoints()
 		assert.ErrorContains(t, err, want)
-	}
-}
-
-func TestRedactKeepsOnlyPlaceholders(t *testing.T) {
-	for text, want := range map[string]string{
-		"redis://:PASSWORD@HOST":   "redis://:PASSWORD@HOST",
-		sentinelForm + "; more":    sentinelForm + "; more",
-		"redis://:PASSWORD1@h":     "redis://xxxxx@h",
-		"redis://:PASSWORD@x@h":    "redis://xxxxx@h",
-		"h?password=PASSWORD'more": "h?password=xxxxx",
-	} {
-		assert.Equal(t, want, redact(text))
 	}
 }

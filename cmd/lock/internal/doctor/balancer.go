@@ -1,4 +1,4 @@
-package main
+package doctor
 
 import (
 	"context"
@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lock/lock/cmd/lock/internal/connect"
+	"github.com/lock/lock/cmd/lock/internal/serverinfo"
 )
 
 // balancerSamples is how many connections checkBalancer makes. A balancer that picks one
@@ -34,26 +37,28 @@ const slowSample = 250 * time.Millisecond
 // can this detect a balancer that keeps each client machine on one server, one whose servers
 // differ by about balancerSamples connections or more, or a name that resolves to several
 // addresses in a fixed order.
-func (e endpoint) checkBalancer(ctx context.Context, runIDs []string) []finding {
-	if e.single == nil || len(runIDs) == 0 || len(runIDs[0]) != runIDLen {
+func checkBalancer(ctx context.Context, e connect.Endpoint, runIDs []string) []finding {
+	if e.Single == nil || len(runIDs) == 0 || len(runIDs[0]) != runIDLen {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
+	ctx, cancel := context.WithTimeout(ctx, connect.SearchTimeout)
 	defer cancel()
 	keepOpen, closeAll := context.WithCancel(ctx)
 	defer closeAll()
 	var seen []string
 	for range balancerSamples {
-		c, slow := newSampleClient(*e.single), time.AfterFunc(slowSample, closeAll)
-		info := parseInfo(c.Info(ctx).Val())
-		if slow.Stop(); freeConnections(info) < balancerSamples {
+		c, slow := newSampleClient(*e.Single), time.AfterFunc(slowSample, closeAll)
+		info := serverinfo.Parse(c.Info(ctx).Val())
+		slow.Stop()
+		if freeConnections(info) < balancerSamples {
 			closeAll()
 		}
 		context.AfterFunc(keepOpen, func() { _ = c.Close() })
 		switch id := primaryRunID(info); {
 		case id == "":
 		case !slices.Contains(seen, id):
-			if seen = append(seen, id); len(seen) > 1 {
+			seen = append(seen, id)
+			if len(seen) > 1 {
 				closeAll() // the first primary must reply again, and a sample may have its last slot
 			}
 		case id != seen[len(seen)-1]:

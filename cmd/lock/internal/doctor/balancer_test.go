@@ -1,6 +1,4 @@
-//go:build linux
-
-package main
+package doctor
 
 import (
 	"context"
@@ -16,8 +14,12 @@ import (
 	"github.com/alicebob/miniredis/v2/server"
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
+	"github.com/lock/lock/cmd/lock/internal/connect"
+	"github.com/lock/lock/cmd/lock/internal/serverinfo"
 	"github.com/lock/lock/internal/redistest"
+	"github.com/lock/lock/internal/testenv"
 )
 
 // leastConn is a balancer over two primaries that picks the one with the fewest connections,
@@ -93,8 +95,8 @@ func TestSamplesStayOpenOnlyIfThereIsRoom(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := &leastConn{busier: 10, delay: c.delay, refuses: c.refuses, oneSlot: c.oneSlot}
 				b.start(t, c.free)
-				e := endpoint{single: &redis.Options{Addr: "127.0.0.1:1", Dialer: b.dial}}
-				findings := e.checkBalancer(t.Context(), []string{strings.Repeat("0", runIDLen)})
+				e := connect.Endpoint{Single: &redis.Options{Addr: "127.0.0.1:1", Dialer: b.dial}}
+				findings := checkBalancer(t.Context(), e, []string{strings.Repeat("0", runIDLen)})
 				synctest.Wait()
 				assert.Equal(t, c.staysOpen, len(findings) == 1, "both primaries were found")
 				assert.Equal(t, c.staysOpen, b.peak.Load() > 1, "samples stayed open")
@@ -107,6 +109,23 @@ func TestSamplesStayOpenOnlyIfThereIsRoom(t *testing.T) {
 func TestServersReportFreeConnections(t *testing.T) {
 	for _, kind := range redistest.Kinds() {
 		rdb := redistest.Start(t, kind, "--maxclients", "100").Client(t)
-		assert.InDelta(t, 95, freeConnections(parseInfo(rdb.Info(t.Context()).Val())), 4, kind)
+		assert.InDelta(t, 95, freeConnections(serverinfo.Parse(rdb.Info(t.Context()).Val())), 4, kind)
 	}
+}
+
+func TestPlaceholderRunIDIsNoPrimary(t *testing.T) {
+	id := strings.Repeat("a", runIDLen)
+	for field, want := range map[string]string{"": "", "run_id:proxy-1": "", "run_id:" + id: id} {
+		assert.Equal(t, want, primaryRunID(serverinfo.Parse("role:master\r\n"+field)), field)
+	}
+}
+
+func TestSampleTakesOneConnectionAndTwoCommands(t *testing.T) {
+	p := redistest.ProxyTo(t, redistest.Shared(t, redistest.Redis7).Addr())
+	o := testenv.Must(redis.ParseURL("redis://" + p.Listen(t) + "/1?min_idle_conns=3&pipeline_min_idle_conns=3"))
+	c := newSampleClient(*o)
+	defer c.Close()
+	require.NoError(t, c.Info(t.Context()).Err())
+	assert.Equal(t, 1, p.Connections())
+	assert.Len(t, p.Commands(), 2, "HELLO and INFO")
 }

@@ -1,4 +1,6 @@
-package main
+// Package doctor implements lock doctor, which checks whether a server is suitable for locks.
+// Most checks are called from examinePrimaries, and return findings. Only --probe may write to Redis.
+package doctor
 
 import (
 	"context"
@@ -6,34 +8,61 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/cmd/lock/internal/cli"
+	"github.com/lock/lock/cmd/lock/internal/connect"
+	"github.com/lock/lock/cmd/lock/internal/exit"
+	"github.com/lock/lock/cmd/lock/internal/output"
+	"github.com/lock/lock/cmd/lock/internal/serverinfo"
 	"github.com/lock/lock/internal/schema"
 )
 
-// finding is the result of one check.
-type finding struct {
-	Level string `json:"level"` // ok, warn or bad
-	What  string `json:"what"`
-	Why   string `json:"why,omitempty"`
-	Do    string `json:"do,omitempty"`
+// doctor holds the flags and the result of lock doctor.
+type doctor struct {
+	conn  *connect.Config
+	out   *output.Config
+	probe bool
+	user  string
+	bad   bool // a finding has been bad
 }
 
-func (f finding) print(asJSON bool) {
-	f.What = redact(f.What)
-	if asJSON {
-		_ = printJSON(f) // the exit status carries the result
-		return
-	}
-	fmt.Printf("%-4s  %s\n", f.Level, escape(f.What))
-	for _, more := range []string{f.Why, f.Do} {
-		if more != "" {
-			fmt.Printf("      %s\n", escape(more))
+// Command returns lock doctor.
+func Command(conn *connect.Config, out *output.Config) cli.Command {
+	d := &doctor{conn: conn, out: out}
+	return cli.Command{Run: d.run, Flags: []cli.Flag{
+		cli.Bool(&d.probe, "probe", "", "also acquire and release a lock with a random name"),
+		cli.Duration(&conn.TTL, "ttl", "the TTL of your locks (default 10s)"),
+		cli.String(&d.user, "as", "", "USER", "check this Redis user's permissions, not your own"),
+	}}
+}
+
+// finding is the result of one check.
+type finding struct {
+	Level string `json:"level"`         // ok, warn, or bad if locks cannot be relied on, which makes the exit status 1
+	What  string `json:"what"`          // what was found
+	Why   string `json:"why,omitempty"` // its consequence
+	Do    string `json:"do,omitempty"`  // the remedy
+}
+
+// report prints findings.
+func (d *doctor) report(findings ...finding) {
+	for _, f := range findings {
+		d.bad = d.bad || f.Level == "bad"
+		f.What = output.Redact(f.What)
+		if d.out.JSON {
+			_ = output.PrintJSON(f) // the exit status carries the result
+			continue
+		}
+		fmt.Printf("%-4s  %s\n", f.Level, output.Escape(f.What))
+		for _, more := range []string{f.Why, f.Do} {
+			if more != "" {
+				fmt.Printf("      %s\n", output.Escape(more))
+			}
 		}
 	}
 }
@@ -41,80 +70,68 @@ func (f finding) print(asJSON bool) {
 func unusable(err error) finding {
 	f := finding{Level: "bad", What: "cannot use the server: " + err.Error()}
 	switch {
-	case isDenied(err):
+	case connect.IsDenied(err):
 		f.Do = "Allow the refused command, or connect as an administrator and pass --as USER."
-	case !isExit(err) && !isReply(err): // those name their own causes
+	case !exit.HasStatus(err) && !connect.IsReply(err): // those name their own causes
 		f.Do = "Check the address, the server and the network."
 	}
 	return f
 }
 
-func doctor(ctx context.Context, o *options) error {
-	o.warnUnlessVerbatim(o.settingMistakes()...)
-	endpoints, err := o.endpoints()
+func (d *doctor) run(ctx context.Context, _ []string) error {
+	d.out.WarnUnlessVerbatim(d.conn.Mistakes()...)
+	endpoints, err := d.conn.Endpoints()
 	if err != nil {
 		return err
 	}
-	clients := newClients(endpoints)
-	if _, err := o.newLocker(clients, plainKind); err != nil { // validates the flags
+	clients := connect.NewClients(endpoints)
+	if _, err := d.conn.NewLocker(clients, connect.Plain); err != nil { // validates the flags
 		return err
-	}
-	bad := false
-	report := func(f finding) {
-		bad = bad || f.Level == "bad"
-		f.print(o.json)
 	}
 	nodes := nodesByRunID{}
 	for i, e := range endpoints {
 		if len(endpoints) > 1 {
-			report(finding{Level: "ok", What: fmt.Sprintf("node %d:", i)})
+			d.report(finding{Level: "ok", What: fmt.Sprintf("node %d:", i)})
 		}
 		var runIDs []string
-		clusterNode, err := e.handshake(ctx)
-		if clusterNode && len(endpoints) == 1 && e.single != nil && e.single.DB != 0 { // as connect refuses it
-			return usagef("the server is a cluster node: %s", clusterDatabaseHint)
+		clusterNode, err := e.Handshake(ctx)
+		if clusterNode && len(endpoints) == 1 && e.Single != nil && e.Single.DB != 0 { // as Connect refuses it
+			return exit.Usagef("the server is a cluster node: %s", connect.ClusterDatabaseHint)
 		}
 		if err == nil {
-			runIDs, err = examinePrimaries(ctx, e, clients[i], o, report)
+			runIDs, err = d.examinePrimaries(ctx, e, clients[i])
 		}
 		if err != nil {
-			report(unusable(err))
+			d.report(unusable(err))
 			continue
 		}
 		if len(endpoints) > 1 {
-			for _, f := range nodes.check(i, runIDs, o.probe) {
-				report(f)
-			}
+			d.report(nodes.check(i, runIDs, d.probe)...)
 		}
-		for _, f := range o.checkPeriod(ctx, clients[i]) {
-			report(f.finding)
+		for _, f := range serverinfo.CheckPeriod(ctx, clients[i], d.conn) {
+			d.report(finding{f.Level, f.What, f.Why, f.Do})
 		}
-		for _, f := range e.checkBalancer(ctx, runIDs) {
-			report(f)
-		}
+		d.report(checkBalancer(ctx, e, runIDs)...)
 	}
-	if o.probe && !bad {
-		report(probe(ctx, o, clients))
+	if d.probe && !d.bad {
+		d.report(d.tryLock(ctx, clients))
 	}
-	if bad {
-		return exitf(exitFailure, "")
+	if d.bad {
+		return exit.Errorf(exit.Failure, "")
 	}
 	return nil
 }
 
-// examinePrimaries checks a server, or each primary of a cluster, because each
-// has its own configuration and ACL. It returns the run_id of each that replied, or "" for
-// one that reports none.
-func examinePrimaries(
-	ctx context.Context, e endpoint, c redis.UniversalClient, o *options, report func(finding),
+// examinePrimaries checks a server, or each primary of a cluster, because each has its own
+// configuration and ACL. It returns the run_id of each that replied, or "" for one that reports none.
+func (d *doctor) examinePrimaries(
+	ctx context.Context, e connect.Endpoint, c redis.UniversalClient,
 ) (runIDs []string, err error) {
 	check := func(c redis.UniversalClient) {
-		if info, ok := examine(ctx, c, o.ttl, o.cluster, report); ok {
+		if info, ok := d.examine(ctx, c); ok {
 			runIDs = append(runIDs, info["run_id"])
-			durability := checkDurability(ctx, c, o, info, e.knownReplicas(ctx, c))
-			for _, f := range slices.Concat(checkRestart(ctx, c, o, info), durability, checkPermissions(ctx, c, o)) {
-				report(f)
-			}
+			durability := d.checkDurability(ctx, c, info, askForReplicas(ctx, e, c))
+			d.report(slices.Concat(d.checkRestart(ctx, c, info), durability, d.checkPermissions(ctx, c))...)
 		}
 	}
 	cluster, ok := c.(*redis.ClusterClient)
@@ -131,7 +148,7 @@ func examinePrimaries(
 		}
 		if !seen[primary] {
 			seen[primary] = true
-			report(finding{Level: "ok", What: "primary " + primary.Options().Addr + ":"})
+			d.report(finding{Level: "ok", What: "primary " + primary.Options().Addr + ":"})
 			check(primary)
 		}
 	}
@@ -140,34 +157,32 @@ func examinePrimaries(
 
 // examine checks one server. It returns the fields of INFO, if that is allowed,
 // and whether the server replied.
-func examine(
-	ctx context.Context, c redis.UniversalClient, ttl time.Duration, cluster bool, report func(finding),
-) (info map[string]string, ok bool) {
+func (d *doctor) examine(ctx context.Context, c redis.UniversalClient) (info map[string]string, ok bool) {
 	trip, err := roundTrip(ctx, c)
 	if err != nil {
-		report(unusable(err))
+		d.report(unusable(err))
 		return nil, false
 	}
 	f := finding{Level: "ok", What: fmt.Sprintf("a round trip takes %v", trip.Round(10*time.Microsecond))}
-	if trip > ttl/50 {
+	if trip > d.conn.TTL/50 {
 		f = finding{"warn", f.What,
-			fmt.Sprintf("With a TTL of %v, a few slow replies in a row can lose a lock.", ttl),
+			fmt.Sprintf("With a TTL of %v, a few slow replies in a row can lose a lock.", d.conn.TTL),
 			"Use a longer TTL or a closer server."}
 	}
-	report(f)
+	d.report(f)
 	asked := time.Now()
 	if now, err := c.Time(ctx).Result(); err == nil {
 		tolerance := time.Second + time.Since(asked) // a slow reply is no sign of a wrong clock
 		if ahead := time.Until(now).Round(time.Millisecond); ahead.Abs() > tolerance {
-			report(finding{"warn", fmt.Sprintf("the server's clock differs from this machine's by %v", ahead),
+			d.report(finding{"warn", fmt.Sprintf("the server's clock differs from this machine's by %v", ahead),
 				"Leases are unaffected, but WithClockFencing needs servers whose clocks agree.",
 				"Synchronise the clocks with NTP. Slew the server's, because a jump forward expires locks early."})
 		}
 	}
-	if cluster {
+	if d.conn.Cluster {
 		if state, err := c.ClusterInfo(ctx).Result(); err == nil && !strings.Contains(state, "cluster_state:ok") {
 			// Not CLUSTER SHARDS, in which a node can hang during a switchover.
-			report(finding{"bad", "the cluster does not serve all slots",
+			d.report(finding{"bad", "the cluster does not serve all slots",
 				"Some names can't be locked.",
 				"See CLUSTER INFO and CLUSTER NODES."})
 		}
@@ -175,16 +190,14 @@ func examine(
 	text, err := c.Info(ctx).Result()
 	if err != nil {
 		do := "Check them in the server's configuration."
-		if isDenied(err) {
+		if connect.IsDenied(err) {
 			do = "Run it as an administrator."
 		}
-		report(finding{"warn", "cannot check the version, eviction, replicas or persistence: " + err.Error(), "", do})
+		d.report(finding{"warn", "cannot check the version, eviction, replicas or persistence: " + err.Error(), "", do})
 		return nil, true
 	}
-	info = parseInfo(text)
-	for _, f := range judge(info, cluster) {
-		report(f)
-	}
+	info = serverinfo.Parse(text)
+	d.report(judge(info, d.conn.Cluster)...)
 	return info, true
 }
 
@@ -201,108 +214,8 @@ func roundTrip(ctx context.Context, c redis.UniversalClient) (least time.Duratio
 	return least, nil
 }
 
-// judge returns the findings for a server's INFO.
-func judge(info map[string]string, cluster bool) (all []finding) {
-	add := func(level, what, why, do string) { all = append(all, finding{level, what, why, do}) }
-	version := info["redis_version"]
-	if v := info["valkey_version"]; v != "" {
-		version = "Valkey " + v
-	}
-	var major, minor int
-	if _, err := fmt.Sscanf(version, "%d.%d", &major, &minor); err == nil && (major < 6 || major == 6 && minor < 2) {
-		add("bad", "version "+version, "The library needs Redis 6.2 or later.", "Upgrade the server.")
-	} else {
-		add("ok", "version "+version, "", "")
-	}
-	if info["role"] == "slave" {
-		add("bad", "the server is a replica",
-			"A replica refuses writes and may be out of date.",
-			"Connect to the primary, or through Sentinel (?master_name=..., without replica_only).")
-	}
-	if info["cluster_enabled"] == "1" && !cluster {
-		add("bad", "the server is a cluster node",
-			"A plain client reaches the locks of one node only.",
-			"Pass --cluster, and use a redis.ClusterClient.")
-	}
-	links := readLinks(info)
-	if links.listed > 0 {
-		add("warn", "Redis has replicas",
-			"Unless the service's options cover it, a failover can lose a lock and allow two holders.",
-			"Choose your options by what a second holder would cost: see docs/production.md.")
-	}
-	if links.tool != "" {
-		add("warn", "a client at "+links.tool+" follows the primary, but is not a Redis replica",
-			"WAIT can count a tool such as RedisShake as a replica. If this server is replaced but stays reachable, "+
-				"WithMajority and WithReplicas can then allow two holders.",
-			"Detach the tool, or keep the locks on another server.")
-	}
-	const stopEviction = "Set maxmemory-policy to noeviction. If this is a cache that must evict, " +
-		"keep the locks on another server, unless a second holder only wastes work."
-	switch policy := info["maxmemory_policy"]; {
-	case info["maxmemory"] == "0" || policy == "noeviction":
-		add("ok", "Redis evicts nothing", "", "")
-	case strings.HasPrefix(policy, "allkeys"):
-		add("bad",
-			"Redis evicts any key when memory is short: "+policy,
-			"Eviction loses locks and resets fence counters.",
-			stopEviction)
-	case strings.HasPrefix(policy, "volatile"):
-		add("warn",
-			"Redis evicts keys with a TTL when memory is short: "+policy,
-			"Lock keys have a TTL, so they can be evicted.",
-			stopEviction)
-	default:
-		add("warn",
-			strings.TrimSuffix("the eviction policy is unknown: "+policy, ": "),
-			"If the server evicts keys when memory is short, it can lose locks.",
-			"Check in the server's documentation and configuration that it evicts nothing.")
-	}
-	if isFull(info) {
-		add("bad", "the server is full: it has reached maxmemory and can evict nothing",
-			"Redis refuses new locks with OOM. Holders can still renew and release theirs.",
-			"Raise maxmemory, or delete other data.")
-	}
-	const fsyncAdvice = "With replicas, appendfsync should be everysec, its default. " +
-		`Set and save "appendfsync always" only on Redlock's nodes, and on a server without replicas ` +
-		"whose done marks or WithFencing counters must survive any crash."
-	if info["aof_enabled"] == "0" {
-		add("warn", "Redis keeps no append-only file",
-			"A restart loses held locks, claims, done marks and fence counters.",
-			"To keep them and avoid the pause after a restart, or if you use Sentinel, "+
-				"run CONFIG SET appendonly yes, "+
-				"and wait until INFO persistence shows that the rewrite has finished. "+
-				"Then add the setting to the configuration file or the server's arguments. "+
-				"If you add it before that, Redis restarts empty. "+
-				fsyncAdvice)
-	} else if info["aof_enabled"] == "1" {
-		add("ok",
-			"Redis keeps an append-only file",
-			"With appendfsync everysec, a crash of the Redis process usually loses nothing, "+
-				"but it can lose the last writes, up to two seconds of them if the disk is slow. "+fsyncAdvice, "")
-	}
-	return all
-}
-
-// isFull reports whether a server is at its memory limit with no key to evict.
-// The last 1% counts as full, because client buffers move usage across the limit.
-func isFull(info map[string]string) bool {
-	number := func(field string) float64 {
-		n, _ := strconv.ParseFloat(info[field], 64) // 0 if the field is missing
-		return n
-	}
-	policy := info["maxmemory_policy"]
-	for _, value := range info { // as in db0:keys=5,expires=0,avg_ttl=0
-		evictable := strings.HasPrefix(policy, "allkeys") || !strings.Contains(value, ",expires=0,")
-		if policy != "noeviction" && strings.HasPrefix(value, "keys=") && evictable {
-			return false
-		}
-	}
-	limit := number("maxmemory")
-	return limit > 0 && number("used_memory")-number("mem_not_counted_for_evict") >= 0.99*limit
-}
-
-// probe acquires a test lock and releases it to a waiting Locker.
-func probe(ctx context.Context, o *options, clients []redis.UniversalClient) finding {
+// tryLock implements --probe. It acquires a test lock and releases it to a waiting Locker.
+func (d *doctor) tryLock(ctx context.Context, clients []redis.UniversalClient) finding {
 	bad := func(err error) finding {
 		if errors.Is(err, lock.ErrGracePeriod) {
 			return pauseFinding("the test lock met a pause", err)
@@ -319,11 +232,11 @@ func probe(ctx context.Context, o *options, clients []redis.UniversalClient) fin
 			fell = e.Err
 		}
 	}
-	first, err := o.newLocker(clients, plainKind, lock.WithMaxWait(5*time.Second))
+	first, err := d.conn.NewLocker(clients, connect.Plain, lock.WithMaxWait(5*time.Second))
 	if err != nil {
 		return bad(err)
 	}
-	second, err := o.newLocker(clients, plainKind, lock.WithMaxWait(5*time.Second), lock.WithObserver(watch))
+	second, err := d.conn.NewLocker(clients, connect.Plain, lock.WithMaxWait(5*time.Second), lock.WithObserver(watch))
 	if err != nil {
 		return bad(err)
 	}

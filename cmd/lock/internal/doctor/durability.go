@@ -1,4 +1,4 @@
-package main
+package doctor
 
 import (
 	"context"
@@ -11,6 +11,9 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/cmd/lock/internal/connect"
+	"github.com/lock/lock/cmd/lock/internal/output"
+	"github.com/lock/lock/cmd/lock/internal/serverinfo"
 	"github.com/lock/lock/internal/loopback"
 	"github.com/lock/lock/internal/redisstore"
 	"github.com/lock/lock/internal/restart"
@@ -20,23 +23,20 @@ import (
 // touches no key, so it begins no epoch.
 const epochProbe = `redis.call('TIME'); return redis.call('INFO', 'replication')`
 
-// hasHashTag reports whether a valid prefix puts all keys in one cluster slot.
-func hasHashTag(prefix string) bool { return strings.Contains(prefix, "{") }
-
 // uptimeProbe makes the call of lua/lib/restart.lua that a server may refuse.
 const uptimeProbe = `return redis.call('INFO', 'server')`
 
 // checkRestart reports what keeps a default Locker exclusive through a restart, and a pause
 // that is under way. info may be nil.
-func checkRestart(ctx context.Context, c redis.UniversalClient, o *options, info map[string]string) []finding {
+func (d *doctor) checkRestart(ctx context.Context, c redis.UniversalClient, info map[string]string) []finding {
 	const (
 		byPause = "a restart is covered by the pause"
 		pause   = "After a start that loads no append-only file, no lock is granted for one TTL, capped at 30 s. "
 	)
 	var f finding
-	err := readUptime(ctx, c, o.user)
+	err := readUptime(ctx, c, d.user)
 	switch {
-	case info["role"] == "slave", err != nil && mentions(err, "'eval'"): // other findings report these
+	case info["role"] == "slave", err != nil && connect.Mentions(err, "'eval'"): // other findings report these
 		return nil
 	case info["aof_enabled"] == "1":
 		f = finding{Level: "ok", What: "a restart is covered by the append-only file",
@@ -57,8 +57,8 @@ func checkRestart(ctx context.Context, c redis.UniversalClient, o *options, info
 		f = finding{Level: "ok", What: byPause, Why: pause + "On a loopback address or a Unix socket, " +
 			"a process that begins after the restart pauses only if Redis has loaded a snapshot."}
 	}
-	if err == nil && !o.probe { // the test lock reports a pause itself
-		if err := lock.NewStore(c).(*redisstore.Store).Paused(ctx, min(o.ttl, restart.MaxPause)); err != nil {
+	if err == nil && !d.probe { // the test lock reports a pause itself
+		if err := lock.NewStore(c).(*redisstore.Store).Paused(ctx, min(d.conn.TTL, restart.MaxPause)); err != nil {
 			return []finding{f, pauseFinding("this server grants no lock", err)}
 		}
 	}
@@ -67,7 +67,7 @@ func checkRestart(ctx context.Context, c redis.UniversalClient, o *options, info
 
 // pauseFinding explains the error of a pause.
 func pauseFinding(what string, err error) finding {
-	return finding{"warn", what + ": " + withAdvice(err),
+	return finding{"warn", what + ": " + output.WithAdvice(err),
 		"The pause lasts until the leases that the server may have lost have ended. " +
 			"Redlock still grants locks if its other nodes form a quorum. " +
 			"The time that is left depends on the TTL, so pass your service's as --ttl.",
@@ -93,11 +93,11 @@ func readUptime(ctx context.Context, c redis.UniversalClient, user string) error
 //
 // The replicas that are up and the last grace period are reported only if the user may
 // run INFO and TIME, and read queue:epoch*.
-func checkDurability(
-	ctx context.Context, c redis.UniversalClient, o *options, info map[string]string, known knownReplicas,
+func (d *doctor) checkDurability(
+	ctx context.Context, c redis.UniversalClient, info map[string]string, known knownReplicas,
 ) []finding {
 	switch {
-	case len(o.urls) > 1:
+	case d.conn.IsRedlock():
 		const what = "WithGracePeriod, WithMajority and WithReplicas do not apply to a Redlock"
 		return []finding{{Level: "ok", What: what}}
 	case info["role"] == "slave": // already reported as bad
@@ -107,10 +107,10 @@ func checkDurability(
 	servers := 0 // unknown
 	if info["connected_slaves"] != "" {
 		var seen finding
-		servers, seen = countServers(readLinks(recheckLoading(ctx, c, info)), known)
+		servers, seen = countServers(serverinfo.ReadLinks(serverinfo.RecheckLoading(ctx, c, info)), known)
 		all = append(all, seen)
 	}
-	grace := checkGracePeriod(ctx, c, o, o.cluster || info["cluster_enabled"] == "1")
+	grace := d.checkGracePeriod(ctx, c, d.conn.Cluster || info["cluster_enabled"] == "1")
 	replicas := checkReplicas(ctx, c, servers)
 	all = append(all, grace)
 	switch {
@@ -123,12 +123,12 @@ func checkDurability(
 	case servers != 1:
 		replicas.Why = "Prefer WithMajority if you have three or more servers, " +
 			"because this option stops locking while any server is down."
-		all = append(all, adviseMajority(servers, o.ttl))
+		all = append(all, adviseMajority(servers, d.conn.TTL))
 	}
 	return append(all, replicas)
 }
 
-func checkGracePeriod(ctx context.Context, c redis.UniversalClient, o *options, cluster bool) finding {
+func (d *doctor) checkGracePeriod(ctx context.Context, c redis.UniversalClient, cluster bool) finding {
 	const why = "Without it, a flush or a failover that loses data can allow two holders. " +
 		"That is acceptable if a second holder only wastes work, or if fences guard all its writes in SQL."
 	reply, err := c.Eval(ctx, epochProbe, nil).Text()
@@ -138,18 +138,18 @@ func checkGracePeriod(ctx context.Context, c redis.UniversalClient, o *options, 
 	switch {
 	case err != nil:
 		do := "To use it, allow INFO and TIME in scripts. Semaphores, read-write locks and clock fences also need TIME."
-		if mentions(err, "'eval'") {
+		if connect.Mentions(err, "'eval'") {
 			do = "Allow EVAL, which every lock needs."
 		}
 		return finding{"warn", "WithGracePeriod is unavailable: " + err.Error(), why, do}
-	case cluster && !hasHashTag(o.prefix):
+	case cluster && !d.conn.HasHashTag():
 		return finding{"warn", "WithGracePeriod is unavailable: the prefix has no hash tag", why,
 			"To use it, give every process a prefix such as {app}:, which puts all its locks on one shard. " +
 				"The old and the new prefix do not exclude each other: see docs/migration.md."}
 	}
 	return finding{"ok", "the server supports WithGracePeriod", why,
 		fmt.Sprintf("Otherwise set it to at least the TTL in every process: lock run --grace-period %v. "+
-			"No lock is granted for that long at first use, and after each flush, restart or failover.", o.ttl)}
+			"No lock is granted for that long at first use, and after each flush, restart or failover.", d.conn.TTL)}
 }
 
 // adviseMajority returns the finding for a primary that supports WithGracePeriod

@@ -1,4 +1,4 @@
-package main
+package doctor
 
 import (
 	"cmp"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/lock/lock/cmd/lock/internal/connect"
 	"github.com/lock/lock/internal/schema"
 )
 
@@ -60,7 +61,7 @@ func features(prefix string, cluster bool) []feature {
 		impact:   "Inspect, List, lock show and lock ls fail or omit waiters.",
 		patterns: "~" + prefix + "lock:* ~" + prefix + "queue:*",
 		commands: [][]string{{"type", key}, {"lrange", queue, "0", "1"}, {"scan", "0"}},
-	}, hashFeature(prefix, semaphoreKind), hashFeature(prefix, readWriteKind)}
+	}, hashFeature(prefix, connect.Semaphore), hashFeature(prefix, connect.ReadWrite)}
 	if cluster {
 		all = append(all, feature{
 			level: "warn", what: "route commands in a cluster",
@@ -90,8 +91,8 @@ func features(prefix string, cluster bool) []feature {
 }
 
 // hashFeature returns the feature for a kind that keeps its holders in a hash.
-func hashFeature(prefix string, k kind) feature {
-	prefix += kinds[k].namespace
+func hashFeature(prefix string, k connect.Kind) feature {
+	prefix += connect.Kinds[k].Namespace
 	key, queue := schema.LockAndQueueKeys(prefix, "doctor")
 	channel := schema.GrantChannel(key, "doctor")
 	commands := [][]string{
@@ -99,7 +100,7 @@ func hashFeature(prefix string, k kind) feature {
 		{"hlen", key}, {"hkeys", key}, {"hrandfield", key}, {"time"},
 		{"rpush", queue, "-"}, {"incrby", schema.FenceKey(prefix, "doctor"), "1"},
 	}
-	if k == readWriteKind {
+	if k == connect.ReadWrite {
 		commands = append(commands, []string{"lrange", queue, "0", "1"})
 	}
 	return feature{
@@ -111,8 +112,8 @@ func hashFeature(prefix string, k kind) feature {
 }
 
 // checkPermissions returns a finding for each feature.
-func checkPermissions(ctx context.Context, c redis.UniversalClient, o *options) (all []finding) {
-	user := o.user
+func (d *doctor) checkPermissions(ctx context.Context, c redis.UniversalClient) (all []finding) {
+	user := d.user
 	if user == "" {
 		name, _ := c.Do(ctx, "acl", "whoami").Text()
 		if client, ok := c.(*redis.Client); ok && name == "" {
@@ -120,7 +121,7 @@ func checkPermissions(ctx context.Context, c redis.UniversalClient, o *options) 
 		}
 		user = cmp.Or(name, "default")
 	}
-	for _, f := range features(o.prefix, o.cluster) {
+	for _, f := range features(d.conn.Prefix, d.conn.Cluster) {
 		missing, err := dryRun(ctx, c, user, f.commands)
 		if err != nil {
 			return append(all, uncheckedPermissions(user, err))
@@ -144,15 +145,15 @@ func checkPermissions(ctx context.Context, c redis.UniversalClient, o *options) 
 func uncheckedPermissions(user string, err error) finding {
 	f := finding{Level: "warn", What: "cannot check the permissions of " + user + ": " + err.Error()}
 	switch {
-	case isDenied(err):
+	case connect.IsDenied(err):
 		f.Why = "This needs permission to run ACL DRYRUN."
 		f.Do = "Run it as an administrator with --as " + user + ", or with --probe."
-	case mentions(err, "ERR User"):
+	case connect.Mentions(err, "ERR User"):
 		f.Do = "Check the name after --as; ACL USERS lists the users."
-	case mentions(err, "ERR Command"):
+	case connect.Mentions(err, "ERR Command"):
 		f.Why = "The server lacks that command, so the remaining checks were skipped."
 		f.Do = "Run it as " + user + " with --probe."
-	case isReply(err):
+	case connect.IsReply(err):
 		f.Why = "This needs ACL DRYRUN, which came with Redis 7 and can be disabled."
 		f.Do = "Run it as " + user + " with --probe."
 	}

@@ -1,4 +1,4 @@
-package main
+package inspect
 
 import (
 	"bufio"
@@ -11,27 +11,29 @@ import (
 	"strings"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/cmd/lock/internal/connect"
+	"github.com/lock/lock/cmd/lock/internal/exit"
+	"github.com/lock/lock/cmd/lock/internal/output"
 	"github.com/lock/lock/cmd/lock/internal/supervise"
 )
 
-var errNotBroken = exitf(exitFailure, "nothing was broken")
+var errNotBroken = exit.Errorf(exit.Failure, "nothing was broken")
 
-func breakLock(ctx context.Context, o *options) error {
-	in, err := newInspector(ctx, o, lock.WithOwner(operator()))
-	if err != nil {
+func (in *inspector) breakLock(ctx context.Context, args []string) error {
+	if err := in.open(ctx, lock.WithOwner(operator())); err != nil {
 		return err
 	}
-	e, err := in.resolve(ctx, o.args[0])
+	e, err := in.resolve(ctx, args[0])
 	if err != nil {
 		return err
 	}
 	fmt.Print(describe(e, freeHint), breakAdvice(e))
-	target, err := breakTarget(e, o.now)
+	target, err := breakTarget(e, in.now)
 	if err != nil {
 		return err
 	}
-	if !o.yes {
-		if err := confirmBreak(ctx, e, target, o.now); err != nil {
+	if !in.yes {
+		if err := confirmBreak(ctx, e, target, in.now); err != nil {
 			return err
 		}
 		if e, err = in.recheck(ctx, e, target); err != nil {
@@ -39,18 +41,18 @@ func breakLock(ctx context.Context, o *options) error {
 		}
 	}
 	l := in.lockers[e.kind]
-	if o.now {
+	if in.now {
 		err = l.BreakNow(ctx, e.Name)
 	} else {
-		err = l.Break(ctx, e.Name, o.reason)
+		err = l.Break(ctx, e.Name, in.reason)
 	}
 	if errors.Is(err, lock.ErrNotHeld) {
 		return errNotBroken
 	} else if err != nil {
 		return err
 	}
-	if e.kind == readWriteKind {
-		fmt.Printf("Revoked %s.\n", count(len(e.leases()), "holder"))
+	if e.kind == connect.ReadWrite {
+		fmt.Printf("Revoked %s.\n", output.Count(len(e.leases()), "holder"))
 	}
 	after, err := in.lookup(ctx, e.Name)
 	if err == nil {
@@ -71,7 +73,7 @@ func breakTarget(e entry, now bool) (lock.Info, error) {
 	case !e.inUse():
 		return e.Info, errNotBroken
 	case !now && e.Held && e.Remaining < 0:
-		return e.Info, exitf(exitUnreachable,
+		return e.Info, exit.Errorf(exit.Unreachable,
 			"the key never expires, so it may be other data; if it is a lock, stop its holder, then use --now")
 	case !now || len(e.holders) <= 1:
 		return e.Info, nil
@@ -83,14 +85,14 @@ func breakTarget(e entry, now bool) (lock.Info, error) {
 			}
 		}
 	}
-	return e.Info, usagef("--now could evict a live holder: break a permit without --now first")
+	return e.Info, exit.Usagef("--now could evict a live holder: break a permit without --now first")
 }
 
 // confirmBreak asks the user, and returns an error unless the answer is yes.
 func confirmBreak(ctx context.Context, e entry, target lock.Info, now bool) error {
 	switch {
 	case !supervise.IsTerminal(os.Stdin):
-		return usagef("standard input is not a terminal: pass --yes to confirm")
+		return exit.Usagef("standard input is not a terminal: pass --yes to confirm")
 	case len(e.Readers) > 1 && now:
 		fmt.Printf("Any reader that is still running will overlap with the next writer. Free all %d? [y/N] ",
 			len(e.Readers))
@@ -98,9 +100,9 @@ func confirmBreak(ctx context.Context, e entry, target lock.Info, now bool) erro
 		fmt.Printf("Break all %d readers? [y/N] ", len(e.Readers))
 	case now && target.Held:
 		fmt.Printf("If %s is still running, it will overlap with the next holder. Free it? [y/N] ",
-			holder(target))
+			output.Holder(target))
 	case e.permits > 0:
-		fmt.Printf("Break the permit %s? [y/N] ", headline(target))
+		fmt.Printf("Break the permit %s? [y/N] ", output.Headline(target))
 	default:
 		fmt.Print("Break it? [y/N] ")
 	}
@@ -129,16 +131,16 @@ func (in *inspector) recheck(ctx context.Context, e entry, target lock.Info) (en
 	}
 	current := entries[0]
 	if !current.inUse() {
-		return e, exitf(exitHeld, "the lock has become free; nothing was broken")
+		return e, exit.Errorf(exit.Held, "the lock has become free; nothing was broken")
 	}
 	confirmed := map[string]bool{target.Token: true}
 	for _, r := range e.Readers {
 		confirmed[r.Token] = true
 	}
 	isNew := func(i lock.Info) bool { return !confirmed[i.Token] }
-	next, err := breakTarget(current, in.opts.now)
+	next, err := breakTarget(current, in.now)
 	if err != nil || current.kind != e.kind || isNew(next) || slices.ContainsFunc(current.Readers, isNew) {
-		return e, exitf(exitHeld, "the holder has changed; nothing was broken")
+		return e, exit.Errorf(exit.Held, "the holder has changed; nothing was broken")
 	}
 	return current, nil
 }

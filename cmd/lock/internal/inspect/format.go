@@ -1,11 +1,13 @@
-package main
+package inspect
 
 import (
-	"strconv"
+	"fmt"
 	"strings"
 	"time"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/cmd/lock/internal/connect"
+	"github.com/lock/lock/cmd/lock/internal/output"
 )
 
 func state(i lock.Info) string {
@@ -28,44 +30,6 @@ func side(reads bool) string {
 	return "write"
 }
 
-func holder(i lock.Info) string {
-	switch {
-	case i.Kept:
-		return "nobody"
-	case strings.Contains(i.Owner, "broken"): // or it could pass for a broken lock's headline
-		return strconv.Quote(i.Owner)
-	case i.Owner != "":
-		return quote(i.Owner)
-	case i.Foreign:
-		return "a claim or another library"
-	default:
-		return "an unnamed owner"
-	}
-}
-
-// headline describes a lease without the times, which change constantly.
-func headline(i lock.Info) string {
-	switch {
-	case i.Broken && i.Reason == "":
-		return "held by " + holder(i) + ", broken"
-	case i.Broken:
-		return "held by " + holder(i) + ", broken " + quote(i.Reason)
-	case i.Held:
-		return "held by " + holder(i)
-	case i.Kept:
-		return "kept locked after its release"
-	default:
-		return "free"
-	}
-}
-
-func age(t time.Time) string {
-	if t.IsZero() {
-		return "-"
-	}
-	return max(0, time.Since(t)).Truncate(time.Second).String()
-}
-
 func remaining(i lock.Info) string {
 	if i.Remaining < 0 {
 		return "forever"
@@ -82,6 +46,41 @@ func expiry(i lock.Info) string {
 	default:
 		return "expires in " + remaining(i) + " unless extended"
 	}
+}
+
+// shownReaders is how many readers the text of show lists.
+const shownReaders = 20
+
+// countReaders returns text such as "5 readers (2 broken)".
+func countReaders(readers []lock.Info) string {
+	states := map[string]int{}
+	for _, r := range readers {
+		states[state(r)]++
+	}
+	var text strings.Builder
+	text.WriteString(output.Count(len(readers), "reader"))
+	for _, s := range []string{"broken", "kept"} {
+		if states[s] > 0 {
+			fmt.Fprintf(&text, " (%d %s)", states[s], s)
+		}
+	}
+	return text.String()
+}
+
+// describeReaders returns a line for each of the oldest readers.
+func describeReaders(readers []lock.Info) string {
+	var b strings.Builder
+	for _, r := range output.OldestFirst(readers)[:min(len(readers), shownReaders)] {
+		b.WriteString("  " + describeLease(r))
+		if !r.Since.IsZero() {
+			fmt.Fprintf(&b, "; acquired %s ago", output.Age(r.Since))
+		}
+		b.WriteString("\n")
+	}
+	if more := len(readers) - shownReaders; more > 0 {
+		fmt.Fprintf(&b, "  and %d more; lock show --json lists all\n", more)
+	}
+	return b.String()
 }
 
 // jsonEntry is a line of --json output.
@@ -119,7 +118,7 @@ func (e entry) json() jsonEntry {
 	}
 	j := jsonEntry{
 		Name: e.Name, jsonLease: lease(e.Info), Fence: e.Fence, Waiting: e.Waiting, Permits: e.permits,
-		ReadWrite: e.kind == readWriteKind,
+		ReadWrite: e.kind == connect.ReadWrite,
 	}
 	for _, w := range e.Waiters {
 		j.Waiters = append(j.Waiters, jsonWaiter(w))

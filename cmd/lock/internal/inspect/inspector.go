@@ -1,4 +1,4 @@
-package main
+package inspect
 
 import (
 	"cmp"
@@ -13,94 +13,91 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/cmd/lock/internal/connect"
+	"github.com/lock/lock/cmd/lock/internal/output"
 	"github.com/lock/lock/internal/schema"
 )
 
 // A semaphore's format in Redis; see semaphore/lua/lib/permits.lua. The command
 // reads it directly because Inspect reports only one holder.
-const (
-	semaphoreNamespace = "semaphore:"
-	semaphoreState     = "places"
-)
+const semaphoreState = "places"
 
 var permitPattern = regexp.MustCompile(`(?s)^(\d+) \d+ \d+(.*)$`)
 
 // entry is the state of a lock of any kind.
 type entry struct {
 	lock.Info // for a semaphore, the permit that Break would revoke
-	kind      kind
+	kind      connect.Kind
 	permits   int         // zero unless it is a semaphore
 	holders   []lock.Info // a semaphore's permits in use, by time of expiry
 }
 
 func (e entry) inUse() bool { return e.Held || e.Kept }
 
-// heldLeases is leases without those that are only kept, such as a done mark.
-func (e entry) heldLeases() []lock.Info {
-	return slices.DeleteFunc(slices.Clone(e.leases()), func(i lock.Info) bool { return !i.Held })
-}
-
 // leases returns the state of the lock, or of each permit in use or reader.
 func (e entry) leases() []lock.Info {
-	switch {
-	case len(e.holders) > 0:
+	if len(e.holders) > 0 {
 		return e.holders
-	case len(e.Readers) > 0:
-		return e.Readers
-	default:
-		return []lock.Info{e.Info}
 	}
+	return output.Leases(e.Info)
 }
 
-// inspector looks up locks of every kind.
+// inspector looks up locks of every kind. The fields after its flags are set by open.
 type inspector struct {
-	opts       *options
+	conn *connect.Config
+	out  *output.Config
+
+	every                      time.Duration
+	reason                     string
+	held, everyGiven, yes, now bool
+
 	client     redis.UniversalClient
 	lockers    []*lock.Locker // by kind; it ends before the kinds that the flags rule out
-	warnDenied [len(kinds)]sync.Once
+	warnDenied [connect.NumKinds]sync.Once
 }
 
-func newInspector(ctx context.Context, o *options, opts ...lock.Option) (*inspector, error) {
-	o.warnUnlessVerbatim(o.settingMistakes()...)
-	clients, err := o.connect(ctx)
+// open checks the flags and connects.
+func (in *inspector) open(ctx context.Context, opts ...lock.Option) error {
+	in.out.WarnUnlessVerbatim(in.conn.Mistakes()...)
+	clients, err := in.conn.Connect(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	in := &inspector{opts: o, client: clients[0]}
-	for k := range kind(len(kinds)) {
-		if (k != plainKind && len(clients) > 1) || (k == readWriteKind && o.keys) {
+	in.client = clients[0]
+	for k := range connect.NumKinds {
+		if (k != connect.Plain && in.conn.IsRedlock()) || (k == connect.ReadWrite && in.conn.Keys) {
 			break
 		}
-		l, err := o.newLocker(clients, k, opts...)
+		l, err := in.conn.NewLocker(clients, k, opts...)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		in.lockers = append(in.lockers, l)
 	}
-	return in, nil
+	return nil
 }
 
 // lookup returns an entry for each selected kind as which a name is in use, or
 // else one free entry.
 func (in *inspector) lookup(ctx context.Context, name string) ([]entry, error) {
 	var found []entry
-	var denied [len(kinds)]error
-	selected := in.opts.kind()
+	var denied [connect.NumKinds]error
+	selected := in.conn.Kind()
 	free := entry{Name: name}
-	for k := range kind(len(in.lockers)) {
-		if selected != plainKind && k != selected {
+	for k := range connect.Kind(len(in.lockers)) {
+		if selected != connect.Plain && k != selected {
 			continue
 		}
 		switch e, err := in.inspect(ctx, k, name); {
-		case isDenied(err):
+		case connect.IsDenied(err):
 			denied[k] = err
 		case err != nil:
 			return nil, err
-		case e.inUse() && in.opts.keys: // every kind has the same key
+		case e.inUse() && in.conn.Keys: // every kind has the same key
 			found = []entry{e}
 		case e.inUse():
 			found = append(found, e)
-		case k == selected && k != semaphoreKind: // it may have a fence and waiters
+		case k == selected && k != connect.Semaphore: // it may have a fence and waiters
 			free = e
 		}
 	}
@@ -110,7 +107,7 @@ func (in *inspector) lookup(ctx context.Context, name string) ([]entry, error) {
 		}
 		found = []entry{free}
 	}
-	for k := semaphoreKind; int(k) < len(kinds); k++ {
+	for k := connect.Semaphore; k < connect.NumKinds; k++ {
 		if denied[k] != nil {
 			in.warnSkipped(k)
 		}
@@ -119,11 +116,11 @@ func (in *inspector) lookup(ctx context.Context, name string) ([]entry, error) {
 }
 
 // inspect returns the state of a name as one kind.
-func (in *inspector) inspect(ctx context.Context, k kind, name string) (entry, error) {
-	if k == semaphoreKind {
+func (in *inspector) inspect(ctx context.Context, k connect.Kind, name string) (entry, error) {
+	if k == connect.Semaphore {
 		return in.semaphore(ctx, name)
 	}
-	if k == readWriteKind && !in.opts.readWrite {
+	if k == connect.ReadWrite && !in.conn.ReadWrite {
 		// Inspect needs TIME in scripts, which a server for plain locks may lack.
 		keyType, err := in.client.Type(ctx, in.lockers[k].Key(name)).Result()
 		if keyType != "hash" {
@@ -134,20 +131,15 @@ func (in *inspector) inspect(ctx context.Context, k kind, name string) (entry, e
 	return entry{Info: i, kind: k}, err
 }
 
-// aclRefusal matches how Redis versions deny a command, also inside a script.
-var aclRefusal = regexp.MustCompile(`NOPERM|ACL failure|The user executing the script`)
-
-func isDenied(err error) bool { return err != nil && aclRefusal.MatchString(err.Error()) }
-
 // warnSkipped reports a permission error that is no failure, because many ACLs
 // cover plain locks only.
-func (in *inspector) warnSkipped(k kind) {
-	in.warnDenied[k].Do(func() { warnf("skipping %vs, which this Redis user may not read", k) })
+func (in *inspector) warnSkipped(k connect.Kind) {
+	in.warnDenied[k].Do(func() { output.Warnf("skipping %vs, which this Redis user may not read", k) })
 }
 
 // semaphore returns the semaphore of a name, or the zero entry.
 func (in *inspector) semaphore(ctx context.Context, name string) (e entry, err error) {
-	key := in.lockers[semaphoreKind].Key(name)
+	key := in.lockers[connect.Semaphore].Key(name)
 	state, err := in.client.HGet(ctx, key, semaphoreState).Result()
 	if err == redis.Nil || redis.HasErrorPrefix(err, "WRONGTYPE") {
 		return e, nil
@@ -157,8 +149,8 @@ func (in *inspector) semaphore(ctx context.Context, name string) (e entry, err e
 	if _, err := fmt.Sscan(state, &e.permits); err != nil {
 		return e, nil // some other hash
 	}
-	e.kind = semaphoreKind
-	e.Info, err = in.lockers[semaphoreKind].Inspect(ctx, name)
+	e.kind = connect.Semaphore
+	e.Info, err = in.lockers[connect.Semaphore].Inspect(ctx, name)
 	if err == nil {
 		e.holders, err = in.holders(ctx, name, key)
 	}
@@ -207,8 +199,8 @@ func (in *inspector) each(ctx context.Context, pattern string, visit func(entry)
 		}
 		return err
 	}
-	for k := range kind(len(in.lockers)) {
-		if err := in.scan(ctx, k, pattern, visit); k != plainKind && isDenied(err) {
+	for k := range connect.Kind(len(in.lockers)) {
+		if err := in.scan(ctx, k, pattern, visit); k != connect.Plain && connect.IsDenied(err) {
 			in.warnSkipped(k)
 		} else if err != nil {
 			return err
@@ -218,10 +210,10 @@ func (in *inspector) each(ctx context.Context, pattern string, visit func(entry)
 }
 
 // scan is each for one kind and a pattern with wildcards.
-func (in *inspector) scan(ctx context.Context, k kind, pattern string, visit func(entry) error) error {
+func (in *inspector) scan(ctx context.Context, k connect.Kind, pattern string, visit func(entry) error) error {
 	for i, err := range in.lockers[k].List(ctx, pattern) {
 		e := entry{Info: i, kind: k}
-		if err == nil && k == semaphoreKind {
+		if err == nil && k == connect.Semaphore {
 			e, err = in.semaphore(ctx, i.Name)
 		}
 		if err == nil && e.inUse() {

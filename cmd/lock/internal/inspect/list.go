@@ -1,4 +1,4 @@
-package main
+package inspect
 
 import (
 	"cmp"
@@ -11,51 +11,53 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/lock/lock/cmd/lock/internal/connect"
+	"github.com/lock/lock/cmd/lock/internal/output"
+	"github.com/lock/lock/cmd/lock/internal/serverinfo"
 	"github.com/lock/lock/cmd/lock/internal/supervise"
 )
 
 // tablePage is how many locks are buffered in order to sort and align them.
 const tablePage = 1000
 
-// pattern returns the optional argument of ls and watch.
-func (o *options) pattern() string {
-	if len(o.args) == 0 {
+// patternOf returns the optional argument of ls and watch.
+func patternOf(args []string) string {
+	if len(args) == 0 {
 		return ""
 	}
-	return o.args[0]
+	return args[0]
 }
 
-func list(ctx context.Context, o *options) error {
-	in, err := newInspector(ctx, o)
-	if err != nil {
+func (in *inspector) list(ctx context.Context, args []string) error {
+	if err := in.open(ctx); err != nil {
 		return err
 	}
 	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
-	if !o.json {
+	if !in.out.JSON {
 		fmt.Fprintln(table, "NAME\tSTATE\tHOLDER\tFOR\tLEFT\tWAITING")
 	}
 	var page []entry
 	flush := func() error {
 		slices.SortStableFunc(page, func(a, b entry) int { return cmp.Compare(a.Name, b.Name) })
 		for _, e := range page {
-			addRows(table, e, o.held)
+			addRows(table, e, in.held)
 		}
 		page = page[:0]
 		return table.Flush()
 	}
 	var p progress
-	omitted, stop := 0, p.start()
-	err = in.each(ctx, o.pattern(), func(e entry) error {
-		if o.held && len(e.heldLeases()) == 0 {
+	pattern, omitted, stop := patternOf(args), 0, p.start()
+	err := in.each(ctx, pattern, func(e entry) error {
+		if in.held && len(output.Held(e.leases())) == 0 {
 			omitted++
 			return nil
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.found++
-		if o.json {
+		if in.out.JSON {
 			p.clearLocked()
-			return printJSON(e.json())
+			return output.PrintJSON(e.json())
 		}
 		if page = append(page, e); len(page) < tablePage {
 			return nil
@@ -67,22 +69,23 @@ func list(ctx context.Context, o *options) error {
 	if err := cmp.Or(err, flush()); err != nil {
 		return err
 	}
-	if p.found+omitted == 0 && o.pattern() != "" {
-		in.suggest(ctx, o.pattern())
+	if p.found+omitted == 0 && pattern != "" {
+		in.suggest(ctx, pattern)
 	}
-	if o.json {
+	if in.out.JSON {
 		return nil
 	}
-	period := o.checkPeriod(ctx, in.client)
-	text := describePeriod(period, p.found == 0)
+	period := serverinfo.CheckPeriod(ctx, in.client, in.conn)
+	text := period.Describe(p.found == 0)
 	switch {
 	case p.found+omitted == 0:
-		text = "found no lock." + hintUnlessExplained(period) + " " + text
+		text = "found no lock." + period.HintUnlessExplained(freeHint) + " " + text
 	case p.found == 0:
-		text = "found no lock with a holder. Without --held, lock ls lists " + count(omitted, "name") + ". " + text
+		text = "found no lock with a holder. Without --held, lock ls lists " +
+			output.Count(omitted, "name") + ". " + text
 	}
 	if text != "" {
-		warnf("%s", strings.Join(strings.Fields(text), " "))
+		output.Warnf("%s", strings.Join(strings.Fields(text), " "))
 	}
 	return nil
 }
@@ -91,21 +94,21 @@ func list(ctx context.Context, o *options) error {
 func addRows(table *tabwriter.Writer, e entry, onlyHeld bool) {
 	leases, detail, others := e.leases(), "", ""
 	if onlyHeld {
-		leases = e.heldLeases()
+		leases = output.Held(e.leases())
 	}
 	switch e.kind {
-	case semaphoreKind:
+	case connect.Semaphore:
 		detail = fmt.Sprintf("(%d/%d)", len(e.holders), e.permits)
-	case readWriteKind:
+	case connect.ReadWrite:
 		detail = "(" + side(len(e.Readers) > 0) + ")"
 		if len(leases) > 1 {
 			others = fmt.Sprintf(" and %d more", len(leases)-1)
-			leases = oldestFirst(leases)[:1]
+			leases = output.OldestFirst(leases)[:1]
 		}
 	}
 	for _, i := range leases {
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%d\n",
-			quote(e.Name), state(i)+detail, holder(i)+others, age(i.Since), remaining(i), e.Waiting)
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%d\n", output.Quote(e.Name),
+			state(i)+detail, output.Holder(i)+others, output.Age(i.Since), remaining(i), e.Waiting)
 	}
 }
 
@@ -131,7 +134,7 @@ func (p *progress) start() (stop func()) {
 			case <-ticks:
 				p.mu.Lock()
 				p.clearLocked()
-				p.width, _ = fmt.Fprintf(os.Stderr, "scanning: %d found in %s\r", p.found, age(began))
+				p.width, _ = fmt.Fprintf(os.Stderr, "scanning: %d found in %s\r", p.found, output.Age(began))
 				p.mu.Unlock()
 			}
 		}

@@ -1,4 +1,4 @@
-package main
+package inspect
 
 import (
 	"cmp"
@@ -9,22 +9,24 @@ import (
 	"time"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/cmd/lock/internal/connect"
+	"github.com/lock/lock/cmd/lock/internal/output"
+	"github.com/lock/lock/cmd/lock/internal/serverinfo"
 )
 
-func show(ctx context.Context, o *options) error {
-	in, err := newInspector(ctx, o)
+func (in *inspector) show(ctx context.Context, args []string) error {
+	if err := in.open(ctx); err != nil {
+		return err
+	}
+	e, err := in.resolve(ctx, args[0])
 	if err != nil {
 		return err
 	}
-	e, err := in.resolve(ctx, o.args[0])
-	if err != nil {
-		return err
+	if in.out.JSON {
+		return output.PrintJSON(e.json())
 	}
-	if o.json {
-		return printJSON(e.json())
-	}
-	period := o.checkPeriod(ctx, in.client)
-	_, err = fmt.Print(describe(e, hintUnlessExplained(period)), describePeriod(period, !e.inUse()), breakAdvice(e))
+	period := serverinfo.CheckPeriod(ctx, in.client, in.conn)
+	_, err = fmt.Print(describe(e, period.HintUnlessExplained(freeHint)), period.Describe(!e.inUse()), breakAdvice(e))
 	return err
 }
 
@@ -36,15 +38,53 @@ func (in *inspector) resolve(ctx context.Context, name string) (entry, error) {
 		return entry{}, err
 	case len(entries) > 1:
 		for _, e := range entries[1:] {
-			warnf("a %v has the same name; select it with %s", e.kind, kinds[e.kind].flag)
+			output.Warnf("a %v has the same name; select it with %s", e.kind, connect.Kinds[e.kind].Flag)
 		}
 	case !entries[0].inUse():
 		in.suggest(ctx, name)
 		if strings.Contains(name, "*") {
-			warnf("the name was taken literally; lock ls accepts patterns")
+			output.Warnf("the name was taken literally; lock ls accepts patterns")
 		}
 	}
 	return entries[0], nil
+}
+
+// suggest prints what the user may have meant by a name that is not in use.
+func (in *inspector) suggest(ctx context.Context, name string) {
+	inUse := func(l *lock.Locker, name string) bool {
+		i, err := l.Inspect(ctx, name)
+		return err == nil && entry{Info: i}.inUse()
+	}
+	firstInUse := func(name string) int { // a kind, or -1
+		return slices.IndexFunc(in.lockers, func(l *lock.Locker) bool { return inUse(l, name) })
+	}
+	locks, other := in.lockers[connect.Plain], -1
+	if in.conn.Kind() != connect.Plain {
+		other = firstInUse(name)
+	}
+	prefix, rest, keyLike := strings.Cut(name, "lock:")
+	prefix = strings.TrimSuffix(prefix, connect.Kinds[connect.Semaphore].Namespace)
+	prefix = strings.TrimSuffix(prefix, connect.Kinds[connect.ReadWrite].Namespace)
+	isKey := inUse(locks.With(connect.NamesAreKeys), name)
+	switch trimmed := connect.TrimInvisible(name); {
+	case other >= 0:
+		output.Warnf("a %v has that name; omit %s", connect.Kind(other), connect.Kinds[in.conn.Kind()].Flag)
+	case in.conn.Keys && inUse(locks.With(lock.WithKey(nil)), name):
+		output.Warnf("%s is a name, not a key; omit --keys", output.Quote(name))
+	case keyLike && !in.conn.Keys && prefix == in.conn.Prefix && (isKey || firstInUse(rest) >= 0):
+		output.Warnf("%s is a key, not a name; did you mean %s?", output.Quote(name), output.Quote(rest))
+	case keyLike && isKey:
+		output.Warnf("%s is a key, not a name; did you mean --prefix %q %s?",
+			output.Quote(name), prefix, output.Quote(rest))
+	case isKey:
+		output.Warnf("a key named %s exists; if it is the lock, pass --keys", output.Quote(name))
+	case trimmed != name && inUse(locks, trimmed):
+		output.Warnf("did you mean %s, without the white space?", output.Quote(trimmed))
+	case connect.LooksLikeURL(name):
+		output.Warnf("%s is taken as a lock's name; to select a server, use --url", output.Quote(name))
+	default:
+		in.out.WarnUnlessVerbatim(connect.NameMistakes(name)...)
+	}
 }
 
 // freeHint follows an empty list, and the report of a free lock unless break
@@ -70,7 +110,7 @@ would overlap with the next one.
 
 // describe returns the text of show. ifFree ends the first line for a free lock.
 func describe(e entry, ifFree string) string {
-	w, name := new(strings.Builder), quote(e.Name)
+	w, name := new(strings.Builder), output.Quote(e.Name)
 	switch {
 	case !e.inUse():
 		fmt.Fprintf(w, "%s is free.%s\n", name, ifFree)
@@ -83,13 +123,13 @@ func describe(e entry, ifFree string) string {
 		fmt.Fprintf(w, "%s is a read-write lock with %s:\n", name, countReaders(e.Readers))
 		w.WriteString(describeReaders(e.Readers))
 	default:
-		if e.kind == readWriteKind {
+		if e.kind == connect.ReadWrite {
 			fmt.Fprintf(w, "%s is a read-write lock with a writer.\n", name)
 			name = "It"
 		}
-		fmt.Fprintf(w, "%s is %s.\n", name, headline(e.Info))
+		fmt.Fprintf(w, "%s is %s.\n", name, output.Headline(e.Info))
 		if !e.Since.IsZero() {
-			fmt.Fprintf(w, "It was acquired %s ago, at %s.\n", age(e.Since), e.Since.Format(time.DateTime))
+			fmt.Fprintf(w, "It was acquired %s ago, at %s.\n", output.Age(e.Since), e.Since.Format(time.DateTime))
 		}
 		fmt.Fprintf(w, "It %s.\n", expiry(e.Info))
 	}
@@ -98,11 +138,11 @@ func describe(e entry, ifFree string) string {
 	}
 	if e.Waiting > 0 {
 		fmt.Fprintf(w, "%s waiting (a Locker counts once, however many of its calls wait):\n",
-			count(e.Waiting, "Locker"))
+			output.Count(e.Waiting, "Locker"))
 	}
 	for _, waiter := range e.Waiters {
-		fmt.Fprintf(w, "  %s for %s", cmp.Or(quote(waiter.Owner), "an unnamed owner"), age(waiter.Since))
-		if e.kind == readWriteKind {
+		fmt.Fprintf(w, "  %s for %s", cmp.Or(output.Quote(waiter.Owner), "an unnamed owner"), output.Age(waiter.Since))
+		if e.kind == connect.ReadWrite {
 			w.WriteString(", to " + side(waiter.Reads))
 		}
 		w.WriteString("\n")
@@ -117,9 +157,9 @@ func describe(e entry, ifFree string) string {
 func describeLease(i lock.Info) string {
 	switch {
 	case i.Err != nil:
-		return redact(escape(i.Err.Error()))
+		return output.Redact(output.Escape(i.Err.Error()))
 	case i.Held || i.Kept:
-		return headline(i) + "; " + expiry(i)
+		return output.Headline(i) + "; " + expiry(i)
 	default:
 		return "free"
 	}

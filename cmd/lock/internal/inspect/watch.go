@@ -1,4 +1,4 @@
-package main
+package inspect
 
 import (
 	"context"
@@ -9,25 +9,28 @@ import (
 	"time"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/cmd/lock/internal/connect"
+	"github.com/lock/lock/cmd/lock/internal/exit"
+	"github.com/lock/lock/cmd/lock/internal/output"
 	"github.com/lock/lock/cmd/lock/internal/supervise"
 )
 
 // snapshot holds the entries in use, by name and kind.
 type snapshot map[string]entry
 
-func watch(ctx context.Context, o *options) error {
-	if o.every == 0 {
-		return usagef("--every must be positive")
+func (in *inspector) watch(ctx context.Context, args []string) error {
+	if in.every == 0 {
+		return exit.Usagef("--every must be positive")
 	}
 	defer supervise.ReapOrphans()()
-	in, err := newInspector(ctx, o)
-	if err != nil {
+	if err := in.open(ctx); err != nil {
 		return err
 	}
+	pattern := patternOf(args)
 	var before snapshot
 	for {
 		began, now := time.Now(), snapshot{}
-		err := in.each(ctx, o.pattern(), func(e entry) error {
+		err := in.each(ctx, pattern, func(e entry) error {
 			now[fmt.Sprint(e.Name, " ", int(e.kind))] = e
 			return nil
 		})
@@ -36,14 +39,14 @@ func watch(ctx context.Context, o *options) error {
 		} else if err != nil {
 			return err
 		}
-		interval := o.every
-		if _, literal := literalName(o.pattern()); !literal && !o.given["every"] {
+		interval := in.every
+		if _, literal := literalName(pattern); !literal && !in.everyGiven {
 			interval = max(interval, 10*time.Since(began)) // limit the load of scanning
 		}
-		if before == nil && len(now) == 0 && o.pattern() != "" {
-			in.suggest(ctx, o.pattern())
+		if before == nil && len(now) == 0 && pattern != "" {
+			in.suggest(ctx, pattern)
 		}
-		if err := printChanges(before, now, o.json); err != nil {
+		if err := printChanges(before, now, in.out.JSON); err != nil {
 			return err
 		}
 		before = now
@@ -65,13 +68,13 @@ func printChanges(before, now snapshot, asJSON bool) (err error) {
 		switch e := all[id]; {
 		case sameHolders(before[id], e) && before[id].Waiting == e.Waiting:
 		case asJSON:
-			err = printJSON(e.json())
+			err = output.PrintJSON(e.json())
 		default:
 			text := change(e)
 			if hasNewLease(before[id], e) {
 				text += " (new lease)"
 			}
-			_, err = fmt.Printf("%s  %s  %s\n", time.Now().Format(time.TimeOnly), quote(e.Name), text)
+			_, err = fmt.Printf("%s  %s  %s\n", time.Now().Format(time.TimeOnly), output.Quote(e.Name), text)
 		}
 		if err != nil {
 			return err
@@ -111,7 +114,7 @@ func change(e entry) string {
 	}
 	leases := e.leases()
 	switch {
-	case e.kind != readWriteKind:
+	case e.kind != connect.ReadWrite:
 	case len(e.Readers) > 0:
 		parts, leases = append(parts, "read-write lock with "+countReaders(e.Readers)), nil
 	case e.inUse():
@@ -123,11 +126,11 @@ func change(e entry) string {
 		if i.Kept {
 			parts = append(parts, describeLease(i))
 		} else {
-			parts = append(parts, headline(i))
+			parts = append(parts, output.Headline(i))
 		}
 	}
 	if e.Waiting > 0 {
-		parts = append(parts, count(e.Waiting, "Locker")+" waiting")
+		parts = append(parts, output.Count(e.Waiting, "Locker")+" waiting")
 	}
 	return strings.Join(parts, ", ")
 }

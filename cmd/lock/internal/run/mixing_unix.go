@@ -1,6 +1,6 @@
 //go:build unix
 
-package main
+package run
 
 // A plain lock and a read-write lock have separate keys, but runs of one name must exclude each
 // other, as under flock. So a run first acquires its own lock, and then checks that the other one
@@ -20,6 +20,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/cmd/lock/internal/connect"
+	"github.com/lock/lock/cmd/lock/internal/output"
 	"github.com/lock/lock/driver"
 	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/schema"
@@ -35,24 +37,24 @@ const (
 )
 
 // rivals maps each kind to the one that its runs exclude.
-var rivals = map[kind]kind{plainKind: readWriteKind, readWriteKind: plainKind}
+var rivals = map[connect.Kind]connect.Kind{connect.Plain: connect.ReadWrite, connect.ReadWrite: connect.Plain}
 
 // A mixing is a run's view of the other kinds of lock that have its name.
 type mixing struct {
-	*options
+	*runner
 	client redis.UniversalClient
 	name   string
 	began  time.Time
 
-	others    []kind // in use at the last check
-	announced bool   // the wait has been reported
+	others    []connect.Kind // in use at the last check
+	announced bool           // the wait has been reported
 }
 
 // acquire acquires the run's lock at a time when its rival has no holder.
 func (m *mixing) acquire(ctx context.Context, l *lock.Locker) (*lock.Lock, error) {
 	for {
 		lk, err := m.acquireOwn(ctx, l, m.name, m.began)
-		if err != nil || m.keys || len(m.urls) > 1 { // all kinds have one key, or there is only one kind
+		if err != nil || m.conn.Keys || m.conn.IsRedlock() { // all kinds have one key, or there is only one kind
 			return lk, err
 		}
 		if err = m.confirm(ctx, lk); err == nil {
@@ -77,14 +79,14 @@ func (m *mixing) acquire(ctx context.Context, l *lock.Locker) (*lock.Lock, error
 func (m *mixing) confirm(ctx context.Context, lk *lock.Lock) error {
 	err := m.checkRival(ctx)
 	for first := true; err != nil; first = false {
-		if !lk.Valid() || (errors.Is(err, lock.ErrHeld) && m.kind() != plainKind) {
+		if !lk.Valid() || (errors.Is(err, lock.ErrHeld) && m.conn.Kind() != connect.Plain) {
 			return err
 		}
 		if !m.awaitRetry(ctx, err) && (!first || !sched.Sleep(ctx, rivalInterval)) {
 			return err
 		}
 		if err = m.checkRival(ctx); err == nil {
-			err = lk.Extend(ctx, m.ttl) // Redis may have lost both keys meanwhile
+			err = lk.Extend(ctx, m.conn.TTL) // Redis may have lost both keys meanwhile
 		}
 		if errors.Is(err, lock.ErrLost) {
 			return fmt.Errorf("command not started: %v", err)
@@ -103,7 +105,7 @@ func (m *mixing) awaitRetry(ctx context.Context, err error) bool {
 		return false
 	case !m.noWait && !m.announced:
 		m.announced = true
-		go warnf("waiting: %s", withAdvice(err))
+		go output.Warnf("waiting: %s", output.WithAdvice(err))
 	}
 	return sched.Sleep(ctx, rivalInterval)
 }
@@ -111,30 +113,31 @@ func (m *mixing) awaitRetry(ctx context.Context, err error) bool {
 // checkRival returns an error that matches ErrHeld if the rival has a holder, and another if that is unknown.
 func (m *mixing) checkRival(ctx context.Context) error {
 	failures := m.findOthers(ctx)
-	rival, ok := rivals[m.kind()]
+	rival, ok := rivals[m.conn.Kind()]
 	switch err := failures[rival]; {
 	case !ok:
 		return nil
-	case err != nil && !isDenied(err):
-		return fmt.Errorf("cannot check whether %s is held as a %v: %v", quote(m.name), rival, err)
+	case err != nil && !connect.IsDenied(err):
+		return fmt.Errorf("cannot check whether %s is held as a %v: %v", output.Quote(m.name), rival, err)
 	case !slices.Contains(m.others, rival):
 		return nil
 	}
-	l, err := m.newLocker([]redis.UniversalClient{m.client}, rival)
+	l, err := m.conn.NewLocker([]redis.UniversalClient{m.client}, rival)
 	if err != nil {
 		return err
 	}
 	i, err := l.Inspect(ctx, m.name)
-	holders := entry{Info: i}.heldLeases()
+	holders := output.Held(output.Leases(i))
 	if err == nil && len(holders) == 0 { // there are only waiters, or a mark
 		return nil
 	}
-	err = fmt.Errorf("%w: %s is in use as a %v (%s)", lock.ErrHeld, quote(m.name), rival, kinds[rival].runFlags)
+	err = fmt.Errorf("%w: %s is in use as a %v (%s)",
+		lock.ErrHeld, output.Quote(m.name), rival, connect.Kinds[rival].RunFlags)
 	switch {
 	case m.nested(m.name):
 		return explainDeadlock(err)
 	case len(holders) > 0:
-		return fmt.Errorf("%w by %s", err, holder(holders[0]))
+		return fmt.Errorf("%w by %s", err, output.Holder(holders[0]))
 	}
 	return err
 }
@@ -152,19 +155,19 @@ return allowed`
 
 // findOthers sets m.others to the other kinds whose lock key or wait queue exists. It uses only
 // commands that every lock needs, and ignores keys that the user may not read.
-func (m *mixing) findOthers(ctx context.Context) (failures [len(kinds)]error) {
+func (m *mixing) findOthers(ctx context.Context) (failures [connect.NumKinds]error) {
 	var keys []any
-	kindOf := map[string]kind{}
-	for k := range kind(len(kinds)) {
-		if k != m.kind() {
-			key, queue := schema.LockAndQueueKeys(m.prefix+kinds[k].namespace, m.name)
+	kindOf := map[string]connect.Kind{}
+	for k := range connect.NumKinds {
+		if k != m.conn.Kind() {
+			key, queue := schema.LockAndQueueKeys(m.conn.Prefix+connect.Kinds[k].Namespace, m.name)
 			keys = append(keys, key, queue)
 			kindOf[key], kindOf[queue] = k, k
 		}
 	}
 	step, cancel := context.WithTimeout(ctx, warningTimeout)
 	defer cancel()
-	own := schema.LockKey(m.prefix+kinds[m.kind()].namespace, m.name) // selects a node that is up
+	own := schema.LockKey(m.conn.Prefix+connect.Kinds[m.conn.Kind()].Namespace, m.name) // selects a node that is up
 	readable, err := m.client.Eval(step, readableKeys, []string{own}, keys...).StringSlice()
 	for k := range failures {
 		failures[k] = err
@@ -192,21 +195,22 @@ func (m *mixing) findOthers(ctx context.Context) (failures [len(kinds)]error) {
 // is held meanwhile, so a full pipe on standard error must not block it.
 func (m *mixing) warn(ctx context.Context) {
 	var warnings []string
+	own := m.conn.Kind()
 	// With -n, a run on a semaphore is meant to fail if no permit is free.
-	if m.nested(m.name) && (m.shared || (m.permits > 1 && !m.noWait)) {
+	if m.nested(m.name) && (m.conn.Shared || (m.conn.Permits > 1 && !m.noWait)) {
 		warnings = append(warnings, fmt.Sprintf("an enclosing lock run appears to hold %s, so this run cannot wait, "+
-			"and will exit with %d whenever the %v is contended", quote(m.name), m.conflictStatus, m.kind()))
+			"and will exit with %d whenever the %v is contended", output.Quote(m.name), m.conflictStatus, own))
 	}
 	for _, k := range m.others {
-		if k == semaphoreKind || m.kind() == semaphoreKind {
+		if k == connect.Semaphore || own == connect.Semaphore {
 			warnings = append(warnings, fmt.Sprintf("%s is also in use as a %v (%s), which this %v does not exclude",
-				quote(m.name), k, kinds[k].runFlags, m.kind()))
+				output.Quote(m.name), k, connect.Kinds[k].RunFlags, own))
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, warningTimeout)
 	go func() {
 		defer cancel()
-		m.warnUnlessVerbatim(warnings...)
+		m.out.WarnUnlessVerbatim(warnings...)
 	}()
 	<-ctx.Done()
 }

@@ -1,13 +1,15 @@
-package main
+package run
 
 import (
 	"context"
 	"os"
+
+	"github.com/lock/lock/cmd/lock/internal/exit"
 )
 
-func run(context.Context, *options) error {
-	return usagef("run is not supported on Windows: it needs Unix signals to stop the command")
+func (*runner) run(context.Context, []string) error {
+	return exit.Usagef("run is not supported on Windows: it needs Unix signals to stop the command")
 }
 
-// raiseInterrupt exits, because a Windows process cannot die of a signal.
-func raiseInterrupt() { os.Exit(exitStopped) }
+// RaiseInterrupt exits, because a Windows process cannot die of a signal.
+func RaiseInterrupt() { os.Exit(exit.Stopped) }
