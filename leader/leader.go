@@ -59,8 +59,8 @@ import (
 // allow several holders.
 //
 // Leaders are not balanced: if every process calls Run for many names, such as
-// shards, the first process to start leads them all. To spread the names over the
-// processes, copy [examples/partitions].
+// shards, the first process to start leads them all. To spread them out, copy
+// [examples/partitions].
 //
 // [examples/partitions]: https://github.com/lock/lock/tree/main/examples/partitions
 func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context.Context) error) error {

@@ -151,14 +151,17 @@ func (g *Grant) Check() error {
 	return g.ended
 }
 
-// ValidUntil checks the deadline, and returns it as an [Uptime] if the grant is still held.
+// ValidUntil ends the lease if its deadline has passed. It then reports whether the grant is still held,
+// and if so, a value of [Uptime] before which the lease does not expire.
 // suspended is the result of [SuspendedAtLeast].
 func (g *Grant) ValidUntil(suspended time.Duration) (until time.Duration, held bool) {
 	l := g.Lease
 	l.mu.Lock()
 	defer l.unlock()
 	l.checkLocked(suspended)
-	// As in checkLocked, a total below the lease's own must not extend the lease.
+	// Uptime includes suspended time, so the deadline needs the total from when it was set, l.suspended.
+	// The caller's lower bound can be less than that, and Uptime may then be behind by as much. With the
+	// smaller of the two, the lease still expires no later than its deadline on the monotonic clock.
 	return l.deadline.Sub(origin) + min(l.suspended, suspended), g.ended == nil
 }
 
