@@ -183,6 +183,7 @@ func TestRunSurvivesSilentMachine(t *testing.T) {
 func TestRunSurvivesSlowRestartUnderSentinel(t *testing.T) {
 	const loadTime = 12 * time.Second
 	s := newUnconnectedShell(t)
+	s.skipRaceSleep()
 	sentinels := redistest.StartSentinels(t, 3)
 	for _, sentinel := range sentinels.All {
 		require.NoError(t, sentinel.Client(t).Do(t.Context(), "SENTINEL", "SET", redistest.SentinelName,

@@ -100,6 +100,10 @@ func newUnconnectedShell(t *testing.T) *shell {
 	return s
 }
 
+// skipRaceSleep is for a test that waits for many exits in a row. Under -race, each
+// process otherwise sleeps for a second as it exits, so that late races are found.
+func (s *shell) skipRaceSleep() { s.env = append(s.env, "GORACE=atexit_sleep_ms=0") }
+
 func (s *shell) use(server *redistest.Server) {
 	s.server = server
 	s.connect(server.Addr())

@@ -73,6 +73,7 @@ func TestPlainAndReadWriteRunsWaitForEachOther(t *testing.T) {
 
 func TestPlainAndSharedRunsNeverOverlap(t *testing.T) {
 	s := newShell(t)
+	s.skipRaceSleep()
 	s.script("read", `touch r$$; test -e w && echo overlap; sleep 0.01; rm r$$; echo >>runs`)
 	s.script("write", `mkdir w; ls r[0-9]* 2>/dev/null; sleep 0.01; rmdir w; echo >>runs`)
 	loop := func(args string) string {
