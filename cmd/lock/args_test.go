@@ -50,6 +50,7 @@ func TestArgsReleasedForms(t *testing.T) {
 		`-h run --ttl 1s`:               "--grace",
 		`run h`:                         "--grace",
 		`break help`:                    "--now",
+		`break --yes=false help`:        "--now",
 		`doctor help`:                   "--probe",
 		`completion`:                    "pwsh",
 		`help completion bash`:          "pwsh",
@@ -62,6 +63,7 @@ func TestArgsReleasedForms(t *testing.T) {
 	} {
 		s.expect("lock "+line, 0, want)
 	}
+	s.expect(`lock break --yes help`, exitFailure, "help is free")
 	s.expect(`lock run j lock run -n -E -1 j true`, 255)
 	require.Equal(t, "\n", s.expect(`lock run j -- echo ran `+completionFlag, 0))
 }
@@ -122,7 +124,7 @@ func TestArgsRefusedBeforeLocking(t *testing.T) {
 		`run j -- -n true`:                          "NAME -- COMMAND",
 		`run j`:                                     "COMMAND",
 		`run '' true`:                               "NAME",
-		`j true`:                                    "subcommand",
+		`j true`:                                    "[--url HOST:PORT] run|ls|show|watch|break|doctor|help\n",
 		`$ADDR ls`:                                  "--url",
 		`ls a b`:                                    "[PATTERN]",
 		`show --key k j`:                            "--keys",

@@ -250,3 +250,13 @@ func TestShowOwnerCannotImitateBreak(t *testing.T) {
 	s.expect(`lock show plain`, 0, "plain is held by Doe, Jane.")
 	s.expect(`lock show control`, 0, "control is held by bob\ufffdby root\ufffd[2J.")
 }
+
+// Without --every, these rounds would begin 6 s apart, and the wait for the last would time out.
+func TestWatchKeepsGivenIntervalIfScansAreSlow(t *testing.T) {
+	const rounds, scansPerRound = 8, 3 // one scan for each kind of lock
+	s := newShell(t)
+	s.use(redistest.Start(t, redistest.Redis7))
+	scans := s.proxy().On(redistest.Cmd("SCAN"), redistest.DelayReply(200*time.Millisecond))
+	s.start(`lock watch --every 10ms`)
+	scans.Wait(t, rounds*scansPerRound)
+}
