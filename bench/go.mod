@@ -4,9 +4,12 @@ go 1.27.0
 
 replace github.com/lock/lock => ..
 
+// Only redsync's own tests import this module, but go mod tidy downloads it, and some proxies lack v1.0.80.
+replace github.com/redis/rueidis/rueidiscompat v1.0.80 => github.com/redis/rueidis/rueidiscompat v1.0.79
+
 require (
 	github.com/bsm/redislock v0.10.0
-	github.com/go-redsync/redsync/v4 v4.18.1
+	github.com/go-redsync/redsync/v4 v4.18.2
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/redis/rueidis v1.0.80
 	github.com/lock/lock v0.0.0

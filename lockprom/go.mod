@@ -7,7 +7,7 @@ go 1.27.0
 replace github.com/lock/lock => ..
 
 require (
-	github.com/VictoriaMetrics/metricsql v0.87.6
+	github.com/VictoriaMetrics/metricsql v0.88.0
 	github.com/alicebob/miniredis/v2 v2.41.0
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/client_model v0.6.3
