@@ -7,6 +7,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 var (
@@ -14,6 +17,9 @@ var (
 	pageMention = regexp.MustCompile(`\b(docs/[\w-]+\.md(?:#[\w-]+)?)`)
 	heading     = regexp.MustCompile(`(?m)^#+ (.+)$`)
 	punctuation = regexp.MustCompile(`[^\pL\pN _-]`)
+
+	sectionMention = regexp.MustCompile(`"([^"]+)" in (?:docs/)?([\w-]+\.md)`)
+	commentBreak   = regexp.MustCompile(`\n\s*(?://|#) +`)
 )
 
 // resolves reports whether a link in the file from leads to an existing file
@@ -35,23 +41,42 @@ func resolves(from, target string) bool {
 }
 
 func TestLinksResolve(t *testing.T) {
+	links := 0
 	for name, page := range readFiles(t, ".md") {
 		for _, target := range captures(link, codeSpan.ReplaceAllString(prose(page), "")) {
-			if !resolves(name, target) {
+			if links++; !resolves(name, target) {
 				t.Errorf("%s: broken link to %s", name, target)
 			}
 		}
 	}
+	require.Positive(t, links)
 }
 
 func TestPagesNamedInSourceExist(t *testing.T) {
-	for _, ext := range []string{".go", ".yml"} {
+	for _, ext := range []string{".go", ".yml", ".sh", ".lua"} {
+		mentions := 0
 		for name, text := range readFiles(t, ext) {
 			for _, target := range captures(pageMention, text) {
-				if !resolves(".", target) {
+				if mentions++; !resolves(".", target) {
 					t.Errorf("%s: %s does not exist", name, target)
 				}
 			}
 		}
+		require.Positive(t, mentions, ext)
+	}
+}
+
+// Messages and comments name a section by its heading in quotes, followed by the page.
+func TestSectionsNamedInSourceExist(t *testing.T) {
+	pages := readFiles(t, ".md")
+	for _, ext := range []string{".go", ".sh"} {
+		mentions := 0
+		for name, text := range readFiles(t, ext) {
+			for _, found := range sectionMention.FindAllStringSubmatch(commentBreak.ReplaceAllString(text, " "), -1) {
+				mentions++
+				assert.Contains(t, captures(heading, prose(pages["docs/"+found[2]])), found[1], name)
+			}
+		}
+		require.Positive(t, mentions, ext)
 	}
 }

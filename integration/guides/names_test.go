@@ -102,7 +102,7 @@ func (s nameSet) qualifiers() nameSet {
 // to another library.
 func TestDocumentedIdentifiersExist(t *testing.T) {
 	names := sourceNames(t)
-	ours := names.qualifiers()
+	ours, checked := names.qualifiers(), 0
 	for file, page := range readFiles(t, ".md") {
 		if file == "CHANGELOG.md" { // a past release may name what a later one has removed
 			page, _, _ = strings.Cut(page, "\nFirst version: ")
@@ -113,10 +113,14 @@ func TestDocumentedIdentifiersExist(t *testing.T) {
 		for _, span := range captures(codeSpan, prose(page)) {
 			for _, name := range captures(qualifiedName, span) {
 				qualifier, _, _ := strings.Cut(name, ".")
-				if ours[qualifier] && !names[name] && !fileName.MatchString(name) {
+				if !ours[qualifier] || fileName.MatchString(name) {
+					continue
+				}
+				if checked++; !names[name] {
 					t.Errorf("%s: %s is not declared", file, name)
 				}
 			}
 		}
 	}
+	require.Positive(t, checked)
 }

@@ -32,6 +32,7 @@ func readFiles(t *testing.T, ext string) map[string]string {
 			return nil
 		}
 		text, err := fs.ReadFile(repository, name)
+		require.NotEmpty(t, text, name)
 		files[name] = string(text)
 		return err
 	})
