@@ -163,8 +163,20 @@ func openIdle(t *testing.T, rdb redis.UniversalClient, n int) {
 	busy.Wait()
 }
 
-// With Sentinel, the Sentinel that the clients are using fails with the primary. Ten
-// clients then ask for a free lock. The figures of docs/reliability.md come from:
+// A silent machine drops packets instead of refusing connections, as it does after losing power. A hung
+// machine still accepts connections, but never replies. Thirty clients hold locks with a TTL of 10 s when
+// the primary's machine goes silent or hangs. With Sentinel, the Sentinel that the clients are using fails
+// with the primary. The failover takes 1.6 to 3 s, and ten clients ask for a free lock.
+//
+// Each cell has the result for a silent machine, and then for a hung one:
+//
+//	Topology  Client settings  Locks lost of 30  Free locks acquired within
+//	Cluster   recommended      0 / 0             3.3 s / 3.1 s
+//	Cluster   default          10 / 10           27 s / 8.2 s
+//	Sentinel  recommended      0 / 0             3.4 s / 4.0 s
+//	Sentinel  default          30 / 30           41 s / 50 s
+//
+// The servers were Redis 7.0, and shared two cores of a 2 GHz Intel Xeon with the clients. The command is:
 //
 //	go -C integration test . -v -run HoldersSurviveSilentMachine
 //

@@ -1,5 +1,14 @@
 // Package integration injects faults into real servers and processes, and checks the
 // recorded histories against the guarantees.
+//
+// The faults include stalled servers, crashes with and without the append-only file, restarts
+// that load data for longer than a TTL, rollouts that replace the server with an empty one,
+// partitions, lost messages, killed or starved clients, slot migrations and planned failovers
+// (on Sentinel, with writes blocked).
+//
+// The checker accepts an overlap only if a fault that loses data explains it, and the fenced
+// values must stay correct even then. TestLossyFaults accepts no overlap if the default
+// settings or the workers' options cover the fault.
 package integration
 
 import (

@@ -21,7 +21,7 @@
 // acting. Where that matters, have the resource that the leader writes to check
 // a [fencing token], as the example does.
 //
-// [fencing token]: https://github.com/lock/lock/blob/main/docs/glossary.md#fencing-token
+// [fencing token]: https://github.com/lock/lock/blob/main/docs/fencing.md
 package leader
 
 import (

@@ -42,5 +42,5 @@
 // The package logs to slog.Default() when a run waits over a second for Redis, or a failure skips it.
 //
 // [glossary]: https://github.com/lock/lock/blob/main/docs/glossary.md
-// [The manual]: https://github.com/lock/lock/blob/main/docs/jobs.md#gocron
+// [The manual]: https://github.com/lock/lock/blob/main/docs/jobs.md#schedules-and-options
 package lockcron

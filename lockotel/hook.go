@@ -15,8 +15,9 @@ import (
 // add the hook of redisotel. The spans of redisotel, which show only a command
 // such as EVALSHA, then become children of these spans.
 //
-// A waiter's periodic checks get no span. To drop those of redisotel too, have
-// your outermost sampler test whether lock.Purpose of the parent context is "check".
+// A waiter's periodic checks get no span. To drop those of redisotel too, wrap your
+// sampler, including any ParentBased, in one that drops a span if lock.Purpose of the
+// ParentContext in its SamplingParameters is "check".
 func (t *Telemetry) Hook() redis.Hook { return hook{t.tracer} }
 
 type hook struct{ tracer trace.Tracer }

@@ -6,7 +6,7 @@
 //	lock break migrate              revoke a lock whose holder is stuck
 //
 // It connects to --url or REDIS_URL. Without either, lock run exits with 64, and the other subcommands use
-// localhost:6379. Run "lock help" for the options, and see the [guide] for cron, systemd and containers.
+// localhost:6379. Run "lock help" for the options, and see the [guide] for cron and systemd.
 //
 // # Connecting
 //
@@ -30,6 +30,10 @@
 // waiting or no permit is free. If only the outer of two nested runs has --fence, the command inherits the outer
 // LOCK_FENCE.
 //
+// If the command exits with 0, work that it has left in the background keeps the lock until it ends. With -o, the lock
+// is released as soon as the command exits, and no longer covers that work. Use the flag for a watchdog that starts a
+// service, for example, or for "git commit", which can start a garbage collection in the background.
+//
 // Background work that never ends keeps the lock. For example, after "exec > >(tee log) 2>&1", tee runs until every
 // process has closed its pipe. So in such a script, start a daemon with ">/dev/null 2>&1", or the run never ends.
 //
@@ -49,10 +53,11 @@
 // # Signals
 //
 // The command's processes get SIGTERM when --max-hold passes, or when the lock is broken or cannot be renewed. If
-// renewals keep failing, it comes --grace before the lease would expire. SIGKILL follows after --grace, or sooner if
-// the lease would expire. If the command survives SIGKILL for two seconds, as on a hung disk, lock run prints one
-// warning. It goes on waiting, and keeps the lock if it still has it. On Linux with /proc, the same applies to the
-// command's descendants. Elsewhere, lock run waits only a second for those, because they may be zombies.
+// renewals keep failing, it comes --grace (by default a quarter of the TTL) before the lease would expire. SIGKILL
+// follows after --grace, or sooner if the lease would expire. If the command survives SIGKILL for two seconds, as on a
+// hung disk, lock run prints one warning. It goes on waiting, and keeps the lock if it still has it. On Linux with
+// /proc, the same applies to the command's descendants. Elsewhere, lock run waits only a second for those, because
+// they may be zombies.
 //
 // SIGTERM, SIGINT, SIGHUP, SIGQUIT and SIGABRT end the wait for background work, and the exit status is then 128 plus
 // the signal's number. If the command exits after such a signal, what it leaves behind gets only --grace, and after
@@ -82,6 +87,15 @@
 //     service stops, and then release it.
 //
 // systemd starts a service with SIGPIPE ignored, but the command does not inherit that from lock run.
+//
+// # In a container
+//
+// lock run reaps orphans, so it can be a container's first process. In that case, have your script wait for its
+// background work, as in "work & wait $!", or that work is stopped. Under an init such as tini, lock run instead waits
+// for all background work, even an idle helper. Pass -o to leave such a helper running, or --grace to stop it.
+//
+// Pass --single-child as the [guide] describes for systemd, and also under "docker run -t" if the image's stop signal
+// is SIGINT, SIGQUIT or SIGWINCH.
 //
 // # Differences from flock
 //
