@@ -14,14 +14,17 @@
 # "Replacing a server" in operations.md.
 #
 # Under Sentinel, the script pauses writes until the old primary is a replica. It
-# also changes three timing settings, which it prints and later restores.
+# also changes three timing settings, which it prints and later restores. A script
+# that is suspended for a minute can lose locks and writes. It then prints a warning,
+# but may still exit with 0.
 #
 # After a successful run, follow any warnings. Under Sentinel, the script saves each server's
 # configuration with CONFIG REWRITE, as Sentinel does. That overwrites any edit of the file that
-# is still waiting for a restart. With the official Redis 8 image, bypass the entrypoint before
-# any server restarts, as in "Sentinel" in replication.md. Without Sentinel, the script does not
-# send that command, because that image would not start again. Save the roles that it prints in
-# the servers' configuration files yourself.
+# is still waiting for a restart. Before any server restarts, bypass the entrypoint of the official
+# Redis 8 image, and remove any "user" or "loadmodule" line from arguments and included files, as
+# in "Preparing the servers" in replication.md. Otherwise the server does not start. Without
+# Sentinel, the script does not send that command, because that image would not start again.
+# Save the roles that it prints in the servers' configuration files yourself.
 #
 # If the script does not finish
 #
@@ -49,7 +52,7 @@
 # 1. Check that every Sentinel has "resolve-hostnames yes", or it will find no replicas
 #    and cannot fail over.
 # 2. On every server, run "CONFIG SET replica-announce-ip HOST" with its own host name,
-#    and add that setting to its configuration file.
+#    and save that setting, as in "Saving settings" in redis.md.
 # 3. Run "CLIENT KILL TYPE replica" on the primary, so that the replicas reconnect under
 #    those names.
 # 4. Reset the Sentinels. If they still list the primary by its IP address, run this

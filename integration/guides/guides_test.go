@@ -65,6 +65,13 @@ var blocks = regexp.MustCompile("(?ms)^```go\n(.*?)^```")
 // block is one piece of code of a guide.
 type block struct{ guide, code string }
 
+// guidesWithCode must each have a block, so that code cannot move out of the tests' reach unnoticed.
+var guidesWithCode = []string{
+	"README.md", "docs/command.md", "docs/fencing.md", "docs/jobs.md", "docs/kinds.md", "docs/migration.md",
+	"docs/monitoring.md", "docs/production.md", "docs/recipes.md", "docs/replication.md", "docs/usage.md",
+	"examples/transfer/README.md",
+}
+
 func read(t *testing.T) (all []block) {
 	t.Helper()
 	guides, err := filepath.Glob("../../docs/*.md")
@@ -75,6 +82,10 @@ func read(t *testing.T) (all []block) {
 		for _, found := range blocks.FindAllSubmatch(text, -1) {
 			all = append(all, block{strings.TrimPrefix(guide, "../../"), string(found[1])})
 		}
+	}
+	for _, guide := range guidesWithCode {
+		found := slices.ContainsFunc(all, func(b block) bool { return b.guide == guide })
+		require.True(t, found, "%s has no code", guide)
 	}
 	return all
 }

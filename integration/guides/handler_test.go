@@ -17,7 +17,7 @@ import (
 	"github.com/lock/lock/semaphore"
 )
 
-// These tests follow "In a request handler" and "Semaphores" in docs/usage.md.
+// These tests follow "In a request handler" in docs/recipes.md, and "Semaphores" in docs/kinds.md.
 
 const (
 	shortDeadline, longDeadline = 150 * time.Millisecond, 2 * time.Second

@@ -15,8 +15,8 @@ import (
 	"github.com/lock/lock/leader"
 )
 
-// These tests run each piece of advice in docs/usage.md and docs/jobs.md beside the
-// mistake that it prevents.
+// These tests run each piece of advice in docs/usage.md, docs/recipes.md and docs/jobs.md
+// beside the mistake that it prevents.
 
 func TestWaitBeforeFreezeLeavesNameFree(t *testing.T) {
 	for _, wait := range []bool{false, true} {

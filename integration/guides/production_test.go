@@ -18,11 +18,13 @@ var failover = flag.Bool("failover", false,
 const productionPage = "docs/production.md"
 
 // settingPages have the settings for each kind of Redis.
-var settingPages = []string{productionPage, "docs/replication.md"}
+var settingPages = []string{productionPage, "docs/redis.md", "docs/replication.md"}
 
 var (
 	commandBlocks = regexp.MustCompile("(?ms)^```text\n(.*?)^```")
 	unitBlocks    = regexp.MustCompile("(?ms)^```ini\n(.*?)^```")
+	configSet     = regexp.MustCompile(`(?m)^CONFIG SET (.*)$`)
+	argument      = regexp.MustCompile(`(--\S+ \S+)`)
 )
 
 // testAddresses points the pages' clients at the servers of the test.
@@ -32,7 +34,7 @@ var testAddresses = strings.NewReplacer(
 	`[]string{"node1:6379", "node2:6379", "node3:6379"}`, "addrs",
 )
 
-const strictSection = "The strict Locker"
+const runningSection, strictSection = "A running server", "The strict Locker"
 
 // strictEdits follow that section's table and the comments in its code, for each kind of Redis.
 var strictEdits = map[string]*strings.Replacer{
@@ -51,6 +53,18 @@ return nil
 }},
 `
 
+// TestProductionSettings runs only the commands for a running server, so a new one must get the same settings.
+func TestNewServerHasSettingsOfRunningOne(t *testing.T) {
+	var want []string
+	for _, setting := range captures(configSet, readFiles(t, ".md")["docs/redis.md"]) {
+		want = append(want, "--"+setting)
+	}
+	require.NotEmpty(t, want)
+	for _, name := range []string{productionPage, "docs/redis.md"} {
+		require.ElementsMatch(t, want, captures(argument, fromFile(t, name, `(?m)redis-server (--.*)$`)), name)
+	}
+}
+
 // The pages' code and commands run as they are printed, apart from the
 // addresses. testdata/production.go has the assertions.
 func TestProductionSettings(t *testing.T) {
@@ -58,10 +72,16 @@ func TestProductionSettings(t *testing.T) {
 	pages := readFiles(t, ".md")
 	bodies := map[string]string{}
 	for _, name := range settingPages {
-		for _, section := range strings.Split(pages[name], "\n## ")[1:] {
+		sections := strings.Split(pages[name], "\n## ")[1:]
+		require.NotEmpty(t, sections, name)
+		for _, section := range sections {
 			title, body, _ := strings.Cut(section, "\n")
+			require.NotContains(t, bodies, title, "one section would hide another")
 			bodies[title] = body
 		}
+	}
+	for _, title := range []string{runningSection, "Sentinel", "Cluster", strictSection} {
+		require.NotEmpty(t, captures(commandBlocks, bodies[title]), "%s has no commands", title)
 	}
 	delete(bodies, "Redlock") // TestDocumentedCodeRuns runs its code
 	strict := captures(blocks, bodies[strictSection])

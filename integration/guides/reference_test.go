@@ -101,8 +101,13 @@ func declarationAnchors(pkg *doc.Package) (anchors []string) {
 	if len(pkg.Vars) > 0 {
 		anchors = append(anchors, "pkg-variables")
 	}
+	if slices.ContainsFunc(anchors, isExample) {
+		anchors = append(anchors, "pkg-examples")
+	}
 	return anchors
 }
+
+func isExample(anchor string) bool { return strings.HasPrefix(anchor, "example-") }
 
 func TestReferenceLinksResolve(t *testing.T) {
 	pages, links := reference{}, 0

@@ -20,7 +20,7 @@ import (
 	"github.com/lock/lock/semaphore"
 )
 
-// These tests follow the advice in docs/usage.md, docs/guarantees.md and
+// These tests follow the advice in docs/usage.md, docs/kinds.md, docs/guarantees.md and
 // the package comment of locktest.
 
 func succeed(context.Context) error { return nil }

@@ -34,22 +34,29 @@ func readManual(t *testing.T) (text string) {
 	t.Helper()
 	paths, err := filepath.Glob("../../docs/*.md")
 	require.NoError(t, err)
+	require.NotEmpty(t, paths)
 	for _, path := range append(paths, "../../docs/switchover.sh") {
 		content, err := os.ReadFile(path)
 		require.NoError(t, err)
+		require.NotEmpty(t, content, path)
 		text += string(content) + "\n"
 	}
 	return text
 }
 
-// The other tests run only code blocks, so this one covers the steps in the prose.
+// The other tests run only code blocks, so this one covers the steps in the prose. A link to the
+// preparation for Sentinel counts as a warning, because that includes the steps for the image.
 func TestManualMentionsConfigRewriteOnlyWithWarning(t *testing.T) {
 	rewrite := regexp.MustCompile(`(?im)^(#|[^ ]).*config\s+rewrite`) // the script's code is indented
-	for _, paragraph := range regexp.MustCompile(`\n#?\n`).Split(readManual(t), -1) {
+	mentions := 0
+	// A list item or a table's row counts as a paragraph.
+	for _, paragraph := range regexp.MustCompile(`\n#?\n|\n[-|] `).Split(readManual(t), -1) {
 		if rewrite.MatchString(paragraph) {
-			assert.Contains(t, paragraph, "Redis 8 image")
+			mentions++
+			assert.Regexp(t, "Redis 8 image|#preparing-the-servers", paragraph)
 		}
 	}
+	require.Positive(t, mentions)
 }
 
 func TestImageRestartsWithSettingsAndUser(t *testing.T) {
@@ -59,11 +66,7 @@ func TestImageRestartsWithSettingsAndUser(t *testing.T) {
 	require.NoError(t, admin.Set(ctx, "earlier", "data", 0).Err())
 	var settings [][]string
 	for _, command := range regexp.MustCompile(`(?m)^(CONFIG|ACL) [A-Z]+\b.*$`).FindAllString(readManual(t), -1) {
-		var args []any
-		for word := range strings.FieldsSeq(command) {
-			args = append(args, word)
-		}
-		require.NoError(t, admin.Do(ctx, args...).Err(), command)
+		enter(t, admin, command)
 		if setting, ok := strings.CutPrefix(command, "CONFIG SET "); ok {
 			settings = append(settings, strings.Fields(setting))
 		}
@@ -95,7 +98,7 @@ func TestImageRestartsWithSettingsAndUser(t *testing.T) {
 	require.Equal(t, "data", admin.Get(ctx, "earlier").Val())
 }
 
-// The server begins as in production.md's Compose file, and then gets only the file of replication.md.
+// The server begins as in redis.md's Compose file, and then gets only the file of replication.md.
 func TestBypassingEntrypointKeepsData(t *testing.T) {
 	t.Parallel()
 	manual, ctx, dir := readManual(t), t.Context(), t.TempDir()

@@ -1,6 +1,6 @@
 package guides
 
-// This file checks what docs/production.md and docs/replication.md say about their code.
+// This file checks what docs/production.md, docs/redis.md and docs/replication.md say about their code.
 // TestProductionSettings generates the variable page from them, and systemdUnit from docs/operations.md.
 
 import (
@@ -50,7 +50,7 @@ const (
 func succeed(context.Context) error { return nil }
 
 func newTrial(t *testing.T, title string) *trial {
-	common, replication := page["Configuring Redis"].commands, page["The strict Locker"].commands
+	common, replication := page["A running server"].commands, page["The strict Locker"].commands
 	require.NotEmpty(t, common)
 	require.NotEmpty(t, replication)
 	r := &trial{site: sites[title](t), t: t}

@@ -35,7 +35,7 @@ func judge(info map[string]string, cluster bool) (all []finding) {
 	if links.Listed > 0 {
 		add("warn", "Redis has replicas",
 			"Unless the service's options cover it, a failover can lose a lock and allow two holders.",
-			"Choose your options by what a second holder would cost: see docs/production.md.")
+			"Choose your options by what a second holder would cost: see docs/replication.md.")
 	}
 	if links.Tool != "" {
 		add("warn", "a client at "+links.Tool+" follows the primary, but is not a Redis replica",
