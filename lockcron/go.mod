@@ -8,7 +8,7 @@ require (
 	github.com/google/uuid v1.6.0
 	github.com/jonboulle/clockwork v0.5.0
 	github.com/redis/go-redis/v9 v9.24.1
-	github.com/lock/lock v0.0.0-20270109200128-f1bb6d2915fb
+	github.com/lock/lock v0.0.0-20270110091505-3d993a11a5e9
 	github.com/stretchr/testify v1.12.1
 )
 

@@ -9,7 +9,7 @@ replace github.com/lock/lock => ..
 require (
 	github.com/alicebob/miniredis/v2 v2.41.0
 	github.com/redis/go-redis/v9 v9.24.1
-	github.com/lock/lock v0.0.0-20270109200128-f1bb6d2915fb
+	github.com/lock/lock v0.0.0-20270110091505-3d993a11a5e9
 	github.com/stretchr/testify v1.12.1
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/metric v1.48.0

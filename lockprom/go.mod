@@ -13,7 +13,7 @@ require (
 	github.com/prometheus/client_model v0.6.3
 	github.com/prometheus/common v0.75.0
 	github.com/redis/go-redis/v9 v9.24.1
-	github.com/lock/lock v0.0.0-20270109200128-f1bb6d2915fb
+	github.com/lock/lock v0.0.0-20270110091505-3d993a11a5e9
 	github.com/stretchr/testify v1.12.1
 	go.yaml.in/yaml/v3 v3.0.6
 )
