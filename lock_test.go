@@ -97,6 +97,21 @@ func TestReleaseComparesToken(t *testing.T) {
 	})
 }
 
+// Code for other libraries often defers the release before it tests the error.
+func TestReleaseOfNilLockReturnsError(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+		defer testenv.Release(t, testenv.Acquire(t, w.Direct(t), "n"))
+		refused, err := w.Locker(t).TryAcquire(t.Context(), "n")
+		require.ErrorIs(t, err, lock.ErrHeld)
+
+		err = refused.Release(t.Context())
+		require.ErrorAs(t, err, new(*lock.Error))
+		require.ErrorContains(t, err, "nil Lock")
+		require.NotErrorIs(t, err, lock.ErrLost, "no work has run under it")
+		require.True(t, w.Mini.Exists("lock:n"))
+	})
+}
+
 func TestFenceCountsUp(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
 		one, other := w.Locker(t, lock.WithFencing()), w.Direct(t, lock.WithFencing())
