@@ -2,6 +2,7 @@ package sqlfence
 
 import (
 	"database/sql"
+	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -11,7 +12,11 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	_ "modernc.org/sqlite"
+
+	"github.com/lock/lock/internal/redistest"
 )
+
+func TestMain(m *testing.M) { os.Exit(redistest.Main(m)) }
 
 // database is a database that the tests run on.
 type database struct {
@@ -60,11 +65,11 @@ func createOldTable(t *testing.T, db *sql.DB) {
 }
 
 func postgresSource(t *testing.T) string {
-	return "host=" + postgres.start(t) + " user=postgres dbname=postgres"
+	return "host=" + filepath.Dir(redistest.SharedPostgres(t).Socket) + " user=postgres dbname=postgres"
 }
 
 func mariadbSource(t *testing.T) string {
-	server := "root@unix(" + filepath.Join(mariadb.start(t), "socket") + ")/"
+	server := "root@unix(" + redistest.SharedMariaDB(t).Socket + ")/"
 	_, err := open(t, "mysql", server).Exec(`CREATE DATABASE IF NOT EXISTS bank`)
 	require.NoError(t, err)
 	return server + "bank"

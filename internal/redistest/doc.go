@@ -10,8 +10,10 @@
 // conda-forge. If one is missing, the test is skipped, or fails if CI=true.
 // Under -short, a test that needs a real server is always skipped.
 //
-// These servers hold so little that they restart at once. To test what happens
-// while a real one loads its data, use [Server.RestartSlowly].
+// [SharedPostgres] and [SharedMariaDB] run SQL databases in the same way.
+//
+// The Redis servers hold so little that they restart at once. To test what
+// happens while a real one loads its data, use [Server.RestartSlowly].
 //
 // A [Proxy] sits between a client and either kind of server. It parses the
 // protocol, so a [Rule] can drop the reply to exactly the third SET, or deliver

@@ -39,7 +39,7 @@ fetch() {
 	# These servers are in the packages of their tools. The program is server or tool, depending on the name it is called by.
 	fetch_from_suite redis8 trixie redis-tools usr/bin redis-check-rdb=redis-server
 	fetch_from_suite valkey9 sid valkey-tools usr/bin valkey-check-rdb=valkey-server
-	# The databases are for examples/sqlfence.
+	# The databases are for examples/sqlfence and integration/guides.
 	fetch_from_suite postgres15 bookworm postgresql-15 usr/lib/postgresql/15/bin postgres initdb
 	fetch_from_suite mariadb10 bookworm mariadb-server-core usr/sbin mariadbd
 }

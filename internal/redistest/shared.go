@@ -18,6 +18,8 @@ var shared struct {
 	open    bool       // within Main
 	servers map[Kind]*Server
 	cluster *Cluster
+
+	databases map[string]*Database // by program
 }
 
 // Shared returns the server of a kind that all tests of the process share, and
@@ -123,7 +125,7 @@ func Main(m *testing.M) int {
 	// the scripts need. KEYS and ARGV are tables, so only what a script unpacks counts.
 	lua.RegistrySize, lua.CallStackSize = 512, 32
 	shared.mu.Lock()
-	shared.open, shared.servers = true, make(map[Kind]*Server)
+	shared.open, shared.servers, shared.databases = true, map[Kind]*Server{}, map[string]*Database{}
 	shared.mu.Unlock()
 	defer stopShared()
 	return m.Run()
@@ -138,5 +140,8 @@ func stopShared() {
 	if shared.cluster != nil {
 		shared.cluster.remove()
 	}
-	shared.open, shared.servers, shared.cluster = false, nil, nil
+	for _, d := range shared.databases {
+		d.remove()
+	}
+	shared.open, shared.servers, shared.cluster, shared.databases = false, nil, nil, nil
 }
