@@ -27,12 +27,19 @@ import (
 	"github.com/lock/lock"
 )
 
-// The wait plus the work must fit within the clients' timeout, here 10 s. Otherwise
-// an overloaded server does transfers only for clients that have already left.
 const (
-	maxWait        = 5 * time.Second
-	workTime       = 3 * time.Second // what is left for a transfer after the longest wait
-	requestTimeout = maxWait + workTime
+	// The wait plus the usual work must fit within the clients' timeout, here 10 s. Otherwise
+	// an overloaded server does transfers only for clients that have already left.
+	maxWait = 5 * time.Second
+
+	// workTimeout is generous, because it should stop only a transfer that hangs.
+	workTimeout = 15 * time.Second
+
+	// A shutdown lets a request arrive, wait, work and commit, and then lets its release finish.
+	// That can take a minute if the database hangs. On Kubernetes, raise terminationGracePeriodSeconds above 60.
+	readTimeout     = 5 * time.Second
+	commitTimeout   = 20 * time.Second // as in the manual's inTx
+	shutdownTimeout = readTimeout + maxWait + workTimeout + commitTimeout
 )
 
 func main() {
@@ -59,14 +66,14 @@ type transferFunc func(ctx context.Context, account int64) error
 
 // serve handles requests until ctx ends, and then finishes those in progress.
 func serve(ctx context.Context, listener net.Listener, locker *lock.Locker, transfer transferFunc) (err error) {
-	server := &http.Server{Handler: handler(locker, transfer), ReadTimeout: 5 * time.Second}
+	server := &http.Server{Handler: handler(locker, transfer), ReadTimeout: readTimeout}
 	failed := make(chan error, 1)
 	go func() { failed <- server.Serve(listener) }()
 	select {
 	case err = <-failed:
 	case <-ctx.Done():
 	}
-	shutdown, cancel := context.WithTimeout(context.Background(), requestTimeout+5*time.Second)
+	shutdown, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
 	err = errors.Join(err, server.Shutdown(shutdown))
 	release, cancel := context.WithTimeout(context.Background(), 15*time.Second) // longer than the TTL
@@ -87,16 +94,16 @@ func handler(locker *lock.Locker, transfer transferFunc) http.Handler {
 		}
 		name := fmt.Sprintf("account:%d", account)
 
-		// A client that disconnects must not stop a transfer halfway. The deadline
-		// lets the Locker first serve the requests that can still finish.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), requestTimeout)
-		defer cancel()
+		// Neither a client that disconnects nor its deadline may stop a transfer halfway.
+		ctx := context.WithoutCancel(r.Context())
 
 		// The error cannot tell whether transfer ran, because transfer may return
 		// any error, even the ErrHeld of another lock.
 		ran := false
 		err = locker.Do(ctx, name, func(ctx context.Context) error {
 			ran = true
+			ctx, cancel := context.WithTimeout(ctx, workTimeout)
+			defer cancel()
 			return transfer(ctx, account)
 		})
 		switch {
@@ -116,7 +123,9 @@ func handler(locker *lock.Locker, transfer transferFunc) http.Handler {
 	return mux
 }
 
-// transfer stands in for real work. It stops if the lock is lost.
+// transfer stands in for real work. Send your SQL writes through inTx, so that
+// neither a lost lock nor workTimeout interrupts a commit:
+// https://github.com/lock/lock/blob/main/docs/recipes.md#a-sql-transaction
 func transfer(ctx context.Context, account int64) error {
 	log.Printf("transferring from %d", account)
 	select {

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/lock/lock"
+	"github.com/lock/lock/internal/sched"
 	"github.com/lock/lock/internal/testenv"
 )
 
@@ -164,9 +165,35 @@ func (l pipeListener) dial(context.Context, string, string) (net.Conn, error) {
 	return client, nil
 }
 
+func TestOnlyTransferThatHangsIsStopped(t *testing.T) {
+	for work, want := range map[time.Duration]int{workTimeout - time.Second: 200, workTimeout + time.Second: 500} {
+		testenv.InVirtualTime(t, func(t *testing.T, w *testenv.World) {
+			holdFor(t, w, maxWait-time.Second) // the wait does not count towards the timeout
+			ctx, cancel := context.WithTimeout(t.Context(), maxWait)
+			defer cancel()
+			require.Equal(t, want, post(ctx, handler(w.Locker(t), func(ctx context.Context, _ int64) error {
+				sched.Sleep(ctx, work)
+				return ctx.Err()
+			}), "42"))
+		})
+	}
+}
+
+// holdFor lets another process hold account 42 for d.
+func holdFor(t *testing.T, w *testenv.World, d time.Duration) {
+	held := testenv.Acquire(t, w.Direct(t), "account:42")
+	time.AfterFunc(d, func() { assert.NoError(t, held.Release(t.Context())) })
+}
+
+// The request's wait, its work and its commit each take nearly as long as they may.
 func TestShutdownFinishesRequest(t *testing.T) {
+	transfer := func(context.Context, int64) error {
+		time.Sleep(workTimeout + commitTimeout - time.Second)
+		return nil
+	}
 	synctest.Test(t, func(t *testing.T) {
 		w, listener, code := testenv.NewWorld(t, true), make(pipeListener), make(chan int, 1)
+		holdFor(t, w, maxWait-time.Second)
 		go func() {
 			defer close(code)
 			client := http.Client{Transport: &http.Transport{DialContext: listener.dial}}
