@@ -11,7 +11,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
@@ -74,7 +73,7 @@ type programRun struct {
 
 func (r programRun) await(done func() bool) {
 	r.Helper()
-	require.Eventually(r, done, time.Minute, 20*time.Millisecond)
+	await(r.T, "the program's work", done)
 }
 
 func (r programRun) awaitLog(text string) {
@@ -90,7 +89,7 @@ func (r programRun) awaitValue(key string, atLeast int) {
 func (r programRun) request(method, target string) {
 	r.Helper()
 	r.awaitLog("listening on")
-	url := "http://" + captures(regexp.MustCompile(`listening on (\S+)`), r.log.String())[0] + target
+	url := "http://" + captures(listenAddress, r.log.String())[0] + target
 	reply, err := http.DefaultClient.Do(testenv.Must(http.NewRequestWithContext(r.Context(), method, url, nil)))
 	require.NoError(r, err)
 	defer reply.Body.Close()

@@ -25,6 +25,7 @@ import (
 
 // packages are those that fragments may use, by name.
 var packages = map[string]string{
+	"cmp":       "cmp",
 	"context":   "context",
 	"debug":     "runtime/debug",
 	"errors":    "errors",
@@ -58,7 +59,14 @@ var packages = map[string]string{
 	"lockprom":   "github.com/lock/lock/lockprom",
 	"prometheus": "github.com/prometheus/client_golang/prometheus",
 	"promhttp":   "github.com/prometheus/client_golang/prometheus/promhttp",
+
+	"gorm":       "gorm.io/gorm",
+	"pgx":        "github.com/jackc/pgx/v5",
+	"pgxpool":    "github.com/jackc/pgx/v5/pgxpool",
+	"sqlservice": "github.com/lock/lock/integration/guides/sqlservice",
 }
+
+func TestMain(m *testing.M) { os.Exit(redistest.Main(m)) }
 
 var blocks = regexp.MustCompile("(?ms)^```go\n(.*?)^```")
 

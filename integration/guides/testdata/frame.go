@@ -72,6 +72,7 @@ var job = func(ctx context.Context) error {
 }
 
 func transfer(ctx context.Context) error { return job(ctx) }
+func migrate(ctx context.Context) error  { return job(ctx) }
 func render(ctx context.Context) error   { return job(ctx) }
 func schedule(ctx context.Context) error { return job(ctx) }
 
