@@ -67,6 +67,9 @@ func (n newestWins) key(name string) string { return "newest:" + n.locker.Key(na
 // The newest request is the one whose ID reaches Redis last. While Redis is full or down, new
 // requests and the stop button return an error.
 //
+// An interruption can come during a commit, so send your SQL writes through inTx:
+// https://github.com/lock/lock/blob/main/docs/recipes.md#a-sql-transaction
+//
 // Have your function return context.Cause(ctx), which is errInterrupted after an interruption.
 // Each call reads the ID four times a second. Do not use a client that reads from replicas.
 //

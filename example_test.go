@@ -34,7 +34,8 @@ func Example() {
 
 	ran := false
 	err := locker.Do(context.Background(), "account:42", func(ctx context.Context) error {
-		// One process at a time runs this. ctx ends if the lock is lost.
+		// One process at a time runs this. ctx ends if the lock is lost. Send SQL writes through inTx:
+		// https://github.com/lock/lock/blob/main/docs/recipes.md#a-sql-transaction
 		ran = true
 		fmt.Println("moving money")
 		return nil
@@ -60,12 +61,14 @@ func ExampleDo() {
 	defer lock.SetDefault(before)
 
 	err := lock.Do(context.Background(), "tenant:7", func(ctx context.Context) error {
-		fmt.Println("migrating")
+		// Send SQL writes through inTx:
+		// https://github.com/lock/lock/blob/main/docs/recipes.md#a-sql-transaction
+		fmt.Println("billing")
 		return nil
 	})
 	fmt.Println(err)
 	// Output:
-	// migrating
+	// billing
 	// <nil>
 }
 
@@ -73,7 +76,9 @@ func ExampleLocker_Do() {
 	rdb, stop := newClient()
 	defer stop()
 
-	// Wait for two seconds at most, then work for thirty at most.
+	// Wait for two seconds at most, then work for thirty at most. That deadline can
+	// come during a commit, so send SQL writes through inTx:
+	// https://github.com/lock/lock/blob/main/docs/recipes.md#a-sql-transaction
 	locker := lock.New(rdb, lock.WithMaxWait(2*time.Second))
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -121,6 +126,9 @@ func ExampleLocker_Acquire() {
 // A job is scheduled on every machine and should run on one. TryDo alone
 // prevents only overlapping runs. For one run per period, add a WithMinHold
 // of most of the period. WithRetryWindow keeps a short outage from skipping the run.
+//
+// Send the job's SQL writes through inTx:
+// https://github.com/lock/lock/blob/main/docs/recipes.md#a-sql-transaction
 func ExampleLocker_TryDo() {
 	rdb, stop := newClient()
 	defer stop()
@@ -150,6 +158,9 @@ func ExampleLocker_TryDo() {
 // Several machines start the same job, and one of them runs it. Once neither schedules
 // nor retries, so for a daily job, copy the loop in the manual:
 // https://github.com/lock/lock/blob/main/docs/jobs.md#if-every-run-must-succeed
+//
+// A shutdown can come during the job's commit, so send its SQL writes through inTx:
+// https://github.com/lock/lock/blob/main/docs/recipes.md#a-sql-transaction
 func ExampleLocker_Once() {
 	rdb, stop := newClient()
 	defer stop()
@@ -291,6 +302,8 @@ func ExampleLocker_DoAll() {
 
 	// A concurrent transfer from 7 to 42 cannot deadlock with this one.
 	err := locker.DoAll(context.Background(), []string{"account:42", "account:7"}, func(ctx context.Context) error {
+		// Send SQL writes through inTx:
+		// https://github.com/lock/lock/blob/main/docs/recipes.md#a-sql-transaction
 		fmt.Println("moving money from 42 to 7")
 		return nil
 	})

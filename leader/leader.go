@@ -48,9 +48,9 @@ import (
 // [lock.WithReplicas]).
 //
 // The context passed to lead is cancelled when ctx ends or leadership is lost,
-// and lead should then return promptly. Run logs errors from lead to the
-// logger of l, at most once a minute. If lead fails after ctx has ended, Run
-// logs that error and returns ctx's error. An error that is or wraps the
+// and lead should return promptly, but [let a commit finish]. Run logs errors
+// from lead to the logger of l, at most once a minute. If lead fails after ctx has
+// ended, Run logs that error and returns ctx's error. An error that is or wraps the
 // context's error or cause counts as a clean stop, and is not logged, unless
 // it is joined with another error.
 //
@@ -59,9 +59,10 @@ import (
 // allow several holders.
 //
 // Leaders are not balanced: if every process calls Run for many names, such as
-// shards, the first process to start leads them all. To spread them out, copy
+// shards, the first to start leads them all. To spread them out, copy
 // [examples/partitions].
 //
+// [let a commit finish]: https://github.com/lock/lock/blob/main/docs/usage.md#writing-the-function
 // [examples/partitions]: https://github.com/lock/lock/tree/main/examples/partitions
 func Run(ctx context.Context, l *lock.Locker, name string, lead func(ctx context.Context) error) error {
 	if lead == nil {

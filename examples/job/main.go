@@ -91,7 +91,9 @@ func drain(locker *lock.Locker) {
 }
 
 // sendInvoices stands in for real work. It must be idempotent, because an
-// earlier run may have sent some or all of the invoices.
+// earlier run may have sent some or all of the invoices. Send your SQL writes through
+// inTx, or after a shutdown, the next run can miss a commit that is still under way:
+// https://github.com/lock/lock/blob/main/docs/recipes.md#a-sql-transaction
 func sendInvoices(ctx context.Context, day string) error {
 	log.Print("sending the invoices of ", day)
 	select {

@@ -89,5 +89,7 @@ func drain(locker *lock.Locker) {
 	}
 }
 
-// plan stands in for real work, such as measuring the load.
+// plan stands in for real work, such as measuring the load. If yours writes to SQL without
+// a fence, use inTx, or the next leader can overwrite a commit that a shutdown has interrupted:
+// https://github.com/lock/lock/blob/main/docs/recipes.md#a-sql-transaction
 func plan(context.Context) (replicas int, err error) { return 3, nil }

@@ -220,7 +220,9 @@ func work(ctx, assigned context.Context, rdb redis.UniversalClient, p int, proce
 	return context.Cause(ctx)
 }
 
-// process stands in for real work, such as reading a stream.
+// process stands in for real work, such as reading a stream. The fence protects only the checkpoint,
+// so send your SQL writes through inTx, or the next owner can overwrite an interrupted commit:
+// https://github.com/lock/lock/blob/main/docs/recipes.md#a-sql-transaction
 func process(ctx context.Context, _ int, offset int64) (int64, error) {
 	select {
 	case <-time.After(time.Second):

@@ -88,6 +88,8 @@ func drain(locker *lock.Locker) {
 // send them and mark them as sent. The read belongs here, under the lock, or two
 // workers could send the same batch one after the other. A batch that fails
 // before it is marked is sent again, so recipients must tolerate duplicates.
+// A write that batchTimeout or a lost lock interrupts can still be applied, so see:
+// https://github.com/lock/lock/blob/main/docs/usage.md#writing-the-function
 func deliver(ctx context.Context, outbox string) error {
 	log.Print("delivering ", outbox)
 	select {
